@@ -15,8 +15,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// A batch read starts with a few reads at once, because its values may be large.
-// Each read that has ended makes room for one more, up to a limit.
+// A batch read starts with firstBatchReads concurrent reads, because the values may be large.
+// Each finished read raises the concurrency by one, up to maxBatchReads.
 const (
 	firstBatchReads = 8
 	maxBatchReads   = 64
@@ -31,7 +31,7 @@ var (
 	errBatchedValue = tooLarge("max_response_bytes")
 )
 
-// BatchWrite starts the writes as fast as the limits allow, and waits for all of them.
+// BatchWrite starts the writes as fast as the limits allow, and waits for all results.
 func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteRequest) (*coordinatorpb.BatchWriteResponse, error) {
 	if err := s.checkBatch(req.TenantId, req.Consistency, len(req.Items)); err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteR
 	if size > maxBatchBytes {
 		return nil, fmt.Errorf("%w: values are %d bytes in all, want at most %d", coord.ErrInvalidRequest, size, maxBatchBytes)
 	}
-	// Caches may keep strings for longer than the values, so they must not share memory.
+	// Copy the strings: a cache may keep a string for long, which would keep the whole message in memory.
 	tenant := strings.Clone(req.TenantId)
 	requests := make([]entry.KeyRequest, len(req.Items))
 	for i, item := range req.Items {
@@ -80,7 +80,7 @@ func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteR
 	return resp, nil
 }
 
-// BatchRead reads as many keys at once as the size of their values permits.
+// BatchRead reads keys concurrently, until the values fill the response.
 func (s *service) BatchRead(ctx context.Context, req *coordinatorpb.BatchReadRequest) (*coordinatorpb.BatchReadResponse, error) {
 	if err := s.checkBatch(req.TenantId, req.Consistency, len(req.Keys)); err != nil {
 		return nil, err
@@ -126,7 +126,7 @@ func (s *service) BatchRead(ctx context.Context, req *coordinatorpb.BatchReadReq
 	return resp, nil
 }
 
-// sizeInBatch returns how many bytes a result takes in its response.
+// sizeInBatch returns how many bytes a result takes in the encoded response.
 func sizeInBatch(r *coordinatorpb.BatchReadResult) int {
 	return protowire.SizeTag(1) + protowire.SizeBytes(r.SizeVT())
 }
@@ -138,18 +138,18 @@ func (s *service) checkBatch(tenant, consistency string, items int) error {
 	return s.gate.Checker.Batch(tenant, consistency)
 }
 
-// batch is the operations of one request. Only the handler of the request uses it.
+// batch tracks the operations of one batch request. Only the request's handler uses the batch.
 type batch struct {
 	source     entry.Source
 	began      time.Time
-	group      *entry.Group // nil if each operation is admitted on its own
+	group      *entry.Group // group is nil if each operation is admitted separately.
 	operations []batched
-	results    chan *batched // those that have ended and were not waited for
+	results    chan *batched // results queues the finished operations until wait receives them.
 
 	started  int
 	inFlight int
 	ended    int
-	bytes    int // of the values that were found
+	bytes    int // bytes is the total size of the values read so far.
 }
 
 // batched is one operation of a batch.
@@ -158,9 +158,9 @@ type batched struct {
 	batch *batch
 }
 
-// newBatch admits the operations as a whole, or starts and rejects all of them. If waiting would not help,
-// because the whole exceeds the quota or takes too long at the tenant's rate, each is admitted on its own.
-// Each is validated on its own, because it has its own status.
+// newBatch admits the operations as a whole, or rejects every operation. If waiting would not help, because the
+// whole exceeds the quota or takes too long at the tenant's rate, each operation is admitted separately.
+// Validation is always separate, because each operation has a status.
 func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, readOnly bool) *batch {
 	b := &batch{
 		source: source{ctx}, began: time.Now(),
@@ -190,7 +190,8 @@ func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, rea
 	return b
 }
 
-// makeRoom waits until the next operation may start, with fewer than most in flight. It fails like wait.
+// makeRoom waits until fewer than most operations are in flight, and the rate limit allows the next operation.
+// After an error, the batch must not be used.
 func (b *batch) makeRoom(ctx context.Context, most int) error {
 	if b.group != nil {
 		most = min(most, b.group.Width())
@@ -203,7 +204,7 @@ func (b *batch) makeRoom(ctx context.Context, most int) error {
 	if b.group == nil || !b.group.Due().After(b.began) {
 		return nil
 	}
-	b.began = b.group.Due() // the timeout does not include the time for pacing
+	b.began = b.group.Due() // The operation's timeout does not include the wait for the rate limit.
 	select {
 	case <-time.After(time.Until(b.began)):
 		return nil
@@ -222,7 +223,7 @@ func (b *batch) next() *batched {
 	return o
 }
 
-// finish waits until all operations have ended. It fails like wait.
+// finish waits until all operations have ended. After an error, the batch must not be used.
 func (b *batch) finish(ctx context.Context) error {
 	for b.inFlight > 0 {
 		if err := b.wait(ctx); err != nil {
@@ -239,11 +240,11 @@ func (b *batch) release() {
 	}
 }
 
-// Ended passes an operation on to wait.
+// Ended queues the finished operation for batch.wait.
 func (o *batched) Ended() { o.batch.results <- o }
 
-// wait waits until one more operation has ended. It fails if the client goes away;
-// the batch must not be used after that.
+// wait waits until one more operation has ended, and fails if the client goes away.
+// After an error, the batch must not be used.
 func (b *batch) wait(ctx context.Context) error {
 	select {
 	case o := <-b.results:
@@ -257,7 +258,7 @@ func (b *batch) wait(ctx context.Context) error {
 	}
 }
 
-// abandon releases the operations when all of them have ended.
+// abandon waits for the operations in flight, and then releases all operations.
 func (b *batch) abandon() {
 	for range b.inFlight {
 		<-b.results

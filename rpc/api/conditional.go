@@ -11,8 +11,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
 
-// conditionOf returns the condition of a write or delete. A condition that this
-// version of the coordinator does not know is not the same as none.
+// conditionOf converts the condition of a write or delete. An unknown condition becomes ConditionUnknown,
+// so that the write is rejected instead of being applied unconditionally.
 func conditionOf(c *coordinatorpb.Condition) entry.Condition {
 	if c == nil {
 		return entry.Condition{}
@@ -32,10 +32,10 @@ func conditionOf(c *coordinatorpb.Condition) entry.Condition {
 	return entry.Condition{Kind: entry.ConditionUnknown}
 }
 
-// version is space for the text of a version, which almost every response contains.
+// version is a reusable buffer for the text of a version, which almost every response contains.
 type version [64]byte
 
-// set returns the text of c. It is valid until the next set.
+// set formats c into the buffer. The result is valid until the next set.
 func (v *version) set(c coord.ChangeID) string {
 	text := c.Append(v[:0])
 	return unsafe.String(unsafe.SliceData(text), len(text))
@@ -56,7 +56,7 @@ func (s *service) IncrementKeyValue(ctx context.Context, req *coordinatorpb.Incr
 }
 
 func (s *service) Transact(ctx context.Context, req *coordinatorpb.TransactRequest) (*coordinatorpb.TransactResponse, error) {
-	req.TenantId = strings.Clone(req.TenantId) // see detachAbove
+	req.TenantId = strings.Clone(req.TenantId) // A cached tenant id must not keep the whole message in memory.
 	program, err := steps.Compile(s.gate, req)
 	if err != nil {
 		return nil, err

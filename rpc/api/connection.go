@@ -17,30 +17,30 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 )
 
-// Sizes of the read buffer of a connection. Servers that accept more than manyConnections use the
-// small one, because most connections are idle.
+// A connection's read buffer has readBuffer bytes. A server that accepts more than manyConnections uses
+// smallReadBuffer, because most connections are idle.
 const (
 	readBuffer      = 32 << 10
 	smallReadBuffer = 4 << 10
 	manyConnections = 2000
 )
 
-// lastResponses is how long a connection without a place stays open, so that its client learns why.
+// lastResponses is how long a connection that exceeds the limit stays open, so that the client gets the error.
 const lastResponses = time.Second
 
-// connection is the connection of a client. The first valid token decides whose place and memory
-// it uses. Until then it may stay as long as there is room, because channels connect before their
-// first RPC, and health checks have no token.
+// connection is the connection of a client. The first valid token decides whose connection slot and memory are
+// charged. An unauthenticated connection may stay as long as there is room, because gRPC channels connect before
+// the first RPC, and health checks have no token.
 type connection struct {
 	*meter.Conn
 	admitted *admission.Conn
 
-	// Only the goroutine that reads the connection uses these.
-	placed   bool
+	// Only the goroutine that reads the connection uses the following fields.
+	acquired bool
 	rejected error
 }
 
-// localAddr leads from the peer of an RPC to its connection.
+// localAddr is a net.Addr that carries the connection, so that an RPC can find the connection through peer.Peer.
 type localAddr struct {
 	net.Addr
 	conn *connection
@@ -56,18 +56,18 @@ func (s *service) newConnection(secured net.Conn, admitted *admission.Conn) net.
 	return &connection{Conn: meter.New(secured, buffer), admitted: admitted}
 }
 
-// admit is called for the headers of each RPC, before its connection is read any further.
+// admit accepts or rejects an RPC. gRPC calls admit with the RPC's headers, before reading the connection further.
 func (s *service) admit(ctx context.Context, _ *tap.Info) (context.Context, error) {
 	p, _ := peer.FromContext(ctx)
 	c := p.LocalAddr.(localAddr).conn
 	why := entry.ErrNoMemory
-	if !c.placed && c.rejected == nil {
+	if !c.acquired && c.rejected == nil {
 		if caller, err := s.gate.Authenticate(tokenOf(ctx)); err != nil {
-			why = err // usually the handler reports it
+			why = err // The handler reports the token's error, unless the stream exceeds the memory limit.
 		} else if c.rejected = c.admitted.Acquire(caller.Holder()); c.rejected != nil {
 			time.AfterFunc(lastResponses, func() { _ = c.admitted.Close() })
 		} else {
-			c.placed = true
+			c.acquired = true
 			c.Use(s.gate.Account(caller))
 		}
 	}
@@ -91,14 +91,14 @@ func notStarted(err error) *entry.Failure {
 
 type meterKey struct{}
 
-// meterOf returns the memory of an RPC, or nil if it did not come through a connection.
+// meterOf returns the memory meter of an RPC, or nil for an RPC that admit has not seen.
 func meterOf(ctx context.Context) *meter.Stream {
 	stream, _ := ctx.Value(meterKey{}).(*meter.Stream)
 	return stream
 }
 
-// decodeWithinLimit calls decode for the only request of an RPC. If there is no room for the
-// request, it fails at once, and decode returns when the RPC has ended.
+// decodeWithinLimit calls decode for the only request of an RPC. If the request exceeds the memory limit,
+// the error is returned at once, and decode continues in the background until the RPC has ended.
 func decodeWithinLimit(ctx context.Context, decode func(any) error, request any) error {
 	stream := meterOf(ctx)
 	if stream == nil || stream.Complete() {
@@ -110,14 +110,14 @@ func decodeWithinLimit(ctx context.Context, decode func(any) error, request any)
 	return <-done
 }
 
-// hasRoom reports whether the response to an RPC may wait for its client.
+// hasRoom reports whether the memory limit permits buffering the response until the client reads.
 func hasRoom(ctx context.Context, response any) bool {
 	stream := meterOf(ctx)
 	message, ok := response.(codec.Message)
 	return stream == nil || !ok || stream.HasRoom(message.SizeVT())
 }
 
-// messageSizes is a stats.Handler that passes the sizes of all messages to their meters.
+// messageSizes is a stats.Handler that passes the size of each message to the RPC's meter.
 type messageSizes struct{}
 
 func (messageSizes) HandleRPC(ctx context.Context, event stats.RPCStats) {

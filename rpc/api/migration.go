@@ -73,7 +73,7 @@ func unixOrZero(t time.Time) int64 {
 // repairInterval is the minimum time between two progress messages of a repair.
 const repairInterval = 500 * time.Millisecond
 
-// RepairReplicas compares replicas until the client goes away.
+// RepairReplicas runs an anti-entropy repair and streams the progress. The repair stops if the client goes away.
 func (s *service) RepairReplicas(req *coordinatorpb.RepairReplicasRequest, stream grpc.ServerStreamingServer[coordinatorpb.RepairReplicasResponse]) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()

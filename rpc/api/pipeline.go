@@ -21,7 +21,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// noRoom is the response to a read whose value finds too many others waiting.
+// noRoom replaces a read's response if too many bytes of unsent responses are queued on the stream.
 var noRoom = entry.Explain(fmt.Errorf("%w: too many bytes of unread responses on this stream", coord.ErrOverloaded), "")
 
 // errPipelinedValue is the response to a read without max_value_bytes whose value is too large.
@@ -31,9 +31,8 @@ var errPipelinedValue = tooLarge("max_value_bytes")
 // trace for the client, because traces may be large.
 const maxPipelineTraces = 64
 
-// pipeline is the serving side of one Pipeline stream. One goroutine receives
-// operations and starts them, and another one sends their responses, in the order in
-// which the operations end.
+// pipeline is the serving side of one Pipeline stream. One goroutine receives and starts operations.
+// A second goroutine sends the responses, in the order in which the operations end.
 type pipeline struct {
 	flow      stream.Flow[*pipelined]
 	service   *service
@@ -41,19 +40,19 @@ type pipeline struct {
 	caller    *entry.Caller
 	responses responses
 
-	// meanValue is the approximate size in bytes of the values that this stream
-	// has read recently. Reads in flight are counted with it.
+	// meanValue is the moving average of the value sizes that this stream has read, in bytes.
+	// The average is the memory estimate for each read in flight.
 	meanValue atomic.Int64
-	traces    atomic.Int64  // operations in flight with a trace for the client
-	closed    atomic.Bool   // the client has closed its sending side
-	requestID func() string // of the stream
+	traces    atomic.Int64  // traces counts the operations in flight that record a trace for the client.
+	closed    atomic.Bool   // closed is set once the client has half-closed the stream.
+	requestID func() string // requestID returns the request id of the whole stream.
 }
 
 // Pipeline serves many requests on one stream.
 func (s *service) Pipeline(stream grpc.BidiStreamingServer[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse]) error {
 	err := newPipeline(s, stream).run()
 	if ended := (*rejection)(nil); errors.As(err, &ended) {
-		if ended.why.Code != entry.Unavailable { // a shutdown ends every stream
+		if ended.why.Code != entry.Unavailable { // A shutdown ends every stream, and does not count as a rejection.
 			s.gate.Rejections().Add(rejections.GRPC, rejections.Reason(ended.why.Reason))
 		}
 		return fail(stream.Context(), ended.why)
@@ -61,7 +60,7 @@ func (s *service) Pipeline(stream grpc.BidiStreamingServer[coordinatorpb.Pipelin
 	return err
 }
 
-// rejection ends a stream.
+// rejection is an error that ends a stream with the status of why.
 type rejection struct{ why *entry.Failure }
 
 func (r *rejection) Error() string { return r.why.Message }
@@ -72,9 +71,8 @@ func newPipeline(s *service, stream grpc.ServerStream) *pipeline {
 	return p
 }
 
-// run serves the stream until the client or the server ends it. Unless the stream
-// breaks, every accepted operation gets a response, and no others are started.
-// Clients rely on this when they retry.
+// run serves the stream until the client or the server ends the stream. Unless the connection breaks, every
+// started operation gets a response. So clients may retry any operation that got no response.
 func (p *pipeline) run() (err error) {
 	gate := p.service.gate
 	defer gate.Traffic.CloseStream()
@@ -98,7 +96,7 @@ func (p *pipeline) run() (err error) {
 	stopped := p.reject(coord.ErrShuttingDown)
 	err = p.flow.Serve(p.stream.Context(), stream.Endings{Received: received, Stopping: gate.Traffic.Draining(), Stopped: stopped, Expired: age.C}, p.send)
 	if (err == nil || err == stopped) && !p.closed.Load() && expects(p.stream.Context()) {
-		_ = p.stream.SendMsg(new(coordinatorpb.PipelineResponse)) // the status says the same
+		_ = p.stream.SendMsg(new(coordinatorpb.PipelineResponse)) // The empty message only announces the end, which the status reports too.
 	}
 	unsent := p.flow.End()
 	for _, o := range unsent {
@@ -111,7 +109,7 @@ func (p *pipeline) run() (err error) {
 // reject returns the error that ends the stream because of err.
 func (p *pipeline) reject(err error) error { return &rejection{entry.Explain(err, p.requestID())} }
 
-// receive starts operations until the stream ends. It may return after run: gRPC
+// receive starts operations until the stream ends. receive may outlive run, because gRPC
 // reports the end of a broken stream late.
 func (p *pipeline) receive() error {
 	message := coordinatorpb.PipelineRequestFromVTPool()
@@ -155,8 +153,7 @@ func (p *pipeline) receive() error {
 	}
 }
 
-// expectedBytes returns how much memory an operation is expected to need. Mean is the mean size
-// of recently read values.
+// expectedBytes estimates the memory of an operation. A read is assumed to find a value of mean bytes.
 func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
 	if op.Kind != coordinatorpb.PipelineOperation_KIND_READ {
 		return stream.OperationBytes + len(op.Value)
@@ -193,13 +190,12 @@ func (p *pipeline) release(o *pipelined) {
 type pipelined struct {
 	entry.Operation
 	pipeline *pipeline
-	id       uint64 // the client's name for it
-	expected int    // bytes that the flow counts until the operation ends
-	traced   bool   // the client wants a trace
+	id       uint64 // id is the number that the client gave the operation.
+	expected int    // expected is the bytes that flow control reserves until the operation ends.
+	traced   bool   // traced is set if the operation records a trace for the client.
 }
 
-// start starts the operation that op describes. If rejected is an error, the
-// operation fails with it.
+// start starts the operation that op describes. A non-nil rejected fails the operation instead.
 func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound, rejected error) {
 	p, gate := o.pipeline, o.pipeline.service.gate
 	r := copyRequest(op, in)
@@ -238,8 +234,8 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	}
 }
 
-// checkOperation rejects an operation of a pipeline with a field that would be ignored: one
-// of another kind of operation, or an unknown one unless it is a read.
+// checkOperation rejects a pipelined operation with a field that would be ignored. Such a field belongs to
+// another kind of operation, or is unknown. Reads may have unknown fields.
 func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.PipelineRequest) error {
 	read := op.Kind == coordinatorpb.PipelineOperation_KIND_READ
 	misplaced := ""
@@ -258,7 +254,7 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 	if misplaced != "" {
 		return fmt.Errorf("%w: %s is set, which %s does not have", coord.ErrInvalidRequest, misplaced, op.Kind)
 	}
-	// Pipelines are the hot path, so only these messages are examined, not all descriptors.
+	// Pipelines are the hot path, so check three known messages instead of walking all fields as checkKnown does.
 	err := checkOwnFields(op.ProtoReflect())
 	if err == nil && op.Condition != nil {
 		err = checkOwnFields(op.Condition.ProtoReflect())
@@ -269,12 +265,11 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 	return err
 }
 
-// copyRequest copies what outlives the message that contains op: in one allocation,
-// because there are many operations. A large value is not copied; the memory of the
-// message then stays with the value.
+// copyRequest copies the parts of op that outlive the received message, in one allocation if possible.
+// A large value is not copied, and keeps the message's buffer alive instead.
 func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.KeyRequest {
 	r := entry.KeyRequest{
-		// These are only used until the operation has started.
+		// The following fields may alias the message, because only the start of the operation uses the fields.
 		Consistency: op.Consistency,
 		Condition:   conditionOf(op.Condition),
 		Type:        op.Type,
@@ -305,13 +300,13 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 	if r.Value == nil {
 		r.Value = all[names:len(all):len(all)]
 	}
-	text := unsafe.String(unsafe.SliceData(all), names) // read-only: the engine does not modify values
+	text := unsafe.String(unsafe.SliceData(all), names) // The bytes never change, because the engine does not modify values.
 	r.Tenant, text = text[:len(op.TenantId)], text[len(op.TenantId):]
 	r.Key, r.IdempotencyKey = text[:len(op.Key)], text[len(op.Key):]
 	return r
 }
 
-// ID returns the id of the stream, a slash, and the client's name for the operation.
+// ID returns the stream's request id, a slash, and the operation's number.
 func (o *pipelined) ID() string { return o.pipeline.requestID() + "/" + strconv.FormatUint(o.id, 10) }
 
 // Peer returns the address of the client.
@@ -334,17 +329,17 @@ func (o *pipelined) Ended() {
 	}
 }
 
-// reject replaces the response, because too many bytes wait already.
+// reject replaces the response by an overload error, because too many response bytes are queued.
 func (o *pipelined) reject() { o.Read, o.Failure = coord.ReadResult{}, noRoom }
 
-// responses is a message that is used for one batch of responses after another.
+// responses is a reusable stream message that carries one batch of responses.
 type responses struct {
 	message coordinatorpb.PipelineResponse
 	made    []*response
 	filled  []*coordinatorpb.PipelineAnswer
 }
 
-// response is a response with space for its clock and version.
+// response is one operation's answer, with inline buffers for the clock and the version.
 type response struct {
 	coordinatorpb.PipelineAnswer
 	clock   clock

@@ -28,8 +28,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// reusedGoroutines is how many calls run on goroutines that serve one after another. Each further
-// call starts its own.
+// reusedGoroutines is the size of gRPC's pool of handler goroutines. Each further RPC starts a new goroutine.
 const reusedGoroutines = 256
 
 // stopGrace is how long health and reflection streams may continue after the last
@@ -38,36 +37,33 @@ const stopGrace = time.Second
 
 // Options configure a Server. A zero field takes the default in brackets.
 type Options struct {
-	Gate *entry.Gate // required
+	Gate *entry.Gate // Gate is required.
 	// Admin serves the administrative requests. Without Admin, such requests fail as internal errors.
 	Admin   *admin.Service
-	Version string // of the software, for GetStatus
-	// Stores returns the state of the stores, for GetStatus. May be nil.
+	Version string // Version is the program's release, for GetStatus
+	// Stores, if not nil, returns the state of the stores for GetStatus.
 	Stores func() []*coordinatorpb.StoreStatus
 
-	// TLS secures connections. If it is nil, they are plaintext.
+	// TLS secures connections. If TLS is nil, connections are plaintext.
 	TLS credentials.TransportCredentials
-	// Spans is notified of all RPCs and adds their spans to their contexts. May
-	// be nil.
+	// Spans, if not nil, adds a trace span to the context of each RPC.
 	Spans stats.Handler
 
-	// MaxConnections is how many connections may be open at once [1000]; see
-	// package admission.
+	// MaxConnections is how many connections may be open at once [1000]; see package admission.
 	MaxConnections int
 	// MaxConcurrentStreams is how many RPCs one connection may have in flight [1024].
 	MaxConcurrentStreams int
-	// Connections are closed gracefully after MaxConnectionAge [1 h], so that
-	// clients are distributed over the coordinators again, and when they have
-	// been idle for MaxConnectionIdle [15 min].
+	// A connection is closed gracefully after MaxConnectionAge [1 h], so that clients spread over the
+	// coordinators again, or after being idle for MaxConnectionIdle [15 min].
 	MaxConnectionAge  time.Duration
 	MaxConnectionIdle time.Duration
 
 	// MaxPipelineOperations and MaxPipelineBytes limit the operations in flight
-	// on one Pipeline stream, and the bytes of their values [4096, 32 MiB]. At a
+	// on one Pipeline stream, and the bytes of the values [4096, 32 MiB]. At a
 	// limit, the server stops reading from the stream.
 	MaxPipelineOperations int
 	MaxPipelineBytes      int
-	// MaxPipelineAge is when a Pipeline stream ends gracefully, so that its
+	// MaxPipelineAge is when a Pipeline stream ends gracefully, so that the
 	// connection can be closed [MaxConnectionAge / 4].
 	MaxPipelineAge time.Duration
 }
@@ -113,30 +109,30 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// Server serves the API under both names of its service, with server reflection
-// and the standard health service. Its methods are safe for concurrent use.
+// Server serves the API under the current and the legacy service name, with server reflection
+// and the standard health service. A Server is safe for concurrent use.
 type Server struct {
 	service     *service
 	grpc        *grpc.Server
 	health      *health.Server
 	connections *grpcconn.Connections
 
-	serving context.Context // of health and reflection streams
+	serving context.Context // serving ends the health and reflection streams when the server stops.
 	end     context.CancelFunc
 }
 
-// service has a handler for each RPC. A handler translates a request and its response, and
-// returns errors as they are.
+// service has a handler for each RPC. A handler translates the request and the response, and
+// returns errors unconverted.
 type service struct {
 	opts      Options
 	gate      *entry.Gate
 	admin     *admin.Service
-	pipelined sync.Pool // of *pipelined
+	pipelined sync.Pool // pipelined is a pool of *pipelined.
 }
 
 var _ coordinatorpb.CoordinatorServiceServer = (*service)(nil)
 
-// New returns a server. Serve starts it.
+// New returns a server, which Serve starts.
 func New(opts Options) (*Server, error) {
 	opts, err := opts.withDefaults()
 	if err != nil {
@@ -152,7 +148,7 @@ func New(opts Options) (*Server, error) {
 	s.serving, s.end = context.WithCancel(context.Background())
 	settings := append(stream.ServerOptions(s.connections.Secure(opts.TLS)),
 		grpc.MaxConcurrentStreams(uint32(opts.MaxConcurrentStreams)),
-		grpc.ReadBufferSize(0), // connections have their own
+		grpc.ReadBufferSize(0), // meter.Conn already buffers reads.
 		grpc.InTapHandle(s.service.admit),
 		grpc.StatsHandler(messageSizes{}),
 		grpc.StreamInterceptor(s.interceptStream),
@@ -197,7 +193,7 @@ func (s *Server) report(status grpc_health_v1.HealthCheckResponse_ServingStatus)
 	}
 }
 
-// register serves the RPCs of desc. It fails if package entry does not know one.
+// register serves the RPCs of desc, and fails if package entry has no access rule for an RPC.
 func (s *Server) register(desc grpc.ServiceDesc) error {
 	for _, d := range desc.Streams {
 		if m := entry.MethodNamed(d.StreamName); m == nil || m.PerOperation() != d.ClientStreams {

@@ -12,13 +12,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
 
-// Limits of a message with many elements.
+// The following constants limit messages with many elements.
 const (
-	maxPipelineMessage = 4096     // operations in a PipelineRequest
-	maxBatchBytes      = 10 << 20 // of the values in a BatchWriteRequest or a response
+	maxPipelineMessage = 4096     // A PipelineRequest has at most this many operations.
+	maxBatchBytes      = 10 << 20 // The values in a batch request or response have at most this many bytes.
 )
 
-// Limits of a response with values.
 const (
 	// defaultResponse is the size of the largest message that gRPC clients accept
 	// unless they are configured otherwise.
@@ -27,22 +26,21 @@ const (
 	responseOverhead = 256 << 10
 )
 
-// responseLimit returns the size limit of a response in bytes. The client has
-// asked for a limit, or for none with 0.
+// responseLimit returns the size limit of a response in bytes: the limit that the client asked for, clamped
+// between gRPC's default and the largest batch.
 func responseLimit(asked int32) int {
 	return min(max(int(asked), defaultResponse), maxBatchBytes+responseOverhead)
 }
 
-// tooLarge returns the error for a value that does not fit into a response. The
-// field of the request raises the limit.
+// tooLarge returns the error for a value that does not fit into a response. The message advises
+// setting the given request field.
 func tooLarge(field string) error {
 	return fmt.Errorf("%w: the value does not fit into a response of the size that gRPC clients accept by default; set %s, and raise "+
 		"the client's limit (grpc.MaxCallRecvMsgSize in Go, grpc.max_receive_message_length in other languages)", coord.ErrInvalidRequest, field)
 }
 
-// checkOf returns a check of an encoded message, nil if it needs none. Many empty
-// elements take a hundred times more memory when they are decoded, so they are
-// counted first.
+// checkOf returns a check that counts the elements of a message before decoding, or nil if the type needs no check.
+// Empty elements take a hundred times more memory when decoded.
 func checkOf(message any) func([]byte) error {
 	switch message.(type) {
 	case *coordinatorpb.PipelineRequest:
@@ -57,8 +55,8 @@ func checkOf(message any) func([]byte) error {
 	return nil
 }
 
-// atMost returns a check that repeated fields have no more than most elements. It
-// accepts malformed messages, because decoding them fails.
+// atMost returns a check that the given repeated fields have no more than most elements in all.
+// A malformed message passes, because the decoder rejects the message anyway.
 func atMost(most int, what string, fields ...protowire.Number) func([]byte) error {
 	return func(raw []byte) error {
 		count := 0

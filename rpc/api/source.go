@@ -16,16 +16,16 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// Metadata that clients send with an RPC.
+// Clients may send the following metadata keys with an RPC.
 const (
 	requestIDHeader = "x-request-id"
 	tokenHeader     = "authorization"
 )
 
-// source is the entry.Source of the RPC with a context.
+// source implements entry.Source for the RPC that ctx belongs to.
 type source struct{ ctx context.Context }
 
-// ID returns the id that the client chose, or a random one.
+// ID returns the request id that the client chose, or a random id.
 func (s source) ID() string {
 	sent := metadata.ValueFromIncomingContext(s.ctx, requestIDHeader)
 	if len(sent) != 1 {
@@ -61,7 +61,7 @@ func expects(ctx context.Context) bool {
 	return metadata.ValueFromIncomingContext(ctx, stream.ExpectHeader) != nil
 }
 
-// accept tells a client that it has reached a coordinator, and not only a proxy.
+// accept tells a client that the RPC has reached a coordinator, and not only a proxy.
 func accept(s grpc.ServerStream) error {
 	if expects(s.Context()) {
 		return s.SendMsg(new(emptypb.Empty))
@@ -69,7 +69,7 @@ func accept(s grpc.ServerStream) error {
 	return s.SendHeader(nil)
 }
 
-// describe sets the subject of a request.
+// describe copies the tenant, key and administrative target of a request into c, for access checks and logs.
 func describe(c *entry.Call, request any) {
 	if r, ok := request.(interface{ GetTenantId() string }); ok {
 		c.Tenant = shorten(r.GetTenantId(), coord.MaxTenantBytes)
@@ -77,7 +77,7 @@ func describe(c *entry.Call, request any) {
 	if r, ok := request.(interface{ GetKey() string }); ok {
 		c.Key = shorten(r.GetKey(), coord.MaxKeyBytes)
 	}
-	if r, ok := request.(interface{ GetName() string }); ok { // of a lease
+	if r, ok := request.(interface{ GetName() string }); ok { // The name of a lease counts as the key.
 		c.Key = shorten(r.GetName(), coord.MaxKeyBytes)
 	}
 	if r, ok := request.(*coordinatorpb.ImportVersionsRequest); ok {
@@ -93,5 +93,5 @@ func describe(c *entry.Call, request any) {
 	}
 }
 
-// shorten returns the beginning of a text that may be longer than is allowed.
+// shorten returns the first most bytes of s.
 func shorten(s string, most int) string { return s[:min(len(s), most)] }

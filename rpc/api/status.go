@@ -19,7 +19,7 @@ import (
 // errorDomain is the domain of every ErrorInfo.
 const errorDomain = "pairdb"
 
-// Reads of absent keys are frequent, so their responses are prepared. They must not be modified.
+// Reads of absent keys are frequent, so the responses are built once. The shared values must not be modified.
 var (
 	keyNotFoundError  = newStatusError(entry.KeyNotFound)
 	keyNotFoundStatus = newOperationStatus(entry.KeyNotFound)
@@ -32,14 +32,14 @@ const (
 	outcomeTrailer = "pairdb-outcome"
 )
 
-// fail returns the error of an RPC that failed, and adds its trailers. Ctx is the RPC's context.
+// fail returns the gRPC error for a failure, and sets the trailers of the RPC in ctx.
 func fail(ctx context.Context, f *entry.Failure) error {
 	if f.Reason != "" {
 		trailer := metadata.Pairs(reasonTrailer, f.Reason)
 		if f.Outcome != "" {
 			trailer.Set(outcomeTrailer, f.Outcome)
 		}
-		_ = grpc.SetTrailer(ctx, trailer) // fails only if the RPC has ended
+		_ = grpc.SetTrailer(ctx, trailer) // SetTrailer fails only if the RPC has ended.
 	}
 	return statusError(f)
 }
@@ -83,8 +83,7 @@ func newStatusError(f *entry.Failure) error {
 	return detailed.Err()
 }
 
-// operationStatus returns the status of one operation of a stream or batch. It is
-// nil if the operation succeeded.
+// operationStatus returns the status of one operation of a stream or batch, or nil after a success.
 func operationStatus(f *entry.Failure) *coordinatorpb.OperationStatus {
 	switch f {
 	case nil:
@@ -107,7 +106,7 @@ func newOperationStatus(f *entry.Failure) *coordinatorpb.OperationStatus {
 	}
 }
 
-// currentMessage returns the message of c. It is nil if c is.
+// currentMessage converts c to a message, and nil to nil.
 func currentMessage(c *entry.Current) *coordinatorpb.CurrentValue {
 	if c == nil {
 		return nil

@@ -11,8 +11,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// streaming serves an RPC with one request and a stream of responses. It passes the
-// request to the generated handler handle.
+// streaming serves an RPC with one request and a stream of responses, by running the generated handler in the gate.
 func (s *service) streaming(stream grpc.ServerStream, fullMethod string, handle grpc.StreamHandler) error {
 	ctx := stream.Context()
 	r := &streamingRequest{ServerStream: stream}
@@ -38,11 +37,11 @@ func (s *service) streaming(stream grpc.ServerStream, fullMethod string, handle 
 type streamingRequest struct {
 	grpc.ServerStream
 	entry.Call
-	ctx context.Context // from the gate
+	ctx context.Context // ctx is the context that the gate passed to the handler.
 
 	mu     sync.Mutex
-	unsent error // why a response could not be sent; the handler may have returned another error
-	over   bool  // the handler has returned; a watch may still be sending then
+	unsent error // unsent is the error of a failed send, which overrides the handler's error.
+	over   bool  // over is set once the handler has returned. A watch may still try to send.
 }
 
 // Context returns a context that also ends when the caller's token does.
@@ -53,7 +52,7 @@ func (r *streamingRequest) RecvMsg(message any) error {
 	return receive(r.Context(), &r.Call, r.ServerStream.RecvMsg, message)
 }
 
-// SendMsg sends a response. It fails if the caller's token has expired.
+// SendMsg sends a response, and fails if the caller's token has expired.
 func (r *streamingRequest) SendMsg(message any) error {
 	if err := r.beginSending(); err != nil {
 		return err

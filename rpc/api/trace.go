@@ -12,8 +12,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// A client that sends traceHeader in the metadata of a request for a single key
-// gets a trace of it in traceTrailer.
+// A client that sends traceHeader with a request for a single key gets the request's trace in traceTrailer.
 const (
 	traceHeader  = "pairdb-trace"
 	traceTrailer = "pairdb-trace-bin"
@@ -27,8 +26,7 @@ func wantsTrace(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, traceHeader)) != 0
 }
 
-// newTrace returns a trace to record the request in, and nil if the client does
-// not want one.
+// newTrace returns an empty trace for the request, or nil if the client has not asked for a trace.
 func newTrace(ctx context.Context) *coord.Trace {
 	if !wantsTrace(ctx) {
 		return nil
@@ -36,18 +34,18 @@ func newTrace(ctx context.Context) *coord.Trace {
 	return new(coord.Trace)
 }
 
-// sendTrace sends what t has recorded so far, if the client wants it.
+// sendTrace puts the steps recorded so far into the RPC's trailer, if the client has asked for a trace.
 func sendTrace(ctx context.Context, t *coord.Trace) {
 	if t == nil || !wantsTrace(ctx) {
 		return
 	}
 	if text, err := proto.Marshal(limitTrace(TraceMessage(t))); err == nil {
-		// It fails only if the RPC has ended, and then the trace is not needed.
+		// SetTrailer fails only if the RPC has ended, and then the trace is not needed.
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(traceTrailer, string(text)))
 	}
 }
 
-// limitTrace removes the last steps of a trace if it is too large to be sent.
+// limitTrace removes the last steps of a trace until the trace fits into maxTraceBytes.
 func limitTrace(m *coordinatorpb.Trace) *coordinatorpb.Trace {
 	for proto.Size(m) > maxTraceBytes && len(m.Steps) > 0 {
 		last := len(m.Steps) - 1

@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
-// BeginBackup returns a mark for the next backup.
+// BeginBackup returns the position from which the next incremental backup continues.
 func (s *service) BeginBackup(ctx context.Context, req *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error) {
 	mark, start, err := s.admin.BeginBackup(ctx, req.PreviousMark)
 	if err != nil {
@@ -31,8 +31,7 @@ func (s *service) RecordBackup(ctx context.Context, req *coordinatorpb.RecordBac
 	return &coordinatorpb.RecordBackupResponse{}, nil
 }
 
-// ExportVersions sends all versions of a tenant. The engine reads them only as fast
-// as the client receives them.
+// ExportVersions sends all versions of a tenant. The engine reads only as fast as the client receives.
 func (s *service) ExportVersions(req *coordinatorpb.ExportVersionsRequest, stream grpc.ServerStreamingServer[coordinatorpb.ExportVersionsResponse]) error {
 	limit := responseLimit(req.MaxResponseBytes)
 	export := admin.ExportRequest{
@@ -51,7 +50,7 @@ func (s *service) ExportVersions(req *coordinatorpb.ExportVersionsRequest, strea
 	})
 }
 
-// ImportVersions writes versions to their replicas.
+// ImportVersions writes versions from a backup to the replicas.
 func (s *service) ImportVersions(ctx context.Context, req *coordinatorpb.ImportVersionsRequest) (*coordinatorpb.ImportVersionsResponse, error) {
 	versions := make([]coord.KeyVersion, len(req.Versions))
 	for i, m := range req.Versions {

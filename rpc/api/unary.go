@@ -15,8 +15,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 )
 
-// unary returns a handler for the requests for m. It passes them to the generated handler
-// handle.
+// unary wraps a generated handler, so that each request passes through the gate as method m.
 func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (response any, err error) {
 		r := &unaryRequest{source: source{ctx}, decode: decode}
@@ -38,8 +37,8 @@ func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodH
 	}
 }
 
-// accepting adapts a unary handler to the stream of its RPC, on which it can accept the RPC before
-// the request arrives.
+// accepting turns a unary handler into a stream handler, which can accept the RPC before the request
+// arrives; see stream.ExpectHeader.
 func accepting(handle grpc.MethodHandler) grpc.StreamHandler {
 	return func(srv any, s grpc.ServerStream) error {
 		response, err := handle(srv, s.Context(), func(request any) error {
@@ -61,13 +60,12 @@ func accepting(handle grpc.MethodHandler) grpc.StreamHandler {
 type unaryRequest struct {
 	entry.Call
 	source
-	decode func(any) error // gRPC's own
+	decode func(any) error // decode is the function with which gRPC receives the request.
 }
 
 func (r *unaryRequest) receive(message any) error { return receive(r.ctx, &r.Call, r.decode, message) }
 
-// receive receives the request of a call into message. It fails if the request is
-// malformed, or if its sender may not make it.
+// receive decodes the request of a call into message, and fails if the request is malformed or forbidden.
 func receive(ctx context.Context, c *entry.Call, decode func(any) error, message any) error {
 	request := codec.Tolerant{Message: message, Check: checkOf(message)}
 	if err := decodeWithinLimit(ctx, decode, &request); err != nil {
@@ -83,7 +81,7 @@ func receive(ctx context.Context, c *entry.Call, decode func(any) error, message
 	return checkKnown(message)
 }
 
-// broken returns an error of gRPC itself, and nil for nil.
+// broken marks an error as coming from the gRPC transport, and returns nil for nil.
 func broken(err error) error {
 	if err == nil {
 		return nil
@@ -92,7 +90,7 @@ func broken(err error) error {
 }
 
 // checkKnown rejects a request that has a field which this version does not know, at any depth.
-// It is for requests that change something, where the field may be a safeguard of a newer client.
+// Only requests that change something are checked, because the field may be a safeguard of a newer client.
 func checkKnown(request any) error {
 	m, ok := request.(proto.Message)
 	if !ok {

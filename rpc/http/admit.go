@@ -17,11 +17,11 @@ import (
 )
 
 // discardTimeout is how long a client may go on sending the body of a rejected request. Many
-// clients read the response only afterwards.
+// clients read the response only after sending the whole body.
 const discardTimeout = 5 * time.Second
 
-// admitter checks the token of a request before its body is read, claims a place for its
-// connection, and counts its memory. A request without a valid token is the last of its connection.
+// admitter checks a request's token before the body is read, acquires a connection slot for the caller, and
+// accounts for the request's memory. The connection is closed after a request without a valid token.
 type admitter struct {
 	gate *entry.Gate
 	next http.Handler
@@ -34,7 +34,7 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.gate.Rejections().Add(rejections.HTTP, rejections.Unauthenticated)
 		reject(w, r, entry.Explain(err, ""))
 		return
-	case err != nil, r.URL.Path == livePath, r.URL.Path == readyPath: // the route knows whether it needs a token
+	case err != nil, r.URL.Path == livePath, r.URL.Path == readyPath: // The route's handler decides whether a token is needed.
 		w.Header().Set("Connection", "close")
 		a.next.ServeHTTP(w, r)
 		return
@@ -63,11 +63,11 @@ func unavailable(err error) *entry.Failure {
 	return &entry.Failure{Code: entry.Unavailable, Message: err.Error(), RetryAfter: time.Second}
 }
 
-// reject responds to a request that no handler has acted on, and ends its connection.
+// reject responds to a request that no handler has acted on, and closes the connection.
 func reject(w http.ResponseWriter, r *http.Request, why *entry.Failure) {
 	f := rejection(why, "").of(r)
 	var body bytes.Buffer
-	_ = json.NewEncoder(&body).Encode(f) // it has only strings
+	_ = json.NewEncoder(&body).Encode(f) // Encoding a failure into a buffer cannot fail.
 	maps.Copy(w.Header(), f.headers)
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Content-Length", strconv.Itoa(body.Len()))
@@ -81,22 +81,22 @@ func reject(w http.ResponseWriter, r *http.Request, why *entry.Failure) {
 	_, _ = io.CopyN(io.Discard, r.Body, maxBody)
 }
 
-// exchange is the body of a request and its response. It counts the bytes that have arrived until
-// the handler returns, and a large response until the client has received it.
+// exchange wraps the request body and the response writer, to account for memory. The received bytes count until
+// the handler returns, and a large response counts until written.
 type exchange struct {
 	http.ResponseWriter
 	body     io.ReadCloser
-	sender   limit.Account // for the body
-	tenant   limit.Account // for the response
+	sender   limit.Account // sender is charged for the request body.
+	tenant   limit.Account // tenant is charged for the response.
 	received int
 	status   int
-	gated    bool // the request has reached the gate, which counts its rejection
-	full     bool // there was no room for the body; the handler's response is dropped
+	gated    bool // gated is set once the request has reached the gate, which then counts any rejection.
+	full     bool // full is set if the body exceeded the memory limit. The handler's response is then dropped.
 }
 
 type exchangeKey struct{}
 
-// exchangeOf returns the exchange of a request. One without a valid token has none that counts.
+// exchangeOf returns the exchange of a request, or a throwaway exchange for a request without a valid token.
 func exchangeOf(ctx context.Context) *exchange {
 	if x, ok := ctx.Value(exchangeKey{}).(*exchange); ok {
 		return x
@@ -115,7 +115,7 @@ func (x *exchange) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close leaves the body to the server, which would otherwise wait for the rest of it here.
+// Close leaves the body to the HTTP server, because closing the body here would wait for the unread rest.
 func (x *exchange) Close() error { return nil }
 
 func (x *exchange) release() {
@@ -141,5 +141,5 @@ func (x *exchange) Write(b []byte) (int, error) {
 	return x.ResponseWriter.Write(b)
 }
 
-// Unwrap lets the library set deadlines.
+// Unwrap lets http.ResponseController set deadlines.
 func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }

@@ -11,14 +11,14 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
-// Request is what clients may send with every request. Types that others embed are exported,
-// because the library ignores the fields of others.
+// Request holds the headers that clients may send with every request. Embedded input types must be exported,
+// because huma ignores the fields of unexported types.
 type Request struct {
 	Authorization string `header:"Authorization" doc:"Bearer TOKEN, if the coordinator requires tokens"`
 	RequestID     string `header:"X-Request-ID" doc:"an id for logs; the coordinator makes one if there is none"`
 }
 
-// peerKey is the key of the client's address in the context of a request.
+// peerKey is the context key for the client's address.
 type peerKey struct{}
 
 // source is the entry.Source of a request.
@@ -39,15 +39,15 @@ func (source) Protocol() rejections.Protocol { return rejections.HTTP }
 
 func (r *Request) token() entry.Token { return web.Token(r.Authorization) }
 
-// about sets the subject of a request.
+// about names the tenant, key and administrative target of a request, for access checks and logs.
 type about struct{ tenant, key, target string }
 
-// serve passes a request to the gate, as the RPC with the same effect.
+// serve runs handle through the gate, under the access rule and metrics of the equivalent RPC.
 func (s *service) serve(ctx context.Context, r *Request, rpc string, a about, handle func(context.Context) error) error {
 	return s.serveCall(ctx, r, rpc, a, func(ctx context.Context, _ *entry.Call) error { return handle(ctx) })
 }
 
-// serveCall is serve for handlers that need the call.
+// serveCall is like serve, but also passes the entry.Call to handle.
 func (s *service) serveCall(ctx context.Context, r *Request, rpc string, a about, handle func(context.Context, *entry.Call) error) error {
 	call := entry.Call{
 		Method: entry.MethodNamed(rpc), Source: source{ctx, r.RequestID},
@@ -70,10 +70,10 @@ func (s *service) serveCall(ctx context.Context, r *Request, rpc string, a about
 	return nil
 }
 
-// shorten returns the beginning of a text that may be longer than is allowed.
+// shorten returns the first most bytes of s.
 func shorten(s string, most int) string { return s[:min(len(s), most)] }
 
-// route describes a route. The library adds the error, whatever its status.
+// route describes a route for huma, with the common body limits. Huma adds the error response to the description.
 func route(id, method, path, summary string, status int) huma.Operation {
 	return huma.Operation{
 		OperationID: id, Method: method, Path: path, Summary: summary, DefaultStatus: status, MaxBodyBytes: maxBody, BodyReadTimeout: bodyTimeout,

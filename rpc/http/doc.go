@@ -1,7 +1,6 @@
 // Package http serves the HTTP API: JSON for applications of PairDB's earlier gateway, and
-// plain values for everything else that speaks HTTP. It translates, and passes everything
-// else to package entry, as the other protocols do.
+// plain values for everything else that speaks HTTP. The package only translates requests and responses,
+// and leaves the rest to package entry, as the other protocols do.
 //
-// Routes, types and the OpenAPI document come from the same Go types, so they cannot
-// disagree.
+// The library huma derives the routes and the OpenAPI document from the same Go types, so the two cannot disagree.
 package http

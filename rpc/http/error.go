@@ -37,16 +37,16 @@ func (f *failure) temporary() bool {
 	return f.status == http.StatusTooManyRequests || f.status == http.StatusServiceUnavailable || f.status == http.StatusGatewayTimeout
 }
 
-// write sends the response where the library does not.
+// write sends the failure directly, for handlers that bypass huma.
 func (f *failure) write(w http.ResponseWriter) {
 	maps.Copy(w.Header(), f.headers)
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(f.status)
-	_ = json.NewEncoder(w).Encode(f) // the client has gone
+	_ = json.NewEncoder(w).Encode(f) // Encode fails only if the client is gone.
 }
 
-// rejection converts the failure of a request. Applications of the earlier gateway know
-// its codes. Others have the names of the gRPC API.
+// rejection converts an entry.Failure to an HTTP response. The earlier gateway's error codes are kept for
+// compatibility. Any other error code is the reason of the gRPC API.
 func rejection(f *entry.Failure, requestID string) *failure {
 	status, code := http.StatusInternalServerError, "INTERNAL_ERROR"
 	switch f.Code {
@@ -90,14 +90,14 @@ func rejection(f *entry.Failure, requestID string) *failure {
 
 // malformed is the response to a request that could not be read.
 func malformed(status int, message string, errs []error) *failure {
-	// The library reports an upload that broke off as a fault of the server.
+	// Huma uses 422 for invalid input, and 500 for an interrupted upload. Both are bad requests.
 	if status == http.StatusUnprocessableEntity || message == "cannot read request body" {
 		status = http.StatusBadRequest
 	}
 	f := &failure{Status: "error", ErrorCode: "INVALID_REQUEST", Message: message, status: status, headers: http.Header{}}
 	for _, err := range errs {
 		text := err.Error()
-		if d, ok := err.(huma.ErrorDetailer); ok { // its text repeats what the client has sent
+		if d, ok := err.(huma.ErrorDetailer); ok { // The full error text would echo the client's input.
 			text = strings.TrimPrefix(d.ErrorDetail().Location+": "+d.ErrorDetail().Message, ": ")
 		}
 		f.Message += "; " + text
@@ -108,7 +108,7 @@ func malformed(status int, message string, errs []error) *failure {
 	return f
 }
 
-// of completes the failure of a request that has not reached the gate.
+// of adds the request id and the outcome to the failure of a request that has not reached the gate.
 func (f *failure) of(r *http.Request) *failure {
 	f.RequestID = entry.RequestID(r.Header.Get("X-Request-ID"))
 	if !reads(r) {

@@ -17,8 +17,8 @@ func (a *Address) condition() (c entry.Condition, err error) {
 	return c, err
 }
 
-// parseETags returns the versions that a header lists, and nil if it is absent. Weak ETags count
-// only if weak is set. An empty ETag is an error: a script sends it when its read has failed.
+// parseETags returns the versions that a header lists, and nil for an absent header. Weak ETags count only if
+// weak is set. An empty ETag is an error, because a script sends an empty ETag after a failed read.
 func parseETags(header, text string, weak bool) (*entry.Versions, error) {
 	switch text {
 	case "":

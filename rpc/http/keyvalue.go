@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// open permits unknown fields, which the earlier gateway ignored. See unmarshal for the exceptions.
+// open marks a JSON body that permits unknown fields, as the earlier gateway did. See unmarshal for the exceptions.
 type open struct{}
 
 type storeInput struct {
@@ -83,7 +83,7 @@ func (s *service) keyValue(api huma.API) {
 		out := new(loadOutput)
 		return out, s.serve(ctx, &in.Request, entry.ReadKey.Name, about{tenant: in.TenantID, key: in.Key}, func(ctx context.Context) error {
 			found, err := s.gate.Read(ctx, &entry.KeyRequest{Tenant: in.TenantID, Key: in.Key, Consistency: in.Consistency})
-			if !utf8.Valid(found.Value) { // JSON would change it
+			if !utf8.Valid(found.Value) { // JSON would corrupt a value that is not UTF-8.
 				return errNotText
 			}
 			out.Body.Status, out.Body.Key, out.Body.Value, out.Body.VectorClock = "success", in.Key, string(found.Value), counters(found.Clock)

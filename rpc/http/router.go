@@ -10,7 +10,7 @@ import (
 )
 
 // router finds the route of a request. Unlike with http.ServeMux, a key is the rest of the path
-// as it was sent, and errors have the format of the API.
+// exactly as sent, and errors have the format of the API.
 type router struct{ mux *http.ServeMux }
 
 func newRouter() router {
@@ -19,15 +19,15 @@ func newRouter() router {
 	return t
 }
 
-// HandleFunc adds a route. OpenAPI has no notation for the rest of a path.
+// HandleFunc adds a route, and makes {key} match the rest of the path, for which OpenAPI has no notation.
 func (t router) HandleFunc(pattern string, handler func(http.ResponseWriter, *http.Request)) {
 	t.mux.HandleFunc(strings.Replace(pattern, "{key}", "{key...}", 1), handler)
 }
 
 func (t router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	// Proxies that compress make ETags weak and hold events back.
+	// no-transform forbids compression by proxies, which would weaken ETags and delay events.
 	w.Header().Set("Cache-Control", "no-store, no-transform")
-	// The mux would redirect the keys a//b and a/../b to other keys.
+	// Escape slashes and dots, or the mux would redirect the keys a//b and a/../b to other keys.
 	if parts := strings.SplitN(r.URL.EscapedPath(), "/", 6); len(parts) == 6 && parts[4] == "keys" {
 		parts[5] = strings.ReplaceAll(strings.ReplaceAll(parts[5], "/", "%2F"), ".", "%2E")
 		r.URL.RawPath = strings.Join(parts, "/")
@@ -53,7 +53,7 @@ func (t router) unknown(w http.ResponseWriter, r *http.Request) {
 	failed.of(r).write(w)
 }
 
-// The paths of the health checks.
+// livePath and readyPath are the paths of the health checks.
 const (
 	livePath  = "/health"
 	readyPath = "/ready"

@@ -14,23 +14,22 @@ import (
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 )
 
-// safeguard is a header that changes the meaning of a request. A route honours it by declaring it
-// in its input. All other routes reject it, so that a new route cannot ignore it by mistake.
+// safeguard is a header that changes the meaning of a request. A route honours the header by declaring an input
+// field. All other routes reject the header, so that a new route cannot ignore a safeguard by mistake.
 type safeguard struct {
-	header string // in canonical form
-	list   bool   // several lines are one list
-	// harmless reports whether a request that ignores the header still does what it asks for.
-	// It may be nil.
+	header string // header is the name in canonical form.
+	list   bool   // list is set if several header lines form one comma-separated list.
+	// harmless, if not nil, reports whether the header can safely be ignored in this request.
 	harmless func(r *http.Request, value string) bool
 }
 
 var safeguards = []safeguard{
 	{header: "If-Match", list: true},
-	// A response without an ETag differs from every ETag. Proxies add their own.
+	// A read that has no ETag satisfies any If-None-Match but "*". Proxies add ETags, which clients send back.
 	{header: "If-None-Match", list: true, harmless: func(r *http.Request, value string) bool { return reads(r) && value != "*" }},
-	// Nothing has a modification date. If-Match takes precedence over it (RFC 9110, section 13.1.4).
+	// No resource has a modification date. If-Match takes precedence over this header (RFC 9110, section 13.1.4).
 	{header: "If-Unmodified-Since", harmless: func(r *http.Request, _ string) bool { return r.Header.Get("If-Match") != "" }},
-	// A complete response with status 200 is a valid response to each of these.
+	// A read may ignore the next four headers, because a complete response with status 200 is valid for each.
 	{header: "If-Modified-Since", harmless: inReads},
 	{header: "Range", harmless: inReads},
 	{header: "If-Range", harmless: inReads},
@@ -50,8 +49,8 @@ func reads(r *http.Request) bool { return r.Method == http.MethodGet || r.Method
 func inReads(r *http.Request, _ string) bool     { return reads(r) }
 func withoutBody(r *http.Request, _ string) bool { return r.ContentLength == 0 }
 
-// checkSafeguards rejects a request whose route would ignore a part of it. The library does not
-// distinguish empty from absent, and takes the first of several values.
+// checkSafeguards rejects a request with a header or parameter that the route would ignore. Huma alone would
+// treat an empty value as absent, and take only the first of several values.
 func checkSafeguards(ctx huma.Context, next func(huma.Context)) {
 	r, w := humago.Unwrap(ctx)
 	failed := checkHeaders(r, ctx.Operation())
@@ -69,7 +68,7 @@ func badRequest(format string, arguments ...any) *failure {
 	return malformed(http.StatusBadRequest, invalid(format, arguments...).Error(), nil)
 }
 
-// checkHeaders also joins the lines of lists.
+// checkHeaders rejects unsupported, empty or repeated safeguard headers, and joins the lines of list headers.
 func checkHeaders(r *http.Request, route *huma.Operation) *failure {
 	for _, s := range safeguards {
 		lines := r.Header[s.header]
@@ -98,7 +97,7 @@ func checkHeaders(r *http.Request, route *huma.Operation) *failure {
 	return nil
 }
 
-// checkQuery leaves unknown parameters to the library.
+// checkQuery rejects a malformed query, repeated parameters, and empty parameters of a write. Huma rejects unknown names.
 func checkQuery(r *http.Request) *failure {
 	if r.URL.RawQuery == "" && !r.URL.ForceQuery {
 		return nil
@@ -125,14 +124,14 @@ func checkQuery(r *http.Request) *failure {
 }
 
 // unsupportedFields are safeguards of other routes, of gRPC and of the command line, in lower case
-// and without underscores. No JSON body has them.
+// and without underscores. No JSON body has such a field, so a client that sends one is mistaken.
 var unsupportedFields = []string{
 	"condition", "version", "ifversion", "ifabsent", "ifmatch", "ifnonematch", "idempotencykey",
 	"ttl", "ttlseconds", "keepttl", "expiresatms", "plan", "dryrun", "acceptdataloss",
 }
 
-// unmarshal decodes a JSON body. It fails where encoding/json would replace characters, and for
-// an unknown field that is a safeguard. The library decodes each body into an any first.
+// unmarshal decodes a JSON body, and rejects invalid UTF-8 and the names in unsupportedFields.
+// The names can be checked because huma first decodes each body into an any.
 func unmarshal(data []byte, v any) error {
 	if !utf8.Valid(data) {
 		return errors.New("the body is not valid UTF-8")

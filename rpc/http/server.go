@@ -23,36 +23,35 @@ import (
 
 // Options configure a Server. A zero field takes the default in brackets.
 type Options struct {
-	Gate *entry.Gate // required
+	Gate *entry.Gate // Gate is required.
 	// Admin serves the administrative requests. Without Admin, such requests fail as internal errors.
 	Admin   *admin.Service
-	Version string // of the software
-	// Secure adds TLS to an accepted connection. If it is nil, connections are plaintext.
+	Version string // Version is the program's release, for the OpenAPI document.
+	// Secure adds TLS to an accepted connection. If Secure is nil, connections are plaintext.
 	Secure func(net.Conn) net.Conn
-	// Hosts are the names of the server besides localhost and IP addresses; see web.Policy. They
-	// matter only if the gate needs no tokens.
+	// Hosts are the accepted Host headers besides localhost and IP addresses; see web.Policy. Hosts
+	// matters only if the gate needs no tokens.
 	Hosts []string
-	// Exposed reports that other machines can connect. Their health checks may use any name.
+	// Exposed reports that other machines can connect. Health checks may then use any Host header.
 	Exposed bool
 	// Live and Ready serve health checks.
 	Live, Ready http.HandlerFunc
 	// MaxConnections is how many connections may be open at once [1000]; see package admission.
 	MaxConnections int
-	// EventTimeout is how long a client may take to receive an event of a watch [1 minute]. Then
-	// it loses its connection.
+	// EventTimeout is how long a client may take to receive a watch event before being disconnected [1 minute].
 	EventTimeout time.Duration
 }
 
 const (
 	headerTimeout   = 10 * time.Second
 	bodyTimeout     = 30 * time.Second
-	responseTimeout = 2 * time.Minute // from the header of a request to the end of its response
+	responseTimeout = 2 * time.Minute // responseTimeout runs from the request header to the end of the response.
 	idleTimeout     = 2 * time.Minute
 	maxHeader       = 64 << 10
-	maxBody         = 2*coord.MaxValueBytes + 64<<10 // JSON may need two bytes for one
+	maxBody         = 2*coord.MaxValueBytes + 64<<10 // JSON escapes may double the size of a value.
 )
 
-// Server serves the HTTP API. Its methods are safe for concurrent use.
+// Server serves the HTTP API, and is safe for concurrent use.
 type Server struct {
 	opts        Options
 	connections *admission.Pool
@@ -66,8 +65,8 @@ type service struct {
 	eventTimeout time.Duration
 }
 
-// The library has only these variables to change the format of errors. Running servers read them,
-// so New must not set them.
+// init sets the error format through huma's global variables, the only way that huma offers. New must not
+// set the variables, because running servers read the variables concurrently.
 func init() {
 	huma.NewError = func(status int, message string, errs ...error) huma.StatusError {
 		return malformed(status, message, errs)
@@ -78,7 +77,7 @@ func init() {
 	}
 }
 
-// New returns a server. Serve starts it.
+// New returns a server, which Serve starts.
 func New(opts Options) (*Server, error) {
 	if opts.Gate == nil || opts.MaxConnections < 0 || opts.EventTimeout < 0 {
 		return nil, errors.New("options for HTTP: no gate, or a negative limit")
@@ -92,8 +91,8 @@ func New(opts Options) (*Server, error) {
 	mux := newRouter()
 	config := huma.DefaultConfig("PairDB", opts.Version)
 	config.DocsPath, config.SchemasPath, config.CreateHooks = "", "", nil
-	config.RejectUnknownQueryParameters = true // a client that does not encode a '?' would change another key
-	// Some clients, like curl, send JSON as something else.
+	config.RejectUnknownQueryParameters = true // An unencoded '?' in a key would otherwise address another key.
+	// Some clients, like curl, send JSON with another content type.
 	format := huma.Format{Marshal: huma.DefaultJSONFormat.Marshal, Unmarshal: unmarshal}
 	config.Formats = map[string]huma.Format{"application/json": format, "json": format, "application/x-www-form-urlencoded": format, "text/plain": format}
 	s := &service{opts.Gate, opts.Admin, opts.EventTimeout}
@@ -111,7 +110,7 @@ func New(opts Options) (*Server, error) {
 	connections := opts.Gate.NewPool(rejections.HTTP, opts.MaxConnections, entry.AuthenticationTimeout)
 	return &Server{opts: opts, connections: connections, http: http.Server{
 		Handler: protect(&opts, admitter{opts.Gate, mux}), ReadHeaderTimeout: headerTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
-		ErrorLog: log.New(io.Discard, "", 0), // faults of clients
+		ErrorLog: log.New(io.Discard, "", 0), // The server would log errors that clients cause.
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return context.WithValue(admission.Context(ctx, conn), peerKey{}, conn.RemoteAddr().String())
 		},
@@ -159,10 +158,10 @@ func (l *secured) Accept() (net.Conn, error) {
 	return l.secure(conn), nil
 }
 
-// Stop lets requests in flight end. If ctx ends first, it closes their connections.
+// Stop waits for the requests in flight. If ctx ends first, Stop closes the remaining connections.
 func (s *Server) Stop(ctx context.Context) error {
 	if err := s.http.Shutdown(ctx); err != nil {
-		_ = s.http.Close() // err is the reason
+		_ = s.http.Close() // The error of Shutdown is the more useful error.
 		return fmt.Errorf("stop HTTP server: %w", err)
 	}
 	return nil

@@ -22,8 +22,8 @@ type transactInput struct {
 	RawBody        []byte `contentType:"application/json"`
 }
 
-// transaction describes the body for OpenAPI. It is decoded as a message of gRPC, so that all its
-// spellings in JSON are accepted.
+// transaction only describes the body for OpenAPI. The body is decoded as the gRPC message with protojson,
+// so that all of protojson's spellings are accepted.
 type transaction struct {
 	Compare   []comparison `json:"compare,omitempty"`
 	Then      []step       `json:"then,omitempty" doc:"runs if all comparisons hold"`
@@ -73,7 +73,7 @@ type stepResult struct {
 func (s *service) transactions(api huma.API) {
 	const path = "/v1/tenants/{tenant}/transactions"
 	operation := route("transact", http.MethodPost, path, "Read and change several keys at one moment", 0)
-	operation.SkipValidateBody = true // it would be validated as a string
+	operation.SkipValidateBody = true // Huma would validate the raw body as a string.
 	huma.Register(api, operation, s.transact)
 	described := api.OpenAPI()
 	described.Paths[path].Post.RequestBody.Content["application/json"].Schema = described.Components.Schemas.Schema(reflect.TypeFor[transaction](), true, "")
@@ -98,7 +98,7 @@ func (s *service) transact(ctx context.Context, in *transactInput) (*transactOut
 		b.Success, b.Matched, b.IsDuplicate, b.Results = true, response.Matched, response.IsDuplicate, make([]stepResult, len(response.Results))
 		for i, r := range response.Results {
 			if b.Results[i] = (stepResult{r.Absent, r.Value, r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}); r.Value == nil {
-				b.Results[i].Value = []byte{} // not null
+				b.Results[i].Value = []byte{} // An empty value must be encoded as "", not as null.
 			}
 		}
 		return nil
@@ -106,7 +106,7 @@ func (s *service) transact(ctx context.Context, in *transactInput) (*transactOut
 }
 
 func (in *transactInput) request() (*pb.TransactRequest, error) {
-	// Many empty elements take far more memory when they are decoded, so they are counted first.
+	// Count the elements first, because many empty elements take far more memory as decoded messages.
 	var lists struct{ Compare, Then, Otherwise []struct{} }
 	if json.Unmarshal(in.RawBody, &lists) != nil {
 		return nil, invalid("the body is not a JSON object with lists of objects in compare, then and otherwise")

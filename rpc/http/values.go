@@ -18,11 +18,11 @@ import (
 
 const valuePath = "/v1/tenants/{tenant}/keys/{key}"
 
-// noCache lets clients keep a value if they ask each time whether it is current. Some caches
-// hide that a value has not changed from the application, unless the response is private.
+// noCache lets a client cache a value, but revalidate on every use. Without "private", some caches
+// hide the status 304 from the application.
 const noCache = "private, no-cache, no-transform"
 
-// Address names a key in the path of a request, and states conditions for its value.
+// Address names a key in the path of a request, and holds the request's preconditions.
 type Address struct {
 	Request
 	Tenant      string `path:"tenant"`
@@ -65,7 +65,7 @@ type putInput struct {
 	RawBody []byte `contentType:"application/octet-stream"`
 }
 
-// values adds the routes for values as they are.
+// values adds the routes that transfer values as raw bytes, and the route that lists keys.
 func (s *service) values(api huma.API) {
 	get := route("get-value", http.MethodGet, valuePath, "Get a value", 0)
 	get.Responses = map[string]*huma.Response{"200": {Content: map[string]*huma.MediaType{
@@ -78,9 +78,9 @@ func (s *service) values(api huma.API) {
 	huma.Register(api, route("delete-value", http.MethodDelete, valuePath, "Delete a value", http.StatusNoContent), s.delete)
 	huma.Register(api, route("list-keys", http.MethodGet, "/v1/tenants/{tenant}/keys", "List keys", 0), s.list)
 
-	// The library derives neither of these from the types.
+	// Huma cannot derive the following details of the OpenAPI document from the types.
 	described := api.OpenAPI().Paths[valuePath]
-	described.Put.RequestBody.Required = false // an empty body is a value
+	described.Put.RequestBody.Required = false // An empty body is a valid value.
 	for _, read := range []*huma.Operation{described.Get, described.Head} {
 		read.Responses["304"] = &huma.Response{Description: "The value has a version of If-None-Match"}
 	}
@@ -130,7 +130,7 @@ func (s *service) put(ctx context.Context, in *putInput) (*Version, error) {
 		if err := in.verify(in.RawBody); err != nil {
 			return err
 		}
-		// The library reuses its buffer after the response, when a replica may still need the value.
+		// Huma reuses the buffer after the response, when a slow replica may still need the value.
 		r.Value = bytes.Clone(in.RawBody)
 		result, err := s.gate.Write(ctx, r)
 		out.set(result.Change.String())
@@ -197,7 +197,7 @@ func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) 
 		for _, key := range keys {
 			found, err := s.gate.Read(ctx, &entry.KeyRequest{Tenant: in.Tenant, Key: key})
 			if errors.Is(err, coord.ErrKeyNotFound) {
-				continue // deleted since
+				continue // The key was deleted after the listing.
 			}
 			if err != nil {
 				return err

@@ -27,8 +27,8 @@ type watchInput struct {
 	LastEventID   string `header:"Last-Event-ID" doc:"the id of the last event that was received: the watch continues after it"`
 }
 
-// watchKeysResponse is the data of an event: the message of the gRPC API, whose token is the
-// id of the event.
+// watchKeysResponse is the data of a server-sent event. The fields mirror the gRPC message, except that the
+// resume token becomes the event's id.
 type watchKeysResponse struct {
 	Changes []keyChange `json:"changes"`
 	Resync  bool        `json:"resync" doc:"All existing keys are being sent. When the first event without it arrives, keys that were not among them no longer exist."`
@@ -63,7 +63,7 @@ func (s *service) watches(api huma.API) {
 func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) {
 	stream := &eventStream{w: w, control: http.NewResponseController(w), timeout: s.eventTimeout, draining: s.gate.Traffic.Draining()}
 	defer stream.hurry()()
-	listing := in.LastEventID == "" // the existing keys are being sent
+	listing := in.LastEventID == "" // listing is true while the existing keys are being sent.
 	err := s.serveCall(r.Context(), &in.Request, entry.WatchKeys.Name, about{tenant: in.Tenant}, func(ctx context.Context, call *entry.Call) error {
 		defer func() {
 			if stream.end(); !stream.began.IsZero() {
@@ -81,48 +81,48 @@ func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) 
 			if err := call.Caller.StillValid(); err != nil {
 				return err
 			}
-			// The end of a listing is news even if no key has changed.
+			// The first update after the listing of existing keys needs data even without changes, to mark the listing's end.
 			idle := len(u.Keys) == 0 && !u.Resync && !listing
 			listing = u.Resync
 			if err := stream.send(u, idle); err != nil || r.Method != http.MethodHead {
 				return err
 			}
-			return context.Canceled // the client wants only the headers
+			return context.Canceled // A HEAD request needs only the headers.
 		})
 	})
 	failed := (*failure)(nil)
 	if !errors.As(err, &failed) || !stream.began.IsZero() {
-		return // a client that continues gets the error
+		return // A stream that has begun cannot report an error. The client gets the error on reconnecting.
 	}
-	// Browsers continue after the end of a stream, but give up after an error.
+	// Browsers reconnect after a stream ends, but give up after an error status. So send an empty stream instead.
 	if in.LastEventID != "" && failed.temporary() {
 		stream.header()
-		_, _ = io.WriteString(w, "retry: 1000\n\n") // the client has gone
+		_, _ = io.WriteString(w, "retry: 1000\n\n") // The write fails only if the client is gone.
 		return
 	}
 	failed.write(w)
 }
 
-// eventStream sends events. Clients may deliver half an event as a whole one, so it ends only
-// between events.
+// eventStream sends server-sent events. The stream ends only between events, because some clients would
+// deliver half an event as complete.
 type eventStream struct {
 	w        http.ResponseWriter
 	control  *http.ResponseController
-	timeout  time.Duration // for a client to receive an event
+	timeout  time.Duration // timeout is how long a client may take to receive an event.
 	draining <-chan struct{}
 
-	mu    sync.Mutex // held while an event is sent
-	began time.Time  // zero: no event was sent
+	mu    sync.Mutex // mu is held while an event is sent.
+	began time.Time  // began is when the first event was sent, or zero.
 	ended bool
 }
 
 func (s *eventStream) header() {
 	h := s.w.Header()
 	h.Set("Content-Type", "text/event-stream")
-	h.Set("X-Accel-Buffering", "no") // nginx would collect events
+	h.Set("X-Accel-Buffering", "no") // This header stops nginx from buffering events.
 }
 
-// send sends an update, without data if idle is set.
+// send sends an update as one event. If idle is set, the event has only an id.
 func (s *eventStream) send(u *entry.WatchUpdate, idle bool) error {
 	event, err := encode(u, idle)
 	if err != nil {
@@ -133,10 +133,10 @@ func (s *eventStream) send(u *entry.WatchUpdate, idle bool) error {
 	if s.ended {
 		return context.Canceled
 	}
-	// The deadline of the server is for whole responses.
+	// Replace the server's write deadline, which would cover the whole stream.
 	err = s.control.SetWriteDeadline(time.Now().Add(s.timeout))
 	select {
-	case <-s.draining: // after the deadline is set, because hurry may have set a shorter one
+	case <-s.draining: // The check follows SetWriteDeadline, which may have undone the short deadline of hurry.
 		return coord.ErrShuttingDown
 	default:
 	}
@@ -156,35 +156,33 @@ func (s *eventStream) send(u *entry.WatchUpdate, idle bool) error {
 	return nil
 }
 
-// lastEvent is how long a client may take to receive the end of a stream, with the event that is
-// being sent.
+// lastEvent is how long a client may take to receive the end of a stream, including an event in progress.
 const lastEvent = time.Second
 
-// hurry disconnects clients that do not receive an event soon after the server began to drain. The
-// returned function ends this.
+// hurry shortens the write deadline once the server drains, so that a slow client cannot delay the shutdown.
+// The returned function stops waiting for the drain.
 func (s *eventStream) hurry() (stop func()) {
 	ended := make(chan struct{})
 	go func() {
 		select {
 		case <-s.draining:
-			_ = s.control.SetWriteDeadline(time.Now().Add(lastEvent)) // the connection is gone
+			_ = s.control.SetWriteDeadline(time.Now().Add(lastEvent)) // The call fails only if the connection is gone.
 		case <-ended:
 		}
 	}()
 	return func() { close(ended) }
 }
 
-// end waits until no event is being sent. None is sent afterwards.
+// end waits for an event in progress, and prevents further events.
 func (s *eventStream) end() {
-	_ = s.control.SetWriteDeadline(time.Now().Add(lastEvent)) // the one of the last event may have passed
+	_ = s.control.SetWriteDeadline(time.Now().Add(lastEvent)) // The deadline of the last event may have passed.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = true
 }
 
-// encode returns an event for an update. It has no id while there is no token: then clients
-// keep the one that they have. An event without data needs an empty data line, because some
-// clients would forget its id.
+// encode returns the server-sent event for an update. An update without a token gets no id, so that clients
+// keep the previous id. An idle event needs an empty data line, or some clients would forget the id.
 func encode(u *entry.WatchUpdate, idle bool) ([]byte, error) {
 	var event []byte
 	if u.Token != "" {
@@ -198,7 +196,7 @@ func encode(u *entry.WatchUpdate, idle bool) ([]byte, error) {
 		k := &u.Keys[i]
 		m.Changes[i] = keyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, ValueOmitted: k.Omitted}
 		if k.Value == nil {
-			m.Changes[i].Value = []byte{} // not null
+			m.Changes[i].Value = []byte{} // An empty value must be encoded as "", not as null.
 		}
 		if !k.UpdatedAt.IsZero() {
 			m.Changes[i].UpdatedAt = k.UpdatedAt.UnixMilli()

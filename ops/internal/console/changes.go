@@ -9,11 +9,10 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// serveChanges sends an event at the beginning, and two after a change of a key, because the last
-// replica may store it later than the others. The page then reads the key again. There is at
-// most one event per interval.
+// serveChanges streams events that tell the page to read a key again: one event at the start, and two after each
+// change, because the slowest replica may store the change late. There is at most one event per interval.
 func (c *Console) serveChanges(w http.ResponseWriter, r *http.Request, engine *Engine) {
-	q, ok := c.question(w, r, false)
+	q, ok := c.readKeyRequest(w, r, false)
 	if !ok {
 		return
 	}

@@ -1,6 +1,6 @@
-// Package console serves a web page for operators. It begins with a verdict on the
-// cluster, and shows the nodes, the load, recent events and the replicas of a key. The
-// page has no external parts. It reads a stream of server-sent events from this process.
+// Package console serves a web page for operators. The page begins with a summary of the cluster's health, and
+// shows the nodes, the load, recent events and the replicas of a key. The page loads no external resources,
+// and reads a stream of server-sent events from this process.
 package console
 
 import (
@@ -23,8 +23,7 @@ import (
 )
 
 const (
-	// maxStreams limits the streams to open pages. A page has one, and another one while it
-	// shows a key.
+	// maxStreams limits the event streams to browsers. Each page has one stream, and a second while showing a key.
 	maxStreams = 32
 	// writeTimeout is how long a browser may take to accept an event.
 	writeTimeout = 5 * time.Second
@@ -68,47 +67,44 @@ type Migrations interface {
 	Migration(ctx context.Context, id string) (coord.MigrationState, error)
 }
 
-// Options configure a Console. All functions must be
-// safe for concurrent use.
+// Options configure a Console. All functions must be safe for concurrent use.
 type Options struct {
 	Version  string
 	Metrics  *metrics.Set
 	Health   *health.Health
-	Requests *Requests // recent slow and failed requests; nil: none are shown
-	// Rejections counts what the coordinator has rejected. If it is nil, nothing is shown.
+	Requests *Requests // Requests, if not nil, supplies the recent slow and failed requests.
+	// Rejections, if not nil, counts the requests and connections that the coordinator has rejected.
 	Rejections *rejections.Counter
-	// Stores names the products behind the dependencies in Health, such as "Redis"
-	// for "idempotency".
+	// Stores names the product behind each dependency in Health, such as "Redis" for "idempotency".
 	Stores map[string]string
-	// TenantLimits apply to tenants without limits of their own.
+	// TenantLimits are the default limits of tenants.
 	TenantLimits coord.TenantLimits
 
 	// TraceMessage converts a trace to the message that clients get.
 	TraceMessage func(*coord.Trace) *pb.Trace
 
-	// Authorize wraps the handlers that show data. After status 401 or 403, the page asks for a token
-	// and sends it as "Authorization: Bearer TOKEN". Streams end with the context of their request.
+	// Authorize wraps the handlers that show data. After status 401 or 403, the page asks for a token and
+	// sends "Authorization: Bearer TOKEN". A stream ends with the request's context.
 	// If Authorize is nil, no token is needed, and keys are shown only with ShowKeys.
 	Authorize func(http.Handler) http.Handler
 	ShowKeys  bool
-	// Insecure reports that others may connect without TLS and tokens.
+	// Insecure reports that other machines may connect without TLS and tokens.
 	Insecure bool
 
-	// Redis and HTTP are the addresses of these protocols; empty: none.
+	// Redis and HTTP are the listen addresses of the two protocols, or empty for a disabled protocol.
 	Redis, HTTP string
-	// Stopped returns the storage nodes that the routes under /dev/nodes/ can stop and
-	// start, and whether they are stopped. It may be nil.
+	// Stopped, if not nil, lists the storage nodes that the routes under /dev/nodes/ can stop and start.
+	// The value is true for a stopped node.
 	Stopped func() map[string]bool
 }
 
-// Console serves the page. Close it before its server is
-// shut down, because open streams would delay that.
+// Console serves the page. Close the Console before the HTTP server, because open streams would delay the shutdown.
 type Console struct {
 	options Options
 	mux     *http.ServeMux
-	engine  atomic.Pointer[Engine] // nil until Attach
+	engine  atomic.Pointer[Engine] // engine is nil until Attach.
 	watcher watcher
-	streams chan struct{} // limits the open streams
+	streams chan struct{} // streams is a semaphore that limits the open streams.
 
 	closing sync.Once
 	closed  chan struct{}
@@ -120,7 +116,7 @@ func (c *Console) Attach(e *Engine) { c.engine.Store(e) }
 //go:embed page
 var page embed.FS
 
-// files are the parts of the page, by their paths.
+// files maps URL patterns to the embedded files of the page.
 var files = map[string]string{
 	"/{$}":               "index.html",
 	"/console/app.js":    "app.js",
@@ -138,7 +134,7 @@ var files = map[string]string{
 
 var contentTypes = map[string]string{".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8"}
 
-// New returns a console without an engine. It watches the process until it is closed.
+// New returns a console without an engine. The console samples the process until Close.
 func New(o Options) *Console {
 	c := &Console{options: o, mux: http.NewServeMux(), streams: make(chan struct{}, maxStreams), closed: make(chan struct{})}
 	c.watcher = watcher{options: &c.options, engine: c.engine.Load, points: newRecent[point](maxPoints), events: newRecent[event](maxEvents)}
@@ -155,7 +151,7 @@ func New(o Options) *Console {
 	return c
 }
 
-// ServeHTTP serves / and all paths under /console/. The server must protect it with a web.Guard.
+// ServeHTTP serves / and all paths under /console/. The server must protect the handler with a web.Guard.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
@@ -164,19 +160,19 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mux.ServeHTTP(w, r)
 }
 
-// Close ends all streams. It does not wait for them.
+// Close tells all streams to end, and does not wait.
 func (c *Console) Close() { c.closing.Do(func() { close(c.closed) }) }
 
 // serveFile serves a static part of the page, without data of the cluster.
 func serveFile(name string) http.HandlerFunc {
 	text, err := page.ReadFile("page/" + name)
 	if err != nil {
-		panic(err) // it is embedded
+		panic(err) // The file is embedded, so the name must be wrong.
 	}
 	packed := sync.OnceValue(func() []byte {
 		var b bytes.Buffer
 		zip := gzip.NewWriter(&b)
-		_, _ = zip.Write(text) // a buffer accepts everything
+		_, _ = zip.Write(text) // Writing to a bytes.Buffer never fails.
 		_ = zip.Close()
 		return b.Bytes()
 	})
@@ -187,7 +183,7 @@ func serveFile(name string) http.HandlerFunc {
 			w.Header().Set("Content-Encoding", "gzip")
 			body = packed()
 		}
-		_, _ = w.Write(body) // it fails only if the browser is gone
+		_, _ = w.Write(body) // Write fails only if the browser is gone.
 	}
 }
 
@@ -195,7 +191,7 @@ func acceptsGzip(r *http.Request) bool {
 	return strings.Contains(r.Header.Get("Accept-Encoding"), "gzip")
 }
 
-// withEngine calls h if there is an engine.
+// withEngine passes the engine to h, or responds with 503 before Attach.
 func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, *Engine)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		engine := c.engine.Load()
@@ -208,7 +204,7 @@ func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, *Engine)
 	}
 }
 
-// authorized calls h for authorized requests.
+// authorized wraps h in Options.Authorize, if set.
 func (c *Console) authorized(h http.HandlerFunc) http.HandlerFunc {
 	if c.options.Authorize == nil {
 		return h

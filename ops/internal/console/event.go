@@ -19,8 +19,7 @@ type event struct {
 	Text     string   `json:"text"`
 }
 
-// changes returns the events between two samples. A nil sample is the start of
-// the process.
+// changes returns the events between two samples. At the start of the process, before is nil.
 func changes(before, after *sample) (events []event) {
 	add := func(s severity, format string, args ...any) {
 		events = append(events, event{after.at.UnixMilli(), s, cut(fmt.Sprintf(format, args...), maxErrorBytes)})
@@ -38,7 +37,7 @@ func changes(before, after *sample) (events []event) {
 	for _, d := range is.Dependencies {
 		at := slices.IndexFunc(was.Dependencies, func(old health.Dependency) bool { return old.Name == d.Name })
 		if !was.Ready || at < 0 || was.Dependencies[at].State == d.State {
-			continue // a store that is not open yet is part of the start
+			continue // A store that is not open yet during startup is no event.
 		}
 		if d.State == "up" {
 			add(good, "%s responds again", is.store(d))

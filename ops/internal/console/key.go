@@ -28,18 +28,18 @@ const (
 type keyRequest struct {
 	Tenant string `json:"tenant"`
 	Key    string `json:"key"`
-	// Consistency is the level of a read; empty means the default.
+	// Consistency is the level of a traced read; empty means the default.
 	Consistency string `json:"consistency"`
 }
 
-// keyResponse describes the replicas of a key and their versions.
+// keyResponse describes the replicas of a key, and the version that each replica holds.
 type keyResponse struct {
 	Ring     *shownRing     `json:"ring"`
-	Place    float64        `json:"place"` // position on the ring, 0 to 1
+	Place    float64        `json:"place"` // Place is the key's position on the ring, from 0 to 1.
 	Token    string         `json:"token"`
 	Factor   int            `json:"replication_factor"`
-	Replicas []shownReplica `json:"replicas"` // in the order in which a read asks them
-	Copies   []shownCopy    `json:"copies"`   // in the order of the ring
+	Replicas []shownReplica `json:"replicas"` // Replicas is in the order in which a read asks.
+	Copies   []shownCopy    `json:"copies"`   // Copies is in ring order.
 }
 
 type shownReplica struct {
@@ -52,28 +52,28 @@ type shownCopy struct {
 	Node       string  `json:"node"`
 	TookMillis float64 `json:"took_ms"`
 	Error      string  `json:"error,omitempty"`
-	Held       string  `json:"held"`           // value, deleted or absent
-	Type       string  `json:"type,omitempty"` // of a collection, whose Value is JSON
+	Held       string  `json:"held"`           // Held is "value", "deleted" or "absent".
+	Type       string  `json:"type,omitempty"` // Type is set for a collection. Value is then JSON.
 	Value      string  `json:"value"`
-	Binary     bool    `json:"binary"` // Value is in hexadecimal
+	Binary     bool    `json:"binary"` // Binary is set if Value is in hexadecimal.
 	Size       int     `json:"size"`
-	Timestamp  int64   `json:"timestamp,string"` // nanoseconds, as a string because JavaScript would round it
-	UpdatedAt  string  `json:"updated_at"`       // the same, readable
+	Timestamp  int64   `json:"timestamp,string"` // Timestamp is in nanoseconds, and a string because JavaScript would round.
+	UpdatedAt  string  `json:"updated_at"`       // UpdatedAt is Timestamp in readable form.
 	ExpiresAt  string  `json:"expires_at,omitempty"`
-	Locked     bool    `json:"locked,omitempty"` // by a transaction
+	Locked     bool    `json:"locked,omitempty"` // Locked is set if a transaction has locked the key.
 	Writer     string  `json:"writer"`
 	Clock      string  `json:"clock"`
-	Relation   string  `json:"relation"` // to the highest version: highest, outdated or concurrent
+	Relation   string  `json:"relation"` // Relation is "highest", "outdated" or "concurrent" among the copies.
 }
 
-// question reads the request for a key, or with prefix for the keys that begin with
-// it. If it is not allowed or invalid, question has sent the error.
-func (c *Console) question(w http.ResponseWriter, r *http.Request, prefix bool) (q keyRequest, ok bool) {
+// readKeyRequest decodes the page's request for a key, or for a key prefix if prefix is set. If the request is
+// forbidden or invalid, the error response is sent and ok is false.
+func (c *Console) readKeyRequest(w http.ResponseWriter, r *http.Request, prefix bool) (q keyRequest, ok bool) {
 	if !c.options.showsKeys() {
 		writeError(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")
 		return q, false
 	}
-	// Forms of other sites cannot send this type.
+	// Requiring JSON prevents cross-site request forgery, because HTML forms cannot send this content type.
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
 		writeError(w, http.StatusUnsupportedMediaType, "want application/json")
 		return q, false
@@ -89,15 +89,14 @@ func (c *Console) question(w http.ResponseWriter, r *http.Request, prefix bool) 
 	return q, true
 }
 
-// writeJSON sends JSON.
 func writeJSON(w http.ResponseWriter, a any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(a) // it fails only if the browser is gone
+	_ = json.NewEncoder(w).Encode(a) // Encode fails only if the browser is gone.
 }
 
-// serveKey reads one key from all its replicas.
+// serveKey reads one key from all replicas.
 func (c *Console) serveKey(w http.ResponseWriter, r *http.Request, engine *Engine) {
-	q, ok := c.question(w, r, false)
+	q, ok := c.readKeyRequest(w, r, false)
 	if !ok {
 		return
 	}
@@ -171,14 +170,14 @@ func showCopy(held *coord.Copy) shownCopy {
 	return shown
 }
 
-// showValue formats a value as text if it is UTF-8, otherwise in hexadecimal.
+// showValue formats the start of a value as text if printable, and otherwise in hexadecimal.
 func showValue(value []byte) (text string, binary bool) {
 	head := value[:min(len(value), maxShownBytes)]
 	more := ""
 	if len(head) < len(value) {
 		more = "…"
 		for i := 0; i < utf8.UTFMax && !utf8.Valid(head); i++ {
-			head = head[:len(head)-1] // an incomplete character
+			head = head[:len(head)-1] // Drop the bytes of a character that was cut in half.
 		}
 	}
 	printable := utf8.Valid(head) && strings.IndexFunc(string(head), func(r rune) bool {

@@ -10,8 +10,7 @@ import (
 )
 
 const (
-	// maxKeys limits a list of keys to choose from, and listTimeout how long they are
-	// looked for.
+	// maxKeys limits the keys that the page offers to choose from, and listTimeout limits the search.
 	maxKeys     = 50
 	listTimeout = 2 * time.Second
 )
@@ -21,9 +20,9 @@ type keyList struct {
 	More bool     `json:"more"`
 }
 
-// serveKeys lists keys that begin with the question's key.
+// serveKeys lists the keys that begin with the requested prefix.
 func (c *Console) serveKeys(w http.ResponseWriter, r *http.Request, engine *Engine) {
-	q, ok := c.question(w, r, true)
+	q, ok := c.readKeyRequest(w, r, true)
 	if !ok {
 		return
 	}

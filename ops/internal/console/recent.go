@@ -1,9 +1,9 @@
 package console
 
-// recent keeps the latest items. It is bounded, and knows how many it has seen, so
-// that a page gets only what it does not have yet. The zero value is not usable.
+// recent is a ring buffer of the latest items. The buffer counts all items ever added, so that
+// a page can ask for only the new items. The zero value is not usable.
 type recent[T any] struct {
-	items []T // the item with number n, from 0, is at n modulo the length
+	items []T // Item number n, counted from 0, is at index n % len(items).
 	seen  int
 }
 
@@ -14,7 +14,7 @@ func (r *recent[T]) add(item T) {
 	r.seen++
 }
 
-// since returns the items that were added after the first seen ones, oldest first.
+// since returns the retained items numbered seen or higher, oldest first.
 func (r *recent[T]) since(seen int) []T {
 	var items []T
 	for n := max(seen, r.seen-len(r.items), 0); n < r.seen; n++ {

@@ -7,11 +7,11 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
-// shownRejection is a total since the start.
+// shownRejection counts the rejections for one protocol and reason since the start of the process.
 type shownRejection struct {
 	Protocol string `json:"protocol"`
 	Reason   string `json:"reason"`
-	Command  string `json:"command,omitempty"` // that is unknown
+	Command  string `json:"command,omitempty"` // Command is the name of an unknown Redis command.
 	Count    uint64 `json:"count"`
 }
 

@@ -13,7 +13,7 @@ const (
 	maxGroups = 100
 	// sameMoment is the longest gap between two requests of a group.
 	sameMoment = time.Minute
-	// The size of a remembered request is limited, too.
+	// maxKeyBytes and maxErrorBytes limit the strings that are kept of a request.
 	maxKeyBytes   = 128
 	maxErrorBytes = 512
 	// SlowRequest is the duration from which successful requests are remembered.
@@ -31,23 +31,23 @@ type Request struct {
 	Err       error
 }
 
-// Requests remembers the latest requests. Similar ones that follow each other form
-// a group. It is safe for concurrent use.
+// Requests remembers the latest slow and failed requests. Similar requests that are close in time form
+// a group. Requests is safe for concurrent use.
 type Requests struct {
 	mu     sync.Mutex
-	groups []requestGroup // the one that began last is the last
-	seen   uint64         // requests
+	groups []requestGroup // groups is ordered by the time of the first request.
+	seen   uint64         // seen counts all requests ever added.
 }
 
-// requestGroup contains requests of a tenant with the same outcome. Key and Error
-// are those of the slowest one.
+// requestGroup summarizes requests with the same tenant, operation and outcome. Key and Error
+// come from the slowest request.
 type requestGroup struct {
 	FirstMillis int64   `json:"first"`
 	LastMillis  int64   `json:"last"`
 	Count       int     `json:"count"`
 	Operation   string  `json:"operation"`
 	Tenant      string  `json:"tenant"`
-	Outcome     string  `json:"outcome"` // slow, rejected, client left, or the code of a failure
+	Outcome     string  `json:"outcome"` // Outcome is "slow", "rejected", "client left", or a failure's code.
 	Failed      bool    `json:"failed"`
 	TookMillis  float64 `json:"took_ms"`
 	Key         string  `json:"key"`
@@ -67,7 +67,7 @@ func (q *Request) outcome() (name string, failed bool) {
 	return q.Code, true
 }
 
-// Add remembers a request. It copies all strings.
+// Add remembers a request, and copies the request's strings.
 func (r *Requests) Add(q Request) {
 	outcome, failed := q.outcome()
 	tenant, at, took := cut(q.Tenant, maxKeyBytes), q.At.UnixMilli(), millis(q.Took)
@@ -98,8 +98,7 @@ func (r *Requests) Add(q Request) {
 	}
 }
 
-// since returns the groups, latest first, if there were new requests after the
-// first seen ones, and the total number of requests.
+// since returns the total number of requests, and, if the total differs from seen, all groups, latest first.
 func (r *Requests) since(seen uint64) (all uint64, groups []requestGroup) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

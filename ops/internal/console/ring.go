@@ -8,17 +8,16 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// maxArcs limits the arcs of the picture. For larger rings, it shows the share of each node.
+// maxArcs limits the arcs in the picture of the ring. A larger ring is drawn with one arc per node.
 const maxArcs = 4096
 
-// shownRing is the ring in the format of the page: arcs in order, each from the end
-// of the previous one to its own end, as fractions of the ring.
+// shownRing is the ring as the page draws it. Arc i runs from Ends[i-1] to Ends[i], in fractions of the ring.
 type shownRing struct {
 	Epoch uint64    `json:"epoch"`
 	Nodes []string  `json:"nodes"`
-	Share []float64 `json:"share"` // of each node, of first replicas
+	Share []float64 `json:"share"` // Share is the fraction of tokens for which each node is the first replica.
 	Ends  []float64 `json:"ends"`
-	Owner []int     `json:"owner"` // index in Nodes
+	Owner []int     `json:"owner"` // Owner holds each arc's node, as an index into Nodes.
 }
 
 // draw returns the picture of the ring for a status.
@@ -43,7 +42,7 @@ func draw(s coord.Status) *shownRing {
 	shown.Share = make([]float64, len(shown.Nodes))
 	for i, p := range places {
 		before := places[(i+len(places)-1)%len(places)].token
-		part := float64(p.token-before) / (1 << 64) // wraps around at the first
+		part := float64(p.token-before) / (1 << 64) // The subtraction wraps around for the first token.
 		if len(places) == 1 {
 			part = 1
 		}

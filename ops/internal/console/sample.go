@@ -8,8 +8,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 )
 
-// sample is the state of the process at one moment. Its counts are totals; two
-// samples give rates.
+// sample is the state of the process at one moment. The counts are totals, so two samples give rates.
 type sample struct {
 	at       time.Time
 	facts    facts
@@ -17,14 +16,13 @@ type sample struct {
 	counted  metrics.Snapshot
 	tenants  []metrics.TenantTotals
 	counters coord.Counters
-	ended    *coord.MigrationState // since the sample before; nil: none
+	ended    *coord.MigrationState // ended is the migration that ended since the previous sample, or nil.
 }
 
 // span is the time between two samples.
 type span struct{ from, to *sample }
 
-// rate returns by how much a total has grown per second. A total that became
-// smaller was reset in between, and counts as 0.
+// rate returns the growth of a total per second. A total that shrank was reset in between, and yields 0.
 func (s span) rate(from, to uint64) float64 {
 	seconds := s.to.at.Sub(s.from.at).Seconds()
 	if to <= from || seconds <= 0 {
@@ -33,10 +31,10 @@ func (s span) rate(from, to uint64) float64 {
 	return short(float64(to-from) / seconds)
 }
 
-// latencies describes the requests, or calls, between two samples.
+// latencies summarizes the requests or replica calls between two samples.
 type latencies struct {
 	PerSecond float64 `json:"per_s"`
-	P50       float64 `json:"p50"` // in seconds; 0 if there were no requests
+	P50       float64 `json:"p50"` // The quantiles are in seconds, and 0 without requests.
 	P95       float64 `json:"p95"`
 	P99       float64 `json:"p99"`
 }
@@ -57,9 +55,8 @@ func (s span) latencies(of func(*metrics.Snapshot) []uint64) latencies {
 func reads(s *metrics.Snapshot) []uint64  { return s.Reads.Buckets }
 func writes(s *metrics.Snapshot) []uint64 { return s.Writes.Buckets }
 
-// quantile estimates a quantile from the counts of a histogram. Within a bucket it
-// interpolates. The last bound also stands for all larger values. It returns 0 if
-// the histogram is empty.
+// quantile estimates a quantile from the counts of a histogram, by interpolating within a bucket.
+// The last bound also stands for all larger values. An empty histogram yields 0.
 func quantile(q float64, counts []uint64, bounds []float64) float64 {
 	total := uint64(0)
 	for _, n := range counts {

@@ -8,19 +8,19 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 )
 
-// state is one event of the stream. Rates and latencies are those of the last seconds.
+// state is the data that the page receives every second. Rates and latencies cover the last ten seconds.
 type state struct {
 	AtMillis      int64              `json:"at"`
-	Findings      []finding          `json:"findings"` // the most severe first
+	Findings      []finding          `json:"findings"` // Findings is sorted with the most severe first.
 	NodeID        string             `json:"node_id"`
 	Version       string             `json:"version"`
 	StartedMillis int64              `json:"started_at"`
-	BackupMillis  int64              `json:"backup_at"` // see coord.Counters.LastBackup
+	BackupMillis  int64              `json:"backup_at"` // BackupMillis is when the last verified backup began, or 0.
 	InFlight      int                `json:"in_flight"`
 	ShowsKeys     bool               `json:"shows_keys"`
 	Redis         string             `json:"redis"`
 	HTTP          string             `json:"http"`
-	Stopped       map[string]bool    `json:"stopped,omitempty"` // see Options.Stopped
+	Stopped       map[string]bool    `json:"stopped,omitempty"` // Stopped is the result of Options.Stopped.
 	Stores        []shownStore       `json:"stores"`
 	Nodes         []shownNode        `json:"nodes"`
 	Coordinators  []shownCoordinator `json:"coordinators"`
@@ -32,9 +32,9 @@ type state struct {
 	Repairs       shownRepairs       `json:"repairs"`
 	Transactions  shownTransactions  `json:"transactions"`
 	Rejections    []shownRejection   `json:"rejections"`
-	Points        []point            `json:"points,omitempty"`   // new ones, oldest first
-	Events        []event            `json:"events,omitempty"`   // new ones, oldest first
-	Requests      []requestGroup     `json:"requests,omitempty"` // all, if there are new ones
+	Points        []point            `json:"points,omitempty"`   // Points holds the chart points that the page lacks, oldest first.
+	Events        []event            `json:"events,omitempty"`   // Events holds the events that the page lacks, oldest first.
+	Requests      []requestGroup     `json:"requests,omitempty"` // Requests holds all groups, but only after a change.
 }
 
 type shownCoordinator struct {
@@ -53,24 +53,24 @@ type shownStore struct {
 
 type shownNode struct {
 	ID            string    `json:"id"`
-	Address       string    `json:"address"`          // and its zone
-	State         string    `json:"state"`            // up, down, joining or leaving
-	Reason        string    `json:"reason,omitempty"` // why it is down
-	ClockSeconds  float64   `json:"clock_s"`          // by which its wall clock is ahead
+	Address       string    `json:"address"`          // Address includes the node's zone, if any.
+	State         string    `json:"state"`            // State is "up", "down", "joining" or "leaving".
+	Reason        string    `json:"reason,omitempty"` // Reason says why the node is down.
+	ClockSeconds  float64   `json:"clock_s"`          // ClockSeconds is how far the node's wall clock is ahead.
 	Keys          int64     `json:"keys"`
-	Disk          float64   `json:"disk"` // used share
+	Disk          float64   `json:"disk"` // Disk is the used share of the disk, from 0 to 1.
 	Hints         int64     `json:"hints"`
-	OldestSeconds float64   `json:"oldest_s"`     // age of the oldest hint
-	DirtyRanges   int       `json:"dirty_ranges"` // ranges
+	OldestSeconds float64   `json:"oldest_s"` // OldestSeconds is the age of the oldest hint.
+	DirtyRanges   int       `json:"dirty_ranges"`
 	Calls         latencies `json:"calls"`
 	Errors        float64   `json:"errors"`
 }
 
-// shownTenant is a tenant. Factor is 0 if it is not in the catalogue.
+// shownTenant is a row of the tenant table. Factor is 0 for a tenant that is known only from the metrics.
 type shownTenant struct {
 	ID     string      `json:"id"`
 	Factor int         `json:"replication_factor"`
-	Stored int64       `json:"stored"` // bytes of its keys and values; -1: unknown
+	Stored int64       `json:"stored"` // Stored counts the bytes of keys and values, or is -1 if unknown.
 	Limits shownLimits `json:"limits"`
 	tenantRate
 }
@@ -82,27 +82,27 @@ type tenantRate struct {
 	Rejected float64 `json:"rejected"`
 }
 
-// shownLimits are the limits in force; 0 means that there is none.
+// shownLimits are a tenant's limits in force; 0 means unlimited.
 type shownLimits struct {
-	Operations  int64 `json:"operations"` // per second
-	Bytes       int64 `json:"bytes"`      // per second
+	Operations  int64 `json:"operations"` // Operations is a limit per second.
+	Bytes       int64 `json:"bytes"`      // Bytes is a limit per second.
 	Concurrency int64 `json:"concurrency"`
-	Stored      int64 `json:"stored"` // bytes, in the whole cluster
+	Stored      int64 `json:"stored"` // Stored is the quota in bytes for the whole cluster.
 }
 
 type shownMigration struct {
 	What string  `json:"what"`
-	Keys int64   `json:"keys"` // examined so far
-	Of   int64   `json:"of"`   // estimated
-	Part float64 `json:"part"` // 0 to 1
+	Keys int64   `json:"keys"` // Keys counts the keys examined so far.
+	Of   int64   `json:"of"`   // Of is the estimated total number of keys.
+	Part float64 `json:"part"` // Part is the progress, from 0 to 1.
 }
 
 // shownRepairs are totals since the start.
 type shownRepairs struct {
 	Conflicts uint64 `json:"conflicts"`
 	Repaired  uint64 `json:"repaired"`
-	Delivered uint64 `json:"delivered"` // hints
-	Dropped   uint64 `json:"dropped"`   // hints
+	Delivered uint64 `json:"delivered"` // Delivered counts the hints that were replayed.
+	Dropped   uint64 `json:"dropped"`   // Dropped counts the hints that were given up.
 }
 
 // shownTransactions are totals since the start.
@@ -114,7 +114,7 @@ type shownTransactions struct {
 	Aborts    uint64 `json:"aborts"`
 }
 
-// received is what an open page has received.
+// received counts the points, events and requests that one open page has received.
 type received struct {
 	console        *Console
 	points, events int
@@ -140,7 +140,7 @@ func (c *Console) serveEvents(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// next returns the current state, and what is new since the last one.
+// next returns the current state, with the points, events and requests that the page has not received yet.
 func (s *received) next(now time.Time) state {
 	c := s.console
 	recent := c.watcher.look(now)
@@ -154,7 +154,7 @@ func (s *received) next(now time.Time) state {
 		s.requests, e.Requests = c.options.Requests.since(s.requests)
 		if !e.ShowsKeys {
 			for i := range e.Requests {
-				e.Requests[i].Key, e.Requests[i].Error = "", "" // the error may contain the key
+				e.Requests[i].Key, e.Requests[i].Error = "", "" // The error may contain the key.
 			}
 		}
 	}
@@ -200,7 +200,7 @@ func (s span) node(n *coord.NodeState) shownNode {
 		Hints: n.Backlog.Hints, DirtyRanges: n.Backlog.DirtyRanges,
 	}
 	if n.Port == 0 {
-		shown.Address = n.Host // embedded
+		shown.Address = n.Host // An embedded node has no port.
 	}
 	if n.Zone != "" {
 		shown.Address += ", zone " + n.Zone
@@ -229,7 +229,7 @@ func (s span) node(n *coord.NodeState) shownNode {
 	return shown
 }
 
-// tenants returns the tenants of the catalogue and those that are counted by name.
+// tenants returns the tenants from the metadata store, and any further tenants that the metrics track by name.
 func (s span) tenants(known *catalogue, fallback coord.TenantLimits) []shownTenant {
 	rates := s.tenantRates()
 	var all []shownTenant

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// stream lets serve send server-sent events to a page, until it returns. Send fails when the
+// stream calls serve, which sends server-sent events to a page. The function send fails when the
 // browser has disconnected.
 func (c *Console) stream(w http.ResponseWriter, r *http.Request, serve func(send func(event string, data any) error)) {
 	select {
@@ -19,12 +19,12 @@ func (c *Console) stream(w http.ResponseWriter, r *http.Request, serve func(send
 		return
 	}
 	control := http.NewResponseController(w)
-	// The server's own timeouts are for short requests.
+	// Lift the server's read timeout, which is meant for short requests.
 	if err := control.SetReadDeadline(time.Time{}); err != nil {
 		writeError(w, http.StatusInternalServerError, "this connection does not support streaming: "+err.Error())
 		return
 	}
-	out := &packed{w: w, flush: control.Flush, unpacked: !acceptsGzip(r)}
+	out := &eventWriter{w: w, flush: control.Flush, plain: !acceptsGzip(r)}
 	defer out.close()
 	serve(func(event string, data any) error {
 		text, err := json.Marshal(data)
@@ -38,18 +38,18 @@ func (c *Console) stream(w http.ResponseWriter, r *http.Request, serve func(send
 	})
 }
 
-// packed compresses events. The header of the response is sent with the first one, so that
-// serve can reject before that.
-type packed struct {
-	w        http.ResponseWriter
-	flush    func() error
-	unpacked bool         // the browser does not support compression
-	zip      *gzip.Writer // nil before the first event
+// eventWriter writes events, compressed if the browser accepts gzip. The response header is sent with the
+// first event, so that the handler can still respond with an error until then.
+type eventWriter struct {
+	w     http.ResponseWriter
+	flush func() error
+	plain bool         // plain is set if the browser does not accept gzip.
+	zip   *gzip.Writer // zip is nil before the first event.
 }
 
-func (p *packed) send(event []byte) error {
+func (p *eventWriter) send(event []byte) error {
 	p.w.Header().Set("Content-Type", "text/event-stream")
-	if p.unpacked {
+	if p.plain {
 		_, err := p.w.Write(event)
 		return errors.Join(err, p.flush())
 	}
@@ -61,8 +61,8 @@ func (p *packed) send(event []byte) error {
 	return errors.Join(err, p.zip.Flush(), p.flush())
 }
 
-func (p *packed) close() {
+func (p *eventWriter) close() {
 	if p.zip != nil {
-		_ = p.zip.Close() // it fails only if the browser is gone
+		_ = p.zip.Close() // Close fails only if the browser is gone.
 	}
 }

@@ -2,7 +2,7 @@ package console
 
 import "strconv"
 
-// choose returns one if n is 1, otherwise many.
+// choose returns the singular form for n == 1, and otherwise the plural form.
 func choose[N int | int64](n N, one, many string) string {
 	if n == 1 {
 		return one
@@ -23,7 +23,7 @@ func count[N int | int64](n N, one, many string) string {
 func short(v float64) float64 {
 	rounded, err := strconv.ParseFloat(strconv.FormatFloat(v, 'g', 4, 64), 64)
 	if err != nil {
-		return v // not a number, or infinite
+		return v // The value is NaN or infinite.
 	}
 	return rounded
 }

@@ -13,10 +13,10 @@ import (
 // traceResponse describes a traced read.
 type traceResponse struct {
 	Found      bool       `json:"found"`
-	Error      string     `json:"error,omitempty"` // why the read failed; an absent key is no failure
+	Error      string     `json:"error,omitempty"` // Error says why the read failed. An absent key is no failure.
 	TookMillis float64    `json:"took_ms"`
-	EndMicros  int64      `json:"end_us"`  // of the last step, which may be after the response
-	Version    string     `json:"version"` // the version found, or ""
+	EndMicros  int64      `json:"end_us"`  // EndMicros is the time of the last step, which may follow the response.
+	Version    string     `json:"version"` // Version is empty if no version was found.
 	Rows       []traceRow `json:"rows"`
 	LeftOut    int32      `json:"left_out"`
 }
@@ -35,7 +35,7 @@ type traceRow struct {
 
 // serveTrace reads a key like a client and returns the steps of the read.
 func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Engine) {
-	q, ok := c.question(w, r, false)
+	q, ok := c.readKeyRequest(w, r, false)
 	if !ok {
 		return
 	}

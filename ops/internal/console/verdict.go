@@ -16,20 +16,18 @@ import (
 )
 
 const (
-	// clockApart is how far a clock may be from the others without being reported.
+	// clockApart is the clock offset from which a storage node is reported.
 	clockApart = 2 * time.Second
-	// clockRejected is how far the clock of a storage node may be behind before it
-	// rejects new versions.
+	// clockRejected is how far a storage node's clock may be behind before the node rejects new versions.
 	clockRejected = coord.DefaultMaxClockOffset
-	// diskFilling is the used part of a disk from which it is reported. The alert
+	// diskFilling is the used share of a disk above which the console warns. The alert
 	// StorageDiskFilling uses the same limit.
 	diskFilling = 0.85
 	// usualFactor is the replication factor that is assumed while no tenant is known.
 	usualFactor = 3
 )
 
-// severity is the colour of a finding: green, amber or red. Red means that ordinary
-// requests fail.
+// severity is the colour of a finding: green, amber or red. Red means that ordinary requests fail.
 type severity int
 
 const (
@@ -41,32 +39,32 @@ const (
 // finding is one thing that an operator should know, in plain sentences.
 type finding struct {
 	Severity severity `json:"severity"`
-	What     string   `json:"what"`  // is wrong
-	Means    string   `json:"means"` // for reads and writes
-	Do       string   `json:"do"`    // to end it; empty: nothing. Commands are between backquotes
+	What     string   `json:"what"`  // What says what is wrong.
+	Means    string   `json:"means"` // Means states the consequence for reads and writes.
+	Do       string   `json:"do"`    // Do is the remedy, if any. Commands are between backquotes.
 }
 
-// facts are what the verdict depends on.
+// facts are the inputs from which verdict derives the findings.
 type facts struct {
 	Ready        bool
-	Reason       string // why it is not ready
+	Reason       string // Reason says why the process is not ready.
 	Dependencies []health.Dependency
-	Stores       map[string]string // the product behind a dependency, such as Redis
+	Stores       map[string]string // Stores names the product behind each dependency, such as Redis.
 	Insecure     bool
-	Running      bool // the engine has started, so the fields below are known
+	Running      bool // Running is set once the engine has started. Only then is Status valid.
 	Status       coord.Status
-	Migration    *coord.MigrationState // in progress; nil: none
-	Factors      []int                 // replication factors of the tenants; empty: not known
-	Failed       uint64                // requests that failed in the last seconds
-	HidesErrors  bool                  // the page does not show why
+	Migration    *coord.MigrationState // Migration is the topology change in progress, or nil.
+	Factors      []int                 // Factors lists the tenants' replication factors, and is empty if unknown.
+	Failed       uint64                // Failed counts the requests that failed in the last ten seconds.
+	HidesErrors  bool                  // HidesErrors is set if the page may not show the errors of requests.
 }
 
-// verdict returns the findings, the most severe first. There is always one.
+// verdict returns the findings, the most severe first. A healthy cluster has the single finding "All is well."
 func verdict(f facts) []finding {
 	var all []finding
 	add := func(s severity, what, means, do string) { all = append(all, finding{s, what, means, do}) }
 	check := func(d health.Dependency) string {
-		// Backquotes would mark a command.
+		// The page would show text between backquotes as a command.
 		return fmt.Sprintf("Check %s: %s", cmp.Or(f.Stores[d.Name], "it"), strings.ReplaceAll(d.Error, "`", "'"))
 	}
 	down := f.down()
@@ -136,8 +134,7 @@ func (f *facts) store(d health.Dependency) string {
 	return "the " + d.Name + " store"
 }
 
-// judgeNodes reports nodes that are down or have no vote, full disks and the
-// topology change in progress.
+// judgeNodes reports nodes that are down or cannot count in a quorum, full disks, and a running topology change.
 func (f *facts) judgeNodes(add func(s severity, what, means, do string)) {
 	nodes := f.Status.Nodes
 	if len(nodes) == 0 {
@@ -169,7 +166,7 @@ func (f *facts) judgeNodes(add func(s severity, what, means, do string)) {
 	}
 	m := f.Migration
 	if m != nil && m.Kind == coord.MigrationReplace && !m.Partial {
-		missing[m.Node] = true // it has no vote until it is rebuilt
+		missing[m.Node] = true // A node does not count in a quorum until rebuilt.
 	}
 	how, means := f.reach(missing)
 	if len(dead) > 0 {
@@ -205,7 +202,7 @@ func (f *facts) lostZones() string {
 		n := &f.Status.Nodes[i]
 		up[n.PlacedZone] = up[n.PlacedZone] || n.Unavailable == nil
 	}
-	delete(up, "") // nodes without a zone
+	delete(up, "") // Nodes without a zone do not form a zone.
 	maps.DeleteFunc(up, func(_ string, up bool) bool { return up })
 	if len(up) == 0 {
 		return ""
@@ -260,8 +257,8 @@ func (f *facts) reach(missing map[string]bool) (severity, string) {
 }
 
 // unreachable returns the share of the keys with a replication factor that have no
-// quorum without the missing nodes. During a topology change, a key needs one among
-// its old replicas and one among the new ones.
+// quorum without the missing nodes. During a topology change, a key needs a quorum of the old replicas
+// and a quorum of the new replicas.
 func unreachable(s coord.Status, m *coord.MigrationState, factor int, missing map[string]bool) (lost float64) {
 	t := coord.Topology{Epoch: s.Epoch}
 	for i := range s.Nodes {

@@ -18,39 +18,38 @@ const (
 	// step is the time between two points of the charts, which cover an hour.
 	step      = 5 * time.Second
 	maxPoints = int(time.Hour / step)
-	// catalogueInterval is the time between two readings of what the metadata store
-	// knows, and catalogueTimeout limits one.
+	// catalogueInterval is the time between two readings of the metadata store. catalogueTimeout limits each reading.
 	catalogueInterval = 5 * time.Second
 	catalogueTimeout  = 2 * time.Second
 	// maxTenants limits the listed tenants.
 	maxTenants = 100
 )
 
-// watcher samples the state of the process, also while no page is open. So a page
-// that is opened after a failure shows how it began.
+// watcher samples the state of the process, even while no page is open. So a page
+// that is opened after a failure shows how the failure began.
 type watcher struct {
 	options *Options
-	engine  func() *Engine // nil before Attach
+	engine  func() *Engine // engine returns nil before Attach.
 
 	mu      sync.Mutex
-	samples []*sample // of the window, oldest first
+	samples []*sample // samples covers the last window, oldest first.
 	points  recent[point]
 	events  recent[event]
-	drawn   *sample // the end of the latest point
+	drawn   *sample // drawn is the sample at which the latest chart point ends.
 
 	catalogued sync.Mutex
 	catalogue  catalogue
 }
 
-// catalogue is what the metadata store knew when it responded last.
+// catalogue holds the tenants and coordinators from the last successful reading of the metadata store.
 type catalogue struct {
-	tenants      []coord.Tenant // the first ones
-	stored       []int64        // bytes of each of them; nil if too few storage nodes respond
+	tenants      []coord.Tenant // tenants holds the first maxTenants tenants.
+	stored       []int64        // stored[i] is the bytes of tenants[i]. The slice is nil if too few nodes respond.
 	coordinators []coord.RunningCoordinator
 }
 
-// point is a point of the charts: Unix seconds, reads, writes and failures per second,
-// and in seconds p50 and p99 of reads and of writes, or 0 if there were none.
+// point is a point of the charts. The elements are Unix seconds; reads, writes and failures per second;
+// and p50 and p99 of reads and then of writes, in seconds (0 without requests).
 type point [8]float64
 
 // run samples until closed is closed.
@@ -67,8 +66,8 @@ func (w *watcher) run(closed <-chan struct{}) {
 	}
 }
 
-// readCatalogue reads the catalogue regularly until closed is closed. A store that
-// does not respond delays only this.
+// readCatalogue refreshes the catalogue until closed is closed. The loop has a separate goroutine, so that a
+// silent metadata store does not delay the samples.
 func (w *watcher) readCatalogue(closed <-chan struct{}) {
 	for {
 		if engine := w.engine(); engine != nil {
@@ -102,8 +101,7 @@ func (w *watcher) known() catalogue {
 	return w.catalogue
 }
 
-// look returns the time since the oldest sample of the window. It takes a new sample
-// unless the latest one is recent.
+// look returns the span from the oldest to the newest sample of the window, after taking a new sample if one is due.
 func (w *watcher) look(now time.Time) span {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -114,7 +112,7 @@ func (w *watcher) look(now time.Time) span {
 	return span{w.samples[0], w.samples[len(w.samples)-1]}
 }
 
-// add adds a sample, and the events and the point of the charts that follow from it.
+// add stores a sample, and derives the events, the findings and the chart point.
 func (w *watcher) add(s *sample) {
 	var before *sample
 	if len(w.samples) > 0 {
@@ -142,7 +140,7 @@ func (s span) point() point {
 	return point{float64(s.to.at.Unix()), r.PerSecond, w.PerSecond, s.rate(s.from.counted.Failed, s.to.counted.Failed), r.P50, r.P99, w.P50, w.P99}
 }
 
-// take takes a sample. It takes a second if a dependency does not respond.
+// take samples the process. The call blocks for a second if a dependency does not respond.
 func (w *watcher) take(engine *Engine, now time.Time) *sample {
 	o := w.options
 	s := &sample{at: now, counted: o.Metrics.Snapshot(), tenants: o.Metrics.Tenants()}
@@ -168,7 +166,7 @@ func (w *watcher) take(engine *Engine, now time.Time) *sample {
 	return s
 }
 
-// outcome returns the migration that was in progress, if it has ended.
+// outcome returns the final state of the migration before, or nil unless that migration has just ended.
 func outcome(engine *Engine, before, after *coord.MigrationState) *coord.MigrationState {
 	if before == nil || after != nil && after.ID == before.ID {
 		return nil
@@ -177,7 +175,7 @@ func outcome(engine *Engine, before, after *coord.MigrationState) *coord.Migrati
 	defer cancel()
 	m, err := engine.Migrations.Migration(ctx, before.ID)
 	if err != nil {
-		return before // the metadata store does not respond
+		return before // The metadata store does not respond, so report the last known state.
 	}
 	return &m
 }
@@ -196,8 +194,7 @@ func (s span) tenantRates() map[string]tenantRate {
 	return rates
 }
 
-// since returns the points and events that are new to a page, and how many there
-// were in total.
+// since returns the points and events that are new to a page, each followed by the total count so far.
 func (w *watcher) since(points, events int) ([]point, int, []event, int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -1,6 +1,6 @@
-// Package meter counts the memory that the streams of a gRPC connection hold, which gRPC limits
-// only for each stream. It follows the headers of the HTTP/2 frames (RFC 9113) in both directions.
-// A stream holds what has arrived and is not decoded yet, and what is encoded and not written yet.
+// Package meter limits the memory of all streams of a gRPC connection together; gRPC limits only each stream.
+// The package parses the HTTP/2 frame headers (RFC 9113) in both directions. A stream is charged for the bytes
+// that have arrived and are not decoded yet, and for the bytes that are encoded and not written yet.
 package meter
 
 import (
@@ -12,34 +12,34 @@ import (
 )
 
 const (
-	// allowance is how many bytes a connection may hold without a Memory, and beside it.
+	// allowance is how many bytes a connection may hold without being charged to a Memory.
 	allowance = 64 << 10
-	// streamBytes is what an open stream is counted with, for its state and its goroutine.
+	// streamBytes is the fixed charge for an open stream's state and goroutine.
 	streamBytes = 12 << 10
-	// endTimeout is how long a stream may take to end after it was rejected. Nothing is read
-	// meanwhile, and afterwards the connection is closed.
+	// endTimeout is how long a rejected stream may take to end. The connection is not read
+	// meanwhile, and is closed if the time runs out.
 	endTimeout = 5 * time.Second
 )
 
-// Memory is the memory that a connection shares with others.
+// Memory is a memory budget that several connections share.
 type Memory interface {
 	MayGrow(held, more int) bool
 	Hold(bytes int)
 }
 
-// Conn is the server's side of a connection, without TLS. It buffers what it reads. Read returns
+// Conn is the server's side of a connection, after TLS decryption. Reads are buffered. Read returns
 // no more than the rest of one frame, so that Open knows which frame the server is handling.
 type Conn struct {
 	net.Conn
 	in     *bufio.Reader
-	unread int // bytes of the current frame
+	unread int // unread is how many bytes of the current frame Read has not returned yet.
 	out    scanner
 
 	mu      sync.Mutex
-	memory  Memory // nil: there is only the allowance
+	memory  Memory // While memory is nil, the connection may hold only the allowance.
 	streams map[uint32]*Stream
-	newest  uint32 // the id of the last stream that the client has opened
-	bytes   int    // of all streams
+	newest  uint32 // newest is the id of the last stream that the client has opened.
+	bytes   int    // bytes is the total charge of all streams.
 	closed  bool
 }
 
@@ -48,7 +48,7 @@ func New(conn net.Conn, buffer int) *Conn {
 	return &Conn{Conn: conn, in: bufio.NewReaderSize(conn, buffer), unread: prefaceBytes, streams: map[uint32]*Stream{}}
 }
 
-// Use sets the memory for everything beyond the allowance. It is called at most once.
+// Use charges everything beyond the allowance to m. Use must be called at most once.
 func (c *Conn) Use(m Memory) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,7 +56,7 @@ func (c *Conn) Use(m Memory) {
 	m.Hold(max(c.bytes-allowance, 0))
 }
 
-// Open begins to count the stream whose headers were just read. It returns nil if there is no room.
+// Open begins to count the stream whose headers were just read, or returns nil if memory is exhausted.
 func (c *Conn) Open() *Stream {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -92,7 +92,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// receive counts a frame of the client. If there is no room for it, receive rejects its stream, and
+// receive counts a frame from the client. If the frame exceeds the memory limit, receive rejects the stream, and
 // returns a channel that is closed when the stream has ended.
 func (c *Conn) receive(f frame) (ended <-chan struct{}) {
 	c.mu.Lock()
@@ -105,7 +105,7 @@ func (c *Conn) receive(f frame) (ended <-chan struct{}) {
 	case f.kind == resetFrame:
 		s.end()
 	case f.kind == dataFrame:
-		// The handler may already rely on getting the last frame of a stream.
+		// The final frame is never rejected, because a handler that has seen Complete no longer expects a rejection.
 		last := f.last && !s.complete
 		if !last && !c.mayGrow(s.received, f.length) {
 			return s.reject()
@@ -124,7 +124,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// sent counts a frame of the server.
+// sent updates a stream's charge after the server has written a frame.
 func (c *Conn) sent(f frame) {
 	switch s := c.streams[f.stream]; {
 	case s == nil:
@@ -135,7 +135,7 @@ func (c *Conn) sent(f frame) {
 	}
 }
 
-// Close closes the connection and frees its memory.
+// Close closes the connection and releases the charges of all streams.
 func (c *Conn) Close() error {
 	c.mu.Lock()
 	c.closed = true

@@ -3,22 +3,22 @@ package meter
 import "encoding/binary"
 
 const (
-	prefaceBytes = 24 // that a client sends before its first frame
-	headerBytes  = 9  // of a frame
+	prefaceBytes = 24 // A client sends a preface of this size before the first frame.
+	headerBytes  = 9  // Each frame begins with a header of this size.
 )
 
-// Types of frames.
+// The following HTTP/2 frame types affect the memory of a stream.
 const (
 	dataFrame    = 0
 	headersFrame = 1
 	resetFrame   = 3
 )
 
-// frame is the header of a frame.
+// frame is the parsed header of an HTTP/2 frame.
 type frame struct {
-	length int // of the payload
+	length int // length is the size of the payload.
 	kind   byte
-	last   bool // END_STREAM, for data and headers
+	last   bool // last is the flag END_STREAM of a DATA or HEADERS frame.
 	stream uint32
 }
 
@@ -29,11 +29,11 @@ func parseFrame(header []byte) frame {
 	}
 }
 
-// scanner finds frames in bytes that are split anywhere.
+// scanner finds frame headers in a byte stream that arrives in arbitrary pieces.
 type scanner struct {
 	header  [headerBytes]byte
-	filled  int // bytes of header
-	payload int // bytes to skip
+	filled  int // filled counts the bytes collected in header.
+	payload int // payload counts the bytes to skip before the next header.
 }
 
 // scan calls found for each frame whose header ends in p.

@@ -1,26 +1,26 @@
 package meter
 
-// Stream is the memory of one RPC. It is safe for concurrent use.
+// Stream counts the memory of one RPC, and is safe for concurrent use.
 type Stream struct {
 	conn *Conn
 	id   uint32
 
-	// The connection's lock protects these.
-	received int  // bytes that are not decoded yet
-	unsent   int  // negative for a moment if bytes are written before Encoded is called
-	complete bool // the client has sent everything
+	// conn.mu guards the following fields.
+	received int  // received counts the bytes that have arrived and are not decoded yet.
+	unsent   int  // unsent counts encoded bytes, and is briefly negative if a write precedes Encoded.
+	complete bool // complete is set once the client has sent everything.
 	notify   func()
-	ended    chan struct{} // nil unless it was rejected
+	ended    chan struct{} // ended is nil until the stream is rejected, and is closed when the stream ends.
 }
 
-// Decoded counts out a message that was received, with its size on the wire.
+// Decoded releases the charge for a received message, given the size on the wire.
 func (s *Stream) Decoded(bytes int) {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	s.count(-bytes, 0)
 }
 
-// Encoded counts a message until it is written, with its size on the wire.
+// Encoded charges for an outgoing message until the message is written, given the size on the wire.
 func (s *Stream) Encoded(bytes int) {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -41,8 +41,8 @@ func (s *Stream) Complete() bool {
 	return s.complete
 }
 
-// OnRejection calls notify at most once, as soon as there is no room for what the client sends.
-// The handler must then end the stream. Notify must not block or use the Stream.
+// OnRejection calls notify at most once, as soon as the client's data exceeds the memory limit.
+// The handler must then end the stream. The function notify must not block or use the Stream.
 func (s *Stream) OnRejection(notify func()) {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
@@ -67,7 +67,7 @@ func (s *Stream) bytes() int { return streamBytes + max(s.received, 0) + max(s.u
 
 func (s *Stream) count(received, unsent int) {
 	if s.conn.streams[s.id] != s {
-		return // it has ended
+		return // The stream has ended, and holds nothing.
 	}
 	before := s.bytes()
 	s.received += received
