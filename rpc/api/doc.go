@@ -1,4 +1,4 @@
-// Package api is the coordinator's gRPC API. It translates between messages and
+// Package api is the coordinator's gRPC API. The package translates between messages and
 // the requests of package entry, which checks, admits and reports each request.
 //
 // An RPC with one response goes through unary.go, and an RPC with a stream of responses

@@ -23,7 +23,7 @@ type Key struct {
 	File      string
 }
 
-// Limits of keys and their files.
+// The following constants limit key files and reject weak keys.
 const (
 	maxFileBytes   = 1 << 20
 	maxKeys        = 100

@@ -132,7 +132,7 @@ type WriteRequest struct {
 	// ExpiresAt is when the value expires, with millisecond precision, instead of TTL. TTL
 	// is at most 10 years, and ExpiresAt is not limited before the year 2262.
 	ExpiresAt time.Time
-	// At most one of these conditions may be set. If the key does not meet it, the
+	// At most one of these conditions may be set. If the condition is not met, the
 	// write fails with ErrConditionNotMet, and Error.Current is the current value.
 	IfAbsent  bool
 	IfPresent bool

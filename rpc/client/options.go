@@ -36,7 +36,7 @@ type Options struct {
 	// Everybody on the way can then read and use the token.
 	PlaintextToken bool
 	// OnPlaintextToken is called once by Dial if PlaintextToken was needed, for example
-	// to print a warning. It may be nil.
+	// to print a warning. The function may be nil.
 	OnPlaintextToken func()
 
 	// CA is a PEM file with the authorities that may sign the certificates of coordinators. Cert and Key are

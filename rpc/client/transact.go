@@ -62,7 +62,7 @@ type Tx struct {
 	failure *Error // failure is the error of a failed read.
 }
 
-// Get returns the value of a key, including the transaction's own changes. It fails with
+// Get returns the value of a key, including the transaction's own changes. Get fails with
 // ErrKeyNotFound if the key is absent. Any other error also ends the transaction.
 func (tx *Tx) Get(key string) ([]byte, error) {
 	value, known := tx.values[key]

@@ -21,7 +21,7 @@ import (
 // Options select the contents of a backup.
 type Options struct {
 	Tenant string // Tenant limits the backup to one tenant. An empty Tenant selects all tenants.
-	Since  string // Since is the path of the previous backup, "-" for Stdin, or empty for a full backup.
+	Since  string // The path of the previous backup, or "-" for Stdin, makes the backup incremental.
 	Stdin  io.Reader
 	// AcceptDataLoss reads from whichever replicas respond. Since must be empty.
 	AcceptDataLoss bool
@@ -34,7 +34,7 @@ type Result struct {
 	Versions    int64  `json:"versions"`
 	Bytes       int64  `json:"bytes"`
 	Incremental bool   `json:"incremental"`
-	Since       int64  `json:"-"`                 // Since is when the previous backup began, in Unix seconds.
+	Since       int64  `json:"-"`                 // The previous backup began at this time, in Unix seconds.
 	Removed     int    `json:"removed,omitempty"` // Removed counts the expired backups deleted from the store.
 
 	DataLoss     bool                `json:"data_loss,omitempty"` // DataLoss is set if the data was read without a quorum.
@@ -75,7 +75,7 @@ type backupJob struct {
 	missing   remote.MissingNodes
 	previous  *backupFile // previous is nil for a full backup.
 	contents  *Contents
-	at        atomic.Int64 // at is the number of the current tenant, starting at 1.
+	at        atomic.Int64 // The job is at the tenant with this number, starting at 1.
 }
 
 func (b *backupJob) String() string {

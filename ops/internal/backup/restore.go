@@ -33,7 +33,7 @@ type RestoreOptions struct {
 
 	IdentityFile string // IdentityFile holds the secret age keys for encrypted backups.
 	// At and Cluster choose among the backups in a directory or bucket (see IsLocation).
-	At      time.Time     // At selects the last backup that ended by that time. Zero selects the newest backup.
+	At      time.Time     // The last backup that ended by this time is chosen; zero chooses the newest.
 	Cluster string        // Cluster selects by cluster id. An empty Cluster accepts any cluster.
 	Timeout time.Duration // Timeout limits silence in S3 requests; see OpenStore.
 

@@ -43,7 +43,7 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 		return err
 	}
 	err = r.conn.Retry(ctx, get)
-	if r.opts.AsNew && err == nil { // -as-new undoes changes of keys, and leaves the tenant's settings alone.
+	if r.opts.AsNew && err == nil { // The flag -as-new undoes changes of keys, and leaves the tenant's settings alone.
 		r.restored++
 		return made, nil
 	}

@@ -10,7 +10,7 @@ import (
 // Progress describes an incomplete file.
 type Progress struct {
 	Contents *Contents // Contents is nil if the file has no Contents block.
-	// Done is the number of complete tenants. Begun is the incomplete tenant after these, or nil. Token says
+	// Done is the number of complete tenants. Begun is the following incomplete tenant, or nil. Token says
 	// where the export of Begun continues, unless Read reports that the file has all versions of Begun.
 	Done  int
 	Begun *Tenant

@@ -15,7 +15,7 @@ const maxMembers = 1 << 16
 // expiringFields labels skipped hashes with per-field expiry. The imported fields would never expire.
 const expiringFields = "hash with expiring fields"
 
-// kindName returns a type as the report of an import names it.
+// kindName returns the name of a value type in the report of an import.
 func kindName(t coord.ValueType) string {
 	if t == coord.TypeSortedSet {
 		return "sorted set"

@@ -43,7 +43,7 @@ func ReadRedis(ctx context.Context, source RedisSource, to RedisSink) error {
 	if err != nil {
 		return err
 	}
-	driver.SetLogger(&logging.VoidLogger{}) // The driver also returns the errors that it logs.
+	driver.SetLogger(&logging.VoidLogger{}) // Every error in the driver's log is also returned.
 	r := newRedisServer(*options, to)
 	r.only = source.onlyDatabase(options.DB)
 	defer r.client.Close()
@@ -166,7 +166,7 @@ func newRedisServer(options driver.Options, to RedisSink) *redisServer {
 type redisState struct {
 	unknown bool
 	cluster bool
-	behind  error  // behind says why a replica may lack data.
+	behind  error  // A non-nil error says why a replica may lack data.
 	history string // history is a replica's replication id, which changes when the data is replaced.
 }
 

@@ -165,7 +165,7 @@ func (a *authority) issue(certFile, keyFile, name string, hosts []string, usage 
 	return errors.Join(writeNew(certFile, "CERTIFICATE", der, 0o644), writeNew(keyFile, "PRIVATE KEY", private, 0o600))
 }
 
-// serial returns a positive certificate serial number of 127 random bits.
+// serial returns a positive certificate serial number of 127 random bits, which all implementations accept.
 func serial() *big.Int {
 	var b [16]byte
 	rand.Read(b[:])

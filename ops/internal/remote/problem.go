@@ -22,7 +22,7 @@ import (
 type Problem struct {
 	Message string `json:"error"`   // Message is one line, and may include advice.
 	Reason  string `json:"reason"`  // Reason is the API's error reason, or empty for a local error.
-	Outcome string `json:"outcome"` // Outcome is not_applied or in_doubt for a write, and otherwise empty.
+	Outcome string `json:"outcome"` // Outcome is not_applied or in_doubt, or empty if irrelevant.
 }
 
 // Describe converts an error into a Problem, and adds advice for connection failures.

@@ -47,7 +47,7 @@ func supervise(command *exec.Cmd, lease Lease, grace time.Duration, signals chan
 	defer func() { g.terminal.reclaim(g.id) }() // Even a command that fails to start may have taken the terminal.
 
 	signal.Notify(signals, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2, unix.SIGWINCH, unix.SIGTSTP, unix.SIGCONT)
-	if !signal.Ignored(unix.SIGHUP) { // Under nohup, SIGHUP stays ignored, so that the job ignores SIGHUP too.
+	if !signal.Ignored(unix.SIGHUP) { // SIGHUP stays ignored under nohup, so that the job ignores SIGHUP too.
 		signal.Notify(signals, unix.SIGHUP)
 	}
 	children := make(chan os.Signal, 1)
@@ -164,7 +164,7 @@ func (g *group) stopped(by syscall.Signal) {
 		g.resume()
 	case underJobControl():
 		g.suspend()
-	case by == unix.SIGTSTP: // Without a shell, Ctrl-Z is ignored, as the kernel would do.
+	case by == unix.SIGTSTP: // Ctrl-Z is ignored if there is no shell, as the kernel would do.
 		g.resume()
 	}
 }

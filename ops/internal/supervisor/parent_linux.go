@@ -10,5 +10,5 @@ import (
 // job's orphans: a zombie keeps a process group alive, and a container's first process may never reap zombies.
 func bindToParent(a *syscall.SysProcAttr) {
 	a.Pdeathsig = syscall.SIGTERM
-	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // If a sandbox forbids the call, init has to reap the orphans.
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // Init reaps the orphans if a sandbox forbids the call.
 }

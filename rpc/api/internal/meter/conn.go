@@ -36,7 +36,7 @@ type Conn struct {
 	out    scanner
 
 	mu      sync.Mutex
-	memory  Memory // While memory is nil, the connection may hold only the allowance.
+	memory  Memory // A nil memory limits the connection to the allowance.
 	streams map[uint32]*Stream
 	newest  uint32 // newest is the id of the last stream that the client has opened.
 	bytes   int    // bytes is the total charge of all streams.
