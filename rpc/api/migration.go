@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -38,10 +39,6 @@ func (s *service) CancelMigration(ctx context.Context, req *coordinatorpb.Cancel
 }
 
 func migrationMessage(m *coord.MigrationState) *coordinatorpb.GetMigrationStatusResponse {
-	text := m.Error
-	if text == "" {
-		text = m.Waiting
-	}
 	return &coordinatorpb.GetMigrationStatusResponse{
 		Success:     true,
 		MigrationId: m.ID,
@@ -55,7 +52,7 @@ func migrationMessage(m *coord.MigrationState) *coordinatorpb.GetMigrationStatus
 		},
 		StartedAt:           unixOrZero(m.StartedAt),
 		EstimatedCompletion: unixOrZero(m.Ends),
-		ErrorMessage:        text,
+		ErrorMessage:        cmp.Or(m.Error, m.Waiting),
 		TenantId:            m.Tenant,
 		CreatedAt:           unixOrZero(m.CreatedAt),
 		EndedAt:             unixOrZero(m.EndedAt),

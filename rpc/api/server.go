@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,25 +70,13 @@ type Options struct {
 }
 
 func (o Options) withDefaults() (Options, error) {
-	for _, d := range []struct {
-		field *int
-		value int
-	}{
-		{&o.MaxConnections, entry.DefaultMaxConnections}, {&o.MaxConcurrentStreams, 1024}, {&o.MaxPipelineOperations, 4096}, {&o.MaxPipelineBytes, 32 << 20},
-	} {
-		if *d.field == 0 {
-			*d.field = d.value
-		}
-	}
-	if o.MaxConnectionAge == 0 {
-		o.MaxConnectionAge = time.Hour
-	}
-	if o.MaxConnectionIdle == 0 {
-		o.MaxConnectionIdle = 15 * time.Minute
-	}
-	if o.MaxPipelineAge == 0 {
-		o.MaxPipelineAge = o.MaxConnectionAge / 4
-	}
+	o.MaxConnections = cmp.Or(o.MaxConnections, entry.DefaultMaxConnections)
+	o.MaxConcurrentStreams = cmp.Or(o.MaxConcurrentStreams, 1024)
+	o.MaxPipelineOperations = cmp.Or(o.MaxPipelineOperations, 4096)
+	o.MaxPipelineBytes = cmp.Or(o.MaxPipelineBytes, 32<<20)
+	o.MaxConnectionAge = cmp.Or(o.MaxConnectionAge, time.Hour)
+	o.MaxConnectionIdle = cmp.Or(o.MaxConnectionIdle, 15*time.Minute)
+	o.MaxPipelineAge = cmp.Or(o.MaxPipelineAge, o.MaxConnectionAge/4)
 	var faults []error
 	if o.Gate == nil {
 		faults = append(faults, errors.New("no gate"))

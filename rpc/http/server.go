@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,12 +83,8 @@ func New(opts Options) (*Server, error) {
 	if opts.Gate == nil || opts.MaxConnections < 0 || opts.EventTimeout < 0 {
 		return nil, errors.New("options for HTTP: no gate, or a negative limit")
 	}
-	if opts.MaxConnections == 0 {
-		opts.MaxConnections = entry.DefaultMaxConnections
-	}
-	if opts.EventTimeout == 0 {
-		opts.EventTimeout = time.Minute
-	}
+	opts.MaxConnections = cmp.Or(opts.MaxConnections, entry.DefaultMaxConnections)
+	opts.EventTimeout = cmp.Or(opts.EventTimeout, time.Minute)
 	mux := newRouter()
 	config := huma.DefaultConfig("PairDB", opts.Version)
 	config.DocsPath, config.SchemasPath, config.CreateHooks = "", "", nil
