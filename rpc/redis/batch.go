@@ -66,20 +66,18 @@ func (r *round) add(s runningStep, otherKeys []string) {
 	if n := len(r.steps); n > 0 {
 		r.reserve(r.steps[n-1].Key)
 	}
-	if len(otherKeys) > 0 {
-		r.reserve(otherKeys...)
+	for _, key := range otherKeys {
+		r.reserve(key)
 	}
 	r.steps = append(r.steps, s)
 	r.left.Add(1)
 }
 
-func (r *round) reserve(keys ...string) {
+func (r *round) reserve(key string) {
 	if r.keys == nil {
 		r.keys = map[string]struct{}{}
 	}
-	for _, key := range keys {
-		r.keys[key] = struct{}{}
-	}
+	r.keys[key] = struct{}{}
 }
 
 // advance runs rounds until the first job is done, and returns the number of leading jobs that are done.

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -67,18 +68,15 @@ func (c *connection) namesOtherTenant(cmd *command.Command, args [][]byte) bool 
 
 // authenticate selects the tenant that the user name stands for. The password is a token.
 func (c *connection) authenticate(user, password string) (rejection string) {
-	caller, err := c.server.opts.Gate.Authenticate(entry.Token{Text: password, Want: noToken.Want})
-	if err != nil {
-		c.fail(err, true)
-		return "WRONGPASS " + err.Error()
-	}
 	tenant := user
-	if user == "" || user == defaultTenant {
-		if tenant = caller.OnlyTenant(); tenant == "" {
-			tenant = defaultTenant
+	caller, err := c.server.opts.Gate.Authenticate(entry.Token{Text: password, Want: noToken.Want})
+	if err == nil {
+		if user == "" || user == defaultTenant {
+			tenant = cmp.Or(caller.OnlyTenant(), defaultTenant)
 		}
+		err = c.server.opts.Gate.SignIn(c.ctx, caller, tenant)
 	}
-	if err := c.server.opts.Gate.SignIn(c.ctx, caller, tenant); err != nil {
+	if err != nil {
 		c.fail(err, true)
 		return "WRONGPASS " + err.Error()
 	}
@@ -93,16 +91,18 @@ func (c *connection) authenticate(user, password string) (rejection string) {
 var noToken = entry.Token{Want: "AUTH with a token as the password"}
 
 func parseHello(c *connection, args [][]byte) command.Task {
-	resp3, name, user, password, auth := c.resp3, c.name, "", "", false
+	version, name, user, password, auth := int64(2), c.name, "", "", false
+	if c.resp3 {
+		version = 3
+	}
 	if len(args) > 1 {
-		version, valid := entry.ParseNumber(args[1])
-		if !valid {
+		var valid bool
+		if version, valid = entry.ParseNumber(args[1]); !valid {
 			return command.BadArguments("ERR Protocol version is not an integer or out of range")
 		}
 		if version != 2 && version != 3 {
 			return command.BadArguments("NOPROTO unsupported protocol version")
 		}
-		resp3 = version == 3
 	}
 	for i := 2; i < len(args); i++ {
 		switch option := strings.ToUpper(string(args[i])); {
@@ -127,11 +127,7 @@ func parseHello(c *connection, args [][]byte) command.Task {
 		c.count(rejections.Unauthenticated)
 		return command.Replied(resp.Error("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time"))
 	}
-	c.resp3, c.name = resp3, name
-	version := int64(2)
-	if resp3 {
-		version = 3
-	}
+	c.resp3, c.name = version == 3, name
 	return command.Replied(resp.Map(
 		resp.String("server"), resp.String("redis"), resp.String("version"), resp.String(redisVersion), resp.String("proto"), resp.Integer(version), resp.String("id"), resp.Integer(c.id),
 		resp.String("mode"), resp.String("standalone"), resp.String("role"), resp.String("master"), resp.String("modules"), resp.Array(),

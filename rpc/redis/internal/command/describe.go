@@ -41,18 +41,13 @@ func (t *Table) parseCommand(env Env, args [][]byte) Task {
 			found = append(found, t.Lookup(name).describe())
 		}
 	default:
-		return BadArguments(SubcommandError("COMMAND", args[1]))
+		return BadArguments("ERR unknown subcommand or wrong number of arguments for '" + resp.Printable(args[1]) + "'. Try COMMAND HELP.")
 	}
 	return Replied(resp.Array(found...))
 }
 
 // maxDescribed limits the number of arguments of COMMAND INFO, because each argument adds much to the reply.
 const maxDescribed = 1024
-
-// SubcommandError returns the error reply for an unknown subcommand, or a subcommand with wrong arguments.
-func SubcommandError(command string, sub []byte) string {
-	return "ERR unknown subcommand or wrong number of arguments for '" + resp.Printable(sub) + "'. Try " + command + " HELP."
-}
 
 // Help returns the task of the subcommand HELP, which lists the other subcommands.
 func Help(command string, subcommands ...string) Task {

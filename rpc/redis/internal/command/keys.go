@@ -37,7 +37,6 @@ func each(keys [][]byte, op Op) []Step {
 	return steps
 }
 
-// sum adds up the replies of the steps.
 func sum(replies []resp.Reply) resp.Reply {
 	total := int64(0)
 	for i := range replies {

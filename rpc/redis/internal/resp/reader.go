@@ -127,7 +127,6 @@ func (r *Reader) line() (line []byte, ok bool, err error) {
 	return line, true, nil
 }
 
-// size parses a length.
 func size(text []byte, most int) (n int, err error) {
 	if len(text) == 0 || len(text) > 10 {
 		return 0, errors.New("not a number")

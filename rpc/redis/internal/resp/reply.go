@@ -107,20 +107,17 @@ func (r *Reply) Text() string { return r.text + string(r.data) }
 // IsError reports whether the reply is an error.
 func (r *Reply) IsError() bool { return r.kind == KindError }
 
-// IsStatus reports whether the reply is a simple string.
-func (r *Reply) IsStatus() bool { return r.kind == KindStatus }
-
 // Int returns the value of an integer, and 0 for other replies.
 func (r *Reply) Int() int64 { return r.n }
 
-// itemBytes is about what a Reply occupies.
-const itemBytes = 80
+// ItemBytes is about what a Reply occupies in an array, without the content.
+const ItemBytes = 80
 
 // Size returns about how many bytes of memory the reply refers to.
 func (r *Reply) Size() int {
 	size := len(r.text) + len(r.data)
 	for i := range r.items {
-		size += itemBytes + r.items[i].Size()
+		size += ItemBytes + r.items[i].Size()
 	}
 	return size
 }
@@ -131,36 +128,27 @@ func (r *Reply) Encode(w *bufio.Writer, resp3 bool) {
 	header := func(mark byte, n int64) {
 		b = append(strconv.AppendInt(append(b, mark), n, 10), "\r\n"...)
 	}
-	switch r.kind {
-	case KindNull, KindNullArray:
-		switch {
-		case resp3:
-			b = append(b, "_\r\n"...)
-		case r.kind == KindNull:
-			b = append(b, "$-1\r\n"...)
-		default:
-			b = append(b, "*-1\r\n"...)
-		}
-	case KindStatus:
+	switch kind := r.kind; {
+	case resp3 && (kind == KindNull || kind == KindNullArray):
+		b = append(b, "_\r\n"...)
+	case kind == KindNull:
+		b = append(b, "$-1\r\n"...)
+	case kind == KindNullArray:
+		b = append(b, "*-1\r\n"...)
+	case kind == KindStatus:
 		b = append(append(append(b, '+'), r.text...), "\r\n"...)
-	case KindError:
+	case kind == KindError:
 		b = append(append(append(b, '-'), oneLine.Replace(r.text)...), "\r\n"...)
-	case KindInteger, KindTruth:
-		if r.kind == KindTruth && resp3 {
-			b = append(b, '#', "ft"[r.n], '\r', '\n')
-			break
-		}
+	case resp3 && kind == KindTruth:
+		b = append(b, '#', "ft"[r.n], '\r', '\n')
+	case kind == KindInteger, kind == KindTruth:
 		header(':', r.n)
-	case KindBulk, KindVerbatim, KindDouble, KindBigNumber:
-		if r.kind == KindBigNumber && resp3 {
-			b = append(append(append(b, '('), r.data...), "\r\n"...)
-			break
-		}
-		if r.kind == KindDouble && resp3 {
-			b = append(append(append(b, ','), r.data...), "\r\n"...)
-			break
-		}
-		if r.kind == KindVerbatim && resp3 {
+	case resp3 && kind == KindBigNumber:
+		b = append(append(append(b, '('), r.data...), "\r\n"...)
+	case resp3 && kind == KindDouble:
+		b = append(append(append(b, ','), r.data...), "\r\n"...)
+	case kind == KindBulk, kind == KindVerbatim, kind == KindDouble, kind == KindBigNumber:
+		if resp3 && kind == KindVerbatim {
 			header('=', int64(len(r.data)+4))
 			b = append(b, "txt:"...)
 		} else {
@@ -169,17 +157,14 @@ func (r *Reply) Encode(w *bufio.Writer, resp3 bool) {
 		_, _ = w.Write(b)
 		_, _ = w.Write(r.data)
 		b = append(w.AvailableBuffer(), "\r\n"...)
+	case !resp3 || kind == KindArray:
+		header('*', int64(len(r.items)))
+	case kind == KindSet:
+		header('~', int64(len(r.items)))
+	case kind == KindMap:
+		header('%', int64(len(r.items)/2))
 	default:
-		switch n := int64(len(r.items)); {
-		case !resp3 || r.kind == KindArray:
-			header('*', n)
-		case r.kind == KindSet:
-			header('~', n)
-		case r.kind == KindMap:
-			header('%', n/2)
-		default:
-			header('*', n/2)
-		}
+		header('*', int64(len(r.items)/2))
 	}
 	_, _ = w.Write(b)
 	for i := range r.items {

@@ -70,15 +70,12 @@ type replier struct {
 	bytes int
 }
 
-// itemBytes is about what a reply occupies in an array.
-const itemBytes = 80
-
 // count adds bytes to the size of the reply, and charges the budget.
 func (r *replier) count(bytes int) {
-	if r.bytes += itemBytes + bytes; r.bytes > MaxReplyBytes {
+	if r.bytes += resp.ItemBytes + bytes; r.bytes > MaxReplyBytes {
 		lua.Abort(&lua.BoundError{Limit: MaxReplyBytes, Unit: "bytes in its reply"})
 	}
-	r.Allocate(3*itemBytes + bytes) // Arrays grow by copying.
+	r.Allocate(3*resp.ItemBytes + bytes) // Arrays grow by copying.
 }
 
 func (r *replier) reply(v lua.Value, depth int) resp.Reply {

@@ -55,7 +55,6 @@ func (c *call) postpone() (rejection string) {
 
 func (c *call) name() string { return strings.ToLower(string(c.args[0])) }
 
-// has reports whether there is an argument at a position.
 func (c *call) has(i int) bool { return i < len(c.args) }
 
 // is reports whether argument i exists and equals word, ignoring case. Comparing the lengths excludes

@@ -49,7 +49,6 @@ func listing(members []member, paired bool, second part) resp.Reply {
 
 func names(members []member) resp.Reply { return resp.Array(parts(members, nameOf)...) }
 
-// first returns the first member, or nil.
 func first(members []member) *member {
 	if len(members) == 0 {
 		return nil

@@ -108,7 +108,6 @@ func (v *value) position(name []byte) int {
 	return -1
 }
 
-// add appends a member.
 func (v *value) add(m member) {
 	if v.positions != nil {
 		v.positions[string(m.Name)] = len(v.members)
@@ -126,7 +125,6 @@ func (v *value) put(m member) bool {
 	return true
 }
 
-// replace sets all members.
 func (v *value) replace(members []member) { v.members, v.positions, v.changed = members, nil, true }
 
 // remove removes the members at the given positions, which may repeat, and returns the number removed.

@@ -34,7 +34,6 @@ func newCache(tenantLimit, limit int) *cache {
 	return &cache{tenantLimit: tenantLimit, limit: limit, tenants: map[string]*tenantCache{}}
 }
 
-// get returns a script, or nil.
 func (c *cache) get(tenant, sha string) *script.Script {
 	c.mu.Lock()
 	defer c.mu.Unlock()

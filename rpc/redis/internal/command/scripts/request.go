@@ -100,7 +100,9 @@ func (r *Request) Affords(bytes int) bool {
 // unfinished is the status reply of a stage that needs a further stage. No real status has a line break.
 const unfinished = "\n"
 
-func isUnfinished(reply resp.Reply) bool { return reply.IsStatus() && reply.Text() == unfinished }
+func isUnfinished(reply resp.Reply) bool {
+	return reply.Kind() == resp.KindStatus && reply.Text() == unfinished
+}
 
 // onKey returns the stage that runs the request as an operation on one key.
 func (r *Request) onKey(key string) *command.Script {
@@ -222,11 +224,8 @@ func (r *Request) hasRoom(bytes int) bool { return bytes <= limit.Large || r.mem
 
 // end releases the request's memory, and counts the outcome of each script. If failed is set, all scripts have failed.
 func (r *Request) end(failed bool) {
-	if r.held > 0 {
-		r.memory.Hold(-r.held)
-	}
-	if r.listed > 0 {
-		r.memory.Hold(-r.listed)
+	if bytes := r.held + r.listed; bytes > 0 {
+		r.memory.Hold(-bytes)
 	}
 	for _, c := range r.calls {
 		outcome := Outcome(c.outcome.Load())

@@ -103,7 +103,6 @@ func (d *jsonDecoder) table(depth int, end, afterItem string) *lua.Table {
 	}
 }
 
-// next reads a token.
 func (d *jsonDecoder) next() {
 	d.Spend(2)
 	rest := d.data[d.at:]

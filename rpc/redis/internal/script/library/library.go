@@ -15,7 +15,6 @@ import (
 // functions are the functions of a library, by name.
 type functions map[string]func(lua.Call) []lua.Value
 
-// fields are values by name.
 type fields = map[string]lua.Value
 
 // with returns the functions and further values.
@@ -57,7 +56,6 @@ func (r *results) add(v lua.Value, tooMany string) {
 	r.values = append(r.values, v)
 }
 
-// prepend returns first followed by rest.
 func prepend(c lua.Call, first lua.Value, rest []lua.Value) []lua.Value {
 	c.Spend(4 + len(rest))
 	return append([]lua.Value{first}, rest...)

@@ -166,7 +166,6 @@ func (c *compiler) resolve(name *ast.IdentExpr) (variable *local, index int) {
 	return variable, len(c.upvalues) - 1
 }
 
-// function compiles the parameters and the body.
 func (c *compiler) function(f *ast.FunctionExpr, method bool) {
 	names := f.ParList.Names
 	if method {

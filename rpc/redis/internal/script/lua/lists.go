@@ -28,7 +28,6 @@ func (c *compiler) multiple(e ast.Expr) multiple {
 	return func(m *Machine) []Value { return m.stack[m.base-m.varargs : m.base] }
 }
 
-// list is a list of expressions.
 type list struct {
 	fixed []expression
 	rest  multiple // rest is the last expression if isOpen holds, or else nil.
@@ -46,7 +45,6 @@ func (c *compiler) list(expressions []ast.Expr) *list {
 	return l
 }
 
-// push adds the values to the stack.
 func (l *list) push(m *Machine) {
 	for _, e := range l.fixed {
 		m.push(e(m))
