@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 // Family is a group of related commands. Name is the group's name in Redis, such as "sorted-set".
@@ -64,4 +66,93 @@ func (t *Table) Families() []Family { return t.families }
 // All returns the commands, sorted by name.
 func (t *Table) All() []*Command {
 	return slices.SortedFunc(maps.Values(t.byName), func(a, b *Command) int { return strings.Compare(a.Name, b.Name) })
+}
+
+func (t *Table) serverCommands() []Command {
+	return []Command{
+		{Name: "time", Arity: 1, Parser: parseTime, Differs: "In a `MULTI` block, it is the time at which the command was queued."},
+		{Name: "command", Arity: -1, Flags: NoScript, Parser: t.parseCommand,
+			Differs: "Only `COUNT`, `DOCS`, `GETKEYS`, `INFO` and `LIST` without a filter. The entries have no tips, key specifications or subcommands, and `DOCS` is empty."},
+	}
+}
+
+func (t *Table) parseCommand(env Env, args [][]byte) Task {
+	sub, found := "INFO", []resp.Reply{}
+	if len(args) > 1 {
+		sub = strings.ToUpper(string(args[1]))
+	}
+	switch {
+	case sub == "COUNT" && len(args) == 2:
+		return Replied(resp.Integer(int64(len(t.byName))))
+	case sub == "HELP" && len(args) == 2:
+		return Help("COMMAND", "COUNT", "DOCS", "GETKEYS <command> [<arg> ...]", "INFO [<command-name> ...]", "LIST")
+	case sub == "DOCS": // An empty reply makes redis-cli use its built-in documentation.
+		return Replied(resp.Map())
+	case sub == "GETKEYS" && len(args) > 2:
+		return t.keysOf(env, args[2:])
+	case sub == "LIST" && len(args) == 2:
+		for _, c := range t.All() {
+			found = append(found, resp.String(c.Name))
+		}
+	case sub == "INFO" && len(args) <= 2:
+		for _, c := range t.All() {
+			found = append(found, c.describe())
+		}
+	case sub == "INFO" && len(args) <= maxDescribed:
+		for _, name := range args[2:] {
+			found = append(found, t.Lookup(name).describe())
+		}
+	default:
+		return BadArguments("ERR unknown subcommand or wrong number of arguments for '" + resp.Printable(args[1]) + "'. Try COMMAND HELP.")
+	}
+	return Replied(resp.Array(found...))
+}
+
+// maxDescribed limits the number of arguments of COMMAND INFO, because each argument adds much to the reply.
+const maxDescribed = 1024
+
+// Help returns the task of the subcommand HELP, which lists the other subcommands.
+func Help(command string, subcommands ...string) Task {
+	lines := []resp.Reply{resp.Status(command + " <subcommand> [<arg> ...]. Subcommands are:")}
+	for _, s := range subcommands {
+		lines = append(lines, resp.Status(s))
+	}
+	return Replied(resp.Array(append(lines, resp.Status("HELP"))...))
+}
+
+func (t *Table) keysOf(env Env, args [][]byte) Task {
+	var keys []resp.Reply
+	switch c := t.Lookup(args[0]); {
+	case c == nil:
+		return BadArguments("ERR Invalid command specified")
+	case c.Keys == Keys{}:
+		return BadArguments("ERR The command has no key arguments")
+	case !c.Accepts(len(args)):
+		return BadArguments("ERR Invalid number of arguments specified for command")
+	case !c.Keys.each(args, func(i int) { keys = append(keys, resp.Bulk(env.Own(args[i]))) }):
+		return BadArguments("ERR Invalid arguments specified for command")
+	}
+	return Replied(resp.Array(keys...))
+}
+
+// describe returns the entry of a command, which may be nil, in the reply to COMMAND.
+func (c *Command) describe() resp.Reply {
+	if c == nil {
+		return resp.Null()
+	}
+	var flags []resp.Reply
+	flag := func(name string, has bool) {
+		if has {
+			flags = append(flags, resp.Status(name))
+		}
+	}
+	flag("write", c.Is(Write))
+	flag("readonly", c.Is(ReadOnly))
+	flag("noscript", c.Is(NoScript))
+	flag("no_auth", c.Is(BeforeAuth))
+	flag("movablekeys", c.Keys.Count > 0)
+	step := min(c.Keys.First, 1) * c.Keys.step()
+	return resp.Array(resp.String(c.Name), resp.Integer(int64(c.Arity)), resp.Set(flags...),
+		resp.Integer(int64(c.Keys.First)), resp.Integer(int64(c.Keys.Last)), resp.Integer(int64(step)),
+		resp.Set(), resp.Set(), resp.Set(), resp.Set())
 }

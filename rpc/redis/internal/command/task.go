@@ -1,6 +1,12 @@
 package command
 
-import "github.com/pairdb/coordinator/rpc/redis/internal/resp"
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
+)
 
 // Task is a parsed command. A task has either Steps, a Serial function, or only a Reply.
 type Task struct {
@@ -72,4 +78,131 @@ func (t *Task) Result(replies []resp.Reply) resp.Reply {
 		return replies[0]
 	}
 	return t.Join(replies)
+}
+
+// Op is what a Step asks of the engine: a *Read, *Put, *Update, *MultiKey, *Transaction or *Script.
+// An Op never changes, so steps may share an Op.
+type Op interface {
+	// Reply returns the reply for the client, given the engine's operation after success or entry.KeyNotFound.
+	Reply(o *entry.Operation) resp.Reply
+}
+
+// KeyOp is an Op on a single key: a *Read, *Put or *Update.
+type KeyOp interface {
+	Op
+	// Request returns the request for the gate, without tenant and key.
+	Request() entry.KeyRequest
+	// Apply computes the change and the reply from the key's current state.
+	Apply(found *coord.State, now time.Time) (coord.Mutation, resp.Reply)
+}
+
+// Func is what a command does to one key. A Func must be pure, because the engine may call a Func several times.
+type Func func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply)
+
+// Read computes a reply from the result of a plain read, as GET does.
+type Read struct {
+	Run   Func            // Run must not change the key.
+	Type  coord.ValueType // Type is the type of value that Run expects. The zero Type is a string.
+	Other OtherType
+	Bytes int // Bytes is the size of the client's arguments, for the tenant's limits.
+}
+
+// Request implements KeyOp.
+func (r *Read) Request() entry.KeyRequest { return entry.KeyRequest{OtherBytes: r.Bytes} }
+
+// Apply implements KeyOp.
+func (r *Read) Apply(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return r.Run.apply(r.Type, r.Other, found, now)
+}
+
+// Reply implements Op.
+func (r *Read) Reply(o *entry.Operation) resp.Reply {
+	_, reply := r.Apply(new(o.Read.State(o.Failure == nil)), o.Read.Now)
+	return reply
+}
+
+// Put stores a string regardless of the key's current value, as a plain SET does. A Put needs no consensus.
+type Put struct {
+	value []byte
+	life  lifetime // life.isPlain must hold.
+}
+
+// Request implements KeyOp.
+func (p *Put) Request() entry.KeyRequest {
+	return entry.KeyRequest{Value: p.value, TTL: time.Duration(p.life.milliseconds) * time.Millisecond}
+}
+
+// Apply implements KeyOp.
+func (p *Put) Apply(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return storeUntil(p.value, p.life.end(found, now), now, resp.OK())
+}
+
+// Reply implements Op.
+func (*Put) Reply(*entry.Operation) resp.Reply { return resp.OK() }
+
+// Update atomically reads and changes a key, as INCR does.
+type Update struct {
+	Run       Func
+	Type      coord.ValueType // Type is the type of value that Run expects and stores. The zero Type is a string.
+	Other     OtherType
+	Value     []byte // Value is what the client has sent for Run to store, if anything.
+	Bytes     int    // Bytes is the size of the client's other values, for the tenant's limits.
+	Deletes   bool   // Deletes is set if Run only deletes the key, and does not need the current value.
+	SkipQuota bool   // SkipQuota admits the update even if the quota is full. Run must not enlarge the value.
+}
+
+// Request implements KeyOp.
+func (u *Update) Request() entry.KeyRequest {
+	return entry.KeyRequest{Value: u.Value, OtherBytes: u.Bytes, Delete: u.Deletes, Frees: u.SkipQuota}
+}
+
+// Apply implements KeyOp.
+func (u *Update) Apply(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	return u.Run.apply(u.Type, u.Other, found, now)
+}
+
+// Reply implements Op.
+func (*Update) Reply(o *entry.Operation) resp.Reply { return o.Response.(resp.Reply) }
+
+// OtherType says what a Read or an Update does if the key holds a value of an unexpected type.
+type OtherType uint8
+
+const (
+	RefuseOther   OtherType = iota // The reply is WrongTypeError.
+	PreserveOther                  // Run gets the value, and a new value keeps the old value's type.
+	ReplaceOther                   // Run gets the value, and a new value has the expected type.
+	anyType                        // Run gets the value, and chooses the type of a new value.
+)
+
+// apply checks the type of the current value, calls run, and sets the type of the new value.
+func (run Func) apply(want coord.ValueType, other OtherType, found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	mismatch := found.Exists && found.Type != want
+	if mismatch && other == RefuseOther {
+		return Keep(resp.Error(WrongTypeError))
+	}
+	if mismatch && other == PreserveOther {
+		want = found.Type
+	}
+	change, reply := run(found, now)
+	if change.Kind == coord.MutationSet && other != anyType {
+		change.Type = want
+	}
+	return change, reply
+}
+
+// Transaction is a transaction of the engine whose response is a resp.Reply. The connection sets the tenant.
+type Transaction entry.Transaction
+
+// Reply implements Op.
+func (*Transaction) Reply(o *entry.Operation) resp.Reply { return o.Response.(resp.Reply) }
+
+// Script is one stage of a Lua script or a MULTI block, whose keys and cost are known only at run time.
+type Script struct {
+	Op             // Op runs the stage: a *Read, *Update or *Transaction.
+	Keys  []string // Keys are the keys that the stage may touch. Commands on the same keys run in order.
+	Alone bool     // Alone orders the stage with all other commands of the connection.
+	// Divisible is set for a block without Lua scripts, which a client could send as a pipeline instead.
+	Divisible bool
+	// Ended is called after the stage has run or failed. Ended returns the next stage, or nil if reply is final.
+	Ended func(reply resp.Reply, failed bool) *Step
 }
