@@ -27,7 +27,7 @@ const (
 	idleBatch = 32
 )
 
-// connection serves one client. Only the connection's own goroutine uses the fields.
+// connection serves one client.
 type connection struct {
 	server   *Server
 	conn     net.Conn

@@ -43,8 +43,8 @@ type Request struct {
 	names  names
 
 	block *command.MultiKey // block runs all commands, and lists the keys known so far.
-	// alone is set if the request touches keys that are not in KEYS. No other command of the connection
-	// may then run at the same time.
+	// alone is set if the request lists keys, or touches keys that are not in KEYS. No other command of the
+	// connection may then run at the same time.
 	alone  bool
 	long   bool // long is set if the small budget is not enough.
 	spent  int  // spent counts the steps of all runs.
