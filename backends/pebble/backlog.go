@@ -32,24 +32,24 @@ func (b *backlog) expire(now time.Time) {
 	}
 }
 
-// callTask is the kind of a call that the node makes for itself. Its caller is a *task.
+// callTask is the kind of an internal call whose Caller is a *task.
 const callTask = ^coord.CallKind(0)
 
 // task is a function that the committer runs between calls.
 type task struct {
 	do   func() error
-	done chan error // capacity 1
+	done chan error // done has capacity 1.
 }
 
 // Done implements coord.Caller.
 func (t *task) Done(c *coord.Call) { t.done <- c.Err }
 
-// post has the committer run a function, unless too many calls are waiting. It does not wait.
+// post asks the committer to run a function, and does not wait. The function is dropped if the queue is full.
 func (b *backlog) post(do func() error) {
 	b.writes.submit(&coord.Call{Kind: callTask, Caller: &task{do, make(chan error, 1)}})
 }
 
-// run has the committer run a function at an epoch, and waits for it.
+// run makes the committer run a function at an epoch, and waits for the result. Epoch 0 means any epoch.
 func (b *backlog) run(ctx context.Context, epoch uint64, do func() error) error {
 	t := &task{do, make(chan error, 1)}
 	call := &coord.Call{Kind: callTask, Epoch: epoch, Caller: t}
@@ -63,11 +63,11 @@ func (b *backlog) run(ctx context.Context, epoch uint64, do func() error) error 
 	}
 }
 
-// inFlight holds the calls that a goroutine is working on, so that others can finish them
-// while a disk hangs. Each call belongs to the goroutine that takes it first.
+// inFlight holds the calls that a goroutine is working on, so that another goroutine can finish the calls
+// while the disk hangs. Only the goroutine that takes a call first may finish the call.
 type inFlight struct {
 	mu    sync.Mutex
-	calls []*coord.Call // nil: taken
+	calls []*coord.Call // A call that has been taken is nil.
 }
 
 func (f *inFlight) set(calls []*coord.Call) {
@@ -84,7 +84,7 @@ func (f *inFlight) take(i int) *coord.Call {
 	return call
 }
 
-// finish takes the calls that match, and finishes them with an error.
+// finish takes the matching calls and finishes each with an error.
 func (f *inFlight) finish(err error, match func(*coord.Call) bool) {
 	f.mu.Lock()
 	var taken []*coord.Call

@@ -12,22 +12,22 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
-// held is what a node holds for a key.
+// held is the version that a node stores for a key.
 type held struct {
-	head  coord.Head // zero: nothing
-	size  int        // of the value
+	head  coord.Head // The zero head means that the key is absent.
+	size  int        // size is the length of the stored value, even if the value is not loaded.
 	value []byte
-	known bool // value is complete
+	known bool // known is set if value is loaded.
 }
 
-// entry is the state of a key.
+// entry is a key with the stored version.
 type entry struct {
 	key coord.Position
 	held
-	changed time.Duration // the node's clock when it got the newest change, or later
+	changed time.Duration // changed is the node's clock when the key last changed, or a later reading.
 }
 
-// cache holds durable entries, with their values if these are short. In memory, a head is:
+// cache keeps durable entries in memory, with short values. The head of a cached record is encoded as:
 //
 //	entry.changed | size of the value | coord.Head
 type cache struct {
@@ -51,8 +51,8 @@ func (s *scratch) record(e *entry) resident.Record {
 	return resident.Record{Head: headcodec.AppendHead(head, &e.head), Value: e.value}
 }
 
-// get fills in the entry of e.key, with a copy of the value if that has at most the wanted size. It
-// reports false if the cache lacks any of this. The stamp is for fill.
+// get fills in the entry of e.key, with a copy of a value of at most wanted bytes. get reports false if the cache
+// lacks the head or such a value. The caller may then read the database and pass the stamp to fill.
 func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
 	stamp = c.Get(new(scratch).key(&e.key), func(r resident.Record) {
 		if e.held, found = (held{known: true}), true; len(r.Head) == 0 {
@@ -62,7 +62,7 @@ func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
 		size, m := binary.Uvarint(r.Head[n:])
 		head, _, err := headcodec.DecodeHead(r.Head[n+m:], c.intern)
 		if err != nil {
-			found = false // the database reports it
+			found = false // The read from the database reports the error.
 			return
 		}
 		e.head, e.changed, e.size = head, time.Duration(changed), int(size)
@@ -74,7 +74,7 @@ func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
 	return stamp, found
 }
 
-// lookUp is get for a call, which counts in the statistics.
+// lookUp is like get, and counts a hit or a miss.
 func (c *cache) lookUp(e *entry, wanted int) bool {
 	_, found := c.get(e, wanted)
 	if found {

@@ -21,16 +21,15 @@ const (
 	maxUnrecorded    = 100
 )
 
-// catalog is the node's copy of the cluster's catalog, as it is on the disk. Only the
-// committer changes it.
+// catalog mirrors the topology and the tenants that the node has stored. Only the committer changes the catalog.
 type catalog struct {
 	mu       sync.Mutex
 	topology storedTopology
-	tenants  []coord.TenantRecord // sorted by id
+	tenants  []coord.TenantRecord // tenants is sorted by ID.
 	checksum uint64
 }
 
-// storedTopology leaves the topology encoded, because only coordinators need to understand it.
+// storedTopology leaves the topology encoded, because only coordinators need to understand the topology.
 type storedTopology struct {
 	Stamp   coord.TopologyStamp `json:"stamp"`
 	Encoded []byte              `json:"encoded"`
@@ -54,7 +53,7 @@ func (c *catalog) load(db pebble.Reader) error {
 	})
 }
 
-// find returns the record of an id, or the zero record, and its place in the order.
+// find returns the record of a tenant, or the zero record, and the index at which the record belongs.
 func (c *catalog) find(id string) (r coord.TenantRecord, at int) {
 	at, found := slices.BinarySearchFunc(c.tenants, id, func(r coord.TenantRecord, id string) int { return strings.Compare(r.ID, id) })
 	if found {
@@ -125,10 +124,10 @@ func checkCatalogRequest(req *coord.CatalogRequest, who *coord.NodeDescription) 
 	return fmt.Errorf("%w: %s", coord.ErrReplicaRejected, problem)
 }
 
-// mergeCatalog stores what is new to the node, in one commit. Only the committer calls it.
+// mergeCatalog stores a newer topology and newer tenant records in one commit. mergeCatalog runs on the committer.
 func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord) error {
-	// Raising the generation changes the topology. If storing that counted as a change of
-	// the disk, the generation of an idle node would rise for ever.
+	// This commit does not count as a change of the disk. Each raise of the generation changes the topology,
+	// so the generation of an idle node would otherwise rise for ever.
 	defer n.db.changed.Store(n.db.changed.Load())
 	c, b := &n.catalog, n.db.newBatch()
 	defer b.Close()
@@ -161,8 +160,8 @@ func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord
 	return nil
 }
 
-// vacant reports whether nothing depends on the node's cluster, so that another one may claim
-// it. The caller is the committer, or holds the lock of the catalog.
+// vacant reports whether the node has neither tenants nor keys, so that another cluster may take over the node.
+// The caller must be the committer or hold c.mu.
 func (c *catalog) vacant(keys int64) bool { return len(c.tenants) == 0 && keys == 0 }
 
 // cluster returns the id of the cluster that the node belongs to, or "".

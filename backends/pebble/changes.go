@@ -23,7 +23,8 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 		if err := n.disk.Check(req.Generation); err != nil {
 			return page, err
 		}
-		epoch := n.epoch.current.Load() // before the end is known
+		// The epoch is read first, so that all changes of earlier epochs lie before the end of the log.
+		epoch := n.epoch.current.Load()
 		_, end, changed, ok := n.changes.Ask(req.Keyspace)
 		if !ok {
 			if err := n.calls.run(ctx, 0, func() error { return n.changes.Watch(req.Keyspace, n.db.commit) }); err != nil {

@@ -15,12 +15,11 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// maxChecksumWork is the number of read records and returned checksums after which a response
-// begins no further span.
+// maxChecksumWork limits the records read plus the checksums returned. A response at the limit omits further spans.
 const maxChecksumWork = 64 << 10
 
-// Checksums implements coord.Replica. The hash tree has the checksums of whole leaves. The ends of
-// each span are read from the database, and everything until the tree is complete.
+// Checksums implements coord.Replica. The hash tree supplies the checksums of whole leaves. The ends of each span
+// are read from the database. While the tree is incomplete, whole spans are read from the database.
 func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, fmt.Errorf("%w: checksums of %d spans, at most %d are accepted", coord.ErrReplicaRejected, len(req.Spans), coord.MaxChecksumSpans)
@@ -30,7 +29,7 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		return nil, fmt.Errorf("checksums: %w", err)
 	}
 	defer end()
-	// All spans share one iterator. Each would read its block again, which may be large.
+	// All spans share one iterator, because separate iterators would each read the same large block again.
 	it, err := n.db.NewIter(layout.Bounds(layout.Record))
 	if err != nil {
 		return nil, fmt.Errorf("%w: checksums: %w", coord.ErrReplicaUnavailable, layout.Explain(err))
@@ -74,7 +73,7 @@ func (n *Node) countTree() {
 		snapshot, counted, load = n.db.NewSnapshot(), n.tree.Begin(time.Duration(n.records.committed.Load())), n.records.cache.BeginLoad()
 		return nil
 	}) != nil {
-		return // the node was closed
+		return // The node was closed.
 	}
 	defer snapshot.Close()
 	errStopped := errors.New("the node was closed")
@@ -88,7 +87,7 @@ func (n *Node) countTree() {
 		select {
 		case <-n.background.Done():
 			return false, errStopped
-		case <-time.After(time.Millisecond): // leave the processor to calls
+		case <-time.After(time.Millisecond): // The pause leaves the processor to calls.
 		}
 		return true, nil
 	})

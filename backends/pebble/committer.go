@@ -19,23 +19,23 @@ import (
 // maxBatchCalls limits the calls of one commit.
 const maxBatchCalls = 4 << 10
 
-// committer decides on applies and drops, and commits those that change something. It
-// takes all waiting calls as one batch.
+// committer is the only goroutine that writes to the database. The committer decides on all waiting applies,
+// drops and prepares, and commits the resulting changes as one batch.
 type committer struct {
 	node     *Node
-	maxBytes int64 // of the calls of a batch
+	maxBytes int64 // maxBytes limits the calls of one batch, unless a single call is larger.
 	inFlight inFlight
 	calls    []*coord.Call
 
 	changes       []change
-	byKey         map[coord.Position]int // indexes of changes
-	waiting       []*coord.Call          // for the commit
-	responses     []response             // for each waiting call
-	promise       int64                  // the number to store for promises; 0: as it is
-	lowWaterMarks []coord.LowWaterMark   // to raise for promises
-	now           moment                 // of the batch
+	byKey         map[coord.Position]int // byKey holds the index in changes of each changed key.
+	waiting       []*coord.Call          // waiting lists the calls that the next commit finishes.
+	responses     []response             // responses has one element for each waiting call.
+	promise       int64                  // promise is the new upper bound of all Paxos promises, or 0.
+	lowWaterMarks []coord.LowWaterMark   // lowWaterMarks must be raised to cover the promises of the batch.
+	now           moment                 // now is the time stamp of the batch.
 
-	key, record []byte // buffers
+	key, record []byte // key and record are reusable buffers.
 	treeChanges []hashtree.Change
 
 	// Other goroutines read the following fields.
@@ -47,22 +47,21 @@ type committer struct {
 // change is what a batch does to one key.
 type change struct {
 	before, after *entry
-	value         []byte // of after; belongs to a call that is not finished yet
-	lowWater      int64  // highest timestamp of a dropped deletion; 0: none
-	reported      bool   // it belongs into the change log
-	stored        moment // of a record that is only stripped; zero: the moment of the batch
+	value         []byte // value is the new value, in the memory of an unfinished call.
+	lowWater      int64  // lowWater is the highest timestamp of a dropped tombstone or expired version, or 0.
+	reported      bool   // reported is set if the change belongs in the change log.
+	stored        moment // stored is the time stamp that a stripped record keeps. Zero means the batch's time stamp.
 }
 
 // response is what a call receives once the batch is durable.
 type response struct {
-	change    int    // an apply or drop: index of its change
-	found     *entry // a prepare: what the node holds after all earlier calls
-	value     []byte // of found
+	change    int    // change is the index in committer.changes for an apply or a drop.
+	found     *entry // found is the state of the key that a prepare sees, after all earlier calls.
+	value     []byte // value is the value of found, if valued is set.
 	valued    bool
-	undecided int64 // see coord.Call.Undecided
+	undecided int64 // undecided becomes coord.Call.Undecided.
 }
 
-// newCommitter makes a committer for batches of up to maxBytes, unless one call is larger.
 func newCommitter(n *Node, maxBytes int64) *committer {
 	return &committer{node: n, opened: time.Now(), maxBytes: maxBytes, byKey: make(map[coord.Position]int), now: moment{incarnation: n.clock.incarnation}}
 }
@@ -82,14 +81,13 @@ func (c *committer) run() {
 	}
 }
 
-// progress restarts the time after which the disk counts as frozen. A frozen disk may hold up a
-// lookup before any commit begins.
+// progress restarts the timer of stalled. Lookups call progress too, because a frozen disk can block a lookup.
 func (c *committer) progress() { c.lastProgress.Store(max(int64(time.Since(c.opened)), 1)) }
 
 // stalledAfter is how long a commit may take before the disk counts as frozen.
 const stalledAfter = 5 * time.Second
 
-// stalled returns how long the commit in progress has taken, or 0 if that is not unusual.
+// stalled returns how long the current commit or lookup has taken, or 0 if the time is below stalledAfter.
 func (c *committer) stalled() time.Duration {
 	if began := c.lastProgress.Load(); began != 0 {
 		if took := time.Since(c.opened) - time.Duration(began); took >= stalledAfter {
@@ -99,8 +97,7 @@ func (c *committer) stalled() time.Duration {
 	return 0
 }
 
-// step processes the calls up to the first one that needs a commit of its own: a task, or
-// a call of a higher epoch. It returns the calls that are left.
+// step processes a prefix of the calls and returns the rest. A task and a higher epoch each get a separate commit.
 func (c *committer) step(calls []*coord.Call) []*coord.Call {
 	n := c.node
 	at := slices.IndexFunc(calls, func(call *coord.Call) bool { return call.Kind == callTask || n.epoch.behind(call.Epoch) })
@@ -141,7 +138,7 @@ func (c *committer) process(calls []*coord.Call) {
 		var err error
 		switch {
 		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
-			n.read(call) // it waited here for its epoch
+			n.read(call) // The read was queued here only to raise the node's epoch.
 			continue
 		case rejection != nil && space.NeedsSpace(call):
 			err = rejection
@@ -161,11 +158,11 @@ func (c *committer) process(calls []*coord.Call) {
 	}
 }
 
-// tick gives the next batch a moment of its own.
+// tick gives the next batch a time stamp above all earlier time stamps.
 func (c *committer) tick() { c.now.clock = max(c.node.clock.now(), c.now.clock+1) }
 
-// decide finishes a call that changes nothing, and adds others to the batch. If it returns
-// an error, the caller finishes the call.
+// decide finishes a call that changes nothing, and adds any other call to the batch.
+// If decide returns an error, the caller must finish the call.
 func (c *committer) decide(call *coord.Call, wall time.Time) error {
 	n := c.node
 	if err := n.epoch.check(call.Epoch); err != nil {
@@ -234,8 +231,8 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 	return nil
 }
 
-// prepare promises the ballot of a call. The response waits for the batch, because it may
-// contain what the batch writes, and the number that covers the promise.
+// prepare promises the Paxos ballot of a call. The response waits for the commit, because the promise must be
+// durable, and the response may contain a version that the batch writes.
 func (c *committer) prepare(call *coord.Call, key *coord.Position, found response, lowWater int64) error {
 	n := c.node
 	_, found.undecided = n.promises.Report(key, &found.found.head, lowWater)
@@ -272,8 +269,8 @@ func checkMutation(call *coord.Call) error {
 	return nil
 }
 
-// checkAge rejects a mutation that was sent to another incarnation of the node, or too
-// long ago: it may be older than a deletion that was dropped since.
+// checkAge rejects a mutation that was sent too long ago, or to another incarnation of the node.
+// Such a mutation could bring back a key whose tombstone has been dropped in the meantime.
 func (m moment) checkAge(call *coord.Call) error {
 	switch age := m.clock - call.NodeClock; {
 	case call.Incarnation == 0, mutant.Planted == mutant.NoMessageBound:
@@ -287,11 +284,11 @@ func (m moment) checkAge(call *coord.Call) error {
 	return nil
 }
 
-// stage makes a call's effect the result of a change.
+// stage records the effect of an apply or a drop in the key's change.
 func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall time.Time) {
 	ch.after = &entry{key: current.key, changed: c.now.clock}
 	if call.Version.History != nil && call.Version.Change() == current.head.Change() {
-		ch.after.changed = current.changed // the same value was proposed again
+		ch.after.changed = current.changed // The same value was proposed again.
 	}
 	ch.value = nil
 	if mutant.Planted == mutant.DroppedTombstone && call.Version.Tombstone {
@@ -301,14 +298,14 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 		ch.after.held, ch.value = c.node.records.own(call), call.Version.Value
 		ch.reported = ch.reported || call.Intent.Reported()
 		if lock := current.head.Lock; lock != nil && call.Version.Lock == nil && call.Intent == coord.IntentPropose {
-			c.node.claims.End(&current.key, lock.Since) // the transaction has unlocked the key
+			c.node.claims.End(&current.key, lock.Since) // The transaction has unlocked the key.
 		}
 	} else if current.head.Tombstone || current.head.Expired(wall) {
 		ch.lowWater = max(ch.lowWater, current.head.Timestamp)
 	}
 }
 
-// commit writes all changes in one batch and completes the calls that waited for it.
+// commit writes all changes in one batch and finishes the waiting calls.
 func (c *committer) commit() {
 	n := c.node
 	b := n.db.newBatch()
@@ -366,7 +363,7 @@ func (c *committer) commit() {
 	c.changes, c.waiting, c.responses, c.lowWaterMarks, c.promise = c.changes[:0], c.waiting[:0], c.responses[:0], c.lowWaterMarks[:0], 0
 }
 
-// makeDurable commits the batch. Its changes become visible if that succeeds.
+// makeDurable commits the batch. On success, makeDurable shows the changes to readers.
 func (c *committer) makeDurable(b *layout.Batch) error {
 	n, began := c.node, time.Now()
 	n.records.committing.Lock()
@@ -390,7 +387,7 @@ func (c *committer) makeDurable(b *layout.Batch) error {
 	return nil
 }
 
-// write adds a change to a batch, and returns how many keys it creates: -1 if it removes one.
+// write adds a change to a batch. The result is 1 if the change creates the key, -1 if the change removes the key, else 0.
 func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	n, before, after := c.node, ch.before, ch.after
 	key := &after.key

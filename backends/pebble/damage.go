@@ -19,8 +19,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Probe returns why the disk does not work, or nil. It does not wait for the disk. Even an idle
-// node notices a frozen one, because it commits its running time.
+// Probe returns why the disk does not work, or nil, without waiting for the disk. Even an idle node notices
+// a frozen disk, because the node commits the running time periodically.
 func (n *Node) Probe() error {
 	if err := n.Unavailable(); err != nil {
 		return err
@@ -34,15 +34,15 @@ func (n *Node) Probe() error {
 	return nil
 }
 
-// checkDirectory stops a node whose files were removed. It could go on writing to those that
-// are open, and would acknowledge what no restart finds.
+// checkDirectory stops a node whose data directory was removed. Writes to the open files would still succeed,
+// so the node would acknowledge writes that no restart finds.
 func (n *Node) checkDirectory() {
 	if _, err := n.opts.FS.Stat(n.opts.FS.PathJoin(n.opts.Dir, "LOCK")); errors.Is(err, iofs.ErrNotExist) {
 		n.db.files.freeze(fmt.Errorf("the data directory %s is gone: %w", n.opts.Dir, err))
 	}
 }
 
-// scrub checks the tables until the node is closed, and repairs what needs no other replica.
+// scrub checks the tables until the node is closed. Damage outside of records and values is repaired at once.
 func (n *Node) scrub() {
 	ctx := n.background
 	tick := time.NewTicker(min(n.opts.ScrubPeriod/16, time.Minute))
@@ -57,7 +57,7 @@ func (n *Node) scrub() {
 		}
 		if err != nil && n.Unavailable() == nil {
 			n.warn(fmt.Errorf("repair damaged tables: %w", err))
-			select { // the failure itself may have made a table suspect
+			select { // The pause prevents a busy loop, because the failure may have made a table suspect.
 			case <-ctx.Done():
 			case <-time.After(warnEvery):
 			}
@@ -130,7 +130,7 @@ func (n *Node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 	return nil
 }
 
-// dropDamaged removes the damage that has no tokens outside of spans. Only the committer calls it.
+// dropDamaged removes each damaged range whose tokens all lie within spans. dropDamaged runs on the committer.
 func (n *Node) dropDamaged(spans []ring.Span) error {
 	outside := func(lost ring.Span) bool {
 		return !slices.ContainsFunc(spans, func(s ring.Span) bool { return s.Contains(lost.First) && s.Contains(lost.Last) })
@@ -140,7 +140,7 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 			continue
 		}
 		if err := n.space.Check(); err != nil {
-			return err // the node could not take the copies
+			return err // The node would have no room for the rebuilt keys.
 		}
 		if err := n.forget(keys); err != nil {
 			return err
@@ -151,7 +151,7 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 		if err == nil {
 			err = n.scrubber.Excise(n.db.DB, keys, state.Batch)
 		}
-		_ = state.Close() // it was not committed
+		_ = state.Close() // The batch only supplied keys to Excise, and is never committed.
 		n.running.Go(n.countTree)
 		if err != nil {
 			return layout.Explain(err)
@@ -175,7 +175,7 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 		first[0], end[0] = layout.Value, end[0]-layout.Record+layout.Value
 		b.Keep(b.DeleteRange(first, end, nil))
 	}
-	// The entries of deleted records would be subtracted from the sizes of their keyspaces.
+	// The expiry index is rebuilt, because stale entries of deleted records would reduce the sizes of keyspaces.
 	expiries := touches(keys, layout.Expiry) || tokensOf(keys) != nil && n.expiries.Last() >= 0
 	if expiries {
 		b.RemoveAll(layout.Expiry)
@@ -197,7 +197,7 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 	return nil
 }
 
-// saveState writes all that loadState reads, except the change log. Only the committer calls it.
+// saveState writes everything that loadState reads, except the change log. saveState runs on the committer.
 func (n *Node) saveState(b *layout.Batch) {
 	n.disk.Write(b, n.disk.State())
 	b.PutNumber(layout.KeyCountKey, uint64(n.records.count.Load()))

@@ -19,11 +19,11 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// formatMajorVersion is the format of Pebble's files. Pebble converts a directory when it opens
-// it, so a higher one needs a new cluster version.
+// formatMajorVersion is the format of Pebble's files. Pebble converts a directory irreversibly while opening
+// the directory, so a higher format needs a new cluster version.
 const formatMajorVersion = pebble.FormatTableFormatV6
 
-// options are Pebble's, for the database of a node.
+// options returns Pebble's options for the database of a node.
 func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options {
 	o := &pebble.Options{
 		FS:                          fs,
@@ -34,8 +34,8 @@ func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options 
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
 		MaxOpenFiles:                maxOpenFiles,
 		Logger:                      log,
-		// The statistics help to free the space of deletions, which Node.reclaim does. Pebble
-		// would read them from a damaged table in a busy loop.
+		// Pebble would read table statistics from a damaged table in a busy loop. The statistics only help
+		// to free the space of deleted data, and Node.reclaim does that job.
 		DisableTableStats: true,
 		EventListener:     &pebble.EventListener{BackgroundError: log.background},
 	}
@@ -45,7 +45,7 @@ func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options 
 	return o
 }
 
-// openDatabase locks a directory, and opens the database in it or creates one.
+// openDatabase locks a directory, and opens or creates the database there.
 func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*database, error) {
 	if err := fs.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -54,23 +54,23 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*databa
 	if err != nil {
 		return nil, err
 	}
-	if slices.Contains(names, "KEYREGISTRY") { // a file of Badger
+	if slices.Contains(names, "KEYREGISTRY") { // Only Badger writes this file.
 		return nil, layout.ErrUnreleased
 	}
 	lock, err := pebble.LockDirectory(dir, fs)
 	if path := (*iofs.PathError)(nil); errors.As(err, &path) {
-		return nil, err // the lock file cannot be created
+		return nil, err // The lock file cannot be created.
 	} else if err != nil {
 		return nil, fmt.Errorf("%w (%w)", ErrInUse, err)
 	}
 	o.Lock = lock
-	// Pebble would create a new database if it does not find the manifest, and remove the tables.
+	// Without a manifest, Pebble would create a new database and remove the existing tables.
 	o.ErrorIfNotExists = slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, ".sst") })
 	scheduler := compaction.NewScheduler(log.paused)
 	o.Experimental.CompactionScheduler = scheduler
 	db, err := pebble.Open(dir, o)
 	if err != nil {
-		scheduler.Unregister() // which Pebble forgets
+		scheduler.Unregister() // A failed pebble.Open leaves the scheduler running.
 		_ = lock.Close()
 		if failure := fs.failure(); failure != nil {
 			return nil, failure
@@ -84,28 +84,28 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*databa
 
 const repairAdvice = "keep this directory, and start the node with another one and -join: it is then rebuilt from the other replicas"
 
-// logger passes on what Pebble reports.
+// logger turns Pebble's errors into warnings of the node.
 type logger struct {
 	files *files
 	warn  func(error)
 	*backgroundErrors
 }
 
-// backgroundErrors are times of errors of flushes and compactions, in Unix nanoseconds.
+// backgroundErrors holds when a flush or compaction last failed and was last reported, in Unix nanoseconds.
 type backgroundErrors struct{ failed, warned atomic.Int64 }
 
 func (logger) Infof(string, ...any) {}
 
 func (l logger) Errorf(format string, args ...any) { l.background(fmt.Errorf(format, args...)) }
 
-// Fatalf is called when Pebble finds its own state inconsistent. It must not return.
+// Fatalf stops the node, because Pebble has found an inconsistency. Pebble requires that Fatalf does not return.
 func (l logger) Fatalf(format string, args ...any) {
 	l.files.inconsistent.Store(true)
 	l.files.freeze(fmt.Errorf("storage engine: "+format, args...))
 	runtime.Goexit()
 }
 
-// warnEvery is the least time between two warnings, because Pebble repeats what failed.
+// warnEvery is the least time between two warnings, because Pebble retries failed work continuously.
 const warnEvery = 10 * time.Second
 
 func (l logger) background(err error) {
@@ -116,8 +116,8 @@ func (l logger) background(err error) {
 	}
 }
 
-// paused reports whether compactions should wait, because one has just failed or the node is
-// not running. If Pebble cannot be opened, it crashes in a compaction that it has started.
+// paused reports whether compactions must wait: after a recent background error, or while the node is not running.
+// A compaction that starts during a failing pebble.Open would crash the process.
 func (l logger) paused() bool {
 	return !l.files.running.Load() || l.files.failure() != nil || time.Now().UnixNano()-l.failed.Load() < int64(retryAfter)
 }

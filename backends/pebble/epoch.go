@@ -13,8 +13,8 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// epochState is the highest epoch that the node knows. The committer changes it with a
-// commit of its own, between the calls of lower epochs and those of higher ones.
+// epochState is the highest epoch that the node knows. The committer stores a new epoch in a separate commit,
+// after the calls of lower epochs and before the calls of the new epoch.
 type epochState struct {
 	current  atomic.Uint64 // current is durable and never falls.
 	promised atomic.Int64  // promised is above all ballots that were promised before the current epoch.
@@ -29,7 +29,7 @@ func (s *epochState) load(r pebble.Reader, supports coord.ClusterVersions) error
 // behind reports whether an epoch is higher than the node's.
 func (s *epochState) behind(epoch uint64) bool { return epoch > s.current.Load() }
 
-// check rejects an epoch that is lower than the node's. 0 is not checked.
+// check rejects an epoch below the node's epoch. Epoch 0 always passes.
 func (s *epochState) check(epoch uint64) error {
 	if current := s.current.Load(); epoch != 0 && epoch < current && mutant.Planted != mutant.LowEpochs {
 		return &coord.StaleRingError{Epoch: current}
@@ -37,9 +37,8 @@ func (s *epochState) check(epoch uint64) error {
 	return nil
 }
 
-// adopt makes an epoch durable, unless the node knows a higher one, together with a batch.
-// It rejects an epoch of a cluster version that this build does not support. Only the
-// committer calls it.
+// adopt commits a batch, and raises the node's epoch in the same commit if the given epoch is higher.
+// adopt rejects an epoch whose cluster version this build does not support. adopt runs on the committer.
 func (n *Node) adopt(epoch uint64, b *layout.Batch) error {
 	if !n.epoch.behind(epoch) {
 		return n.db.commit(b)
@@ -53,11 +52,11 @@ func (n *Node) adopt(epoch uint64, b *layout.Batch) error {
 	}
 	n.epoch.promised.Store(n.promises.Stored())
 	n.epoch.current.Store(epoch)
-	n.changes.WakeAll() // watches learn of the new ring
+	n.changes.WakeAll() // Watchers must learn of the new ring.
 	return nil
 }
 
-// reach makes the node know an epoch, or rejects a lower one.
+// reach raises the node's epoch to the given epoch, or rejects an epoch below the node's epoch.
 func (n *Node) reach(ctx context.Context, epoch uint64) error {
 	if n.epoch.behind(epoch) {
 		return n.calls.run(ctx, epoch, func() error { return nil })

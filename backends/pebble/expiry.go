@@ -41,7 +41,7 @@ func (n *Node) DropExpiredValues(ctx context.Context, before int64) (more bool, 
 		return false, n.Unavailable()
 	}
 	end, left := expiry.Position{At: min(max(before, 0), expiry.After(n.opts.Wall()).At)}, make(chan bool, 1)
-	if err = n.space.CheckSmall(); err == nil { // like a drop, it frees space
+	if err = n.space.CheckSmall(); err == nil { // Dropping values frees space, and so may use the reserve.
 		err = n.calls.run(ctx, 0, func() error {
 			more, err := n.committer.strip(end)
 			left <- more
@@ -66,8 +66,8 @@ func (c *committer) strip(end expiry.Position) (more bool, err error) {
 	return more, err
 }
 
-// stageStrip adds the stripping of a value to the batch. The record keeps its moment, so its
-// age continues, and an incremental backup does not take it for a change.
+// stageStrip adds the removal of an expired value to the batch. The record keeps the old time stamp,
+// so the record's age continues and an incremental backup sees no change.
 func (c *committer) stageStrip(e expiry.Position) error {
 	n := c.node
 	c.key = layout.AppendKey(c.key[:0], layout.Record, e.Key.Token, e.Key.Keyspace, e.Key.Key)
@@ -89,8 +89,8 @@ func (c *committer) stageStrip(e expiry.Position) error {
 	return nil
 }
 
-// stageStripped is stage for a stripped version from another replica. If that is the node's
-// own value under a higher ballot, the node keeps the value: only DropExpiredValues drops a whole copy.
+// stageStripped is like stage for a version whose expired value another replica has dropped. If the node holds the
+// same value under a lower ballot, the node keeps the value, because only DropExpiredValues may drop a value.
 func (c *committer) stageStripped(ch *change, current *entry, call *coord.Call, wall time.Time) {
 	v, value := &call.Version, ch.value
 	keep := expiry.Indexed(&current.head) && current.head.Expires == v.Expires && current.head.Change() == v.Change()

@@ -15,33 +15,29 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// files is the file system that Pebble works on. Pebble never sees a failed write: it would
-// end the process or panic.
+// files is the file system that Pebble works on. Failed writes are hidden from Pebble, which would exit or panic.
 //
-// If the disk is full, the ballast makes room. When it is used up, flushes and compactions wait
-// for space, and the node can still be read. Any other error freezes the files: from then on,
-// changes are dropped and reported to Pebble as successful, and the node acknowledges nothing
-// that was committed since. The directory stays as if the process had been killed at that
-// moment. The next opening recovers it as usual.
+// If the disk is full, removing the ballast file makes room. After that, flushes and compactions wait for space,
+// and the node can still be read. Any other error freezes the files. Frozen files drop all writes and report success
+// to Pebble, and the node acknowledges no further commit. The directory stays as if the process had been killed,
+// and the next opening recovers the database as usual.
 type files struct {
 	vfs.FS
-	// sync makes a commit wait for the disk. Without it, a commit is handed to the
-	// operating system. Pebble's own NoSync would leave it in the process.
+	// sync makes a commit wait for the disk. Otherwise a commit only reaches the operating system.
+	// Pebble's own NoSync option would leave the commit in the memory of the process.
 	sync bool
-	// must makes the commit in progress wait for the disk in any case.
+	// must makes the commit in progress wait for the disk even if sync is false.
 	must atomic.Bool
-	// running is false while the node is being opened or closed. Then a full disk is an
-	// error like others.
+	// running is false while the node is being opened or closed. A full disk then freezes the files without waiting.
 	running atomic.Bool
-	full    func(error) // called each time that the disk has no space for a write
+	full    func(error) // full is called each time that the disk has no space for a write.
 	ballast *space.Ballast
 
 	freezing sync.Once
 	frozen   chan struct{}
-	cause    error // set before frozen is closed
+	cause    error // cause is set before frozen is closed.
 
-	// inconsistent is set when Pebble gave up on its own state. It must not be used or
-	// closed then.
+	// inconsistent is set after a fatal error inside Pebble. The database must then be neither used nor closed.
 	inconsistent atomic.Bool
 }
 
@@ -69,9 +65,8 @@ func (fs *files) failure() error {
 // retryAfter is the delay before a failed operation is retried.
 const retryAfter = time.Second
 
-// change runs do, which changes the named file, unless the files are frozen. If the disk is
-// full, it repeats do once the ballast is gone, and then again and again. It does not wait for
-// space for a log: commits would wait, and reads for them.
+// change runs do, which changes the named file, unless the files are frozen. On a full disk, change releases the
+// ballast and then retries until there is space. The write-ahead log gets no such wait, which would block all calls.
 func (fs *files) change(name string, do func() error) {
 	for fs.failure() == nil {
 		err := do()
@@ -95,8 +90,7 @@ func (fs *files) change(name string, do func() error) {
 	}
 }
 
-// settle is change for what must not be repeated: after a failed sync, the system may have
-// dropped the data.
+// settle is like change but never retries, because the operating system may drop the data after a failed sync.
 func (fs *files) settle(name string, do func() error) {
 	if fs.failure() != nil {
 		return
@@ -118,7 +112,7 @@ func (fs *files) create(name string, do func() (vfs.File, error)) (vfs.File, err
 		}
 		return err
 	})
-	if f == nil { // the files are frozen
+	if f == nil { // The files are frozen, so Pebble gets a file in memory.
 		var err error
 		if f, err = vfs.NewMem().Create("dropped", vfs.WriteCategoryUnspecified); err != nil {
 			return nil, err
@@ -137,7 +131,7 @@ func (fs *files) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs.F
 	return fs.create(name, func() (vfs.File, error) { return fs.FS.ReuseForWrite(old, name, c) })
 }
 
-// OpenDir implements vfs.FS. A directory is opened to be synced.
+// OpenDir implements vfs.FS. Pebble opens a directory only to sync the directory.
 func (fs *files) OpenDir(name string) (vfs.File, error) {
 	f, err := fs.FS.OpenDir(name)
 	if err != nil {
@@ -152,7 +146,7 @@ func (fs *files) Rename(old, name string) error {
 	return nil
 }
 
-// Remove implements vfs.FS. Pebble tolerates files that it cannot remove.
+// Remove implements vfs.FS. The error is passed on, because Pebble tolerates a failed removal.
 func (fs *files) Remove(name string) error {
 	if fs.failure() != nil {
 		return nil
@@ -163,7 +157,7 @@ func (fs *files) Remove(name string) error {
 // Unwrap implements vfs.FS.
 func (fs *files) Unwrap() vfs.FS { return fs.FS }
 
-// file is a file that Pebble writes, or a directory that it syncs.
+// file is a file that Pebble writes, or a directory that Pebble syncs.
 type file struct {
 	vfs.File
 	fs   *files
@@ -180,7 +174,7 @@ func (f file) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Preallocate takes space for later writes, which succeed without it if there is less.
+// Preallocate ignores a full disk, because later writes may still fit.
 func (f file) Preallocate(offset, length int64) error {
 	f.fs.change(f.name, func() error {
 		if err := f.File.Preallocate(offset, length); !space.IsFull(err) {

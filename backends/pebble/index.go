@@ -13,12 +13,11 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// maxSequentialSkip is how many records of other keyspaces in a row a walk reads before it
-// asks the index where to continue.
+// maxSequentialSkip is how many consecutive records of other keyspaces a walk reads before using the index.
 const maxSequentialSkip = 8
 
-// visitKeyspace is like visit, but skips long runs of records of other keyspaces. Its work is
-// proportional to the size of the keyspace. An empty keyspace means all of them.
+// visitKeyspace is like visit, but uses the index to skip long runs of records of other keyspaces.
+// The work is proportional to the size of the keyspace. The keyspace "" means all keyspaces.
 func (s *records) visitKeyspace(ctx context.Context, records *pebble.Iterator, keyspace string, first, end []byte, each visitor) error {
 	if keyspace == "" || s.unindexed.Load() {
 		return s.visit(ctx, records, first, end, each)
@@ -73,7 +72,7 @@ func nextRecord(index *pebble.Iterator, keyspace string, after coord.Position) (
 // reindexPage is how many entries one commit of reindex writes.
 const reindexPage = 4096
 
-// reindex adds the next entries to the indexes, after they have lost some. Only the committer calls it.
+// reindex restores the next page of entries in the keyspace and expiry indexes. reindex runs on the committer.
 func (n *Node) reindex() error {
 	if err := n.space.Check(); err != nil {
 		return err
@@ -107,8 +106,8 @@ func (n *Node) reindex() error {
 	if err := n.db.commit(b); err != nil {
 		return err
 	}
-	n.running.Go(n.countTree) // values without an entry may have expired
-	n.content.Lock()          // a scan may hold an iterator from before the commit
+	n.running.Go(n.countTree) // Values may have expired while the index lacked their entries.
+	n.content.Lock()          // A scan may still hold an iterator from before the commit.
 	defer n.content.Unlock()
 	n.records.unindexed.Store(false)
 	return nil

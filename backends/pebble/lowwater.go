@@ -14,14 +14,13 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// lowWaterMarks are the highest timestamps of dropped deletions and of promises far ahead, by range.
-// They only rise. A drop raises its low-water mark before it becomes visible itself.
+// lowWaterMarks holds, for each range of tokens, the highest timestamp of a dropped tombstone or of a promise
+// far in the future. Marks only rise. A mark is raised before the drop becomes visible.
 type lowWaterMarks [1 << coord.RangeBits]atomic.Int64
 
 func (f *lowWaterMarks) of(t ring.Token) int64 { return f[coord.RangeOf(t)].Load() }
 
-// raise makes a low-water mark at least timestamp, in memory and in a batch. Only the committer
-// calls it.
+// raise makes a low-water mark at least timestamp, in memory and in a batch. raise runs on the committer.
 func (f *lowWaterMarks) raise(at uint16, timestamp int64, b *layout.Batch) {
 	if timestamp > f[at].Load() {
 		f[at].Store(timestamp)
@@ -62,7 +61,7 @@ func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, rais
 	var all []coord.LowWaterMark
 	promised := n.epoch.promised.Load()
 	for at := range n.lowWaterMarks {
-		// The nodes that get the range must not accept less than this one has promised.
+		// A node that takes over the range must not accept a ballot below this node's promises.
 		if timestamp := max(n.lowWaterMarks[at].Load(), promised); timestamp != 0 {
 			all = append(all, coord.LowWaterMark{Range: uint16(at), Timestamp: timestamp})
 		}

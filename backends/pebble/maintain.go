@@ -15,8 +15,7 @@ const (
 	measureEvery = time.Second
 )
 
-// maintain does the periodic work of the node until it is closed, and finishes all calls
-// once the node has failed.
+// maintain enforces deadlines and watches the disk until the node is closed. If the node fails, maintain ends all calls.
 func (n *Node) maintain() {
 	expire, measure := time.NewTicker(expireEvery), time.NewTicker(measureEvery)
 	defer expire.Stop()
@@ -49,7 +48,7 @@ func (n *Node) fail() {
 	for _, f := range n.calls.inFlight {
 		f.finish(err, func(*coord.Call) bool { return true })
 	}
-	if !n.closed.Load() { // else Close returns it
+	if !n.closed.Load() { // A closed node returns the error from Close instead.
 		n.reported.Store(true)
 		n.failed <- fmt.Errorf("storage node %s: %w", n.opts.ID, n.db.files.failure())
 	}
@@ -72,14 +71,14 @@ func (c *nodeClock) heldSince(stored moment) time.Duration {
 	case mutant.Planted == mutant.AgeFromStart:
 		return c.ranBefore
 	}
-	return min(stored.clock, c.ranBefore) // a crash may have set the clock back
+	return min(stored.clock, c.ranBefore) // A crash may have set the clock back.
 }
 
-// saveEvery is how often the running time is stored, and so how much of it a crash loses.
+// saveEvery is how often the running time is stored. A crash loses at most this much running time.
 const saveEvery = 5 * time.Second
 
-// saveProgress stores the running time and the count of deleted bytes, unless the disk is
-// full or the node has failed. Only the committer calls it, and Close after its end.
+// saveProgress stores the running time and the count of deleted bytes, unless the disk is full or the node
+// has failed. saveProgress runs on the committer, or after the committer has ended.
 func (n *Node) saveProgress() error {
 	if n.db.failure() != nil || n.space.CheckSmall() != nil {
 		return nil
@@ -93,8 +92,8 @@ func (n *Node) saveProgress() error {
 	return n.db.commit(b)
 }
 
-// keepTime does what the passing of time requires of the committer, until the node is closed.
-// A step that is rejected or fails is repeated at the next tick.
+// keepTime periodically makes the committer count expired values and store the running time.
+// A failed step is repeated at the next tick.
 func (n *Node) keepTime() {
 	count, save := time.NewTicker(countExpiredEvery), time.NewTicker(saveEvery)
 	defer count.Stop()

@@ -62,14 +62,13 @@ type Node struct {
 
 var _ coord.Replica = (*Node)(nil)
 
-// OpenNode opens the storage node in opts.Dir, or creates one. It fails with ErrInUse if
-// the directory is open already.
+// OpenNode opens or creates the storage node in opts.Dir. OpenNode fails with ErrInUse if the directory is open already.
 func OpenNode(opts NodeOptions) (*Node, error) {
 	opts = opts.withDefaults()
 	n, err := openNode(opts)
 	if space.IsFull(err) {
 		disk := space.NewMonitor(opts.FS, opts.Dir, 0)
-		_ = disk.Measure() // err is the reason
+		_ = disk.Measure() // The error of the opening matters more.
 		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w", disk.Free()>>20, min(opts.MemoryBytes, workingBytes)>>22, err)
 	}
 	if errors.Is(err, coord.ErrCorrupt) {
@@ -122,7 +121,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		err = n.space.Measure()
 	}
 	if err = cmp.Or(files.failure(), err); err != nil {
-		_ = n.db.Close() // err is the reason
+		_ = n.db.Close() // The earlier error matters more.
 		return nil, err
 	}
 	n.start(m)
@@ -200,7 +199,7 @@ var (
 	errUnknownCall = fmt.Errorf("%w: unknown kind of call", coord.ErrReplicaRejected)
 )
 
-// Do implements coord.Replica. Reads of cached keys complete before it returns.
+// Do implements coord.Replica. Reads of cached keys complete before Do returns.
 func (n *Node) Do(call *coord.Call) {
 	if err := n.Unavailable(); err != nil {
 		call.Finish(err)
@@ -225,7 +224,7 @@ func (n *Node) Do(call *coord.Call) {
 			n.read(call)
 			return
 		}
-		// The committer adopts the epoch and then passes the call on.
+		// The committer first stores the higher epoch of the call, and then starts the read.
 	default:
 		call.Finish(errUnknownCall)
 		return
@@ -244,8 +243,8 @@ func (n *Node) Unavailable() error {
 	return nil
 }
 
-// Failed returns a channel that gets at most one error: why the node stopped while it was
-// running. The process should then close the node and end.
+// Failed returns a channel that receives at most one error: the reason why the running node stopped.
+// The process should then close the node and exit.
 func (n *Node) Failed() <-chan error { return n.failed }
 
 // Heartbeat implements coord.Replica.

@@ -16,33 +16,28 @@ import (
 
 // NodeOptions configure a storage node. Zero values select the defaults.
 type NodeOptions struct {
-	ID  string // of the node; must stay the same for a directory
-	Dir string // created if it does not exist
-	// Version is that of the software, and Supports are its cluster versions; default
-	// coord.SupportedVersions.
+	ID  string // ID names the node, and must stay the same for a directory.
+	Dir string // Dir is the data directory, which is created if necessary.
+	// Version is the release of the software. Supports are the cluster versions; default coord.SupportedVersions.
 	Version  string
 	Supports coord.ClusterVersions
-	// Sync makes each commit wait for the disk. Without it, an acknowledged write
-	// survives a crash of the process, but not a crash of the machine.
+	// Sync makes each commit wait for the disk. Otherwise an acknowledged write survives a crash of the process,
+	// but not a crash of the machine.
 	Sync bool
-	// MemoryBytes limits the memory for caches, memtables and waiting calls;
-	// default DefaultMemoryBytes.
+	// MemoryBytes limits the memory for caches, memtables and waiting calls; default DefaultMemoryBytes.
 	MemoryBytes int64
-	// KeyCacheBytes replaces the share of MemoryBytes for heads and short values, unless it is 0.
+	// KeyCacheBytes is the memory for cached heads and short values; default: a share of MemoryBytes.
 	KeyCacheBytes int64
 	// MaxOpenFiles is how many files the node keeps open, approximately; default 1000.
 	MaxOpenFiles int
 	// MinFreeBytes is the free disk space below which writes are rejected with
 	// coord.ErrDiskFull; default: twice MemoryBytes, at most 1 GiB.
 	MinFreeBytes uint64
-	// MaxQueuedCalls limits the calls that wait, for reads and for writes separately;
-	// default 16,384.
+	// MaxQueuedCalls limits the waiting reads and, separately, the waiting writes; default 16,384.
 	MaxQueuedCalls int
-	// MaxChangeBytes limits the change logs (see coord.Replica.Changes) of all keyspaces
-	// together, approximately; default: MemoryBytes.
+	// MaxChangeBytes approximately limits the change logs of all keyspaces together; default MemoryBytes.
 	MaxChangeBytes int64
-	// MaxClockOffset is how far the timestamp of a new write may be ahead of Wall;
-	// default coord.DefaultMaxClockOffset.
+	// MaxClockOffset is how far a new write's timestamp may be ahead of Wall; default coord.DefaultMaxClockOffset.
 	MaxClockOffset time.Duration
 
 	// ScrubPeriod is how often each table is read and checked; default: a week.
@@ -50,22 +45,20 @@ type NodeOptions struct {
 
 	// Wall is the wall clock; default time.Now.
 	Wall func() time.Time
-	// Clock counts from the opening of the node and never falls; default: the
-	// monotonic clock of the machine.
+	// Clock returns the time since the node was opened, and never falls; default: the machine's monotonic clock.
 	Clock func() time.Duration
 	// FS is the file system; default: the operating system's.
 	FS vfs.FS
 	// InMemory replaces FS by 1 GiB of the process's memory.
 	InMemory bool
 
-	// Warn is called with problems of background work, one line each. It may be called
-	// from any goroutine and must not call the node.
+	// Warn receives one line for each problem of background work, from any goroutine. Warn must not call the node.
 	Warn func(message string)
 }
 
 const (
 	defaultQueuedCalls = 16 << 10
-	maxScans           = 4 // at the same time; others wait
+	maxScans           = 4 // maxScans limits concurrent scans. Further scans wait.
 	readers            = 8
 )
 
@@ -132,20 +125,20 @@ const (
 	MinMemoryBytes = 16 << 20
 )
 
-// memTables is how many memtables there may be: one is filled while others are flushed.
+// memTables is the maximum number of memtables. One memtable is filled while the rest are flushed.
 const memTables = 4
 
-// workingBytes is the part of NodeOptions.MemoryBytes that memtables, queues and the hash tree
-// get shares of. Larger ones would mainly need more disk space and a longer recovery.
+// workingBytes caps the part of NodeOptions.MemoryBytes from which memtables, queues and the hash tree get shares.
+// Larger memtables would mainly need more disk space and a longer recovery.
 const workingBytes = 512 << 20
 
-// memory divides NodeOptions.MemoryBytes.
+// memory is the division of NodeOptions.MemoryBytes among the parts of a node.
 type memory struct {
-	memTable    uint64 // size of each of memTables; the block cache uses those that do not exist
+	memTable    uint64 // memTable is the size of one memtable. The block cache borrows the room of unused memtables.
 	blockCache  int64
 	keyCache    int64
-	writeQueue  int64 // for waiting writes
-	readQueue   int64 // for waiting reads
+	writeQueue  int64
+	readQueue   int64
 	treeEntries int
 }
 
@@ -162,11 +155,11 @@ func divideMemory(total int64) memory {
 	}
 }
 
-// treeBits makes as many leaves as there are entries for 16 tenants in each.
+// treeBits chooses the number of leaves of the hash tree so that each leaf has room for about 16 keyspaces.
 func (m memory) treeBits() uint8 { return uint8(bits.Len(uint(m.treeEntries / 16))) }
 
-// randomMemTable is between 60 and 100 % of the size. Replicas get the same writes: with
-// memtables of one size, all of them would flush at the same moment.
+// randomMemTable returns 60 to 100 % of the memtable size. Replicas get the same writes,
+// so replicas with equal memtables would all flush at the same moment.
 func (m memory) randomMemTable() uint64 {
 	return uint64((0.6 + 0.4*rand.Float64()) * float64(m.memTable))
 }

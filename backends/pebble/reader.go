@@ -17,10 +17,10 @@ type reader struct {
 	node     *Node
 	inFlight inFlight
 	calls    []*coord.Call
-	key      []byte // buffer
+	key      []byte // key is a reusable buffer.
 }
 
-// read finishes a read from the cache, or leaves it to the readers.
+// read finishes a read from the cache, or queues the read for the readers.
 func (n *Node) read(call *coord.Call) {
 	e := entry{key: coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}}
 	if layout.CheckKey(call.Keyspace, call.Key) != nil || expired(call, time.Now()) || !n.records.cache.lookUp(&e, wantedBytes(call)) {
@@ -69,7 +69,7 @@ func (r *reader) read(i int, now time.Time) {
 		r.inFlight.mu.Unlock()
 		return
 	}
-	// Others may finish the call from here on.
+	// After the unlock, another goroutine may finish the call, so the needed fields are copied first.
 	key, wanted, late := r.node.records.keyOf(call), wantedBytes(call), expired(call, now)
 	r.inFlight.mu.Unlock()
 	e := entry{key: key}

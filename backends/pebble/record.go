@@ -14,13 +14,12 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
-// A record is stored under the record key of a key:
+// A record is the stored form of the newest version of a key:
 //
-//	format (1 byte) | incarnation, clock | size of the value | head | the value, if it is short
+//	format (1 byte) | incarnation, clock | size of the value | head | short value
 //
-// Integers are unsigned varints. Incarnation and clock say when the node stored the
-// record. A longer value has a stored key of its own, so that reading a head stays cheap.
-// A new format gets a new first byte.
+// Integers are unsigned varints. Incarnation and clock say when the node stored the record. A value above inlineBytes
+// is stored under a separate key, so that reading a head stays cheap. A new format gets a new first byte.
 const (
 	recordFormat  = 1
 	inlineBytes   = 4 << 10
@@ -28,7 +27,7 @@ const (
 	maxIDBytes    = 256
 )
 
-// moment is a reading of the node's clock in one of its incarnations.
+// moment is a time stamp of the node: an incarnation and a reading of the node's clock.
 type moment struct {
 	incarnation uint64
 	clock       time.Duration
@@ -38,7 +37,7 @@ type record struct {
 	stored moment
 	size   int
 	head   coord.Head
-	inline []byte // refers to the decoded bytes
+	inline []byte // inline is the short value, and points into the buffer that was decoded.
 }
 
 func appendRecord(dst []byte, h *held, value []byte, now moment) []byte {
@@ -115,14 +114,13 @@ func checkVersion(v *coord.Version) error {
 
 func validID(id string) bool { return id != "" && len(id) <= maxIDBytes }
 
-// maxInterned limits the shared strings. There are few coordinators; further ids are
-// copied each time.
+// maxInterned limits the strings of an internTable. Further strings are copied on each use.
 const maxInterned = 512
 
-// internTable shares the strings of coordinators' ids.
+// internTable shares one copy of frequent strings, such as the IDs of coordinators and the names of keyspaces.
 type internTable struct {
-	known atomic.Pointer[map[string]string] // replaced, never changed
-	mu    sync.Mutex                        // held to replace it
+	known atomic.Pointer[map[string]string] // The map is replaced and never changed, so lookups need no lock.
+	mu    sync.Mutex                        // mu serialises the replacements of known.
 }
 
 func newInternTable() *internTable {

@@ -31,13 +31,12 @@ type records struct {
 	reindexFrom []byte      // reindexFrom is the stored key of the record at which Node.reindex continues.
 }
 
-// keyOf returns the key of a call. It stays valid when the call is finished.
+// keyOf returns a copy of the key of a call, which stays valid after the call is finished.
 func (s *records) keyOf(call *coord.Call) coord.Position {
 	return coord.Position{Token: call.Token, Keyspace: s.ids.string(call.Keyspace), Key: strings.Clone(call.Key)}
 }
 
-// load fills in what is durable for e.key, and caches it. The value is included if it has at
-// most the wanted size. The caller owns it.
+// load fills in and caches the durable state of e.key. A value of at most wanted bytes is included, as a copy.
 func (s *records) load(e *entry, buffer *[]byte, wanted int) error {
 	stamp, cached := s.cache.get(e, wanted)
 	if cached {
@@ -45,7 +44,7 @@ func (s *records) load(e *entry, buffer *[]byte, wanted int) error {
 	}
 	*buffer = layout.AppendKey((*buffer)[:0], layout.Record, e.key.Token, e.key.Keyspace, e.key.Key)
 	var err error
-	if e.size <= inlineBytes { // as far as the cache knows
+	if e.size <= inlineBytes { // The cache may already know that the value is long.
 		err = s.loadRecord(s.db, e, *buffer, wanted, stamp)
 	}
 	if err == nil && e.size > inlineBytes && e.size <= wanted {
@@ -57,7 +56,7 @@ func (s *records) load(e *entry, buffer *[]byte, wanted int) error {
 	return nil
 }
 
-// loadRecord is load without long values.
+// loadRecord is like load, but omits a value that is too long to be stored in the record.
 func (s *records) loadRecord(r pebble.Reader, e *entry, key []byte, wanted int, stamp resident.Stamp) error {
 	b, closer, err := r.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
@@ -85,7 +84,7 @@ func (s *records) loadRecord(r pebble.Reader, e *entry, key []byte, wanted int, 
 	return nil
 }
 
-// entryOf returns an entry that refers to the value of a record.
+// entryOf converts a record to an entry. The entry shares the memory of the record's value.
 func (s *records) entryOf(key coord.Position, rec *record) entry {
 	e := entry{key, held{head: rec.head, size: rec.size, known: rec.size <= inlineBytes}, s.clock.heldSince(rec.stored)}
 	if len(rec.inline) > 0 {
@@ -94,7 +93,7 @@ func (s *records) entryOf(key coord.Position, rec *record) entry {
 	return e
 }
 
-// loadLong reads a record together with its longer value.
+// loadLong reads a record and the separately stored value from one snapshot.
 func (s *records) loadLong(e *entry, key []byte, stamp resident.Stamp) error {
 	snapshot := s.db.NewSnapshot()
 	defer snapshot.Close()
@@ -110,8 +109,7 @@ func (s *records) loadLong(e *entry, key []byte, stamp resident.Stamp) error {
 	return err
 }
 
-// awaitDurable waits until a record that was read is durable. Pebble shows records
-// before that.
+// awaitDurable waits until the commit that stored a record is durable, because Pebble shows records earlier.
 func (s *records) awaitDurable(stored moment) error {
 	if stored.incarnation != s.clock.incarnation || int64(stored.clock) <= s.committed.Load() {
 		return nil
@@ -124,7 +122,7 @@ func (s *records) awaitDurable(stored moment) error {
 	return nil
 }
 
-// own returns what a call stores. It shares no memory with the call, unless that was owned.
+// own returns the version that a call stores. The result shares memory with the call only if Call.Owned is set.
 func (s *records) own(call *coord.Call) held {
 	v := &call.Version
 	h := held{head: v.Head, size: len(v.Value), known: len(v.Value) <= inlineBytes}

@@ -16,21 +16,20 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Limits of one page of a scan: keys that it visits, of any tenant, and bytes of the keys,
-// values and clocks that it returns.
+// One page of a scan visits at most maxScanVisits keys, of any tenant, and returns about maxScanBytes at most.
 const (
 	maxScanVisits = 16 << 10
 	maxScanBytes  = 4 << 20
 )
 
-// checkEvery is after how many records a walk checks whether it should end.
+// checkEvery is the number of records after which a walk checks for cancellation.
 const checkEvery = 256
 
-// visitor receives a record, which is valid until it returns.
+// visitor receives a record, which is valid only during the call.
 type visitor func(coord.Position, *record) (more bool, err error)
 
-// walk calls each with the records of a span, in order, until it returns false or fails.
-// It starts after a position if one is given. With a keyspace, it skips most records of others.
+// walk passes the records of a span to each, in order, until each returns false or fails. The walk starts after
+// the given position, if any. If a keyspace is given, the walk skips most records of other keyspaces.
 func (s *records) walk(ctx context.Context, r pebble.Reader, keyspace string, span ring.Span, after *coord.Position, each visitor) error {
 	first, end := recordsOf(span, after)
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: first, UpperBound: end})
@@ -53,11 +52,11 @@ func recordsOf(span ring.Span, after *coord.Position) (first, end []byte) {
 	return first, binary.BigEndian.AppendUint64([]byte{layout.Record}, uint64(span.Last)+1)
 }
 
-// visit calls each with the records from first until end, as walk does.
+// visit passes the records with stored keys in [first, end) to each, until each returns false or fails.
 func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []byte, each visitor) error {
-	last := "" // tenant; neighbours often have the same
+	last := "" // Neighbouring records often have the same tenant, and then share this string.
 	state := it.SeekGEWithLimit(first, end)
-	// The iterator may pass the limit.
+	// Pebble treats the limit as a hint, so the loop compares each key with the end.
 	for visits := 1; state == pebble.IterValid && bytes.Compare(it.Key(), end) < 0; visits++ {
 		token, tenant, key, err := layout.SplitKey(it.Key())
 		if err != nil {
@@ -84,7 +83,7 @@ func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []b
 	return layout.Explain(it.Error())
 }
 
-// beginScan waits until a scan may start, and makes the node know its epoch.
+// beginScan waits for a free scan slot, and checks the generation and the epoch. The caller must call end.
 func (n *Node) beginScan(ctx context.Context, epoch, generation uint64) (end func(), err error) {
 	select {
 	case n.calls.scans <- struct{}{}:
@@ -131,7 +130,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 			item, listed := coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged}, true
 			held := max(now-n.clock.heldSince(rec.stored), 0)
 			if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
-				// A lease that cannot be read is reported when it is acquired.
+				// The error of a malformed lease is reported when a client acquires the lease.
 				item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.inline}, held)
 			}
 			if req.DeadFor != 0 {
@@ -159,8 +158,8 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	return page, nil
 }
 
-// deadFor returns how long an item has been dead, or 0 if it is not, and whether a scan
-// with coord.ScanRequest.DeadFor lists it. Held is how long the node has held it.
+// deadFor returns how long an item has been deleted or expired, or 0, and whether a scan with
+// coord.ScanRequest.DeadFor lists the item. Held is how long the node has stored the item.
 func deadFor(item *coord.ScanItem, held time.Duration, wall time.Time, least time.Duration) (dead time.Duration, listed bool) {
 	switch h := &item.Head; {
 	case item.Lease != nil:

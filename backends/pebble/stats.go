@@ -6,7 +6,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Stats returns the state of the node. After Close it is zero.
+// Stats returns the node's figures for metrics. After Close, all figures are zero.
 func (n *Node) Stats() coord.NodeStats {
 	n.db.closing.RLock()
 	defer n.db.closing.RUnlock()

@@ -33,16 +33,16 @@ type Log struct {
 	periods   []period           // periods is ordered by age, and ends with the current period.
 }
 
-// watchedKeyspace is the log of one keyspace. Changes after since are remembered.
+// watchedKeyspace is the log of one keyspace. The log contains the changes after the position since.
 type watchedKeyspace struct {
 	since   uint64
-	written uint64        // newest change in a batch
-	durable uint64        // newest change that may be shown
-	asked   time.Time     // when somebody last asked
-	changed chan struct{} // closed at the next change; nil without waiters
+	written uint64        // written is the position of the newest change in any batch.
+	durable uint64        // durable is the position of the newest committed change.
+	asked   time.Time     // asked is the time of the last call of Ask.
+	changed chan struct{} // changed is closed at the next change, and is nil if nobody waits.
 }
 
-// period is a part of the log that is forgotten at once.
+// period is a stretch of the log that Trim removes as a whole. A period ends at the position last.
 type period struct {
 	began time.Duration
 	last  uint64
@@ -51,11 +51,10 @@ type period struct {
 
 const (
 	changePeriod = time.Minute
-	// changePeriods is how many periods fill the log, if it is limited by its size.
+	// changePeriods is the number of periods in a log that has reached the size limit.
 	changePeriods = 16
 )
 
-// changeKey returns the stored key of a change.
 func changeKey(keyspace string, at uint64) []byte {
 	key := append([]byte{layout.Change}, keyspace...)
 	return binary.BigEndian.AppendUint64(append(key, 0), at)
@@ -67,7 +66,7 @@ func watchKey(keyspace string) []byte { return append([]byte{layout.Watch}, keys
 
 // appendChange appends the stored form of a change:
 //
-//	timestamp (8 bytes, big-endian) | incarnation of the writer (the same) | length of its id | id | key
+//	timestamp (8 bytes, big-endian) | writer's incarnation (8 bytes, big-endian) | length of writer's ID | ID | key
 func appendChange(dst []byte, c *coord.KeyChange) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(c.Version.Timestamp))
 	dst = binary.BigEndian.AppendUint64(dst, c.Version.Writer.Incarnation)
@@ -121,8 +120,7 @@ func (l *Log) lastChange(keyspace string, since, upTo uint64) (uint64, error) {
 	return positionOf(it.Key()), nil
 }
 
-// Add writes a change to the log of its keyspace, if that is watched. Only the committer
-// calls it.
+// Add makes a batch append a change to the log of the key's keyspace, if the keyspace is watched.
 func (l *Log) Add(b *layout.Batch, key *coord.Position, head *coord.Head) {
 	if l.watching.Load() == 0 {
 		return
@@ -145,7 +143,7 @@ func (l *Log) Add(b *layout.Batch, key *coord.Position, head *coord.Head) {
 	current.bytes += int64(len(stored) + len(value))
 }
 
-// Publish shows what was written, once it is durable.
+// Publish shows the added changes to readers. The batch with the changes must be durable.
 func (l *Log) Publish() {
 	if l.watching.Load() == 0 {
 		return
@@ -176,7 +174,7 @@ func (l *Log) WakeAll() {
 	}
 }
 
-// Trim makes a batch remove what need not be remembered any more.
+// Trim makes a batch remove old changes, and the logs that nobody has asked for within coord.ChangeMemory.
 func (l *Log) Trim(b *layout.Batch) {
 	if l.watching.Load() == 0 {
 		return
@@ -212,8 +210,8 @@ func (l *Log) Trim(b *layout.Batch) {
 	l.watching.Store(int32(len(l.keyspaces)))
 }
 
-// forget makes a batch remove a keyspace's changes up to a position. The last of them remains a
-// valid position: nothing is missing after it.
+// forget makes a batch remove a keyspace's changes up to a position. The position of the last removed change
+// stays valid for Read, because no later change is missing.
 func (l *Log) forget(b *layout.Batch, keyspace string, k *watchedKeyspace, upTo uint64) {
 	since, err := l.lastChange(keyspace, k.since, upTo)
 	if err != nil || since <= k.since {
@@ -233,7 +231,7 @@ func (k *watchedKeyspace) dropUpTo(b *layout.Batch, keyspace string, upTo uint64
 	}
 }
 
-// Clear forgets everything, because the disk was cleared.
+// Clear ends all watches in memory. The caller deletes the stored logs.
 func (l *Log) Clear() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -244,7 +242,7 @@ func (l *Log) Clear() {
 	l.watching.Store(0)
 }
 
-// Watch begins to remember the changes of a keyspace. Only the committer calls it.
+// Watch starts the log of a keyspace, and stores the start with the commit function.
 func (l *Log) Watch(keyspace string, commit func(*layout.Batch) error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -263,8 +261,8 @@ func (l *Log) Watch(keyspace string, commit func(*layout.Batch) error) error {
 	return nil
 }
 
-// Ask returns the log of a keyspace: where it begins and ends, and a channel that is closed
-// at its next change. It reports false if the keyspace is not watched.
+// Ask returns where the log of a keyspace begins and ends, and a channel that is closed at the next change.
+// Ask reports false if the keyspace is not watched.
 func (l *Log) Ask(keyspace string) (since, end uint64, changed <-chan struct{}, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -279,8 +277,8 @@ func (l *Log) Ask(keyspace string) (since, end uint64, changed <-chan struct{}, 
 	return k.since, k.durable, k.changed, true
 }
 
-// Read reads a page. The position that it begins after must be that of a change that is
-// still there, or the beginning.
+// Read returns a page of the changes up to end. Read fails with coord.ErrChangesForgotten unless req.After is
+// the start of the log or the position of a stored change.
 func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.ChangesPage, err error) {
 	forgotten := fmt.Errorf("%w: position %d of keyspace %q", coord.ErrChangesForgotten, req.After, req.Keyspace)
 	if req.After > end {
@@ -291,7 +289,7 @@ func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.Cha
 		return page, fmt.Errorf("%w: read the change log: %w", coord.ErrReplicaUnavailable, layout.Explain(err))
 	}
 	defer it.Close()
-	// What is removed from now on is still there for the iterator.
+	// The start is read after the iterator was opened, so the iterator sees every change after the start.
 	since, _, _, ok := l.Ask(req.Keyspace)
 	if !ok || req.After < since {
 		return page, forgotten

@@ -1,5 +1,5 @@
-// Package claims remembers the oldest claim of each key (see coord.Priority). Only fairness depends
-// on claims, so they are kept in memory, and dropped if there are too many.
+// Package claims remembers the oldest transaction priority that was announced for each key (see coord.Priority).
+// Only fairness depends on these claims, so claims stay in memory, and a full table ignores new keys.
 package claims
 
 import (
@@ -17,9 +17,9 @@ const (
 	maxHold   = time.Second
 )
 
-// Table holds claims. The zero Table is empty. It is safe for concurrent use.
+// Table holds the claim of each key. The zero Table is empty. Table is safe for concurrent use.
 type Table struct {
-	size atomic.Int64 // spares calls the lock while there are no claims
+	size atomic.Int64 // size is the number of claims, and saves the lock while the table is empty.
 
 	mu     sync.Mutex
 	byKey  map[coord.Position]held
@@ -31,8 +31,8 @@ type held struct {
 	ends  time.Time
 }
 
-// Meet adds a claim that lasts for the time of hold, unless it is zero or the key has an older one.
-// It returns the claim that the key has afterwards.
+// Meet claims a key for the duration hold, unless the priority is zero or the key has an older claim.
+// Meet returns the priority that holds the key afterwards.
 func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Duration) coord.Priority {
 	if claim.Since == 0 && t.size.Load() == 0 {
 		return coord.Priority{}
@@ -59,7 +59,7 @@ func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Durati
 	return h.claim
 }
 
-// End removes the claim of a key if it belongs to the request with a Since.
+// End removes the claim of a key if the claim belongs to the request that the Since identifies.
 func (t *Table) End(key *coord.Position, of coord.Since) {
 	if t.size.Load() == 0 {
 		return

@@ -1,4 +1,6 @@
 // Package compaction schedules the compactions of a Pebble database.
+//
+// The command "go test ./backends/pebble" tests this package.
 package compaction
 
 import (
@@ -8,15 +10,14 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Scheduler lets Pebble run as many compactions as it wants to, except while
-// paused reports true. Pebble's own scheduler would repeat a failed compaction at once, and
-// forever if a table is damaged.
+// Scheduler allows every compaction that Pebble wants, except while paused reports true.
+// Pebble's own scheduler would repeat a failed compaction at once, and for ever if a table is damaged.
 type Scheduler struct {
 	paused func() bool
 
 	db      pebble.DBForCompaction
 	stop    chan struct{}
-	wake    chan struct{} // capacity 1
+	wake    chan struct{} // wake has capacity 1.
 	stopped sync.WaitGroup
 
 	mu      sync.Mutex

@@ -34,7 +34,7 @@ const (
 
 // Position is a place in the index.
 type Position struct {
-	At  int64 // At is the expiry time in Unix nanoseconds, and is not negative.
+	At  int64 // The expiry time is in Unix nanoseconds, and is not negative.
 	Key coord.Position
 }
 

@@ -60,7 +60,7 @@ func New(bits uint8, maxEntries int) *Tree {
 	return t
 }
 
-// clear removes everything. The lock is held.
+// clear removes all entries and makes the tree incomplete. The caller holds t.mu.
 func (t *Tree) clear() {
 	t.leaves = make([][]leafEntry, 1<<t.bits)
 	t.keyspaces = make(map[string]*treeKeyspace)
@@ -68,7 +68,7 @@ func (t *Tree) clear() {
 	t.spare, t.entries, t.bytes, t.counted = nil, 0, 0, false
 }
 
-// keyOverhead is about what a key takes besides its name and value, in bytes.
+// keyOverhead estimates the stored bytes of a key without the name and the value.
 const keyOverhead = 64
 
 // KeyBytes estimates the disk space of a key whose value has the given size.
@@ -76,7 +76,7 @@ func KeyBytes(key *coord.Position, value int) int64 {
 	return int64(keyOverhead + len(key.Keyspace) + len(key.Key) + value)
 }
 
-// countedBytes is what a version counts in the size of its keyspace. The lock is held.
+// countedBytes returns what a version adds to the size of the keyspace: 0 once expired. The caller holds t.mu.
 func (t *Tree) countedBytes(key *coord.Position, h *coord.Head, value int) int64 {
 	if h.Expires != 0 && (expiry.Position{At: h.Expires, Key: *key}).Compare(t.horizon) < 0 {
 		return 0
@@ -84,7 +84,7 @@ func (t *Tree) countedBytes(key *coord.Position, h *coord.Head, value int) int64
 	return expiry.LiveBytes(key.Key, h, value)
 }
 
-// MoveHorizon sets the horizon, and applies what that changes in the sizes of keyspaces.
+// MoveHorizon sets the horizon, and adds the given bytes to the sizes of the keyspaces.
 func (t *Tree) MoveHorizon(to expiry.Position, by map[string]int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,14 +94,14 @@ func (t *Tree) MoveHorizon(to expiry.Position, by map[string]int64) {
 	}
 }
 
-// Horizon returns the horizon.
+// Horizon returns the position in the expiry index before which values count as expired.
 func (t *Tree) Horizon() expiry.Position {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.horizon
 }
 
-// resize changes the size of a keyspace. The lock is held.
+// resize adds bytes to the size of a keyspace. The caller holds t.mu.
 func (t *Tree) resize(name string, by int64) {
 	if by == 0 {
 		return
@@ -116,7 +116,7 @@ func (t *Tree) resize(name string, by int64) {
 	}
 }
 
-// add changes the entry of a keyspace at a token. The lock is held.
+// add adds keys and a checksum to a keyspace's entry in the leaf of a token. The caller holds t.mu.
 func (t *Tree) add(token ring.Token, name string, keys int64, sum uint64) {
 	at := t.leaf(token)
 	leaf := t.leaves[at]
@@ -150,8 +150,7 @@ func (t *Tree) add(token ring.Token, name string, keys int64, sum uint64) {
 	}
 }
 
-// firstEntry returns room for one entry. Most leaves never need more, and one allocation
-// serves many of them.
+// firstEntry returns room for one entry. Most leaves never need more, so many leaves share one allocation.
 func (t *Tree) firstEntry() []leafEntry {
 	if len(t.spare) == 0 {
 		t.spare = make([]leafEntry, 256)
@@ -161,7 +160,7 @@ func (t *Tree) firstEntry() []leafEntry {
 	return room
 }
 
-// drop counts an entry of a keyspace that was removed.
+// drop updates the counters after an entry of a keyspace was removed.
 func (t *Tree) drop(k *treeKeyspace) {
 	t.entries--
 	if k.entries--; k.entries == 0 {
@@ -188,7 +187,7 @@ func (t *Tree) widen() {
 	}
 }
 
-// merge adds up the entries of two leaves, which are sorted.
+// merge adds up two leaves whose entries are sorted by keyspace.
 func (t *Tree) merge(a, b []leafEntry) []leafEntry {
 	if len(a) == 0 {
 		return b
@@ -210,7 +209,7 @@ func (t *Tree) merge(a, b []leafEntry) []leafEntry {
 	return a
 }
 
-// Change is what a commit does to one key. The zero head stands for an absent key. The sizes are those of the values.
+// Change is what a commit does to one key. The zero head stands for an absent key. The sizes are lengths of values.
 type Change struct {
 	Key                   *coord.Position
 	Before, After         *coord.Head
@@ -251,8 +250,8 @@ func (t *Tree) apply(c *Change) {
 	t.resize(c.Key.Keyspace, t.countedBytes(c.Key, c.After, c.SizeAfter)-t.countedBytes(c.Key, c.Before, c.SizeBefore))
 }
 
-// Begin starts to collect the commits after a snapshot. The content of the snapshot is to be
-// added to the returned tree, which is then passed to complete.
+// Begin restarts the count from a snapshot whose last commit has the clock reading since. The caller adds the
+// snapshot's records to the returned tree with Count, and then passes that tree to Complete.
 func (t *Tree) Begin(since time.Duration) *Tree {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -271,7 +270,7 @@ func (t *Tree) Empty() {
 	t.snapshot, t.counted = nil, true
 }
 
-// Complete adds the content of the snapshot, unless the database was emptied since.
+// Complete adds the counted snapshot, unless Begin or Empty has been called in the meantime.
 func (t *Tree) Complete(counted *Tree) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -302,7 +301,7 @@ func (t *Tree) Size() (bytes int64, known bool) {
 	return t.bytes, t.counted
 }
 
-// LiveKeyspaces returns the keyspaces that have live keys, as far as they have been counted.
+// LiveKeyspaces returns the keyspaces that have live keys. An incomplete tree may omit keyspaces.
 func (t *Tree) LiveKeyspaces() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -322,8 +321,8 @@ func (t *Tree) Sizes(keyspaces []string) (sizes []int64, known bool) {
 	return sizes, t.counted
 }
 
-// Checksums adds up the leaves that lie within a span, and returns the rest of the span at its
-// ends. That is all of it until the tree is complete.
+// Checksums adds the leaves that lie wholly within a span to a table, and returns the uncovered ends of the span.
+// An incomplete tree returns the whole span.
 func (t *Tree) Checksums(span ring.Span, into *Table) (rest []ring.Span) {
 	for from, more := span.First, true; more; {
 		from, rest, more = t.addLeaves(from, span.Last, into, rest)
@@ -331,10 +330,10 @@ func (t *Tree) Checksums(span ring.Span, into *Table) (rest []ring.Span) {
 	return rest
 }
 
-// leavesAtOnce is how many leaves are added up before a commit may change the tree.
+// leavesAtOnce is how many leaves Checksums adds up before releasing the lock for waiting commits.
 const leavesAtOnce = 1024
 
-// addLeaves continues checksums at from, and returns where to continue next.
+// addLeaves adds up to leavesAtOnce leaves to a table, and returns the token at which to continue, if any.
 func (t *Tree) addLeaves(from, last ring.Token, into *Table, rest []ring.Span) (ring.Token, []ring.Span, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -359,10 +358,10 @@ func (t *Tree) addLeaves(from, last ring.Token, into *Table, rest []ring.Span) (
 	return from, rest, true
 }
 
-// find returns the index of a keyspace in a leaf, or where it would be inserted.
+// find returns the index of a keyspace in a leaf, or the index at which to insert the keyspace.
 func find(leaf []leafEntry, name string) (int, bool) {
 	if len(leaf) == 1 && leaf[0].keyspace.name == name {
-		return 0, true // most leaves
+		return 0, true // Most leaves have a single entry.
 	}
 	return slices.BinarySearchFunc(leaf, name, func(e leafEntry, name string) int { return strings.Compare(e.keyspace.name, name) })
 }
@@ -373,7 +372,7 @@ type Table struct {
 	checksums map[string]coord.KeyspaceChecksum
 }
 
-// NewTable returns an empty table that ignores all other keyspaces than only, unless only is empty.
+// NewTable returns an empty table for the keyspace only, or for all keyspaces if only is "".
 func NewTable(only string) *Table {
 	return &Table{only, map[string]coord.KeyspaceChecksum{}}
 }

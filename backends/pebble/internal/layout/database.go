@@ -101,8 +101,8 @@ func Number(r pebble.Reader, key string) (uint64, error) {
 	return binary.BigEndian.Uint64(b), nil
 }
 
-// Explain makes one line of an error that Pebble returned about damaged or missing files. It
-// wraps coord.ErrCorrupt. Other errors stay as they are.
+// Explain turns Pebble's error about a damaged or missing file into one line that wraps coord.ErrCorrupt.
+// Any other error is returned unchanged.
 func Explain(err error) error {
 	missing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBDoesNotExist) || errors.Is(err, pebble.ErrDBNotPristine)
 	if !missing && !pebble.IsCorruptionError(err) {

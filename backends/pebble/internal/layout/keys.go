@@ -50,7 +50,7 @@ var ErrUnreleased = errors.New("it was written by a build before 0.1.0, or by an
 // So a position that was lost, with the power or in an older copy of the disk, is never used again.
 func FirstPosition(incarnation uint64) uint64 { return incarnation << 20 }
 
-// maxKeyBytes limits tenant and key together.
+// maxKeyBytes limits the combined length of a tenant and a key.
 const maxKeyBytes = 16 << 10
 
 // AppendKey appends the stored key of a record or value:
@@ -80,7 +80,7 @@ func CheckKey(tenant, key string) error {
 	return nil
 }
 
-// SplitKey returns the parts of a record's stored key. They refer to b.
+// SplitKey returns the parts of a record's stored key. The returned slices point into b.
 func SplitKey(b []byte) (token ring.Token, tenant, key []byte, err error) {
 	if len(b) < 10 {
 		return 0, nil, nil, fmt.Errorf("decode key: %w: %d bytes", coord.ErrCorrupt, len(b))

@@ -1,5 +1,7 @@
-// Package memdisk is a file system in memory that reports its free space, so that a storage node
-// rejects writes before it has used up the memory of its process.
+// Package memdisk is a file system in memory with a limited capacity, so that a storage node rejects writes
+// before the process runs out of memory.
+//
+// The command "go test ./ops/pairdbtest" tests this package.
 package memdisk
 
 import "github.com/cockroachdb/pebble/v2/vfs"
@@ -17,7 +19,7 @@ func (d disk) GetDiskUsage(dir string) (vfs.DiskUsage, error) {
 	names, err := d.List(dir)
 	used := uint64(0)
 	for _, name := range names {
-		if file, err := d.Stat(d.PathJoin(dir, name)); err == nil { // else it was just removed
+		if file, err := d.Stat(d.PathJoin(dir, name)); err == nil { // A file that was just removed takes no space.
 			used += uint64(file.Size())
 		}
 	}

@@ -1,13 +1,11 @@
 // Package resident keeps the records of a database in memory, as far as they fit.
 //
-// A record has a key, a head and a value. Heads come first: while a shard has the heads of
-// all its keys, it also knows which keys are absent, and a write needs no lookup in the database.
-// If memory is short, a shard gives up values, and only then heads. In both cases it spares those
-// that were used recently, like the CLOCK algorithm (Corbató, 1968).
+// A record has a key, a head and a value. A shard that has the heads of all keys also knows which keys are absent,
+// so a write needs no lookup in the database. If memory is short, a shard therefore evicts values before heads.
+// Eviction spares recently used records, like the CLOCK algorithm (Corbató, 1968).
 //
-// The invariant: what the cache says about a key is the result of the key's last Commit. Records
-// that were read from the database may be outdated when they arrive, so Fill and Load accept them
-// only if no commit can have come in between.
+// The invariant: what the cache says about a key is the result of the key's last Commit. A record from the database
+// may be outdated on arrival, so Fill and Load accept a record only if no commit can have come in between.
 //
 // Records are packed into byte slices, so the garbage collector has no pointers to follow.
 package resident
@@ -19,21 +17,21 @@ import (
 
 // Record is the state of a key.
 type Record struct {
-	Head  []byte // empty: the key is absent
-	Value []byte // empty: the value is empty, or not in memory
+	Head  []byte // Head is empty if the key is absent.
+	Value []byte // Value is empty if the value is empty or not in memory.
 }
 
-// Cache is a set of shards. It is safe for concurrent use, and copies all arguments.
+// Cache is a set of shards. Cache is safe for concurrent use, and copies all arguments.
 type Cache struct {
 	seed   maphash.Seed
 	shards []shard
 	loads  atomic.Uint64
 }
 
-// shardBytes is the largest size of a shard. It limits how long a repacking blocks the shard.
+// shardBytes is the largest size of a shard, and so limits how long a repacking blocks the shard.
 const shardBytes = 256 << 10
 
-// New returns an empty cache that grows up to a number of bytes. It knows no key.
+// New returns an empty cache that grows up to a number of bytes. Every lookup misses at first.
 func New(bytes int64) *Cache {
 	c := &Cache{seed: maphash.MakeSeed(), shards: make([]shard, bytes/shardBytes+1)}
 	for i := range c.shards {
@@ -50,11 +48,11 @@ func (c *Cache) lock(key []byte) (*shard, uint32) {
 	return s, uint32(hash)
 }
 
-// Stamp identifies the commits that a reader of the database has certainly seen.
+// Stamp counts the commits of a shard, so that Fill can detect a commit since Get.
 type Stamp uint64
 
-// Get calls read with the record of a key, if the cache knows it. The record is valid until
-// read returns, and read must not use the cache. The stamp is for Fill.
+// Get calls read with the record of a key, if the cache knows the key. The record is valid until read returns,
+// and read must not use the cache. After a miss, the caller passes the returned stamp to Fill.
 func (c *Cache) Get(key []byte, read func(Record)) Stamp {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()
@@ -84,7 +82,7 @@ func (c *Cache) Commit(key []byte, r Record) {
 	s.put(key, hash, r)
 }
 
-// each calls f with every shard, while that is locked.
+// each calls f with every shard in turn, holding the shard's lock.
 func (c *Cache) each(f func(*shard)) {
 	for i := range c.shards {
 		s := &c.shards[i]
@@ -94,8 +92,7 @@ func (c *Cache) each(f func(*shard)) {
 	}
 }
 
-// Reset forgets all records, and ends the load in progress. If the database is empty, the cache
-// knows all keys from then on.
+// Reset forgets all records and ends the load in progress. Empty tells the cache that all keys are absent.
 func (c *Cache) Reset(empty bool) {
 	c.each(func(s *shard) {
 		s.stamp++
@@ -105,8 +102,8 @@ func (c *Cache) Reset(empty bool) {
 
 // Stats describes a cache.
 type Stats struct {
-	Bytes    int64   // that are allocated
-	Complete float64 // share of the shards that have all heads, 0 to 1
+	Bytes    int64   // Bytes is the allocated memory.
+	Complete float64 // Complete is the share of the shards that have all heads, from 0 to 1.
 }
 
 // Stats returns the current figures.

@@ -2,7 +2,7 @@ package resident
 
 import "encoding/binary"
 
-// cell is a record in a shard, and all bytes after it:
+// cell is a slice of a shard's memory that begins with an encoded record:
 //
 //	flags (1 byte) | size of the cell | lengths of key, head and value (2 bytes each) | key | head | value | padding
 type cell []byte
@@ -10,12 +10,11 @@ type cell []byte
 const (
 	cellHeader = 9
 	maxCell    = 1<<16 - cellUnit
-	// cellUnit is what the size of a cell is a multiple of. The padding often lets a newer
-	// record of the key use the same cell.
+	// The size of a cell is a multiple of cellUnit. The padding often lets a newer record of the key reuse the cell.
 	cellUnit = 8
 
-	flagUsed     = 1 // since the last repacking
-	flagReplaced = 2 // by a larger cell
+	flagUsed     = 1 // The cell was read since the last repacking.
+	flagReplaced = 2 // The key has outgrown this cell.
 )
 
 func cellSize(key, head, value int) int {
@@ -31,13 +30,13 @@ func (c cell) value() []byte      { return c[cellHeader+c.field(1)+c.field(2):][
 func (c cell) has(flag byte) bool { return c[0]&flag != 0 }
 func (c cell) mark(flag byte)     { c[0] |= flag }
 
-// sizes returns what the record needs without its value, and what the value adds.
+// sizes returns the bytes that the record needs without the value, and the bytes that the value adds.
 func (c cell) sizes() (head, value int) {
 	head = cellSize(c.field(1), c.field(2), 0)
 	return head, cellSize(c.field(1), c.field(2), c.field(3)) - head
 }
 
-// write fills the cell, except for its flags. The record may lie further back in the same memory.
+// write fills the cell, except for the flags. The key and the record may lie later in the same buffer.
 func (c cell) write(size int, key []byte, r Record) {
 	for i, n := range [...]int{size, len(key), len(r.Head), len(r.Value)} {
 		binary.LittleEndian.PutUint16(c[1+2*i:], uint16(n))

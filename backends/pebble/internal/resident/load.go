@@ -4,14 +4,14 @@ import "github.com/pairdb/coordinator/coord/mutant"
 
 // Load fills a cache from a snapshot of the database, while commits continue.
 //
-// A key that was committed after the snapshot is in its shard, even if it was removed, so its
-// older record is ignored. That holds only until the shard evicts a key. It then leaves the load.
+// A key that was committed after the snapshot is in the shard, even if the commit removed the key, so Add ignores
+// the snapshot's older record. An eviction breaks that guarantee, so a shard that evicts a key leaves the load.
 type Load struct {
 	cache *Cache
 	id    uint64
 }
 
-// BeginLoad begins a load, and ends the previous one. No commit may happen between the snapshot and this call.
+// BeginLoad begins a load and ends the previous load. No commit may happen between the snapshot and this call.
 func (c *Cache) BeginLoad() Load {
 	l := Load{c, c.loads.Add(1)}
 	c.each(func(s *shard) {
@@ -34,7 +34,7 @@ func (l Load) Add(key []byte, r Record) {
 	}
 }
 
-// Finish must be called only after all records of the snapshot were added.
+// Finish marks the loaded shards as complete. The caller must have added all records of the snapshot.
 func (l Load) Finish() {
 	l.cache.each(func(s *shard) {
 		if s.load == l.id {

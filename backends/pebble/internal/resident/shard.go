@@ -9,22 +9,22 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// shard is a hash table with linear probing. Keys leave it only when it is repacked.
+// shard is a hash table with linear probing. Only repack removes keys.
 type shard struct {
 	seed  maphash.Seed
-	limit int // bytes of cells and slots
+	limit int // limit is the maximum size of cells and slots together, in bytes.
 
 	mu       sync.Mutex
-	cells    []byte // oldest first
+	cells    []byte // The oldest cell comes first.
 	slots    []slot
-	keys     int // slots in use
+	keys     int // keys is the number of used slots.
 	stamp    Stamp
-	load     uint64 // in which it takes part; 0: none
-	complete bool   // keys that it lacks are absent
+	load     uint64 // load identifies the Load that is filling the shard, or is 0.
+	complete bool   // complete is set if every key that the shard lacks is absent from the database.
 }
 
-// slot is 0, or has the position of a cell in its upper half, and bits of the key's hash in its lower
-// half. These save most comparisons of keys.
+// slot is 0 if free. A used slot has the position of a cell in the upper half, and 16 bits of the key's hash in
+// the lower half. The hash bits save most comparisons of keys.
 type slot uint32
 
 const slotBytes = 4
@@ -33,7 +33,7 @@ func newSlot(offset int, hash uint32) slot { return slot(offset/cellUnit+1)<<16 
 
 func (s slot) offset() int { return (int(s>>16) - 1) * cellUnit }
 
-// find returns the slot of a key and its cell, or the free slot for it. Both are nil in an empty shard.
+// find returns the slot and the cell of a key, or a free slot and nil. A shard without slots returns nil and nil.
 func (s *shard) find(key []byte, hash uint32) (*slot, cell) {
 	if len(s.slots) == 0 {
 		return nil, nil
@@ -55,7 +55,7 @@ func (s *shard) find(key []byte, hash uint32) (*slot, cell) {
 	}
 }
 
-// put stores a record, in the key's cell if it fits there.
+// put stores a record, and reuses the key's cell if the record fits.
 func (s *shard) put(key []byte, hash uint32, r Record) {
 	largest := min(maxCell, s.limit/16)
 	if cellSize(len(key), len(r.Head), len(r.Value)) > largest {
@@ -93,7 +93,7 @@ func (s *shard) loseKey() {
 	}
 }
 
-// needed iterates over the cells that say something. A cell may be overwritten while it is visited.
+// needed iterates over the cells that a repacking must consider. The loop body may overwrite the current cell.
 func (s *shard) needed() iter.Seq[cell] {
 	cells, complete := s.cells, s.complete
 	return func(yield func(cell) bool) {
@@ -107,10 +107,10 @@ func (s *shard) needed() iter.Seq[cell] {
 	}
 }
 
-// slotsFor returns the size of the table for a number of keys. It has room for a third more.
+// slotsFor returns the number of slots for a number of keys, with room for a third more keys.
 func slotsFor(keys int) int { return keys*3/2 + 8 }
 
-// usage is the bytes of a shard's records, by whether they were used recently.
+// usage holds the bytes of a shard's heads and values, indexed by cold or hot (recently used).
 type usage struct{ heads, values [2]int }
 
 const cold, hot = 0, 1
@@ -122,7 +122,7 @@ func temperature(c cell) int {
 	return cold
 }
 
-// surplus returns how much of each kind must go, so that most bytes remain.
+// surplus returns how many bytes of each kind must be evicted so that at most the given bytes remain.
 func (u usage) surplus(most int, allHeads bool) (drop usage) {
 	excess := u.heads[cold] + u.heads[hot] + u.values[cold] + u.values[hot] - most
 	take := func(bytes int) int {
@@ -141,8 +141,8 @@ func (u usage) surplus(most int, allHeads bool) (drop usage) {
 	return drop
 }
 
-// repack removes the cells that are not needed, and makes room for one of a size. At the limit it
-// frees an eighth of the shard, so that the work is amortised over many records.
+// repack removes unneeded cells, and makes room for a new cell of the given size. A full shard evicts an eighth
+// of the limit, so that the work is amortised over many records.
 func (s *shard) repack(more int) {
 	var held usage
 	keys := 0

@@ -1,10 +1,11 @@
-// Package scrub finds the damaged parts of a Pebble database, and removes them.
+// Package scrub finds and removes the damaged parts of a Pebble database.
 //
-// Every block of a table has a checksum, so damage makes reads fail and never changes their
-// result. It also stops every compaction that includes the table. A Scrubber reads each table
-// once per period, and at once if Pebble reports it. It narrows the damage down to a range of
-// keys that begins and ends in intact blocks, so that Pebble can cut the range out of the table
-// without reading it.
+// Every block of a table has a checksum, so damage makes reads fail and never falsifies a result. Damage also stops
+// every compaction that includes the table. A Scrubber reads each table once per period, and at once if Pebble
+// reports the table. The Scrubber narrows the damage down to a range of keys that begins and ends in intact blocks,
+// so that Pebble can cut the range out of the table without reading the range.
+//
+// The command "go test -tags ci ./backends/pebble" tests this package.
 package scrub
 
 import (
@@ -21,17 +22,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 )
 
-// Scrubber checks the tables of one database. It is safe for concurrent use.
+// Scrubber checks the tables of one database. Scrubber is safe for concurrent use.
 type Scrubber struct {
 	dir     string
 	options *pebble.Options
 	period  time.Duration
-	wake    chan struct{} // capacity 1
+	wake    chan struct{} // wake has capacity 1.
 	checked atomic.Uint64
-	damaged atomic.Pointer[[]damage] // never nil
+	damaged atomic.Pointer[[]damage] // The pointer is never nil.
 
 	mu       sync.Mutex
-	suspects map[string]bool // names of files
+	suspects map[string]bool // suspects holds the names of the files that the next Check must read.
 }
 
 // damage is the unreadable part of a table.
@@ -48,11 +49,11 @@ func New(dir string, options *pebble.Options, period time.Duration) *Scrubber {
 	return s
 }
 
-// Suspect asks for a check of a file. It does not block.
+// Suspect asks for a check of a file, and does not block.
 func (s *Scrubber) Suspect(path string) {
 	name := s.options.FS.PathBase(path)
 	if slices.ContainsFunc(*s.damaged.Load(), func(d damage) bool { return d.table.name == name }) {
-		return // it is checked every time
+		return // Every Check reads a damaged table anyway.
 	}
 	s.mu.Lock()
 	s.suspects[name] = true
@@ -66,9 +67,9 @@ func (s *Scrubber) Suspect(path string) {
 // Suspected returns a channel that receives when Check has a suspect to look at.
 func (s *Scrubber) Suspected() <-chan struct{} { return s.wake }
 
-// Check reads the suspected and the damaged tables, and those whose turn came between two
-// times. The turn depends only on the table and the wall clock, so restarts do not delay it.
-// Report receives new damage, and why tables could not be checked. Calls must not overlap.
+// Check reads the suspected tables, the damaged tables, and the tables whose turn came between two times.
+// The turn depends only on the table and the wall clock, so restarts do not delay a check.
+// Report receives new damage, and the errors that prevented a check. Calls must not overlap.
 func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time, report func(error)) {
 	s.mu.Lock()
 	suspects := s.suspects
@@ -93,7 +94,7 @@ func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time,
 		case ctx.Err() != nil:
 			return
 		case err == nil:
-		case !live(db, t): // a compaction has replaced it
+		case !live(db, t): // A compaction has replaced the table.
 		case !isDamage(err):
 			report(fmt.Errorf("check table %s: %w", t.name, err))
 		default:
@@ -135,8 +136,7 @@ func merge(damaged []damage) []pebble.KeyRange {
 	return merged
 }
 
-// Excise replaces all keys of a range, in every table, by those that an indexed batch has in
-// the range. That is one atomic step.
+// Excise atomically replaces all keys of a range, in every table, by the keys that an indexed batch has in the range.
 func (s *Scrubber) Excise(db *pebble.DB, keys pebble.KeyRange, replacement *pebble.Batch) error {
 	if err := db.Flush(); err != nil {
 		return err
@@ -154,14 +154,14 @@ func (s *Scrubber) Excise(db *pebble.DB, keys pebble.KeyRange, replacement *pebb
 		err = db.Excise(context.Background(), keys)
 	}
 	select {
-	case s.wake <- struct{}{}: // the next check finds what is left
+	case s.wake <- struct{}{}: // The next check finds any remaining damage.
 	default:
 	}
 	return err
 }
 
-// checkEnds fails if a table is damaged where it would be cut. Pebble would take the failed
-// read for the end of the table, and drop the intact rest.
+// checkEnds fails if a table is damaged at an end of the range. Pebble would mistake the failed read
+// for the end of the table, and drop the intact rest.
 func (s *Scrubber) checkEnds(db *pebble.DB, keys pebble.KeyRange) error {
 	tables, err := list(db)
 	if err != nil {
@@ -176,7 +176,7 @@ func (s *Scrubber) checkEnds(db *pebble.DB, keys pebble.KeyRange) error {
 	return nil
 }
 
-// writeTable writes the keys that a batch has in a range, unless there are none.
+// writeTable writes the keys that a batch has in a range to a new table file, unless the range is empty.
 func (s *Scrubber) writeTable(path string, b *pebble.Batch, keys pebble.KeyRange) (written bool, err error) {
 	it, err := b.NewBatchOnlyIter(context.Background(), &pebble.IterOptions{LowerBound: keys.Start, UpperBound: keys.End})
 	if err != nil {

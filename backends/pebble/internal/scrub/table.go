@@ -16,10 +16,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// table is the part of a file that the database uses. A file that was cut has several.
+// table is a part of a file that the database uses. A file from which a range was cut holds several tables.
 type table struct {
 	number uint64
-	name   string // of the file
+	name   string // name is the name of the file.
 	keys   pebble.KeyRange
 }
 
@@ -41,31 +41,31 @@ func list(db *pebble.DB) (tables []table, err error) {
 // after returns the next possible key.
 func after(key []byte) []byte { return append(slices.Clip(key), 0) }
 
-// live reports whether the database still uses a table, or may.
+// live reports whether the database still uses a table. If the tables cannot be listed, live reports true.
 func live(db *pebble.DB, t table) bool {
 	tables, err := list(db)
 	return err != nil || slices.ContainsFunc(tables, func(o table) bool { return o.number == t.number })
 }
 
-// due reports whether the table's moment in each period lies between two times.
+// due reports whether the table's turn, a fixed offset in each period, lies between two times.
 func (t table) due(from, to time.Time, period time.Duration) bool {
 	h := fnv.New64a()
-	_, _ = h.Write([]byte(t.name)) // it cannot fail
+	_, _ = h.Write([]byte(t.name)) // Writing to a hash cannot fail.
 	phase := time.Duration(h.Sum64() % uint64(period))
 	return !from.Add(phase).Truncate(period).Equal(to.Add(phase).Truncate(period))
 }
 
-// isDamage tells a bad file from a lack of resources.
+// isDamage reports whether an error means a bad file rather than a lack of resources.
 func isDamage(err error) bool {
 	return pebble.IsCorruptionError(err) || errors.Is(err, syscall.EIO) || errors.Is(err, iofs.ErrNotExist)
 }
 
-// borrowed is a file that its reader does not close.
+// borrowed is a file that ignores Close, because the owner closes the file.
 type borrowed struct{ vfs.File }
 
 func (borrowed) Close() error { return nil }
 
-// read opens a table past the block cache, which would hide damage.
+// read opens a table without the block cache, which would hide damage.
 func (s *Scrubber) read(t table, use func(*sstable.Reader, sstable.Iterator) error) error {
 	f, err := s.options.FS.Open(s.options.FS.PathJoin(s.dir, t.name))
 	if err != nil {
@@ -89,8 +89,8 @@ func (s *Scrubber) read(t table, use func(*sstable.Reader, sstable.Iterator) err
 	return use(r, it)
 }
 
-// check reads a table. If that fails, it returns the keys from the last that can be read from
-// the start, to the last that can be read from the end.
+// check reads a whole table. On failure, check returns the range between the last key that is readable from
+// the start and the last key that is readable from the end.
 func (s *Scrubber) check(ctx context.Context, t table) (pebble.KeyRange, error) {
 	var first, last []byte
 	failure := s.read(t, func(_ *sstable.Reader, it sstable.Iterator) (err error) {
@@ -99,7 +99,7 @@ func (s *Scrubber) check(ctx context.Context, t table) (pebble.KeyRange, error) 
 	})
 	keys := t.keys
 	if failure != nil {
-		_ = s.read(t, func(_ *sstable.Reader, it sstable.Iterator) (err error) { // it fails at the same block, or a later one
+		_ = s.read(t, func(_ *sstable.Reader, it sstable.Iterator) (err error) { // The backward walk fails at the same block or a later block.
 			last, err = walk(ctx, it, t, false)
 			return err
 		})
@@ -113,7 +113,7 @@ func (s *Scrubber) check(ctx context.Context, t table) (pebble.KeyRange, error) 
 	if first == nil {
 		first = last
 	}
-	// The filter and the range deletions serve all keys of the table.
+	// Damage in the Bloom filter or the range deletions affects all keys of the table.
 	if err := s.read(t, func(r *sstable.Reader, it sstable.Iterator) error {
 		deletions, err := r.NewRawRangeDelIter(ctx, sstable.NoFragmentTransforms, sstable.NoReadEnv)
 		if deletions != nil {
@@ -130,7 +130,7 @@ func (s *Scrubber) check(ctx context.Context, t table) (pebble.KeyRange, error) 
 	return keys, failure
 }
 
-// walk reads a table from one end, and returns the last key that it could read, or nil.
+// walk reads a table from one end, and returns the last readable key, or nil.
 func walk(ctx context.Context, it sstable.Iterator, t table, forward bool) (reached []byte, err error) {
 	begin, step := it.SeekGE(t.keys.Start, 0), it.Next
 	if !forward {
@@ -145,7 +145,7 @@ func walk(ctx context.Context, it sstable.Iterator, t table, forward bool) (reac
 	return reached, it.Error()
 }
 
-// checkCuts reads the keys of a table that are next to a range.
+// checkCuts reads the keys of a table that lie directly before and after a range.
 func (s *Scrubber) checkCuts(t table, keys pebble.KeyRange) error {
 	cuts := func(at []byte) bool { return bytes.Compare(t.keys.Start, at) < 0 && bytes.Compare(at, t.keys.End) < 0 }
 	if !cuts(keys.Start) && !cuts(keys.End) {

@@ -1,7 +1,7 @@
 // Package space keeps a storage node from filling the disk.
 //
-// A Monitor rejects writes while a reserve is still free, because flushes and compactions need room before they can
-// free any. A Ballast saves the commit in progress if another program fills the disk.
+// A Monitor rejects writes while a reserve is still free, because flushes and compactions need room to free space.
+// A Ballast saves the commit in progress if another program fills the disk.
 package space
 
 import (
@@ -38,7 +38,7 @@ func NewMonitor(fs vfs.FS, dir string, minFree uint64) *Monitor {
 // Free returns the free bytes at the last measurement.
 func (m *Monitor) Free() uint64 { return m.free.Load() }
 
-// Measure looks up the free space. If that fails, the last result stays.
+// Measure asks the file system for the free space. After an error, the previous result stays.
 func (m *Monitor) Measure() error {
 	usage, err := m.fs.GetDiskUsage(m.dir)
 	if errors.Is(err, vfs.ErrUnsupported) {
@@ -53,21 +53,20 @@ func (m *Monitor) Measure() error {
 	return nil
 }
 
-// Write counts bytes that are about to be written, and measures again if they are a
-// notable part of the reserve.
+// Write counts bytes that are about to be written, and measures again after each eighth of the reserve.
 func (m *Monitor) Write(bytes int64) {
 	m.recent.Add(bytes)
 	if m.written.Add(bytes) > int64(m.minFree/8) {
-		_ = m.Measure() // the periodic measurement reports errors
+		_ = m.Measure() // The periodic measurement reports errors.
 	}
 }
 
-// Check returns the error of a write if the disk is full, else nil. A full disk is
-// measured each time, so that writes are accepted as soon as there is room again.
+// Check returns coord.ErrDiskFull if less than the reserve is free. Check measures a full disk again on each call,
+// so that writes are accepted as soon as there is room.
 func (m *Monitor) Check() error { return m.shortage(m.minFree) }
 
-// Admit is like rejection for a call. Deletions and drops are the way to free space, so they
-// may use the reserve, and so may the prepares that precede conditional deletions.
+// Admit is like Check for a call. Deletions and drops free space, and so may use the reserve.
+// Prepares may use the reserve too, because a conditional deletion begins with a prepare.
 func (m *Monitor) Admit(call *coord.Call) error {
 	if NeedsSpace(call) {
 		return m.Check()
@@ -83,10 +82,9 @@ func NeedsSpace(call *coord.Call) bool {
 // CheckSmall is like Check for a small write that may use the reserve.
 func (m *Monitor) CheckSmall() error { return m.shortage(ballastBytes / 4) }
 
-// shortage is like rejection, for an operation that needs less free space.
 func (m *Monitor) shortage(minFree uint64) error {
 	if m.free.Load() < minFree {
-		_ = m.Measure() // the periodic measurement reports errors
+		_ = m.Measure() // The periodic measurement reports errors.
 	}
 	if free := m.free.Load(); free < minFree {
 		return fmt.Errorf("%w: %d MiB are free, %d MiB are kept free", coord.ErrDiskFull, free>>20, minFree>>20)
@@ -94,10 +92,10 @@ func (m *Monitor) shortage(minFree uint64) error {
 	return nil
 }
 
-// HasRoomForBallast reports whether the node can take bytes and still accept writes.
+// HasRoomForBallast reports whether the reserve would stay free after creating the ballast file.
 func (m *Monitor) HasRoomForBallast() bool { return m.free.Load() >= m.minFree+ballastBytes }
 
-// UsedFraction counts only what the node could use: file systems reserve some space.
+// UsedFraction returns the used share of the disk, from 0 to 1, ignoring blocks that the file system reserves.
 func (m *Monitor) UsedFraction() float64 {
 	free, used := float64(m.free.Load()), float64(m.used.Load())
 	if used == 0 {
@@ -106,12 +104,11 @@ func (m *Monitor) UsedFraction() float64 {
 	return used / (used + free)
 }
 
-// ballastBytes is enough for a commit with the largest value, and for what the node stores
-// about itself.
+// ballastBytes is enough for a commit with the largest value and the node's own state.
 const ballastBytes = 16 << 20
 
-// Ballast is a file that only takes up space. When others have filled the disk, the node
-// removes it and has room for the commit in progress, which it cannot take back.
+// Ballast is a file that only takes up space. If another program fills the disk, the node removes the file
+// to make room for the commit in progress, which cannot be cancelled.
 type Ballast struct {
 	fs   vfs.FS
 	path string
@@ -128,7 +125,7 @@ func NewBallast(fs vfs.FS, dir string) *Ballast {
 	return b
 }
 
-// Release frees the space, and reports whether there was any to free.
+// Release removes the file, and reports whether the removal freed space.
 func (b *Ballast) Release() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -137,7 +134,7 @@ func (b *Ballast) Release() bool {
 	return released
 }
 
-// Renew takes the space, unless it is taken already or the disk is full.
+// Renew creates the file, unless the file exists or the disk is full.
 func (b *Ballast) Renew() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
