@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -17,10 +18,7 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 	timeout := time.NewTimer(req.Wait)
 	defer timeout.Stop()
 	for known := n.epoch.current.Load(); ; {
-		if err := n.Unavailable(); err != nil {
-			return page, err
-		}
-		if err := n.disk.Check(req.Generation); err != nil {
+		if err := cmp.Or(n.Unavailable(), n.disk.Check(req.Generation)); err != nil {
 			return page, err
 		}
 		// The epoch is read first, so that all changes of earlier epochs lie before the end of the log.

@@ -2,7 +2,6 @@ package pebble
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -76,18 +75,12 @@ func (n *Node) countTree() {
 		return // The node was closed.
 	}
 	defer snapshot.Close()
-	errStopped := errors.New("the node was closed")
 	visits := 0
-	err := n.records.walk(context.Background(), snapshot, "", ring.Everything(), nil, func(at coord.Position, rec *record) (bool, error) {
+	err := n.records.walk(n.background, snapshot, "", ring.Everything(), nil, func(at coord.Position, rec *record) (bool, error) {
 		counted.Count(&at, &rec.head, rec.size)
 		n.records.cache.load(load, new(n.records.entryOf(at, rec)))
-		if visits++; visits%checkEvery != 0 {
-			return true, nil
-		}
-		select {
-		case <-n.background.Done():
-			return false, errStopped
-		case <-time.After(time.Millisecond): // The pause leaves the processor to calls.
+		if visits++; visits%checkEvery == 0 {
+			time.Sleep(time.Millisecond) // The pause leaves the processor to calls.
 		}
 		return true, nil
 	})
@@ -95,7 +88,7 @@ func (n *Node) countTree() {
 		load.Finish()
 		n.tree.Complete(counted)
 		n.calls.post(n.correctKeyCount)
-	} else if !errors.Is(err, errStopped) {
+	} else if n.background.Err() == nil {
 		n.warn(fmt.Errorf("count the hash tree: %w", err))
 	}
 }

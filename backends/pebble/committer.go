@@ -368,16 +368,14 @@ func (c *committer) makeDurable(b *layout.Batch) error {
 	n, began := c.node, time.Now()
 	n.records.committing.Lock()
 	defer n.records.committing.Unlock()
-	var position uint64
+	position := n.disk.State().Synced
 	if n.opts.Sync { // A node that does not sync may lose commits at any time, so the commits get no position.
 		position = n.disk.Stage(b)
 	}
 	if err := n.db.commit(b); err != nil {
 		return err
 	}
-	if n.opts.Sync {
-		n.disk.Committed(position)
-	}
+	n.disk.Committed(position)
 	for i := range c.changes {
 		n.records.cache.commit(c.changes[i].after)
 	}

@@ -24,7 +24,7 @@ import (
 const formatMajorVersion = pebble.FormatTableFormatV6
 
 // options returns Pebble's options for the database of a node.
-func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options {
+func options(fs *files, m memory, maxOpenFiles int, log *logger) *pebble.Options {
 	o := &pebble.Options{
 		FS:                          fs,
 		FormatMajorVersion:          formatMajorVersion,
@@ -46,7 +46,7 @@ func options(fs *files, m memory, maxOpenFiles int, log logger) *pebble.Options 
 }
 
 // openDatabase locks a directory, and opens or creates the database there.
-func openDatabase(dir string, fs *files, o *pebble.Options, log logger) (*database, error) {
+func openDatabase(dir string, fs *files, o *pebble.Options, log *logger) (*database, error) {
 	if err := fs.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -88,18 +88,17 @@ const repairAdvice = "keep this directory, and start the node with another one a
 type logger struct {
 	files *files
 	warn  func(error)
-	*backgroundErrors
+
+	// failed and warned are the times of the last background error and the last warning, in Unix nanoseconds.
+	failed, warned atomic.Int64
 }
 
-// backgroundErrors holds when a flush or compaction last failed and was last reported, in Unix nanoseconds.
-type backgroundErrors struct{ failed, warned atomic.Int64 }
+func (*logger) Infof(string, ...any) {}
 
-func (logger) Infof(string, ...any) {}
-
-func (l logger) Errorf(format string, args ...any) { l.background(fmt.Errorf(format, args...)) }
+func (l *logger) Errorf(format string, args ...any) { l.background(fmt.Errorf(format, args...)) }
 
 // Fatalf stops the node, because Pebble has found an inconsistency. Pebble requires that Fatalf does not return.
-func (l logger) Fatalf(format string, args ...any) {
+func (l *logger) Fatalf(format string, args ...any) {
 	l.files.inconsistent.Store(true)
 	l.files.freeze(fmt.Errorf("storage engine: "+format, args...))
 	runtime.Goexit()
@@ -108,7 +107,7 @@ func (l logger) Fatalf(format string, args ...any) {
 // warnEvery is the least time between two warnings, because Pebble retries failed work continuously.
 const warnEvery = 10 * time.Second
 
-func (l logger) background(err error) {
+func (l *logger) background(err error) {
 	now, warned := time.Now().UnixNano(), l.warned.Load()
 	l.failed.Store(now)
 	if now-warned >= int64(warnEvery) && l.files.failure() == nil && l.warned.CompareAndSwap(warned, now) {
@@ -118,7 +117,7 @@ func (l logger) background(err error) {
 
 // paused reports whether compactions must wait: after a recent background error, or while the node is not running.
 // A compaction that starts during a failing pebble.Open would crash the process.
-func (l logger) paused() bool {
+func (l *logger) paused() bool {
 	return !l.files.running.Load() || l.files.failure() != nil || time.Now().UnixNano()-l.failed.Load() < int64(retryAfter)
 }
 

@@ -63,15 +63,14 @@ func (n *Node) RaiseGeneration(ctx context.Context, expected, minGeneration uint
 
 // Wipe implements coord.Replica.
 func (n *Node) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
-	done := make(chan bool, 1)
-	if err := n.calls.run(ctx, 0, func() error {
-		wiped, err := n.wipe(below, uuid)
-		done <- wiped
+	var wiped bool
+	if err := n.calls.run(ctx, 0, func() (err error) {
+		wiped, err = n.wipe(below, uuid)
 		return err
 	}); err != nil {
 		return false, fmt.Errorf("clear the data directory: %w", err)
 	}
-	return <-done, nil
+	return wiped, nil
 }
 
 // wipe deletes all keys, indexes, change logs and low-water marks. The epoch, the promises and the catalog stay.

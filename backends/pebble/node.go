@@ -85,9 +85,6 @@ func openNode(opts NodeOptions) (*Node, error) {
 		return nil, err
 	}
 	m := divideMemory(opts.MemoryBytes)
-	if opts.KeyCacheBytes != 0 {
-		m.keyCache = opts.KeyCacheBytes
-	}
 	n := &Node{
 		opts: opts,
 		calls: backlog{
@@ -100,7 +97,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		failed: make(chan error, 1),
 	}
 	files := newFiles(opts.FS, opts.Dir, opts.Sync)
-	log := logger{files, n.warn, new(backgroundErrors)}
+	log := &logger{files: files, warn: n.warn}
 	files.full = func(err error) {
 		_ = n.space.Measure() // The periodic measurement reports errors.
 		log.background(err)
@@ -116,7 +113,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		return nil, err
 	}
 	ids := newInternTable()
-	n.records = records{db: n.db.DB, clock: &n.clock, ids: ids, cache: &cache{Cache: resident.New(m.keyCache), intern: ids.bytes}}
+	n.records = records{db: n.db.DB, clock: &n.clock, ids: ids, cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache)), intern: ids.bytes}}
 	if err = n.loadState(); err == nil {
 		err = n.space.Measure()
 	}

@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/bits"
@@ -63,27 +64,13 @@ const (
 )
 
 func (o NodeOptions) withDefaults() NodeOptions {
-	if o.Supports == (coord.ClusterVersions{}) {
-		o.Supports = coord.SupportedVersions()
-	}
-	if o.MemoryBytes == 0 {
-		o.MemoryBytes = DefaultMemoryBytes
-	}
-	if o.MinFreeBytes == 0 {
-		o.MinFreeBytes = 2 * uint64(min(o.MemoryBytes, workingBytes))
-	}
-	if o.MaxQueuedCalls == 0 {
-		o.MaxQueuedCalls = defaultQueuedCalls
-	}
-	if o.MaxChangeBytes == 0 {
-		o.MaxChangeBytes = o.MemoryBytes
-	}
-	if o.MaxClockOffset == 0 {
-		o.MaxClockOffset = coord.DefaultMaxClockOffset
-	}
-	if o.ScrubPeriod == 0 {
-		o.ScrubPeriod = 7 * 24 * time.Hour
-	}
+	o.Supports = cmp.Or(o.Supports, coord.SupportedVersions())
+	o.MemoryBytes = cmp.Or(o.MemoryBytes, DefaultMemoryBytes)
+	o.MinFreeBytes = cmp.Or(o.MinFreeBytes, 2*uint64(min(o.MemoryBytes, workingBytes)))
+	o.MaxQueuedCalls = cmp.Or(o.MaxQueuedCalls, defaultQueuedCalls)
+	o.MaxChangeBytes = cmp.Or(o.MaxChangeBytes, o.MemoryBytes)
+	o.MaxClockOffset = cmp.Or(o.MaxClockOffset, coord.DefaultMaxClockOffset)
+	o.ScrubPeriod = cmp.Or(o.ScrubPeriod, 7*24*time.Hour)
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}

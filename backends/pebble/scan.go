@@ -2,6 +2,7 @@ package pebble
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -90,10 +91,7 @@ func (n *Node) beginScan(ctx context.Context, epoch, generation uint64) (end fun
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, ctx.Err())
 	}
-	if err = n.Unavailable(); err == nil {
-		err = n.disk.Check(generation)
-	}
-	if err == nil {
+	if err = cmp.Or(n.Unavailable(), n.disk.Check(generation)); err == nil {
 		err = n.reach(ctx, epoch)
 	}
 	if err != nil {

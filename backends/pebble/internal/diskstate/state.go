@@ -1,7 +1,7 @@
 // Package diskstate holds the numbers by which coordinators recognise that a data directory has lost writes.
 //
 // The generation exposes an older copy of the directory. Only coordinators raise the generation, after comparing
-// the generation with the value they know. If the node raised the generation, an older copy could catch up.
+// the generation with the known value. If the node raised the generation, an older copy could catch up.
 //
 // The synced position exposes a lost end of the write-ahead log. The node numbers the synced commits, and
 // coordinators tell the node the highest position that they have seen (see coord.LostCommitChecker).

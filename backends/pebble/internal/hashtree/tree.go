@@ -33,7 +33,7 @@ type Tree struct {
 	sizes     map[string]*int64 // sizes holds the sum of expiry.LiveBytes for each keyspace, unless the sum is 0.
 	horizon   expiry.Position   // Values that expire before the horizon do not count in sizes.
 
-	since    time.Duration // since is the node's clock at the last commit that the snapshot contains.
+	since    time.Duration // The snapshot contains the commits up to this reading of the node's clock.
 	snapshot *Tree         // snapshot receives the records of the snapshot that is being counted.
 	counted  bool          // counted is set once the tree is complete.
 }
