@@ -239,3 +239,47 @@ func (n *Node) correctKeyCount() error {
 	b.PutNumber(layout.KeyCountKey, uint64(keys))
 	return n.db.commit(b)
 }
+
+// reindexPage is how many entries one commit of reindex writes.
+const reindexPage = 4096
+
+// reindex restores the next page of entries in the keyspace and expiry indexes. reindex runs on the committer.
+func (n *Node) reindex() error {
+	if err := n.space.Check(); err != nil {
+		return err
+	}
+	records, err := n.db.NewIter(layout.Bounds(layout.Record))
+	if err != nil {
+		return layout.Explain(err)
+	}
+	defer records.Close()
+	b := n.db.newBatch()
+	defer b.Close()
+	for records.SeekGE(n.records.reindexFrom); records.Valid() && b.Count() < reindexPage; records.Next() {
+		token, keyspace, key, err := layout.SplitKey(records.Key())
+		if err != nil {
+			return err
+		}
+		at := coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}
+		b.Put(layout.AppendIndexKey(nil, &at), nil)
+		if rec, err := decodeRecord(records.Value(), n.records.ids.bytes); err == nil {
+			n.expiries.Update(b, &at, &coord.Head{}, &rec.head, rec.size)
+		}
+	}
+	if err := records.Error(); err != nil {
+		return layout.Explain(err)
+	}
+	if records.Valid() {
+		n.records.reindexFrom = bytes.Clone(records.Key())
+		return n.db.commit(b)
+	}
+	b.Remove([]byte(layout.UnindexedKey))
+	if err := n.db.commit(b); err != nil {
+		return err
+	}
+	n.running.Go(n.countTree) // Values may have expired while the index lacked their entries.
+	n.content.Lock()          // A scan may still hold an iterator from before the commit.
+	defer n.content.Unlock()
+	n.records.unindexed.Store(false)
+	return nil
+}
