@@ -54,7 +54,14 @@ func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, rais
 	}
 	if len(raise) > 0 {
 		raise = slices.Clone(raise)
-		if err := n.calls.run(ctx, epoch, func() error { return n.raiseLowWaterMarks(raise) }); err != nil {
+		if err := n.calls.run(ctx, epoch, func() error {
+			b := n.db.newBatch()
+			defer b.Close()
+			for _, r := range raise {
+				n.lowWaterMarks.raise(r.Range, r.Timestamp, b)
+			}
+			return n.db.commit(b)
+		}); err != nil {
 			return nil, fmt.Errorf("raise low-water marks: %w", err)
 		}
 	}
@@ -67,13 +74,4 @@ func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, rais
 		}
 	}
 	return all, n.epoch.check(epoch)
-}
-
-func (n *Node) raiseLowWaterMarks(raise []coord.LowWaterMark) error {
-	b := n.db.newBatch()
-	defer b.Close()
-	for _, r := range raise {
-		n.lowWaterMarks.raise(r.Range, r.Timestamp, b)
-	}
-	return n.db.commit(b)
 }
