@@ -44,7 +44,7 @@ func (c *coordinator) openStores(ctx context.Context, k *core, opening func(stor
 	options := storeOptions(k.cfg, c.guard, c.health, c.log)
 	options.Opening, options.Wall, options.InMemory = opening, k.wall, c.inMemory
 	if options.Badger != nil {
-		options.Badger.AcceptOlder = c.dev // In dev mode, the data directory may be a copy.
+		options.Badger.AcceptOlder = c.dev // A developer's data directory may be a copy.
 	}
 	return k.stores.Open(ctx, options)
 }

@@ -140,7 +140,7 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 			return fmt.Errorf("register embedded storage node %s: %w", n.ID, err)
 		}
 	}
-	if c.dev && !c.inMemory && len(k.nodes) > 0 { // In dev mode, the data directory may be a copy.
+	if c.dev && !c.inMemory && len(k.nodes) > 0 { // A developer's data directory may be a copy.
 		if _, err := k.engine.Members.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil {
 			return fmt.Errorf("accept the disks of embedded storage nodes: %w", err)
 		}

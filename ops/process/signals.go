@@ -13,7 +13,7 @@ import (
 // terminal has caused the signal. With -dev there are no files to reload, and SIGHUP always ends the process.
 func (p *process) handleSignals(ctx context.Context, dev bool) context.Context {
 	signal.Ignore(syscall.SIGPIPE)
-	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && (dev || hasTerminal()) // Under nohup, SIGHUP is ignored.
+	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && (dev || hasTerminal()) // The command nohup ignores SIGHUP.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	ctx, end := context.WithCancel(ctx)
