@@ -43,8 +43,7 @@ type Coordinator struct {
 	background sync.WaitGroup
 }
 
-// New loads the topology and connects to its nodes. It does not wait for the
-// nodes to respond. It fails if the metadata store does not respond.
+// New loads the topology, and starts to connect to the storage nodes. New fails if the metadata store does not respond.
 func New(ctx context.Context, o Options) (*Coordinator, error) {
 	if err := o.complete(); err != nil {
 		return nil, fmt.Errorf("coordinator options: %w", err)
@@ -103,18 +102,15 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	return c, nil
 }
 
-// task is background work. It runs until its context ends.
+// task is background work that runs until the context ends.
 type task func(context.Context)
 
-// Close rejects new operations, waits until the operations in progress have
-// ended or ctx ends, and closes the replicas. Operations end within their own
-// timeouts.
+// Close rejects new operations, waits for the running operations or the end of ctx, and closes the replicas.
 func (c *Coordinator) Close(ctx context.Context) error {
 	if c.closed.Swap(true) {
 		return nil
 	}
-	// Transactions need operations to unlock their keys. Operations may leave hints until they
-	// end, so the handoff stops after them.
+	// Transactions drain first, because unlocking needs operations. The handoff stops last, because operations leave hints.
 	err := c.Transactions.Drain(ctx)
 	err = errors.Join(err, c.Cluster.InFlight.Drain(ctx))
 	c.stop()
@@ -122,7 +118,7 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	return errors.Join(err, c.Cluster.Disconnect(), c.Cluster.Identity.Release())
 }
 
-// Keys lists a page of a tenant's keys in the order of their tokens.
+// Keys lists a page of a tenant's keys, ordered by ring token.
 func (c *Coordinator) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysPage, error) {
 	return c.KV.Keys(ctx, req, c.Transactions)
 }

@@ -1,7 +1,6 @@
-// Package engine is a coordinator: it makes reads and writes at quorum
-// linearizable, and lets a request with an idempotency key take effect at most once.
+// Package engine assembles a coordinator. A coordinator makes reads and writes at quorum linearizable, and lets a
+// request with an idempotency key take effect at most once.
 //
-// It only wires the packages of coord/internal together, holds the maintenance
-// lease, and reports their status. Its methods are documented in full where they
-// are implemented. Start with package protocol to learn how a key is replicated.
+// The package only connects the parts in coord/internal, exposes the parts as fields of Coordinator, holds the
+// maintenance lease, and reports the status. Start with package protocol to learn how a key is replicated.
 package engine

@@ -10,24 +10,23 @@ import (
 )
 
 const (
-	leaseName    = "housekeeping" // as stored in the metadata store
+	leaseName    = "housekeeping" // The metadata store holds the lease under this name.
 	leaseTTL     = 5 * time.Second
 	leaseRenewal = 1500 * time.Millisecond
 	leaseTimeout = time.Second
 )
 
-// maintenanceLease elects the coordinator that does the maintenance for all: topology
-// changes, anti-entropy and garbage collection. The lease only avoids duplicate work.
-// Every step of a task is safe even if several coordinators take it.
+// maintenanceLease elects the coordinator that runs topology changes, anti-entropy and garbage collection.
+// The lease only avoids duplicate work: every step of a task is safe even if several coordinators run the step.
 type maintenanceLease struct {
 	metadata coord.LeaseStore
 	report   func(ctx context.Context, what string, err error)
-	isolated func() bool // another coordinator can do the tasks, and this one cannot
-	holder   string      // unique even among processes with the same node id
+	isolated func() bool // isolated reports that only another coordinator can reach the storage nodes.
+	holder   string      // holder is unique even among processes with the same node id.
 	tasks    []task
 
 	held    atomic.Bool
-	stop    context.CancelFunc // of the tasks; nil while they do not run
+	stop    context.CancelFunc // stop ends the tasks, and is nil while no task runs.
 	running sync.WaitGroup
 }
 

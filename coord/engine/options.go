@@ -12,73 +12,59 @@ import (
 
 // Options configures a Coordinator. Fields without a default are required.
 type Options struct {
-	// Identity is the identity of this process, as returned by Metadata. New
-	// passes its ownership to the Coordinator, which renews it if necessary
-	// and releases it in Close.
+	// Identity is what Metadata issued to this process. The Coordinator renews the identity, and Close releases the identity.
 	Identity coord.Identity
-	// AutoNodeID permits another node id if another process has taken this one.
+	// AutoNodeID permits a new node id if another process has taken the current id.
 	AutoNodeID  bool
 	Metadata    coord.Metadata
 	Idempotency coord.Idempotency
-	// Hints stores the versions that replicas have missed. Without it,
-	// replicas catch up only by reads and comparisons.
+	// Hints stores the versions that replicas have missed. Without Hints, only reads and anti-entropy repair replicas.
 	Hints coord.Hints
-	// Migrate receives the cluster version in the background: at the start, and when it has
-	// risen. It is for stores that do not hold the topology, and may be nil.
+	// Migrate upgrades the stores that do not hold the topology, and may be nil. Migrate runs in the background,
+	// at the start and after each rise of the cluster version.
 	Migrate func(context.Context, coord.ClusterVersion) error
-	// Connect opens a storage node without waiting for its response. The
-	// Coordinator closes the replica.
+	// Connect opens a storage node without waiting for a response. The Coordinator closes the replica.
 	Connect func(coord.StorageNode) (coord.Replica, error)
 
-	// Zone is where this process runs. Healthy replicas in the same zone are
-	// asked first. Empty: all replicas are equally near.
+	// Zone is where this process runs. Healthy replicas in the zone are asked first. Without a Zone, all are equally near.
 	Zone string
 
-	// Version, GRPCAddress and OpsAddress describe this process to others.
+	// Version, GRPCAddress and OpsAddress describe this process to the other coordinators.
 	Version     string
 	GRPCAddress string
 	OpsAddress  string
-	// Supports are the cluster versions of this process. Default coord.SupportedVersions.
+	// Supports is the range of cluster versions that this process can run. The default is coord.SupportedVersions.
 	Supports coord.ClusterVersions
 
-	DefaultLevel coord.Level   // default Quorum
-	WriteTimeout time.Duration // for the replica phase of a write; default 5 s
-	ReadTimeout  time.Duration // for the replica phase of a read; default 3 s
-	// AwaitRepair makes a read wait until all stale replicas that it found are
-	// repaired. Without it, a read waits only until a majority holds its
-	// version.
+	DefaultLevel coord.Level   // The default is Quorum.
+	WriteTimeout time.Duration // WriteTimeout bounds the replica phase of a write. The default is 5 s.
+	ReadTimeout  time.Duration // ReadTimeout bounds the replica phase of a read. The default is 3 s.
+	// AwaitRepair makes a read wait for the repair of all stale replicas found, instead of only a majority.
 	AwaitRepair bool
-	// MaxClockOffset is how far ahead of the wall clock a version may be. A
-	// higher offset is treated as the sign of a broken clock. Default
-	// coord.DefaultMaxClockOffset.
+	// MaxClockOffset is how far ahead of the wall clock a version may be. A higher offset indicates a broken clock.
+	// The default is coord.DefaultMaxClockOffset.
 	MaxClockOffset time.Duration
 
-	// CopyRate limits how many bytes per second topology changes, repairs and
-	// exports read. Default 64 MiB. CleanupDelay is how long nodes keep ranges
-	// that they no longer own after a change, unless they need them removed
-	// earlier. Default 1 min.
-	CopyRate     int64
+	// CopyRate limits the bytes per second that topology changes, repairs and exports read. The default is 64 MiB.
+	CopyRate int64
+	// CleanupDelay is how long a node normally keeps the ranges that a topology change took away. The default is 1 min.
 	CleanupDelay time.Duration
 
-	// RepairInterval is the approximate time for one comparison of all
-	// replicas. Comparisons run continuously. Default 1 min.
+	// RepairInterval is the approximate duration of one round of the continuous anti-entropy. The default is 1 min.
 	RepairInterval time.Duration
-	// IdempotencyTTL is the time for which the Idempotency store keeps a
-	// record. Default coord.DefaultIdempotencyTTL.
+	// IdempotencyTTL is how long the Idempotency store keeps a record. The default is coord.DefaultIdempotencyTTL.
 	IdempotencyTTL time.Duration
-	// TombstoneGrace is how long all replicas must have held a tombstone
-	// before it is collected. The minimum is the higher of HintLifetime and
-	// IdempotencyTTL, plus WriteTimeout and MessageLifetime. The default adds
-	// 1/24 of that, at most an hour, so that daily backups can be incremental.
+	// TombstoneGrace is how long all replicas must have held a tombstone before garbage collection. The default exceeds
+	// the minimum, LeastTombstoneGrace, by 1/24 and at most an hour, so that daily backups can be incremental.
 	TombstoneGrace time.Duration
 
-	HintLifetime     time.Duration // default DefaultHintLifetime
-	ReplayInterval   time.Duration // between checks for nodes with a hint backlog; default 1 s
-	TenantTTL        time.Duration // how long a tenant is cached; default 5 min
-	TenantCacheSize  int           // number of tenants; default 10,000
-	TopologyInterval time.Duration // between checks of the registered nodes; default 30 s
+	HintLifetime     time.Duration // The default is coord.DefaultHintLifetime.
+	ReplayInterval   time.Duration // ReplayInterval is the time between checks for hint backlogs. The default is 1 s.
+	TenantTTL        time.Duration // TenantTTL is how long a tenant is cached. The default is 5 min.
+	TenantCacheSize  int           // TenantCacheSize is how many tenants are cached. The default is 10,000.
+	TopologyInterval time.Duration // TopologyInterval is the time between checks of the registered nodes. The default is 30 s.
 
-	Wall   func() time.Time // default time.Now
+	Wall   func() time.Time // The default is time.Now.
 	Events coord.Events
 }
 

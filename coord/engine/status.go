@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/upgrade"
 )
 
-// Counters returns the engine's totals. It does no I/O.
+// Counters returns the engine's totals, without I/O.
 func (c *Coordinator) Counters() coord.Counters {
 	state, hints, watches := c.Cluster.Stats(), c.handoff.Stats(), c.Watches.Stats()
 	return coord.Counters{
@@ -49,12 +49,12 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 	}
 }
 
-// Nodes lists the registered nodes by id, and asks each for its current state.
+// Nodes asks each registered node for the current state, and orders the states by node id.
 func (c *Coordinator) Nodes(ctx context.Context) ([]coord.NodeState, error) {
 	return c.Cluster.Nodes(ctx, c.handoff.Backlogs()), nil
 }
 
-// pollNodes refreshes how full each node is, for metrics, until ctx ends.
+// pollNodes periodically asks the nodes for the disk usage that the metrics show, until ctx ends.
 func (c *Coordinator) pollNodes(ctx context.Context, interval time.Duration) {
 	poll := func(ctx context.Context) error {
 		_, err := c.Nodes(ctx)
@@ -69,8 +69,7 @@ func (c *Coordinator) Upgrade(ctx context.Context) (coord.Upgrade, error) {
 	return upgrade.Status(ctx, c.Cluster)
 }
 
-// FinishUpgrade raises the cluster version, and reports whether it was lower. It fails with
-// ErrUpgradeBlocked if a process is older or does not respond.
+// FinishUpgrade raises the cluster version if necessary. An older or silent process causes coord.ErrUpgradeBlocked.
 func (c *Coordinator) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool, err error) {
 	return upgrade.Finish(ctx, c.Cluster)
 }

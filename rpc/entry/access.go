@@ -16,11 +16,11 @@ import (
 type access uint8
 
 const (
-	accessTenant     access = iota + 1 // the tenant of the request
-	accessEachTenant                   // the tenant of each operation of a stream
+	accessTenant     access = iota + 1 // The token must permit the request's tenant.
+	accessEachTenant                   // The token must permit the tenant of each operation in a stream.
 	accessTenantOrAdmin
 	accessAdmin
-	accessJoin // the role admin, or the role storage for the node of the request
+	accessJoin // The token needs the role admin, or the role storage for the joining node.
 )
 
 var (
@@ -37,20 +37,20 @@ var (
 // ErrNoAdmin rejects a request whose token lacks the role admin.
 var ErrNoAdmin = fmt.Errorf("%w: the token lacks the role %s", errForbidden, auth.AdminRole)
 
-// Caller is the sender of requests. It is nil if requests need no token.
+// Caller is the authenticated sender of requests. A nil *Caller means that requests need no token.
 type Caller struct {
 	verifier  *auth.Verifier
 	principal *auth.Principal
 	token     string
 }
 
-// Token is the token that came with a request or a connection.
+// Token is the bearer token that came with a request or a connection.
 type Token struct {
-	Text string // empty if there was none
-	Want string // how clients of the protocol send one, for the error if there was none
+	Text string // Text is empty if the client sent no token.
+	Want string // Want tells a client without a token how to send a token in this protocol.
 }
 
-// Authenticate returns the sender that a token stands for.
+// Authenticate verifies a token and returns the sender. The sender is nil if requests need no token.
 func (g *Gate) Authenticate(token Token) (*Caller, error) {
 	if g.opts.Auth == nil {
 		return nil, nil
@@ -65,8 +65,7 @@ func (g *Gate) Authenticate(token Token) (*Caller, error) {
 	return &Caller{g.opts.Auth, principal, token.Text}, nil
 }
 
-// StillValid fails when the caller's token has expired or its key was revoked.
-// Every check of access includes it.
+// StillValid fails if the caller's token has expired or the signing key was revoked. Every access check calls StillValid.
 func (c *Caller) StillValid() error {
 	if c == nil {
 		return nil
@@ -77,7 +76,7 @@ func (c *Caller) StillValid() error {
 	return nil
 }
 
-// validityInterval is the time between two checks of the token of a request without a timeout.
+// validityInterval is how often a request without a timeout checks the caller's token again.
 const validityInterval = 500 * time.Millisecond
 
 // whileValid calls handle with a context that ends when the token is no longer valid.
@@ -113,11 +112,10 @@ func (g *Gate) SignIn(ctx context.Context, c *Caller, tenant string) error {
 	if err := g.learnTenant(ctx, tenant); errors.Is(err, coord.ErrTenantNotFound) {
 		return err
 	}
-	return nil // each operation finds out again
+	return nil // Each operation reports other errors again.
 }
 
-// allow fails if the caller's token does not permit a request for m. Tenant and target are
-// those that the request names.
+// allow fails if the caller's token does not permit a request for m with this tenant and target.
 func (c *Caller) allow(m *Method, tenant, target string) error {
 	if c == nil {
 		return nil
@@ -160,10 +158,10 @@ func IsAdmin(ctx context.Context) bool {
 	return caller.admin()
 }
 
-// admin reports whether the caller has the role admin, or needs none.
+// admin reports whether the caller has the role admin, or needs no token.
 func (c *Caller) admin() bool { return c == nil || c.principal.Admin() }
 
-// seesNodes reports whether errors may name storage nodes. Each of these knows all others anyway.
+// seesNodes reports whether errors for the caller may name storage nodes. Administrators and nodes know all nodes anyway.
 func (c *Caller) seesNodes() bool { return c.admin() || c.principal.Storage() }
 
 // MayTrace fails if the caller may not see the trace of a request.
@@ -174,12 +172,11 @@ func (c *Caller) MayTrace() error {
 	return errNoTrace
 }
 
-// NeedsTokens reports whether requests need a token.
 func (g *Gate) NeedsTokens() bool { return g.opts.Auth != nil }
 
-// ServeOperator calls handle if a token has the role admin, or none is needed. The context of handle
-// ends when the token is no longer valid. Unlike Serve, it works while the gate is closed, because
-// operators need the console most then. It returns the Failure for the client, or nil.
+// ServeOperator calls handle if the token has the role admin, or if no token is needed. The context of handle ends
+// when the token becomes invalid. ServeOperator also works while the gate is closed, when operators need the console
+// most. The result is the Failure for the client, or nil.
 func (g *Gate) ServeOperator(ctx context.Context, token Token, handle func(context.Context)) *Failure {
 	caller, err := g.Authenticate(token)
 	if err == nil && !caller.admin() {
@@ -193,7 +190,7 @@ func (g *Gate) ServeOperator(ctx context.Context, token Token, handle func(conte
 	case caller == nil:
 		handle(ctx)
 	default:
-		_ = caller.whileValid(ctx, func(ctx context.Context) error { handle(ctx); return nil }) // it only passes errors on
+		_ = caller.whileValid(ctx, func(ctx context.Context) error { handle(ctx); return nil }) // The callback never fails.
 	}
 	return nil
 }
@@ -206,7 +203,7 @@ func (c *Caller) May(tenant string) error {
 	return c.mayReach(tenant)
 }
 
-// OnlyTenant returns the tenant that the caller's token permits, if it names exactly one.
+// OnlyTenant returns the tenant of a token that permits exactly one tenant, and "" for any other token.
 func (c *Caller) OnlyTenant() string {
 	if c == nil {
 		return ""
@@ -214,8 +211,7 @@ func (c *Caller) OnlyTenant() string {
 	return c.principal.OnlyTenant()
 }
 
-// mayReach fails if the caller's token does not permit a tenant. An invalid
-// tenant id is reported as such to every caller.
+// mayReach fails if the caller's token does not permit a tenant. An invalid id yields an invalid-request error instead.
 func (c *Caller) mayReach(tenant string) error {
 	if c == nil || c.principal.May(tenant) {
 		return c.StillValid()

@@ -7,12 +7,12 @@ import (
 // Admin is an administrator's request that has ended or was rejected.
 type Admin struct {
 	*Call
-	Subject string // of the token; empty if requests need none
-	KeyID   string // of the key that signed the token
-	Peer    string // the address of the client
+	Subject string // Subject is the token's subject, or empty if requests need no token.
+	KeyID   string // KeyID names the key that signed the token.
+	Peer    string // Peer is the client's address.
 }
 
-// Outcome returns ok, or the reason of the error.
+// Outcome returns "ok", or the reason why the request failed.
 func (a *Admin) Outcome() string {
 	switch {
 	case a.Reason != "":
@@ -23,16 +23,16 @@ func (a *Admin) Outcome() string {
 	return "ok"
 }
 
-// Anybody with a token could fill a disk with forbidden requests or flushes of nothing, and a restore
-// consists of many imports. The audit log therefore records only some of them.
+// The audit log records a limited number of forbidden requests, empty flushes and imports per second.
+// Otherwise any token, or a single restore, could fill the disk.
 const (
 	forbiddenPerSecond = 10
 	importsPerSecond   = 1
 )
 
-// audit reports what administrators do.
+// audit passes the actions of administrators to Options.Audit.
 type audit struct {
-	report    func(*Admin) // may be nil
+	report    func(*Admin)
 	forbidden *rate.Limiter
 	imports   *rate.Limiter
 }
@@ -43,9 +43,8 @@ func (a *audit) open(report func(*Admin)) {
 	a.imports = rate.NewLimiter(importsPerSecond, importsPerSecond)
 }
 
-// record reports a flush or a request that only administrators may make, if it was to
-// change something or was forbidden. Requests without a valid token are only in
-// the request log.
+// record reports a flush or an administrative request that tried to change something or was forbidden.
+// A request without a valid token appears only in the request log.
 func (a *audit) record(c *Call) {
 	if a.report == nil || c.Code == Unauthenticated {
 		return

@@ -44,7 +44,7 @@ func (g *Gate) Transact(ctx context.Context, t *Transaction) (coord.TransactionR
 	return t.result, err
 }
 
-// blocked is an Operation together with the goroutine that waits for the response.
+// blocked is an Operation for which a goroutine waits.
 type blocked struct {
 	Operation
 	done  chan struct{}
@@ -63,7 +63,8 @@ func block(ctx context.Context) *blocked {
 // Ended implements Waiter.
 func (b *blocked) Ended() { b.done <- struct{}{} }
 
-// wait does not watch the context. The engine does, because only the engine knows the outcome of a cancelled write.
+// wait returns the operation's error. Only the engine watches the context, because only the engine knows
+// the outcome of a cancelled write.
 func (b *blocked) wait() error {
 	<-b.done
 	b.ended = true

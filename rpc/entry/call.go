@@ -15,36 +15,33 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
-// Call is one request of a client. The protocol sets Method and Source before Serve,
-// and describes the request when it has received it.
+// Call is one request of a client. The protocol sets Method and Source before Serve, and the fields from
+// Tenant to Plan after decoding the request.
 type Call struct {
 	Method *Method
 	Source Source
 
-	Tenant string // as sent, possibly invalid; empty if the request names none
-	Key    string // likewise
-	Target string // of an audited request: the tenant, TENANT:DATABASE, node or migration
-	Plan   bool   // it changes nothing, although other requests for Method do
+	Tenant string // Tenant is unchecked, and empty if the request names no tenant.
+	Key    string // Key is unchecked, and empty if the request names no key.
+	Target string // Target is what the audit log names: a tenant, TENANT:DATABASE, a node or a migration.
+	Plan   bool   // Plan marks a dry run of a method that normally changes something.
 
-	// The result.
-	NoEffect bool // a flush has deleted nothing
+	NoEffect bool // NoEffect marks a flush that deleted nothing.
 	Code     Code
-	Reason   string        // of the error; empty if the request succeeded
-	Err      error         // in full, which is not for clients
-	Took     time.Duration // until the response; if it has many parts, until the first
+	Reason   string        // Reason names the error for clients, and is empty after a success.
+	Err      error         // Err is the full error, which clients must not see.
+	Took     time.Duration // Took is the time until the response, or until the first part of a streamed response.
 
-	Caller *Caller // set before Serve if the connection was authenticated
+	Caller *Caller // The protocol sets Caller before Serve if the connection is already authenticated.
 	Began  time.Time
 
 	id string
 }
 
-// Source is where a request came from. Its methods are called only if a log or
-// a count of rejections needs the response.
+// Source describes where a request came from. The gate calls a Source only for logs and for counts of rejections.
 type Source interface {
-	// ID returns the id of the request; see RequestID.
+	// ID returns the request id, as the function RequestID chooses the id.
 	ID() string
-	// Peer returns the address of the client.
 	Peer() string
 	// Protocol returns the listener that received the request.
 	Protocol() rejections.Protocol
@@ -61,8 +58,7 @@ func (c *Call) RequestID() string {
 // maxRequestIDBytes is the size limit of a request id that a client chose.
 const maxRequestIDBytes = 128
 
-// RequestID returns the id that a client sent with its request if it is usable
-// in logs, and a random id otherwise.
+// RequestID returns the request id that a client sent if the id is safe for logs, and a random id otherwise.
 func RequestID(sent string) string {
 	if sent == "" || len(sent) > maxRequestIDBytes {
 		return RandomID()
@@ -83,15 +79,14 @@ func RandomID() string {
 	return hex.EncodeToString(id[:])
 }
 
-// Serve serves one request: it authenticates the sender, calls handle within the timeout of the
-// method, and reports the result. It returns the Failure for the client, or nil if the request
-// succeeded. Handle receives the request, and calls c.Allow before it does anything else.
+// Serve authenticates the sender of one request, calls handle within the method's timeout, and reports the result.
+// The function handle must decode the request and then call c.Allow first. Serve returns nil after a success.
 func (g *Gate) Serve(ctx context.Context, c *Call, token Token, handle func(context.Context) error) *Failure {
 	c.Began = time.Now()
 	var failure *Failure
 	if err := g.serve(ctx, c, token, handle); err != nil {
 		failure = c.fail(err)
-		gone := left(ctx) || c.Code == Unavailable // the context of a closed connection may end a moment later
+		gone := left(ctx) || c.Code == Unavailable // The context of a closed connection may end a moment later.
 		if (c.Code == DeadlineExceeded || failure.Broken != nil) && gone && g.Traffic.Closed() == nil {
 			c.Code = Canceled
 		}
@@ -103,26 +98,23 @@ func (g *Gate) Serve(ctx context.Context, c *Call, token Token, handle func(cont
 	return failure
 }
 
-// Fail reports a request that is rejected with err before it is served, and returns the
-// Failure for the client. The protocol has set c.Began.
+// Fail reports a request that the protocol rejects before Serve, and returns the Failure. The protocol must set c.Began.
 func (g *Gate) Fail(c *Call, err error) *Failure {
 	failure := c.fail(err)
 	g.report(c)
 	return failure
 }
 
-// earlyCancel is how long before its deadline a request may be cancelled because of
-// it: the client's clock runs ahead by the time that the request was sent.
+// A cancellation within earlyCancel of the deadline counts as a timeout, because the client's timer started earlier.
 const earlyCancel = 100 * time.Millisecond
 
-// left reports whether the client has cancelled its request or is gone. That is no
-// failure of the service, unlike a deadline that has passed.
+// left reports whether the client cancelled the request or disconnected. Unlike a timeout, leaving is no service failure.
 func left(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return errors.Is(ctx.Err(), context.Canceled) && (!ok || time.Until(deadline) > earlyCancel)
 }
 
-// catch turns a panic into an error, so that it fails only this request.
+// catch turns a panic into an error, so that the panic fails only one request.
 func catch(err *error) {
 	if fault := recover(); fault != nil {
 		*err = fmt.Errorf("panic: %v\n%s", fault, debug.Stack())
@@ -171,7 +163,7 @@ func (g *Gate) bound(ctx context.Context, m *Method) (context.Context, context.C
 // Allow fails if the caller's token does not permit the request.
 func (c *Call) Allow() error { return c.Caller.allow(c.Method, c.Tenant, c.Target) }
 
-// report reports a call that has ended.
+// report passes an ended call to the rejection counter, to Options.Observe and to the audit log.
 func (g *Gate) report(c *Call) {
 	if c.Took == 0 {
 		c.Took = time.Since(c.Began)
@@ -187,12 +179,12 @@ func (g *Gate) report(c *Call) {
 	}
 }
 
-// rejection returns why a call that has ended was rejected. It is empty if the call was served, also
-// if its key was absent, its condition was not met, or the cluster failed.
+// rejection returns why an ended call was rejected, or "". An absent key, an unmet condition and a failure
+// of the cluster are not rejections.
 func (c *Call) rejection() rejections.Reason {
 	switch c.Code {
 	case Unauthenticated, PermissionDenied, InvalidArgument, ResourceExhausted:
-		return cmp.Or(rejections.Reason(c.Reason), rejections.InvalidRequest) // a Broken error has no reason
+		return cmp.Or(rejections.Reason(c.Reason), rejections.InvalidRequest) // A Broken error has no reason.
 	case NotFound, Unavailable:
 		if c.Reason == "TENANT_NOT_FOUND" || c.Reason == "SHUTTING_DOWN" || c.Reason == "STARTING" {
 			return rejections.Reason(c.Reason)
@@ -201,7 +193,7 @@ func (c *Call) rejection() rejections.Reason {
 	return ""
 }
 
-// fail sets the result of a call that failed.
+// fail records err in the call, and returns the Failure for the client.
 func (c *Call) fail(err error) *Failure {
 	if broken := (*Broken)(nil); errors.As(err, &broken) {
 		c.Code, c.Err = broken.Code, broken.Err
@@ -223,17 +215,14 @@ func (c *Call) fail(err error) *Failure {
 	return failure
 }
 
-// Tracing records requests as spans. Its methods are safe for concurrent use, and
-// fast, because they delay requests.
+// Tracing records requests as spans. The methods must be safe for concurrent use and fast, because requests wait.
 type Tracing interface {
-	// Request starts to record a request for one key as part of the span in ctx.
-	// It returns nil if the request is not sampled.
+	// Request records a request for one key in the span of ctx. The result is nil if the request is not sampled.
 	Request(ctx context.Context, tenant, key string, level coord.Level) *coord.Trace
 	// Failed adds the reason of an error to the span in ctx.
 	Failed(ctx context.Context, reason string)
-	// Operation starts a span for an operation that came with others. Parent is
-	// the W3C traceparent that the client sent with the operation. If it is
-	// empty, the parent is the span in ctx, if there is one. Both results are nil
-	// if the operation is not sampled. Otherwise end is called with its result.
+	// Operation starts a span for one operation of a batch or stream. The parent span is the W3C traceparent
+	// in parent, or else the span in ctx. Both results are nil if the operation is not sampled. Otherwise the
+	// gate calls end with the operation's result.
 	Operation(ctx context.Context, parent, method, tenant, key string, level coord.Level) (t *coord.Trace, end func(code Code, reason string))
 }

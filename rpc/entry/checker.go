@@ -10,8 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// Checker validates the requests of clients, and translates valid requests for the engine.
-// A Checker is safe for concurrent use.
+// Checker validates client requests and translates valid requests for the engine. A Checker is safe for concurrent use.
 type Checker struct {
 	opts    *Options
 	limiter *limit.Limiter
@@ -20,8 +19,7 @@ type Checker struct {
 // MaxValue returns the size limit of a value in bytes.
 func (c *Checker) MaxValue() int { return c.opts.MaxValue }
 
-// write returns a write or delete that began at a given time as the engine
-// takes it.
+// write validates a write or delete, and returns the engine's request. The timeout counts from began.
 func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, error) {
 	level, err := c.Address(r)
 	if err != nil {
@@ -68,8 +66,7 @@ func (c *Checker) Address(r *KeyRequest) (coord.Level, error) {
 	return check.Level(r.Consistency, c.opts.DefaultLevel)
 }
 
-// deadline returns the deadline of a request. Lower is the client's own
-// limit, 0 if there is none.
+// deadline returns when a request must end. A client's own timeout, lower, can shorten the timeout; 0 has no effect.
 func deadline(began time.Time, timeout, lower time.Duration) time.Time {
 	if lower > 0 {
 		timeout = min(timeout, lower)
@@ -77,7 +74,7 @@ func deadline(began time.Time, timeout, lower time.Duration) time.Time {
 	return began.Add(timeout)
 }
 
-// Batch checks what all requests of a batch have in common.
+// Batch checks the tenant and the consistency level that all requests of a batch share.
 func (c *Checker) Batch(tenant, consistency string) error {
 	if err := check.Tenant(tenant); err != nil {
 		return err
@@ -104,8 +101,8 @@ func (c *Checker) valueType(r *KeyRequest) (coord.ValueType, error) {
 	return t, nil
 }
 
-// updateRequest returns write as a conditional operation. Arguments are the parameters of
-// update other than Value, Delete and the TTL.
+// updateRequest turns a checked write into a conditional operation. The arguments go into the idempotency
+// fingerprint, and must list every input of update except for the value, the delete flag and the TTL.
 func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
 	if r.Consistency == coord.One.String() {
 		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
@@ -117,10 +114,9 @@ func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update
 	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds, r.TTL)...)
 }
 
-// WithinLimits applies the size limit of values and the tenant's quota to what update stores,
-// which only its result shows. If they do not permit it, the key stays as it is and the response
-// is the error. They permit every change that needs no more space. Admitted is how many bytes the
-// quota has counted for the request already.
+// WithinLimits wraps update, so that the value size limit and the tenant's quota apply to the computed value.
+// A violation leaves the key unchanged and becomes the response. A change that needs no more space always passes.
+// The quota has already counted admitted bytes for the request.
 func (c *Checker) WithinLimits(tenant, key string, admitted int, update coord.UpdateFunc) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		next, response := update(found, now)
@@ -139,7 +135,7 @@ func (c *Checker) WithinLimits(tenant, key string, admitted int, update coord.Up
 			if err := c.limiter.Store(tenant, more-admitted); err != nil {
 				return coord.Mutation{}, err
 			}
-			admitted = more // the function may run again
+			admitted = more // The engine may run the function again.
 		}
 		return next, response
 	}

@@ -2,8 +2,7 @@ package entry
 
 import "strconv"
 
-// Code classifies the response to a request. The numbers are those of
-// google.rpc.Code, which gRPC and many HTTP APIs use.
+// Code classifies the response to a request. The numbers match google.rpc.Code, which gRPC and many HTTP APIs use.
 type Code uint32
 
 // The codes of google.rpc.Code.

@@ -12,16 +12,15 @@ import (
 // maxExpiresAt is the latest expiry in Unix milliseconds, in the year 2262.
 const maxExpiresAt = math.MaxInt64 / int64(time.Millisecond)
 
-// Condition is what a write or delete requires of the current value. The zero
-// Condition requires nothing.
+// Condition is what a write or delete requires of the current value. The zero Condition requires nothing.
 type Condition struct {
 	Kind    ConditionKind
-	Version string // for ConditionVersion
-	// OneOf and NoneOf, unless nil, must and must not contain the current version.
+	Version string // Version is the version that ConditionVersion requires.
+	// The current version must be in OneOf, and must not be in NoneOf. A nil set requires nothing.
 	OneOf, NoneOf *Versions `json:",omitempty"`
 }
 
-// Versions is a set of versions, as a client has sent it.
+// Versions is an unchecked set of versions from a client.
 type Versions struct {
 	All  bool
 	List []string
@@ -30,25 +29,24 @@ type Versions struct {
 // Contains reports whether a version is in the set.
 func (v *Versions) Contains(version string) bool { return v.All || slices.Contains(v.List, version) }
 
-// ConditionKind is the kind of a Condition.
+// ConditionKind selects what a Condition requires.
 type ConditionKind uint8
 
 // The kinds of conditions.
 const (
 	ConditionNone    ConditionKind = iota
-	ConditionAbsent                // there is no value
-	ConditionPresent               // there is a value
-	ConditionVersion               // there is a value, and it has a certain version
-	ConditionUnknown               // the protocol does not know the condition
+	ConditionAbsent                // The key must have no value.
+	ConditionPresent               // The key must have a value.
+	ConditionVersion               // The key must have a value with Condition.Version.
+	ConditionUnknown               // The client sent a condition that the protocol does not know.
 )
 
-// conditional reports whether a write or delete depends on the current value, or needs an
-// UpdateFunc because of its expiry or its type.
+// conditional reports whether a write or delete needs an UpdateFunc, because of a condition, an expiry or a type.
 func (r *KeyRequest) conditional() bool {
 	return r.Condition.Kind != ConditionNone || r.Condition.OneOf != nil || r.Condition.NoneOf != nil || r.KeepTTL || r.ExpiresAt != 0 || r.Type != ""
 }
 
-// conditional returns a conditional write or delete as the engine takes it.
+// conditional validates a conditional write or delete, and returns the engine's request.
 func (c *Checker) conditional(r *KeyRequest, began time.Time) (coord.UpdateRequest, error) {
 	write, err := c.write(r, began)
 	if err != nil {
@@ -89,7 +87,7 @@ func checkCondition(r *KeyRequest) (c condition, err error) {
 	return c, nil
 }
 
-// condition is a valid Condition.
+// condition is a Condition after validation.
 type condition struct {
 	kind    ConditionKind
 	version coord.ChangeID
@@ -97,7 +95,7 @@ type condition struct {
 	oneOf, noneOf *Versions
 }
 
-// check returns why a value does not meet the condition, nil if it does.
+// check returns an error if the found value does not meet the condition.
 func (c condition) check(found *coord.State) error {
 	text := ""
 	switch {
@@ -120,9 +118,8 @@ func OtherVersion(found string) error {
 	return &rejectedError{kind: errConditionNotMet, text: "the key has another version", current: &Current{Omitted: true, Version: found}}
 }
 
-// writeIf writes or deletes a value if the current one meets a condition. With keepTTL,
-// the new value gets the expiry of the old one. ExpiresAt is KeyRequest.ExpiresAt. The response
-// is nil or an error.
+// writeIf returns a function that writes or deletes a value if the current value meets a condition. The function
+// responds with nil or an error. The arguments keepTTL and expiresAt mean the same as in KeyRequest.
 func writeIf(c condition, write *coord.WriteRequest, t coord.ValueType, keepTTL bool, expiresAt int64) coord.UpdateFunc {
 	value, ttl, kind := write.Value, write.TTL, coord.MutationSet
 	if write.Delete {

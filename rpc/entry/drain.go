@@ -9,17 +9,16 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Traffic counts the requests and streams in flight, so that a process can stop without cutting
-// requests off.
+// Traffic counts the requests and streams in flight, so that a process can stop without cutting requests off.
 type Traffic struct {
 	opened   atomic.Bool
 	starting func() string // starting is Options.Starting.
 	requests atomic.Int64
-	streams  atomic.Int64 // that carry many requests each
+	streams  atomic.Int64 // A stream carries many requests.
 	draining atomic.Bool
-	serving  context.Context // ends when draining begins
+	serving  context.Context // serving ends when draining begins.
 	drain    context.CancelFunc
-	idle     chan struct{} // holds a token if nothing was in flight at some time since draining began
+	idle     chan struct{} // idle receives a token when a count reaches zero during draining.
 }
 
 func newTraffic(starting func() string) *Traffic {
@@ -28,8 +27,7 @@ func newTraffic(starting func() string) *Traffic {
 	return t
 }
 
-// Enter counts n requests as in flight. Each must Leave, even if Enter fails.
-// Enter fails before Open, and with coord.ErrShuttingDown while the gate is draining.
+// Enter counts n requests as in flight, and returns the error of Closed. The caller must call Leave even after an error.
 func (t *Traffic) Enter(n int) error {
 	t.requests.Add(int64(n))
 	return t.Closed()
@@ -42,15 +40,14 @@ func (t *Traffic) Leave(n int) {
 	}
 }
 
-// OpenStream registers a connection or stream that carries many requests. Drain
-// waits for CloseStream, which must be called even if OpenStream fails.
-// OpenStream fails like Enter.
+// OpenStream counts a connection or stream that carries many requests, and returns the error of Closed.
+// The caller must call CloseStream even after an error, because Drain waits for the stream.
 func (t *Traffic) OpenStream() error {
 	t.streams.Add(1)
 	return t.Closed()
 }
 
-// CloseStream is called when a stream has completed the operations that it accepted.
+// CloseStream counts a stream as ended. All operations of the stream must have completed.
 func (t *Traffic) CloseStream() {
 	if t.streams.Add(-1) == 0 {
 		t.wake()
@@ -76,8 +73,8 @@ func (t *Traffic) Streams() int { return int(t.streams.Load()) }
 // Draining returns a channel that is closed when the gate begins to drain.
 func (t *Traffic) Draining() <-chan struct{} { return t.serving.Done() }
 
-// Closed returns why requests are rejected, nil if they are accepted. Requests with
-// long responses call it from time to time, because Drain does not wait for them.
+// Closed returns an error before Gate.Open, and coord.ErrShuttingDown once draining has begun. A request with a
+// long response must call Closed from time to time, because Drain does not wait for such requests.
 func (t *Traffic) Closed() error {
 	switch {
 	case t.draining.Load():
@@ -88,9 +85,8 @@ func (t *Traffic) Closed() error {
 	return nil
 }
 
-// Drain rejects new requests with coord.ErrShuttingDown, and waits until those
-// in flight have completed and streams have ended. If ctx ends first, Drain returns
-// an error that says how many requests were still in flight.
+// Drain rejects new requests with coord.ErrShuttingDown, and waits for the requests and streams in flight.
+// If ctx ends first, the error says how many requests were still in flight.
 func (t *Traffic) Drain(ctx context.Context) error {
 	t.draining.Store(true)
 	t.drain()
@@ -104,7 +100,7 @@ func (t *Traffic) Drain(ctx context.Context) error {
 			return nil
 		}
 	}
-	t.wake() // another Drain
+	t.wake() // Another call of Drain may be waiting.
 	return nil
 }
 

@@ -11,39 +11,35 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// Failure describes a failed request to the client. Every protocol can
-// express it. A Failure is immutable.
+// Failure describes a failed request to the client, in terms that every protocol can express. A Failure is immutable.
 type Failure struct {
 	Code    Code
-	Reason  string // as the API's documentation lists them
+	Reason  string // Reason is one of the reasons in the API's documentation.
 	Message string
-	// Outcome is set for a failed write or delete, and for every request that was
-	// rejected for load: not_applied or in_doubt. Otherwise it is empty.
+	// Outcome is not_applied or in_doubt for a failed write or delete and for a rejection by a limit, and empty otherwise.
 	Outcome string
-	// RetryAfter is how long the client should wait before it tries again. 0
-	// means that the failure suggests nothing.
+	// RetryAfter is how long the client should wait before a retry. 0 gives no advice.
 	RetryAfter time.Duration
-	RequestID  string // of an internal error
+	RequestID  string // RequestID is set for an internal error.
 	// Current is the value that did not permit a conditional operation, or nil.
 	Current *Current
-	Holder  string // of a lease that another one has
-	Step    *int   // index of the step that has ended a transaction, or nil
-	// Broken is set instead of the fields above, except for Code, if the request
-	// failed with a Broken error. The protocol handles it.
+	Holder  string // Holder names who holds the requested lease.
+	Step    *int   // Step is the index of the step that ended a transaction, or nil.
+	// Broken is the protocol's own error from a *Broken. If Broken is set, Code is the only other field that is set.
 	Broken error
 }
 
 // Broken is the error of a request that the protocol could not receive or respond to.
 type Broken struct {
 	Code Code
-	Err  error // of the protocol
+	Err  error // Err is the protocol's own error.
 }
 
 func (b *Broken) Error() string { return b.Err.Error() }
 func (b *Broken) Unwrap() error { return b.Err }
 
-// KeyNotFound is the response to every read of an absent key. It is always the same
-// pointer, because it is a frequent response that protocols may prepare once.
+// KeyNotFound is the Failure of every read of an absent key. A protocol may compare the pointer, and prepare
+// this frequent response once.
 var KeyNotFound = keyNotFound.failure(coord.ErrKeyNotFound, false, "")
 
 // ErrMalformed marks a request that the protocol cannot decode.
@@ -52,22 +48,20 @@ var ErrMalformed = errors.New("malformed request")
 // errStarting rejects requests before there is an engine.
 var errStarting = errors.New("the coordinator cannot serve requests yet")
 
-// overloadRetry is how long clients are asked to wait if the coordinator or a key is
-// overloaded and nothing better is known.
+// overloadRetry is the default wait that a client is asked for if the coordinator or a key is overloaded.
 const overloadRetry = 100 * time.Millisecond
 
-// verdict is how a kind of error is reported.
+// verdict says how the API reports one kind of error.
 type verdict struct {
 	kind   error
 	code   Code
 	reason string
-	word   string // that the message contains, because clients look for it
+	word   string // The message must contain word, because clients search for the word.
 }
 
 var keyNotFound = verdict{coord.ErrKeyNotFound, NotFound, "KEY_NOT_FOUND", ""}
 
-// verdicts is ordered: the first row that matches an error decides. A store's failure therefore
-// takes precedence over the timeout that it caused.
+// The first row of verdicts that matches an error decides. So a store's failure outranks the resulting timeout.
 var verdicts = [...]verdict{
 	keyNotFound,
 	{errUnauthenticated, Unauthenticated, "UNAUTHENTICATED", ""},
@@ -99,15 +93,15 @@ var verdicts = [...]verdict{
 	{coord.ErrMetadataUnavailable, Unavailable, "METADATA_UNAVAILABLE", ""},
 	{coord.ErrReplicaRejected, Unavailable, "QUORUM_NOT_REACHED", "node"},
 	{coord.ErrReplicaUnavailable, Unavailable, "QUORUM_NOT_REACHED", "node"},
-	{coord.ErrClusterVersion, Unavailable, "SHUTTING_DOWN", ""}, // this coordinator is too old, and exits
+	{coord.ErrClusterVersion, Unavailable, "SHUTTING_DOWN", ""}, // This coordinator is too old, and exits.
 	{coord.ErrDeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{context.DeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
-	{context.Canceled, Canceled, "DEADLINE_EXCEEDED", ""}, // the client has gone away
+	{context.Canceled, Canceled, "DEADLINE_EXCEEDED", ""}, // The client has gone away.
 }
 
-// judge returns the verdict on err. An error that is in no row is internal.
+// judge looks err up in verdicts. An error that matches no row is an internal error.
 func judge(err error) verdict {
-	// CONTENTION promises that nothing has changed and never will.
+	// The reason CONTENTION promises that the write had no effect, so a write in doubt needs another reason.
 	if failed := (*coord.WriteError)(nil); errors.As(err, &failed) && failed.Outcome == coord.InDoubt && errors.Is(err, coord.ErrContention) {
 		return judge(coord.ErrNoQuorum)
 	}
@@ -119,15 +113,13 @@ func judge(err error) verdict {
 	return verdict{code: Internal, reason: "INTERNAL"}
 }
 
-// Explain returns the Failure for an error that belongs to no single
-// request, such as the end of a stream. A client that reports an internal error
-// quotes requestID.
+// Explain returns the Failure for an error that belongs to no single request, such as the end of a stream.
+// The message of an internal error contains requestID.
 func Explain(err error, requestID string) *Failure {
 	return judge(err).failure(err, false, requestID)
 }
 
-// failure returns the Failure for err. It includes the outcome if
-// the request changes keys.
+// failure returns the Failure for err. The Failure has an outcome if the request changes keys or a limit rejected the request.
 func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure {
 	f := &Failure{Code: v.code, Reason: v.reason, Message: v.message(err, requestID)}
 	if changesKeys || v.code == ResourceExhausted {
@@ -152,8 +144,7 @@ func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure
 	return f
 }
 
-// message returns the text for the client. It hides the details of internal
-// errors, and the addresses and user names in the errors of stores.
+// message returns the text for the client, without internal details and without the addresses and user names of stores.
 func (v verdict) message(err error, requestID string) string {
 	switch {
 	case v.code == Internal:
@@ -170,8 +161,7 @@ func (v verdict) message(err error, requestID string) string {
 	return text
 }
 
-// withoutNodes returns the message of an error without the ids and addresses of storage nodes. It
-// still says how many replicas have failed, and in which way.
+// withoutNodes removes the ids and addresses of storage nodes from a message, but keeps how each replica failed.
 func withoutNodes(err error, message string) string {
 	const hint = "; the coordinator's log names the storage nodes"
 	if quorum := (*coord.QuorumError)(nil); errors.As(err, &quorum) {
@@ -188,7 +178,7 @@ func withoutNodes(err error, message string) string {
 	return message
 }
 
-// replicaFault returns the kind of an error of a storage node, and nil for other errors.
+// replicaFault returns the sentinel error of a storage node that err wraps, or nil.
 func replicaFault(err error) error {
 	for _, kind := range []error{coord.ErrDiskFull, coord.ErrReplicaUnavailable, coord.ErrReplicaRejected, coord.ErrNoQuorum} {
 		if errors.Is(err, kind) {
@@ -198,9 +188,8 @@ func replicaFault(err error) error {
 	return nil
 }
 
-// outcome returns what a failed write or delete has done. The engine reports it
-// with its errors. A request that failed before it reached the engine has done
-// nothing; for all others the outcome is unknown.
+// outcome returns whether a failed write or delete may have taken effect. An error of the engine states the outcome.
+// A rejection before the engine had no effect. Any other error leaves the write in doubt.
 func (v verdict) outcome(err error) coord.Outcome {
 	var failed *coord.WriteError
 	if errors.As(err, &failed) {

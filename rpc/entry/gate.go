@@ -25,22 +25,18 @@ const (
 
 // Options configure a Gate. A zero field takes the default in brackets.
 type Options struct {
-	// Engine executes the requests. If it is nil, all requests are rejected until Open.
+	// Engine executes the requests. Without an Engine, the gate rejects all requests until Open.
 	Engine *Engine
-	// Starting returns why requests are rejected before Open, in words for clients.
-	// It is required without Engine.
+	// Starting tells clients why requests are rejected before Open. Starting is required if Engine is nil.
 	Starting func() string
 
-	// Auth verifies the token that every request needs. If it is nil, no request
-	// needs one.
+	// Auth verifies the token of every request. If Auth is nil, requests need no token.
 	Auth *auth.Verifier
-	// DefaultLevel is the consistency level of requests that do not name one
-	// [the engine's default].
+	// DefaultLevel is the consistency level of requests that name no level [the engine's default].
 	DefaultLevel coord.Level
-	// MaxMembers limits a collection that a request writes as a whole [no limit].
+	// MaxMembers limits the members of a collection that a request writes as a whole [no limit].
 	MaxMembers int
-	// MaxValue is the size limit of a value in bytes [coord.MaxValueBytes, which
-	// is also the maximum].
+	// MaxValue is the size limit of a value in bytes [coord.MaxValueBytes, which is also the maximum].
 	MaxValue int
 	// ReadTimeout and WriteTimeout bound the time that a request takes [10 s each].
 	ReadTimeout  time.Duration
@@ -48,29 +44,23 @@ type Options struct {
 
 	// MaxInFlight limits how many operations are in flight at once [10,000].
 	MaxInFlight int
-	// MaxHeldBytes limits the bytes of the values that are held for operations
-	// in flight and for responses that are not sent yet [512 MiB].
+	// MaxHeldBytes limits the memory for the values of operations in flight and of unsent responses [512 MiB].
 	MaxHeldBytes int64
-	// TenantLimits apply to each tenant that has no limits of its own. A field
-	// of 0 means no limit.
+	// TenantLimits apply where a tenant's record sets no limit. A field of 0 means no limit.
 	TenantLimits coord.TenantLimits
-	// MaxTenants is how many tenants have separate limits at once [10,000].
-	// Those beyond it share one set of limits.
+	// MaxTenants is how many tenants have separate limits at once [10,000]. Further tenants share one set of limits.
 	MaxTenants int
 
-	// Tracing records requests as spans. Nil records none.
+	// Tracing records requests as spans, and may be nil.
 	Tracing Tracing
-	// Observe is called when a request has ended. An operation of a batch or of
-	// a stream counts as a request of its own. Observe is called from any
-	// goroutine, delays the response, and must not keep the Call. May be nil.
+	// Observe receives each ended request, and each ended operation of a batch or stream. Observe runs on any
+	// goroutine, delays the response, and must not keep the Call. Observe may be nil.
 	Observe func(*Call)
-	// Audit is called when an administrator's request has changed something or
-	// failed to, and when one was forbidden. The conditions of Observe apply.
-	// May be nil.
+	// Audit receives each administrative request that tried to change something or was forbidden. The rules for Observe apply.
 	Audit func(*Admin)
-	// Rejections counts what is rejected [a new counter].
+	// Rejections counts the rejected requests and connections [a new counter].
 	Rejections *rejections.Counter
-	// Warn logs rejected connections, with pairs of names and values. May be nil.
+	// Warn logs rejected connections, with pairs of names and values. Warn may be nil.
 	Warn func(message string, pairs ...any)
 }
 
@@ -112,7 +102,7 @@ type Gate struct {
 	audit         audit
 }
 
-// New returns a Gate.
+// New returns a Gate, or an error that lists all invalid options.
 func New(opts Options) (*Gate, error) {
 	opts, err := opts.withDefaults()
 	if err != nil {
@@ -139,19 +129,19 @@ func New(opts Options) (*Gate, error) {
 	return g, nil
 }
 
-// Open lets requests pass to an engine. Another call replaces it, and forgets the limits of its tenants.
+// Open lets requests pass to an engine. A later call replaces the engine, and resets the limiter's state of all tenants.
 func (g *Gate) Open(e *Engine) {
 	g.opened.Store(e)
 	g.limiter.Forget()
 	g.Traffic.opened.Store(true)
 }
 
-// IsOpen reports whether there is an engine.
+// IsOpen reports whether the gate has an engine.
 func (g *Gate) IsOpen() bool { return g.opened.Load() != nil }
 
 func (g *Gate) engine() *Engine { return g.opened.Load() }
 
-// Now returns the time by which keys expire, or that of the process while there is no engine.
+// Now returns the time by which keys expire. Before Open, Now returns the time of the machine.
 func (g *Gate) Now() time.Time {
 	if !g.IsOpen() {
 		return time.Now()
@@ -162,8 +152,7 @@ func (g *Gate) Now() time.Time {
 // Limiter returns the limiter that admits operations.
 func (g *Gate) Limiter() *limit.Limiter { return g.limiter }
 
-// Rejections returns the counts of rejections. The gate adds those of Serve and of Operations.
-// A protocol adds what it rejects before that.
+// Rejections returns the counter of rejections. A protocol counts only the rejections that the gate never sees.
 func (g *Gate) Rejections() *rejections.Counter { return g.opts.Rejections }
 
 // MaxTimeout returns the longest time that a single request may take.

@@ -14,29 +14,29 @@ import (
 // MaxBatchItems limits the operations in a batch and the versions in an import.
 const MaxBatchItems = 1000
 
-// Group is one request that consists of operations on several keys. It is validated and
-// admitted as a whole, runs at the pace that the tenant's limits allow, and fails as a whole.
+// Group is one request that consists of operations on several keys. A Group is validated and admitted as a whole,
+// runs at the pace that the tenant's limits allow, and fails as a whole.
 //
-// The protocol calls Add for each operation, and then Admit. It starts an operation with
-// Operation.Group set, if fewer than Width are in flight and Due has passed. When all have
-// ended, it calls Release. Only one goroutine may call these methods.
+// The protocol calls Add for each operation, and then Admit. The protocol starts an operation, with Operation.Group
+// set, when fewer than Width operations are in flight and Due has passed. After the last operation has ended, the
+// protocol calls Release. Only one goroutine may call these methods.
 type Group struct {
 	gate    *Gate
 	demand  limit.Demand
-	invalid error // of the first operation that is
+	invalid error // invalid is the error of the first invalid operation.
 	grant   *limit.Grant
 	started int
 
 	mu      sync.Mutex
-	failure *Failure // the first one
-	changed int      // writes that have succeeded
-	doubted int      // writes that may take effect
+	failure *Failure // failure belongs to the first operation that failed.
+	changed int      // changed counts the writes that succeeded.
+	doubted int      // doubted counts the failed writes that may still take effect.
 }
 
 // NewGroup returns a group without operations.
 func (g *Gate) NewGroup() *Group { return &Group{gate: g} }
 
-// Add announces an operation.
+// Add validates an operation, and adds the operation to the demand that Admit asks for.
 func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	p.demand.Operations++
 	err := check.Key(r.Key, r.Raw)
@@ -50,11 +50,10 @@ func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	}
 }
 
-// Invalid returns why one of the operations would be rejected as invalid, or nil.
+// Invalid returns the error of the first invalid operation, or nil.
 func (p *Group) Invalid() error { return p.invalid }
 
-// Admit asks the limits for all operations at once. The last one must be due within the timeout
-// of a request, and before the deadline of ctx. If Admit fails, the group must not be used.
+// Admit asks the limiter for all operations at once, within Gate.MaxTimeout. After an error, the group must not be used.
 func (p *Group) Admit(ctx context.Context, caller *Caller, tenant string) (err error) {
 	if err := caller.May(tenant); err != nil {
 		return err
@@ -76,7 +75,7 @@ func (p *Group) Width() int { return p.grant.Width() }
 // Due returns when the next operation may start.
 func (p *Group) Due() time.Time { return p.grant.Due(p.started) }
 
-// Release returns what the group holds of the limits.
+// Release gives the group's admission back to the limiter.
 func (p *Group) Release() { p.grant.Release() }
 
 // enter admits the next operation.
@@ -105,8 +104,8 @@ func (p *Group) ended(o *Operation) {
 	}
 }
 
-// Failure returns the failure of the whole request, or nil if no operation has failed. Its outcome
-// is not_applied only if none has taken effect or ever will. No operation may be in flight.
+// Failure returns the failure of the whole request, or nil if no operation failed. The outcome is not_applied only
+// if no operation has taken effect or ever will. The caller must wait until all operations have ended.
 func (p *Group) Failure() *Failure {
 	p.mu.Lock()
 	defer p.mu.Unlock()

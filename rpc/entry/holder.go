@@ -10,15 +10,15 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// ErrNoMemory rejects a request whose sender holds its share of the memory.
+// ErrNoMemory rejects a request whose sender already holds a full share of the memory.
 var ErrNoMemory error = &limit.Rejection{Kind: coord.ErrOverloaded, After: overloadRetry,
 	Text: coord.ErrOverloaded.Error() + ": too many bytes of requests and unread responses are in memory"}
 
 // AuthenticationTimeout is how long a connection may take to send a valid token.
 const AuthenticationTimeout = 10 * time.Second
 
-// Holder returns the name under which the caller's connections and memory are counted: its tenant,
-// or the subject of a token for several. Callers without a token have one name.
+// Holder returns the name under which the caller's connections and memory are counted. The name is the token's
+// only tenant, or else the token's subject. All callers without a token share one name.
 func (c *Caller) Holder() string {
 	if c == nil {
 		return admission.Anonymous
@@ -26,7 +26,7 @@ func (c *Caller) Holder() string {
 	return cmp.Or(c.principal.OnlyTenant(), ":"+c.principal.Subject)
 }
 
-// Account returns the memory of a caller's connections.
+// Account returns the account that counts the memory of a caller's connections.
 func (g *Gate) Account(c *Caller) limit.Account { return g.limiter.Account(c.Holder()) }
 
 // NewPool returns the pool for the connections of a listener; see admission.Options.

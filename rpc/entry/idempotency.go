@@ -10,20 +10,19 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// storedResponse is the response of an UpdateFunc as an idempotency record contains it.
+// storedResponse is the form in which an idempotency record stores the response of an UpdateFunc.
 type storedResponse struct {
-	Number   *int64   `json:"number,omitempty"`  // of an increment
-	Rejected int      `json:"refused,omitempty"` // the name is in stored records
+	Number   *int64   `json:"number,omitempty"`  // Number is the result of an increment.
+	Rejected int      `json:"refused,omitempty"` // Rejected indexes storedErrors. Stored records fix the JSON name.
 	Text     string   `json:"text,omitempty"`
 	Current  *Current `json:"current,omitempty"`
 	Step     *int     `json:"step,omitempty"`
 }
 
-// storedErrors are the kinds of errors in stored responses, by storedResponse.Rejected.
+// storedErrors lists the errors that a stored response can name. Stored records fix the order.
 var storedErrors = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds, coord.ErrInvalidRequest}
 
-// makeIdempotent makes a conditional operation take effect at most once. The arguments of its
-// UpdateFunc are hashed into the request's fingerprint.
+// makeIdempotent makes a conditional operation take effect at most once. The request's fingerprint is a hash of arguments.
 func makeIdempotent(update *coord.UpdateRequest, idempotencyKey string, arguments ...any) error {
 	if idempotencyKey == "" {
 		return nil
@@ -38,7 +37,7 @@ func makeIdempotent(update *coord.UpdateRequest, idempotencyKey string, argument
 	return nil
 }
 
-// EncodeResponse encodes the response of a conditional operation of this package, or a *StepError with one.
+// EncodeResponse encodes the response of an UpdateFunc of this package. A *StepError may wrap the response.
 func EncodeResponse(response any) []byte {
 	var stored storedResponse
 	if step, ok := response.(*StepError); ok {
@@ -52,7 +51,7 @@ func EncodeResponse(response any) []byte {
 	}
 	b, err := json.Marshal(&stored)
 	if err != nil {
-		return nil // DecodeResponse rejects it
+		return nil // DecodeResponse rejects an empty response.
 	}
 	return b
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Increment is how a request changes the number that is the value of a key.
+// Increment describes an addition to the number that a key holds.
 type Increment struct {
 	Delta    int64
-	Min, Max *int64 // the request fails if the result is outside; nil: no bound
-	Initial  int64  // what Delta is added to if the key is absent
+	Min, Max *int64 // The request fails if the result is outside these bounds. Nil means no bound.
+	Initial  int64  // An absent key counts as Initial.
 }
 
-// StartIncrement starts an increment like StartWrite. The result is o.Number.
+// StartIncrement starts an increment like StartWrite. The result is o.Number. The TTL applies only to a new key.
 func (g *Gate) StartIncrement(ctx context.Context, o *Operation, r *KeyRequest, by *Increment, parent string, w Waiter) {
 	o.Method = IncrementKey
 	update, err := g.Checker.increment(r, by, o.Began)
@@ -32,7 +32,7 @@ func (c *Checker) increment(r *KeyRequest, by *Increment, began time.Time) (coor
 	if err := by.check(r); err != nil {
 		return coord.UpdateRequest{}, err
 	}
-	// If the quota rejected the result, an idempotency record would make that final.
+	// The quota is charged in advance, because an idempotency record would make a later rejection permanent.
 	r.resultBytes = longestNumber
 	update, err := c.updateRequest(r, &write, increment(*by, write.TTL), by)
 	update.NeedsValue = true
@@ -49,7 +49,7 @@ func (by *Increment) check(r *KeyRequest) error {
 	return nil
 }
 
-// increment adds to a number. The response is the result or an error.
+// increment returns a function that adds to a number, and responds with the sum or an error.
 func increment(by Increment, ttl time.Duration) coord.UpdateFunc {
 	least, most := int64(math.MinInt64), int64(math.MaxInt64)
 	if by.Min != nil {
@@ -90,7 +90,7 @@ func increment(by Increment, ttl time.Duration) coord.UpdateFunc {
 
 const longestNumber = len("-9223372036854775808")
 
-// ParseNumber reads a number as increments write it: decimal, with 64 bits.
+// ParseNumber parses a 64-bit decimal integer, and accepts only the canonical form that an increment writes.
 func ParseNumber(text []byte) (n int64, ok bool) {
 	if len(text) > longestNumber {
 		return 0, false

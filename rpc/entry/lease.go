@@ -11,30 +11,29 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 )
 
-// Limits of the time that a holder has a lease without renewing it.
+// These constants bound how long a lease lasts without a renewal.
 const (
 	minLease     = 100 * time.Millisecond
 	maxLease     = 24 * time.Hour
 	defaultLease = 15 * time.Second
 )
 
-// LeaseRequest names a lease and its holder.
+// LeaseRequest names a lease and a holder.
 type LeaseRequest struct {
 	Tenant string
 	Name   string
-	Holder string // empty: a new name
-	TTLms  int64  // 0: defaultLease
-	Token  int64  // which lease to release or renew
+	Holder string // An empty Holder stands for a new random name.
+	TTLms  int64  // 0 stands for defaultLease.
+	Token  int64  // Token is the fencing token of the lease to release or renew.
 }
 
-// Lease is a lease that was acquired.
+// Lease is the fencing token and the lifetime of an acquired lease.
 type Lease struct {
 	Token int64
 	TTL   time.Duration
 }
 
-// AcquireLease gives a lease to a holder, or renews it. With a token it only renews, and so
-// may use the tenant's allowance for renewals.
+// AcquireLease acquires or renews a lease. A request with a token only renews, and may use the allowance for renewals.
 func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error) {
 	ttl := time.Duration(r.TTLms) * time.Millisecond
 	switch {
@@ -61,8 +60,7 @@ func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error)
 	return Lease{token, ttl}, err
 }
 
-// ReleaseLease ends the lease with a token. It succeeds if that lease has ended and no other
-// holder has acquired it.
+// ReleaseLease ends the lease with r.Token. Releasing an ended lease succeeds, unless another holder has acquired the lease.
 func (g *Gate) ReleaseLease(ctx context.Context, r *LeaseRequest) error {
 	if r.Token <= 0 {
 		return fmt.Errorf("%w: fencing_token is %d, want that of the lease", coord.ErrInvalidRequest, r.Token)
@@ -71,8 +69,7 @@ func (g *Gate) ReleaseLease(ctx context.Context, r *LeaseRequest) error {
 	return err
 }
 
-// Leases returns a page of the leases that are held and whose names begin with prefix, and
-// the token of the next page, which is empty at the end.
+// Leases returns a page of the held leases whose names begin with prefix. The token next is empty after the last page.
 func (g *Gate) Leases(ctx context.Context, tenant, prefix string, pageSize int32, token string) (leases []coord.HeldLease, next string, err error) {
 	request, err := checkListing(tenant, prefix, token)
 	if err != nil {
@@ -96,12 +93,12 @@ func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.Up
 		Tenant: r.Tenant, Key: r.Name, Lease: true, Update: leaseUpdate(update), NeedsValue: true,
 		Level: coord.Quorum, Deadline: b.Began.Add(g.opts.WriteTimeout),
 	}
-	g.startUpdate(ctx, &b.Operation, &KeyRequest{Tenant: r.Tenant, Key: r.Name, Frees: true, renewsLease: renewal}, request, "", b, err)
+	g.startUpdate(ctx, &b.Operation, &KeyRequest{Tenant: r.Tenant, Key: r.Name, SkipQuota: true, renewsLease: renewal}, request, "", b, err)
 	err = b.wait()
 	return cmp.Or(b.Number, b.Write.Change.Timestamp), err
 }
 
-// leaseUpdate makes the response of an UpdateFunc for leases a fencing token or an error.
+// leaseUpdate wraps update, and converts the coord.LeaseResponse into a fencing token or an error.
 func leaseUpdate(update coord.UpdateFunc) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		mutation, response := update(found, now)

@@ -8,16 +8,15 @@ const (
 	OperationAdmin  = "admin"
 )
 
-// Method is a kind of request. Metrics, logs, traces and the audit log use its
-// name for all protocols.
+// Method is a kind of request. Metrics, logs, traces and the audit log use the same Name for all protocols.
 type Method struct {
 	Name      string
-	Operation string // what it does to keys; admin if it does nothing to them
+	Operation string // Operation says what the method does to keys. OperationAdmin means nothing.
 
 	access    access
-	readOnly  bool // ReadTimeout applies, and the audit log leaves it out
-	deadlines bool // its operations have deadlines, so its context needs none
-	long      bool // no timeout; it ends when the gate drains
+	readOnly  bool // readOnly selects ReadTimeout, and keeps permitted requests out of the audit log.
+	deadlines bool // deadlines means that each operation has a deadline, so the context needs no timeout.
+	long      bool // A long request has no timeout, and ends when the gate drains.
 }
 
 // The methods of single keys.
@@ -32,10 +31,10 @@ var (
 	IncrementKey = &Method{Name: "IncrementKeyValue", Operation: OperationWrite, access: accessTenant, deadlines: true}
 )
 
-// Transact is the method of transactions, also of those that only read.
+// Transact is the method of all transactions, including read-only transactions.
 var Transact = &Method{Name: "Transact", Operation: OperationWrite, access: accessTenant, deadlines: true}
 
-// FlushKeys deletes all keys of a tenant or of one of its databases. It is audited.
+// FlushKeys deletes all keys of a tenant or of one database. The audit log records a flush.
 var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: accessTenant, long: true}
 
 var methods = []*Method{
@@ -82,8 +81,7 @@ var methods = []*Method{
 
 var importVersions = &Method{Name: "ImportVersions", Operation: OperationAdmin, access: accessAdmin}
 
-// MethodNamed returns the method with a name, and nil if there is none. A
-// request without a method cannot be served, because it has no access rule.
+// MethodNamed returns the method with a name, or nil. A request without a Method has no access rule and cannot be served.
 func MethodNamed(name string) *Method {
 	for _, m := range methods {
 		if m.Name == name {
@@ -93,8 +91,7 @@ func MethodNamed(name string) *Method {
 	return nil
 }
 
-// PerOperation reports whether a stream for m carries operations with access
-// checks of their own.
+// PerOperation reports whether each operation in a stream for m needs a separate access check.
 func (m *Method) PerOperation() bool { return m.access == accessEachTenant }
 
 // ReadOnly reports whether requests for m change nothing.

@@ -10,47 +10,43 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// Operation is a request for one key that came with others, in a batch or on a
-// connection. It is checked, admitted, traced and reported like a request that
-// came alone. The zero value is ready for use, and can be used again after
-// Release. While the operation is in flight, the caller must not access it.
+// Operation is one asynchronous request, usually of a batch or stream. The zero value is ready for use, and Release
+// makes an Operation reusable. The protocol must not access an Operation that is in flight.
 type Operation struct {
-	// Caller, Source and Began are set before the start. The rest of Call is
-	// set by the operation.
+	// The protocol sets Caller, Source and Began before the start. The operation sets the rest of Call.
 	Call
-	// TooLarge is the error of a read whose value is larger than the client
-	// accepts. It is set before the start. If it is nil, the response leaves out the value.
+	// TooLarge is the error for a read of a larger value than the client accepts. If the protocol leaves
+	// TooLarge nil, the response omits such a value instead.
 	TooLarge error
-	// Group is the admitted request of which the operation is a part, or nil. It is set before the start.
+	// Group is the admitted request that the operation belongs to, or nil. The protocol sets Group before the start.
 	Group *Group
 
-	// The response. Failure is nil if the operation succeeded.
+	// The following fields hold the response. Failure is nil if the operation succeeded.
 	Failure  *Failure
 	Write    coord.WriteResult
 	Read     coord.ReadResult
-	Number   int64        // after an increment
-	Response any          // of the UpdateFunc of StartUpdate
-	Omitted  bool         // the value is larger than the client accepts
-	Trace    *coord.Trace // nil if nothing was recorded
+	Number   int64        // Number is the result of an increment.
+	Response any          // Response is what the function of an update or transaction returned.
+	Omitted  bool         // Omitted means that the value is larger than the client accepts.
+	Trace    *coord.Trace // Trace is nil if nothing was recorded.
 
 	// blocking is the context of a caller that waits for the operation inside Serve, or nil.
 	blocking context.Context
 	gate     *Gate
 	pass     limit.Pass
 	maxValue int
-	raw      bool // as in KeyRequest
-	held     int  // bytes of the value, as the limiter counts them
+	raw      bool // raw is KeyRequest.Raw.
+	held     int  // held is how many bytes of the read value the tenant's account counts.
 	endSpan  func(Code, string)
 	waiter   Waiter
 }
 
-// Waiter is notified when an operation has ended. Ended is called once, from any
-// goroutine, possibly before the start has returned. It must not block.
+// Waiter learns that an operation has ended. Ended is called once, from any goroutine, possibly before the
+// Start method has returned. Ended must not block.
 type Waiter interface{ Ended() }
 
-// StartWrite starts a write or delete, and returns at once. Only its deadline
-// ends it early: ctx belongs to the stream or batch, and only names its span.
-// Parent is the W3C traceparent that came with the request, or empty.
+// StartWrite starts a write or delete, and returns at once. Only the deadline ends the operation early. The context
+// of the stream or batch, ctx, only supplies the span. The argument parent is the request's W3C traceparent, or empty.
 func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, parent string, w Waiter) {
 	o.Method = WriteKey
 	if r.Delete {
@@ -68,8 +64,7 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 	}
 }
 
-// StartRead starts a read in the same way. MaxValue is the size in bytes of the
-// largest value that the client accepts, 0 if there is no limit.
+// StartRead starts a read like StartWrite. The client accepts values of at most maxValue bytes; 0 means no limit.
 func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxValue int, parent string, w Waiter) {
 	o.Method, o.maxValue, o.raw = ReadKey, maxValue, r.Raw
 	read, err := g.Checker.read(r, o.Began)
@@ -133,16 +128,14 @@ func (o *Operation) context() context.Context {
 	return context.Background()
 }
 
-// Reject ends an operation that was not started. The protocol has set o.Method if
-// it calls Reject itself.
+// Reject ends an operation that was not started. A protocol that calls Reject must set o.Method first.
 func (g *Gate) Reject(o *Operation, r *KeyRequest, err error, w Waiter) {
 	o.gate, o.waiter = g, w
-	// The response may be queued for a long time, so it must not retain large invalid fields.
+	// The response may wait in a queue for a long time, and must not retain large invalid fields.
 	o.Tenant, o.Key = clip(r.Tenant, coord.MaxTenantBytes), clip(r.Key, coord.MaxKeyBytes)
 	o.end(err)
 }
 
-// clip copies the beginning of s.
 func clip(s string, most int) string { return strings.Clone(s[:min(len(s), most)]) }
 
 var _ coord.Waiter = (*Operation)(nil)
@@ -197,7 +190,7 @@ func (o *Operation) end(err error) {
 	o.waiter.Ended()
 }
 
-// Release drops the operation when its response was sent, or never will be.
+// Release frees the operation's memory. The protocol calls Release after sending or dropping the response.
 func (o *Operation) Release() {
 	if o.held > 0 {
 		o.gate.limiter.AccountOf(o.pass).Hold(-o.held)

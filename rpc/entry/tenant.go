@@ -30,7 +30,7 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 	}
 }
 
-// storedSizes returns how much tenants store, and -1 for those that are not cached.
+// storedSizes returns how many bytes each tenant stores. The size of a tenant that is not cached is -1.
 func (g *Gate) storedSizes(ctx context.Context, ids []string) (coord.StoredSizes, error) {
 	var known []coord.Tenant
 	var at []int

@@ -12,16 +12,16 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// Transaction is a transaction as a protocol has built it. The gate sets its deadline.
+// Transaction is a client's unchecked transaction. The gate sets the deadline.
 type Transaction struct {
 	coord.TransactionRequest
-	Bytes int  // of the values that the client has sent
-	Raw   bool // as in KeyRequest
+	Bytes int  // Bytes is the total size of the values that the client sent.
+	Raw   bool // Raw permits keys of any database, like KeyRequest.Raw.
 
 	result coord.TransactionResult
 }
 
-// StepError is the response of a transaction that one of its steps has ended without effect.
+// StepError is the response of a transaction that had no effect because one step failed.
 type StepError struct {
 	Index int
 	Err   error
@@ -30,8 +30,8 @@ type StepError struct {
 func (e *StepError) Error() string { return fmt.Sprintf("step %d: %v", e.Index, e.Err) }
 func (e *StepError) Unwrap() error { return e.Err }
 
-// Step returns the function that a write, a delete or an increment is in a transaction. By is nil
-// except for an increment. The response of the function is an error, the new number, or nil.
+// Step validates a write, a delete or an increment in a transaction, and returns the step's function. The argument
+// by is nil except for an increment. The function responds with an error, the new number, or nil.
 func (c *Checker) Step(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
 	write, err := c.write(r, time.Time{})
 	if err != nil {
@@ -87,7 +87,7 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 	return result, err
 }
 
-// checkTransaction returns the number of different keys.
+// checkTransaction validates a transaction, and returns the number of distinct keys.
 func checkTransaction(t *Transaction) (int, error) {
 	if err := check.Tenant(t.Tenant); err != nil {
 		return 0, err
@@ -108,21 +108,20 @@ func checkTransaction(t *Transaction) (int, error) {
 	return len(keys), nil
 }
 
-// meter applies the size limit of values and the tenant's quota to what a transaction stores, which only
-// its result shows. They permit every transaction that needs no more space. Keys that the function finds
-// count in the tenant's rate like declared ones.
+// meter applies the value size limit and the tenant's quota to the changes that a transaction computes. A transaction
+// that needs no more space always passes. Undeclared keys that the function uses count in the tenant's rate too.
 type meter struct {
 	*Transaction
 	gate     *Gate
 	grant    *limit.Grant
-	found    int // bytes of the values that the function has looked at
-	admitted int // by the quota, in earlier runs
+	found    int // found is the total size of the values that the function has read.
+	admitted int // admitted is how many bytes the quota has counted in earlier runs.
 }
 
 func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
 	m.found = 0
 	keys := map[string]struct{}{}
-	var invalid error // the function may name keys that the request has not declared
+	var invalid error // The function may name keys that the request has not declared.
 	checked := func(key string) (coord.State, bool) {
 		if invalid = cmp.Or(invalid, check.Key(key, m.Raw)); invalid != nil {
 			return coord.State{}, false

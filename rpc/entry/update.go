@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Why the value of a key did not permit an operation.
+// These errors say why the value of a key did not permit an operation.
 var (
 	errConditionNotMet = errors.New("condition not met")
 	errNotANumber      = errors.New("not a number")
@@ -17,14 +17,13 @@ var (
 	errLeaseHeld       = errors.New("lease held")
 )
 
-// rejectedError is the error of a conditional operation that the value of the key did not
-// permit. The key stays as it is. An UpdateFunc returns it as its response.
+// rejectedError is the response of an UpdateFunc that left a key unchanged, because the value did not permit the change.
 type rejectedError struct {
 	kind    error
 	text    string
-	current *Current      // nil for a lease
-	holder  string        // of a lease
-	after   time.Duration // when a lease ends if it is not renewed
+	current *Current      // current is nil for a lease.
+	holder  string        // holder names who holds the requested lease.
+	after   time.Duration // The lease expires this much later, unless renewed.
 }
 
 func (r *rejectedError) Error() string { return r.kind.Error() + ": " + r.text }
@@ -33,14 +32,13 @@ func (r *rejectedError) Unwrap() error { return r.kind }
 // Current is the value that did not permit a conditional operation.
 type Current struct {
 	Absent  bool
-	Value   []byte // see Show
-	Type    string `json:",omitempty"` // see TypeName
-	Omitted bool   // there is a value, but it is not included
-	Version string // empty if there is no value
+	Value   []byte // Value has the form that Show returns.
+	Type    string `json:",omitempty"` // Type is the result of TypeName.
+	Omitted bool   // Omitted means that the key has a value, which Value does not contain.
+	Version string // Version is empty if the key has no value.
 }
 
-// maxCurrent is the size limit of Current.Value in bytes. Some clients accept only 8
-// KiB of metadata, which is where gRPC puts it.
+// maxCurrent limits the bytes of Current.Value. gRPC sends the value as metadata, of which some clients accept only 8 KiB.
 const maxCurrent = coord.ShortValueBytes
 
 // currentOf describes what an UpdateFunc has found.
@@ -49,7 +47,7 @@ func currentOf(found *coord.State) *Current {
 		return &Current{Absent: true}
 	}
 	c := &Current{Version: found.Change.String(), Type: TypeName(found.Type), Omitted: true}
-	// The engine only fetches large values for functions that need them.
+	// The engine fetches a large value only if the request sets NeedsValue.
 	if found.Value != nil {
 		c.Value, c.Omitted = Show(found.Type, found.Value, maxCurrent)
 		c.Value = bytes.Clone(c.Value)
@@ -57,15 +55,14 @@ func currentOf(found *coord.State) *Current {
 	return c
 }
 
-// StartUpdate starts a conditional operation like StartWrite. The response of the UpdateFunc is
-// o.Response. The function does not get the value if r.Delete is set. The quota counts
-// what the function stores, whatever r.Value is.
+// StartUpdate starts a conditional operation like StartWrite. The response of update becomes o.Response. If r.Delete is
+// set, update may not receive the value. The quota counts what update stores, regardless of r.Value.
 func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateFunc, parent string, w Waiter) {
 	o.Method = WriteKey
 	if r.Delete {
 		o.Method = DeleteKey
 	}
-	r.Frees = true
+	r.SkipQuota = true
 	write, err := g.Checker.write(r, o.Began)
 	var request coord.UpdateRequest
 	if err == nil {
@@ -75,7 +72,7 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 	g.startUpdate(ctx, o, r, request, parent, w, err)
 }
 
-// startUpdate starts an operation whose check returned update and err.
+// startUpdate starts a conditional operation, or rejects the operation if validation failed with err.
 func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error) {
 	if g.start(ctx, o, r, update.Level, &update.Deadline, parent, w, err) {
 		update.Trace = o.Trace

@@ -7,9 +7,9 @@ import (
 	"github.com/pairdb/coordinator/rpc/collection"
 )
 
-// Clients get a collection as JSON (see collection.ToJSON), unless their request is raw.
+// Clients receive a collection as JSON (see collection.ToJSON), unless the request is raw.
 
-// TypeName returns a type as responses name it. The name is empty for a string.
+// TypeName returns the name of a type in responses. The name of the string type is empty.
 func TypeName(t coord.ValueType) string {
 	if t == coord.TypeString {
 		return ""
@@ -17,8 +17,8 @@ func TypeName(t coord.ValueType) string {
 	return t.String()
 }
 
-// Show returns a stored value as clients get it. It omits a value that has more than most
-// bytes then, or is damaged. A read of the key reports why.
+// Show converts a stored value to the form that clients receive. Show omits a damaged value, and a value
+// with more than most bytes in either form. A read of the key reports the cause.
 func Show(t coord.ValueType, value []byte, most int) (shown []byte, omitted bool) {
 	if len(value) > most {
 		return nil, true
@@ -30,7 +30,7 @@ func Show(t coord.ValueType, value []byte, most int) (shown []byte, omitted bool
 	return shown, false
 }
 
-// showRead returns the result of a read as clients get it.
+// showRead converts the value of a read to the form that clients receive.
 func showRead(found coord.ReadResult) (_ coord.ReadResult, err error) {
 	if found.Value, err = collection.Readable(found.Type, found.Value); err != nil {
 		return coord.ReadResult{}, fmt.Errorf("%w: %w", coord.ErrCorrupt, err)
@@ -42,8 +42,7 @@ func showRead(found coord.ReadResult) (_ coord.ReadResult, err error) {
 	return found, nil
 }
 
-// showPage gives the values of a page the form in which clients get them. It leaves out those that
-// would grow much, so that the page fits into a message.
+// showPage applies Show to a page's values. Values that would grow much are dropped, so that the page fits into a message.
 func showPage(page *coord.KeysPage) {
 	shown := page.Values[:0]
 	for _, v := range page.Values {

@@ -11,10 +11,9 @@ import (
 )
 
 const (
-	// maxWatchedValue is the size from which on an update leaves a value out. With the other
-	// values in the same update, it must fit into what clients accept by default.
+	// An update omits a value above maxWatchedValue bytes, so that the update fits the default message limit of clients.
 	maxWatchedValue = 2 << 20
-	// maxWatchedBytes limits the keys and values of an update, of which collections grow as JSON.
+	// maxWatchedBytes limits the keys and values of an update, after collections have been converted to JSON.
 	maxWatchedBytes = maxWatchedValue + 1<<20
 	// watchSendTimeout is how long a client may take to receive an update.
 	watchSendTimeout = time.Minute
@@ -25,32 +24,32 @@ const (
 type WatchRequest struct {
 	Tenant        string
 	Prefix        string
-	Token         string // of the last update that was received; empty: begin with all existing keys
+	Token         string // Token resumes after an earlier update. Without a Token, the watch begins with all existing keys.
 	IncludeValues bool
-	FromNow       bool // without a token: leave out the existing keys
+	FromNow       bool // FromNow skips the existing keys of a watch without a Token.
 }
 
-// WatchUpdate is a part of a watch. It has no keys if nothing has changed for a while.
+// WatchUpdate is one message of a watch. An update without keys means that nothing has changed for a while.
 type WatchUpdate struct {
 	Keys   []KeyState
-	Token  string // empty while Resync is set
-	Resync bool   // see coord.WatchUpdate
+	Token  string // Token resumes the watch after this update, and is empty while Resync is set.
+	Resync bool   // Resync means the same as in coord.WatchUpdate.
 }
 
 // KeyState is the newest committed state of a key.
 type KeyState struct {
 	Key       string
-	Value     []byte // see Show
-	Type      string // see TypeName
-	Omitted   bool   // the value is too large for an update
+	Value     []byte // Value has the form that Show returns.
+	Type      string // Type is the result of TypeName.
+	Omitted   bool   // Omitted means that the value is too large for an update.
 	Version   string
 	Deleted   bool
 	UpdatedAt time.Time
-	Expires   time.Time // zero: never
+	Expires   time.Time // The zero time means that the value does not expire.
 }
 
-// Watch passes the state of each key that changes to send. It ends with ctx, when the gate begins
-// to drain, or if the client is too slow. In the last case a call of send may not have returned yet.
+// Watch passes the state of each changed key to send, until ctx ends, the gate begins to drain, or the client is
+// too slow. With a slow client, Watch may return while send is still running.
 func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpdate) error) error {
 	if _, err := checkListing(req.Tenant, req.Prefix, ""); err != nil {
 		return err
@@ -74,7 +73,7 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 	return g.Traffic.UntilDrain(ctx, func(ctx context.Context) error { return g.engine().Watch(ctx, r, forward) })
 }
 
-// within returns what send returns, or an error if the client does not receive the update in time.
+// within runs send, and fails if send does not return before the timeout.
 func within(timeout time.Duration, send func() error) error {
 	sent := make(chan error, 1)
 	go func() {

@@ -1,19 +1,17 @@
 package limit
 
-// Large is the size in bytes above which a value gets a smaller share of the memory, so that a
-// tenant's large values leave room for its small ones.
+// A value above Large bytes gets a smaller share of the memory, so that large values leave room for small values.
 const Large = 64 << 10
 
-// smallFactor is how many times the free memory a tenant may hold, for small values and for those that
-// are being written.
+// For small values and for values being written, a tenant may hold smallFactor times the memory that is still free.
 const smallFactor = 4
 
-// Account is the memory that one tenant holds for requests that are being received, and for
-// responses that wait to be sent. It is safe for concurrent use.
+// Account counts the memory that one tenant holds for incoming requests and unsent responses. An Account is safe
+// for concurrent use.
 //
-// A tenant may hold as much as is still free, so it always leaves room for the next one: alone it
-// gets half of the memory, and two get a third each. These are the dynamic thresholds of Choudhury
-// and Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998.
+// A tenant may hold as much as is still free, which always leaves room for the next tenant: one tenant gets half of
+// the memory, and two tenants get a third each. The rule is from Choudhury and Hahne, "Dynamic queue length
+// thresholds for shared-memory packet switches", 1998.
 type Account struct {
 	limiter *Limiter
 	tenant  *tenant
@@ -25,12 +23,11 @@ func (l *Limiter) Account(id string) Account { return Account{l, l.tenant(id, l.
 // AccountOf returns the account of the tenant of an operation that was accepted.
 func (l *Limiter) AccountOf(p Pass) Account { return Account{l, p.tenant} }
 
-// HasRoom reports whether the tenant may hold another value of this size. If nothing else is in
-// memory, it always may.
+// HasRoom reports whether the tenant may hold another value of this size. Any value fits if no account holds memory.
 func (a Account) HasRoom(bytes int) bool { return bytes == 0 || a.MayGrow(0, bytes) }
 
-// MayKeep is HasRoom for a value that an operation has read. The size of a value is unknown before
-// that. So until there is room for a Large one that was dropped, the tenant may start only a few reads.
+// MayKeep is HasRoom for a value that an operation has already read. After a Large value did not fit, the tenant
+// may start only fewReads operations at once until there is room, because a read's size is unknown in advance.
 func (a Account) MayKeep(bytes int) bool {
 	room := a.HasRoom(bytes)
 	if !room && bytes > Large {
@@ -39,10 +36,10 @@ func (a Account) MayKeep(bytes int) bool {
 	return room
 }
 
-// fewReads is how many operations a tenant may have in flight while its values are dropped.
+// fewReads is how many operations a tenant may have in flight while the tenant's read values do not fit.
 const fewReads = 8
 
-// wastesReads reports whether another read would probably be dropped, too; see MayKeep.
+// wastesReads reports whether the value of another read would probably not fit either; see MayKeep.
 func (a Account) wastesReads() bool {
 	dropped := a.tenant.dropped.Load()
 	if dropped == 0 {
@@ -55,7 +52,7 @@ func (a Account) wastesReads() bool {
 	return a.tenant.inFlight.Load() >= fewReads
 }
 
-// MayGrow is HasRoom for more bytes of a value of which a part is held already.
+// MayGrow reports whether the tenant may hold more bytes of a value whose first held bytes are already counted.
 func (a Account) MayGrow(held, more int) bool {
 	all := a.limiter.waiting.Load()
 	if all <= int64(held) {
@@ -68,10 +65,10 @@ func (a Account) MayGrow(held, more int) bool {
 	return fits(own, int64(more), free)
 }
 
-// fits reports whether a tenant that holds own bytes may take more of those that are free.
+// fits reports whether a tenant that holds own bytes may take more bytes of the free memory.
 func fits(own, more, free int64) bool { return more <= free && own+more <= smallFactor*free }
 
-// Hold counts bytes, whether or not there is room. A negative number counts them out again.
+// Hold adds bytes to the account, whether or not there is room. A negative number releases bytes.
 func (a Account) Hold(bytes int) {
 	if bytes != 0 {
 		a.tenant.waiting.Add(int64(bytes))

@@ -10,34 +10,33 @@ import (
 
 // Demand is what a request with several keys needs in all.
 type Demand struct {
-	Operations int // at least 1
-	Bytes      int // of the values that it writes
-	Stores     int // by how many bytes the tenant may store more
+	Operations int // Operations is at least 1.
+	Bytes      int // Bytes is the total size of the written values.
+	Stores     int // Stores is the most bytes that the request adds to the tenant's data.
 }
 
-// Grant is the admission of all operations of one request, so that no limit rejects a
-// part of it. In return, the holder keeps to Width and Due. It is safe for concurrent use.
+// Grant admits all operations of one request, so that no limit rejects a part of the request. In return, the
+// holder obeys Width and Due. A Grant is safe for concurrent use.
 type Grant struct {
 	limiter *Limiter
-	pass    Pass // holds the bytes, and one of the places in flight
+	pass    Pass // pass holds the request's bytes, and counts as one operation in flight.
 	width   int64
-	paid    int // operations
+	paid    int // paid is how many operations the tenant's rate has counted.
 	timeout time.Duration
 	began   time.Time
-	tokens  float64 // operations that may start at once
-	rate    float64 // of the others, per second; 0: no limit
+	tokens  float64 // tokens is how many operations may start immediately.
+	rate    float64 // rate is how many further operations may start per second. 0 means no limit.
 }
 
 // maxWidth is how many operations of one request are in flight at most.
 const maxWidth = 1024
 
-// ErrTooLong is the kind of rejection of a request that the tenant's rate never permits
-// in time. It wraps ErrRate.
+// ErrTooLong rejects a request with more operations than the tenant's rate permits in time. ErrTooLong wraps ErrRate.
 var ErrTooLong = fmt.Errorf("%w", ErrRate)
 
-// Admit accepts all operations of a request, or rejects all with a *Rejection. It accepts
-// them if it would accept one, and if the tenant's rate permits the last one within the timeout.
-// The tenant's other requests are rejected until then. A Grant must be released.
+// Admit accepts all operations of a request, or fails with a *Rejection. Admit requires that Enter would accept one
+// operation, and that the tenant's rate permits the last operation within the timeout. Until that operation is due,
+// the tenant's other requests are rejected. The caller must release the Grant.
 func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, error) {
 	now := time.Now()
 	if err := l.confirmed(l.tenant(id, l.now()), id, func() error { return l.checkDuration(id, d.Operations, timeout) }); err != nil {
@@ -67,17 +66,17 @@ func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, err
 	return g, nil
 }
 
-// Learn sets the own limits of a tenant for which Options.Of has none yet. Otherwise its first
-// request would be admitted without them, however many operations it has.
+// Learn sets a tenant's own limits before Options.Of knows the tenant. Otherwise the tenant's first request
+// would be admitted with any number of operations.
 func (l *Limiter) Learn(id string, own coord.TenantLimits) {
-	if t := l.tenant(id, l.now()); t != l.others {
+	if t := l.tenant(id, l.now()); t != l.overflow {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.own = own
 	}
 }
 
-// Forget treats all tenants as new ones from now on. Operations in flight keep what they were granted.
+// Forget drops the state of all tenants. Operations in flight stay admitted.
 func (l *Limiter) Forget() {
 	l.tenants.Range(func(id, t any) bool {
 		if l.tenants.CompareAndDelete(id, t) {
@@ -104,8 +103,8 @@ func (l *Limiter) checkDuration(id string, operations int, timeout time.Duration
 	return nil
 }
 
-// Extend raises the number of operations of a request that has found more keys. It fails with the
-// *Rejection that Admit would have returned for so many. Only one goroutine may call it.
+// Extend raises the number of operations of a request that has found more keys. Extend fails with ErrTooLong
+// where Admit would have. Only one goroutine may call Extend.
 func (g *Grant) Extend(id string, operations int) error {
 	if operations <= g.paid {
 		return nil
@@ -127,7 +126,7 @@ func (g *Grant) Extend(id string, operations int) error {
 // Width returns how many operations may be in flight at once.
 func (g *Grant) Width() int { return int(g.width) }
 
-// Due returns when an operation may start. The first one has the index 0.
+// Due returns when the operation with an index may start. Indexes begin at 0.
 func (g *Grant) Due(index int) time.Time {
 	missing := float64(index+1) - g.tokens
 	if g.rate == 0 || missing <= 0 {
@@ -136,7 +135,7 @@ func (g *Grant) Due(index int) time.Time {
 	return g.began.Add(time.Duration(missing / g.rate * float64(time.Second)))
 }
 
-// Enter starts one of the operations, which must end before a deadline and then Leave.
+// Enter starts one operation of the grant. The caller must pass the result to Limiter.Leave.
 func (g *Grant) Enter(deadline time.Time) Pass {
 	l := g.limiter
 	return Pass{tenant: g.pass.tenant, began: l.now(), due: int64(deadline.Sub(l.origin)), granted: true}
@@ -145,7 +144,7 @@ func (g *Grant) Enter(deadline time.Time) Pass {
 // errUntimed keeps the duration of a whole request out of the window, which measures operations.
 var errUntimed = errors.New("not an operation")
 
-// Release ends the grant, after all of its operations have left.
+// Release ends the grant. All operations of the grant must have left.
 func (g *Grant) Release() {
 	g.pass.tenant.inFlight.Add(1 - g.width)
 	g.limiter.inFlight.Add(1 - g.width)

@@ -1,6 +1,5 @@
-// Package limit decides which operations a coordinator accepts: each tenant's
-// within the limits of the tenant, and all together only as many as the
-// coordinator can finish in time.
+// Package limit decides which operations a coordinator accepts. Each tenant must stay within the tenant's limits,
+// and all tenants together get only as many operations as the coordinator can finish in time.
 package limit
 
 import (
@@ -19,11 +18,11 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Kinds of rejections. An operation that is rejected has had no effect.
+// These errors are the kinds of rejections. A rejected operation has had no effect.
 var (
-	// ErrRate means that the tenant is at one of its limits.
+	// ErrRate means that the tenant is at a rate limit or at the concurrency limit.
 	ErrRate = errors.New("rate limit exceeded")
-	// ErrQuota means that the tenant stores as much as it may.
+	// ErrQuota means that the tenant's storage quota is full.
 	ErrQuota = errors.New("quota exceeded")
 	// ErrOverloaded is coord.ErrOverloaded: the coordinator has too much to do.
 	ErrOverloaded = coord.ErrOverloaded
@@ -31,45 +30,37 @@ var (
 
 // Rejection is the error of an operation that is not accepted.
 type Rejection struct {
-	Kind  error // ErrRate, ErrQuota or ErrOverloaded
+	Kind  error // Kind is ErrRate, ErrTooLong, ErrQuota or ErrOverloaded.
 	Text  string
-	After time.Duration // how long the client should wait before it tries again; 0: waiting does not help
+	After time.Duration // The client should wait this long before a retry. 0 means that waiting does not help.
 }
 
 func (r *Rejection) Error() string { return r.Text }
 func (r *Rejection) Unwrap() error { return r.Kind }
 
-// Defaults of Options.
+// DefaultMaxInFlight and DefaultMaxBytes are the defaults of Options.
 const DefaultMaxInFlight, DefaultMaxBytes = 10_000, 512 << 20
 
 // Options configure a Limiter. A zero field takes the default in brackets.
 type Options struct {
-	// MaxInFlight is how many operations may be in flight at once [10,000]. While operations
-	// queue for too much of their timeout, the limiter accepts fewer.
+	// MaxInFlight is how many operations may be in flight at once [10,000]. The limiter accepts fewer during long queues.
 	MaxInFlight int
-	// MaxBytes limits the bytes of the values that are held for operations [512
-	// MiB]. Half of it is for values that are being written, and half for what
-	// waits for clients; see Account.
+	// MaxBytes limits the memory for values [512 MiB]. Half is for values being written, and half for all Accounts.
 	MaxBytes int64
-	// Tenant are the limits of tenants that have no limits of their own. A field
-	// of 0 means no limit.
+	// Tenant holds the limits that apply where a tenant's record sets no limit. A field of 0 means no limit.
 	Tenant coord.TenantLimits
-	// Of returns a tenant's own limits if they are cached. It must not wait. If it
-	// is nil, no tenant has any.
+	// Of returns a tenant's own limits from a cache, and must not wait. If Of is nil, no tenant has own limits.
 	Of func(tenant string) (coord.TenantLimits, bool)
 	// Reload refreshes the cache behind Of if the cached tenant is missing or outdated. The limiter calls
 	// Reload before a tenant's limit rejects a request. Reload may be nil.
 	Reload func(ctx context.Context, tenant string) error
-	// Stored measures how much tenants store. A size of -1 is unknown. If Stored is
-	// nil, quotas are not enforced.
+	// Stored measures how many bytes tenants store, with -1 for unknown. If Stored is nil, quotas are not enforced.
 	Stored func(ctx context.Context, tenants []string) (coord.StoredSizes, error)
-	// MaxTenants is how many tenants have separate limits at once [10,000]. Those
-	// beyond it share one set of limits.
+	// MaxTenants is how many tenants have separate limits at once [10,000]. Further tenants share one set of limits.
 	MaxTenants int
 }
 
-// A tenant's own limits are looked up again after refresh, or after refreshSoon if
-// they were not cached.
+// The limiter calls Options.Of for a tenant again after refresh, or after refreshSoon if the tenant was not cached.
 const (
 	refresh     = 250 * time.Millisecond
 	refreshSoon = 10 * time.Millisecond
@@ -81,26 +72,26 @@ const (
 	reloadWait     = 100 * time.Millisecond
 )
 
-// Limiter accepts operations. It is safe for concurrent use.
+// Limiter accepts or rejects operations. A Limiter is safe for concurrent use.
 type Limiter struct {
 	opts   Options
-	origin time.Time // times in nanoseconds count from it
+	origin time.Time // Every time of type int64 counts nanoseconds since origin.
 
-	tenants sync.Map // string -> *tenant
-	count   atomic.Int64
-	evicted atomic.Int64 // the time of the last eviction
-	others  *tenant      // all tenants beyond MaxTenants
+	tenants  sync.Map // tenants maps an id to a *tenant.
+	count    atomic.Int64
+	evicted  atomic.Int64 // evicted is the time of the last eviction.
+	overflow *tenant      // overflow is the state that all tenants beyond MaxTenants share.
 
 	inFlight atomic.Int64
-	bytes    atomic.Int64 // of values that clients write
-	waiting  atomic.Int64 // of all accounts
-	busy     atomic.Int64 // tenants with operations in flight
+	bytes    atomic.Int64 // bytes is the size of all values being written.
+	waiting  atomic.Int64 // waiting is the sum of all Accounts.
+	busy     atomic.Int64 // busy counts the tenants with operations in flight.
 	window   window
 
-	measuring atomic.Bool  // quotas
-	measured  atomic.Int64 // when the last measurement began
+	measuring atomic.Bool  // measuring is set while the stored sizes are being measured.
+	measured  atomic.Int64 // measured is when the last measurement began.
 
-	shed, limited atomic.Uint64 // rejections of each kind
+	shed, limited atomic.Uint64 // shed counts the rejections for load, and limited the rejections for a tenant's limits.
 }
 
 // New returns a limiter.
@@ -111,7 +102,7 @@ func New(o Options) *Limiter {
 	if o.Of == nil {
 		o.Of = func(string) (coord.TenantLimits, bool) { return coord.TenantLimits{}, false }
 	}
-	l := &Limiter{opts: o, origin: time.Now(), others: newTenant()}
+	l := &Limiter{opts: o, origin: time.Now(), overflow: newTenant()}
 	l.window.open(int64(o.MaxInFlight))
 	l.evicted.Store(-evictionInterval)
 	l.measured.Store(-int64(quotaInterval))
@@ -122,42 +113,41 @@ var unlimited = coord.TenantLimits{
 	OperationsPerSecond: coord.NoLimit, BytesPerSecond: coord.NoLimit, Concurrency: coord.NoLimit, StoredBytes: coord.NoLimit,
 }
 
-// InForce returns the limits that apply to a tenant with these own limits. A field
-// without a limit is coord.NoLimit.
+// InForce fills the gaps in a tenant's own limits from Options.Tenant. A field without any limit is coord.NoLimit.
 func (l *Limiter) InForce(own coord.TenantLimits) coord.TenantLimits {
 	return own.Or(l.opts.Tenant).Or(unlimited)
 }
 
-// tenant is the state of one tenant.
+// tenant holds the counters and the limits of one tenant.
 type tenant struct {
 	inFlight atomic.Int64
-	dropped  atomic.Int64 // the size of a value for which its Account had no room; 0: none
-	writing  atomic.Int64 // bytes of the values that it writes
-	waiting  atomic.Int64 // bytes of its Account
-	used     atomic.Int64 // the time of the last operation
-	rated    atomic.Bool  // BytesPerSecond limits the tenant
-	free     atomic.Int64 // until this time the tenant is known to have no limits
+	dropped  atomic.Int64 // dropped is the size of a read value that did not fit into the Account, or 0.
+	writing  atomic.Int64 // writing is the size of the tenant's values being written.
+	waiting  atomic.Int64 // waiting is the size of the tenant's Account.
+	used     atomic.Int64 // used is the time of the last operation.
+	rated    atomic.Bool  // rated is set if BytesPerSecond limits the tenant.
+	free     atomic.Int64 // free is the time until which the tenant is known to have no limits.
 	reloadAt atomic.Int64 // reloadAt is the earliest time of the next reload.
 
-	mu         sync.Mutex // protects the fields below
+	mu         sync.Mutex // mu guards the fields below.
 	own        coord.TenantLimits
-	limits     coord.TenantLimits // in force
+	limits     coord.TenantLimits // limits is the result of InForce for own.
 	lookedUp   int64
-	operations *rate.Limiter // nil without a limit
-	bytes      *rate.Limiter // likewise
-	renewals   *rate.Limiter // nil before the first renewal of a lease
+	operations *rate.Limiter // operations is nil without a limit.
+	bytes      *rate.Limiter // bytes is nil without a limit.
+	renewals   *rate.Limiter // renewals is nil before the first renewal of a lease.
 	quota      quota
 }
 
 func newTenant() *tenant { return &tenant{lookedUp: math.MinInt64 / 2, limits: unlimited} }
 
-// Pass is an operation that was accepted. The zero Pass stands for none.
+// Pass stands for an accepted operation. Leave ignores the zero Pass.
 type Pass struct {
 	tenant *tenant
 	bytes  int64
 	began  int64
 	due    int64
-	// granted is set for an operation of a Grant, which counts as in flight instead.
+	// granted marks an operation of a Grant. The Grant counts as in flight instead of the operation.
 	granted bool
 }
 
@@ -173,13 +163,11 @@ func (l *Limiter) Allowed() int64 { return l.window.allowed.Load() }
 // Tenants returns how many tenants have separate limits.
 func (l *Limiter) Tenants() int64 { return l.count.Load() }
 
-// Rejected returns how many operations were rejected because of a tenant's limits,
-// and how many because of the load.
+// Rejected returns how many operations were rejected because of a tenant's limits, and because of the load.
 func (l *Limiter) Rejected() (limits, load uint64) { return l.limited.Load(), l.shed.Load() }
 
-// Enter accepts an operation of a tenant that writes a value of this size, makes the
-// tenant store more by at most stores, and must end before a deadline, or rejects it with a
-// *Rejection. An operation that was accepted must Leave.
+// Enter accepts an operation, or fails with a *Rejection. The operation sends a value of the size bytes, and adds at
+// most stores bytes to the tenant's data. Before a rejection, Enter may wait for reloadWait. The caller must call Leave.
 func (l *Limiter) Enter(id string, bytes, stores int, deadline time.Time) (Pass, error) {
 	now := l.now()
 	t := l.tenant(id, now)
@@ -211,8 +199,7 @@ func (l *Limiter) begin(t *tenant) {
 	}
 }
 
-// Leave ends an operation that has read a value of this size, or has failed. The
-// size counts against the tenant's next operations.
+// Leave ends an operation. The size of a read value, found, counts against the tenant's next operations.
 func (l *Limiter) Leave(p Pass, found int, failure error) {
 	t := p.tenant
 	if t == nil {
@@ -241,12 +228,11 @@ func (l *Limiter) Leave(p Pass, found int, failure error) {
 	}
 }
 
-// tookAWhile is how long clients wait at least before they give up because of a queue.
+// An operation that is cancelled sooner than tookAWhile is no sign of a queue.
 const tookAWhile = 50 * time.Millisecond
 
-// used returns how much of its time an operation has used, as a part of whole. It
-// returns -1 if that says nothing about the queue: the operation was rejected, has
-// waited for a quorum that is unavailable, or its client soon went away.
+// used returns the share of the timeout that an operation has used, from 0 to whole. The result is -1 if the duration
+// says nothing about the queue: after a rejection, a missing quorum, or an early cancellation.
 func (p *Pass) used(now int64, failure error) int64 {
 	took := now - p.began
 	switch {
@@ -258,7 +244,7 @@ func (p *Pass) used(now int64, failure error) int64 {
 	return -1
 }
 
-// tenant returns the state of a tenant.
+// tenant returns the state of a tenant, and creates missing state.
 func (l *Limiter) tenant(id string, now int64) *tenant {
 	if t, ok := l.tenants.Load(id); ok {
 		return t.(*tenant)
@@ -266,10 +252,10 @@ func (l *Limiter) tenant(id string, now int64) *tenant {
 	if l.count.Load() >= int64(l.opts.MaxTenants) {
 		l.evictIdle(now)
 		if l.count.Load() >= int64(l.opts.MaxTenants) {
-			return l.others
+			return l.overflow
 		}
 	}
-	// The id is copied, because it would keep the memory of its request.
+	// The id is copied, so that the map does not retain the memory of the request.
 	t, known := l.tenants.LoadOrStore(strings.Clone(id), newTenant())
 	if !known {
 		l.count.Add(1)
@@ -277,12 +263,10 @@ func (l *Limiter) tenant(id string, now int64) *tenant {
 	return t.(*tenant)
 }
 
-// idle is how long a tenant may be inactive before its state is dropped. After it,
-// the tenant has its full rates again, except for its deficit.
+// idle is how long a tenant must be inactive before eviction. By then, the rates have recovered unless there is a deficit.
 const idle = 2 * time.Second
 
-// evictionInterval is the minimum time between two evictions, in nanoseconds. Otherwise
-// requests with invented tenants would cause one eviction each.
+// evictionInterval is the minimum time between evictions, so that invented tenants cannot cause one eviction per request.
 const evictionInterval = int64(idle / 10)
 
 // evictIdle drops the state of idle tenants.
@@ -299,8 +283,7 @@ func (l *Limiter) evictIdle(now int64) {
 	})
 }
 
-// checkLimits counts an operation as in flight and against the tenant's limits, or
-// rejects it.
+// checkLimits charges an operation to the tenant's limits and counts the operation as in flight, or returns a *Rejection.
 func (l *Limiter) checkLimits(t *tenant, id string, bytes int, stores, now int64) error {
 	at := l.origin.Add(time.Duration(now))
 	t.mu.Lock()
@@ -317,8 +300,7 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes int, stores, now int64
 			return err
 		}
 	}
-	// A value may exceed the rate of one second. It is accepted while the tenant has no
-	// deficit, and the following operations wait.
+	// A value may exceed one second's rate. The value passes if the tenant has no deficit, and later operations must wait.
 	if t.bytes != nil {
 		if wait := untilOne(t.bytes, at); wait > 0 {
 			return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant's limit is %d bytes of values per second", ErrRate, t.limits.BytesPerSecond), wait}
@@ -350,7 +332,7 @@ func (l *Limiter) confirmed(t *tenant, id string, check func() error) error {
 // reload refreshes a tenant's limits, unless the last reload is recent. The result is false if reload did nothing.
 func (l *Limiter) reload(t *tenant, id string) bool {
 	now, due := l.now(), t.reloadAt.Load()
-	if now < due || t == l.others || l.opts.Reload == nil || !t.reloadAt.CompareAndSwap(due, now+int64(reloadInterval)) {
+	if now < due || t == l.overflow || l.opts.Reload == nil || !t.reloadAt.CompareAndSwap(due, now+int64(reloadInterval)) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), reloadWait)
@@ -367,16 +349,15 @@ func (l *Limiter) reload(t *tenant, id string) bool {
 
 // lookUp updates the limits in force for a tenant.
 func (l *Limiter) lookUp(t *tenant, id string, now int64) {
-	// If the limits are not cached, the tenant keeps those that it had. The
-	// operation that is about to start loads them into the cache.
+	// A tenant that is not cached keeps the previous limits. The engine or reload caches the tenant again.
 	wait := refreshSoon
-	if own, known := l.opts.Of(id); known && t != l.others {
+	if own, known := l.opts.Of(id); known && t != l.overflow {
 		t.own, wait = own, refresh
 	}
 	before := t.limits
 	t.limits, t.lookedUp = l.InForce(t.own), now-int64(refresh-wait)
-	if t == l.others || l.opts.Stored == nil {
-		t.limits.StoredBytes = coord.NoLimit // their sizes cannot be told apart
+	if t == l.overflow || l.opts.Stored == nil {
+		t.limits.StoredBytes = coord.NoLimit // A quota needs a measurement per tenant.
 	}
 	if t.limits.OperationsPerSecond != before.OperationsPerSecond {
 		t.operations = newRate(t.limits.OperationsPerSecond)
@@ -392,8 +373,7 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	}
 }
 
-// newRate returns a limiter that has a burst of one second, and nil if
-// there is no limit.
+// newRate returns a token bucket with a burst of one second, or nil for coord.NoLimit.
 func newRate(perSecond int64) *rate.Limiter {
 	if perSecond == coord.NoLimit {
 		return nil
@@ -401,15 +381,13 @@ func newRate(perSecond int64) *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(perSecond), int(perSecond))
 }
 
-// defaultRetry is how long clients are asked to wait if nothing better is known,
-// and maxRetry the longest time that they are asked to wait.
+// A rejected client is asked to wait for defaultRetry if nothing better is known, and never for longer than maxRetry.
 const (
 	defaultRetry = 100 * time.Millisecond
 	maxRetry     = time.Minute
 )
 
-// untilOne returns how long it takes until r permits one more. It is 0, or at least
-// a millisecond.
+// untilOne returns the time until r has a whole token. The result is 0, or at least a millisecond.
 func untilOne(r *rate.Limiter, now time.Time) time.Duration {
 	missing := 1 - r.TokensAt(now)
 	if missing <= 0 {
@@ -418,11 +396,10 @@ func untilOne(r *rate.Limiter, now time.Time) time.Duration {
 	return time.Duration(min(max(missing/float64(r.Limit())*float64(time.Second), float64(time.Millisecond)), float64(maxRetry)))
 }
 
-// spend counts n against r, even if r permits fewer. R then permits nothing until
-// the rest is paid off.
+// spend takes n tokens from r, even if r has fewer. The bucket then permits nothing until the deficit is paid off.
 func spend(r *rate.Limiter, n int, now time.Time) {
 	burst := r.Burst()
-	r.SetBurstAt(now, max(n, burst)) // r accepts no more than its burst at once
+	r.SetBurstAt(now, max(n, burst)) // ReserveN refuses more than the burst.
 	r.ReserveN(now, n)
 	r.SetBurstAt(now, burst)
 }

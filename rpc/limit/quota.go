@@ -10,26 +10,23 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// The storage nodes know how much a tenant stores. The limiter asks them while tenants
-// with a quota write: every quotaInterval, and every quotaSoon if one of them is nearly
-// at its quota.
+// While tenants with a quota write, the limiter asks the storage nodes for the stored sizes every quotaInterval.
+// The interval shrinks to quotaSoon if a writing tenant is nearly full or has not been measured.
 const (
 	quotaInterval = 5 * time.Second
 	quotaSoon     = 250 * time.Millisecond
 	quotaTimeout  = 2 * time.Second
 )
 
-// quotaSlack is the part of a quota, as a divisor, by which one coordinator may exceed it
-// between two measurements. The bytes that were written since the last one are an upper
-// limit, because writes may replace values. Without slack, a tenant that often replaces
-// its values could not use all of its quota.
+// Between two measurements, one coordinator may exceed a quota by 1/quotaSlack. The limiter counts every written byte
+// as growth, so without slack a tenant that often replaces values could not use the whole quota.
 const quotaSlack = 10
 
-// quota is how much a tenant stores.
+// quota tracks how many bytes a tenant stores.
 type quota struct {
 	known   bool
-	stored  int64 // when it was measured last
-	written int64 // since then, by this coordinator
+	stored  int64 // stored is the result of the last measurement.
+	written int64 // written is what this coordinator has admitted since the last measurement.
 }
 
 // check rejects a write that does not fit.
@@ -40,8 +37,7 @@ func (q *quota) check(most, stores int64) error {
 	return &Rejection{Kind: ErrQuota, Text: fmt.Sprintf("%v: the tenant may store %d bytes and stores about %d; delete keys or raise the limit", ErrQuota, most, q.stored+q.written)}
 }
 
-// Store counts bytes that a tenant stores beyond what Enter was told, or rejects them with a
-// *Rejection. It does not wait.
+// Store charges the quota with bytes that Enter has not counted, or fails with a *Rejection. Store does not wait.
 func (l *Limiter) Store(id string, bytes int) error {
 	now := l.now()
 	t := l.tenant(id, now)
@@ -69,7 +65,7 @@ func (l *Limiter) Store(id string, bytes int) error {
 // Refresh reloads a tenant's limits, and may wait briefly. A request that calls Store without Enter calls Refresh first.
 func (l *Limiter) Refresh(id string) { l.reload(l.tenant(id, l.now()), id) }
 
-// measured takes the result of a measurement. Before is what had been written when it began.
+// measured records a measurement. The argument before is q.written at the start of the measurement.
 func (q *quota) measured(stored, before int64, above bool) {
 	if above && q.known {
 		stored = min(stored, q.stored+before)
@@ -77,7 +73,7 @@ func (q *quota) measured(stored, before int64, above bool) {
 	q.stored, q.written, q.known = stored, q.written-before, true
 }
 
-// measureSoon starts a measurement if one is due. T is locked.
+// measureSoon starts a measurement in the background when due. The caller holds t.mu.
 func (l *Limiter) measureSoon(t *tenant, now int64) {
 	interval := quotaInterval
 	if most := t.limits.StoredBytes; !t.quota.known || t.quota.stored+t.quota.written > most-most/quotaSlack {
@@ -119,7 +115,7 @@ func (l *Limiter) measure() {
 		}
 		sizes, err := l.opts.Stored(ctx, ids[:n])
 		if err != nil {
-			return // the last sizes and what was written since must do
+			return // The limiter keeps estimating from the last sizes and the writes.
 		}
 		for i, t := range tenants[:n] {
 			if sizes.Bytes[i] >= 0 {
@@ -132,14 +128,13 @@ func (l *Limiter) measure() {
 	}
 }
 
-// QuotaUse is how much of its quota a tenant uses.
+// QuotaUse compares a tenant's stored size with the quota.
 type QuotaUse struct {
 	Tenant        string
-	Stored, Limit int64 // in bytes
+	Stored, Limit int64 // Both sizes are in bytes.
 }
 
-// Quotas returns the tenants that use most of their quotas, at most n, the fullest first.
-// They are those that have written lately.
+// Quotas returns the n fullest of the tenants with a quota that have written lately, fullest first.
 func (l *Limiter) Quotas(n int) []QuotaUse {
 	var all []QuotaUse
 	l.tenants.Range(func(id, value any) bool {

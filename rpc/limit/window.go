@@ -6,15 +6,13 @@ import (
 	"time"
 )
 
-// Operations may queue as long as they end in time. The window finds how many may
-// be in flight in the way in which CoDel finds how long a queue may be (Nichols and
-// Jacobson, "Controlling Queue Delay", 2012): if every operation of an interval uses
-// too much of its time, there is a standing queue, and fewer operations are accepted.
+// Operations may queue, but must end in time. The window adapts the number in flight like CoDel (Nichols and
+// Jacobson, "Controlling Queue Delay", 2012): if even the quickest operation of an interval uses too much of the
+// timeout, the queue is persistent, and the window shrinks.
 const (
 	// interval is the time between two adjustments.
 	interval = 100 * time.Millisecond
-	// whole stands for the whole timeout of an operation, and most is how much of
-	// it the quickest operations may use.
+	// whole stands for an operation's full timeout. The window shrinks if the quickest operation uses more than most.
 	whole = 1 << 10
 	most  = whole / 4
 	// minAllowed is how many operations may always be in flight.
@@ -27,15 +25,15 @@ const (
 type window struct {
 	max     int64
 	allowed atomic.Int64
-	ends    atomic.Int64 // the end of the interval, in nanoseconds
+	ends    atomic.Int64 // ends is when the current interval ends.
 
-	// Of the current interval.
-	least atomic.Int64 // of its time that an operation has used
-	done  atomic.Int64 // operations that ended in time
-	late  atomic.Int64 // operations that reached their deadline
-	peak  atomic.Int64 // maximum number in flight
+	// The following counters cover the current interval.
+	least atomic.Int64 // least is the smallest share of the timeout that an operation has used.
+	done  atomic.Int64 // done counts the operations that ended in time.
+	late  atomic.Int64 // late counts the operations that reached the deadline.
+	peak  atomic.Int64 // peak is the highest number of operations in flight.
 
-	mu sync.Mutex // held during an adjustment
+	mu sync.Mutex // mu is held during an adjustment.
 }
 
 func (w *window) open(max int64) {
@@ -44,8 +42,7 @@ func (w *window) open(max int64) {
 	w.least.Store(whole)
 }
 
-// note records an operation that has ended, how much of its time it has used, and how
-// many were in flight then.
+// note records an ended operation: the share of the timeout that was used, and the number of operations in flight.
 func (w *window) note(used, inFlight, now int64) {
 	if used < whole {
 		w.done.Add(1)
@@ -53,7 +50,7 @@ func (w *window) note(used, inFlight, now int64) {
 		w.late.Add(1)
 	}
 	if used < w.least.Load() {
-		w.least.Store(used) // a concurrent note may replace it, which does not matter
+		w.least.Store(used) // Losing a race with another note is harmless.
 	}
 	if inFlight > w.peak.Load() {
 		w.peak.Store(inFlight)
@@ -66,20 +63,19 @@ func (w *window) note(used, inFlight, now int64) {
 	}
 }
 
-// adjust ends an interval and sets how many operations may be in flight in the next.
+// adjust ends an interval, and sets how many operations may be in flight in the next interval.
 func (w *window) adjust() {
 	done, late, peak, least := w.done.Swap(0), w.late.Swap(0), w.peak.Swap(0), w.least.Swap(whole)
 	if done < minSample {
 		if late < minSample {
 			return
 		}
-		least = whole // a few operations with much more time do not hide the queue
+		least = whole // A few operations with long timeouts must not hide the queue.
 	}
 	allowed := w.allowed.Load()
 	switch {
 	case least > most:
-		// Reduce the actual number in flight in proportion to the delay, but by at
-		// least an eighth.
+		// The window shrinks from the actual number in flight in proportion to the delay, and by at least an eighth.
 		now := min(allowed, peak)
 		allowed = max(min(now*most/least, now*7/8), minAllowed)
 	case peak >= allowed*3/4:
@@ -90,18 +86,14 @@ func (w *window) adjust() {
 	w.allowed.Store(min(allowed, w.max))
 }
 
-// reserve is the share of the window that is reserved for tenants with less than
-// their equal share in flight: one eighth.
+// 1/reserve of the window is reserved for tenants with less than an equal share in flight.
 const reserve = 8
 
-// checkLoad rejects an operation that would be too much. The busiest tenants are
-// rejected first: near the limit, a tenant with more than an equal share in flight
-// must wait.
+// checkLoad rejects an operation that would overload the coordinator. Near the limit, the busiest tenants are rejected first.
 func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	allowed := l.window.allowed.Load()
 	inFlight := l.inFlight.Load()
-	// After the window has shrunk, one tenant's operations may fill it for a long time. Tenants
-	// with far less than an equal share do not wait for that.
+	// One tenant's operations may overfill a shrunken window for long. Tenants far below an equal share still pass.
 	if inFlight >= allowed && (inFlight >= int64(l.opts.MaxInFlight) || t.inFlight.Load() >= allowed/(l.busy.Load()+1)/reserve) {
 		return errTooMuch
 	}
@@ -113,15 +105,14 @@ func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	if bytes == 0 && (Account{l, t}).wastesReads() {
 		return errTooLarge
 	}
-	// A single value is always accepted, however large it is. A tenant leaves room for others, as in an Account.
+	// A single value of any size is accepted. Beyond the first value, a tenant must leave room, as in an Account.
 	if held := l.bytes.Load(); bytes > 0 && held > 0 && !fits(t.writing.Load(), bytes, l.opts.MaxBytes/2-held) {
 		return errTooLarge
 	}
 	return nil
 }
 
-// These are used for every rejected operation, because an overloaded coordinator has
-// no time to build errors. They must not be modified.
+// All overload rejections share these immutable errors, because an overloaded coordinator has no time to build errors.
 var (
 	errTooMuch  = &Rejection{ErrOverloaded, ErrOverloaded.Error() + ": too many operations are in flight", defaultRetry}
 	errTooLarge = &Rejection{ErrOverloaded, ErrOverloaded.Error() + ": too many bytes of values are in flight", defaultRetry}

@@ -23,7 +23,7 @@ type engine struct {
 	faults *Injector
 }
 
-// lose returns the error for a write that has taken effect, or nil if its response arrives.
+// lose uses up one pending loss, and returns the error that replaces a write's response. Without a pending loss, lose returns nil.
 func (f *Injector) lose() error {
 	for {
 		left := f.losses.Load()

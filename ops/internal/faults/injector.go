@@ -1,8 +1,10 @@
 // Package faults injects faults into a cluster that runs in one process, for the tests of
 // applications: storage nodes stop, responses get lost, and time jumps forward.
 //
-// The engine and the stores are unchanged. An Injector only wraps what passes between them: the
-// calls to storage nodes, the responses of the engine, and the readings of clocks.
+// The engine and the stores are unchanged. An Injector only wraps the calls to storage nodes, the responses of the
+// engine, and the readings of clocks.
+//
+// The command "go test ./ops/pairdbtest" tests this package.
 package faults
 
 import (
@@ -20,20 +22,20 @@ import (
 )
 
 var (
-	// ErrArgument is the kind of errors that say what an argument should have been.
+	// ErrArgument marks an error that says what an argument should have been.
 	ErrArgument = errors.New("invalid argument")
-	// ErrUnsupported is the kind of errors that say why a cluster cannot have a fault.
+	// ErrUnsupported marks an error that says why a cluster cannot have a fault.
 	ErrUnsupported = errors.New("not possible with this cluster")
 )
 
-// maxOffset keeps the clock, and the longest TTL after it, within 64 bits of nanoseconds.
+// maxOffset keeps the clock plus the longest TTL within 64 bits of nanoseconds.
 const maxOffset = 100 * 365 * 24 * time.Hour
 
-// Injector contains the faults of one cluster. It is safe for concurrent use.
+// Injector holds the faults of one cluster. An Injector is safe for concurrent use.
 type Injector struct {
 	started time.Time
-	offset  atomic.Int64 // of all clocks, in nanoseconds
-	losses  atomic.Int64 // responses that are still to be lost
+	offset  atomic.Int64 // offset is how many nanoseconds all clocks are ahead.
+	losses  atomic.Int64 // losses counts the responses that are still to be lost.
 	stopped map[string]*atomic.Bool
 
 	advancing sync.Mutex
@@ -51,8 +53,8 @@ func New(nodes []string) *Injector {
 	return f
 }
 
-// Close ends the watches of the wrapped engine with coord.ErrShuttingDown. It starts all nodes,
-// so that no operation that waits for one delays the end of the engine.
+// Close ends the watches of the wrapped engine with coord.ErrShuttingDown. Close also starts all stopped nodes,
+// so that no waiting operation delays the engine's shutdown.
 func (f *Injector) Close() {
 	f.end()
 	for _, stopped := range f.stopped {
@@ -60,7 +62,7 @@ func (f *Injector) Close() {
 	}
 }
 
-// SetStopped makes a storage node unreachable, or reachable again. It keeps its data.
+// SetStopped makes a storage node unreachable, or reachable again. A stopped node keeps all data.
 func (f *Injector) SetStopped(id string, stopped bool) error {
 	node := f.stopped[id]
 	if node == nil {
@@ -70,7 +72,7 @@ func (f *Injector) SetStopped(id string, stopped bool) error {
 	return nil
 }
 
-// Stopped returns for each storage node whether it is stopped.
+// Stopped maps the id of each storage node to whether the node is stopped.
 func (f *Injector) Stopped() map[string]bool {
 	all := map[string]bool{}
 	for id, stopped := range f.stopped {
@@ -79,7 +81,7 @@ func (f *Injector) Stopped() map[string]bool {
 	return all
 }
 
-// LoseResponses makes the next writes that take effect fail as coord.InDoubt. It replaces an earlier count.
+// LoseResponses makes the next count effective writes fail as coord.InDoubt. The count replaces an earlier count.
 func (f *Injector) LoseResponses(count int) error {
 	if count < 0 {
 		return fmt.Errorf("%w: count is %d, want 0 or more", ErrArgument, count)
@@ -108,7 +110,7 @@ func (f *Injector) Wall() time.Time { return time.Now().Round(0).Add(f.Offset())
 // Clock is the running time of the storage nodes, by which leases age.
 func (f *Injector) Clock() time.Duration { return time.Since(f.started) + f.Offset() }
 
-// Replica wraps one of the storage nodes.
+// Replica wraps a storage node, so that SetStopped can stop the node.
 func (f *Injector) Replica(id string, r coord.Replica) coord.Replica {
 	return &node{r, f.stopped[id]}
 }

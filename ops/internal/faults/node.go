@@ -9,8 +9,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// node is a storage node that rejects all calls while it is stopped, like one that refuses
-// connections. It does not embed the replica, so that a new method cannot bypass that.
+// node wraps a storage node, and rejects all calls while stopped, as if connections were refused.
+// The replica is not embedded, so that a new method cannot bypass the check.
 type node struct {
 	replica coord.Replica
 	stopped *atomic.Bool
@@ -36,8 +36,8 @@ func (n *node) Do(call *coord.Call) {
 		call.Finish(stoppedError{})
 		return
 	}
-	// A jump of the node's clock must not make a call look old. Within one process,
-	// the deadline is the stricter bound anyway.
+	// A jump of the node's clock must not make a call look old, so the call skips the node's age check.
+	// Within one process, the deadline is the stricter bound anyway.
 	if !call.Deadline.IsZero() && time.Until(call.Deadline) < coord.MessageLifetime {
 		call.Incarnation = 0
 	}

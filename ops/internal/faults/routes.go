@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Cluster is what the routes control. Each method returns when its effect is there.
+// Cluster is what the routes control. Each method returns after the change has taken effect.
 type Cluster interface {
 	StopNode(id string) error
 	StartNode(id string) error
@@ -19,7 +19,7 @@ type Cluster interface {
 	Reset() error
 }
 
-// Routes returns the handler of all paths under /dev/. The server must protect it with a web.Guard.
+// Routes returns the handler of all paths under /dev/. The server must protect the handler with a web.Guard.
 func Routes(c Cluster) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/dev/nodes/{id}/stop", route{do: func(r *http.Request, _ string) error { return c.StopNode(r.PathValue("id")) }})
@@ -73,7 +73,7 @@ func (t route) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// argument rejects other parameters, because a test that ignores one proves less than it seems to.
+// argument returns the route's query parameter. Any other parameter is an error, so that a test's typo is noticed.
 func (t route) argument(rawQuery string) (string, error) {
 	query, err := url.ParseQuery(rawQuery)
 	if err != nil {
@@ -93,5 +93,5 @@ func (t route) argument(rawQuery string) (string, error) {
 func fail(w http.ResponseWriter, status int, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(map[string]string{"error": err.Error()}) // the client has gone
+	_ = json.NewEncoder(w).Encode(map[string]string{"error": err.Error()}) // An error means that the client has gone.
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// A mark is a coord.BackupMark as JSON. Clients cannot rely on its content.
+// markText is the JSON form of a coord.BackupMark. Clients must treat the JSON as opaque.
 type markText struct {
-	At    int64                `json:"at"` // Unix milliseconds
+	At    int64                `json:"at"` // The time is in Unix milliseconds.
 	Epoch uint64               `json:"epoch"`
-	Nodes map[string][2]uint64 `json:"nodes"` // incarnation and clock, by the UUID of the disk
+	Nodes map[string][2]uint64 `json:"nodes"` // Nodes maps the UUID of each disk to the node's incarnation and clock.
 }
 
 func encodeMark(m *coord.BackupMark) ([]byte, error) {

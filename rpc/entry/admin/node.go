@@ -16,7 +16,7 @@ type NodeToAdd struct {
 	ID           string
 	Host         string
 	Port         int32
-	VirtualNodes int32 // 0: ring.DefaultVirtualNodes
+	VirtualNodes int32 // 0 stands for ring.DefaultVirtualNodes.
 	Zone         string
 	// AcceptDataLoss lets the rebuild of the node's disk use the replicas that are left.
 	AcceptDataLoss bool
@@ -25,12 +25,11 @@ type NodeToAdd struct {
 // NodeToRemove names a storage node that is to leave.
 type NodeToRemove struct {
 	ID             string
-	Force          bool // the node is lost: do not copy its data from it
-	AcceptDataLoss bool // only with Force
+	Force          bool // Force declares the node lost, so no data is copied from the node.
+	AcceptDataLoss bool // AcceptDataLoss is valid only with Force.
 }
 
-// AddNode starts to make a storage node a member. It returns the id of the
-// migration, which is empty if none is needed, and a message for the client.
+// AddNode starts to add a storage node. The results are the migration's id, if data must move, and a message for the client.
 func (s *Service) AddNode(ctx context.Context, n NodeToAdd) (migration, message string, err error) {
 	node, err := n.check()
 	if err != nil {
@@ -64,8 +63,8 @@ func (s *Service) AddNode(ctx context.Context, n NodeToAdd) (migration, message 
 	return begun.ID, message, nil
 }
 
-// onlyJoins fails for a request that goes beyond the role storage. Every storage node knows the
-// UUIDs of all others, so a UUID does not prove that a member has moved.
+// onlyJoins rejects what the role storage may not request: accepting data loss, or moving a member that still responds.
+// Every storage node knows the UUIDs of all nodes, so a UUID does not prove that a member has moved.
 func (s *Service) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss bool) error {
 	if acceptLoss {
 		return fmt.Errorf("%w, which accept_data_loss needs", entry.ErrNoAdmin)
@@ -102,8 +101,7 @@ func (n *NodeToAdd) check() (coord.StorageNode, error) {
 	return node, nil
 }
 
-// unfinished returns the id of a node's migration that is waiting or in progress.
-// It is empty if there is none, and if the metadata store does not respond.
+// unfinished returns the id of a node's waiting or running migration, or "". A failed lookup also yields "".
 func (s *Service) unfinished(ctx context.Context, node string) string {
 	all, err := s.Engine().Migrations.Migrations(ctx)
 	if err != nil {
@@ -117,8 +115,7 @@ func (s *Service) unfinished(ctx context.Context, node string) string {
 	return ""
 }
 
-// RemoveNode starts to remove a storage node. It returns the id of the migration
-// and a message for the client.
+// RemoveNode starts to remove a storage node. The results are the migration's id and a message for the client.
 func (s *Service) RemoveNode(ctx context.Context, n NodeToRemove) (migration, message string, err error) {
 	how, err := n.check()
 	if err != nil {
@@ -147,8 +144,7 @@ func (n *NodeToRemove) check() (coord.Removal, error) {
 // maxNamedNodes is the maximum number of nodes in one request.
 const maxNamedNodes = 1000
 
-// AcceptOlder gives storage nodes with an older copy of their disk their vote
-// back. It returns those that had none.
+// AcceptOlder lets storage nodes with an older copy of a disk vote again, and returns the nodes that had no vote.
 func (s *Service) AcceptOlder(ctx context.Context, ids []string) ([]string, error) {
 	if len(ids) == 0 || len(ids) > maxNamedNodes {
 		return nil, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(ids), maxNamedNodes)
@@ -161,8 +157,7 @@ func (s *Service) AcceptOlder(ctx context.Context, ids []string) ([]string, erro
 	return s.Engine().Members.AcceptOlder(ctx, ids)
 }
 
-// Recover fills an empty or older metadata store from storage nodes, of which only Host and
-// Port are used. With plan, it changes nothing.
+// Recover fills an empty or older metadata store from the nodes at the given hosts and ports. With plan, nothing changes.
 func (s *Service) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	if len(nodes) == 0 || len(nodes) > maxNamedNodes {
 		return coord.Recovery{}, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(nodes), maxNamedNodes)
@@ -175,11 +170,11 @@ func (s *Service) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	return s.Engine().Cluster.Recover(ctx, nodes, plan)
 }
 
-// ChangeToPlan is a change of the storage nodes. One of its fields is set.
+// ChangeToPlan is a change of the storage nodes. Exactly one field must be set.
 type ChangeToPlan struct {
 	Add    *NodeToAdd
 	Remove *NodeToRemove
-	Zones  bool // as ApplyZones
+	Zones  bool // Zones plans Members.ApplyZones.
 }
 
 // Plan returns what a change would move.

@@ -10,8 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
-// Explain returns what an operation on a key would do, without doing it. The lock is nil
-// unless a replica reports one.
+// Explain returns what an operation on a key would do, and the key's lock if a replica reports a lock.
 func (s *Service) Explain(ctx context.Context, tenant, key, consistency string) (coord.Explanation, *coord.LockStatus, error) {
 	level, err := s.gate.Checker.Address(&entry.KeyRequest{Tenant: tenant, Key: key, Consistency: consistency})
 	if err != nil {
@@ -21,13 +20,12 @@ func (s *Service) Explain(ctx context.Context, tenant, key, consistency string) 
 	if err != nil {
 		return coord.Explanation{}, nil, err
 	}
-	lock, _ := s.Engine().Reads.LockOf(ctx, tenant, key) // the explanation shows replicas that fail
+	lock, _ := s.Engine().Reads.LockOf(ctx, tenant, key) // The explanation already shows failing replicas.
 	return e, lock, nil
 }
 
-// Repair compares the replicas of the keys with tokens from first to last, and
-// repairs what differs. An empty tenant stands for all tenants, and two tokens of
-// 0 for all keys. A repair in progress ends when the gate begins to drain.
+// Repair compares and repairs the replicas of the keys with ring tokens from first to last. An empty tenant means all
+// tenants, and two tokens of 0 mean all keys. The repair ends when the gate begins to drain.
 func (s *Service) Repair(ctx context.Context, tenant string, first, last uint64, progress func(coord.RepairProgress)) error {
 	if tenant != "" {
 		if err := check.Tenant(tenant); err != nil {

@@ -16,16 +16,16 @@ const rewritesAtOnce = 32
 
 // Rewritten counts the versions of a Rewrite.
 type Rewritten struct {
-	Changed []string // keys whose value was written, or would be
-	Kept    int64    // keys that were left alone
-	Differ  int64    // of Kept: keys with another value or expiry
-	Skipped int64    // versions that are deletions or have expired
+	Changed []string // Changed lists the keys that were written, or that a plan would write.
+	Kept    int64    // Kept counts the keys that were left alone.
+	Differ  int64    // Differ counts the kept keys that have another value or expiry than the backup.
+	Skipped int64    // Skipped counts the versions that are deletions or have expired.
 }
 
 // RewriteOptions limit what a Rewrite does.
 type RewriteOptions struct {
-	Plan       bool // change nothing
-	OnlyAbsent bool // write only keys that do not exist
+	Plan       bool // Plan only counts, and changes nothing.
+	OnlyAbsent bool // OnlyAbsent writes only keys that do not exist.
 }
 
 // rewriting is what a Rewrite does with one version.
@@ -33,14 +33,13 @@ type rewriting uint8
 
 const (
 	rewriteSkip  rewriting = iota
-	rewriteKeep            // the key has the same value
-	rewriteLeave           // the key has another value, and only absent keys are written
+	rewriteKeep            // The key already has the backup's value.
+	rewriteLeave           // The key has another value, but OnlyAbsent is set.
 	rewriteChange
 )
 
-// Rewrite writes the values of versions from a backup as new versions, which replace
-// newer ones. It changes only keys that have another value or expiry. If it fails, some
-// keys may have been written.
+// Rewrite writes the values from a backup as new versions, which replace even newer values. Only keys with another
+// value or expiry change. After an error, some keys may have been written.
 func (s *Service) Rewrite(ctx context.Context, tenant string, versions []coord.KeyVersion, opts RewriteOptions) (Rewritten, error) {
 	end, err := s.beginImport(ctx, tenant, versions)
 	if err != nil {
@@ -106,8 +105,7 @@ func (s *Service) rewrite(ctx context.Context, tenant string, v *coord.KeyVersio
 	return did, err
 }
 
-// rewriteAs gives a key the value, the type and the expiry of an earlier version. With onlyAbsent, it
-// leaves an existing key alone.
+// rewriteAs returns a function that gives a key the value, type and expiry of v. With onlyAbsent, existing keys stay.
 func rewriteAs(v *coord.Version, onlyAbsent bool) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		switch {

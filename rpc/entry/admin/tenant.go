@@ -11,8 +11,7 @@ import (
 // DefaultReplicationFactor applies if a request to create a tenant names no replication factor.
 const DefaultReplicationFactor = 3
 
-// CreateTenant creates a tenant. A replication factor of 0 stands for
-// DefaultReplicationFactor.
+// CreateTenant creates a tenant. A replication factor of 0 stands for DefaultReplicationFactor.
 func (s *Service) CreateTenant(ctx context.Context, id string, replicationFactor int32) (coord.Tenant, error) {
 	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, err
@@ -26,8 +25,7 @@ func (s *Service) CreateTenant(ctx context.Context, id string, replicationFactor
 	return s.Engine().Tenants.CreateTenant(ctx, id, int(replicationFactor))
 }
 
-// SetReplicationFactor returns the tenant as it was before the change, and the
-// migration that it started. The migration has no id if none is needed.
+// SetReplicationFactor returns the tenant before the change, and the migration, which has no id if no data must move.
 func (s *Service) SetReplicationFactor(ctx context.Context, id string, replicationFactor int32) (coord.Tenant, coord.Migration, error) {
 	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err
@@ -38,7 +36,7 @@ func (s *Service) SetReplicationFactor(ctx context.Context, id string, replicati
 	return s.Engine().Members.SetReplicationFactor(ctx, id, int(replicationFactor))
 }
 
-// Tenant returns a tenant.
+// Tenant reads a tenant from the metadata store.
 func (s *Service) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, err
@@ -46,8 +44,7 @@ func (s *Service) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	return s.Engine().Tenants.Tenant(ctx, id)
 }
 
-// Tenants returns a page of the tenants, ordered by id, and the token of the next
-// page, which is empty after the last one.
+// Tenants returns a page of the tenants, ordered by id. The token next is empty after the last page.
 func (s *Service) Tenants(ctx context.Context, pageSize int32, token string) (page []coord.Tenant, next string, err error) {
 	limit, err := check.PageSize(pageSize)
 	if err != nil {
@@ -57,7 +54,7 @@ func (s *Service) Tenants(ctx context.Context, pageSize int32, token string) (pa
 	if err != nil {
 		return nil, "", err
 	}
-	// One more than the page shows whether there is a next one.
+	// One extra tenant shows whether another page follows.
 	tenants, err := s.Engine().Tenants.Tenants(ctx, after, limit+1)
 	if err != nil || len(tenants) <= limit {
 		return tenants, "", err
@@ -65,7 +62,7 @@ func (s *Service) Tenants(ctx context.Context, pageSize int32, token string) (pa
 	return tenants[:limit], pagetoken.ForTenants(tenants[limit-1].ID), nil
 }
 
-// DeleteTenant deletes a tenant. Its data is removed in the background.
+// DeleteTenant deletes a tenant. The tenant's data is removed in the background.
 func (s *Service) DeleteTenant(ctx context.Context, id string) error {
 	if err := check.Tenant(id); err != nil {
 		return err
@@ -73,7 +70,7 @@ func (s *Service) DeleteTenant(ctx context.Context, id string) error {
 	return s.Engine().Tenants.DeleteTenant(ctx, id)
 }
 
-// SetTenantLimits changes a tenant's own limits, and returns the tenant with them.
+// SetTenantLimits changes a tenant's own limits, and returns the changed tenant.
 func (s *Service) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
 	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, err

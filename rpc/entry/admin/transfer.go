@@ -15,19 +15,17 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 )
 
-// A coordinator executes this many imports and exports at once. Other imports
-// wait, and other exports are rejected.
+// A coordinator runs this many imports and exports at once. Further imports wait, and further exports are rejected.
 const (
 	maxImports = 4
 	maxExports = 4
 )
 
-// exportBytes is the size limit of one part of an export. A single version may be
-// larger.
+// exportBytes is the size limit of one part of an export. A part with a single version may be larger.
 const exportBytes = 1 << 20
 
-// BeginBackup returns the encoded mark for the next backup. If previous is an earlier mark,
-// start says whether an export since then would contain everything that has changed.
+// BeginBackup returns the encoded mark for the next backup. If previous is an earlier mark, start says whether
+// an export since the earlier mark would contain every change.
 func (s *Service) BeginBackup(ctx context.Context, previous []byte) (mark []byte, start coord.BackupStart, err error) {
 	earlier, err := decodeMark(previous)
 	if err != nil {
@@ -48,17 +46,17 @@ func (s *Service) RecordBackup(ctx context.Context, cluster string, age time.Dur
 	return s.Engine().Backups.Record(ctx, cluster, age)
 }
 
-// ExportRequest is a coord.ExportRequest as a client sends it.
+// ExportRequest is a client's unchecked coord.ExportRequest.
 type ExportRequest struct {
 	Tenant            string
-	Token             string // continues an export; it names the keyspace, too
-	Since             []byte // the mark of a backup; empty: all versions
-	Cluster, Keyspace string // empty: any
+	Token             string // Token continues an earlier export, and overrides Keyspace.
+	Since             []byte // The mark of an earlier backup limits the export to later changes.
+	Cluster, Keyspace string // Nonempty values must match the cluster's id and the tenant's keyspace.
 	AcceptLoss        bool
 }
 
-// Export passes the versions of a tenant to send, together with the token to continue after
-// them, which is empty at the end, and with coord.ExportPage.Missing.
+// Export passes a tenant's versions to send in parts. The token next continues after a part, and is empty after
+// the last part. The argument missing is coord.ExportPage.Missing.
 func (s *Service) Export(ctx context.Context, r ExportRequest, send func(part []coord.KeyVersion, next string, missing []string) error) error {
 	if err := check.Tenant(r.Tenant); err != nil {
 		return err
@@ -89,7 +87,7 @@ func (s *Service) Export(ctx context.Context, r ExportRequest, send func(part []
 	})
 }
 
-// sendParts splits a page into parts within the limits.
+// sendParts splits a page into parts of at most exportBytes and entry.MaxBatchItems versions.
 func sendParts(tenant string, page *coord.ExportPage, send func([]coord.KeyVersion, string) error) error {
 	from, size := 0, 0
 	for i := range page.Versions {
@@ -108,8 +106,7 @@ func sendParts(tenant string, page *coord.ExportPage, send func([]coord.KeyVersi
 	return send(page.Versions[from:], pagetoken.ForExport(page.Keyspace, page.After))
 }
 
-// Import writes versions to a quorum of their replicas. A replica keeps the
-// version that it has if that one is greater.
+// Import writes each version to a quorum. A replica that holds a higher version keeps the higher version.
 func (s *Service) Import(ctx context.Context, tenant string, versions []coord.KeyVersion) (coord.ImportResult, error) {
 	end, err := s.beginImport(ctx, tenant, versions)
 	if err != nil {
@@ -129,7 +126,7 @@ func (s *Service) Import(ctx context.Context, tenant string, versions []coord.Ke
 	return s.Engine().Backups.Import(ctx, tenant, versions)
 }
 
-// beginImport checks an import and waits until it may begin. The caller calls end.
+// beginImport validates an import, and waits until fewer than maxImports are running. The caller must call end.
 func (s *Service) beginImport(ctx context.Context, tenant string, versions []coord.KeyVersion) (end func(), err error) {
 	if err := check.Tenant(tenant); err != nil {
 		return nil, err
@@ -164,7 +161,7 @@ func checkVersion(v *coord.KeyVersion, maxValue int) error {
 		return fmt.Errorf("a version whose value was dropped has a value of %d bytes, want none", len(v.Version.Value))
 	}
 	if v.Version.Type != coord.TypeString && !v.Version.Stripped {
-		return collection.Validate(v.Version.Type, v.Version.Value, 0) // a restore keeps what an earlier limit permitted
+		return collection.Validate(v.Version.Type, v.Version.Value, 0) // A restore ignores the current member limit.
 	}
 	return nil
 }

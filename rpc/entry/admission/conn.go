@@ -10,28 +10,28 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
-// Conn is a connection in a pool, which may close it at any time. It is safe for concurrent use.
+// Conn is a connection in a pool. The pool may close a Conn at any time. A Conn is safe for concurrent use.
 type Conn struct {
 	net.Conn
 	pool *Pool
 	host string
 
-	// The pool's lock protects these.
-	group     *group // nil when it has left the pool
+	// pool.mu guards the following fields.
+	group     *group // group is nil after the connection has left the pool.
 	element   *list.Element
-	since     time.Time // when it joined the group
-	placed    bool      // the group is that of a holder
+	since     time.Time // The connection joined the group at this time.
+	placed    bool      // placed means that the connection has a place, so group belongs to a holder.
 	streaming bool
-	timeout   *time.Timer // of a stranger; may be nil
+	timeout   *time.Timer // timeout closes an unauthenticated connection, and may be nil.
 }
 
 // Host returns the client's address without the port.
 func (c *Conn) Host() string { return c.host }
 
-// Acquire gives the connection a place, or passes its place to another holder. If it fails with
-// ErrConnections, the protocol tells the client and closes the connection.
+// Acquire gives the connection a place, or moves the connection's place to another holder. After ErrConnections,
+// the protocol must tell the client and close the connection.
 func (c *Conn) Acquire(holder string) error {
-	loser, ok := c.claim(holder)
+	loser, ok := c.acquire(holder)
 	if loser != nil {
 		loser.evict(rejections.ConnectionLimit)
 	}
@@ -42,8 +42,8 @@ func (c *Conn) Acquire(holder string) error {
 	return nil
 }
 
-// claim returns the connection whose place c has taken, if any.
-func (c *Conn) claim(holder string) (loser *Conn, ok bool) {
+// acquire does the work of Acquire under the pool's lock. The result loser is the connection that lost a place, or nil.
+func (c *Conn) acquire(holder string) (loser *Conn, ok bool) {
 	p := c.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,19 +66,18 @@ func (c *Conn) claim(holder string) (loser *Conn, ok bool) {
 	return loser, true
 }
 
-// Yield gives up the connection's place. It is a stranger again.
+// Yield gives up the connection's place. The connection counts as unauthenticated again.
 func (c *Conn) Yield() {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
 	if c.placed {
 		c.leave()
-		c.becomeStranger()
+		c.addUnauthenticated()
 	}
 }
 
-// BeginStream marks a connection with a place as used by a long response, until EndStream. It
-// fails with ErrStreams if that would leave too little for others: streams may use three quarters
-// of the places, and those of one holder four times as many as remain of these.
+// BeginStream marks a placed connection as used by a long response, until EndStream. Streams may use three quarters
+// of the places. One holder's streams may use four times the unused part of that share. Beyond, the error is ErrStreams.
 func (c *Conn) BeginStream() error {
 	p := c.pool
 	p.mu.Lock()
@@ -94,14 +93,14 @@ func (c *Conn) BeginStream() error {
 	return nil
 }
 
-// EndStream is called when the long response has ended.
+// EndStream removes the mark of BeginStream.
 func (c *Conn) EndStream() {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
 	c.setStreaming(false)
 }
 
-// Close closes the connection and frees its place.
+// Close closes the connection and frees the connection's place.
 func (c *Conn) Close() error {
 	c.pool.mu.Lock()
 	c.leave()
@@ -109,7 +108,7 @@ func (c *Conn) Close() error {
 	return c.Conn.Close()
 }
 
-// CloseWrite lets net/http deliver its last response before it closes the connection.
+// CloseWrite lets net/http deliver the last response before closing the connection.
 func (c *Conn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
@@ -120,10 +119,10 @@ func (c *Conn) CloseWrite() error {
 // evict closes a connection that has left the pool.
 func (c *Conn) evict(reason rejections.Reason) {
 	c.pool.report(c, reason)
-	_ = c.Conn.Close() // the client may have closed it, too
+	_ = c.Conn.Close() // The client may already have closed the connection.
 }
 
-// expire closes the connection if it has been a stranger for too long.
+// expire closes the connection if the connection has been unauthenticated for Options.Timeout.
 func (c *Conn) expire() {
 	c.pool.mu.Lock()
 	late := c.group != nil && !c.placed && time.Since(c.since) >= c.pool.opts.Timeout
@@ -136,10 +135,10 @@ func (c *Conn) expire() {
 	}
 }
 
-// becomeStranger is called with the pool's lock, like leave and setStreaming.
-func (c *Conn) becomeStranger() {
+// addUnauthenticated, leave and setStreaming need the pool's lock.
+func (c *Conn) addUnauthenticated() {
 	c.since = time.Now()
-	c.pool.strangers.add(c.host, c)
+	c.pool.unauthenticated.add(c.host, c)
 	if timeout := c.pool.opts.Timeout; timeout > 0 {
 		c.timeout = time.AfterFunc(timeout, c.expire)
 	}
@@ -152,7 +151,7 @@ func (c *Conn) leave() {
 		c.pool.holders.remove(c)
 		c.placed = false
 	case c.group != nil:
-		c.pool.strangers.remove(c)
+		c.pool.unauthenticated.remove(c)
 		if c.timeout != nil {
 			c.timeout.Stop()
 		}
@@ -173,8 +172,7 @@ func (c *Conn) setStreaming(streaming bool) {
 
 type contextKey struct{}
 
-// Context is the ConnContext of an http.Server whose connections come from Pool.Listener. They may
-// be wrapped in TLS.
+// Context is the ConnContext of an http.Server whose connections come from Pool.Listener, with or without TLS.
 func Context(ctx context.Context, conn net.Conn) context.Context {
 	if secured, ok := conn.(interface{ NetConn() net.Conn }); ok {
 		conn = secured.NetConn()
@@ -182,7 +180,7 @@ func Context(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, contextKey{}, conn)
 }
 
-// From returns the connection in a context that is derived from Context, and nil for others.
+// From returns the connection that Context stored in ctx, or nil.
 func From(ctx context.Context) *Conn {
 	c, _ := ctx.Value(contextKey{}).(*Conn)
 	return c

@@ -1,10 +1,9 @@
 // Package admission decides which connections a listener keeps, in the same way for all protocols.
 //
-// A connection begins as a stranger. It takes one of the listener's places when the protocol
-// knows its holder, which is the tenant of its token. Strangers never prevent that: they use free
-// places and a few spare ones, and are closed to make room for newer strangers. One holder may
-// take all places. It then loses one for each connection of a holder that has fewer, until both
-// have equally many.
+// A new connection is unauthenticated. The connection takes one of the listener's places when the protocol knows
+// the holder, which is the tenant of the token. Unauthenticated connections never block a place: such connections
+// use free places and a few spare places, and are closed to make room for newer connections. One holder may take
+// all places. That holder then loses a place for each connection of a smaller holder, until both have equally many.
 //
 // For example, with 100 places that tenant A has taken, tenant B still gets up to 50.
 package admission
@@ -22,15 +21,14 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
-// Errors of Conn. Both wrap coord.ErrOverloaded.
+// The methods of Conn return these errors, which wrap coord.ErrOverloaded.
 var (
 	ErrConnections = fmt.Errorf("%w: too many connections are open", coord.ErrOverloaded)
 	ErrStreams     = fmt.Errorf("%w: too many connections are used by watches", coord.ErrOverloaded)
 )
 
 const (
-	// minStay is how long a stranger stays at least, so that a flood of connections cannot push a
-	// client out before its token has arrived.
+	// minStay is how long a new connection is safe from eviction, so that a client's token can arrive during a flood.
 	minStay = 100 * time.Millisecond
 	// logEvery is the least time between two warnings of a pool.
 	logEvery = 10 * time.Second
@@ -41,25 +39,25 @@ const Anonymous = ":"
 
 // Options configure a Pool.
 type Options struct {
-	Places int // for connections with a holder; at least 1
-	// Timeout is how long a connection may be a stranger. 0 means until its place is needed.
+	Places int // Places limits the connections with a holder, and must be at least 1.
+	// Timeout is how long a connection may stay unauthenticated. 0 means until the pool needs the room.
 	Timeout time.Duration
 
 	Protocol   rejections.Protocol
-	Rejections *rejections.Counter // may be nil
-	// Warn logs a message with pairs of names and values. It may be nil.
+	Rejections *rejections.Counter // Rejections may be nil.
+	// Warn logs a message with pairs of names and values. Warn may be nil.
 	Warn func(message string, pairs ...any)
 }
 
-// Pool is the connections of one listener. It is safe for concurrent use.
+// Pool holds the connections of one listener. A Pool is safe for concurrent use.
 type Pool struct {
 	opts    Options
 	warning rate.Sometimes
 
-	mu        sync.Mutex
-	holders   groups // by holder
-	strangers groups // by the client's host
-	streams   int
+	mu              sync.Mutex
+	holders         groups // holders groups the placed connections by holder.
+	unauthenticated groups // unauthenticated groups the other connections by the client's host.
+	streams         int
 }
 
 // New returns an empty pool.
@@ -70,11 +68,11 @@ func New(opts Options) *Pool {
 	return &Pool{opts: opts, warning: rate.Sometimes{Interval: logEvery}}
 }
 
-// Open returns the number of open connections, including strangers.
+// Open returns the number of open connections, including unauthenticated connections.
 func (p *Pool) Open() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.holders.size + p.strangers.size
+	return p.holders.size + p.unauthenticated.size
 }
 
 // Rejected returns how many connections were rejected or closed because of the limit.
@@ -86,7 +84,7 @@ func (p *Pool) Rejected() uint64 {
 func (p *Pool) CloseAll() {
 	var open []*Conn
 	p.mu.Lock()
-	for _, all := range []*groups{&p.holders, &p.strangers} {
+	for _, all := range []*groups{&p.holders, &p.unauthenticated} {
 		for _, g := range all.named {
 			for e := g.Front(); e != nil; e = e.Next() {
 				open = append(open, e.Value.(*Conn))
@@ -95,21 +93,20 @@ func (p *Pool) CloseAll() {
 	}
 	p.mu.Unlock()
 	for _, c := range open {
-		_ = c.Close() // the client may have closed it, too
+		_ = c.Close() // The client may already have closed the connection.
 	}
 }
 
-// capacity is the number of places, including the spare ones for strangers.
+// capacity returns the number of places, including the spare places for unauthenticated connections.
 func (p *Pool) capacity() int { return p.opts.Places + max(p.opts.Places/8, 4) }
 
-// Add adds a connection as a stranger. If there is no room, it closes the oldest stranger of the
-// host that has the most, and may wait a moment for that. It is called before the next connection
-// is accepted, so that a burst cannot take all file descriptors.
+// Add adds an unauthenticated connection. A full pool first closes the oldest unauthenticated connection of the host
+// with the most, after up to minStay. The listener must not accept meanwhile, or a burst could take all file descriptors.
 func (p *Pool) Add(conn net.Conn) *Conn {
 	c := &Conn{Conn: conn, pool: p, host: hostOf(conn.RemoteAddr())}
 	p.mu.Lock()
-	for p.holders.size+p.strangers.size >= p.capacity() {
-		oldest := p.strangers.largest().Front().Value.(*Conn)
+	for p.holders.size+p.unauthenticated.size >= p.capacity() {
+		oldest := p.unauthenticated.largest().Front().Value.(*Conn)
 		wait := minStay - time.Since(oldest.since)
 		if wait <= 0 {
 			oldest.leave()
@@ -118,21 +115,21 @@ func (p *Pool) Add(conn net.Conn) *Conn {
 		if wait <= 0 {
 			oldest.evict(rejections.ConnectionLimit)
 		} else {
-			time.Sleep(min(wait, minStay/10)) // strangers may leave sooner
+			time.Sleep(min(wait, minStay/10)) // Another connection may leave sooner.
 		}
 		p.mu.Lock()
 	}
-	c.becomeStranger()
+	c.addUnauthenticated()
 	p.mu.Unlock()
 	return c
 }
 
 func hostOf(addr net.Addr) string {
-	host, _, _ := net.SplitHostPort(addr.String()) // all other kinds of addresses are one host
+	host, _, _ := net.SplitHostPort(addr.String()) // All addresses without a port count as one host.
 	return host
 }
 
-// Listener returns a listener that adds its connections to the pool. They are of type *Conn.
+// Listener returns a listener that adds each accepted connection to the pool, and returns the connection as a *Conn.
 func (p *Pool) Listener(l net.Listener) net.Listener { return &listener{l, p} }
 
 type listener struct {
@@ -159,17 +156,17 @@ func (p *Pool) report(c *Conn, reason rejections.Reason) {
 	}
 }
 
-// group is the connections of one holder or host, the oldest first.
+// group lists the connections of one holder or host, oldest first.
 type group struct {
 	list.List
 	name    string
 	streams int
 }
 
-// groups has no empty group.
+// groups is a set of nonempty groups.
 type groups struct {
 	named map[string]*group
-	size  int // connections
+	size  int // size counts the connections in all groups.
 }
 
 func (g *groups) add(name string, c *Conn) {
@@ -199,7 +196,7 @@ func (g *groups) sizeOf(name string) int {
 	return 0
 }
 
-// largest returns the group with the most connections; among equals, the one with the oldest.
+// largest returns the group with the most connections. The group with the oldest connection wins a tie.
 func (g *groups) largest() (largest *group) {
 	for _, next := range g.named {
 		if largest == nil || next.Len() > largest.Len() || next.Len() == largest.Len() && next.since().Before(largest.since()) {

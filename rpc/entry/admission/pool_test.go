@@ -71,7 +71,7 @@ func TestHoldersShareThePlaces(t *testing.T) {
 	}
 }
 
-func TestStrangersMakeRoom(t *testing.T) {
+func TestUnauthenticatedConnectionsMakeRoom(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		p := New(Options{Places: 8})
 		placed, slow := connect(p, 1), connect(p, 1)
@@ -98,31 +98,31 @@ func TestStrangersMakeRoom(t *testing.T) {
 		}()
 		time.Sleep(minStay - 1)
 		if synctest.Wait(); !isOpen(near) {
-			t.Errorf("a stranger was closed within %v", minStay)
+			t.Errorf("an unauthenticated connection was closed within %v", minStay)
 		}
 		<-closed
 		if got := len(claimAll(t, p, "a")); got != 7 {
-			t.Errorf("a holder got %d more places among strangers, want 7", got)
+			t.Errorf("a holder got %d more places among unauthenticated connections, want 7", got)
 		}
 	})
 }
 
-func TestStrangersHaveLittleTime(t *testing.T) {
+func TestUnauthenticatedConnectionsHaveLittleTime(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		counter := new(rejections.Counter)
 		p := New(Options{Places: 8, Timeout: time.Second, Protocol: rejections.Redis, Rejections: counter})
-		stranger, placed, former := connect(p, 1), connect(p, 1), connect(p, 1)
+		silent, placed, former := connect(p, 1), connect(p, 1), connect(p, 1)
 		if err := errors.Join(placed.Acquire("a"), former.Acquire("a")); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 		former.Yield()
-		if synctest.Wait(); isOpen(stranger) || !isOpen(former) {
-			t.Error("want only the first stranger closed")
+		if synctest.Wait(); isOpen(silent) || !isOpen(former) {
+			t.Error("want only the first unauthenticated connection closed")
 		}
 		time.Sleep(time.Second)
 		if synctest.Wait(); isOpen(former) || !isOpen(placed) || counter.Of(rejections.Redis, rejections.AuthenticationTimeout) != 2 {
-			t.Errorf("want both strangers closed and counted, got %v", counter.Counts())
+			t.Errorf("want both unauthenticated connections closed and counted, got %v", counter.Counts())
 		}
 	})
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Limits of the arguments of requests.
+// These constants limit the arguments of requests.
 const (
 	minReplicationFactor = 1
 	DefaultPageSize      = 100
@@ -25,7 +25,7 @@ const (
 
 	maxHostBytes  = 253
 	maxTTLSeconds = 10 * 365 * 24 * 60 * 60
-	maxLimit      = 1 << 50 // of each of a tenant's limits
+	maxLimit      = 1 << 50 // maxLimit bounds each of a tenant's limits.
 )
 
 func Tenant(id string) error {
@@ -43,7 +43,7 @@ func Tenant(id string) error {
 	return nil
 }
 
-// Key is CheckKey, for all databases if raw is set.
+// Key accepts the stored name of a key in database 0, or in any database if raw is set (see package keyname).
 func Key(key string, raw bool) error {
 	if strings.IndexByte(key, keyname.MarkByte) < 0 {
 		return Text("key", key, 1, coord.MaxKeyBytes)
@@ -81,8 +81,7 @@ func TTL(seconds int64) (time.Duration, error) {
 	return time.Duration(seconds) * time.Second, nil
 }
 
-// Level parses the name of a consistency level. The empty name stands for
-// fallback.
+// Level parses the name of a consistency level. The empty name stands for fallback.
 func Level(name string, fallback coord.Level) (coord.Level, error) {
 	switch name {
 	case "":
@@ -101,7 +100,7 @@ func ReplicationFactor(field string, rf int32) error {
 	return nil
 }
 
-// PageSize returns the size of a page for the size that a client asked for.
+// PageSize returns the page size that a client asked for, with 0 as DefaultPageSize, and capped at MaxPageSize.
 func PageSize(asked int32) (int, error) {
 	switch {
 	case asked < 0:
@@ -133,7 +132,7 @@ func Host(host string) error {
 	return nil
 }
 
-// notInHost accepts the underscore, because container networks use it in names.
+// notInHost reports whether a host name must not contain r. Container networks use underscores in names.
 func notInHost(r rune) bool {
 	return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_'
 }
@@ -153,7 +152,7 @@ func VirtualNodes(n int32) error {
 	return nil
 }
 
-// Limit checks one of a tenant's limits. Nil means that it stays as it is.
+// Limit checks a new value for one of a tenant's limits. Nil means no change.
 func Limit(field string, limit *int64) error {
 	if limit != nil && (*limit < coord.NoLimit || *limit > maxLimit) {
 		return fmt.Errorf("%w: %s is %d, want %d (no limit), 0 (as configured), or 1 to %d",
@@ -175,7 +174,7 @@ func checkName(field, s string, most int) error {
 	return nil
 }
 
-// Text checks the size and the encoding of a text, and that it has no NUL.
+// Text accepts valid UTF-8 without NUL, with a length from least to most bytes.
 func Text(field, s string, least, most int) error {
 	if len(s) < least || len(s) > most {
 		if s == "" {

@@ -14,19 +14,16 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
-// A page token is the base64 text of a letter for its kind and what the comment
-// below lists. Clients cannot rely on its content.
+// A page token is base64 text. The first byte is one of these kinds, and the kind's payload follows.
 //
-// Replicas order keys by token, and the keys of different tenants are mixed. A page
-// of one tenant's keys may therefore end at another tenant's key. Its page token
-// contains only the side of the tenant's keys on which that key is, and not the
-// key: a token must not reveal other tenants' names.
+// Replicas order keys by ring token, and mix the keys of all tenants. So a page may end at another tenant's key.
+// A page token must not reveal that key, and records only whether the key lies before or after the tenant's keys.
 const (
-	tokenTenants   = 'T' // the id of the last tenant
-	tokenKey       = 'K' // ring token and key: continue after this key
-	tokenBeforeKey = 'B' // ring token: continue before the tenant's keys with this token
-	tokenBehindKey = 'E' // ring token: continue after the tenant's keys with this token
-	tokenExport    = 'V' // length of the tenant's keyspace, the keyspace, and one of the three above
+	tokenTenants   = 'T' // The payload is the id of the last tenant.
+	tokenKey       = 'K' // The payload is a ring token and a key. The listing continues after the key.
+	tokenBeforeKey = 'B' // The payload is a ring token. The listing continues before the tenant's keys with that token.
+	tokenBehindKey = 'E' // The payload is a ring token. The listing continues after the tenant's keys with that token.
+	tokenExport    = 'V' // The payload is the keyspace's length, the keyspace, and a token of kind K, B or E.
 )
 
 const (
@@ -50,7 +47,7 @@ func ParseTenants(token string) (after string, err error) {
 	return string(raw[1:]), nil
 }
 
-// ForKeys returns an empty token at the end of a listing, where next is nil.
+// ForKeys returns the token that continues a listing at next. The token is empty at the end, where next is nil.
 func ForKeys(tenant string, next *coord.Position) string {
 	if next == nil {
 		return ""
@@ -96,8 +93,7 @@ func parsePosition(tenant string, raw []byte) (*coord.Position, error) {
 		position.Keyspace, position.Key = tenant, key
 	case kind == tokenBeforeKey && key == "":
 	case kind == tokenBehindKey && key == "":
-		// A tenant's id contains no NUL, so this position is after all of the
-		// tenant's keys, and before those of the next tenant.
+		// A tenant's id contains no NUL, so this position lies between the tenant's keys and the next tenant's keys.
 		position.Keyspace = tenant + "\x00"
 	default:
 		return nil, errPageToken
@@ -105,7 +101,7 @@ func parsePosition(tenant string, raw []byte) (*coord.Position, error) {
 	return position, nil
 }
 
-// ForExport returns an empty token at the end of an export, where next is nil.
+// ForExport returns the token that continues an export at next. The token is empty at the end, where next is nil.
 func ForExport(keyspace string, next *coord.Position) string {
 	if next == nil {
 		return ""
@@ -132,7 +128,7 @@ func ParseExport(token string) (keyspace string, after *coord.Position, err erro
 	return keyspace, after, err
 }
 
-// decodePageToken returns at least one byte.
+// decodePageToken decodes the base64 text. A result without an error has at least one byte.
 func decodePageToken(token string) ([]byte, error) {
 	if len(token) > base64.RawURLEncoding.EncodedLen(maxPageToken) {
 		return nil, errPageToken

@@ -1,6 +1,5 @@
-// Package rejections counts the requests and connections that a coordinator has rejected. Many
-// programs ignore error replies, so these counts are how a user learns that an application does not
-// fit. Clients cannot make the number of counts grow beyond a bound.
+// Package rejections counts the requests and connections that a coordinator has rejected. Many programs ignore error
+// replies, so the counts show a user that an application is incompatible. The number of counters is bounded.
 package rejections
 
 import (
@@ -21,35 +20,34 @@ const (
 	Ops   Protocol = "ops"
 )
 
-// Reason is why something was rejected: one of the constants, or the reason of an error of the API.
-// It never contains what a client has sent.
+// Reason is the cause of a rejection: a constant below, or the reason of an API error. A Reason never contains client text.
 type Reason string
 
-// Reasons for rejections before a request reaches the gate.
+// These reasons reject a request or connection before the gate.
 const (
-	ConnectionLimit       Reason = "CONNECTION_LIMIT"       // max_connections were open
-	AuthenticationTimeout Reason = "AUTHENTICATION_TIMEOUT" // a connection sent no valid token in time
-	CrossSite             Reason = "CROSS_SITE"             // a web page of another origin, or a foreign host name
-	ProtocolError         Reason = "PROTOCOL_ERROR"         // the bytes are not of the listener's protocol
+	ConnectionLimit       Reason = "CONNECTION_LIMIT"       // The listener had max_connections open.
+	AuthenticationTimeout Reason = "AUTHENTICATION_TIMEOUT" // A connection sent no valid token in time.
+	CrossSite             Reason = "CROSS_SITE"             // The request came from another origin, or for an unknown host name.
+	ProtocolError         Reason = "PROTOCOL_ERROR"         // The client did not speak the listener's protocol.
 	UnknownCommand        Reason = "UNKNOWN_COMMAND"
 
-	// These are also reasons of the API.
+	// The API's errors use the following reasons too.
 	Unauthenticated Reason = "UNAUTHENTICATED"
 	Forbidden       Reason = "FORBIDDEN"
 	InvalidRequest  Reason = "INVALID_REQUEST"
 	Overloaded      Reason = "OVERLOADED"
 )
 
-// Limits of the names of unknown commands.
+// A Counter keeps at most maxCommands names of unknown commands, each of at most maxCommandName bytes.
 const (
 	maxCommands    = 64
-	maxCommandName = 32 // bytes
+	maxCommandName = 32
 )
 
-// OtherCommands stands for unknown commands whose names are not kept. No kept name equals it.
+// OtherCommands stands for unknown commands whose names are not kept. No real command has this name.
 const OtherCommands = "(other)"
 
-// Counter counts rejections. The zero value is ready for use. It is safe for concurrent use.
+// Counter counts rejections. The zero value is ready for use, and safe for concurrent use.
 type Counter struct {
 	mu       sync.Mutex
 	counts   map[cause]uint64
@@ -71,8 +69,8 @@ func (c *Counter) Add(p Protocol, r Reason) {
 	c.counts[cause{p, r}]++
 }
 
-// AddUnknownCommand counts a Redis command that does not exist. Its name is kept if it looks like
-// that of a command, the connection is authenticated or needs no token, and there is room.
+// AddUnknownCommand counts a Redis command that does not exist. The counter keeps a plausible name while there is room,
+// but only from a connection that is authenticated or needs no token.
 func (c *Counter) AddUnknownCommand(name string, authenticated bool) {
 	c.Add(Redis, UnknownCommand)
 	if !authenticated || !isCommandName(name) {
@@ -128,7 +126,7 @@ func (c *Counter) Of(p Protocol, r Reason) uint64 {
 
 // Command is how often clients have sent an unknown command.
 type Command struct {
-	Name string // in lower case, or OtherCommands
+	Name string // Name is in lower case, or is OtherCommands.
 	N    uint64
 }
 

@@ -31,8 +31,7 @@ func Operators(gate *entry.Gate, next http.Handler) http.Handler {
 	})
 }
 
-// RejectOperator responds to a request that is unauthenticated or forbidden, in the format of
-// the console's errors.
+// RejectOperator responds to an unauthenticated or forbidden request, in the format of the console's errors.
 func RejectOperator(w http.ResponseWriter, _ *http.Request, f *entry.Failure) {
 	status := http.StatusForbidden
 	if f.Code == entry.Unauthenticated {
@@ -41,5 +40,5 @@ func RejectOperator(w http.ResponseWriter, _ *http.Request, f *entry.Failure) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(map[string]string{"error": f.Message}) // the client has gone
+	_ = json.NewEncoder(w).Encode(map[string]string{"error": f.Message}) // An error means that the client has gone.
 }

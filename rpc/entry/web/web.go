@@ -1,12 +1,10 @@
-// Package web has the checks of everything that is served over HTTP: the API, the console, health,
-// metrics and profiles.
+// Package web protects everything that is served over HTTP: the API, the console, health, metrics and profiles.
 //
-// A browser sends requests for any page that it shows, also to addresses that only its machine can
-// reach. It never adds a bearer token by itself, so a listener that needs one is safe. All others
-// reject two kinds of requests:
+// A browser sends requests for any open page, even to addresses that only the browser's machine can reach. A browser
+// never adds a bearer token unasked, so a listener that needs a token is safe. Any other listener rejects:
 //
-//   - Those that a page of another origin has made. Browsers mark them.
-//   - Those for an unknown host name. The owner of a name can make it resolve to this process (DNS
+//   - Requests from a page of another origin. Browsers mark such requests.
+//   - Requests for an unknown host name. The owner of a name can make the name resolve to this process (DNS
 //     rebinding), and a page from that name then has the same origin. Nothing marks such a request.
 package web
 
@@ -25,14 +23,14 @@ import (
 
 // Policy says whom a listener serves. The zero Policy is the strictest.
 type Policy struct {
-	// Tokens reports that every request needs a token, unless it is public anyway.
+	// Tokens means that every request needs a token, except for requests for public data.
 	Tokens bool
 	// Hosts are the names of the listener besides localhost and IP addresses. "*.example.com" stands
 	// for all names that end in ".example.com".
 	Hosts []string
-	// Public are the paths that everyone may read under any name, such as those of probes.
+	// Public lists the paths that everyone may read under any name, such as the health checks.
 	Public []string
-	// Page is a path without data to which other sites may link. It may be empty.
+	// Page is a path without data to which other sites may link. Page may be empty.
 	Page string
 }
 
@@ -40,13 +38,13 @@ type Policy struct {
 type Guard struct {
 	Policy
 	Protocol   rejections.Protocol
-	Rejections *rejections.Counter // may be nil
+	Rejections *rejections.Counter // Rejections may be nil.
 	// Reject sends the response to a rejected request.
 	Reject func(http.ResponseWriter, *http.Request, *entry.Failure)
 }
 
-// Protect returns a handler that calls next for the requests that the policy allows. No response
-// can run a script or be shown in a frame, unless next sets its own Content-Security-Policy.
+// Protect returns a handler that calls next for the requests that the policy allows. No response can run a script
+// or appear in a frame, unless next sets another Content-Security-Policy.
 func (g Guard) Protect(next http.Handler) http.Handler {
 	origins := http.NewCrossOriginProtection()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -79,7 +77,7 @@ func (p *Policy) check(r *http.Request, origins *http.CrossOriginProtection) err
 	if r.URL.Path == p.Page && r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Dest") == "document" {
 		return nil
 	}
-	// The library allows every GET. But a page could tell from errors and timing which keys exist.
+	// The check pretends a POST, because net/http allows every GET, whose errors and timing would reveal which keys exist.
 	if origins.Check(&http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}) != nil {
 		return errCrossOrigin
 	}
@@ -95,7 +93,7 @@ func hostName(header string) string {
 	return strings.ToLower(host)
 }
 
-// knows reports whether strangers cannot have made a name lead here. Browsers always send a name.
+// knows reports whether a host name is safe from DNS rebinding. An empty name is safe, because browsers always send a name.
 func (p *Policy) knows(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil || host == "localhost" || host == "" {
 		return true
