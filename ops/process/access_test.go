@@ -115,9 +115,6 @@ var errReached = fmt.Errorf("%w: it was asked", coord.ErrMetadataUnavailable)
 
 func (e *countingEngine) note() error { e.reached.Add(1); return errReached }
 
-func (e *countingEngine) Write(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
-	return coord.WriteResult{}, e.note()
-}
 func (e *countingEngine) Read(context.Context, coord.ReadRequest) (coord.ReadResult, error) {
 	return coord.ReadResult{}, e.note()
 }
@@ -126,9 +123,6 @@ func (e *countingEngine) StartWrite(ctx context.Context, _ coord.WriteRequest, w
 }
 func (e *countingEngine) StartRead(ctx context.Context, _ coord.ReadRequest, w coord.Waiter) {
 	w.Found(coord.ReadResult{}, e.note())
-}
-func (e *countingEngine) Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error) {
-	return coord.UpdateResult{}, e.note()
 }
 func (e *countingEngine) StartUpdate(ctx context.Context, _ coord.UpdateRequest, tell func(coord.UpdateResult, error)) {
 	tell(coord.UpdateResult{}, e.note())

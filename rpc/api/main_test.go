@@ -65,9 +65,6 @@ type script struct {
 	explain    func(tenant, key string, level coord.Level) (coord.Explanation, error)
 }
 
-func (s *script) Write(ctx context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
-	return s.write(ctx, r)
-}
 func (s *script) Read(ctx context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
 	return s.read(ctx, r)
 }
@@ -87,9 +84,6 @@ func (s *script) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Wai
 		defer cancel()
 		w.Found(s.read(ctx, r))
 	}()
-}
-func (s *script) Update(_ context.Context, r coord.UpdateRequest) (coord.UpdateResult, error) {
-	return s.update(r)
 }
 func (s *script) StartUpdate(ctx context.Context, r coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
 	go func() { callback(s.update(r)) }()

@@ -141,16 +141,21 @@ func TestKeyNotFoundSaysNothingElse(t *testing.T) {
 	}
 }
 
+// buggy is an engine whose reads panic or fail unexpectedly.
+type buggy struct{ script }
+
+func (*buggy) StartRead(_ context.Context, r coord.ReadRequest, w coord.Waiter) {
+	if r.Key == "panic" {
+		panic("a secret")
+	}
+	w.Found(coord.ReadResult{}, errUnexpected)
+}
+
 func TestInternalErrorsStayInside(t *testing.T) {
 	var mu sync.Mutex
 	var seen []entry.Call
 	_, conn := start(t, entry.Options{
-		Engine: fakeengine.Parts(&script{read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
-			if r.Key == "panic" {
-				panic("a secret")
-			}
-			return coord.ReadResult{}, errUnexpected
-		}}),
+		Engine: fakeengine.Parts(new(buggy)),
 		Observe: func(c *entry.Call) {
 			mu.Lock()
 			defer mu.Unlock()

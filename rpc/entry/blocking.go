@@ -71,10 +71,13 @@ func (b *blocked) wait() error {
 	return b.Err
 }
 
-// release recycles an operation that has ended. After a panic, the engine may still use the operation.
+// release recycles an operation that has ended. After a panic, the engine may still use the operation,
+// so release only frees the operation's place in the limiter.
 func (b *blocked) release() {
-	if b.ended {
-		b.Release()
-		blockedPool.Put(b)
+	if !b.ended {
+		b.leave(0, context.Canceled)
+		return
 	}
+	b.Release()
+	blockedPool.Put(b)
 }

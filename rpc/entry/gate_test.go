@@ -200,3 +200,18 @@ func TestRequestsShareTheLookupOfATenant(t *testing.T) {
 		}
 	})
 }
+
+func TestPanicFreesTheLimits(t *testing.T) {
+	engine := &instant{}
+	g, err := New(Options{Engine: &Engine{Tenants: engine, StartWrite: func(context.Context, coord.WriteRequest, coord.Waiter) { panic("bug") }}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	failure := g.Serve(t.Context(), &Call{Method: WriteKey, Source: new(origin)}, Token{}, func(ctx context.Context) error {
+		_, err := g.Write(ctx, &KeyRequest{Tenant: "t", Key: "k", Value: []byte("v")})
+		return err
+	})
+	if l := g.Limiter(); failure == nil || failure.Code != Internal || l.InFlight() != 0 || l.Bytes() != 0 {
+		t.Errorf("got %+v, with %d operations and %d bytes held", failure, l.InFlight(), l.Bytes())
+	}
+}

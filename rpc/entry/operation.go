@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -34,6 +35,7 @@ type Operation struct {
 	blocking context.Context
 	gate     *Gate
 	pass     limit.Pass
+	left     atomic.Bool
 	maxValue int
 	raw      bool // raw is KeyRequest.Raw.
 	held     int  // held is how many bytes of the read value the tenant's account counts.
@@ -142,15 +144,14 @@ var _ coord.Waiter = (*Operation)(nil)
 
 // Written takes the engine's response to a write or delete.
 func (o *Operation) Written(r coord.WriteResult, err error) {
-	o.gate.limiter.Leave(o.pass, 0, err)
+	o.leave(0, err)
 	o.Write = r
 	o.end(err)
 }
 
 // Found takes the engine's response to a read.
 func (o *Operation) Found(r coord.ReadResult, err error) {
-	limiter := o.gate.limiter
-	limiter.Leave(o.pass, len(r.Value), err)
+	o.leave(len(r.Value), err)
 	if r.Type != coord.TypeString && !o.raw && (o.maxValue == 0 || len(r.Value) <= o.maxValue) {
 		r, err = showRead(r)
 	}
@@ -161,7 +162,7 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 			r.Value, o.Omitted = nil, true
 		}
 	}
-	account := limiter.AccountOf(o.pass)
+	account := o.gate.limiter.AccountOf(o.pass)
 	if !account.MayKeep(len(r.Value)) {
 		r, err = coord.ReadResult{}, ErrNoMemory
 	}
@@ -169,6 +170,13 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 	account.Hold(o.held)
 	o.Read = r
 	o.end(err)
+}
+
+// leave returns the operation's pass to the limiter, at most once.
+func (o *Operation) leave(found int, err error) {
+	if o.gate != nil && !o.left.Swap(true) {
+		o.gate.limiter.Leave(o.pass, found, err)
+	}
 }
 
 func (o *Operation) end(err error) {
