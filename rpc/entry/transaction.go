@@ -89,10 +89,7 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 
 // checkTransaction validates a transaction, and returns the number of distinct keys.
 func checkTransaction(t *Transaction) (int, error) {
-	if err := check.Tenant(t.Tenant); err != nil {
-		return 0, err
-	}
-	if err := check.Text("idempotency_key", t.IdempotencyKey, 0, coord.MaxIDBytes); err != nil {
+	if err := cmp.Or(check.Tenant(t.Tenant), check.Text("idempotency_key", t.IdempotencyKey, 0, coord.MaxIDBytes)); err != nil {
 		return 0, err
 	}
 	keys := slices.Concat(t.Writes, t.Reads)

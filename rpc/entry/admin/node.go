@@ -79,26 +79,14 @@ func (s *Service) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss
 }
 
 func (n *NodeToAdd) check() (coord.StorageNode, error) {
-	if err := check.NodeID(n.ID); err != nil {
-		return coord.StorageNode{}, err
-	}
-	if err := check.Host(n.Host); err != nil {
-		return coord.StorageNode{}, err
-	}
-	if err := check.Port(n.Port); err != nil {
-		return coord.StorageNode{}, err
-	}
-	if err := check.VirtualNodes(n.VirtualNodes); err != nil {
+	if err := cmp.Or(check.NodeID(n.ID), check.Host(n.Host), check.Port(n.Port), check.VirtualNodes(n.VirtualNodes)); err != nil {
 		return coord.StorageNode{}, err
 	}
 	if err := coord.CheckZone(n.Zone); err != nil {
 		return coord.StorageNode{}, fmt.Errorf("%w: zone is %.50q, %w", coord.ErrInvalidRequest, n.Zone, err)
 	}
-	node := coord.StorageNode{ID: n.ID, Host: n.Host, Port: int(n.Port), VirtualNodes: int(n.VirtualNodes), Zone: n.Zone}
-	if node.VirtualNodes == 0 {
-		node.VirtualNodes = ring.DefaultVirtualNodes
-	}
-	return node, nil
+	virtualNodes := cmp.Or(int(n.VirtualNodes), ring.DefaultVirtualNodes)
+	return coord.StorageNode{ID: n.ID, Host: n.Host, Port: int(n.Port), VirtualNodes: virtualNodes, Zone: n.Zone}, nil
 }
 
 // unfinished returns the id of a node's waiting or running migration, or "". A failed lookup also yields "".

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/pairdb/coordinator/coord"
@@ -13,13 +14,8 @@ const DefaultReplicationFactor = 3
 
 // CreateTenant creates a tenant. A replication factor of 0 stands for DefaultReplicationFactor.
 func (s *Service) CreateTenant(ctx context.Context, id string, replicationFactor int32) (coord.Tenant, error) {
-	if err := check.Tenant(id); err != nil {
-		return coord.Tenant{}, err
-	}
-	if replicationFactor == 0 {
-		replicationFactor = DefaultReplicationFactor
-	}
-	if err := check.ReplicationFactor("replication_factor", replicationFactor); err != nil {
+	replicationFactor = cmp.Or(replicationFactor, DefaultReplicationFactor)
+	if err := cmp.Or(check.Tenant(id), check.ReplicationFactor("replication_factor", replicationFactor)); err != nil {
 		return coord.Tenant{}, err
 	}
 	return s.Engine().Tenants.CreateTenant(ctx, id, int(replicationFactor))
@@ -27,10 +23,7 @@ func (s *Service) CreateTenant(ctx context.Context, id string, replicationFactor
 
 // SetReplicationFactor returns the tenant before the change, and the migration, which has no id if no data must move.
 func (s *Service) SetReplicationFactor(ctx context.Context, id string, replicationFactor int32) (coord.Tenant, coord.Migration, error) {
-	if err := check.Tenant(id); err != nil {
-		return coord.Tenant{}, coord.Migration{}, err
-	}
-	if err := check.ReplicationFactor("new_replication_factor", replicationFactor); err != nil {
+	if err := cmp.Or(check.Tenant(id), check.ReplicationFactor("new_replication_factor", replicationFactor)); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err
 	}
 	return s.Engine().Members.SetReplicationFactor(ctx, id, int(replicationFactor))
@@ -72,19 +65,14 @@ func (s *Service) DeleteTenant(ctx context.Context, id string) error {
 
 // SetTenantLimits changes a tenant's own limits, and returns the changed tenant.
 func (s *Service) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
-	if err := check.Tenant(id); err != nil {
+	if err := cmp.Or(
+		check.Tenant(id),
+		check.Limit("operations_per_second", change.OperationsPerSecond),
+		check.Limit("bytes_per_second", change.BytesPerSecond),
+		check.Limit("concurrency", change.Concurrency),
+		check.Limit("stored_bytes", change.StoredBytes),
+	); err != nil {
 		return coord.Tenant{}, err
-	}
-	for _, limit := range []struct {
-		field string
-		value *int64
-	}{
-		{"operations_per_second", change.OperationsPerSecond}, {"bytes_per_second", change.BytesPerSecond}, {"concurrency", change.Concurrency},
-		{"stored_bytes", change.StoredBytes},
-	} {
-		if err := check.Limit(limit.field, limit.value); err != nil {
-			return coord.Tenant{}, err
-		}
 	}
 	return s.Engine().Tenants.SetTenantLimits(ctx, id, change)
 }

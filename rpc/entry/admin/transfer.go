@@ -58,10 +58,7 @@ type ExportRequest struct {
 // Export passes a tenant's versions to send in parts. The token next continues after a part, and is empty after
 // the last part. The argument missing is coord.ExportPage.Missing.
 func (s *Service) Export(ctx context.Context, r ExportRequest, send func(part []coord.KeyVersion, next string, missing []string) error) error {
-	if err := check.Tenant(r.Tenant); err != nil {
-		return err
-	}
-	if err := check.Text("cluster_id", r.Cluster, 0, coord.MaxIDBytes); err != nil {
+	if err := cmp.Or(check.Tenant(r.Tenant), check.Text("cluster_id", r.Cluster, 0, coord.MaxIDBytes)); err != nil {
 		return err
 	}
 	mark, err := decodeMark(r.Since)
@@ -145,10 +142,7 @@ func (s *Service) beginImport(ctx context.Context, tenant string, versions []coo
 }
 
 func checkVersion(v *coord.KeyVersion, maxValue int) error {
-	if err := check.Key(v.Key, true); err != nil {
-		return err
-	}
-	if err := check.Value(v.Version.Value, maxValue); err != nil {
+	if err := cmp.Or(check.Key(v.Key, true), check.Value(v.Version.Value, maxValue)); err != nil {
 		return err
 	}
 	if v.Version.Tombstone && len(v.Version.Value) > 0 {

@@ -153,7 +153,7 @@ type Update struct {
 
 // Request implements KeyOp.
 func (u *Update) Request() entry.KeyRequest {
-	return entry.KeyRequest{Value: u.Value, OtherBytes: u.Bytes, Delete: u.Deletes, Frees: u.SkipQuota}
+	return entry.KeyRequest{Value: u.Value, OtherBytes: u.Bytes, Delete: u.Deletes, SkipQuota: u.SkipQuota}
 }
 
 // Apply implements KeyOp.
