@@ -2,7 +2,6 @@ package entry
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -10,7 +9,7 @@ import (
 
 // Write calls StartWrite and waits for the response. Write and the other blocking methods run inside Serve.
 func (g *Gate) Write(ctx context.Context, r *KeyRequest) (coord.WriteResult, error) {
-	b := block(ctx)
+	b := g.block(ctx)
 	defer b.release()
 	g.StartWrite(ctx, &b.Operation, r, "", b)
 	err := b.wait()
@@ -19,7 +18,7 @@ func (g *Gate) Write(ctx context.Context, r *KeyRequest) (coord.WriteResult, err
 
 // Read calls StartRead and waits for the response. The error for an absent key is coord.ErrKeyNotFound.
 func (g *Gate) Read(ctx context.Context, r *KeyRequest) (coord.ReadResult, error) {
-	b := block(ctx)
+	b := g.block(ctx)
 	defer b.release()
 	g.StartRead(ctx, &b.Operation, r, 0, "", b)
 	err := b.wait()
@@ -28,7 +27,7 @@ func (g *Gate) Read(ctx context.Context, r *KeyRequest) (coord.ReadResult, error
 
 // Increment calls StartIncrement and waits for the new number.
 func (g *Gate) Increment(ctx context.Context, r *KeyRequest, by *Increment) (int64, coord.WriteResult, error) {
-	b := block(ctx)
+	b := g.block(ctx)
 	defer b.release()
 	g.StartIncrement(ctx, &b.Operation, r, by, "", b)
 	err := b.wait()
@@ -37,7 +36,7 @@ func (g *Gate) Increment(ctx context.Context, r *KeyRequest, by *Increment) (int
 
 // Transact calls StartTransaction and waits for the result.
 func (g *Gate) Transact(ctx context.Context, t *Transaction) (coord.TransactionResult, error) {
-	b := block(ctx)
+	b := g.block(ctx)
 	defer b.release()
 	g.StartTransaction(ctx, &b.Operation, t, b)
 	err := b.wait()
@@ -51,12 +50,10 @@ type blocked struct {
 	ended bool
 }
 
-var blockedPool = sync.Pool{New: func() any { return &blocked{done: make(chan struct{}, 1)} }}
-
 // block returns an operation that ends early when ctx ends.
-func block(ctx context.Context) *blocked {
-	b := blockedPool.Get().(*blocked)
-	b.blocking, b.Began, b.ended = ctx, time.Now(), false
+func (g *Gate) block(ctx context.Context) *blocked {
+	b := g.blocked.Get().(*blocked)
+	b.gate, b.blocking, b.Began, b.ended = g, ctx, time.Now(), false
 	return b
 }
 
@@ -78,6 +75,7 @@ func (b *blocked) release() {
 		b.leave(0, context.Canceled)
 		return
 	}
+	pool := &b.gate.blocked
 	b.Release()
-	blockedPool.Put(b)
+	pool.Put(b)
 }

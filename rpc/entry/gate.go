@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -100,6 +101,7 @@ type Gate struct {
 	limiter       *limit.Limiter
 	tenantLookups singleflight.Group
 	audit         audit
+	blocked       sync.Pool // blocked holds *blocked values for reuse.
 }
 
 // New returns a Gate, or an error that lists all invalid options.
@@ -123,6 +125,7 @@ func New(opts Options) (*Gate, error) {
 	})
 	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
 	g.audit.open(opts.Audit)
+	g.blocked.New = func() any { return &blocked{done: make(chan struct{}, 1)} }
 	if opts.Engine != nil {
 		g.Open(opts.Engine)
 	}

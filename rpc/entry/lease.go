@@ -86,7 +86,7 @@ func (g *Gate) Leases(ctx context.Context, tenant, prefix string, pageSize int32
 // updateLease runs an UpdateFunc on a lease, and returns the fencing token.
 func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.UpdateFunc, renewal bool) (token int64, err error) {
 	err = cmp.Or(check.Tenant(r.Tenant), check.Text("name", r.Name, 1, coord.MaxLeaseNameBytes), check.Text("holder", r.Holder, 0, coord.MaxIDBytes))
-	b := block(ctx)
+	b := g.block(ctx)
 	defer b.release()
 	b.Method = WriteKey
 	request := coord.UpdateRequest{

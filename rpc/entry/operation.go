@@ -174,7 +174,7 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 
 // leave returns the operation's pass to the limiter, at most once.
 func (o *Operation) leave(found int, err error) {
-	if o.gate != nil && !o.left.Swap(true) {
+	if !o.left.Swap(true) {
 		o.gate.limiter.Leave(o.pass, found, err)
 	}
 }
