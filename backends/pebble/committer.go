@@ -16,7 +16,6 @@ import (
 	"github.com/pairdb/coordinator/coord/mutant"
 )
 
-// maxBatchCalls limits the calls of one commit.
 const maxBatchCalls = 4 << 10
 
 // committer is the only goroutine that writes to the database. The committer decides on all waiting applies,
