@@ -10,7 +10,6 @@ import (
 // and that each driver and framework is used in one place only.
 func TestArrowsPointOneWay(t *testing.T) {
 	const module = "github.com/pairdb/coordinator/"
-	// A name stands for a package and those below it, and ".coord" for that package alone.
 	const (
 		contract  = ".coord coord/acceptor coord/backoff coord/headcodec coord/keyname coord/mutant ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
@@ -67,14 +66,6 @@ func TestArrowsPointOneWay(t *testing.T) {
 	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
 	if len(lines) < 10 {
 		t.Fatalf("only %d packages are listed", len(lines))
-	}
-	within := func(path string, rooms string) bool {
-		for _, room := range strings.Fields(rooms) {
-			if "."+path == room || path == room || strings.HasPrefix(path, room+"/") {
-				return true
-			}
-		}
-		return false
 	}
 	for _, line := range lines {
 		fields := strings.Fields(line)
