@@ -13,6 +13,7 @@ BUF         = github.com/bufbuild/buf/cmd/buf@v1.75.0
 # `make lint` runs vet. The tests that start processes share the program of `make build`.
 TEST    = $(GO) test -vet=off
 PROCESS = PAIRDB_TEST_PROGRAM="$(CURDIR)/coordinator" $(TEST)
+PLANTED = GO="$(GO)" ops/test/mutant/go.sh test -vet=off
 SIM     = ./coord/internal/sim
 CLUSTER = ./ops/test/cluster
 TXN     = ./ops/test/transactions
@@ -106,7 +107,8 @@ race: build ## the quick tests of the packages RACE, with the race detector; nee
 lint: ## formatting, vet and staticcheck, for the tests of all tiers too
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
 	$(GO) vet -tags soak,overload,hostile,freeze ./...
-	$(GO) vet -tags mutant ./coord/... $(CLUSTER) $(TXN)
+	git apply --check testdata/planted.patch
+	$(GO) vet -tags mutant $(SIM) $(CLUSTER) $(TXN)
 	$(GO) run $(STATICCHECK) -tags soak ./...
 
 vuln: ## known vulnerabilities in dependencies; needs the network
@@ -146,10 +148,10 @@ faults: build ## real processes under load with random faults for FOR=1m; SEED=n
 		$(if $(SEED),-faults.seed=$(SEED)) $(if $(FAULTS),-faults=$(FAULTS))
 
 planted: ## show that the simulator and cluster runs find planted bugs
-	$(TEST) -tags mutant -run TestPlantedBugs -timeout 30m $(SIM) $(CLUSTER) $(TXN)
+	$(PLANTED) -run TestPlantedBugs -timeout 30m $(SIM) $(CLUSTER) $(TXN)
 
 mutants: ## the same for the simulator, with more checks; keeps the seeds that find them in testdata
-	$(TEST) -tags mutant -v -run 'TestPlantedBugs|TestDirections|TestHistoriesFindBugs' -timeout 1h $(SIM) -sim.record
+	$(PLANTED) -v -run 'TestPlantedBugs|TestDirections|TestHistoriesFindBugs' -timeout 1h $(SIM) -sim.record
 
 overload: ## ten times the possible load, and a noisy tenant; needs an idle machine
 	$(TEST) -tags overload -run TestOverloadAndFairness -v -timeout 0 ./ops/process

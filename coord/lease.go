@@ -5,8 +5,6 @@ import (
 	"errors"
 	"strings"
 	"time"
-
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // MaxLeaseNameBytes is the maximum size of a lease's name.
@@ -108,7 +106,7 @@ func ReleaseLease(token int64) UpdateFunc {
 // DeleteEndedLease is the UpdateFunc that deletes a lease that has run out. The response is always nil.
 func DeleteEndedLease(found State, _ time.Time) (Mutation, any) {
 	held, err := leaseOf(&found)
-	if err != nil || !found.Exists || held.left(&found) > 0 && mutant.Planted != mutant.HeldLeaseCollected {
+	if err != nil || !found.Exists || held.left(&found) > 0 {
 		return Mutation{}, nil
 	}
 	return Mutation{Kind: MutationDelete}, nil

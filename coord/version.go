@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"time"
-
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Writer identifies the coordinator process that issued a version. The metadata store increments the incarnation
@@ -88,16 +86,12 @@ func (h *Head) Expired(now time.Time) bool {
 // TakeValue gives v the value of another copy of the same version. The Stripped flag is copied too, so that a
 // stripped value does not pass for an empty value.
 func (v *Version) TakeValue(from *Version) {
-	v.Value, v.Stripped = from.Value, from.Stripped && mutant.Planted != mutant.StrippedLooksWhole
+	v.Value, v.Stripped = from.Value, from.Stripped
 }
 
 // Compare orders versions totally, by (timestamp, writer). The higher version wins on every replica, in any order
 // of arrival. A new timestamp exceeds every timestamp that the writer has seen, so the order respects causality.
 func (h *Head) Compare(x *Head) int {
-	if mutant.Planted == mutant.CounterIdentity && h.Writer.ID == x.Writer.ID &&
-		h.Clock.Counter(h.Writer.ID) == x.Clock.Counter(h.Writer.ID) {
-		return 0
-	}
 	if order := cmp.Compare(h.Timestamp, x.Timestamp); order != 0 {
 		return order
 	}

@@ -3,8 +3,6 @@ package coord
 import (
 	"errors"
 	"time"
-
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // ErrChangesForgotten means that a replica does not remember all changes after a position.
@@ -46,9 +44,6 @@ type KeyChange struct {
 // Reported tells whether a version that is stored with this intent enters the replica's change log. Repairs are not
 // logged, because the quorum that committed the version has already logged the version.
 func (i Intent) Reported() bool {
-	if mutant.Planted == mutant.ProposalUnreported {
-		return i == IntentWrite
-	}
 	return i != IntentRepair
 }
 

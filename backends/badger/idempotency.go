@@ -10,7 +10,6 @@ import (
 
 	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Idempotency implements coord.Idempotency in a Badger database, for the one coordinator that has the directory
@@ -58,7 +57,7 @@ func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentReq
 		return coord.IdempotencyRecord{}, err
 	}
 	return c.do(ctx, "assign version in", &key, func(r *storedRecord, now time.Time) {
-		if r.State == coord.RecordReserved && (r.Attempt == attempt || mutant.Planted == mutant.AssignByAnyone) {
+		if r.State == coord.RecordReserved && r.Attempt == attempt {
 			r.State, r.Version, r.Response, r.ends = coord.RecordAssigned, version, response, now.Add(c.opts.TTL)
 		}
 	})

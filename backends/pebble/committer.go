@@ -13,7 +13,6 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/acceptor"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const maxBatchCalls = 4 << 10
@@ -194,11 +193,6 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		found := response{found: current, value: current.value, valued: current.known}
 		if staged {
 			found.value, found.valued = c.changes[at].value, true
-			if mutant.Planted == mutant.PrepareFromDisk {
-				before := &entry{key: current.key}
-				_ = n.records.load(before, &c.key, wantedBytes(call))
-				found = response{found: before, value: before.value, valued: before.known}
-			}
 		}
 		return c.prepare(call, &key, found, lowWater)
 	case coord.CallDrop:
@@ -272,7 +266,7 @@ func checkMutation(call *coord.Call) error {
 // Such a mutation could bring back a key whose tombstone has been dropped in the meantime.
 func (m moment) checkAge(call *coord.Call) error {
 	switch age := m.clock - call.NodeClock; {
-	case call.Incarnation == 0, mutant.Planted == mutant.NoMessageBound:
+	case call.Incarnation == 0:
 		return nil
 	case call.Incarnation != m.incarnation:
 		return fmt.Errorf("%w, %w: the message was sent to incarnation %d of the node, this is incarnation %d",
@@ -290,9 +284,6 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 		ch.after.changed = current.changed // The same value was proposed again.
 	}
 	ch.value = nil
-	if mutant.Planted == mutant.DroppedTombstone && call.Version.Tombstone {
-		return
-	}
 	if call.Kind == coord.CallApply {
 		ch.after.held, ch.value = c.node.records.own(call), call.Version.Value
 		ch.reported = ch.reported || call.Intent.Reported()
@@ -338,8 +329,6 @@ func (c *committer) commit() {
 		switch {
 		case call == nil:
 			continue
-		case mutant.Planted == mutant.DroppedTombstone && call.Kind == coord.CallApply:
-			call.Held = coord.Version{Head: call.Version.Head}
 		case err == nil && a.found == nil:
 			call.Held = coord.Version{Head: c.changes[a.change].after.head}
 		case err == nil:

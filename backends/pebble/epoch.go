@@ -10,7 +10,6 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // epochState is the highest epoch that the node knows. The committer stores a new epoch in a separate commit,
@@ -31,7 +30,7 @@ func (s *epochState) behind(epoch uint64) bool { return epoch > s.current.Load()
 
 // check rejects an epoch below the node's epoch. Epoch 0 always passes.
 func (s *epochState) check(epoch uint64) error {
-	if current := s.current.Load(); epoch != 0 && epoch < current && mutant.Planted != mutant.LowEpochs {
+	if current := s.current.Load(); epoch != 0 && epoch < current {
 		return &coord.StaleRingError{Epoch: current}
 	}
 	return nil

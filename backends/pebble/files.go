@@ -12,7 +12,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/space"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // files is the file system that Pebble works on. Failed writes are hidden from Pebble, which would exit or panic.
@@ -204,7 +203,7 @@ func (f file) SyncTo(length int64) (full bool, err error) {
 }
 
 func (f file) wait(sync func() error) {
-	if f.fs.sync && mutant.Planted != mutant.EarlyAck || f.fs.must.Load() || !isLog(f.name) {
+	if f.fs.sync || f.fs.must.Load() || !isLog(f.name) {
 		f.fs.settle(f.name, sync)
 	}
 }

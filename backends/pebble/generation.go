@@ -7,14 +7,13 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/diskstate"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // CheckLostCommits implements coord.LostCommitChecker. An empty UUID means the node's current disk,
 // because the caller has not registered a disk yet.
 func (n *Node) CheckLostCommits(uuid string, synced uint64) {
 	s := n.disk.State()
-	if cmp.Or(uuid, s.UUID) != s.UUID || !s.Lacks(synced) || mutant.Planted == mutant.ShortLogVotes {
+	if cmp.Or(uuid, s.UUID) != s.UUID || !s.Lacks(synced) {
 		return
 	}
 	former := n.disk.Suspend(synced)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const (
@@ -65,11 +64,8 @@ func (c *nodeClock) now() time.Duration { return c.ranBefore + c.sinceOpen() }
 
 // heldSince returns the reading of the node's clock from which the age of a record counts.
 func (c *nodeClock) heldSince(stored moment) time.Duration {
-	switch {
-	case stored.incarnation == c.incarnation:
+	if stored.incarnation == c.incarnation {
 		return stored.clock
-	case mutant.Planted == mutant.AgeFromStart:
-		return c.ranBefore
 	}
 	return min(stored.clock, c.ranBefore) // A crash may have set the clock back.
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -162,7 +161,7 @@ func deadFor(item *coord.ScanItem, held time.Duration, wall time.Time, least tim
 	switch h := &item.Head; {
 	case item.Lease != nil:
 		return max(-item.Lease.Left, 0), item.Lease.Left <= 0
-	case h.Lock != nil && mutant.Planted != mutant.CollectsLocks:
+	case h.Lock != nil:
 		return 0, true
 	case coord.IsRecordKey(item.Position.Key) && !h.Tombstone:
 		return 0, held >= min(least, coord.RecordLifetime)

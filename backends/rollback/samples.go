@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const (
@@ -60,9 +59,6 @@ func newSamples(shard func(coord.IdempotentRequest) int) *samples {
 }
 
 func (all *samples) slotOf(s sample) slot {
-	if mutant.Planted == mutant.NewestSampleOnly {
-		return slot{}
-	}
 	return slot{all.shard(s.key), s.confirmed.UnixNano() / int64(slotLength)}
 }
 

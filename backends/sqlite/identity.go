@@ -15,7 +15,6 @@ import (
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // lockPoll is how often lockFile tries a lock that another process holds.
@@ -120,9 +119,6 @@ func (s *Store) countIncarnation(ctx context.Context, nodeID string) (incarnatio
 			ON CONFLICT (node_id) DO UPDATE SET incarnation = incarnation + 1 RETURNING incarnation`, nodeID)
 		return err
 	})
-	if mutant.Planted == mutant.SameIncarnation {
-		incarnation = 1
-	}
 	return incarnation, err
 }
 

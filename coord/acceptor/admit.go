@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // justAbove is how far a new timestamp may always exceed the highest timestamp that a replica knows for the key,
@@ -30,19 +29,16 @@ const justAbove = time.Second
 // coord.ErrReplicaRejected, unless the timestamp is just above held, promised or the mark. The timestamps of other
 // intents have passed this check before, or follow a timestamp that has passed.
 func Admit(held *coord.Head, mark int64, promised coord.Ballot, incoming *coord.Head, intent coord.Intent, wall time.Time, maxOffset time.Duration) (store bool, err error) {
-	if mutant.Planted == mutant.BlindApply || mutant.Planted == mutant.TombstoneAbsent && held.Tombstone {
-		return true, nil
-	}
 	order := incoming.Compare(held)
-	if order == 0 || order < 0 && mutant.Planted == mutant.AckBelowHeld {
+	if order == 0 {
 		return false, nil
 	}
-	if intent != coord.IntentRepair && !(intent == coord.IntentWrite && mutant.Planted == mutant.PlainPasses) {
+	if intent != coord.IntentRepair {
 		if held.Conditional() && held.Ballot().Compare(promised) > 0 {
 			promised = held.Ballot()
 		}
 		own := incoming.Ballot() == promised && mark > wall.Add(maxOffset).UnixNano()
-		if mark >= promised.Timestamp && !own && mutant.Planted != mutant.BallotBelowLowWaterMark {
+		if mark >= promised.Timestamp && !own {
 			promised = coord.Ballot{Timestamp: mark, Writer: lastWriter}
 		}
 		if incoming.Ballot().Compare(promised) < 0 {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const (
@@ -67,9 +66,7 @@ type Cover struct {
 // as far ahead if the ballot is more than maxOffset ahead of the replica's wall clock.
 func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *Promises {
 	p := &Promises{wall: wall, maxOffset: maxOffset, started: stored, stored: stored, recent: map[coord.Position]promise{}, undecided: map[uint16]int64{}}
-	if mutant.Planted != mutant.PromiseInMemory {
-		p.rest.Store(stored)
-	}
+	p.rest.Store(stored)
 	return p
 }
 
@@ -140,16 +137,11 @@ func (p *Promises) Prepare(key *coord.Position, b coord.Ballot, intent coord.Int
 	defer p.mu.Unlock()
 	known := p.find(key)
 	above := max(known.ballot.Timestamp, mark, held.Timestamp)
-	if mutant.Planted == mutant.BallotBelowLowWaterMark {
-		above = max(known.ballot.Timestamp, held.Timestamp)
-	}
 	order := b.Compare(known.ballot)
 	switch {
 	case known.busyUntil > now && order != 0:
 		return Cover{}, &coord.PreemptedError{Above: above, Busy: true}
-	case order < 0 && mutant.Planted != mutant.AnyBallot,
-		b.Timestamp <= mark && mutant.Planted != mutant.BallotBelowLowWaterMark,
-		b.Compare(held.Ballot()) <= 0 && mutant.Planted != mutant.BallotBelowHeld:
+	case order < 0, b.Timestamp <= mark, b.Compare(held.Ballot()) <= 0:
 		return Cover{}, &coord.PreemptedError{Above: above}
 	}
 	if intent != coord.IntentPropose {

@@ -13,7 +13,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -137,7 +136,7 @@ func owned(v *cluster.View, tenant *coord.Tenant, p *cluster.Peer, items []coord
 	var place cluster.Placement
 	return slices.DeleteFunc(items, func(item coord.ScanItem) bool {
 		v.Place(&place, tenant.Keyspace, item.Position.Token, tenant.ReplicationFactor)
-		return !cluster.Contains(place.Peers(), p) && mutant.Planted != mutant.SalvageFromFormerOwners
+		return !cluster.Contains(place.Peers(), p)
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const (
@@ -124,9 +123,6 @@ func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored
 // epoch, or if a node has seen a higher epoch without a topology. epoch is then the highest epoch of any node.
 func (k *comparison) absorb(r *round) (epoch uint64, disputed bool) {
 	k.reached = r.replies
-	if mutant.Planted == mutant.StoreTrusted {
-		return 0, false
-	}
 	for _, reply := range r.replies {
 		for _, record := range reply.tenants {
 			k.known.learn(record)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // AskEach calls ask concurrently for all peers that are not known to be unavailable. The results are in the order
@@ -72,7 +71,7 @@ func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, silentA
 		select {
 		case i = <-finished:
 		case <-timer.C:
-			if !cancelled && (stale || enough(responded)) && mutant.Planted != mutant.AwaitsSilentNodes {
+			if !cancelled && (stale || enough(responded)) {
 				cancelled = true
 				cancel()
 			}

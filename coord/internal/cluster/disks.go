@@ -12,7 +12,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Disk is what a coordinator knows about the disk of a storage node.
@@ -41,9 +40,6 @@ type Disk struct {
 
 // Generation returns the highest known generation.
 func (d *Disk) Generation() uint64 {
-	if mutant.Planted == mutant.OlderDiskVotes {
-		return 0
-	}
 	return d.known.Load()
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Identity holds the coordinator's node id and incarnation, and announces the coordinator in the metadata
@@ -35,9 +34,7 @@ type Identity struct {
 // versionWriter returns the writer that this coordinator's versions carry. A metadata store that is restored from
 // a backup repeats incarnation numbers, so versionWriter appends 32 random bits to the number.
 func versionWriter(w coord.Writer) coord.Writer {
-	if mutant.Planted != mutant.SameIncarnation {
-		w.Incarnation = w.Incarnation<<32 | uint64(rand.Uint32())
-	}
+	w.Incarnation = w.Incarnation<<32 | uint64(rand.Uint32())
 	return w
 }
 

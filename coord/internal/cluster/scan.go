@@ -9,7 +9,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Scan asks the node for a page.
@@ -110,7 +109,7 @@ func (k *FoundKey) add(item *coord.ScanItem, p *Peer) {
 func (k *FoundKey) Committed(v *View, t *coord.Tenant) bool {
 	var where Placement
 	v.Place(&where, t.Keyspace, k.Token, t.ReplicationFactor)
-	return where.PendingCount == 0 && !where.lost && where.IsMajority(k.Holders) || mutant.Planted == mutant.NewestIsCommitted
+	return where.PendingCount == 0 && !where.lost && where.IsMajority(k.Holders)
 }
 
 // Lacking reports whether any of the peers lacks the newest version of the key, or did not respond.

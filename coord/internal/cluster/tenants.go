@@ -9,7 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Tenant reads a tenant from the metadata store, or fails with ErrTenantNotFound. If the store does not respond,
@@ -66,9 +65,6 @@ func (t *Tenants) DeleteTenant(ctx context.Context, id string) error {
 // Serves reports whether a tenant may be used in a view. The tenant must have been read after the last change of
 // any replication factor, and the view's epoch must be at least Tenant.Since.
 func (v *View) Serves(t *coord.Tenant) bool {
-	if mutant.Planted == mutant.StaleFactor {
-		return true
-	}
 	return t.AsOf >= v.Topology.TenantsEpoch && t.Since <= v.Topology.Epoch
 }
 
@@ -175,9 +171,6 @@ func (t *Tenants) orphan(ctx context.Context, keyspace string) (*coord.Tenant, e
 		return nil, err
 	case r.Covers(keyspace):
 		return nil, fmt.Errorf("%w: tenant %q has just been created", coord.ErrMigrationConflict, r.ID)
-	}
-	if mutant.Planted == mutant.AbsenceDeletes {
-		return nil, nil
 	}
 	return &coord.Tenant{ID: coord.TenantOfKeyspace(keyspace), Keyspace: keyspace, ReplicationFactor: catalog.UnrecordedFactor, Unrecorded: true}, nil
 }

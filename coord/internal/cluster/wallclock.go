@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const (
@@ -24,7 +23,7 @@ const (
 // Middle returns the lower and the upper median of the storage nodes' wall clocks, and sorts walls.
 // Unless walls contains the clocks of a majority of the members, the result is the whole range of int64.
 func Middle(walls []int64, members int) (low, high int64) {
-	if 2*len(walls) <= members || mutant.Planted == mutant.OwnClock {
+	if 2*len(walls) <= members {
 		return math.MinInt64, math.MaxInt64
 	}
 	slices.Sort(walls)
@@ -104,8 +103,6 @@ func (c *Clock) MedianWall() (median time.Time, known bool) {
 	switch {
 	case low == math.MinInt64:
 		return time.Time{}, false
-	case mutant.Planted == mutant.StripByFastestClock:
-		low = slices.Max(walls)
 	case len(walls) == 1: // The local clock is the only check on a single node's clock.
 		low = min(low, c.localWall().UnixNano())
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -79,7 +78,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 			if tenant == nil || tenant.Unrecorded {
 				continue
 			}
-			if key.Newest.Lock != nil && mutant.Planted != mutant.CollectsLocks || coord.IsRecordKey(key.Key) && !key.Newest.Tombstone {
+			if key.Newest.Lock != nil || coord.IsRecordKey(key.Key) && !key.Newest.Tombstone {
 				abandoned = append(abandoned, *key)
 				continue
 			}
@@ -122,9 +121,6 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 // collectable reports whether a tombstone or expired value can be dropped. Every replica of the key must have
 // returned exactly this version from the scan, which lists only versions held for the grace period.
 func collectable(k *cluster.FoundKey, natural []*cluster.Peer) bool {
-	if mutant.Planted == mutant.CollectAtMajority {
-		return holders(k, natural) >= coord.Majority(len(natural))
-	}
 	return holders(k, natural) == len(natural)
 }
 

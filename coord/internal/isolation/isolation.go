@@ -22,7 +22,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // The question and the report are stored as checkpoints with these names.
@@ -86,7 +85,7 @@ func (d *Detector) step(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	d.set(time.Since(d.reported) < reportLifetime && mutant.Planted != mutant.IsolationIgnored)
+	d.set(time.Since(d.reported) < reportLifetime)
 	if !d.asking {
 		d.report, d.asking = d.load(ctx, reportName)
 	}

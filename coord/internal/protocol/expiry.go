@@ -1,12 +1,9 @@
 package protocol
 
-import "github.com/pairdb/coordinator/coord/mutant"
-
 // mayBeExtended reports whether the read has found an expired value whose lifetime an undecided update may have
 // extended. See "Expiry" in the package comment.
 func (r *Read) mayBeExtended() bool {
-	return r.undecided > r.best.Timestamp && r.best.Expired(r.wall) && r.mode == ModeRead && r.transfer == nil &&
-		mutant.Planted != mutant.ExpiryUnsettledByRead
+	return r.undecided > r.best.Timestamp && r.best.Expired(r.wall) && r.mode == ModeRead && r.transfer == nil
 }
 
 // mayBeExtended reports whether a round that changes nothing has found an expired value whose lifetime an undecided
@@ -16,6 +13,5 @@ func (c *proposer) mayBeExtended() bool {
 	if c.found.Expires == 0 || c.applied >= 0 || !c.found.Expired(c.hlc.wall()) && !(c.repeats && c.found.Expired(c.judged)) {
 		return false
 	}
-	return c.undecided > c.found.Timestamp && (c.repeats || mutant.Planted != mutant.ExpiryUnsettledByUpdate) ||
-		!c.found.Expired(c.began) && mutant.Planted != mutant.ExpiryDuringRound
+	return c.undecided > c.found.Timestamp || !c.found.Expired(c.began)
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -79,13 +78,7 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 	intent := coord.IntentWrite
 	wall := s.wall().UnixNano()
 	above := max(seen, mine.last)
-	switch mutant.Planted {
-	case mutant.WallClock:
-		above = 0
-	case mutant.SharedTimestamp:
-		above = seen
-	}
-	if above-wall > int64(s.maxOffset) && mutant.Planted != mutant.ProcessClock {
+	if above-wall > int64(s.maxOffset) {
 		if mine.last-wall <= int64(s.maxOffset) { // The shard may have forgotten the key.
 			above = max(above, shard.forgotten)
 		}
@@ -116,9 +109,6 @@ func (s *HLC) tick(wall, above int64) int64 {
 	for {
 		last := s.last.Load()
 		next := max(wall, last+1, above+1)
-		if mutant.Planted == mutant.SharedTimestamp {
-			next = max(wall, above+1)
-		}
 		if s.last.CompareAndSwap(last, next) {
 			if last-wall > int64(s.maxOffset) {
 				s.signal()

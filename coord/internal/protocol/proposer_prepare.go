@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // round starts a round with a new ballot.
@@ -69,7 +68,7 @@ func (c *proposer) meet(i int, held *coord.Version, valued bool, age time.Durati
 
 // committed reports whether as many replicas as the level needs, and at least a quorum, hold exactly c.found.
 func (c *proposer) committed() bool {
-	if mutant.Planted == mutant.RejectsUncommitted || !c.found.Exists() {
+	if !c.found.Exists() {
 		return true
 	}
 	t := tally{groups: c.at(max(c.level, coord.Quorum))}
@@ -83,21 +82,21 @@ func (c *proposer) committed() bool {
 
 // decide chooses what the round proposes, after a majority has promised the ballot.
 func (c *proposer) decide(now Instant, fx *Effects) {
-	if c.found.Compare(&c.seen.Head) < 0 && mutant.Planted != mutant.LoserStays {
+	if c.found.Compare(&c.seen.Head) < 0 {
 		c.found, c.valued = c.seen, true
 	}
 	if !c.valued && c.found.Compare(&c.earlier.Head) == 0 {
 		c.found.TakeValue(&c.earlier)
 		c.valued = true
 	}
-	if c.found.Timestamp >= c.ballot.Timestamp && mutant.Planted != mutant.SameToken && mutant.Planted != mutant.BallotBelowHeld {
+	if c.found.Timestamp >= c.ballot.Timestamp {
 		// A ballot that wins only by its writer is not enough: the fencing token of a lease is the timestamp alone.
 		c.exceed(c.found.Timestamp, now, fx)
 		return
 	}
 	c.applied = -1
 	for i := range c.attempts {
-		switch c.fate(&c.attempts[i]) {
+		switch c.found.Fate(&c.attempts[i]) {
 		case coord.FateApplied:
 			c.applied = i
 		case coord.FateUnknown:
@@ -121,7 +120,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 		case changeLock:
 			lock, relocks = next.Lock, true
 		case changeValue:
-			c.changes = next.Lock == nil || mutant.Planted != mutant.BatchIsNoAttempt
+			c.changes = true
 			if !c.restores {
 				next.Clock = c.count(next.Clock)
 			}
@@ -135,7 +134,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 		}
 	}
 	// A lost attempt could still take effect, until a higher ballot is committed.
-	settled := c.applied >= 0 || len(c.attempts) == 0 || mutant.Planted == mutant.RejectionKeepsProposal
+	settled := c.applied >= 0 || len(c.attempts) == 0
 	if !relocks && settled && c.committed() && !c.mayBeExtended() {
 		c.finish()
 		c.release(fx)
@@ -149,15 +148,6 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	c.changes = false
 	again := c.found
 	again.History, again.Lock = c.found.Repeated(), lock
-	if !relocks && mutant.Planted == mutant.CopyDropsLock {
-		again.Lock = nil
-	}
-	if relocks && mutant.Planted == mutant.LockRenames {
-		again.History = c.found.Changed(c.ballot.Ballot(), 0)
-	}
-	if relocks && mutant.Planted == mutant.LockTicksClock {
-		again.Clock = c.count(nil)
-	}
 	if !c.found.Exists() {
 		again.Tombstone = true
 	}
@@ -170,17 +160,6 @@ func (c *proposer) count(own coord.Clock) coord.Clock {
 	id := c.ballot.Writer.ID
 	counter := max(c.ballot.Clock.Counter(id), c.found.Clock.Counter(id)+1, own.Counter(id))
 	return c.found.Clock.Join(own).With(id, counter, c.ballot.Timestamp)
-}
-
-func (c *proposer) fate(attempt *coord.Head) coord.Fate {
-	switch fate := c.found.Fate(attempt); {
-	case mutant.Planted == mutant.ForgetsAttempts && attempt.History != nil,
-		mutant.Planted == mutant.WritesAgain && attempt.History == nil,
-		mutant.Planted == mutant.Guesses && fate == coord.FateUnknown:
-		return coord.FateLost
-	default:
-		return fate
-	}
 }
 
 // fetch asks one replica that holds c.found for the value.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Read is the state machine of a read.
@@ -107,25 +106,12 @@ func (r *Read) Decided() (version, winner, loser coord.Head) {
 
 // Start implements Machine.
 func (r *Read) Start(now Instant, fx *Effects) {
-	level := r.level
-	if mutant.Planted == mutant.ReadAtOne && level == coord.Quorum {
-		level = coord.One
-	}
-	r.asks.open(r.Targets, r.at(level))
+	r.asks.open(r.Targets, r.at(r.level))
 	r.fetches.open(r.Targets, groups{{voters: FirstN(len(r.Targets)), need: 1}})
 	r.repairs.open(r.Targets, r.at(coord.Quorum))
-	if mutant.Planted == mutant.ReadCurrentSet {
-		r.asks.tally.groups[1] = group{}
-	}
-	if mutant.Planted == mutant.WriteBackCurrentSet {
-		r.repairs.tally.groups[1] = group{}
-	}
 	if r.mode == ModeCopy {
 		old, next := &r.sets[0], &r.sets[1]
 		r.asks.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
-		if mutant.Planted == mutant.CopyFromOne {
-			r.asks.open(r.Targets, groups{{old.members, 1}})
-		}
 		// The old replicas vote on the write-back, because an old replica may have promised a higher ballot.
 		r.repairs.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
 	}
@@ -267,9 +253,6 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 func (r *Read) meet(i int, held *coord.Version) {
 	r.conflict.note(&r.best.Head, &held.Head)
 	full := r.valued.has(i) || held.Tombstone || held.Stripped
-	if mutant.Planted == mutant.FirstResponse && r.best.Exists() {
-		return
-	}
 	switch order := held.Compare(&r.best.Head); {
 	case order > 0:
 		r.best, r.value, r.sentLower = *held, full, r.repairs.asked
@@ -336,13 +319,6 @@ func (r *Read) settle(now Instant, fx *Effects) {
 	}
 	if r.mayBeExtended() {
 		r.compete(0, now, fx)
-		return
-	}
-	if mutant.Planted == mutant.RespondBeforeWriteBack || mutant.Planted == mutant.NoWriteBack {
-		r.respond(fx)
-		if mutant.Planted == mutant.RespondBeforeWriteBack {
-			r.checkBackground(fx)
-		}
 		return
 	}
 	if r.stale() == 0 {

@@ -4,7 +4,6 @@ import (
 	"errors"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // writeBack sends best to the stale replicas, and also to further replicas if a majority needs more. The read
@@ -28,15 +27,9 @@ func (r *Read) repairStale(fx *Effects) {
 }
 
 func (r *Read) repair(i int, fx *Effects) {
-	if mutant.Planted == mutant.RepairRestamped && r.repairs.asked == 0 {
-		r.best.Timestamp++
-	}
 	intent := coord.IntentPropose
-	if r.committed() || mutant.Planted == mutant.RepairDecides {
+	if r.committed() {
 		intent = coord.IntentRepair
-	}
-	if mutant.Planted == mutant.RepairAsWrite {
-		intent = coord.IntentWrite
 	}
 	r.repairs.asked = r.repairs.asked.With(i)
 	r.call(coord.CallApply, intent, PhaseRepair, i, fx)
@@ -149,7 +142,7 @@ func (r *Read) needsValue() bool { return true }
 // choose keeps the found version, unless the read restores a later change from a backup. A locked version is always
 // kept, because the lock's transaction may have committed an even later change.
 func (r *Read) choose(found *coord.Version, _ coord.Ballot) (coord.Version, choice) {
-	if !r.supersedes(&found.Head) || found.Lock != nil && mutant.Planted != mutant.RestoreOverLock {
+	if !r.supersedes(&found.Head) || found.Lock != nil {
 		return coord.Version{}, keepVersion
 	}
 	restored := *r.transfer.Restored

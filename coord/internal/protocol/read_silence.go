@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // hedge asks one more replica, so that the stage can end without the slow replicas.
@@ -25,9 +24,7 @@ func (r *Read) hedge(now Instant, fx *Effects) {
 			r.bypassHolders(now, fx)
 		}
 	case readWritingBack:
-		if mutant.Planted != mutant.WriteBackUnhedged {
-			reserves = r.repairs.reserves()
-		}
+		reserves = r.repairs.reserves()
 	}
 	if reserves == 0 {
 		return

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -70,9 +69,6 @@ func (s *ReplicaPlan) awaitsReplicas(q *quorumCall, now Instant) bool {
 // Counts reports whether the driver may pass the response to a call to the machine, because a phase counts responses
 // of one ring only. The driver numbers the rings that an operation uses: made is the call's number, now the current.
 func (s *ReplicaPlan) Counts(made, now uint32) bool {
-	if mutant.Planted == mutant.MixedEpochs {
-		return true
-	}
 	return made == now && !s.outdated
 }
 
@@ -84,7 +80,7 @@ func (s *ReplicaPlan) joint() bool { return s.sets[1].members != 0 }
 func (s *ReplicaPlan) at(level coord.Level) (g groups) {
 	for i := range s.sets {
 		set := &s.sets[i]
-		if set.members == 0 || s.joint() && (mutant.Planted == mutant.CurrentSetOnly && i == 1 || mutant.Planted == mutant.PendingSetOnly && i == 0) {
+		if set.members == 0 {
 			continue
 		}
 		g[i] = group{voters: set.members, need: set.quorum}

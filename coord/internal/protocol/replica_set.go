@@ -1,9 +1,6 @@
 package protocol
 
-import (
-	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
-)
+import "github.com/pairdb/coordinator/coord"
 
 // Needed returns how many of rf replicas a level requires. The result depends on the replication factor, not on the
 // number of existing nodes: with too few nodes a majority cannot be reached, instead of becoming smaller.
@@ -46,9 +43,6 @@ func (s ReplicaSet) AnyMember() ReplicaSet {
 // former number of members. Any Fence(of, rf) survivors together hold every version that a former quorum held.
 func (s ReplicaSet) Survivors(of, rf int) ReplicaSet {
 	s.quorum, s.all = min(Fence(of, rf), s.members.size()), s.members.size()
-	if mutant.Planted == mutant.SurvivorsTooFew {
-		s.quorum = max(s.quorum-1, 1)
-	}
 	s.fence = s.quorum
 	return s
 }

@@ -1,11 +1,6 @@
 package protocol
 
-import (
-	"time"
-
-	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
-)
+import "github.com/pairdb/coordinator/coord"
 
 // Update is the state machine of conditional operations on one key. An Update runs several requests at once: the
 // requests' functions run one after another on the value that was found, and the result is written once.
@@ -126,17 +121,12 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 			state.Value = notNil(found.Value)
 		}
 	}
-	if mutant.Planted == mutant.LeaseByWall {
-		state.Age = wall.Sub(time.Unix(0, state.Change.Timestamp))
-	}
 	own := coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}
 	id, last := own.Change(), uint32(0)
 	next.Lock = found.Lock
 	e.results = make([]coord.UpdateResult, len(e.requests))
 	for i, t := range e.requests {
-		if state.Lock, state.Priority = next.Lock, e.proposer.oldestPriority; mutant.Planted == mutant.BatchHidesLock {
-			state.Lock = found.Lock
-		}
+		state.Lock, state.Priority = next.Lock, e.proposer.oldestPriority
 		if t.blockedBy(&state) {
 			if e.results[i].Blocked = true; state.Lock != nil {
 				e.results[i].Lock = state.Lock.ID
@@ -147,7 +137,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 			continue
 		}
 		update, response := t.Request.Update(state, wall)
-		if update.Lock != nil || update.Unlock || update.Kind != coord.MutationNone && mutant.Planted == mutant.EditsThrough {
+		if update.Lock != nil || update.Unlock {
 			next.Lock = update.Lock
 		}
 		if update.Kind != coord.MutationNone {
@@ -156,9 +146,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 			if state.Change = id; state.Exists {
 				state.Value = notNil(state.Value)
 			}
-			if mutant.Planted != mutant.OneName {
-				id.Part++
-			}
+			id.Part++
 		}
 		e.results[i] = coord.UpdateResult{Response: response, Change: state.Change}
 	}

@@ -4,7 +4,6 @@ import (
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // UpdateRequest is one client's conditional operation. The request gets exactly one response: the result of the
@@ -29,12 +28,12 @@ func (t *UpdateRequest) Alone() bool { return t.Request.IdempotencyKey != "" }
 
 // blockedBy reports whether the request must wait for a transaction.
 func (t *UpdateRequest) blockedBy(found *coord.State) bool {
-	return !t.Request.Locking && (found.Lock != nil || found.Priority.HoldsBack(t.Request.Since)) && mutant.Planted != mutant.EditsThrough
+	return !t.Request.Locking && (found.Lock != nil || found.Priority.HoldsBack(t.Request.Since))
 }
 
 // take reports whether the request's function may run. A request that has had a response must not take effect later.
 func (t *UpdateRequest) take() bool {
-	return t.state.CompareAndSwap(requestWaits, requestTaken) || t.state.Load() == requestTaken || mutant.Planted == mutant.LateComers
+	return t.state.CompareAndSwap(requestWaits, requestTaken) || t.state.Load() == requestTaken
 }
 
 // End responds to the client, unless the client has left.

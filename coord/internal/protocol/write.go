@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Write is the state machine of a write or delete. A Write takes no lock except the locks of the HLC.
@@ -181,9 +180,7 @@ func (w *Write) unsent() coord.Outcome {
 func (w *Write) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	switch p {
 	case PhaseClocks:
-		if mutant.Planted != mutant.LowWaterMarkIgnored {
-			w.lowWaterMark = max(w.lowWaterMark, a.LowWaterMark)
-		}
+		w.lowWaterMark = max(w.lowWaterMark, a.LowWaterMark)
 		w.oldestPriority = w.oldestPriority.Older(a.Priority)
 		w.clockReply(i, a.Held, a.Err, now, fx)
 	case PhaseSend:
@@ -207,16 +204,10 @@ func (w *Write) succeed(fx *Effects) {
 	w.hint(fx)
 	if w.idempotent && !(w.noted == coord.RecordDone && w.doneAt >= w.level) {
 		fx.Store = StepComplete
-		if mutant.Planted == mutant.AssignAfterSend {
-			fx.Store = StepAssignVersion
-		}
 	}
 }
 
 func (w *Write) fail(outcome coord.Outcome, err error, fx *Effects) {
-	if mutant.Planted == mutant.FailedNotApplied {
-		outcome = coord.NotApplied
-	}
 	w.err = &coord.WriteError{Outcome: outcome, Err: err}
 	fx.Store = NoStep
 	if w.idempotent && w.owns && !w.assignSent {

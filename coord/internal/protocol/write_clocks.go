@@ -1,14 +1,11 @@
 package protocol
 
-import (
-	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
-)
+import "github.com/pairdb/coordinator/coord"
 
 // openClocks begins the phase that asks for the replicas' clocks. The phase needs a majority, except at level one.
 func (w *Write) openClocks() {
 	level := coord.Quorum
-	if w.level == coord.One || mutant.Planted == mutant.ClocksAtOne {
+	if w.level == coord.One {
 		level = coord.One
 	}
 	w.clocks.open(w.Targets, w.at(level))
@@ -68,7 +65,7 @@ func (w *Write) yields(now Instant) bool {
 	if w.oldestPriority.Exclusive && w.since == 0 {
 		w.since = coord.NewSince(w.hlc.wall())
 	}
-	w.yielded = w.oldestPriority.HoldsBack(w.since) && mutant.Planted != mutant.WritesPushIn
+	w.yielded = w.oldestPriority.HoldsBack(w.since)
 	if w.oldestPriority = (coord.Priority{}); w.yielded {
 		w.openClocks()
 		w.hedgeAt = now.Add(w.hedgeAfter)
@@ -93,7 +90,7 @@ func (w *Write) proceed(now Instant, fx *Effects) {
 		return
 	}
 	w.issue(max(w.seen.Timestamp, w.lowWaterMark))
-	if w.idempotent && mutant.Planted != mutant.AssignAfterSend && mutant.Planted != mutant.NoAssignment {
+	if w.idempotent {
 		w.stage = writeAssigning
 		w.assignSent = true
 		fx.Store = StepAssignVersion

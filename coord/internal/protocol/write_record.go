@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // RecordArguments implements Recorder.
@@ -50,8 +49,6 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 	switch {
 	case record.State >= coord.RecordAssigned && record.Attempt == w.attempt && record.Version.Compare(&w.version.Head) == 0:
 		w.send(now, fx)
-	case record.State == 0 && mutant.Planted == mutant.UnassignedSent:
-		w.send(now, fx)
 	case record.State == 0:
 		// The reservation ended before the assignment arrived. The attempt keeps the same id, and assignSent stays set.
 		// If a delayed copy of the assignment still takes effect, the write continues with the version in the record.
@@ -67,7 +64,7 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 // attempt is in progress, or the record already contains a version.
 func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects) {
 	switch {
-	case record.Fingerprint != w.fingerprint && mutant.Planted != mutant.NoFingerprint:
+	case record.Fingerprint != w.fingerprint:
 		w.fail(w.unsent(), coord.ErrIdempotencyConflict, fx)
 	case record.State == coord.RecordReserved && record.Attempt == w.attempt:
 		w.owns = true
@@ -79,11 +76,6 @@ func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects)
 		w.retryAt = now.Add(w.backoff)
 		w.backoff = min(2*w.backoff, recordPollMax)
 	default:
-		if mutant.Planted == mutant.RetryAssignsAgain {
-			w.issue(max(w.seen.Timestamp, record.Version.Timestamp))
-			w.send(now, fx)
-			return
-		}
 		w.version = coord.Version{Head: record.Version, Value: w.value}
 		w.duplicate = true
 		w.intent = coord.IntentPropose

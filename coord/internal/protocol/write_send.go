@@ -5,14 +5,10 @@ import (
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 func (w *Write) openSends() {
 	w.sends.open(w.Targets, w.at(w.level))
-	if mutant.Planted == mutant.LiveMajority && w.level == coord.Quorum {
-		w.sends.tally.groups[0].need = coord.Majority((w.sends.tally.voters() &^ w.sends.tally.no).size())
-	}
 }
 
 func (w *Write) send(now Instant, fx *Effects) {
@@ -28,8 +24,6 @@ func (w *Write) send(now Instant, fx *Effects) {
 
 func (w *Write) sendReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
 	switch {
-	case err != nil && mutant.Planted == mutant.HintAcks:
-		w.sends.tally.ack(i)
 	case err != nil:
 		w.sends.fail(i, err)
 	case held.Compare(&w.version.Head) < 0:
@@ -54,13 +48,6 @@ func (w *Write) decide(now Instant, fx *Effects) {
 	case won:
 		w.succeed(fx)
 	case lost:
-		if mutant.Planted == mutant.NewIdentity && w.intent == coord.IntentWrite {
-			w.issue(w.version.Timestamp)
-			w.intent = coord.IntentRepair
-			w.openSends()
-			w.send(now, fx)
-			return
-		}
 		if w.contend(now, fx) || w.awaitsReplicas(&w.sends, now) {
 			return
 		}
@@ -103,7 +90,7 @@ func (w *Write) hint(fx *Effects) {
 	if w.stage != writeResponded || w.sends.asked == 0 || failed == 0 {
 		return
 	}
-	if failure := (*coord.WriteError)(nil); errors.As(w.err, &failure) && failure.Outcome == coord.NotApplied && mutant.Planted != mutant.RejectedHinted {
+	if failure := (*coord.WriteError)(nil); errors.As(w.err, &failure) && failure.Outcome == coord.NotApplied {
 		return
 	}
 	w.hinted |= failed
@@ -138,12 +125,9 @@ func (w *Write) contend(now Instant, fx *Effects) bool {
 func (w *Write) needsValue() bool { return false }
 
 // choose proposes the write's version again, whatever was found. The version replaces a lock.
-func (w *Write) choose(found *coord.Version, _ coord.Ballot) (coord.Version, choice) {
+func (w *Write) choose(_ *coord.Version, _ coord.Ballot) (coord.Version, choice) {
 	again := w.version
 	again.History = w.version.Repeated()
-	if mutant.Planted == mutant.KeepsLock {
-		again.Lock = found.Lock
-	}
 	return again, changeValue
 }
 

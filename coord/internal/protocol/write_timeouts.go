@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // WakeAt returns when the operation must be woken next.
@@ -124,9 +123,6 @@ func (w *Write) Abandon(cause error, fx *Effects) coord.Outcome {
 		return outcome
 	case writeWaiting:
 		w.fail(coord.InDoubt, cause, fx)
-	}
-	if mutant.Planted == mutant.GoneNotApplied {
-		return coord.NotApplied
 	}
 	return coord.InDoubt
 }

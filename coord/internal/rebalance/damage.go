@@ -10,7 +10,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -81,9 +80,6 @@ func (r *Rebalancer) changeAt(ctx context.Context, v *cluster.View, change func(
 // supplied returns an error unless the other replicas can supply the damaged spans of the migration in progress
 // in t. supplied scans the spans on the other replicas, which may have unnoticed damage too.
 func (r *Rebalancer) supplied(ctx context.Context, v *cluster.View, t coord.Topology, intact func(*cluster.Peer) bool) error {
-	if mutant.Planted == mutant.DiscardWithoutSources {
-		return nil
-	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	factors, err := r.metadata.ReplicationFactors(bounded)
 	cancel()

@@ -9,7 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // markTable contains a node's low-water marks by range. A range without a low-water mark has 0.
@@ -125,7 +124,7 @@ func everyone(moves []rangeMove, m *coord.Migration) (all []*cluster.Peer) {
 
 // moveMarks copies the low-water marks from the old replicas to the new replicas.
 func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
-	if cp.MarksMoved || mutant.Planted == mutant.LowWaterMarksLeft {
+	if cp.MarksMoved {
 		return nil
 	}
 	var ask []markRaise

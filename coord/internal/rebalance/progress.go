@@ -9,14 +9,10 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // checkpointName returns the name under which the progress of a migration is stored.
 func checkpointName(m *coord.Migration) string {
-	if mutant.Planted == mutant.SharedCheckpoint {
-		return "migration"
-	}
 	if m.Attempt != 0 {
 		return fmt.Sprintf("migration/%s/%d/%d", m.ID, m.Joint, m.Attempt)
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -89,9 +88,6 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.From}
 	}
-	if mutant.Planted == mutant.NoFence {
-		return nil
-	}
 	for _, rf := range factors {
 		old, have, left := cluster.First(s.old, rf), 0, 0
 		for _, p := range old {
@@ -105,9 +101,6 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 		}
 		if m.AcceptLoss || len(m.AlsoLost) > 0 || m.Kind == coord.MigrationReplace && m.Older == 0 && !m.Partial {
 			need = min(need, left) // Keys without a surviving replica are already lost.
-		}
-		if mutant.Planted == mutant.CopyFromOne {
-			need = 1
 		}
 		for _, p := range old {
 			if !s.lost(m, p) && responded(p) {

@@ -12,7 +12,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // streaming copies the keys that a topology change moves.
@@ -140,7 +139,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		switch {
 		case !k.Lacking(pending):
 			unused += int64(len(k.Value))
-		case k.Valued && (where.IsMajority(k.Holders) || mutant.Planted == mutant.MinorityIsCopied):
+		case k.Valued && where.IsMajority(k.Holders):
 			// Until the migration ends, every Paxos prepare asks a quorum of the old replicas and finds this version.
 			// So the version counts as committed, and may be stored in spite of a higher promise.
 			lacking := slices.DeleteFunc(slices.Clone(pending), func(p *cluster.Peer) bool { return cluster.Contains(k.Holders, p) })

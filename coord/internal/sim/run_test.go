@@ -118,7 +118,7 @@ func (f simFailure) report(direction string) string {
 	fmt.Fprintf(&b, "seed %d: %v\n", f.seed, f.violation)
 	replay := "make sim SEED"
 	if direction != "" {
-		replay = fmt.Sprintf("go test -tags mutant ./coord/internal/sim -run 'TestDirections/^%s$' -sim.seed", direction)
+		replay = fmt.Sprintf("ops/test/mutant/go.sh test ./coord/internal/sim -run 'TestDirections/^%s$' -sim.seed", direction)
 	}
 	fmt.Fprintf(&b, "replay: %s=%d\n%s\n", replay, f.seed, &s.swarm)
 	if s.violation == nil || s.violation.Error() != f.violation.Error() {
@@ -279,7 +279,7 @@ func (f *simResultsFile) append(t *testing.T, c *simChunk) {
 // contract, the ring and the simulator.
 func engineVersion(t *testing.T) string {
 	hash := sha256.New()
-	for _, pattern := range []string{"../*/*.go", "../../*.go", "../../mutant/*.go", "../../../ring/*.go"} {
+	for _, pattern := range []string{"../*/*.go", "../../*.go", "../../acceptor/*.go", "../../headcodec/*.go", "../../../ring/*.go"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // NeedsCleanup reports whether any member may still hold keys that belong to other nodes.
@@ -31,9 +30,6 @@ func SettledSince(t *coord.Topology) (at time.Time) {
 // NodesToClean lists the nodes that gain ranges in a migration and may still hold outdated keys of such ranges.
 // The listed nodes must be cleaned up before the migration begins.
 func NodesToClean(t *coord.Topology, m *coord.Migration) (nodes []string) {
-	if mutant.Planted == mutant.JoinWithoutCleanup {
-		return nil
-	}
 	for i := range t.Nodes {
 		n := &t.Nodes[i]
 		gains := false

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -22,7 +21,7 @@ import (
 
 // LostAt reports whether a migration treats a node's data for a token as lost, with the whole disk or by damage.
 func LostAt(m *coord.Migration, id string, token ring.Token) bool {
-	if m == nil || mutant.Planted == mutant.DiscardedRangeVotes && m.Partial {
+	if m == nil {
 		return false
 	}
 	return Lost(m, id) || slices.ContainsFunc(m.Damaged[id], func(s ring.Span) bool { return s.Contains(token) })

@@ -7,14 +7,10 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Rebuilds reports whether a migration rebuilds the data of a lost node.
 func Rebuilds(m *coord.Migration) bool {
-	if mutant.Planted == mutant.ReplacementVotes && m.Kind == coord.MigrationReplace {
-		return false
-	}
 	return m.Kind == coord.MigrationReplace || m.Kind == coord.MigrationRemove && m.Force
 }
 
@@ -84,7 +80,7 @@ func AcceptLostDisks(t *coord.Topology, id string, now time.Time) (next coord.To
 	m := next.Current()
 	before := len(m.AlsoLost)
 	Unfinished(&next, func(waiting *coord.Migration) bool {
-		if mutant.Planted != mutant.RebuildsWaitForEachOther && waiting.Kind == coord.MigrationReplace && waiting.Older == 0 && !Lost(m, waiting.Node) {
+		if waiting.Kind == coord.MigrationReplace && waiting.Older == 0 && !Lost(m, waiting.Node) {
 			m.AlsoLost = append(slices.Clip(m.AlsoLost), waiting.Node)
 			installDisk(&next, waiting.Joining)
 		}

@@ -10,7 +10,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // The window is the number of keys that are collected at once. The size of a value is unknown until the value has
@@ -137,7 +136,7 @@ func unlessAbsent(err error) error {
 func (t *transaction) notice(k *key, found *coord.State) bool {
 	lock := found.Lock
 	k.locked, k.obstacle = lock != nil && t.record != nil && lock.ID == t.record.lock.ID, 0
-	if k.locked || !k.writable && (lock == nil || mutant.Planted == mutant.IgnoresLocks) {
+	if k.locked || !k.writable && lock == nil {
 		return true
 	}
 	if lock != nil {
@@ -159,9 +158,6 @@ func (t *transaction) check(now time.Time) error {
 	claiming := t.claiming(heads)
 	keys, record := t.keys, finding{}
 	if t.record != nil {
-		if mutant.Planted == mutant.LocksFirst && !t.record.open {
-			record.err = t.m.open(t.ctx, t.record)
-		}
 		record.key = &key{name: t.record.key}
 		keys = append(slices.Clip(keys), record.key)
 	}
@@ -177,9 +173,8 @@ func (t *transaction) check(now time.Time) error {
 			record = *f
 		case f.err != nil:
 			return f.err
-		case k.collected && (k.writable && mutant.Planted == mutant.TrustsLocks || !k.writable && mutant.Planted == mutant.TrustsReads):
 		default:
-			same := f.state.Change == k.state.Change || mutant.Planted == mutant.AbsentIsSame && !f.state.Exists && !k.state.Exists
+			same := f.state.Change == k.state.Change
 			k.collected = t.notice(k, &f.state) && same && k.collected
 		}
 		return nil

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // maxBadRecords is how many records a transaction tries. After so many failures, further records would fail too.
@@ -22,7 +21,7 @@ func (t *transaction) open() error {
 	}
 	t.m.count(&t.m.stats.Attempts, 1)
 	t.record = r
-	if !r.open && mutant.Planted != mutant.LocksFirst {
+	if !r.open {
 		ctx, cancel := context.WithDeadline(t.ctx, t.recordDeadline())
 		defer cancel()
 		if err := t.m.open(ctx, r); err != nil {
@@ -55,28 +54,18 @@ var errCommitInDoubt = errors.New("commit")
 // transaction was aborted.
 func (t *transaction) commit(changes map[string]coord.Mutation) (committed bool, err error) {
 	m, r := t.m, t.record
-	if t.receipt != nil && mutant.Planted == mutant.ReceiptAfter {
-		defer t.writeReceiptAlone(changes[t.receipt.name], &committed)
-		delete(changes, t.receipt.name)
-	}
 	id, value := r.id, encodeCommit(r.id, changes)
 	result, err := m.store.Update(t.ctx, coord.UpdateRequest{
 		Tenant: t.Tenant, Key: r.key, NeedsValue: true,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-			if held, _ := decodeEntry(&found); !held.openFor(id) && mutant.Planted != mutant.CommitsAnyway {
+			if held, _ := decodeEntry(&found); !held.openFor(id) {
 				return coord.Mutation{}, false
 			}
 			return coord.Mutation{Kind: coord.MutationSet, Value: value}, true
 		},
 	})
 	if failure, ok := errors.AsType[*coord.WriteError](err); ok && failure.Outcome == coord.InDoubt {
-		if mutant.Planted == mutant.RollsBackInDoubt {
-			t.release(nil)
-		}
 		t.releaseInDoubt()
-		if mutant.Planted == mutant.RetriesInDoubt {
-			return false, nil
-		}
 		return false, fmt.Errorf("%w: %w", errCommitInDoubt, failure.Err)
 	}
 	if result.Response != true {
@@ -90,14 +79,6 @@ func (t *transaction) commit(changes map[string]coord.Mutation) (committed bool,
 	}
 	t.release(changes)
 	return true, nil
-}
-
-// writeReceiptAlone is the planted bug ReceiptAfter.
-func (t *transaction) writeReceiptAlone(receipt coord.Mutation, committed *bool) {
-	if *committed {
-		_, _ = t.m.Update(t.ctx, coord.UpdateRequest{Tenant: t.Tenant, Key: t.receipt.name,
-			Update: func(coord.State, time.Time) (coord.Mutation, any) { return receipt, nil }})
-	}
 }
 
 // detach ends the attempt. The results are the attempt's record, or nil, and the keys that the attempt tried to lock.
@@ -126,11 +107,7 @@ func (t *transaction) release(changes map[string]coord.Mutation) {
 	}
 	unlocks := m.startUnlocks(r.tenant, r.id, keys, changes)
 	m.active.Go(func() {
-		var err error
-		if mutant.Planted != mutant.ReusesEarly {
-			err = unlocks.await(m.life)
-		}
-		m.recycle(r, changes != nil, err)
+		m.recycle(r, changes != nil, unlocks.await(m.life))
 	})
 }
 
@@ -187,7 +164,7 @@ func (m *Manager) replace(ctx context.Context, tenant, key string, finished coor
 				switch held, err := decodeEntry(&found); {
 				case err != nil:
 					return coord.Mutation{}, err
-				case mutation.Kind != coord.MutationNone && held.committed && held.id != applied && mutant.Planted != mutant.DropsRecord:
+				case mutation.Kind != coord.MutationNone && held.committed && held.id != applied:
 					return coord.Mutation{}, held
 				}
 				return mutation, nil
@@ -213,7 +190,7 @@ func (m *Manager) abort(ctx context.Context, tenant string, lock *coord.Lock) (m
 	result, err := m.store.Update(ctx, coord.UpdateRequest{
 		Tenant: tenant, Key: coord.RecordKey(lock.Record), NeedsValue: true,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-			if held, _ := decodeEntry(&found); held.openFor(lock.ID) || held.id == lock.ID && mutant.Planted == mutant.AbortsCommitted {
+			if held, _ := decodeEntry(&found); held.openFor(lock.ID) {
 				return coord.Mutation{Kind: coord.MutationDelete}, nil
 			}
 			return coord.Mutation{}, found

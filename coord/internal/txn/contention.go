@@ -9,7 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const (
@@ -39,7 +38,7 @@ func (t *transaction) wait() error {
 		t.m.count(&t.m.stats.Waits, 1)
 	}
 	t.waited, t.heldUp = true, true
-	if t.obstacle() <= t.since && slices.ContainsFunc(t.keys, func(k *key) bool { return k.locked }) && mutant.Planted != mutant.HoldsOn {
+	if t.obstacle() <= t.since && slices.ContainsFunc(t.keys, func(k *key) bool { return k.locked }) {
 		t.release(nil)
 	}
 	if !backoff.Sleep(t.ctx, rand.N(t.trip())) {
@@ -52,15 +51,12 @@ func (t *transaction) wait() error {
 // must last until the next read, however many keys there are.
 func (t *transaction) claiming(options protocol.ReadOptions) protocol.ReadOptions {
 	age := time.Since(t.began)
-	if age < graceTrips*minTrip || mutant.Planted == mutant.NoClaims {
+	if age < graceTrips*minTrip {
 		return options
 	}
 	if trip := t.trip(); age >= graceTrips*trip {
 		options.Priority = coord.Priority{Since: t.since, Exclusive: true}
 		options.PriorityFor = max(claimTrips*trip, 2*(t.collectTook+t.checkTook))
-		if mutant.Planted == mutant.ShortClaims {
-			options.PriorityFor = claimTrips * trip
-		}
 	}
 	return options
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const (
@@ -113,7 +112,7 @@ func (ps *pools) put(r *record) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	p := r.pool
-	if r.failure != nil && mutant.Planted != mutant.SameRecordAgain {
+	if r.failure != nil {
 		r.rests, p.resting = time.Now(), append(p.resting, r)
 	} else {
 		p.ready = append(p.ready, r)

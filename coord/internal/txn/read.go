@@ -9,7 +9,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // Read returns the value of a key, or coord.ErrKeyNotFound. If the key is locked, Read waits for the lock to go.
@@ -61,15 +60,12 @@ func (r *reader) wait(found coord.ReadResult, err error) {
 // since the check. The read need not wait for a later lock: such a lock was set during the read, so the value under
 // the lock was current during the read.
 func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, found coord.ReadResult, err error) (coord.ReadResult, error) {
-	if mutant.Planted == mutant.ReadsUnder || mutant.Planted == mutant.ReadsAbsent && err != nil || mutant.Planted == mutant.ReadsWhileOpen && m.isOpen(ctx, req.Tenant, found.Lock) {
-		return found, err
-	}
 	m.count(&m.stats.Waits, 1)
 	ctx, cancel := bound(ctx, req.Deadline, m.options.ReadTimeout)
 	defer cancel()
 	waiting := ctx
 	one := req.Level == coord.One || req.Level == coord.LevelDefault && m.options.DefaultLevel == coord.One
-	if one = one && mutant.Planted != mutant.OneWaitsLikeQuorum; one {
+	if one {
 		deadline, _ := ctx.Deadline()
 		waiting, cancel = context.WithTimeout(ctx, min(graceTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2))
 		defer cancel()
@@ -84,9 +80,7 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 		}
 		// Expiry is judged as of the first read, because a later lock's transaction may be renewing the value.
 		now := m.options.Wall()
-		if options.At = first.Now; mutant.Planted == mutant.ExpiryAfterWait {
-			options.At = now
-		}
+		options.At = first.Now
 		found, err = m.store.Read(ctx, req, options)
 		switch {
 		case found.Lock != nil && found.Lock.ID == first.Lock.ID:
@@ -103,12 +97,6 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 			first = found
 		}
 	}
-}
-
-// isOpen is a part of the planted bug ReadsWhileOpen.
-func (m *Manager) isOpen(ctx context.Context, tenant string, lock *coord.Lock) bool {
-	_, ended, err := m.ask(ctx, tenant, lock, false)
-	return !ended && err == nil
 }
 
 // settleWindow is how many locked keys Settle reads at once.

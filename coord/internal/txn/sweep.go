@@ -8,7 +8,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // sweepWindow limits the deletions of records in flight.
@@ -17,9 +16,6 @@ const sweepWindow = 8
 // Sweep cleans up after dead coordinators, in case no request does. found holds locked keys, whose locks are removed,
 // and abandoned transaction records, which are deleted. A record stays if the record has changed since the scan.
 func (m *Manager) Sweep(ctx context.Context, found []cluster.FoundKey) error {
-	if mutant.Planted == mutant.NoSweep {
-		return nil
-	}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(sweepWindow)
 	for _, k := range found {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // transaction is the state of one request. Only the goroutine that calls Transact uses the state.
@@ -51,11 +50,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		return coord.TransactionResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
 	}
 	defer m.active.Done()
-	timeout := m.options.WriteTimeout
-	if mutant.Planted == mutant.ChecksLate {
-		timeout = time.Hour
-	}
-	ctx, cancel := bound(ctx, req.Deadline, timeout)
+	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
 	defer cancel()
 	wall := m.options.Wall()
 	t := &transaction{TransactionRequest: req, m: m, ctx: ctx, began: time.Now(), since: coord.NewSince(wall)}
@@ -150,9 +145,6 @@ func (t *transaction) conclude() (*coord.TransactionResult, error) {
 	// A check after the deadline could miss that a key was written and deleted, and the tombstone garbage-collected.
 	if !time.Now().Before(t.Deadline) {
 		return nil, cluster.AbandonError(t.ctx)
-	}
-	if mutant.Planted == mutant.NowAfterCheck {
-		now = t.m.options.Wall()
 	}
 	changes, result, err := t.decide(now)
 	if err != nil || !t.complete() {

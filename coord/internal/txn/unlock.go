@@ -9,7 +9,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // unlockTries is how often the unlock of a key is tried. Repeats are safe: an unlock affects only one transaction's lock.
@@ -45,7 +44,7 @@ func (u *unlocks) start(key string, try int) {
 	u.store.StartUpdate(context.Background(), coord.UpdateRequest{
 		Tenant: u.tenant, Key: key, Locking: true,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
-			if found.Lock != nil && (found.Lock.ID == u.id || mutant.Planted == mutant.UnlocksAny) || found.Lock == nil && mutant.Planted == mutant.AppliesAlways {
+			if found.Lock != nil && found.Lock.ID == u.id {
 				return change, nil
 			}
 			return coord.Mutation{}, nil

@@ -6,7 +6,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // abortAfter is how long a transaction may keep other requests waiting before being aborted.
@@ -35,7 +34,7 @@ func (ws *waits) join(earlier *verdict, w *wait, lock *coord.Lock) *verdict {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	v := ws.verdicts[lock.ID]
-	if v == nil || mutant.Planted == mutant.RecordReadPerKey {
+	if v == nil {
 		v = &verdict{lock: lock, found: time.Now()}
 		if w.followed == lock.ID {
 			v.found = w.found
@@ -61,7 +60,7 @@ func (ws *waits) leave(v *verdict) {
 // resolve removes the key's lock if the lock's transaction has ended, and aborts a transaction that takes too long.
 func (w *wait) resolve(v *verdict, trip time.Duration) error {
 	m, age := w.m, time.Since(v.found)
-	if age < graceTrips*trip || mutant.Planted == mutant.WaitsForever {
+	if age < graceTrips*trip {
 		return nil
 	}
 	m.waits.mu.Lock()
@@ -86,7 +85,7 @@ func (w *wait) resolve(v *verdict, trip time.Duration) error {
 // ask finds out whether the transaction of a lock has ended, and returns the changes of a committed transaction.
 // If abort is set, an open transaction is aborted.
 func (m *Manager) ask(ctx context.Context, tenant string, lock *coord.Lock, abort bool) (changes map[string]coord.Mutation, ended bool, err error) {
-	if abort && mutant.Planted != mutant.NoAbort {
+	if abort {
 		changes, err = m.abort(ctx, tenant, lock)
 		return changes, true, err
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 const (
@@ -176,7 +175,7 @@ func (w *wait) beginPoll(trip, pause time.Duration) protocol.ReadOptions {
 	w.news = false
 	options := protocol.ReadOptions{HeadOnly: true, PriorityFor: (claimTrips-1)*trip + pause}
 	for request := range w.waiters {
-		if time.Since(request.began) >= graceTrips*trip && mutant.Planted != mutant.NoClaims {
+		if time.Since(request.began) >= graceTrips*trip {
 			options.Priority = options.Priority.Older(coord.Priority{Since: request.since})
 		}
 	}
@@ -196,7 +195,7 @@ func (w *wait) endPoll(head *coord.ReadResult, err error, failures int) bool {
 		}
 	}
 	lasts := err != nil || w.news || head.Lock != nil && head.Lock.ID == w.followed
-	if len(w.waiters) > 0 || lasts && failures < maxFailures && w.m.life.Err() == nil && mutant.Planted != mutant.LeavesEarly {
+	if len(w.waiters) > 0 || lasts && failures < maxFailures && w.m.life.Err() == nil {
 		return true
 	}
 	delete(ws.byKey, w.address)

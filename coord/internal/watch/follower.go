@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // follower decides which keys a watch must read, and how far the resume token may advance. follower does no I/O.
@@ -83,7 +82,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 			return false // The node alone may have committed a version before the log was followed.
 		}
 		l.joining = role == diskJoins
-		if !known && !l.done && mutant.Planted != mutant.GapsIgnored {
+		if !known && !l.done {
 			return false // The departed node may have logged changes that no other log has.
 		}
 		l.leaving = role == diskLeaves
@@ -99,7 +98,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		}
 		end, responded := ends[id]
 		switch {
-		case responded && !begins && role != diskJoins && mutant.Planted != mutant.GapsIgnored:
+		case responded && !begins && role != diskJoins:
 			return false // The log's earlier changes may be missing from the unread parts of the other logs.
 		case responded:
 			f.logs[id] = &followedLog{at: end.Next, leaving: role == diskLeaves, joining: role == diskJoins}
@@ -184,7 +183,7 @@ func (f *follower) noteLock(key string, lock *coord.Lock, now time.Time) {
 
 // settle advances the resume token if no key is pending, but not past a locked key.
 func (f *follower) settle(keyspace string) {
-	if len(f.pending) == 0 || mutant.Planted == mutant.TokenAhead {
+	if len(f.pending) == 0 {
 		f.settled = f.appendToken(nil, keyspace)
 	}
 	var oldest *lockedKey
@@ -193,7 +192,7 @@ func (f *follower) settle(keyspace string) {
 			oldest = l
 		}
 	}
-	if f.token = f.settled; oldest != nil && mutant.Planted != mutant.TokenPassesLock {
+	if f.token = f.settled; oldest != nil {
 		f.token = oldest.token
 	}
 }

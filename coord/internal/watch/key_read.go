@@ -7,7 +7,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // keyRead is a read of a changed key.
@@ -30,7 +29,7 @@ type keyRead struct {
 // lower version may reach the replicas after the read, and is then reported again.
 func (l *keyRead) covers(pending pendingKey) bool {
 	return l.Version.Ballot().Compare(pending.least) >= 0 ||
-		l.Complete && (l.began.After(pending.reported) || mutant.Planted == mutant.ReadCoversLaterReports && l.least.Compare(pending.least) >= 0)
+		l.Complete && l.began.After(pending.reported)
 }
 
 // newest returns the result of the last read of a key, if that read covers pending and did not begin before since.

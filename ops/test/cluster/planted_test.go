@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/mutant"
 )
 
 // TestPlantedBugs shows that scenarios which pass on the product fail with a

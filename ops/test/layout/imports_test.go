@@ -11,7 +11,7 @@ import (
 func TestArrowsPointOneWay(t *testing.T) {
 	const module = "github.com/pairdb/coordinator/"
 	const (
-		contract  = ".coord coord/acceptor coord/backoff coord/headcodec coord/keyname coord/mutant ring"
+		contract  = ".coord coord/acceptor coord/backoff coord/headcodec coord/keyname ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
 		knowledge = decisions + " coord/internal/catalog coord/internal/cluster"
 		tools     = contract + " rpc/collection rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
@@ -19,7 +19,6 @@ func TestArrowsPointOneWay(t *testing.T) {
 	// The first line that matches a package applies.
 	ours := []struct{ room, may string }{
 		{"ring", ""},
-		{"coord/mutant", ""},
 		{"coord/internal/protocol", contract},
 		{"coord/internal/topology", contract},
 		{"coord/internal/catalog", decisions},

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/mutant"
 )
 
 func keyed(req coord.TransactionRequest, idempotencyKey string) coord.TransactionRequest {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/mutant"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/mutant"
 )
 
 // watch records what a watch sends for a time, and returns the last token.

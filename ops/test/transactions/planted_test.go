@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pairdb/coordinator/coord/mutant"
+	"github.com/pairdb/coordinator/ops/test/mutant"
 )
 
 // TestPlantedBugs must not be parallel, because the bug is planted in the whole process.

@@ -1,7 +1,5 @@
 package resident
 
-import "github.com/pairdb/coordinator/coord/mutant"
-
 // Load fills a cache from a snapshot of the database, while commits continue.
 //
 // A key that was committed after the snapshot is in the shard, even if the commit removed the key, so Add ignores
@@ -29,7 +27,7 @@ func (l Load) Add(key []byte, r Record) {
 	if s.load != l.id {
 		return
 	}
-	if _, found := s.find(key, hash); found == nil || mutant.Planted == mutant.LoadOverwrites {
+	if _, found := s.find(key, hash); found == nil {
 		s.put(key, hash, r)
 	}
 }

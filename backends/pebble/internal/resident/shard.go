@@ -5,8 +5,6 @@ import (
 	"hash/maphash"
 	"iter"
 	"sync"
-
-	"github.com/pairdb/coordinator/coord/mutant"
 )
 
 // shard is a hash table with linear probing. Only repack removes keys.
@@ -88,9 +86,7 @@ func (s *shard) put(key []byte, hash uint32, r Record) {
 }
 
 func (s *shard) loseKey() {
-	if mutant.Planted != mutant.EvictedIsAbsent {
-		s.load, s.complete = 0, false
-	}
+	s.load, s.complete = 0, false
 }
 
 // needed iterates over the cells that a repacking must consider. The loop body may overwrite the current cell.

@@ -1,9 +1,11 @@
-// Package mutant names bugs that can be planted in the engine, to show that the
-// tests find them.
+// Package mutant names the bugs that testdata/planted.patch plants in the product, to show that
+// the tests find each bug. The product itself never imports this package.
 //
-// The shipped engine has none of them: without the build tag mutant, Planted is
-// a constant, and the compiler removes every comparison with it.
+// The script go.sh runs the go command on the patched product, and "make planted" runs the tests.
 package mutant
+
+// Planted is the bug that is active in a patched product. Tests set Planted while nothing else runs.
+var Planted Bug
 
 // Bug is one bug that can be planted.
 type Bug uint8
