@@ -48,7 +48,7 @@ func TestCommentsNameTheirSubject(t *testing.T) {
 	}
 }
 
-var testCommand = regexp.MustCompile(`go test(?: -[a-z]+ [a-z]+)*((?: \./[a-z/]+)+)`)
+var testCommand = regexp.MustCompile(`go test(?: -[a-z]+ [a-z]+)*((?: \./[a-z0-9/]+)+)`)
 
 func TestEveryPackageIsTested(t *testing.T) {
 	var tested []string
