@@ -26,7 +26,7 @@ func TestWatchSurvivesRestarts(t *testing.T) {
 			}
 		}
 		var err error
-		addresses[i], stops[i], err = start(coordinators[i], addresses[i], nil)
+		addresses[i], stops[i], err = start(plain{coordinators[i]}, addresses[i], nil)
 		return err
 	}
 	if err := errors.Join(restart(0), restart(1)); err != nil {

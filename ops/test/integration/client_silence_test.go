@@ -16,6 +16,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	realengine "github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -41,6 +42,12 @@ type counted struct {
 	pair  *pair
 }
 
+func (e counted) parts() (*entry.Engine, *realengine.Coordinator) {
+	p := wiring.Gate(e.inner)
+	p.StartWrite, p.Transactions = e.StartWrite, e
+	return p, e.inner
+}
+
 func (e counted) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
 	e.pair.writes.Add(1)
 	e.inner.KV.StartWrite(ctx, r, w)
@@ -56,7 +63,7 @@ func withPair(t *testing.T, test func(*testing.T, *pair)) {
 		p := &pair{Cluster: cluster.New(t, cluster.Config{Latency: 5 * time.Millisecond}), t: t, listeners: map[string]*bufconn.Listener{}}
 		first := p.AddCoordinator(nil).Engine()
 		p.serve("c1", counted{first.Transactions, first, p})
-		p.serve("c2", p.AddCoordinator(nil).Engine())
+		p.serve("c2", plain{p.AddCoordinator(nil).Engine()})
 		p.Bootstrap()
 		p.Put("k", "v")
 		defer p.heal()
@@ -64,7 +71,7 @@ func withPair(t *testing.T, test func(*testing.T, *pair)) {
 	})
 }
 
-func (p *pair) serve(name string, e any) {
+func (p *pair) serve(name string, e served) {
 	gate, service, err := newGate(e, entry.Options{})
 	p.Must(err)
 	server, err := api.New(api.Options{Gate: gate, Admin: service})

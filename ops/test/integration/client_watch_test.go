@@ -30,7 +30,7 @@ func (e *watched) Watch(ctx context.Context, r coord.WatchRequest, send func(coo
 }
 
 // inMemory returns a client of e without sockets, for synctest.
-func inMemory(t *testing.T, e any) *client.Client {
+func inMemory(t *testing.T, e served) *client.Client {
 	gate, service, err := newGate(e, entry.Options{})
 	if err != nil {
 		t.Fatal(err)

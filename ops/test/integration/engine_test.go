@@ -11,7 +11,6 @@ import (
 	realengine "github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
-	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
@@ -189,21 +188,28 @@ func (e *engine) wait(due time.Time) error {
 	return coord.ErrDeadlineExceeded
 }
 
-// newGate returns a gate and an administrative API on one of the engines of these tests.
-func newGate(e any, o entry.Options) (*entry.Gate, *admin.Service, error) {
-	var inner *realengine.Coordinator
-	switch e := e.(type) {
-	case *realengine.Coordinator:
-		inner, o.Engine = e, wiring.Gate(e)
-	case *engine:
-		inner, o.Engine = e.Coordinator, wiring.Gate(e.Coordinator)
-		o.Engine.StartWrite, o.Engine.Transactions, o.Engine.Keys, o.Engine.Watch = e.StartWrite, e, e.Keys, e.Watch
-	case counted:
-		inner, o.Engine = e.inner, wiring.Gate(e.inner)
-		o.Engine.StartWrite, o.Engine.Transactions = e.StartWrite, e
-	default:
-		o.Engine = fakeengine.Parts(e.(fakeengine.Engine))
-	}
+// served is one of the engines of these tests. The real engine behind the parts may be nil.
+type served interface {
+	parts() (*entry.Engine, *realengine.Coordinator)
+}
+
+// plain is a real engine without changes.
+type plain struct{ *realengine.Coordinator }
+
+func (e plain) parts() (*entry.Engine, *realengine.Coordinator) {
+	return wiring.Gate(e.Coordinator), e.Coordinator
+}
+
+func (e *engine) parts() (*entry.Engine, *realengine.Coordinator) {
+	p := wiring.Gate(e.Coordinator)
+	p.StartWrite, p.Transactions, p.Keys, p.Watch = e.StartWrite, e, e.Keys, e.Watch
+	return p, e.Coordinator
+}
+
+// newGate returns a gate and an administrative API on an engine.
+func newGate(e served, o entry.Options) (*entry.Gate, *admin.Service, error) {
+	parts, inner := e.parts()
+	o.Engine = parts
 	gate, err := entry.New(o)
-	return gate, admin.New(gate, func() *admin.Engine { return wiring.Admin(inner, o.Engine) }), err
+	return gate, admin.New(gate, func() *admin.Engine { return wiring.Admin(inner, parts) }), err
 }

@@ -27,7 +27,7 @@ type httpServer struct {
 
 func serveHTTP(t *testing.T) *httpServer {
 	t.Helper()
-	gate, service, err := newGate(coordinators[0], entry.Options{})
+	gate, service, err := newGate(plain{coordinators[0]}, entry.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

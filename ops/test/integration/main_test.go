@@ -117,7 +117,7 @@ func awaitCount(t *testing.T, counter *atomic.Int64, want int64) {
 
 // serve serves e at address until stop is called. An empty address stands for a free
 // port.
-func serve(tb testing.TB, e any, address string, change func(*api.Options)) (at string, stop func()) {
+func serve(tb testing.TB, e served, address string, change func(*api.Options)) (at string, stop func()) {
 	tb.Helper()
 	at, end, err := start(e, address, change)
 	if err != nil {
@@ -132,7 +132,7 @@ func serve(tb testing.TB, e any, address string, change func(*api.Options)) (at 
 	return at, stop
 }
 
-func start(e any, address string, change func(*api.Options)) (at string, stop func() error, err error) {
+func start(e served, address string, change func(*api.Options)) (at string, stop func() error, err error) {
 	gate, service, err := newGate(e, entry.Options{})
 	if err != nil {
 		return "", nil, err

@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	realengine "github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/fakeengine"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 // memory is an engine without storage nodes, for benchmarks of the client and tests
@@ -28,6 +30,8 @@ type memory struct {
 }
 
 func newMemory() *memory { return &memory{states: map[string]coord.State{}, wake: make(chan struct{})} }
+
+func (e *memory) parts() (*entry.Engine, *realengine.Coordinator) { return fakeengine.Parts(e), nil }
 
 func (e *memory) KnownTenant(string) (coord.Tenant, bool) { return coord.Tenant{}, false }
 
