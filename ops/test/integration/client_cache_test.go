@@ -10,8 +10,11 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	realengine "github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/client"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 // cacheTest has a cache, an engine that counts reads, and another client that writes.
@@ -24,6 +27,8 @@ type cacheTest struct {
 	// updates replaces the engine's watch if it is not nil.
 	updates chan coord.WatchUpdate
 }
+
+func (c *cacheTest) parts() (*entry.Engine, *realengine.Coordinator) { return fakeengine.Parts(c), nil }
 
 func (c *cacheTest) Watch(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 	if c.updates == nil {

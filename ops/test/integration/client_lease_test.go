@@ -11,8 +11,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	realengine "github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 func TestLeaseWithoutTime(t *testing.T) {
@@ -169,7 +171,16 @@ func TestLeaseUntilRelease(t *testing.T) {
 }
 
 // limited is an engine whose tenants may make two operations per second.
-type limited struct{ *engine }
+type limited struct {
+	entry.Tenants
+	engine *engine
+}
+
+func (e limited) parts() (*entry.Engine, *realengine.Coordinator) {
+	p, inner := e.engine.parts()
+	p.Tenants = e
+	return p, inner
+}
 
 func (limited) KnownTenant(id string) (coord.Tenant, bool) {
 	return coord.Tenant{ID: id, Limits: coord.TenantLimits{OperationsPerSecond: 2}}, true
@@ -179,7 +190,7 @@ func (limited) KnownTenant(id string) (coord.Tenant, bool) {
 // the allowance for renewals would permit.
 func TestLeaseSurvivesTheRateLimit(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
-		c := inMemory(t, limited{e})
+		c := inMemory(t, limited{e.Tenants, e})
 		const ttl = 300 * time.Millisecond
 		lease, err := c.Lease(t.Context(), client.LeaseRequest{Name: "n", TTL: ttl})
 		if err != nil {

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
+	realengine "github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -24,6 +26,8 @@ type watched struct {
 	*memory
 	watch func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error
 }
+
+func (e *watched) parts() (*entry.Engine, *realengine.Coordinator) { return fakeengine.Parts(e), nil }
 
 func (e *watched) Watch(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 	return e.watch(ctx, r, send)
