@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// exportBytes is the size of values at which a page of an export ends.
+	// A page of an export ends once its values add up to exportBytes.
 	exportBytes = 1 << 20
 	// exportPage is the maximum number of keys in a page. busyExportPage is the maximum while clients are busy.
 	exportPage     = 1000
@@ -26,7 +26,7 @@ const (
 	firstExportWindow = 4
 	exportWindow      = 32
 	importWindow      = 64
-	offerWindow       = 256 // offerWindow is the window of an import's fast path for short values.
+	offerWindow       = 256 // An import writes this many versions at a time.
 )
 
 // Export passes the versions of all keys of a tenant to send, page by page, and ends with send's error if send
@@ -73,11 +73,11 @@ type export struct {
 	throttle *rate.Limiter
 	limit    int      // limit is the number of keys to list at a time.
 	window   int      // window is the number of keys to read concurrently.
-	partial  bool     // partial is set once an incremental export lacks a node's response or mark.
+	partial  bool     // partial is set once a node fails to respond or is missing from the Since mark.
 	salvage  *salvage // salvage is nil unless the export accepts data loss.
 }
 
-// page reads the next page with the current ring.
+// page lists and reads the next page of the export, using the ring that is current now.
 func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 	if err := x.service.cluster.InFlight.Begin(); err != nil {
 		return coord.ExportPage{}, err
@@ -129,7 +129,7 @@ func (x *export) stillThere(ctx context.Context) error {
 	return x.sameKeyspace(&tenant)
 }
 
-// read reads the values of found keys, up to the size of a page.
+// read fetches the values of the listed keys (found), until the page holds exportBytes.
 func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant, found []cluster.FoundKey, next *coord.Position) (coord.ExportPage, error) {
 	page := coord.ExportPage{Keyspace: x.Keyspace, After: next, Versions: make([]coord.KeyVersion, 0, len(found))}
 	size := 0
@@ -139,7 +139,7 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 		if err != nil {
 			return coord.ExportPage{}, err
 		}
-		// A key that was locked but never written has a tombstone without a change id, and is not exported.
+		// A key that a transaction locked but never wrote has a tombstone with a zero ChangeID, and is not exported.
 		versions = slices.DeleteFunc(versions, func(k coord.KeyVersion) bool { return k.Version.Change() == coord.ChangeID{} })
 		bytes := 0
 		for i := range versions {

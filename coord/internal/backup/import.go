@@ -43,8 +43,8 @@ func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.
 	return result, nil
 }
 
-// offer writes short values in one round, and returns the versions that some replica may still lack. A replica
-// treats an offer like a delayed write, which yields to Paxos promises and to higher versions.
+// offer sends small values straight to the replicas, without reading first, and returns the versions that some
+// replica may still lack. Like a delayed write, such a version yields to Paxos promises and to higher versions.
 func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, result *coord.ImportResult) []cluster.Offer {
 	offers, peers := make([]cluster.Offer, len(versions)), make([]*cluster.Peer, 0, len(versions)*tenant.ReplicationFactor)
 	for i, k := range versions {
@@ -68,8 +68,8 @@ func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, r
 	})
 }
 
-// restore writes the versions of offers with quorum operations. If a key is locked by a transaction, restore waits
-// for the end of the lock, and returns the offer to be tried again.
+// restore uses quorum operations to write the versions that offer could not place. If a key is locked by a
+// transaction, restore waits for the end of the lock, and returns the key's version to be tried again.
 func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster.Offer, result *coord.ImportResult) (again []cluster.Offer, err error) {
 	v, tenant, err := s.cluster.Tenants.Await(ctx, tenantID, time.Time{})
 	if err != nil {
@@ -85,7 +85,7 @@ func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster
 	var locked []coord.KeyVersion
 	for i, key := range keys {
 		t := key.Transfer
-		// A restored version gets a higher ballot if a replica has promised such a ballot, so the change ids are compared too.
+		// The import itself may have raised the version's ballot above a Paxos promise, so "newer" also needs another ChangeID.
 		switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
 		case t.Version.Lock != nil && t.Version.Origin() < t.Restored.Origin():
 			again, locked = append(again, offers[i]), append(locked, coord.KeyVersion{Key: key.Name, Version: t.Version})

@@ -27,13 +27,13 @@ import (
 // The argument needs the same replicas at both times, and the tombstones of all keys that were
 // deleted in between. Otherwise the backup must be full.
 
-// graceMargin is subtracted from the tombstone grace period to get the maximum age of an incremental backup's
-// base. The margin covers the differences between the clocks of the cluster.
+// An incremental backup needs a previous backup that is younger than the tombstone grace period minus graceMargin.
+// The margin covers the differences between the clocks of the cluster.
 const graceMargin = time.Minute
 
-// BeginBackup takes the mark on which a later incremental backup can be based, and must be called before the first
-// Export. If previous is the mark of an earlier backup, the result says whether an export since that mark contains
-// all changes. Call BeginBackup again after the export to confirm that the answer still holds.
+// BeginBackup records each node's last write in a coord.BackupMark, on which a later incremental backup can be based.
+// Call BeginBackup before the first Export. If previous is the mark of an earlier backup, the result says whether an
+// export since that mark contains all changes. Call BeginBackup again after the export to confirm that answer.
 func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (coord.BackupStart, error) {
 	if err := s.cluster.InFlight.Begin(); err != nil {
 		return coord.BackupStart{}, err
@@ -64,7 +64,7 @@ func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (
 		if stale != nil {
 			continue
 		}
-		// A mark that lacks a few nodes is usable, but makes the next backup slower.
+		// If a few nodes have not responded, the result is usable, but the next incremental backup is slower.
 		if len(start.Mark.Nodes) == len(v.Members) || time.Now().After(ends) {
 			return start, nil
 		}
@@ -94,12 +94,14 @@ func (s *Service) fullReason(v *cluster.View, previous *coord.BackupMark) string
 	return ""
 }
 
-// unmoved reports whether all keys have the same replicas as at a mark, and no older disk was accepted since.
+// unmoved reports whether no epoch has begun since the backup that took mark, and no migration is running. Then all
+// keys have the same replicas as in that backup, and no operator has accepted a disk restored from an old copy.
 func unmoved(v *cluster.View, mark *coord.BackupMark) bool {
 	return mark.Epoch == v.Topology.Epoch && v.Migration == nil
 }
 
-// sameDisks reports whether all disks in a mark belong to members. Otherwise the mark may even be another cluster's.
+// sameDisks reports whether all disks that an earlier backup recorded in mark still belong to members.
+// Otherwise that backup may even be another cluster's.
 func sameDisks(v *cluster.View, mark *coord.BackupMark) bool {
 	for uuid := range mark.Nodes {
 		if !slices.ContainsFunc(v.Members, func(p *cluster.Peer) bool { return p.Node.UUID == uuid }) {
@@ -116,7 +118,9 @@ func (x *export) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 		return x.salvage.list(ctx, v, tenant, req)
 	}
 	req.ValueBytes = exportBytes
-	var since map[string]coord.Moment // The map stays nil for a full export.
+	// since stays nil, and all keys are listed, for a full export, during a migration, or if the epoch or the disks
+	// have changed since the previous backup.
+	var since map[string]coord.Moment
 	if x.Since != nil && sameDisks(v, x.Since) && unmoved(v, x.Since) {
 		since = x.Since.Nodes
 	}

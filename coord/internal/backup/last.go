@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	// lastCheckpoint names the checkpoint with the time of the last backup, in Unix seconds as a decimal number.
+	// lastCheckpoint names the metadata store's entry with the time of the last backup, in decimal Unix seconds.
 	lastCheckpoint = "last-backup"
 	// lastInterval is how often a coordinator reads lastCheckpoint.
 	lastInterval = 15 * time.Second
 )
 
-// Last returns when the last recorded backup began, in Unix seconds, or 0 if none is known.
-// Last does no I/O. A metadata store that goes back in time makes the backup look older, never newer.
+// Last returns when the last recorded backup began, in Unix seconds, or 0 if none is known. Last does no I/O.
+// If the metadata store loses recent writes, the result may be too early, but never too late.
 func (s *Service) Last() int64 { return s.last.Load() }
 
 // Record notes for all coordinators that a backup, which began age ago, is stored and verified.

@@ -83,7 +83,7 @@ func (s *salvage) list(ctx context.Context, v *cluster.View, tenant *coord.Tenan
 // errSilent marks a node that has timed out. Such a node is not asked again, so as not to delay every page.
 var errSilent = errors.New("no response in time")
 
-// scan asks a node for a page. scan retries a node that may be restarting, unless the node was unavailable before.
+// scan asks a node for a page of keys, and retries while the node may be restarting, unless an earlier scan gave up.
 func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanRequest) (page coord.ScanPage, err error) {
 	s.mu.Lock()
 	before := s.failed[p.Node.ID]
@@ -109,9 +109,9 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanReque
 	return page, errSilent
 }
 
-// scanAroundDamage returns a shorter page, which ends before a damaged block. scanAroundDamage tries ever narrower
-// spans, and skips the narrowest span if that span is damaged too. So the export gets past the block, and omits
-// little more than the block's keys.
+// scanAroundDamage returns a page of keys that ends before a corrupt block on the node's disk. scanAroundDamage tries
+// ever narrower token spans, and skips the narrowest span if that span is damaged too. So the export gets past the
+// block, and omits little more than the block's keys.
 func (s *salvage) scanAroundDamage(ctx context.Context, p *cluster.Peer, req coord.ScanRequest) (page coord.ScanPage, err error) {
 	end := req.Span.Last
 	if req.After != nil {

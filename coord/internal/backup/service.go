@@ -13,7 +13,7 @@ import (
 type Options struct {
 	Metadata       coord.Checkpoints // Metadata keeps the time of the last backup.
 	CopyRate       int64             // CopyRate limits each export, in bytes per second.
-	TombstoneGrace time.Duration     // TombstoneGrace limits the age of an incremental backup's base.
+	TombstoneGrace time.Duration     // An incremental backup needs a previous backup younger than this.
 }
 
 // Service exports and imports the versions of tenants. Service is safe for concurrent use.

@@ -16,7 +16,7 @@ type Options struct {
 	Store coord.Metadata
 	// Call passes a request to a storage node, which need not be a member.
 	Call func(context.Context, coord.StorageNode, coord.CatalogRequest) (coord.CatalogResponse, error)
-	// Interval is the longest time between two comparisons of the whole catalog.
+	// Interval is the longest time between two checks of the topology and all tenant records against the nodes.
 	Interval time.Duration
 	// Restored is called after the metadata store has been restored from the storage nodes.
 	Restored func(coord.Recovery)
@@ -28,15 +28,15 @@ type Options struct {
 	Report func(ctx context.Context, what string, err error)
 }
 
-// Catalog is a metadata store whose topology and tenants are checked against the storage nodes.
-// All other methods go straight to the store. Catalog is safe for concurrent use.
+// Catalog wraps the metadata store, and checks the topology and the tenant records against copies on the storage
+// nodes. All other methods go straight to the store. Catalog is safe for concurrent use.
 type Catalog struct {
 	coord.Metadata
 	guard   *versionGuard // guard is the same value as the embedded Metadata.
 	options Options
 	memory  memory
 
-	wake         chan struct{} // wake makes Run compare now, and has capacity 1.
+	wake         chan struct{} // wake makes Run check the store against the nodes now, and has capacity 1.
 	escalation   chan struct{} // escalation is a lock that escalate holds, and has capacity 1.
 	restorations atomic.Uint64
 	outage       atomic.Bool // outage is set if the last AcquireLease has failed.
@@ -51,14 +51,14 @@ func New(loaded coord.Topology, options Options) *Catalog {
 	return c
 }
 
-// retryMin and retryMax bound the backoff after a failed comparison of the whole catalog.
+// retryMin and retryMax bound the backoff after Run has failed to compare the metadata store with the nodes.
 const (
 	retryMin = 100 * time.Millisecond
 	retryMax = 2 * time.Second
 )
 
-// Run compares the whole catalog with the storage nodes at the start, after every reconnection to the store,
-// and periodically, until ctx ends.
+// Run compares the topology and all tenant records in the metadata store with the copies on the storage nodes: at the
+// start, after every reconnection to the store, and periodically, until ctx ends.
 func (c *Catalog) Run(ctx context.Context) {
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {
@@ -89,7 +89,7 @@ func (c *Catalog) compareAll(ctx context.Context) error {
 	return r.majority(&r.stored.topology, false)
 }
 
-// Compare makes Run compare the whole catalog now.
+// Compare makes Run check the topology and all tenant records against the storage nodes now.
 func (c *Catalog) Compare() {
 	select {
 	case c.wake <- struct{}{}:
@@ -107,8 +107,8 @@ func (c *Catalog) AcquireLease(ctx context.Context, name, holder string, ttl tim
 	return held, err
 }
 
-// Notice makes the catalog check with the storage nodes before the next use of anything that an event may have
-// changed. The store could lose the change before this coordinator reads the change.
+// Notice takes a change event of the metadata store. Whatever may have changed is checked against the storage nodes
+// before its next use, because the store could lose the change before this coordinator reads the change.
 func (c *Catalog) Notice(event coord.MetadataEvent) {
 	if event.Lost {
 		c.memory.distrust()
@@ -121,25 +121,25 @@ func (c *Catalog) Notice(event coord.MetadataEvent) {
 	}
 }
 
-// Stats returns the results of the comparisons so far, without I/O.
+// Stats returns the results so far of comparing the metadata store with the storage nodes, without I/O.
 func (c *Catalog) Stats() coord.CatalogStats {
 	c.memory.mu.Lock()
 	defer c.memory.mu.Unlock()
 	return coord.CatalogStats{Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Unrecorded: c.memory.unrecorded}
 }
 
-// memory is this coordinator's own copy of the catalog: the newest topology and records seen in the store.
+// memory holds the newest topology and tenant records that this coordinator has seen in the metadata store.
 type memory struct {
 	mu         sync.Mutex
 	seen       state
-	offered    coord.TopologyStamp // offered identifies the last topology that was offered to the nodes.
-	replicated map[string]bool     // replicated[id] means that seen has the tenant's latest record, as has a majority.
-	complete   bool                // complete is set once the whole catalog was compared with a majority.
+	offered    coord.TopologyStamp // offered identifies the last topology that was sent to the storage nodes.
+	replicated map[string]bool     // replicated[id] means that seen and a majority of nodes have the tenant's latest record.
+	complete   bool                // complete is set once all tenant records were compared with a majority of the nodes.
 	diverged   error
 	unrecorded []string
 }
 
-// recall returns a copy of the remembered topology and of the remembered tenant records in a scope.
+// recall returns a copy of the remembered topology and of the remembered tenant records that s selects.
 func (m *memory) recall(s scope) state {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -154,7 +154,7 @@ func (m *memory) recall(s scope) state {
 	return known
 }
 
-// note remembers the store's state from a round in which no node had anything newer than the store.
+// note remembers what the metadata store held in r, an exchange in which no storage node had anything newer.
 func (m *memory) note(r *round) {
 	stamp, replicated := r.stored.topology.Stamp(), r.majority(&r.stored.topology, false) == nil
 	m.mu.Lock()
@@ -173,7 +173,7 @@ func (m *memory) note(r *round) {
 	m.diverged = nil
 }
 
-// distrust forgets that a majority has confirmed the remembered records, so that the nodes are asked again.
+// distrust forgets that a majority of the nodes has confirmed the cached tenant records, so they are checked again.
 func (m *memory) distrust() {
 	m.mu.Lock()
 	defer m.mu.Unlock()

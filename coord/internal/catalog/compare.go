@@ -13,21 +13,21 @@ import (
 )
 
 const (
-	// compareTimeout limits a comparison in the background.
+	// compareTimeout limits one background comparison of the metadata store with the storage nodes.
 	compareTimeout = 30 * time.Second
-	// maxSteps limits how often a comparison restarts because of concurrent changes.
+	// maxSteps limits how often a comparison of the store with the nodes restarts because of concurrent changes.
 	maxSteps = 20
 )
 
 // comparison collects the newest topology and tenant records that this coordinator or any storage node knows.
 type comparison struct {
 	known     state
-	reached   []reply             // reached contains the replies of the last round.
+	reached   []reply             // reached contains the storage nodes' replies in the last exchange.
 	consulted coord.TopologyStamp // consulted identifies the last topology whose nodes consult has asked.
 }
 
-// compare returns a round in which neither a node nor this coordinator knew more than the store, and restores the
-// store first if necessary. The round may lack a majority.
+// compare exchanges the topology and the tenant records in s with the storage nodes, and restores the metadata store
+// if a node or this coordinator has newer data. The result is the last exchange, which may lack a majority.
 //
 // Newer data on a node proves that the store has lost data only if the store is read afterwards, because
 // another coordinator may just have changed both the store and the node.
@@ -57,7 +57,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			err = c.consult(ctx, p, &k, &stored)
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
-		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp(): // Only tenants have changed during the round.
+		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp(): // Only tenants have changed since the last exchange.
 			c.memory.note(last)
 			return last, nil
 		default:
@@ -78,10 +78,10 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 	return nil, fmt.Errorf("%w: the catalog changed %d times while it was compared", coord.ErrMetadataUnavailable, maxSteps)
 }
 
-// escalate compares the whole catalog after a partial comparison has shown that the store has lost data. Many
-// requests may notice the loss at once, so escalate does nothing if the store has been restored meanwhile.
+// escalate compares all tenant records with the nodes, after a narrower check has shown that the metadata store has
+// lost data. Many requests may notice the loss at once, so escalate does nothing if the store was restored meanwhile.
 func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, restorations uint64) error {
-	c.Compare() // Run continues the restoration even if this request gives up.
+	c.Compare() // Run goes on restoring the metadata store even if this request gives up.
 	select {
 	case c.escalation <- struct{}{}:
 		defer func() { <-c.escalation }()
@@ -102,8 +102,8 @@ func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, res
 	return err
 }
 
-// consult asks the nodes of the known topology before that topology is restored. The restored topology gets a
-// higher version, which would hide a later topology that only the nodes have.
+// consult asks the nodes of the newest known topology before that topology is written back to the metadata store.
+// The write gives the topology a higher version, which would hide a later topology that only the nodes have.
 func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored *state) error {
 	for _, r := range stored.tenants {
 		k.known.learn(r)
@@ -114,13 +114,13 @@ func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored
 	k.consulted = k.known.topology.Stamp()
 	r, err := c.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
 	if err == nil {
-		k.absorb(r) // A disputed epoch is settled after the restoration.
+		k.absorb(r) // Two rings with the same epoch are dealt with after the store is restored.
 	}
 	return err
 }
 
-// absorb adds the replies of a round to k.known. The store's epoch is disputed if two different rings have that
-// epoch, or if a node has seen a higher epoch without a topology. epoch is then the highest epoch of any node.
+// absorb adds the nodes' replies in r to k.known. The metadata store's epoch is disputed if two different rings have
+// that epoch, or if a node has seen a higher epoch without a topology. epoch is then the highest epoch of any node.
 func (k *comparison) absorb(r *round) (epoch uint64, disputed bool) {
 	k.reached = r.replies
 	for _, reply := range r.replies {
@@ -133,7 +133,7 @@ func (k *comparison) absorb(r *round) (epoch uint64, disputed bool) {
 	if newest.Epoch == r.stored.topology.Epoch && (conflict || epoch > newest.Epoch) {
 		return epoch, true
 	}
-	k.known.topology = *newest // The next round asks the members of this topology.
+	k.known.topology = *newest // The next exchange goes to the members of this topology.
 	return 0, false
 }
 
@@ -148,9 +148,9 @@ func (k *comparison) candidates(r *round) []*coord.Topology {
 	return all
 }
 
-// arbitrate settles a disputed epoch: the ring that a majority holds is issued again, above the given epoch.
-// Without such a ring, arbitrate fails with ErrDiverged, unless the store has changed since the round began.
-// A change of the store may explain the nodes' epoch.
+// arbitrate decides when the metadata store and the nodes disagree about an epoch's ring: the ring that a majority
+// holds is issued again, above the given epoch. Without such a ring, arbitrate fails with ErrDiverged, unless the
+// store has changed since r began, which may explain the nodes' epoch.
 func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch uint64) error {
 	stored, candidates := &r.stored.topology, k.candidates(r)
 	for _, t := range candidates {
@@ -182,7 +182,7 @@ func newestOf(candidates []*coord.Topology) (newest *coord.Topology, conflict bo
 	return candidates[at], slices.ContainsFunc(stamps, stamps[at].Conflicts)
 }
 
-// restoration returns the write that brings the stored state up to k.known.
+// restoration returns the write that updates the metadata store (stored) to the newest known data (k.known).
 func (k *comparison) restoration(stored *state) coord.Restoration {
 	t := &k.known.topology
 	if old := stored.topology.Stamp(); !t.Stamp().After(old) && !t.Stamp().Foreign(old) {
@@ -196,7 +196,7 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 		}
 	}
 	for _, m := range next.Migrations {
-		// A node may have the topology that ends a resize but lack the tenant's new record, so the record is derived.
+		// The topology may show a new replication factor that the tenant's record still lacks, so the record is derived.
 		k.known.learn(stored.tenants[m.Tenant])
 		record := k.known.tenants[m.Tenant]
 		if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted && record.Since <= m.Joint &&
@@ -208,7 +208,7 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 	return coord.Restoration{Replaces: stored.topology.Version, Topology: next, Tenants: k.known.beyond(stored)}
 }
 
-// restore writes a restoration to the store, and calls Options.Restored.
+// restore writes the lost topology and tenant records back to the metadata store, and calls Options.Restored.
 func (c *Catalog) restore(ctx context.Context, r coord.Restoration, stored *state) (coord.Recovery, error) {
 	if err := c.Metadata.Restore(ctx, r); err != nil {
 		return coord.Recovery{}, err

@@ -9,9 +9,9 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// Recover fills an empty or older store from storage nodes, of which only Host and Port need to be set.
-// All the nodes must respond. The nodes' newest topology is used, even if the store has another ring at that
-// epoch. If plan is set, Recover only reports what would be done.
+// Recover fills an empty or outdated metadata store from storage nodes, of which only Host and Port need to be set.
+// All the nodes must respond. The nodes' newest topology is used, even if the store has another ring at that epoch.
+// If the argument plan is true, Recover only reports what would be done.
 func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	k, epoch, err := c.survey(ctx, nodes)
 	if err != nil {
@@ -44,7 +44,7 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	return result, err
 }
 
-// survey reads the whole catalog from each of the nodes. epoch is the highest epoch that a node has seen.
+// survey reads the topology and all tenant records from each node. epoch is the highest epoch that a node has seen.
 func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comparison, epoch uint64, err error) {
 	k.known.tenants = map[string]coord.TenantRecord{}
 	var topologies []*coord.Topology

@@ -10,9 +10,9 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// timeouts limit how long a round waits for nodes.
+// timeouts limit how long an exchange of the topology and tenant records waits for the storage nodes.
 type timeouts struct {
-	majority   time.Duration // majority limits the whole round.
+	majority   time.Duration // majority limits the whole exchange with the nodes.
 	stragglers time.Duration // stragglers limits the further wait once a majority has responded.
 }
 
@@ -31,16 +31,16 @@ type round struct {
 	replies []reply
 }
 
-// reply is one node's copy of the catalog. A reply may contain data even if a later call of the round has failed.
+// reply is one node's copy of the topology and tenant records. A reply may have data even if a later call has failed.
 type reply struct {
 	node coord.StorageNode
-	err  error // err is nil if the node now holds the round's state, or a later or conflicting state.
+	err  error // err is nil if the node now holds the data that was sent, or later or conflicting data.
 	coord.CatalogResponse
-	topology *coord.Topology // topology is nil if the node's topology equals the round's or is older.
+	topology *coord.Topology // topology is nil if the node's topology equals the metadata store's or is older.
 	tenants  map[string]coord.TenantRecord
 }
 
-// exchange reads the copy of the catalog on each node of stored.topology, and sends each node what the node lacks.
+// exchange reads the topology and tenant records on each node of stored.topology, and sends what the node lacks.
 func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p timeouts) (*round, error) {
 	o, err := newOffer(s, &stored)
 	if err != nil {
@@ -71,9 +71,9 @@ func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p timeout
 
 func succeeded(r *reply) bool { return r.err == nil }
 
-// count returns how many members of t have a reply that satisfies counts, and how many are needed: a majority, or
-// all remaining members if too many are lost. forRing is set for a decision about the ring, which must not block
-// a recovery or a bootstrap. Members that were never reached then count as lost, and one reply is enough if an
+// count returns how many members of t have a reply for which counts is true, and how many are needed: a majority, or
+// all remaining members if too many have lost their data. forRing is set for a decision about the ring, which must not
+// block a recovery or a bootstrap. Members that were never reached are then left out, and one reply is enough if an
 // operator has accepted the loss of data.
 func (r *round) count(t *coord.Topology, forRing bool, counts func(*reply) bool) (have, need int) {
 	voters, need := map[string]bool{}, coord.Majority(t.Members())
@@ -131,7 +131,7 @@ func (r *round) unrecorded() (keyspaces []string) {
 	return slices.Compact(keyspaces)
 }
 
-// offer is the store's state, encoded once to be sent to many nodes.
+// offer is the metadata store's topology and tenant records, encoded once to be sent to many nodes.
 type offer struct {
 	scope    scope
 	state    *state
@@ -151,7 +151,7 @@ func newOffer(s scope, stored *state) (o offer, err error) {
 
 type caller = func(context.Context, coord.StorageNode, coord.CatalogRequest) (coord.CatalogResponse, error)
 
-// make reads a node's copy of the catalog into r, and then sends what the node lacks.
+// make reads a node's copy of the topology and tenant records into r, and then sends what the node lacks.
 // An up-to-date node costs only one call.
 func (o *offer) make(ctx context.Context, r *reply, call caller) error {
 	if err := o.read(ctx, r, call); err != nil {
@@ -176,7 +176,7 @@ func (o *offer) make(ctx context.Context, r *reply, call caller) error {
 	return nil
 }
 
-// read fills r with the copy of the catalog on r.node.
+// read fills r with r.node's copy of the topology and tenant records.
 func (o *offer) read(ctx context.Context, r *reply, call caller) (err error) {
 	if o.scope.tenant == "" {
 		if err := o.send(ctx, r, call, coord.CatalogRequest{}); err != nil {

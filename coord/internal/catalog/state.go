@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// scope selects tenant records. The topology is in every scope.
+// scope selects which tenant records are compared: all, one or none. The topology is always compared.
 type scope struct {
 	all    bool
 	tenant string // tenant is the id of the only selected tenant, or empty.
@@ -20,7 +20,7 @@ var (
 	onlyTopology = scope{}
 )
 
-// state is one copy of the catalog, within a scope.
+// state is one copy of the topology and of some or all tenant records.
 type state struct {
 	topology coord.Topology
 	tenants  map[string]coord.TenantRecord
@@ -40,7 +40,7 @@ func (s *state) beyond(other *state) []coord.TenantRecord {
 	return records
 }
 
-// ahead reports whether s knows anything that another state lacks.
+// ahead reports whether s has a newer topology or tenant record than other.
 func (s *state) ahead(other *state) bool {
 	return s.topology.Stamp().After(other.topology.Stamp()) || len(s.beyond(other)) > 0
 }
@@ -48,7 +48,7 @@ func (s *state) ahead(other *state) bool {
 // lister returns up to limit tenant records whose ids are at least from, sorted by id.
 type lister func(ctx context.Context, from string, limit int) ([]coord.TenantRecord, error)
 
-// list returns the records in a scope.
+// list returns the tenant records that s selects.
 func (s scope) list(ctx context.Context, page lister) (map[string]coord.TenantRecord, error) {
 	records := map[string]coord.TenantRecord{}
 	if !s.all {
@@ -74,8 +74,8 @@ func (s scope) list(ctx context.Context, page lister) (map[string]coord.TenantRe
 	}
 }
 
-// load reads the topology and the records in a scope from the store. load retries if the topology changes
-// meanwhile, so that the result never mixes the states before and after a resize or restoration.
+// load reads the topology and the tenant records that s selects from the metadata store. load retries if the topology
+// changes meanwhile, so that the result never straddles a change of replication factor or a restore of the store.
 func (c *Catalog) load(ctx context.Context, s scope) (stored state, err error) {
 	if stored.topology, err = c.Metadata.Topology(ctx); err != nil {
 		return stored, err

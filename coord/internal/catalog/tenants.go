@@ -48,8 +48,8 @@ func describes(r coord.TenantRecord, t *coord.Tenant) bool {
 	return r == t.Record()
 }
 
-// tenant returns the remembered record of an id, and whether a majority is known to agree with the record.
-// Once the whole catalog has been compared, the absence of an id that was never used is trusted too.
+// tenant returns the remembered record of a tenant, and whether a majority of the nodes is known to agree. Once all
+// records have been compared with the nodes, the absence of an id that was never used is trusted too.
 func (m *memory) tenant(id string) (r coord.TenantRecord, trusted bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -105,8 +105,8 @@ func (c *Catalog) DeleteTenant(ctx context.Context, id string) error {
 	return c.changeTenant(ctx, id, func() error { return c.Metadata.DeleteTenant(ctx, id) })
 }
 
-// changeTenant runs change between two rounds that need a majority of the nodes. The first round shows that the
-// store has the tenant's latest record, and the second round replicates the new record.
+// changeTenant calls change between two exchanges with a majority of the storage nodes. The first exchange shows that
+// the metadata store has the tenant's latest record, and the second replicates the new record.
 func (c *Catalog) changeTenant(ctx context.Context, id string, change func() error) error {
 	replicate := func() error {
 		r, err := c.compare(ctx, scope{tenant: id}, decisive)

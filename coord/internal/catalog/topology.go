@@ -43,8 +43,8 @@ func (m *memory) remember(t *coord.Topology) {
 	}
 }
 
-// admit returns t, which was read from the store, or a newer topology, once the epoch has been offered to the
-// nodes. seen and offered are the results of memory.stamps from before t was read.
+// admit returns t, which was read from the metadata store, or a newer topology, but only after sending the topology's
+// epoch to the storage nodes. seen and offered are the results of memory.stamps from before t was read.
 func (c *Catalog) admit(ctx context.Context, t coord.Topology, seen, offered coord.TopologyStamp) (coord.Topology, error) {
 	if stamp := t.Stamp(); (stamp == seen || stamp.After(seen)) && stamp.Epoch == offered.Epoch && stamp.Ring == offered.Ring {
 		c.memory.remember(&t)
@@ -57,8 +57,8 @@ func (c *Catalog) admit(ctx context.Context, t coord.Topology, seen, offered coo
 	return r.stored.topology, nil
 }
 
-// SetTopology stores a step, and offers the new topology to the nodes. A step to a new epoch fails with a
-// *coord.QuorumError unless a majority of the members responds. Other steps need no majority, because a step
+// SetTopology stores a topology change, and sends the new topology to the nodes. A change to a new epoch fails with a
+// *coord.QuorumError unless a majority of the members responds. Other changes need no majority, because a change
 // such as a node's new address may be what makes the members reachable.
 func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) error {
 	seen, _ := c.memory.stamps()
@@ -70,7 +70,7 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	if err != nil {
 		return err
 	}
-	// The step is outdated if the store has just been restored.
+	// The change is based on an outdated topology if compare has just restored the metadata store.
 	if now := r.stored.topology; now.Version != step.Next.Version-1 {
 		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
 	} else if s.all {
@@ -88,7 +88,7 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 		s = scope{tenant: step.Resize.Tenant}
 	}
 	if r, err = c.compare(ctx, s, p); err != nil || r.majority(&r.stored.topology, true) != nil {
-		c.Compare() // The step is stored. Run passes the topology to the nodes later.
+		c.Compare() // The new topology is stored, and Run passes it to the nodes later.
 	}
 	return nil
 }
@@ -117,7 +117,7 @@ func (c *Catalog) AskNodes(ctx context.Context, nodes []coord.StorageNode, epoch
 			failure = errors.Join(failure, r.err)
 		}
 	}
-	c.Compare() // The store may have gone back in time.
+	c.Compare() // The metadata store may have lost recent writes.
 	if found == nil {
 		return coord.Topology{}, failure
 	}

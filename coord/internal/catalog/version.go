@@ -9,9 +9,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// versionGuard is a metadata store that keeps topologies of a newer cluster version away from this build, which
-// would drop unknown fields. Once the store or a node has shown such a version, every read of the topology
-// fails, and therefore every change.
+// versionGuard wraps the metadata store, and rejects topologies of a cluster version that is too new for this build,
+// which would drop unknown fields. Once the store or a node has shown such a version, every read of the topology fails,
+// and therefore every change.
 type versionGuard struct {
 	coord.Metadata
 	supports coord.ClusterVersions
@@ -19,8 +19,8 @@ type versionGuard struct {
 	failure  atomic.Pointer[error]
 }
 
-// tooNew returns an error if an epoch has a newer cluster version than this build supports.
-// An older version is no error, because a store that went back in time must be restored.
+// tooNew returns an error if an epoch belongs to a newer cluster version than this build supports. A version that is
+// too old is no error, because a metadata store that has lost recent writes must be read to be restored.
 func (g *versionGuard) tooNew(epoch uint64) error {
 	if coord.ClusterVersionOf(epoch) <= g.supports.Newest {
 		return nil

@@ -8,11 +8,12 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 )
 
-// Catalog returns the metadata store, checked against the storage nodes. All reads and changes of tenants and of
-// the topology must go through the catalog.
+// Catalog returns a wrapper of the metadata store that checks the topology and the tenant records against the copies
+// on the storage nodes. All reads and changes of tenants and of the topology must go through the wrapper.
 func (c *Cluster) Catalog() *catalog.Catalog { return c.catalog }
 
-// callCatalog sends a catalog request to a node. If the view lacks the node, a temporary connection is used.
+// callCatalog reads or updates a node's copy of the topology and tenant records. A node that the current View lacks
+// gets a temporary connection.
 func (c *Cluster) callCatalog(ctx context.Context, n coord.StorageNode, req coord.CatalogRequest) (coord.CatalogResponse, error) {
 	if p := c.view.Load().Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Address() == n.Address() {
 		return p.Replica.Catalog(ctx, req)
@@ -37,7 +38,7 @@ func (c *Cluster) catalogRestored(r coord.Recovery) {
 	}
 }
 
-// Recover fills an empty or older metadata store from storage nodes (see catalog.Catalog.Recover).
+// Recover fills an empty or outdated metadata store from storage nodes (see catalog.Catalog.Recover).
 func (c *Cluster) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	r, err := c.catalog.Recover(ctx, nodes, plan)
 	if err == nil && !plan {

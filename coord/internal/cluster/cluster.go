@@ -53,9 +53,9 @@ type Cluster struct {
 	failed   chan error    // failed has capacity 1.
 
 	view     atomic.Pointer[View]
-	applying sync.Mutex // applying is held while the view is replaced.
+	applying sync.Mutex // applying is held while applyTopology replaces the current View.
 
-	background sync.WaitGroup // background counts the goroutines that retire has started.
+	background sync.WaitGroup // background counts the goroutines that wait to close former peers' connections.
 	retired    chan struct{}  // retired is closed by Disconnect, when no operation uses a connection any more.
 }
 
@@ -86,7 +86,7 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	return c, nil
 }
 
-// Run keeps the view, the tenants, the clock and the identity up to date until ctx ends.
+// Run keeps the topology, the cached tenants, the clock correction and the node id up to date until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	for _, task := range []func(context.Context){c.catalog.Run, c.watchTopology, c.watchDisks, c.Identity.announce} {
@@ -118,7 +118,7 @@ func (c *Cluster) fail(err error) {
 	}
 }
 
-// View returns the current view.
+// View returns the current snapshot of the topology and of the connections to the nodes.
 func (c *Cluster) View() *View { return c.view.Load() }
 
 // Stats contains the current figures of a Cluster.

@@ -30,7 +30,7 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 	var all sync.WaitGroup
 	for i := range states {
 		s := &states[i]
-		// A stalled or outdated node is asked anyway, because only a new description shows that the node has recovered.
+		// A node with a hanging disk or an unsupported cluster version is asked anyway, to notice when it has recovered.
 		if s.Unavailable != nil && !errors.As(s.Unavailable, new(coord.StalledError)) && !errors.Is(s.Unavailable, coord.ErrClusterVersion) {
 			continue
 		}
@@ -108,7 +108,7 @@ func (c *Cluster) Holds(ctx context.Context, n *coord.StorageNode) bool {
 	return err == nil && who.UUID == n.UUID
 }
 
-// NodeStates returns the last known state and the hint backlog of each node of a view, without I/O.
+// NodeStates returns the last known state and the hint backlog of each node in v, without I/O.
 func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []coord.NodeState {
 	now := c.Clock.Now()
 	states := make([]coord.NodeState, 0, len(v.Topology.Nodes))

@@ -31,26 +31,26 @@ import (
 // In both cases the disk is wiped and rebuilt from the other replicas. If too few other replicas are left, nothing
 // is wiped, and an operator decides (see AcceptOlder).
 type Disk struct {
-	known    atomic.Uint64                        // known is the highest known generation.
-	Older    atomic.Pointer[coord.OlderDiskError] // Older is set while the disk is an older copy.
-	compared atomic.Uint64                        // compared is the node's incarnation at the last comparison, or 0.
-	raisedIn atomic.Uint64                        // raisedIn is the node's incarnation when the generation was last raised.
-	raisedAt atomic.Int64                         // raisedAt is the protocol.Instant when the generation was last raised.
+	known    atomic.Uint64                        // known is the highest generation (see Disk) seen for this disk.
+	Older    atomic.Pointer[coord.OlderDiskError] // Older is set while the node runs on an outdated copy of its disk.
+	compared atomic.Uint64                        // compared is the node's incarnation when its disk was last checked, or 0.
+	raisedIn atomic.Uint64                        // raisedIn is the node's incarnation at the last RaiseGenerations.
+	raisedAt atomic.Int64                         // raisedAt is the protocol.Instant of the last RaiseGenerations.
 }
 
-// Generation returns the highest known generation.
+// Generation returns the highest known value of the disk's counter, by which outdated copies are recognised.
 func (d *Disk) Generation() uint64 {
 	return d.known.Load()
 }
 
-// know records a generation from the topology. A higher generation makes watchDisks compare the disk again.
+// know records the disk's generation (see Disk) from the topology. If it is higher, watchDisks checks the disk again.
 func (d *Disk) know(generation uint64) {
 	if d.rise(generation) {
 		d.compared.Store(0)
 	}
 }
 
-// rise raises the known generation, and reports whether the known generation has changed.
+// rise raises d.known to the given value, and reports whether d.known has changed.
 func (d *Disk) rise(generation uint64) bool {
 	for {
 		known := d.known.Load()
@@ -63,8 +63,8 @@ func (d *Disk) rise(generation uint64) bool {
 	}
 }
 
-// compare marks the disk as an older copy if the generation that the node has reported is below known,
-// and clears the mark otherwise. known is the highest generation that was known before the node was asked.
+// compare marks the disk as an outdated copy if the counter that the node has reported (generation) is below known,
+// and clears the mark otherwise. known is the counter's highest value that was known before the node was asked.
 func (d *Disk) compare(generation, known uint64) {
 	d.rise(max(generation, known))
 	if generation < known {
@@ -74,7 +74,7 @@ func (d *Disk) compare(generation, known uint64) {
 	}
 }
 
-// Fault returns an *OlderDiskError if the disk is an older copy, or nil.
+// Fault returns an *OlderDiskError if the node runs on an outdated copy of its disk, such as a snapshot, or nil.
 func (d *Disk) Fault() error {
 	if older := d.Older.Load(); older != nil {
 		return older
@@ -85,11 +85,12 @@ func (d *Disk) Fault() error {
 const (
 	// DiskPoll is how often coordinators look for nodes that have restarted.
 	DiskPoll = 250 * time.Millisecond
-	// raiseEvery is how often generations are raised. Any older copy of a disk is recognised.
+	// raiseEvery is how often each disk's generation counter is raised (see Disk). A restored copy of a disk is
+	// recognised only if the copy lacks a write from before the last raise.
 	raiseEvery = time.Minute
 )
 
-// watchDisks checks whether restarted nodes run on an older copy of a disk, until ctx ends.
+// watchDisks checks whether restarted nodes run on an outdated copy of their disks, until ctx ends.
 func (c *Cluster) watchDisks(ctx context.Context) {
 	tick := time.NewTicker(DiskPoll)
 	defer tick.Stop()
@@ -102,15 +103,15 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 		if len(c.view.Load().uncompared()) == 0 {
 			continue
 		}
-		// Other coordinators may have recorded higher generations. If the metadata store does not respond,
-		// the comparison uses the generations that are already known.
+		// Other coordinators may have recorded higher generations (see Disk) in the topology. If the metadata store
+		// does not respond, the disks are checked against the generations that are already known.
 		_ = c.refreshWithin(ctx, protocol.MaintenanceStragglerWait)
 		c.compareDisks(ctx, c.view.Load().uncompared())
 	}
 }
 
-// uncompared returns the reachable nodes whose disk must be compared again: the node has restarted, the generation
-// was raised, or the node has begun or ceased to be degraded.
+// uncompared returns the reachable nodes whose disk must be checked again: the node has restarted, a higher
+// generation (see Disk) was recorded, or the node has begun or ceased to report a damaged or hanging disk.
 func (v *View) uncompared() (peers []*Peer) {
 	for _, p := range v.Peers {
 		h := p.Replica.Heartbeat()
@@ -136,8 +137,8 @@ func (c *Cluster) compareDisks(ctx context.Context, peers []*Peer) {
 	all.Wait()
 }
 
-// RaiseDueGenerations calls RaiseGenerations if an available peer has restarted since the last raise of the
-// peer's generation, or if that raise is older than raiseEvery.
+// RaiseDueGenerations calls RaiseGenerations if an available peer has restarted since the last such call for the
+// peer, or if that call was at least raiseEvery ago.
 func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error {
 	now := c.Clock.Now()
 	notFor := func(age time.Duration) func(*Peer) bool {
@@ -148,19 +149,20 @@ func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error 
 	if !slices.ContainsFunc(peers, notFor(raiseEvery)) {
 		return nil
 	}
-	// Peers that are due soon are included, because each raise rewrites the topology.
+	// Peers whose turn would come soon are included, because each RaiseGenerations rewrites the topology.
 	soon := notFor(raiseEvery / 2)
 	return c.RaiseGenerations(ctx, slices.DeleteFunc(peers, func(p *Peer) bool { return !soon(p) }))
 }
 
-// RaiseGenerations raises the generations of the peers' disks, and records the generations in the topology.
-// Afterwards, any copy of these disks that lacks a write from before the call is recognised.
+// RaiseGenerations raises a counter, the generation, on each peer's disk, and records the counters in the topology.
+// Afterwards, a node that starts on a copy of its disk which lacks a write from before the call is recognised.
 func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
 	if len(peers) == 0 {
 		return nil
 	}
 	now := c.Clock.Now()
-	// Another coordinator may just have raised the generations. The refresh keeps an older copy from catching up.
+	// Another coordinator may just have raised the counters. Without the refresh, this raise could let an outdated
+	// copy of a disk catch up with the recorded counter.
 	if err := c.refreshWithin(ctx, BackgroundTimeout); err != nil {
 		return err
 	}
@@ -186,7 +188,7 @@ func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
 	return errors.Join(errs...)
 }
 
-// RecordGenerations is a decide function for ChangeTopology that stores the highest known disk generations.
+// RecordGenerations is a callback for ChangeTopology that stores each disk's highest known generation (see Disk).
 func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) {
 	next := *t
 	for i := range t.Nodes {
@@ -206,9 +208,9 @@ func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) 
 	return coord.TopologyStep{Next: next}, nil
 }
 
-// Intact asks all nodes for the generations of the disks now. The returned function reports whether a node has
-// responded, does not run on an older copy, and has not restarted since.
-// Peer.Unavailable cannot replace Intact, because Unavailable returns nil for a disk that was not compared yet.
+// Intact checks the disks of all nodes now. The returned function reports whether a node has responded, does not run
+// on an outdated copy of its disk, and has not restarted since. Peer.Unavailable cannot replace Intact, because
+// Unavailable returns nil for a disk that was not checked yet.
 func (v *View) Intact(ctx context.Context) func(*Peer) bool {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()

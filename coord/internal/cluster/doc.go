@@ -8,7 +8,7 @@
 //     Work that uses one View uses one epoch.
 //   - A tenant is used only with a View that Serves the tenant, so that the replication factor and the
 //     ring belong together.
-//   - Every call states the highest known generation of the node's disk, so that an older copy of the
-//     disk has no vote.
+//   - Every call states the highest known generation (see Disk) of the node's disk, so that an outdated
+//     copy of the disk has no vote.
 //   - InFlight.Drain waits for everything between Begin and End.
 package cluster

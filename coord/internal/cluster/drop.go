@@ -45,6 +45,6 @@ func dropCall(v *View, p *Peer, item *coord.ScanItem) coord.Call {
 const (
 	// DropPage is the page size of scans that look for keys to drop.
 	DropPage = 1000
-	// dropWindow limits the drops in flight.
+	// dropWindow limits how many keys DropAll removes concurrently.
 	dropWindow = 256
 )

@@ -31,8 +31,8 @@ type Identity struct {
 	held coord.Identity
 }
 
-// versionWriter returns the writer that this coordinator's versions carry. A metadata store that is restored from
-// a backup repeats incarnation numbers, so versionWriter appends 32 random bits to the number.
+// versionWriter returns the id with which this coordinator stamps its writes. A metadata store that is restored
+// from a backup repeats incarnation numbers, so versionWriter appends 32 random bits to the incarnation.
 func versionWriter(w coord.Writer) coord.Writer {
 	w.Incarnation = w.Incarnation<<32 | uint64(rand.Uint32())
 	return w

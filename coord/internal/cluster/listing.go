@@ -90,7 +90,7 @@ func extendScans(ctx context.Context, responses []ScanResponse, asked, limit int
 		short := map[*Peer]*coord.ScanPage{}
 		for i := range responses {
 			page := &responses[i].Page
-			// A node that sent fewer keys than requested has reached the limit of work for one scan.
+			// A node that sent fewer keys than requested has reached its limit of work for one scan, and is not asked for more.
 			if page.Next == nil || len(page.Items) < asked || end != nil && page.Next.Compare(*end) >= 0 {
 				continue
 			}

@@ -19,8 +19,8 @@ type Offer struct {
 	Stored   bool // Send sets Stored if some receiver has newly stored the version.
 }
 
-// Offerer sends offers in one round, without retries, hedges or quorums. Offerer is the fast path of bulk
-// work: the caller passes every key that was not accepted to a quorum operation.
+// Offerer writes versions to replicas in one round, without reads, retries, hedges or quorums. Offerer is the fast
+// path of bulk copies: the caller passes every key that was not accepted to a quorum operation.
 type Offerer struct {
 	epoch  uint64
 	clocks map[*Peer]NodeClock
@@ -38,8 +38,8 @@ func NewOfferer(v *View, peers []*Peer) Offerer {
 	return o
 }
 
-// Send sends all offers at once, and waits at most timeout for the outcomes. An offer is skipped if a receiver is
-// unavailable or has recently timed out.
+// Send writes the versions of all offers to their replicas at once, and waits at most timeout for the outcomes.
+// An offer is skipped if one of its replicas is unavailable or has recently timed out.
 func (o Offerer) Send(offers []Offer, timeout time.Duration) {
 	usable := make(map[*Peer]bool, len(o.clocks))
 	for p := range o.clocks {

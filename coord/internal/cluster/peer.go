@@ -24,15 +24,15 @@ type Peer struct {
 	P95         atomic.Int64 // P95 estimates the 95th percentile of response times, in nanoseconds.
 	Behind      atomic.Bool  // A node is Behind, and may lack writes, while its hints await replay.
 
-	// A node with a stalled disk may serve scans but no writes, or the reverse, so queries and repairs lag separately.
+	// A node with a hanging disk may serve scans but no writes, or the reverse, so timeouts are tracked separately.
 	queries Lag // queries remembers timeouts of AskEnough.
-	Repairs Lag // Repairs remembers timeouts of offers, and of reads that wait for all replicas.
+	Repairs Lag // Repairs remembers timeouts of Offerer.Send, and of reads that wait for all replicas.
 
 	described atomic.Pointer[coord.NodeDescription] // described is the last result of Describe, or nil.
 	Disk      Disk
 }
 
-// Describe fetches and remembers the node's description, and checks the generation of the node's disk.
+// Describe fetches and remembers the node's description, and checks whether the node's disk is an outdated copy.
 func (p *Peer) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	known := p.Disk.Generation()
 	who, err := p.Replica.Describe(ctx)
@@ -57,7 +57,7 @@ func (p *Peer) degraded() bool {
 	return who != nil && (who.Damaged != nil || who.Stalled > 0)
 }
 
-// Unavailable returns why the node has no vote now, or nil.
+// Unavailable returns why the node cannot count towards a quorum now, or nil.
 func (p *Peer) Unavailable() error {
 	if err := p.Replica.Unavailable(); err != nil {
 		return err
@@ -66,8 +66,8 @@ func (p *Peer) Unavailable() error {
 }
 
 const (
-	// frozenAfter is how long a silent peer is reported as available. A busy
-	// machine often pauses for shorter times.
+	// frozenAfter is how long a peer may leave all calls unanswered before status reports show the peer as unavailable.
+	// A busy machine often pauses for shorter times.
 	frozenAfter = time.Second
 	// A peer is slow if its mean latency exceeds the best mean both by slowFactor and by slowMargin.
 	// Peers in other zones are compared only with each other.
@@ -89,8 +89,8 @@ func (p *Peer) Sending(now protocol.Instant) {
 }
 
 // Responded records the end of a call. If learn is set, the latency enters Mean and P95. Callers set learn for the
-// first attempt of a head or read call. Hedged calls are excluded, because the hedging threshold would drift if
-// hedges fed back into the threshold.
+// first attempt of a call that reads a version, with or without its value. Hedged calls are excluded, because the
+// hedging threshold would drift if hedges fed back into the threshold.
 func (p *Peer) Responded(now protocol.Instant, took time.Duration, learn bool, err error) {
 	p.Outstanding.Add(-1)
 	if err != nil {
@@ -126,7 +126,7 @@ func (p *Peer) Silent(now protocol.Instant) bool {
 	return p.Outstanding.Load() > 0 && now-protocol.Instant(p.respondedAt.Load()) > protocol.Instant(protocol.SilentAfter)
 }
 
-// frozen returns an error for status reports if the peer has been silent for at least frozenAfter.
+// frozen returns an error for status reports if the peer has answered no call for at least frozenAfter.
 func (p *Peer) frozen(now protocol.Instant) error {
 	silence := time.Duration(now - protocol.Instant(p.respondedAt.Load()))
 	if !p.Silent(now) || silence < frozenAfter {
@@ -136,8 +136,8 @@ func (p *Peer) frozen(now protocol.Instant) error {
 }
 
 // Rank sorts a key's peers, most preferred first: healthy peers in the coordinator's zone, healthy peers elsewhere,
-// slow peers, peers with a hint backlog (only at level one), silent peers, and unavailable peers. Equal peers keep
-// the ring's order, so that reads are spread like the keys. down[i] receives peers[i].Unavailable().
+// slow peers, peers with a hint backlog (only at level coord.One), unresponsive peers, and unavailable peers. Equal
+// peers keep the ring's order, so that reads are spread like the keys. down[i] receives peers[i].Unavailable().
 func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) {
 	var class [protocol.MaxTargets]coord.Standing
 	best := BestMeans(peers)
@@ -155,7 +155,7 @@ func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) 
 	}
 }
 
-// Revisit refreshes the availability (in targets) and the node clock (in clocks) of each peer of an operation.
+// Revisit refreshes, for each peer of an operation, the availability (in targets) and the uptime (in clocks).
 func Revisit(peers []*Peer, targets []protocol.Target, clocks []NodeClock) {
 	for i, p := range peers {
 		targets[i].Down, clocks[i] = p.Unavailable(), p.NodeClock()

@@ -9,14 +9,14 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Placement contains a key's replicas in a view, and the future replicas while a topology change moves the key.
+// Placement contains a key's current replicas, and the future replicas while a topology change moves the key.
 type Placement struct {
 	rf           [2]int
 	current      [coord.MaxReplicationFactor]*Peer
 	Pending      [coord.MaxReplicationFactor]*Peer
 	currentCount int
 	PendingCount int                              // PendingCount is 0 if the key does not move.
-	survives     [coord.MaxReplicationFactor]bool // survives[i] means that current[i] is not lost. Read only if lost is set.
+	survives     [coord.MaxReplicationFactor]bool // If lost is set, survives[i] tells whether current[i] still has its data.
 	lost         bool                             // lost is set if a current replica has lost the key's data.
 	acceptLoss   bool                             // acceptLoss makes one response from the current replicas enough.
 	union        [protocol.MaxTargets]*Peer

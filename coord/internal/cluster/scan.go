@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// Scan asks the node for a page.
+// Scan asks the node for a page of keys.
 func (p *Peer) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	req.Generation = p.Disk.Generation()
 	return p.Replica.Scan(ctx, req)
@@ -87,8 +87,8 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 	}
 }
 
-// add merges one node's version of the key into k. Only some replicas may have dropped the value of an expired
-// version, so the head and the value are taken from the same replica.
+// add merges one node's version of the key into k. Only some replicas may have dropped the bytes of an expired
+// value, so the version's metadata (coord.Head) and the value are taken from the same replica.
 func (k *FoundKey) add(item *coord.ScanItem, p *Peer) {
 	k.Changed = k.Changed || !item.Unchanged
 	order := item.Head.Compare(&k.Newest)

@@ -122,7 +122,7 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 	}
 }
 
-// applyResizes updates a cached tenant with the later changes of replication factor that a topology records.
+// applyResizes updates a cached tenant with the later changes of replication factor that the topology "to" records.
 // The result counts as outdated, and so is used only if the metadata store does not respond.
 func (t *Tenants) applyResizes(id string, to *coord.Topology) {
 	t.cache.ComputeIfPresent(id, func(old cachedTenant) (cachedTenant, otter.ComputeOp) {

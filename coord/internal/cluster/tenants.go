@@ -62,20 +62,20 @@ func (t *Tenants) DeleteTenant(ctx context.Context, id string) error {
 	return t.catalog.DeleteTenant(ctx, id)
 }
 
-// Serves reports whether a tenant may be used in a view. The tenant must have been read after the last change of
-// any replication factor, and the view's epoch must be at least Tenant.Since.
+// Serves reports whether t's replication factor fits v's ring: t must have been read after the last change of any
+// replication factor that v knows, and v's epoch must be at least Tenant.Since.
 func (v *View) Serves(t *coord.Tenant) bool {
 	return t.AsOf >= v.Topology.TenantsEpoch && t.Since <= v.Topology.Epoch
 }
 
-// Ready returns a tenant and a view that serves the tenant, if both are in memory.
+// Ready returns a cached tenant and the current View, and reports whether the two are usable together (View.Serves).
 func (t *Tenants) Ready(id string) (*View, *coord.Tenant, bool) {
 	tenant, ok := t.ifFresh(id)
 	v := t.view.Load()
 	return v, tenant, ok && v.Serves(tenant)
 }
 
-// Await loads a tenant and a view that serves the tenant. due is the deadline, or zero for no deadline.
+// Await loads a tenant and a View that fits the tenant (View.Serves). due is the deadline, or zero for no deadline.
 func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (*View, *coord.Tenant, error) {
 	if !due.IsZero() {
 		var cancel context.CancelFunc
@@ -162,7 +162,8 @@ func (t *Tenants) OfKeyspace(ctx context.Context, v *View, keyspace string) (*co
 	return tenant, nil
 }
 
-// orphan is OfKeyspace for a keyspace whose tenant was not found.
+// orphan handles a keyspace whose tenant OfKeyspace has not found: the result is nil if the tenant was deleted,
+// and a stand-in tenant if there is no record of the keyspace.
 func (t *Tenants) orphan(ctx context.Context, keyspace string) (*coord.Tenant, error) {
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()

@@ -15,7 +15,7 @@ func NewThrottle(bytesPerSecond int64) *rate.Limiter {
 	return rate.NewLimiter(rate.Limit(bytesPerSecond), int(min(bytesPerSecond, coord.MaxValueBytes)))
 }
 
-// Spend waits until the throttle has room for bytes that were just moved.
+// Spend charges the throttle for the given number of bytes, which were just moved, and waits as the rate requires.
 func Spend(ctx context.Context, throttle *rate.Limiter, bytes int64) error {
 	for bytes > 0 {
 		n := min(bytes, int64(throttle.Burst()))

@@ -119,15 +119,15 @@ func (c *Cluster) refreshWithin(ctx context.Context, timeout time.Duration) erro
 	return c.Refresh(ctx)
 }
 
-// ErrUnchanged tells ChangeTopology that the decide function has found no change to be needed.
+// The callback of ChangeTopology returns ErrUnchanged to leave the topology as it is.
 var ErrUnchanged = errors.New("nothing to change")
 
-// changeAttempts limits how often a change is decided again because another
-// coordinator has changed the topology in the meantime.
+// changeAttempts limits how often ChangeTopology starts over because another coordinator has changed the topology
+// in the meantime.
 const changeAttempts = 10
 
-// ChangeTopology changes the topology by one step. decide computes the step from the current topology, or returns
-// ErrUnchanged. If another coordinator changes the topology first, decide is called again.
+// ChangeTopology stores the next version of the topology. The callback decide computes that version from the current
+// one, or returns ErrUnchanged. If another coordinator changes the topology first, decide is called again.
 func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topology) (coord.TopologyStep, error)) error {
 	for attempt := 1; ; attempt++ {
 		now, err := c.catalog.Topology(ctx)
@@ -152,8 +152,8 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 	}
 }
 
-// LearnRing updates the view to at least the given epoch. LearnRing asks the metadata store, and also the storage
-// nodes if the store is slow, down, or has gone back in time.
+// LearnRing fetches a topology of at least the given epoch. LearnRing asks the metadata store, and also the storage
+// nodes if the store is slow, is down, or has lost recent writes.
 func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()

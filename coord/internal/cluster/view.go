@@ -28,7 +28,7 @@ type View struct {
 	replaced    chan struct{}
 }
 
-// Superseded returns a channel that is closed when the cluster has a newer view.
+// Superseded returns a channel that is closed when a View of a newer topology replaces v.
 func (v *View) Superseded() <-chan struct{} { return v.replaced }
 
 func (v *View) close() error {
@@ -41,7 +41,7 @@ func (v *View) close() error {
 	return errors.Join(errs...)
 }
 
-// applyTopology replaces the view if t is newer than the view's topology. Connections to unchanged nodes stay open.
+// applyTopology replaces the current View if t is newer than its topology. Connections to unchanged nodes stay open.
 func (c *Cluster) applyTopology(t coord.Topology) error {
 	c.applying.Lock()
 	defer c.applying.Unlock()
@@ -87,7 +87,7 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 	return nil
 }
 
-// note updates a peer with the disk generation and the zone from the topology.
+// note updates a peer with the node's zone and disk generation (see Disk) from the topology.
 func (c *Cluster) note(p *Peer, n *coord.StorageNode) {
 	p.Disk.know(n.Generation)
 	p.far.Store(c.options.Zone != "" && c.options.Zone != n.Zone)
@@ -102,7 +102,7 @@ func (v *View) PeersOf(r *ring.Ring) []*Peer {
 	return peers
 }
 
-// closeNew closes the peers that an older view lacks.
+// closeNew closes the connections of the peers that the View old does not contain.
 func closeNew(peers map[string]*Peer, old *View) {
 	for id, p := range peers {
 		if old.Peers[id] != p {
@@ -139,8 +139,8 @@ func (c *Cluster) checkZone(before, after *coord.Topology) {
 	}
 }
 
-// Planned returns the view of a topology that does not exist yet, with the peers of v.
-// The result is nil if the topology has a node that v lacks.
+// Planned returns a View of a hypothetical topology t, which uses the connections of v.
+// The result is nil if t has a node that v lacks.
 func (v *View) Planned(t coord.Topology) (*View, error) {
 	next, err := newView(t, v.Peers)
 	if err != nil || slices.ContainsFunc(t.Nodes, func(n coord.StorageNode) bool { return v.Peers[n.ID] == nil }) {

@@ -45,13 +45,13 @@ func CorrectClock(own, low, high int64) int64 {
 // wall clock with the clocks of the storage nodes, which come with every response. If a majority of the
 // nodes disagrees with the local clock, Clock uses the time of the nodes instead.
 type Clock struct {
-	origin    time.Time // origin is the time of instant 0.
+	origin    time.Time // origin is the time at which the monotonic clock (Clock.Now) was 0.
 	localWall func() time.Time
 	members   func() []*Peer
 
-	due    atomic.Int64 // due is the instant of the next comparison.
-	agreed atomic.Bool  // agreed is set if the local clock needed no correction at the last comparison.
-	// low and high are the result of Middle at the last comparison, moved back to instant 0.
+	due    atomic.Int64 // due is the protocol.Instant of the next comparison with the nodes' clocks.
+	agreed atomic.Bool  // agreed is set if the local clock matched the nodes' clocks at the last comparison.
+	// low and high are the medians of the nodes' clocks (see Middle) at the last comparison, extrapolated to origin.
 	low, high atomic.Int64
 }
 
@@ -62,7 +62,7 @@ func newClock(localWall func() time.Time, members func() []*Peer) *Clock {
 	return c
 }
 
-// correct applies the last comparison to own, which is a reading of the local wall clock at the instant now.
+// correct clamps own, the local wall clock at the instant now, to the nodes' clocks (see CorrectClock).
 func (c *Clock) correct(own time.Time, now protocol.Instant) int64 {
 	low, high := c.low.Load(), c.high.Load()
 	if low != math.MinInt64 {
@@ -153,7 +153,7 @@ func (c *Clock) offset(p *Peer) (ahead time.Duration, known bool) {
 	return h.WallAt(time.Now()).Sub(c.Wall()), true
 }
 
-// watch reports when the correction begins, changes and ends, until ctx ends.
+// watch calls report when Clock begins or ends correcting the local wall clock, or the amount changes, until ctx ends.
 func (c *Clock) watch(ctx context.Context, report func(correction time.Duration)) {
 	tick := time.NewTicker(clockPoll)
 	defer tick.Stop()

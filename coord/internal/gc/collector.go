@@ -44,7 +44,7 @@ type Collector struct {
 	updater   Updater
 	sweeper   Sweeper
 	collected atomic.Int64
-	// oldestDeath is the earliest deletion or expiry among the records that the last pass has left, or nil.
+	// oldestDeath is the earliest deletion or expiry among the versions that the last collection left, or nil.
 	oldestDeath atomic.Pointer[time.Time]
 }
 
@@ -66,14 +66,14 @@ func (k *Collector) Run(ctx context.Context) {
 // Stats contains the totals of a Collector since the start.
 type Stats struct {
 	Collected  int64         // Collected counts the dropped tombstones and expired values.
-	OldestDead time.Duration // OldestDead is the age of the oldest record that awaits collection, or 0.
+	OldestDead time.Duration // OldestDead is the age of the oldest uncollected tombstone or expired value, or 0.
 }
 
 // Stats returns the totals, and is safe for concurrent use.
 func (k *Collector) Stats() Stats {
 	s := Stats{Collected: k.collected.Load()}
 	if death := k.oldestDeath.Load(); death != nil {
-		s.OldestDead = time.Since(*death) // The age keeps rising if no pass finishes.
+		s.OldestDead = time.Since(*death) // The age keeps rising if no collection finishes.
 	}
 	return s
 }

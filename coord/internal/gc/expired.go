@@ -22,7 +22,7 @@ func (k *Collector) stripOnce(ctx context.Context) error {
 		return nil
 	}
 	before := median.Add(-k.options.StripDelay).UnixNano()
-	// A node that is silent or has much to do continues in the next round.
+	// A node that does not finish within the timeout continues after the next stripInterval.
 	ctx, cancel := context.WithTimeout(ctx, stripInterval)
 	defer cancel()
 	// Errors are ignored: a node's status shows that the node is down or full, and the node logs other errors.

@@ -84,7 +84,7 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	bounded, cancel2 := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel2()
 	if whole && final {
-		// An older copy of a disk would still have the keys. Raising the generations makes such a copy recognisable.
+		// A snapshot of a disk would still have the keys. After this call, a node that starts on one is recognised.
 		if err := k.cluster.RaiseGenerations(ctx, slices.Collect(maps.Values(v.Peers))); err != nil {
 			return err
 		}

@@ -41,10 +41,10 @@ func (k *Collector) pass(ctx context.Context) error {
 	return nil
 }
 
-// oldest finds the earliest deletion or expiry among the records that a pass does not collect.
+// oldest finds the earliest deletion or expiry among the tombstones and expired values that a collection leaves.
 type oldest struct{ death *time.Time }
 
-// note takes the records of a page into account, up to position next and except the removed records.
+// note updates o.death from the scanned items of a page, up to position next and except the items in removed.
 func (o *oldest) note(page *coord.ScanPage, next *coord.Position, removed map[coord.Position]bool) {
 	age := page.OldestUnlisted
 	for i := range page.Items {
@@ -101,7 +101,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		for i := range responses {
 			left.note(&responses[i].Page, next, removed)
 		}
-		// Once the tombstones are gone, a copy of a disk from before the deletions must be recognised as older.
+		// Once the tombstones are gone, a node that starts on a copy of its disk from before the deletions must be noticed.
 		if err := k.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Keys(drops))); err != nil {
 			return err
 		}

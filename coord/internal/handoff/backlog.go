@@ -9,8 +9,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// refresh reads the hint backlogs from the store. The result includes the group that was just stored, so refresh
-// clears h.storing in the same step.
+// refresh reads the hint backlogs from the store. The result includes the batch of hints that was just stored, so
+// refresh clears h.storing at the same time.
 func (h *Handoff) refresh(ctx context.Context) error {
 	backlogs, err := h.store.Backlogs(ctx)
 	if err != nil {
@@ -25,8 +25,8 @@ func (h *Handoff) refresh(ctx context.Context) error {
 	return nil
 }
 
-// Backlogs returns the hint backlogs by node id, including hints and dirty ranges that are still in memory.
-// A hint that is both stored and in memory may be counted twice for a moment, but is never missed.
+// Backlogs returns the backlogs by node id, including the hints and the marks for dropped hints (dirty ranges) that
+// are still in memory. A hint that is both stored and in memory may be counted twice for a moment, but is never missed.
 func (h *Handoff) Backlogs() map[string]coord.HintBacklog {
 	backlogs := map[string]coord.HintBacklog{}
 	h.mu.Lock()

@@ -7,8 +7,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// flush stores the pending hints and dirty ranges in groups. Hints that arrive meanwhile wait for the next flush.
-// Otherwise a flush would never end while a busy node is down, and replays to other nodes would wait.
+// flush stores the pending hints in batches, and the ranges whose hints were dropped. Hints that arrive meanwhile wait
+// for the next flush. Otherwise a flush would never end while a busy node is down, and would hold up replays.
 func (h *Handoff) flush(ctx context.Context) error {
 	h.mu.Lock()
 	h.taken, h.pending = h.pending, map[hintKey]coord.Hint{}

@@ -26,16 +26,16 @@ type Handoff struct {
 	mu      sync.Mutex
 	pending map[hintKey]coord.Hint
 	taken   map[hintKey]coord.Hint                        // taken contains the hints that the current flush has yet to store.
-	bytes   int64                                         // bytes is the total size of pending and taken.
-	waits   map[string]*coord.HintBacklog                 // waits sums up pending and taken, by node id.
-	storing []coord.Hint                                  // storing is the group that is being stored.
-	dirty   map[string]*[1 << coord.RangeBits / 64]uint64 // dirty has a bitmap of unstored dirty ranges for each node id.
+	bytes   int64                                         // bytes is the total size of the hints in h.pending and h.taken.
+	waits   map[string]*coord.HintBacklog                 // waits sums up the hints in h.pending and h.taken, by node id.
+	storing []coord.Hint                                  // storing is the batch of hints that is being written to the store.
+	dirty   map[string]*[1 << coord.RangeBits / 64]uint64 // dirty has, for each node id, a bitmap of ranges with dropped hints, not yet stored.
 	stored  []coord.HintBacklog                           // stored is the store's backlog at the last refresh.
 
 	replaying sync.Map // replaying has the ids of the nodes with a replay in progress as keys.
 	replays   sync.WaitGroup
 	replayed  atomic.Uint64
-	lost      atomic.Uint64 // lost counts the hints that were replaced by dirty ranges.
+	lost      atomic.Uint64 // lost counts the hints that were dropped and left to anti-entropy.
 }
 
 type hintKey struct{ node, tenant, key string }
@@ -92,7 +92,7 @@ func New(ctx context.Context, c *cluster.Cluster, store coord.Hints, options Opt
 // Stats contains the figures of a Handoff.
 type Stats struct {
 	Replayed    uint64 // Replayed counts the hints delivered since the start.
-	Dropped     uint64 // Dropped counts the hints replaced by dirty ranges because of a limit.
+	Dropped     uint64 // Dropped counts the hints that were left to anti-entropy because of a limit.
 	MemoryBytes int64  // MemoryBytes is the size of the hints that are not stored yet.
 }
 
@@ -129,7 +129,7 @@ func (h *Handoff) crowded() bool {
 	return len(h.pending)+len(h.taken) >= manyPendingHints || h.bytes >= manyPendingHintBytes
 }
 
-// state returns the results of waiting and crowded, and takes mu.
+// state returns the results of h.waiting and h.crowded, and locks h.mu to do so.
 func (h *Handoff) state() (waiting, crowded bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

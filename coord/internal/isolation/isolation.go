@@ -24,7 +24,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
-// The question and the report are stored as checkpoints with these names.
+// These entries of the metadata store hold the question "does any coordinator reach the nodes?" and its answer.
 const (
 	questionName = "isolation/question"
 	reportName   = "isolation/report"
@@ -36,21 +36,22 @@ const (
 	timeout = time.Second
 	// heartbeatLifetime is how long after a heartbeat a node counts as reachable without a probe.
 	heartbeatLifetime = 2 * time.Second
-	// reportLifetime is how long another coordinator's report keeps this coordinator isolated.
+	// reportLifetime is how long this coordinator counts as isolated after another has reported reaching a majority.
 	reportLifetime = 8 * time.Second
 )
 
-// Detector finds out whether this coordinator is isolated, and answers the questions of other coordinators.
+// Detector finds out whether this coordinator is cut off from storage nodes that other coordinators can reach.
+// Detector also tells other coordinators, when they ask, that this coordinator reaches a majority.
 type Detector struct {
 	cluster  *cluster.Cluster
 	store    coord.Checkpoints
 	changed  func(isolated bool)
 	isolated atomic.Bool
 
-	question []byte    // question is the last question that this coordinator has answered.
-	asking   bool      // asking is set from the first read of report until a majority responds again.
-	report   []byte    // report is the last report that was read.
-	reported time.Time // reported is when report last changed.
+	question []byte    // question is the token of the last query by another coordinator that respond has answered.
+	asking   bool      // asking is set from the first read of d.report until a majority of nodes responds again.
+	report   []byte    // report is the token last read by which a coordinator says that it reaches a majority.
+	reported time.Time // reported is when d.report last changed.
 }
 
 // New returns a Detector that calls changed, which may be nil, whenever the result of Isolated changes.
@@ -62,7 +63,7 @@ func New(c *cluster.Cluster, store coord.Checkpoints, changed func(isolated bool
 // recently reached a majority. Isolated is safe for concurrent use.
 func (d *Detector) Isolated() bool { return d.isolated.Load() }
 
-// Run checks for isolation and answers questions once a second, until ctx ends.
+// Run checks once a second whether this coordinator is cut off, and answers other coordinators, until ctx ends.
 func (d *Detector) Run(ctx context.Context) {
 	d.cluster.Repeat(ctx, interval, "detect isolation", func(ctx context.Context) error {
 		d.step(ctx)
@@ -92,8 +93,8 @@ func (d *Detector) step(ctx context.Context) {
 	d.save(ctx, questionName)
 }
 
-// respond writes a report if there is a new question and a majority responds to a probe. Heartbeats are not
-// enough, because a heartbeat may be older than the question.
+// respond tells the other coordinators, if one has newly asked, that a majority of the nodes responds to a probe.
+// Heartbeats are not enough, because a heartbeat may be older than the question.
 func (d *Detector) respond(ctx context.Context) {
 	question, ok := d.load(ctx, questionName)
 	if ok && !bytes.Equal(question, d.question) && !d.cluster.InFlight.Draining() && d.probeMajority(ctx) && d.save(ctx, reportName) {
@@ -147,7 +148,7 @@ func (d *Detector) load(ctx context.Context, name string) (token []byte, ok bool
 	return token, err == nil
 }
 
-// save writes a new random token to the named checkpoint.
+// save writes a new random token to the metadata store, under the given name.
 func (d *Detector) save(ctx context.Context, name string) (ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -9,8 +9,8 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// cleanUpNext cleans up one node, if CleanupDelay has passed since the last migration.
-// The result reports whether there was a node to clean up.
+// cleanUpNext removes from one node the keys that have moved away, if CleanupDelay has passed since the last
+// migration. The result reports whether there was such a node.
 func (r *Rebalancer) cleanUpNext(ctx context.Context, v *cluster.View) (bool, error) {
 	if r.cluster.Clock.Wall().Sub(topology.SettledSince(&v.Topology)) < r.options.CleanupDelay {
 		return false, nil
@@ -61,7 +61,7 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 			break
 		}
 	}
-	// An older copy of the disk would still have the keys. Raising the generation makes such a copy recognisable.
+	// A snapshot of the disk would still have the keys. After this call, a node that starts on one is recognised.
 	if err := r.cluster.RaiseGenerations(ctx, []*cluster.Peer{p}); err != nil {
 		return err
 	}

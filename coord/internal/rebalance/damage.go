@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// healEvery is how often healAll looks for nodes that have reported damage.
+	// healEvery is how often healAll looks for nodes that have reported corrupt data.
 	healEvery = time.Second
-	// healRetry is the pause after a node could not be healed.
+	// healRetry is the pause after the rebuild of a node's corrupt data could not begin.
 	healRetry = 15 * time.Second
 	// discardTimeout limits the deletion of damaged spans, for which a node must flush memtables.
 	discardTimeout = 15 * time.Second
 )
 
-// healAll rebuilds the damaged spans of nodes (see topology.BeginHealing) until ctx ends.
+// healAll rebuilds the token spans in which nodes have corrupt data (see topology.BeginHealing) until ctx ends.
 func (r *Rebalancer) healAll(ctx context.Context) {
 	var failed time.Time
 	r.cluster.Repeat(ctx, healEvery, "heal damaged storage nodes", func(ctx context.Context) (err error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// markTable contains a node's low-water marks by range. A range without a low-water mark has 0.
+// markTable contains, for each token range, the highest timestamp of a tombstone that a node has collected, or 0.
 type markTable [1 << coord.RangeBits]int64
 
 // Low-water marks keep new versions above collected tombstones: a write reads the marks from a quorum, and issues
@@ -20,21 +20,21 @@ type markTable [1 << coord.RangeBits]int64
 // the new replicas stores the highest mark before the migration ends. A tombstone that the marks do not cover yet
 // is still held by the nodes that were asked. No tombstone is dropped during a migration, so the tombstone is copied.
 
-// markResponse contains the low-water marks that a node returned.
+// markResponse contains a node's low-water marks: the highest timestamp of a collected tombstone in each range.
 type markResponse struct {
 	peer  *cluster.Peer
 	marks []coord.LowWaterMark
 }
 
-// markRaise contains the low-water marks that a new replica must have at least.
+// markRaise contains the least values that a new replica must store for its coord.LowWaterMark of each range.
 type markRaise struct {
 	peer  *cluster.Peer
 	marks []coord.LowWaterMark // marks is sorted by range.
 }
 
-// movedMarks returns the low-water marks that the new replicas of the moving spans must store, computed from the
-// responses of all nodes. Even a node that has responded with a higher mark must store the moved mark, because the
-// higher value may have been only a Paxos promise for another key.
+// movedMarks returns the low-water marks (highest collected timestamps) that the new replicas of the moving spans must
+// store, computed from the responses of all nodes. Even a node that has responded with a higher mark must store the
+// moved mark, because the higher value may have been only a Paxos promise for another key.
 func movedMarks(moves []rangeMove, m *coord.Migration, responses []markResponse) (raises []markRaise) {
 	held := make(map[*cluster.Peer]*markTable, len(responses))
 	for _, a := range responses {
@@ -89,8 +89,8 @@ func tableOf(marks []coord.LowWaterMark) *markTable {
 	return t
 }
 
-// marksRaised returns an error unless a quorum of the span's new replicas has raised the low-water marks.
-// factors are the replication factors before the change.
+// marksRaised returns an error unless a quorum of the span's new replicas has stored the old replicas' highest
+// collected timestamps (coord.LowWaterMark). factors are the replication factors before the change.
 func (s *rangeMove) marksRaised(m *coord.Migration, factors []int, raised func(*cluster.Peer) bool) error {
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.To}
@@ -122,7 +122,7 @@ func everyone(moves []rangeMove, m *coord.Migration) (all []*cluster.Peer) {
 	return all
 }
 
-// moveMarks copies the low-water marks from the old replicas to the new replicas.
+// moveMarks copies each range's highest collected timestamp (coord.LowWaterMark) from the old to the new replicas.
 func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
 	if cp.MarksMoved {
 		return nil
@@ -164,15 +164,15 @@ func respondedBy(responses []markResponse) func(*cluster.Peer) bool {
 	}
 }
 
-// raisedBy returns a function that reports whether a peer has stored the marks in raises, or needs none.
+// raisedBy returns a function that reports whether a peer has stored its entry of raises, or has no entry.
 func raisedBy(raises []markRaise, responded func(*cluster.Peer) bool) func(*cluster.Peer) bool {
 	return func(p *cluster.Peer) bool {
 		return responded(p) || !slices.ContainsFunc(raises, func(r markRaise) bool { return r.peer == p })
 	}
 }
 
-// raiseMarks raises the low-water marks of nodes, and returns each node's marks. A markRaise without marks only
-// reads. failure joins the errors of the nodes that did not respond.
+// raiseMarks raises the highest collected timestamps (coord.LowWaterMark) of nodes, and returns each node's marks.
+// A markRaise without marks only reads. failure joins the errors of the nodes that did not respond.
 func raiseMarks(ctx context.Context, epoch uint64, raises []markRaise, enough cluster.Enough) (responses []markResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()

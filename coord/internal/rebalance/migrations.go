@@ -95,7 +95,7 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 		if err != nil {
 			return false, r.note(next.ID, err)
 		}
-		if !wiped { // The disk was accepted, or swapped for the newest copy.
+		if !wiped { // An operator has accepted the outdated disk, or has put the up-to-date disk back.
 			return true, r.CancelMigration(ctx, next.ID)
 		}
 	}
@@ -163,7 +163,7 @@ func (r *Rebalancer) begin(ctx context.Context, id string) error {
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
 		if len(topology.NodesToClean(t, next)) > 0 {
-			return coord.TopologyStep{}, cluster.ErrUnchanged // The next call of Rebalancer.step cleans up first.
+			return coord.TopologyStep{}, cluster.ErrUnchanged // A node must first drop keys that it does not own (see Rebalancer.step).
 		}
 		reason, err := r.impossible(bounded, t, next)
 		if err != nil {

@@ -103,13 +103,13 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 }
 
 // AcceptLostDisks lets the rebuild of a node use the replicas that are left (see topology.AcceptLostDisks), and
-// returns the rebuild's migration. For a node with damaged tables, AcceptLostDisks begins the rebuild.
+// returns the rebuild's migration. For a node with corrupt data on its disk, AcceptLostDisks begins the rebuild.
 func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild coord.Migration, err error) {
 	defer r.notify()
 	var damaged []ring.Span
 	if p := r.cluster.View().Peers[id]; p != nil && p.Unavailable() == nil {
 		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-		who, _ := p.Describe(bounded) // A node that does not respond cannot be healed, and counts as undamaged.
+		who, _ := p.Describe(bounded) // A node that does not respond cannot be rebuilt, and counts as undamaged.
 		cancel()
 		damaged = who.Damaged
 	}
@@ -132,8 +132,8 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 	return rebuild, err
 }
 
-// admit changes the topology for a joining node. decide is first called with direct set, which may make the node
-// a member at once. If that step lacks a majority, decide must queue the node, so that joining never waits.
+// admit changes the topology for a joining node. The first call of decide has direct set, and may make the node a
+// member at once. If no majority responds, a second call must queue a migration instead, so that joining never waits.
 func (r *Rebalancer) admit(ctx context.Context, decide func(t *coord.Topology, direct bool) (coord.TopologyStep, error)) (err error) {
 	for _, direct := range []bool{true, false} {
 		err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) { return decide(t, direct) })
@@ -144,8 +144,8 @@ func (r *Rebalancer) admit(ctx context.Context, decide func(t *coord.Topology, d
 	return err
 }
 
-// join returns the step that adds a new member. No copy is needed while every tenant's replication factor exceeds
-// the number of members. Otherwise join queues a migration. A migration is also needed if so many members were
+// join returns the topology change that adds a new member. No copy is needed while every tenant's replication factor
+// exceeds the number of members. Otherwise join queues a migration. A migration is also needed if so many members were
 // lost that a quorum might include none of the remaining members.
 func (r *Rebalancer) join(ctx context.Context, t *coord.Topology, n coord.StorageNode, direct bool) (coord.TopologyStep, coord.Migration, error) {
 	factors, err := r.metadata.ReplicationFactors(ctx)

@@ -23,7 +23,7 @@ func (r *Rebalancer) watchDisks(ctx context.Context) {
 func (r *Rebalancer) tendDisks(ctx context.Context) error {
 	v := r.cluster.View()
 	err := r.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Values(v.Peers)))
-	if v.Migration == nil { // A failure to raise some node's generation does not prevent the rebuild.
+	if v.Migration == nil { // An error of RaiseDueGenerations does not prevent the rebuild of outdated disks.
 		err = errors.Join(err, r.replaceOlder(ctx, v))
 	}
 	switch {
@@ -37,8 +37,8 @@ func (r *Rebalancer) tendDisks(ctx context.Context) error {
 	return err
 }
 
-// replaceOlder queues migrations that rebuild the nodes which run on an older copy of a disk.
-// replaceOlder fails, and queues nothing, if the other nodes cannot supply the data.
+// replaceOlder queues migrations that rebuild the nodes which run on an outdated copy of their disks, such as a
+// snapshot. replaceOlder fails, and queues nothing, if the other nodes cannot supply the data.
 func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 	var older []string
 	for id, p := range v.Peers {
@@ -82,8 +82,8 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 	return nil
 }
 
-// queueOlder returns t with a pending migration that wipes a node's older disk and rebuilds the data under a new
-// UUID. If the node has a pending migration to join or leave, queueOlder only marks that migration as failed.
+// queueOlder returns t with a pending migration that wipes a node's outdated copy of its disk and rebuilds the data
+// under a new UUID. If the node has a pending migration to join or leave, queueOlder only marks that one as failed.
 func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid string) (coord.Topology, error) {
 	n, older := t.Node(m.Node), p.Disk.Older.Load()
 	other := topology.Unfinished(t, func(u *coord.Migration) bool { return u.Node == m.Node })
@@ -101,8 +101,8 @@ func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid stri
 	return topology.Queue(t, m)
 }
 
-// wipe deletes the data on the older disk that a migration replaces, but only while the other nodes can rebuild
-// the data. done is false if the disk is not an older copy after all.
+// wipe deletes the data on the outdated disk copy that a migration replaces, but only while the other nodes can
+// rebuild the data. done is false if the disk is not outdated after all.
 func (r *Rebalancer) wipe(ctx context.Context, v *cluster.View, next *coord.Migration) (done bool, err error) {
 	// An earlier attempt may have wiped the disk. After a restart, such a node responds only to the new UUID.
 	if who, err := r.cluster.Identify(ctx, *next.Joining); err == nil && who.UUID == next.Joining.UUID {
@@ -120,8 +120,8 @@ func (r *Rebalancer) wipe(ctx context.Context, v *cluster.View, next *coord.Migr
 	return v.Peers[next.Node].Replica.Wipe(ctx, next.Older, next.Joining.UUID)
 }
 
-// AcceptOlder lets nodes vote again that run on an older copy of a disk, although the copy may lack writes and
-// bring deleted values back. accepted lists the given nodes that really had an older copy.
+// AcceptOlder lets nodes count towards quorums again that run on an outdated copy of a disk, although the copy may
+// lack writes and bring deleted values back. accepted lists the given nodes that really had such a copy.
 func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()

@@ -46,7 +46,7 @@ func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Pla
 	return p.plan(), nil
 }
 
-// plannedTopology returns the topology with the planned migration begun. A removal is rejected as in RemoveNode.
+// plannedTopology returns t as it would be once the requested migration had begun. A removal is checked as in RemoveNode.
 func (r *Rebalancer) plannedTopology(t *coord.Topology, req coord.PlanRequest, factors []int) (queued coord.Topology, err error) {
 	m := coord.Migration{ID: "planned"}
 	switch {
@@ -111,7 +111,7 @@ func (p *planning) run(ctx context.Context) error {
 	return nil
 }
 
-// weigh adds one range to the plan: each node's share and keys before and after the change, and the keys that move.
+// weigh adds one range to the estimate: each node's share and keys before and after the change, and the keys that move.
 func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster.Peer, responded map[*cluster.Peer]coord.SpanChecksums) error {
 	old, next := p.v.Ring.Nodes(), p.after.Nodes()
 	for _, n := range r.Old {

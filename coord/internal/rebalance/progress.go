@@ -19,8 +19,8 @@ func checkpointName(m *coord.Migration) string {
 	return fmt.Sprintf("migration/%s/%d", m.ID, m.Joint)
 }
 
-// loadProgress reads a migration's checkpoint. The checkpoint's name contains the epoch, so that the progress of
-// one topology change is never applied to another change.
+// loadProgress reads a migration's progress from the metadata store. The entry's name contains the epoch, so that the
+// progress of one topology change is never applied to another change.
 func (r *Rebalancer) loadProgress(ctx context.Context, m *coord.Migration) (p coord.MigrationProgress, err error) {
 	saved, err := r.metadata.Checkpoint(ctx, checkpointName(m))
 	if err != nil || saved == nil {

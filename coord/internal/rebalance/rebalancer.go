@@ -21,7 +21,7 @@ type Metadata interface {
 
 // Options configures a Rebalancer.
 type Options struct {
-	CopyRate     int64         // CopyRate limits the copy of a migration, in bytes per second.
+	CopyRate     int64         // CopyRate limits how fast a migration copies data, in bytes per second.
 	CleanupDelay time.Duration // CleanupDelay is how long a node keeps ranges that have moved away.
 }
 
@@ -33,13 +33,13 @@ type Rebalancer struct {
 	kv       *kv.Executor
 	metadata Metadata
 
-	wake     chan struct{} // wake makes migrate look for work now, and has capacity 1.
-	polled   time.Time     // polled is when migrate last read the topology from the store.
+	wake     chan struct{} // wake makes Rebalancer.migrate look for work now, and has capacity 1.
+	polled   time.Time     // polled is when Rebalancer.migrate last read the topology from the metadata store.
 	reported time.Time     // reported is when tendDisks last returned an error.
 
 	keys   atomic.Int64 // keys counts the copied keys.
 	bytes  atomic.Int64
-	copied atomic.Pointer[copied] // copied is the progress of the last copy on this coordinator.
+	copied atomic.Pointer[copied] // copied is the progress of the last migration that this coordinator has run.
 
 	mu    sync.Mutex
 	stuck map[string]string // stuck maps a migration's id to the reason why the migration waits.
@@ -50,8 +50,8 @@ func New(c *cluster.Cluster, x *kv.Executor, metadata Metadata, options Options)
 	return &Rebalancer{options: options, cluster: c, kv: x, metadata: metadata, wake: make(chan struct{}, 1)}
 }
 
-// Run runs the queued migrations and rebuilds older and damaged disks until ctx ends.
-// One coordinator is enough, but several may safely run at once.
+// Run runs the queued migrations, and rebuilds disks that are corrupt or were restored from an outdated copy, until
+// ctx ends. One coordinator is enough, but several may safely run at once.
 func (r *Rebalancer) Run(ctx context.Context) {
 	var disks sync.WaitGroup
 	disks.Go(func() { r.watchDisks(ctx) })

@@ -28,7 +28,7 @@ type streaming struct {
 	coord.MigrationProgress
 }
 
-// errTenantGone ends the resizing of a tenant that was deleted.
+// errTenantGone ends the change of a tenant's replication factor if the tenant was deleted.
 var errTenantGone = errors.New("the tenant was deleted")
 
 func (cp *streaming) run(ctx context.Context) error {
@@ -180,11 +180,11 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 // scanValueBytes limits the values in a node's response to one scan.
 const scanValueBytes = 1 << 20
 
-// offersPerRead is how many offers take the place of one quorum read in a window.
-// An offer is cheaper, with a short value and a single round.
+// offersPerRead is how many direct writes (cluster.Offer) count as one quorum read in a batch of concurrent copies.
+// A direct write is cheaper, with a small value and a single round.
 const offersPerRead = 4
 
-// inWindows calls copyKeys for batches of scale times cp.window keys, as fast as the nodes and the throttle allow.
+// inWindows calls copyKeys for batches of scale*cp.window keys, as fast as the nodes and the throttle allow.
 func (cp *streaming) inWindows(ctx context.Context, s *rangeMove, keys, scale int, copyKeys func(from, to int) (copied int, bytes int64, err error)) error {
 	for from := 0; from < keys; {
 		to, started := min(from+scale*cp.window, keys), cp.r.cluster.Clock.Now()
@@ -204,8 +204,8 @@ func (cp *streaming) inWindows(ctx context.Context, s *rangeMove, keys, scale in
 	return nil
 }
 
-// fences returns an Enough that is satisfied once every span is fenced (see rangeMove.fenced). A migration that
-// accepts data loss waits for all nodes instead, because a slow node may have the last copy of a key.
+// fences returns an Enough that is satisfied once the responses intersect every old quorum of each span. A migration
+// that accepts data loss waits for all nodes instead, because a slow node may have the last copy of a key.
 func (cp *streaming) fences(moves ...rangeMove) cluster.Enough {
 	return func(peers []*cluster.Peer) bool {
 		responded := func(p *cluster.Peer) bool { return cluster.Contains(peers, p) }
@@ -213,8 +213,8 @@ func (cp *streaming) fences(moves ...rangeMove) cluster.Enough {
 	}
 }
 
-// adapt doubles the window while nodes respond quickly, and halves the window when nodes slow down, because
-// client requests take precedence.
+// adapt doubles the number of concurrent copies (cp.window) while nodes respond quickly, and halves the number when
+// nodes slow down, because client requests take precedence.
 func (cp *streaming) adapt(took time.Duration, s *rangeMove) {
 	limit := time.Duration(0)
 	for _, p := range s.new {

@@ -15,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// comparison is one round of anti-entropy, within one view.
+// comparison is one round of anti-entropy, during which the same topology is used.
 type comparison struct {
 	r        *Repairer
 	v        *cluster.View

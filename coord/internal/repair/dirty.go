@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// dirtySpan returns the tokens of a dirty range.
+// dirtySpan returns the tokens of range number r, one of the equal parts of the ring by which lost hints are recorded.
 func dirtySpan(r uint16) ring.Span {
 	const width = 64 - coord.RangeBits
 	firstToken := ring.Token(r) << width
@@ -51,7 +51,7 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 			n++
 		}
 		v := r.cluster.View()
-		if p := v.Peers[node]; p != nil { // The marks of a removed node are simply cleared.
+		if p := v.Peers[node]; p != nil { // A removed node needs no repair, so its ranges are simply marked as clean.
 			if p.Unavailable() != nil || v.Migration != nil {
 				return nil
 			}
@@ -78,5 +78,5 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 	return nil
 }
 
-// dirtyBatch is the maximum number of dirty ranges that are compared together.
+// dirtyBatch is the maximum number of ranges with lost hints that are compared together.
 const dirtyBatch = 256

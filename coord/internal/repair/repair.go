@@ -17,7 +17,7 @@ import (
 // Options configures a Repairer.
 type Options struct {
 	ReplicationFactors func(context.Context) ([]int, error)
-	// Hints stores the dirty ranges, and may be nil if Handoff has no store.
+	// Hints stores the ranges whose hints were lost (dirty ranges), and may be nil if Handoff has no store.
 	Hints   coord.Hints
 	Handoff *handoff.Handoff
 
@@ -81,7 +81,7 @@ func (r *Repairer) Run(ctx context.Context) {
 	}
 }
 
-// rest waits, and compares dirty ranges in the meantime.
+// rest waits, and meanwhile repairs the ranges whose hints were lost.
 func (r *Repairer) rest(ctx context.Context, wait time.Duration) {
 	deadline := time.Now().Add(max(wait, 100*time.Millisecond))
 	for time.Now().Before(deadline) {
@@ -110,8 +110,8 @@ func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, callback
 	return err
 }
 
-// round compares the replicas of a span once, spread over the duration in, or at full speed if in is 0.
-// silent contains the replicas that did not respond to every call, and so may still differ.
+// round compares the replicas of a span once. The argument "in" is the time to spread the work over, or 0 for full
+// speed. silent contains the replicas that did not respond to every call, and so may still differ.
 func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.Duration, progress *coord.RepairProgress, callback func()) (silent map[*cluster.Peer]bool, err error) {
 	v := r.cluster.View()
 	if v.Migration != nil {

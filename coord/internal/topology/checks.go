@@ -46,7 +46,7 @@ func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDesc
 	return nil
 }
 
-// ForeignNodeError returns ErrNodeInUse for a node that holds the catalog of another cluster.
+// ForeignNodeError returns ErrNodeInUse for a node that holds the topology of another cluster.
 func ForeignNodeError(n coord.StorageNode, cluster string) error {
 	return fmt.Errorf("%w: node %q belongs to cluster %s, which the metadata store does not know;"+
 		" if the store was lost, keep the node's data and run: coordinator recover %s", coord.ErrNodeInUse, n.ID, cluster, n.Address())

@@ -50,7 +50,8 @@ func NodesToClean(t *coord.Topology, m *coord.Migration) (nodes []string) {
 	return nodes
 }
 
-// WithCleaned returns t with a node marked as cleaned up. epoch is the epoch of the cleanup, and must still be current.
+// WithCleaned returns t with a note that a node has dropped the keys it does not own. epoch is the epoch in which the
+// keys were dropped, and must still be current.
 func WithCleaned(t *coord.Topology, id string, epoch uint64) (coord.Topology, error) {
 	n := t.Node(id)
 	if n == nil || t.Epoch != epoch {
@@ -61,7 +62,7 @@ func WithCleaned(t *coord.Topology, id string, epoch uint64) (coord.Topology, er
 	return WithNode(t, cleaned), nil
 }
 
-// markForCleanup records that the members selected by which may hold keys that belong to other nodes.
+// markForCleanup records that members may hold keys that belong to other nodes. The function "which" selects them.
 func markForCleanup(t *coord.Topology, which func(*coord.StorageNode) bool) {
 	for i := range t.Nodes {
 		if n := &t.Nodes[i]; which(n) && n.Status != coord.NodeInactive {

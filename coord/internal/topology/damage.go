@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// A damaged span is rebuilt like a lost disk, except that the node keeps all other keys.
+// A token span with corrupt data is rebuilt like a lost disk, except that the node keeps all other keys.
 //
 //	epoch 5  joint, Discarding: the node has no vote in the span, and deletes the span
 //	epoch 6  joint: the span is copied from the other replicas
@@ -32,8 +32,8 @@ func LostAnywhere(m *coord.Migration, id string) bool {
 	return Lost(m, id) || m != nil && m.Damaged[id] != nil
 }
 
-// BeginHealing returns t with m begun as a rebuild of the damaged spans of m.Node.
-// Such a rebuild never waits in the queue, so as not to hold up other migrations.
+// BeginHealing returns t with m begun as a rebuild of the token spans in which m.Node has corrupt data. Such a rebuild
+// never waits in the queue, so as not to hold up other migrations.
 func BeginHealing(t *coord.Topology, m coord.Migration, damaged []ring.Span, now time.Time) (coord.Topology, error) {
 	m.Kind, m.Partial, m.Joining = coord.MigrationReplace, true, new(*t.Node(m.Node))
 	m.Damaged, m.Discarding = map[string][]ring.Span{m.Node: damaged}, true

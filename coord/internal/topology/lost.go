@@ -20,7 +20,7 @@ func Lost(m *coord.Migration, id string) bool {
 	return m != nil && Rebuilds(m) && (m.Node == id && !m.Partial || slices.Contains(m.AlsoLost, id))
 }
 
-// installDisk replaces a member's data directory, address and zone with the values of joining.
+// installDisk gives a member the data directory, address and zone of its replacement, the argument joining.
 func installDisk(t *coord.Topology, joining *coord.StorageNode) {
 	n := t.Node(joining.ID)
 	n.UUID, n.Host, n.Port, n.CleanupEpoch = joining.UUID, joining.Host, joining.Port, 0

@@ -16,8 +16,8 @@ func NextVersion(t *coord.Topology) coord.Topology {
 	n := *t
 	n.Version++
 	if n.Cluster == "" {
-		// A new cluster starts at the oldest cluster version. The store may be empty because of data loss, and
-		// an epoch of a newer version would then upgrade the old cluster's nodes without any check.
+		// A new cluster starts at the oldest cluster version. The metadata store may be empty because of data loss, and
+		// an epoch of a later cluster version would then upgrade the existing nodes without any check.
 		n.Cluster, n.Epoch = uuid.NewString(), max(n.Epoch, coord.OldestClusterVersion.FirstEpoch())
 	}
 	n.Nodes = slices.Clone(t.Nodes)
@@ -61,7 +61,8 @@ func WithNode(t *coord.Topology, n coord.StorageNode) coord.Topology {
 	return next
 }
 
-// Begin returns t with a pending migration in progress, in a new, joint epoch. now is recorded as the start.
+// Begin returns t with a pending migration started at time now, in a new epoch in which operations need quorums of
+// both the old and the new replicas.
 func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) {
 	if c := t.Current(); c != nil {
 		return coord.Topology{}, fmt.Errorf("%w: migration %s is in progress", coord.ErrMigrationConflict, c.ID)
@@ -88,8 +89,8 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 	return next, nil
 }
 
-// Finish returns t with the migration in progress completed, in a new epoch.
-// A Resize that is not nil must be stored in the same transaction.
+// Finish returns t with the migration in progress completed, in a new epoch. If the migration changes a tenant's
+// replication factor, the returned Resize must be stored in the same transaction as the topology.
 func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, error) {
 	next, m, err := endMigration(t, coord.MigrationCompleted, now)
 	if err != nil {

@@ -18,9 +18,9 @@ func Next(t *coord.Topology) (next *coord.Migration) {
 	return next
 }
 
-// urgency is higher for a migration that rebuilds a lost node's data. Until the rebuild, keys have too few
-// replicas, and other migrations may wait for the cleanup of the lost node. A replacement is the most urgent
-// migration, because a replacement waits for no cleanup.
+// urgency is higher for a migration that rebuilds a lost node's data. Until the rebuild, keys have too few replicas,
+// and other migrations may wait for the lost node to drop keys that it does not own. The replacement of a disk is the
+// most urgent migration, because a replacement waits for no node to drop keys.
 func urgency(m *coord.Migration) int {
 	switch {
 	case m.Kind == coord.MigrationReplace:

@@ -2,7 +2,7 @@ package topology
 
 import "github.com/pairdb/coordinator/coord"
 
-// ZonesPending reports whether members have zones that placement does not use yet.
+// ZonesPending reports whether members have recorded zones that are not yet used to place replicas.
 func ZonesPending(t *coord.Topology) bool {
 	for i := range t.Nodes {
 		if n := &t.Nodes[i]; n.Status != coord.NodeInactive && n.Zone != n.PlacedZone {

@@ -111,7 +111,7 @@ func nodeProcess(n coord.StorageNode, states []coord.NodeState) coord.Process {
 // maxListed limits how many processes an error names.
 const maxListed = 10
 
-// blocked returns an error that names the processes with an obstacle, or nil if there are none.
+// blocked returns an error that names the processes which prevent the upgrade, or nil if there are none.
 func blocked(u coord.Upgrade) error {
 	var reasons []string
 	for _, p := range u.Processes {

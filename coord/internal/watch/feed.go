@@ -14,19 +14,19 @@ import (
 const (
 	// tailWait is how long a storage node may hold a request for changes open while there are none.
 	tailWait = coord.WatchLag / 2
-	// maxTail limits how many changes of one node's log a feed keeps in memory.
+	// maxTail limits how many of a node's newest changes are kept in memory for the watches of a keyspace.
 	maxTail = 4 * cluster.ChangesPage
 	// maxReads and maxReadBytes limit the finished reads that are kept for other watches.
 	maxReads     = 1024
 	maxReadBytes = 4 << 20
-	// readPause is the shortest pause before a read of a key.
+	// readPause is the shortest wait for the other replicas to store a reported version, before the key is read.
 	readPause = 2 * time.Millisecond
 	// maxReading limits the reads in progress.
 	maxReading = 256
 )
 
-// feed is what the watches of a keyspace share: the newest changes of each log, and reads
-// of changed keys. So the work for a change does not grow with the number of watches.
+// feed is what the watches of a keyspace share: the newest entries of each node's change log, and reads of changed
+// keys. So the work for a change does not grow with the number of watches.
 type feed struct {
 	hub      *Hub
 	tenant   string
@@ -35,12 +35,12 @@ type feed struct {
 	stop     context.CancelFunc
 
 	mu       sync.Mutex
-	version  uint64 // version is the version of the topology whose nodes are followed.
+	version  uint64 // version identifies the topology whose nodes' change logs are read.
 	watches  map[*watch]struct{}
 	tails    map[uint64]*tail    // tails is indexed by diskKey.
 	reads    map[string]*keyRead // reads is indexed by key.
 	finished []*keyRead          // finished contains the finished reads, oldest first.
-	bytes    int                 // bytes is the size of the values in finished.
+	bytes    int                 // bytes is the total size of the values in f.finished.
 	reading  int
 }
 
@@ -60,12 +60,12 @@ func (f *feed) wakeAll() {
 	}
 }
 
-// follow starts a tail for each of the peers of a view, and stops all other tails.
+// follow starts to fetch the change log of each of the peers (see tail), and stops fetching all other logs.
 func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if v.Topology.Version < f.version {
-		return // A slower watch must not bring an older view back.
+		return // A slower watch must not bring an outdated topology back.
 	}
 	f.version = v.Topology.Version
 	for id, t := range f.tails {
@@ -85,12 +85,12 @@ func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer) {
 	}
 }
 
-// read returns the changes of a log after a position, from memory or else from the node. The page's Next is 0 if
-// the log cannot be read that far yet. If othersSuffice is set, read gives up on a silent node.
+// read returns the entries of a node's change log after a position, from memory or else from the node. The page's Next
+// is 0 if the log cannot be read that far yet. If othersSuffice is set, read gives up on a node that does not respond.
 func (f *feed) read(ctx context.Context, id, after uint64, othersSuffice bool) (coord.ChangesPage, error) {
 	f.mu.Lock()
 	t := f.tails[id]
-	if t == nil || t.begin == 0 || after > t.end { // A watch that resumes from another coordinator may be ahead of the tail.
+	if t == nil || t.begin == 0 || after > t.end { // A watch that resumes from another coordinator may be ahead of t.
 		f.mu.Unlock()
 		return coord.ChangesPage{}, nil
 	}
@@ -107,8 +107,8 @@ func (f *feed) read(ctx context.Context, id, after uint64, othersSuffice bool) (
 	return pages[0], errs[0]
 }
 
-// current reports whether a follower has read all changes that were committed more than coord.WatchLag ago.
-// That is the case if every quorum includes a node whose log was read to the end.
+// current reports whether a watch, at the positions in logs, has read all changes that were committed more than
+// coord.WatchLag ago. That is the case if every quorum includes a node whose change log was read to the end.
 func (f *feed) current(logs map[uint64]*followedLog, quorum int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -13,13 +13,13 @@ import (
 // the key that finds the changed version or a higher version: then the client has seen the change, or a successor.
 // The result of a quorum read is committed, and never older than an earlier result.
 type follower struct {
-	epoch   uint64                   // epoch belongs to the ring whose nodes are followed.
+	epoch   uint64                   // epoch belongs to the ring whose nodes' change logs are read.
 	logs    map[uint64]*followedLog  // logs is indexed by diskKey.
 	alone   bool                     // alone is set if one replica is a quorum.
 	pending map[string]pendingKey    // pending contains the keys that must be read.
 	sent    [2]map[string]coord.Head // sent remembers recently sent versions; sent[0] is the newer map.
 	locked  map[string]*lockedKey    // locked contains the keys that were locked at the last read.
-	settled []byte                   // settled is the resume token from the last time when no key was pending.
+	settled []byte                   // settled is the resume token from the last time when f.pending was empty.
 	token   []byte                   // token is the resume token for the client, or nil if there is none yet.
 }
 
@@ -27,15 +27,15 @@ type follower struct {
 // which no log reports until the lock is resolved. So a watch that resumes must read the key again.
 type lockedKey struct {
 	id              coord.TransactionID
-	token           []byte // token precedes the key's log entry, or is nil if only a listing found the key.
+	token           []byte // token resumes before the key's change, or is nil if only a listing found the key.
 	found, followed time.Time
 }
 
-// pendingKey is what the logs have reported about a key that a watch must read.
+// pendingKey is what the nodes' change logs have reported about a key that a watch must read.
 type pendingKey struct {
 	least    coord.Ballot // least is the lowest version that the read must find.
-	reports  int          // reports counts the logs that contain least.
-	reported time.Time    // reported is when a log last reported an unsent version of the key.
+	reports  int          // reports counts the nodes whose change logs contain the version in least.
+	reported time.Time    // reported is when a node last reported a version that the client has not been sent.
 }
 
 type followedLog struct {
@@ -60,16 +60,16 @@ const (
 	diskLeaves
 )
 
-// followedRing is what a follower must know about a ring.
+// followedRing is what a watch must know about a ring to read the change logs of the ring's nodes.
 type followedRing struct {
 	epoch  uint64
 	disks  map[uint64]diskRole // disks is indexed by diskKey.
 	quorum int                 // quorum is the least number of replicas that store a committed version.
 }
 
-// follow switches to the logs of a ring. ends contains the current end of each log that is new to the follower and
-// whose node has responded. follow reports false if changes may have been missed, and the watch must then resync.
-// A watch may begin while some nodes do not respond, but resyncs when such a node responds again.
+// follow switches to the change logs of a ring's nodes. ends contains the current end of each log that is new to f and
+// whose node has responded. follow reports false if changes may have been missed, and the watch must then list all keys
+// again. A watch may begin while some nodes do not respond, but must list again when such a node responds.
 func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bool {
 	begins := f.logs == nil
 	if begins {
@@ -110,7 +110,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	return !begins || absent < r.quorum
 }
 
-// read marks the keys in a page of a log as pending. wanted reports whether the client watches a key.
+// read marks the keys in a page of a node's change log as to be read. wanted reports whether the client watches a key.
 func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key string) bool, now time.Time) {
 	l := f.logs[id]
 	for i := range page.Changes {
@@ -124,7 +124,7 @@ func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key stri
 	}
 }
 
-// markPending notes that version least of a key, or a higher version, must be sent.
+// markPending notes that the key must be read and sent to the client, in the version given by "least" or a higher one.
 func (f *follower) markPending(key string, least coord.Ballot, now time.Time) {
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Ballot().Compare(least) >= 0 {
@@ -145,11 +145,11 @@ func (f *follower) markPending(key string, least coord.Ballot, now time.Time) {
 	f.pending[key] = pending
 }
 
-// found ends the wait for a pending key, and reports whether the version that was read must be sent.
+// found takes the result of reading a changed key, and reports whether the version must be sent to the client.
 func (f *follower) found(key string, version *coord.Head, now time.Time) (send bool) {
 	f.noteLock(key, version.Lock, now)
 	delete(f.pending, key)
-	// A key that was locked but never written has a tombstone without a change id, and is not sent.
+	// A key that a transaction locked but never wrote has a tombstone with a zero ChangeID, and is not sent.
 	send = !version.Exists() || version.Change() != coord.ChangeID{}
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Change() == version.Change() {
@@ -164,7 +164,7 @@ func (f *follower) found(key string, version *coord.Head, now time.Time) (send b
 	return send
 }
 
-// noteLock records the lock that a read has found on a pending key. lock is nil if the key is unlocked.
+// noteLock records the transaction lock that a read has found on a changed key. lock is nil if the key is unlocked.
 func (f *follower) noteLock(key string, lock *coord.Lock, now time.Time) {
 	switch known := f.locked[key]; {
 	case lock == nil:
@@ -181,7 +181,7 @@ func (f *follower) noteLock(key string, lock *coord.Lock, now time.Time) {
 	}
 }
 
-// settle advances the resume token if no key is pending, but not past a locked key.
+// settle advances the resume token if no changed key remains to be read, but not past a key locked by a transaction.
 func (f *follower) settle(keyspace string) {
 	if len(f.pending) == 0 {
 		f.settled = f.appendToken(nil, keyspace)

@@ -28,7 +28,7 @@ type Hub struct {
 	mu    sync.Mutex
 	feeds map[string]*feed // feeds is indexed by keyspace.
 
-	life     context.Context // life is the parent context of all feeds.
+	life     context.Context // life is the parent context of the goroutines that read the nodes' change logs.
 	stop     context.CancelFunc
 	spawning sync.Mutex // spawning keeps spawn from starting a goroutine after stop.
 	tails    sync.WaitGroup
@@ -50,7 +50,7 @@ func (h *Hub) Run(ctx context.Context) {
 	h.tails.Wait()
 }
 
-// spawn starts a goroutine that Run waits for, unless Run has stopped the feeds.
+// spawn starts a goroutine that Run waits for, unless Run is already shutting down.
 func (h *Hub) spawn(f func()) {
 	h.spawning.Lock()
 	defer h.spawning.Unlock()

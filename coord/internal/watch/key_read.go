@@ -15,14 +15,14 @@ type keyRead struct {
 	key     string
 	began   time.Time
 	least   coord.Ballot // least is the lowest version that the read must find.
-	wanted  time.Time    // wanted is when least was last raised.
-	tries   int          // tries counts the reads that have finished since then.
+	wanted  time.Time    // wanted is when the field least was last raised.
+	tries   int          // tries counts the reads that have finished since the field least was last raised.
 	running bool
 	protocol.Transfer
 	err error
 }
 
-// covers reports whether the finished read is recent enough to be sent for a pending key.
+// covers reports whether the finished read is recent enough for the change that the nodes have reported (pending).
 //
 // A reported version may never be found, because the reporting node has lost the version or is no longer a replica.
 // So a read that all replicas responded to is enough too, but only for reports from before the read. The same or a
@@ -32,9 +32,9 @@ func (l *keyRead) covers(pending pendingKey) bool {
 		l.Complete && l.began.After(pending.reported)
 }
 
-// newest returns the result of the last read of a key, if that read covers pending and did not begin before since.
-// (The client may already have seen newer versions than an earlier read.) Otherwise newest starts a read, unless a
-// read is running. The read is briefly delayed if the wanted version is not known to be committed.
+// newest returns the result of the last read of a key, if that read is recent enough (keyRead.covers) and did not
+// begin before the time "since": the client may have seen newer versions than an earlier read. Otherwise newest starts
+// a read, unless one is running. The read is briefly delayed if the wanted version is not known to be committed.
 func (f *feed) newest(key string, pending pendingKey, committed bool, since time.Time) (found coord.Version, ok bool) {
 	f.mu.Lock()
 	l := f.reads[key]

@@ -17,7 +17,7 @@ import (
 // Numbers without a size are varints. Keyspaces and disks are the first bytes of a hash.
 const tokenFormat = 1
 
-// diskKey identifies a storage node's disk in followers and tokens.
+// diskKey hashes the UUID of a storage node's disk. The hash names the node's change log in maps and resume tokens.
 func diskKey(uuid string) uint64 {
 	sum := sha256.Sum256([]byte(uuid))
 	return binary.BigEndian.Uint64(sum[:])
@@ -28,7 +28,7 @@ func (f *follower) appendToken(dst []byte, keyspace string) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, diskKey(keyspace))
 	dst = binary.AppendUvarint(dst, f.epoch)
 	logs := f.logs
-	if f.alone { // A joining log cannot be resumed if one replica is a quorum (see follower.follow).
+	if f.alone { // If one replica is a quorum, a joining node's log cannot be resumed (see follower.follow).
 		logs = maps.Clone(logs)
 		maps.DeleteFunc(logs, func(_ uint64, l *followedLog) bool { return l.joining })
 	}
@@ -47,8 +47,8 @@ func (f *follower) appendToken(dst []byte, keyspace string) []byte {
 
 var errToken = errors.New("it was not returned by a watch")
 
-// resume returns a follower that continues after a token. The follower is nil if the token belongs to the keyspace
-// of a deleted tenant with the same id.
+// resume returns the state of a watch that continues after a resume token. The result is nil if the token belongs to
+// the keyspace of a deleted tenant with the same id.
 func resume(token []byte, keyspace string) (*follower, error) {
 	fault := fmt.Errorf("%w: resume token: %w", coord.ErrInvalidRequest, errToken)
 	if len(token) < 9 || token[0] != tokenFormat {

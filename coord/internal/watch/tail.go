@@ -12,12 +12,12 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// tail keeps the newest changes of one node's log in memory.
+// tail keeps the newest entries of one storage node's change log in memory.
 type tail struct {
 	feed        *feed
 	peer        *cluster.Peer
 	stop        context.CancelFunc
-	begin       uint64 // news contains the changes after begin. begin is 0 until the node has responded.
+	begin       uint64 // t.news contains the changes after position begin, which is 0 until the node responds.
 	end         uint64
 	epoch       uint64 // epoch is the node's epoch when the log was last read to the end.
 	respondedAt time.Time
@@ -33,7 +33,7 @@ func (t *tail) run(ctx context.Context) {
 		f.mu.Unlock()
 		page, err := t.peer.Changes(ctx, f.keyspace, end, tailWait)
 		again := err != nil
-		if errors.Is(err, coord.ErrChangesForgotten) { // The tail skips to the log's end. Each watch notices the gap when reading.
+		if errors.Is(err, coord.ErrChangesForgotten) { // Skip to the log's end. Each watch notices the gap when reading.
 			page, err = t.peer.Changes(ctx, f.keyspace, 0, 0)
 			end = 0
 		}
@@ -60,7 +60,7 @@ func (t *tail) run(ctx context.Context) {
 	}
 }
 
-// add appends a page of changes to the tail. The caller holds feed.mu.
+// add appends a page of a node's changes to t.news. The caller holds feed.mu.
 func (t *tail) add(page *coord.ChangesPage) {
 	if len(page.Changes) > 0 || page.Epoch != t.epoch {
 		t.feed.wakeAll()

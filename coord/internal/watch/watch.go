@@ -18,9 +18,9 @@ import (
 const (
 	// watchIdle is how often a watch sends an update though nothing has changed.
 	watchIdle = 15 * time.Second
-	// watchRetry is how soon a watch tries again while keys are pending or being listed.
+	// watchRetry is how soon a watch tries again while changed keys remain to be read, or keys are being listed.
 	watchRetry = 50 * time.Millisecond
-	// watchComplete is how soon a watch tries again to reach a log or to resolve a lock.
+	// watchComplete is how soon a watch tries again to reach a node's change log or to resolve a transaction's lock.
 	watchComplete = time.Second
 	// maxPending limits the keys that a watch has yet to read. Further changes stay in the logs.
 	maxPending = 4096
@@ -35,16 +35,16 @@ type watch struct {
 	req      coord.WatchRequest
 	send     func(coord.WatchUpdate) error
 	keyspace string
-	began    time.Time // Shared reads that started before began are too old for this watch.
+	began    time.Time // Other watches' reads from before this time are too old for this watch.
 	feed     *feed
-	wake     chan struct{} // wake signals news in the feed, and has capacity 1.
+	wake     chan struct{} // wake signals new log entries or finished reads, and has capacity 1.
 
 	follower   *follower
-	view       *cluster.View // view contains the nodes whose logs are followed.
+	view       *cluster.View // view contains the nodes whose change logs are read.
 	quorum     int           // quorum is the least number of replicas that store a committed version.
-	incomplete bool          // incomplete is set if some logs could not be reached.
+	incomplete bool          // incomplete is set if the change logs of some nodes could not be reached.
 	checked    time.Time
-	unread     int // unread counts the logs whose last read failed.
+	unread     int // unread counts the nodes' change logs whose last read failed.
 
 	listing  bool            // listing is set while the existing keys are being sent.
 	after    *coord.Position // The listing continues after this position.
@@ -74,7 +74,7 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 	return w.run(ctx)
 }
 
-// restart forgets all log positions. The watch then sends all existing keys, unless fromNow is set.
+// restart forgets the positions in the nodes' change logs. The watch then sends all existing keys, unless fromNow is set.
 func (w *watch) restart(fromNow bool) {
 	w.follower, w.view = new(follower), nil
 	w.listing, w.after, w.listed = !fromNow, nil, false
@@ -122,7 +122,7 @@ func (w *watch) run(ctx context.Context) error {
 	}
 }
 
-// step reads the logs and sends the new changes to the client.
+// step reads the nodes' change logs and sends the new changes to the client.
 func (w *watch) step(ctx context.Context) error {
 	if w.hub.cluster.InFlight.Draining() {
 		return coord.ErrShuttingDown
@@ -145,7 +145,7 @@ func (w *watch) step(ctx context.Context) error {
 	return w.update()
 }
 
-// follow makes the follower use the logs of the current ring.
+// follow switches the watch to the change logs of the current ring's nodes.
 func (w *watch) follow(ctx context.Context) error {
 	for {
 		v, tenant, err := w.hub.cluster.Tenants.Await(ctx, w.req.Tenant, time.Time{})
@@ -206,7 +206,7 @@ func (w *watch) follow(ctx context.Context) error {
 	}
 }
 
-// coveredBy reports whether every committed version is in the log of one of the nodes.
+// coveredBy reports whether every committed version is in the change log of at least one of the peers.
 func (r *followedRing) coveredBy(peers []*cluster.Peer) bool {
 	absent := maps.Clone(r.disks)
 	maps.DeleteFunc(absent, func(_ uint64, role diskRole) bool { return role == diskJoins })
@@ -216,7 +216,7 @@ func (r *followedRing) coveredBy(peers []*cluster.Peer) bool {
 	return len(absent) < r.quorum
 }
 
-// logsOf returns what a follower must know about the ring, and the nodes whose logs it follows.
+// logsOf returns what a watch must know about the ring, and the nodes whose change logs the watch reads.
 func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster.Peer) {
 	r := followedRing{epoch: v.Topology.Epoch, disks: map[uint64]diskRole{}, quorum: coord.Majority(t.ReplicationFactor)}
 	peers := map[uint64]*cluster.Peer{}
@@ -248,7 +248,7 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 	return r, peers
 }
 
-// read passes new changes from the logs to the follower, until maxPending keys are pending.
+// read passes new entries of the nodes' change logs to follower.read, until maxPending keys wait to be read.
 func (w *watch) read(ctx context.Context) error {
 	wanted := func(key string) bool {
 		return strings.HasPrefix(key, w.req.Prefix) && !coord.IsInternalKey(key) && keyname.Database(key) == 0
@@ -275,7 +275,7 @@ func (w *watch) read(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// list marks the next page of existing keys as pending, while a listing is in progress.
+// list queues the next page of existing keys to be read and sent, while the watch is sending all keys.
 func (w *watch) list(ctx context.Context) error {
 	if !w.listing || w.listed || len(w.follower.pending) > maxPending/2 {
 		return nil
@@ -330,8 +330,8 @@ func (w *watch) update() error {
 	return w.emit(nil)
 }
 
-// followLocks starts to resolve the locks that the watch has found, and retries at an interval. overdue is true
-// if a lock has lasted so long that an empty update might wrongly claim that nothing has changed.
+// followLocks starts to resolve the transaction locks that the watch has found, and retries at an interval. overdue is
+// true if a lock has lasted so long that an empty update might wrongly claim that nothing has changed.
 func (w *watch) followLocks() (overdue bool) {
 	for key, l := range w.follower.locked {
 		if time.Since(l.followed) >= watchComplete {
