@@ -26,7 +26,7 @@ func (p Phase) String() string {
 	return [...]string{"none", "clocks", "send", "read", "fetch", "repair", "prepare", "found", "propose", "release"}[p]
 }
 
-// Send is a call that the driver must make to a replica. Effects.FillCall provides the call's content.
+// Send is a call to a replica that a state machine asks its caller to make. Effects.FillCall provides the content.
 type Send struct {
 	kind   coord.CallKind
 	intent coord.Intent
@@ -35,7 +35,7 @@ type Send struct {
 	Hedge  bool // Hedge marks an extra call that is made because another replica is slow.
 }
 
-// StoreStep is a step on the idempotency record of an operation.
+// StoreStep is an action on an operation's idempotency record, such as reserving or completing the record.
 type StoreStep uint8
 
 const (
@@ -51,24 +51,25 @@ func (s StoreStep) String() string {
 	return [...]string{"none", "reserve", "assign", "complete", "release", "retract"}[s]
 }
 
-// Effects are what a driver must do after an event. An event causes at most one store step and two calls per target.
+// Effects are the I/O that a state machine asks its caller to do after an event: at most one action on the
+// idempotency record, and two calls per replica.
 type Effects struct {
 	sends   [2 * MaxTargets]Send
 	n       int
 	Store   StoreStep
 	Respond bool // Respond is set if the operation's result is now known.
-	// missed are the targets that need a hint for version. committed is set if a quorum has accepted version.
+	// missed are the replicas that need a hint for fx.version. committed is set if a quorum has accepted fx.version.
 	missed    Set
 	version   *coord.Version
 	committed bool
-	hold      time.Duration // hold is how long a replica reserves a prepared key for this operation.
-	repeats   bool          // repeats becomes coord.Call.Repeats.
+	hold      time.Duration // hold is how long a replica that promises this ballot rejects others as busy.
+	repeats   bool          // repeats marks a Paxos prepare that will not lead to a change of the key.
 }
 
-// Sends returns the calls to make. The slice is valid until Reset.
+// Sends returns the calls to replicas that the state machine asks for. The slice is valid until Reset.
 func (fx *Effects) Sends() []Send { return fx.sends[:fx.n] }
 
-// FillCall sets the fields of a zero call that machine m has decided on. FillCall must be called before the next
+// FillCall fills a zero call with the request s of the state machine m. FillCall must be called before the next
 // event of m. The result reports whether the call carries a version or a ballot, and so can change the replica.
 func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) {
 	plan := m.Plan()
@@ -82,8 +83,8 @@ func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) 
 	return true
 }
 
-// Hints yields the index of each target that has missed a version, and the hint for that target. The driver
-// sets Hint.Since. Hints must be called before the next event of the machine.
+// Hints yields the index in plan.Targets of each replica that has missed a version, and the hint for that replica.
+// The caller sets Hint.Since. Hints must be called before the state machine's next event.
 func (fx *Effects) Hints(plan *ReplicaPlan) iter.Seq2[int, coord.Hint] {
 	return func(yield func(int, coord.Hint) bool) {
 		for left := fx.missed; left != 0; left = left.without(left.first()) {
@@ -98,7 +99,7 @@ func (fx *Effects) Hints(plan *ReplicaPlan) iter.Seq2[int, coord.Hint] {
 	}
 }
 
-// Reset clears the effects for the next event.
+// Reset empties fx, so that fx can collect what the state machine asks for after its next event.
 func (fx *Effects) Reset() {
 	fx.n, fx.Store, fx.Respond, fx.missed, fx.version, fx.hold, fx.repeats = 0, NoStep, false, 0, nil, 0, false
 }

@@ -1,13 +1,13 @@
 package protocol
 
-// mayBeExtended reports whether the read has found an expired value whose lifetime an undecided update may have
+// mayBeExtended reports whether the read has found an expired value whose lifetime an unfinished Paxos update may have
 // extended. See "Expiry" in the package comment.
 func (r *Read) mayBeExtended() bool {
 	return r.undecided > r.best.Timestamp && r.best.Expired(r.wall) && r.mode == ModeRead && r.transfer == nil
 }
 
-// mayBeExtended reports whether a round that changes nothing has found an expired value whose lifetime an undecided
-// update may have extended. If the value has expired during the round, even an update that began after the
+// mayBeExtended reports whether a Paxos round that changes nothing has found an expired value whose lifetime another,
+// unfinished update may have extended. If the value has expired during the round, even an update that began after the
 // promises may have found the value live.
 func (c *proposer) mayBeExtended() bool {
 	if c.found.Expires == 0 || c.applied >= 0 || !c.found.Expired(c.hlc.wall()) && !(c.repeats && c.found.Expired(c.judged)) {

@@ -11,7 +11,7 @@ type hedgeBudget struct{ credit atomic.Int64 }
 
 const (
 	hedgeCost = 20
-	// MaxHedges is how many hedges a budget can save up.
+	// MaxHedges is how many hedged calls a coordinator can save up for a burst (see hedgeBudget).
 	MaxHedges  = 100
 	hedgeBurst = MaxHedges * hedgeCost
 )
@@ -23,7 +23,7 @@ func newHedgeBudget(hedges int) *hedgeBudget {
 	return b
 }
 
-// earn credits the budget with one operation.
+// earn counts one operation towards the allowance of hedged calls.
 func (b *hedgeBudget) earn() {
 	if b.credit.Load() < hedgeBurst {
 		b.credit.Add(1)
@@ -54,8 +54,8 @@ const (
 	MaintenanceStragglerWait = time.Second
 )
 
-// nextHedge returns when a phase that has just hedged asks a further replica. The outstanding replicas count as
-// silent by then, so that hedge needs no budget.
+// nextHedge returns when a phase that has just hedged asks a further replica. By then the replicas already asked have
+// been silent for SilentAfter, so that call is exempt from the limit on hedges (hedgeBudget).
 func nextHedge(now Instant, hedgeAfter time.Duration) Instant {
 	return now.Add(max(hedgeAfter, SilentAfter))
 }

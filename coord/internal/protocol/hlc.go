@@ -29,8 +29,8 @@ type HLC struct {
 	wall      func() time.Time
 	maxOffset time.Duration
 	last      atomic.Int64 // last is the process clock: the highest timestamp that tick has issued.
-	// Stuck receives a token when this incarnation has issued a timestamp that is further ahead of the wall clock
-	// than replicas accept. The capacity is 1.
+	// Stuck is signalled when the HLC has issued a timestamp that is further ahead of the wall clock than replicas
+	// accept. The owner should then call Reincarnate. The capacity is 1.
 	Stuck  chan struct{}
 	seed   maphash.Seed
 	shards [hlcShards]hlcShard
@@ -41,10 +41,10 @@ func NewHLC(writer coord.Writer, wall func() time.Time, maxOffset time.Duration)
 	return &HLC{writer: writer, wall: wall, maxOffset: maxOffset, Stuck: make(chan struct{}, 1), seed: maphash.MakeSeed()}
 }
 
-// A shard remembers at least the last hlcShardKeys written keys, by token. If two keys have the same token, the
-// shard remembers the key that was written last. A forgotten key may get the same counter twice. This is harmless,
+// A shard remembers the vector clock counters of at least the last hlcShardKeys written keys, by token. Of two keys
+// with the same token, the one written last is kept. A forgotten key may get the same counter twice. This is harmless,
 // because timestamp and writer identify a version. hlcShard.forgotten keeps the highest timestamp of all forgotten
-// keys, because the process clock does not cover timestamps that are far ahead.
+// keys, because HLC.last does not cover timestamps that are far ahead of the wall clock.
 const (
 	hlcShards    = 64
 	hlcShardKeys = 256
@@ -54,7 +54,7 @@ type hlcShard struct {
 	mu        sync.Mutex
 	recent    map[ring.Token]issued
 	older     map[ring.Token]issued
-	forgotten int64 // forgotten is the highest timestamp issued for any forgotten key.
+	forgotten int64 // forgotten is the highest timestamp issued for any key evicted from the shard.
 	_         [64]byte
 }
 
@@ -65,9 +65,9 @@ type issued struct {
 	last    int64  // last is the highest timestamp issued for the key.
 }
 
-// issue returns the head of a new version of a key. seen is the highest timestamp of the versions that the new
-// version replaces, and clock is the join of their vector clocks. The intent is IntentWrite, so that replicas check
-// this process's clock, or IntentPropose if the timestamp is far ahead only because a replica's version was.
+// issue returns the metadata of a new version of a key. seen is the highest timestamp of the versions that it
+// replaces, and clock is the join of their vector clocks. The intent is IntentWrite, so that replicas check this
+// process's clock, or IntentPropose if the timestamp is far in the future only because a replica's version was.
 func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coord.Clock, tombstone bool) (coord.Head, coord.Intent) {
 	shard := &s.shards[token%hlcShards]
 	shard.mu.Lock()
@@ -79,15 +79,15 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 	wall := s.wall().UnixNano()
 	above := max(seen, mine.last)
 	if above-wall > int64(s.maxOffset) {
-		if mine.last-wall <= int64(s.maxOffset) { // The shard may have forgotten the key.
+		if mine.last-wall <= int64(s.maxOffset) { // The key's last timestamp may have been evicted from the shard.
 			above = max(above, shard.forgotten)
 		}
 		timestamp = above + 1
 		if s.last.Load()-wall <= int64(s.maxOffset) {
 			intent = coord.IntentPropose
 		} else if timestamp-seen > int64(time.Second) {
-			// Replicas accept a version that is far ahead only if it is just above the version that they hold.
-			// Replicas have rejected the higher timestamps that this process has issued.
+			// Replicas accept a timestamp far in the future only if it is just above the version that they hold.
+			// This one is more than a second above, so replicas must have rejected this process's earlier timestamps.
 			s.signal()
 		}
 	} else {
@@ -104,7 +104,7 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 	}, intent
 }
 
-// tick advances the process clock to the highest of wall, above+1 and the last issued timestamp plus 1.
+// tick issues the next timestamp: the highest of wall, above+1 and the last issued timestamp plus 1.
 func (s *HLC) tick(wall, above int64) int64 {
 	for {
 		last := s.last.Load()
@@ -126,8 +126,8 @@ func (s *HLC) signal() {
 	}
 }
 
-// Reincarnate makes the HLC continue as another incarnation, like a restarted process: all keys are forgotten,
-// and the process clock returns to the wall clock.
+// Reincarnate makes the HLC continue as writer w, like a restarted process: all keys are forgotten, and timestamps
+// start again from the wall clock.
 func (s *HLC) Reincarnate(w coord.Writer) {
 	for i := range s.shards {
 		s.shards[i].mu.Lock()
@@ -135,7 +135,7 @@ func (s *HLC) Reincarnate(w coord.Writer) {
 	s.writer = w
 	s.last.Store(0)
 	select {
-	case <-s.Stuck: // The token was for the previous incarnation.
+	case <-s.Stuck: // A pending signal was for the previous incarnation.
 	default:
 	}
 	for i := range s.shards {
@@ -184,5 +184,5 @@ func (s *hlcShard) age() {
 	clear(s.recent)
 }
 
-// Latest returns the highest timestamp that the process clock has issued.
+// Latest returns the highest timestamp issued so far, except those that followed a key's version far into the future.
 func (s *HLC) Latest() int64 { return s.last.Load() }

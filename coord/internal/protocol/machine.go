@@ -7,42 +7,42 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Machine is the state machine of an operation, as a driver sees it. The methods take events and return effects.
+// Machine is the state machine of an operation. Its caller, the driver, passes in events and does the I/O in Effects.
 //
 // A driver reuses the memory of machines, so a machine is constructed in place: the driver assigns NewReplicaPlan to
 // the plan of a zero Write, Read or Update, calls Place, and then calls the machine's Prepare with the deadline at
 // which the operation fails. Once the machine has responded, the machine's method Response returns the result.
 type Machine interface {
-	// Plan returns the key and the key's replicas, which the driver fills in.
+	// Plan returns the operation's key and the key's replicas, which the caller fills in.
 	Plan() *ReplicaPlan
-	// Start requests the first calls.
+	// Start adds the operation's first calls to fx.
 	Start(now Instant, fx *Effects)
-	// Restart continues with the replicas of a newer ring, which are already in the replica plan.
+	// Restart continues with the replicas of a newer ring, which the caller has already put into Plan().
 	Restart(now Instant, fx *Effects)
-	// Reply processes the response of target i to a call of a phase.
+	// Reply processes the response of replica Plan().Targets[i] to a call of phase p.
 	Reply(p Phase, i int, a Response, now Instant, fx *Effects)
 	// WakeAt returns when Wake must be called next.
 	WakeAt() Instant
-	// Wake tells the machine that time has passed. The driver may call Wake before WakeAt.
+	// Wake tells the state machine that time has passed. An early call, before the time from WakeAt, is allowed.
 	Wake(now Instant, fx *Effects)
 	// Responded reports whether the result is known. Calls may still be in flight.
 	Responded() bool
-	// Cancel ends the operation with an error, because the driver cannot continue the operation.
+	// Cancel ends the operation with an error, because the caller cannot continue the operation.
 	Cancel(err error, fx *Effects)
 
 	// outgoing returns the version that a call of a phase carries.
 	outgoing(p Phase) *coord.Version
 }
 
-// Recorder is a machine that may use an idempotency record.
+// Recorder is the state machine of an operation that may use an idempotency record.
 type Recorder interface {
-	// RecordArguments returns the arguments of a step on the record. The arguments do not change during the step.
+	// RecordArguments returns the arguments for the requested Effects.Store, which do not change until that is done.
 	RecordArguments() RecordArguments
-	// Recorded processes the result of a step to reserve, assign or retract a record.
+	// Recorded processes the result of reserving the idempotency record, assigning its version, or retracting it.
 	Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects)
 }
 
-// RecordArguments are the arguments of steps on an idempotency record.
+// RecordArguments are the arguments of the actions on an idempotency record (see StoreStep).
 type RecordArguments struct {
 	Fingerprint coord.Fingerprint
 	Attempt     coord.AttemptID
@@ -80,13 +80,13 @@ func NewerEpoch(err error) uint64 {
 	return stale.Epoch
 }
 
-// Environment is what the machines of one coordinator share. An Environment is safe for concurrent use.
+// Environment is what the operations of one coordinator share. An Environment is safe for concurrent use.
 type Environment struct {
 	hlc    *HLC
 	hedges *hedgeBudget
 }
 
-// NewEnvironment returns an environment that starts with the given number of hedges, at most MaxHedges.
+// NewEnvironment returns an Environment that starts with an allowance of that many hedged calls, at most MaxHedges.
 func NewEnvironment(hlc *HLC, hedges int) Environment {
 	return Environment{hlc: hlc, hedges: newHedgeBudget(hedges)}
 }

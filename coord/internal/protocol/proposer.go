@@ -7,9 +7,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// proposer changes a key depending on the key's current version, or makes sure that the current version is
-// committed. Every Update contains a proposer. A Write or Read creates a proposer after an update has preempted the
-// operation. A proposer does no I/O.
+// proposer changes a key depending on the key's current version, or makes sure that the current version is committed.
+// Every Update contains a proposer. A Write or Read creates a proposer after replicas have rejected the operation
+// because of a Paxos promise. A proposer does no I/O.
 //
 //	preparing -> [fetching ->] proposing -> ended
 //	    ^------------ paused <------'
@@ -31,7 +31,7 @@ type proposer struct {
 	stage     proposerStage
 	deadline  Instant
 	roundTrip time.Duration // roundTrip is the longest time that a replica usually needs for a response.
-	resumeAt  Instant       // resumeAt is when a pause ends, or when a round stops waiting for responses.
+	resumeAt  Instant       // resumeAt is when a backoff ends, or when a Paxos round stops waiting for responses.
 	silence   time.Duration // silence is how long a round waits for responses before another round begins.
 	hedged    bool
 
@@ -44,41 +44,41 @@ type proposer struct {
 	prepares       quorumCall
 	waiting        Set                    // waiting are the replicas that have promised, and wait for the proposal.
 	heads          [MaxTargets]coord.Head // heads are the versions that replicas have returned in this round.
-	found          coord.Version          // found is the highest version in heads.
-	valued         bool                   // valued is set if the value of found is known.
-	age            time.Duration          // age is the longest time for which a replica has held found.
+	found          coord.Version          // found is the highest version that replicas have returned in this Paxos round.
+	valued         bool                   // valued is set if c.found.Value is known.
+	age            time.Duration          // age is the longest time for which a replica has held c.found.
 	undecided      int64                  // undecided is the highest coord.Call.Undecided in this round.
-	oldestPriority coord.Priority         // oldestPriority is the oldest priority that replicas have returned in this round.
+	oldestPriority coord.Priority         // oldestPriority is the oldest waiting request's claim on the key in this round.
 	began          time.Time              // began is when the round began, by the wall clock.
 	fetches        quorumCall
 	proposals      quorumCall
 	version        coord.Version // version is what this round has proposed.
 	earlier        coord.Version // earlier is the last version that an earlier round has proposed.
-	rejected       Set           // rejected are the replicas that did not accept earlier.
-	hinted         Set           // hinted are the targets that a hint was created for.
+	rejected       Set           // rejected are the replicas that did not accept the proposal c.earlier.
+	hinted         Set           // hinted are the replicas that a hint was created for.
 
-	// seen is a version that a replica held before the first round. The version counts as one more response to each
-	// prepare, which Paxos allows. That replica may have the only copy of a write at level one.
+	// seen is a version that a replica held before the first Paxos round. The version counts as one more response to
+	// each prepare, which Paxos allows. That replica may have the only copy of a write at level coord.One.
 	seen coord.Version
-	// restores is set if the chosen version comes from a backup. Such a version keeps its vector clock, which
+	// restores is set if the version to propose comes from a backup. Such a version keeps its vector clock, which
 	// determines the version's place among the changes of the key (see coord.Head.Origin).
 	restores bool
-	repeats  bool // repeats is set if the chooser never changes the key.
-	// judged is the time at which a read judges expiry. The wall clock may have been set back since.
+	repeats  bool // repeats is set if the operation at most proposes the key's current version again.
+	// judged is the time against which a read checks expiry. The wall clock may have been set back since.
 	judged time.Time
 
 	// attempts are the changes that were sent and whose effect is unknown.
 	attempts []coord.Head
-	applied  int  // applied is the index of the attempt that took effect, or -1.
-	changes  bool // changes is set if the round proposes a change rather than found again.
+	applied  int  // applied is the index in c.attempts of the change that took effect, or -1.
+	changes  bool // changes is set if the round proposes a change, rather than the current version again.
 
-	// hold is set if an idempotency record must contain each decision before the decision is carried out. The owning
-	// Update stores the decision, and then calls proceed.
+	// hold is set if the idempotency record must store what the update will propose or respond, before that happens.
+	// The owning Update stores this decision, and then calls proceed.
 	hold    bool
-	next    coord.Version // next is the version that proceed proposes, or zero if the decision changes nothing.
-	cleared bool          // cleared is set if the idempotency record contains the decision.
-	stale   bool          // stale is set if the ring has changed since the decision.
-	ending  bool          // ending is set if the round makes sure that the attempts can never take effect.
+	next    coord.Version // next is the version to propose once the idempotency record has it, or zero for no change.
+	cleared bool          // cleared is set if the idempotency record contains what the update will propose or respond.
+	stale   bool          // stale is set if the ring has changed since c.next was chosen.
+	ending  bool          // ending is set if the round makes sure that the changes in c.attempts never take effect.
 
 	outcome coord.Outcome
 	err     error
@@ -92,14 +92,14 @@ const (
 	proposerPreparing
 	proposerFetching
 	proposerProposing
-	proposerDecided // The decision is made, and the proposer waits for proceed.
-	proposerVoid    // The attempts can never take effect, so the owning Update begins again.
+	proposerDecided // The proposer waits until the idempotency record has stored the chosen result.
+	proposerVoid    // The changes sent so far can never take effect, so the owning Update begins again.
 	proposerEnded
 )
 
-// chooser decides what a round proposes.
+// chooser decides what a Paxos round proposes, given the key's current version.
 type chooser interface {
-	// needsValue reports whether choose depends on the value that was found.
+	// needsValue reports whether choose depends on the key's current value.
 	needsValue() bool
 	// choose decides what becomes of the key. next has the content, history and lock that the key should have.
 	choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, how choice)
@@ -110,8 +110,8 @@ type choice uint8
 const (
 	keepVersion choice = iota
 	changeValue
-	// changeLock uses only the lock of the chosen version: the round proposes the found version with that lock.
-	// The proposal does not count as an attempt, because repeating a change of the lock does no harm.
+	// changeLock proposes the key's current version with the transaction lock of the version that choose has returned.
+	// The proposal is not tracked in proposer.attempts, because repeating a change of the lock does no harm.
 	changeLock
 )
 
@@ -120,7 +120,7 @@ const (
 	// writes could overtake the proposer again and again. The lead doubles up to maxLead.
 	firstLead = 2 * time.Millisecond
 	maxLead   = 100 * time.Millisecond
-	// maxBackoff limits pauses to 2^maxBackoff usual round trips.
+	// maxBackoff limits the pause between Paxos rounds to 2^maxBackoff usual round trips.
 	maxBackoff = 5
 	// maxPause also limits the pauses between rounds, unless a round takes about as long. An overloaded replica
 	// makes round trips look long, and a few pauses would then use up the operation's time.
@@ -134,7 +134,7 @@ const (
 	maxAttempts = 16
 )
 
-// begin starts the first round.
+// begin starts the first Paxos round.
 func (c *proposer) begin(now Instant, fx *Effects) {
 	c.applied, c.next, c.ending = -1, coord.Version{}, false
 	// Slow replicas must not keep the operation from trying at all.

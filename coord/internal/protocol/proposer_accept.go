@@ -26,7 +26,7 @@ func (c *proposer) propose(next coord.Version, now Instant, fx *Effects) {
 	}
 }
 
-// conclude ends the round once the proposal has won or lost.
+// conclude ends the Paxos round once enough replicas have accepted the proposal, or too few still can.
 func (c *proposer) conclude(now Instant, fx *Effects) {
 	switch c.proposals.tally.verdict() {
 	case won:
@@ -36,7 +36,7 @@ func (c *proposer) conclude(now Instant, fx *Effects) {
 	}
 }
 
-// finish ends a successful round. With an idempotency record, the owning Update may have to take the next step.
+// finish ends a successful Paxos round. The owning Update may then have to write the idempotency record.
 func (c *proposer) finish() {
 	switch {
 	case c.ending:
@@ -48,7 +48,7 @@ func (c *proposer) finish() {
 	}
 }
 
-// proceed carries out the decision, once the idempotency record contains the decision.
+// proceed proposes c.next, or ends an update that changes nothing, once the idempotency record has stored that choice.
 func (c *proposer) proceed(now Instant, fx *Effects) {
 	c.cleared = true
 	next := c.next

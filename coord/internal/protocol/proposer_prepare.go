@@ -50,7 +50,7 @@ func (c *proposer) ask(i int, fx *Effects) {
 	fx.hold, fx.repeats = holdTrips*c.roundTrip, c.repeats
 }
 
-// meet records what replica i holds.
+// meet records the version that replica i has returned with its Paxos promise.
 func (c *proposer) meet(i int, held *coord.Version, valued bool, age time.Duration) {
 	c.heads[i] = held.Head
 	valued = valued || !held.Exists() || held.Tombstone || held.Stripped
@@ -66,7 +66,7 @@ func (c *proposer) meet(i int, held *coord.Version, valued bool, age time.Durati
 	}
 }
 
-// committed reports whether as many replicas as the level needs, and at least a quorum, hold exactly c.found.
+// committed reports whether a quorum, or more if the consistency level asks for more, holds exactly c.found.
 func (c *proposer) committed() bool {
 	if !c.found.Exists() {
 		return true
@@ -90,7 +90,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 		c.valued = true
 	}
 	if c.found.Timestamp >= c.ballot.Timestamp {
-		// A ballot that wins only by its writer is not enough: the fencing token of a lease is the timestamp alone.
+		// The ballot must win by its timestamp, not only by the writer id, because a lease's fencing token is the timestamp.
 		c.exceed(c.found.Timestamp, now, fx)
 		return
 	}
@@ -106,7 +106,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	}
 	c.ending = c.hold && c.applied < 0 && len(c.attempts) > 0
 	if len(c.attempts) == 0 {
-		c.cleared = false // The decision in the idempotency record was never sent.
+		c.cleared = false // Whatever the idempotency record says was to be proposed was never sent.
 	}
 	lock, relocks := c.found.Lock, false
 	if c.applied < 0 && !c.ending {
@@ -133,7 +133,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 			return
 		}
 	}
-	// A lost attempt could still take effect, until a higher ballot is committed.
+	// A change from an earlier round that was not adopted could still take effect, until a higher ballot is committed.
 	settled := c.applied >= 0 || len(c.attempts) == 0
 	if !relocks && settled && c.committed() && !c.mayBeExtended() {
 		c.finish()
@@ -162,7 +162,7 @@ func (c *proposer) count(own coord.Clock) coord.Clock {
 	return c.found.Clock.Join(own).With(id, counter, c.ballot.Timestamp)
 }
 
-// fetch asks one replica that holds c.found for the value.
+// fetch asks one replica that holds the highest version (c.found) for that version's value.
 func (c *proposer) fetch(now Instant, fx *Effects) {
 	for i := range c.Targets {
 		if c.heads[i].Compare(&c.found.Head) == 0 && !c.fetches.asked.has(i) && !c.fetches.tally.no.has(i) {

@@ -19,13 +19,13 @@ func (c *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
 		return
 	}
 	c.release(fx)
-	if !c.awaitsReplicas(q, now) { // An operation that waits for replicas is woken by the retry window.
+	if !c.awaitsReplicas(q, now) { // An operation that waits for unreachable replicas is woken by retryWindow instead.
 		c.fail(q.shortfall(what, c.ReplicaPlan))
 	}
 }
 
-// exceed ends a round whose ballot is not above a timestamp. The next round follows without a pause, but in a
-// separate event, because all calls of one event carry the same ballot.
+// exceed abandons a Paxos round whose ballot is not above the timestamp. The next round follows without a pause, but
+// in a separate event, because all calls in one Effects carry the same ballot.
 func (c *proposer) exceed(timestamp int64, now Instant, fx *Effects) {
 	c.release(fx)
 	c.above = max(c.above, timestamp)
@@ -52,7 +52,7 @@ func (c *proposer) release(fx *Effects) {
 // restart begins another round with the replicas of a newer ring, because both phases must use the same ring.
 func (c *proposer) restart(now Instant, fx *Effects) {
 	c.stale = true
-	c.proposals, c.rejected, c.waiting = quorumCall{}, 0, 0 // These sets index the former targets.
+	c.proposals, c.rejected, c.waiting = quorumCall{}, 0, 0 // These sets hold indexes into the former ring's replicas.
 	if c.stage < proposerDecided && c.stage != proposerIdle {
 		c.round(now, fx)
 	}

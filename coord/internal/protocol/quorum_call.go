@@ -18,7 +18,7 @@ type quorumCall struct {
 	expired bool // expired is set after the deadline. Replicas without a response then count as failed.
 }
 
-// open starts a quorum call among the targets. Replicas that are known to be unavailable count as failed.
+// open prepares q to collect the given votes. Replicas that are known to be unavailable count as failed.
 func (q *quorumCall) open(targets []Target, need groups) {
 	*q = quorumCall{tally: tally{groups: need}}
 	for i := range targets {
@@ -37,14 +37,14 @@ func (q *quorumCall) fail(i int, err error) {
 	}
 }
 
-// recoverable reports whether the quorum call could succeed if absent replicas returned.
+// recoverable reports whether enough replicas could still agree if the unreachable replicas came back.
 func (q *quorumCall) recoverable() bool {
 	t := q.tally
 	t.no &^= q.absent
 	return t.verdict() != lost
 }
 
-// readmit returns the absent replicas that can be reached again, and marks these replicas as never asked.
+// readmit returns the replicas that were unreachable and are back, and marks these replicas as never asked.
 func (q *quorumCall) readmit(targets []Target) Set {
 	var back Set
 	for i := range targets {
@@ -90,8 +90,8 @@ func (q *quorumCall) unasked() Set { return q.tally.voters() &^ q.asked &^ q.tal
 // outstanding returns the replicas that were asked and have neither agreed nor failed.
 func (q *quorumCall) outstanding() Set { return q.asked &^ q.tally.yes &^ q.tally.no }
 
-// next chooses the next replica that must be asked, and marks the replica as asked. The replica belongs to a group
-// that would fall short even if all asked replicas agreed.
+// next chooses the next replica that must be asked, and marks the replica as asked. The replica belongs to a replica
+// set (current or future) that would lack its quorum even if all asked replicas agreed.
 func (q *quorumCall) next() (int, bool) {
 	var short Set
 	for _, g := range q.tally.groups {
@@ -105,7 +105,7 @@ func (q *quorumCall) next() (int, bool) {
 // spare chooses any unasked replica, and marks the replica as asked.
 func (q *quorumCall) spare() (int, bool) { return q.ask(q.tally.voters()) }
 
-// reserves returns the unasked voters of the groups that have not agreed yet.
+// reserves returns the unasked replicas of each replica set (current or future) that still lacks its quorum.
 func (q *quorumCall) reserves() (of Set) {
 	for _, g := range q.tally.groups {
 		if (g.voters & q.tally.yes).size() < g.need {
@@ -115,7 +115,7 @@ func (q *quorumCall) reserves() (of Set) {
 	return of & q.unasked()
 }
 
-// hedge chooses an unasked replica of a group that has not agreed yet, and marks the replica as asked.
+// hedge chooses an unasked replica of a replica set that still lacks its quorum, and marks the replica as asked.
 func (q *quorumCall) hedge() (int, bool) { return q.ask(q.reserves()) }
 
 // contested reports whether a replica has rejected a ballot. Unlike preempted, contested does not allocate.
@@ -140,10 +140,10 @@ func (q *quorumCall) ask(of Set) (int, bool) {
 
 var errNoResponse = errors.New("no response in time")
 
-// shortfall returns the error of a quorum call that did not succeed. The error describes a group that falls short.
+// shortfall returns the error for too few agreeing replicas. The error describes a replica set that lacks its quorum.
 func (q *quorumCall) shortfall(what string, s *ReplicaPlan) *coord.QuorumError {
 	at := -1
-	for i := range q.tally.groups { // A group that can no longer succeed is preferred.
+	for i := range q.tally.groups { // The error preferably describes a replica set that can no longer succeed.
 		g := &q.tally.groups[i]
 		switch short := (q.tally.yes & g.voters).size() < g.need; {
 		case short && (g.voters&^q.tally.no).size() < g.need:

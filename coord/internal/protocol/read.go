@@ -19,41 +19,41 @@ type Read struct {
 	ReplicaPlan
 	hlc      *HLC
 	mode     ReadMode
-	wall     time.Time // wall is the time at which the read judges expiry, usually when the read began.
+	wall     time.Time // wall is the time against which the read checks expiry, usually when the read began.
 	stage    readStage
 	began    Instant // began is when the latest attempt began.
 	deadline Instant
 	hedgeAt  Instant
 	hedges   *hedgeBudget
-	overdue  bool // overdue is set if a replica is silent, so that the next hedge needs no budget.
+	overdue  bool // overdue exempts the next hedge from hedgeBudget, because a replica has stopped responding.
 	// giveUp limits how long a stage without a quorum waits for silent replicas. linger limits how long a stage
 	// with a quorum waits for the remaining replicas.
 	giveUp, linger countdown
-	stragglers     Set // stragglers are the replicas that did not respond before linger ended.
+	stragglers     Set // stragglers are the replicas that the read has stopped waiting for after having a quorum.
 	// awaitRepair delays the response until all stale replicas that were found are repaired, instead of a majority.
 	awaitRepair bool
 	// transfer is set if the read exports or restores a version for a backup.
 	transfer *Transfer
 	headOnly bool
-	hurried  bool // hurried is set once a restore stops waiting for more heads than the level needs.
+	hurried  bool // hurried is set once the import of a backup version stops waiting for replicas beyond a quorum.
 
 	asks   quorumCall
 	heads  [MaxTargets]coord.Head // heads[i] is the highest version that replica i has returned.
 	valued Set                    // valued are the replicas that were asked for the value, and have not failed.
-	best   coord.Version          // best is the highest version found. best.Value is valid only if value is set.
-	value  bool                   // value is set if best.Value is known, or best is absent, a tombstone or stripped.
-	// passedOver is set if a higher version than best was reported too late to be considered.
+	best   coord.Version          // best is the highest version found. best.Value is valid only if r.value is set.
+	value  bool                   // value is set if best.Value is known, or if there are no bytes to fetch.
+	// passedOver is set if a replica reported a higher version than r.best too late to be considered.
 	passedOver     bool
 	undecided      int64          // undecided is the highest coord.Call.Undecided that replicas have returned.
-	oldestPriority coord.Priority // oldestPriority is the oldest priority that replicas have returned.
+	oldestPriority coord.Priority // oldestPriority is the oldest waiting request's claim on the key.
 
-	fetches   quorumCall // fetches tracks the replicas that were asked for the value of best.
-	repairs   quorumCall // repairs tracks the replicas that best was sent to.
-	sentLower Set        // sentLower are the replicas in repairs that were sent an earlier, lower best.
+	fetches   quorumCall // fetches tracks the replicas that were asked for the highest version's value.
+	repairs   quorumCall // repairs tracks the replicas that the highest version was written back to.
+	sentLower Set        // sentLower are the replicas that were repaired with a lower version than r.best.
 	conflict  conflict
-	pending   int          // pending counts the calls in flight, except the proposer's calls.
-	rereads   int          // rereads counts the restarts after an update had preempted the write-back.
-	preempted coord.Ballot // preempted identifies the version whose write-back was last preempted.
+	pending   int          // pending counts the calls in flight, except those of Paxos rounds.
+	rereads   int          // rereads counts the restarts after a Paxos promise had blocked the write-back.
+	preempted coord.Ballot // preempted is the last version whose write-back a Paxos promise has blocked.
 	proposer  *proposer    // proposer is nil unless the read continues with rounds of Paxos.
 
 	result coord.ReadResult
@@ -78,14 +78,14 @@ type ReadOptions struct {
 	Transfer    *Transfer // Transfer may be nil.
 	// HeadOnly omits the value, unless the version must be written back.
 	HeadOnly bool
-	// Priority asks younger requests to leave the key alone. The asked replicas remember Priority for PriorityFor.
+	// Priority asks requests that began later to leave the key alone. The asked replicas remember it for PriorityFor.
 	Priority    coord.Priority
 	PriorityFor time.Duration
-	// At is the time at which the read judges expiry. If At is zero, the read uses the time at which it began.
+	// At is the time against which the read checks expiry. If At is zero, the read uses the time at which it began.
 	At time.Time
 }
 
-// Prepare sets up a zero read whose replica plan is filled in. Values that have expired at wall count as absent.
+// Prepare sets up a zero Read whose ReplicaPlan is filled in. Values that have expired at the time wall count as absent.
 func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, options ReadOptions) {
 	env.hedges.earn()
 	r.hlc, r.hedges, r.deadline, r.wall = env.hlc, env.hedges, deadline, wall
@@ -99,7 +99,7 @@ func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, option
 // Response returns the result of a read that has responded.
 func (r *Read) Response() (coord.ReadResult, error) { return r.result, r.err }
 
-// Decided returns the highest version found, and a pair of concurrent versions. Each result may be zero.
+// Decided returns the highest version found, and a pair of concurrent versions if any was seen. Each may be zero.
 func (r *Read) Decided() (version, winner, loser coord.Head) {
 	return r.best.Head, r.conflict.winner, r.conflict.loser
 }
@@ -116,16 +116,16 @@ func (r *Read) Start(now Instant, fx *Effects) {
 		r.repairs.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
 	}
 	r.began, r.hedgeAt = now, now.Add(r.hedgeAfter)
-	r.value = true // best is still absent, so there is no value to fetch.
+	r.value = true // No version has been found yet, so there is no value to fetch.
 	if r.restores() {
-		// The restored version is treated like a version that a replica returned.
+		// The version from the backup is treated like a version that a replica returned.
 		r.best = *r.transfer.Restored
 	}
 	r.ask(now, fx)
 }
 
-// Restart starts again with the replicas in the replica plan, which may come from a newer ring. The driver must
-// not pass in responses to earlier calls afterwards.
+// Restart starts again with the replicas in r.ReplicaPlan, which may come from a newer ring.
+// The caller must not pass in responses to earlier calls afterwards.
 func (r *Read) Restart(now Instant, fx *Effects) {
 	switch r.stage {
 	case readResponded:
@@ -237,7 +237,7 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 			return
 		}
 		r.passedOver = r.passedOver || held.Compare(&r.best.Head) > 0
-		r.hedgeAt = min(r.hedgeAt, nextHedge(now, r.hedgeAfter)) // This replica may replace a silent holder of best.
+		r.hedgeAt = min(r.hedgeAt, nextHedge(now, r.hedgeAfter)) // This replica may stand in for one that fails to send the value.
 	case readWritingBack:
 		r.passedOver = r.passedOver || held.Compare(&r.best.Head) > 0
 		if r.mode != ModeRead { // Replicas that responded late are repaired, too.
@@ -262,7 +262,7 @@ func (r *Read) meet(i int, held *coord.Version) {
 	}
 }
 
-// holders returns the replicas that are known to hold best or a higher version.
+// holders returns the replicas that are known to hold r.best, the highest version found, or an even higher version.
 func (r *Read) holders() Set {
 	var s Set
 	for i := range r.Targets {
@@ -273,11 +273,11 @@ func (r *Read) holders() Set {
 	return s
 }
 
-// stale returns the replicas that responded with less than best.
+// stale returns the replicas that responded with less than the highest version found.
 func (r *Read) stale() Set { return r.asks.tally.yes &^ r.holders() }
 
-// settleOnce calls settle as soon as enough replicas have responded for the level. A read in another mode than
-// ModeRead first waits for the other replicas.
+// settleOnce calls settle as soon as enough replicas have responded for the consistency level. A read that copies,
+// repairs or restores (see ReadMode) first waits for the other replicas.
 func (r *Read) settleOnce(now Instant, fx *Effects) {
 	if r.stage != readAsking || r.asks.tally.verdict() != won {
 		return
@@ -288,7 +288,7 @@ func (r *Read) settleOnce(now Instant, fx *Effects) {
 	r.settle(now, fx)
 }
 
-// settle takes the next step after enough replicas have responded for the level.
+// settle responds, fetches the value, writes back or starts Paxos, once enough replicas have reported their versions.
 func (r *Read) settle(now Instant, fx *Effects) {
 	if !r.best.Exists() {
 		r.respond(fx)
@@ -298,12 +298,12 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		return
 	}
 	if r.supersedes(&r.best.Head) {
-		// best is an older change than the restored version, but has a higher ballot, for example from another restore.
+		// The replicas hold an older change than the backup's, but under a higher ballot, perhaps from another import.
 		r.compete(0, now, fx)
 		return
 	}
 	if (r.restores() || r.headOnly && !r.mayBeExtended()) && r.stale() == 0 {
-		// Enough replicas hold best or a higher version, and the value is not needed.
+		// Enough replicas hold r.best or a higher version, and the value is not needed.
 		r.respond(fx)
 		return
 	}
@@ -322,7 +322,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		return
 	}
 	if r.stale() == 0 {
-		// All replicas that responded hold best, and these replicas are a majority.
+		// All replicas that responded hold the highest version, and these replicas are a majority.
 		r.respond(fx)
 		return
 	}
@@ -338,7 +338,7 @@ func (r *Read) enter(stage readStage, now Instant) {
 	r.overdue = true
 }
 
-// fetch asks one replica that holds best for the value.
+// fetch asks one replica that holds the highest version found for that version's value.
 func (r *Read) fetch(now Instant, fx *Effects) {
 	candidates := r.holders() &^ r.fetches.asked &^ r.fetches.tally.no
 	if candidates == 0 {
@@ -411,7 +411,7 @@ func (r *Read) fail(err error, fx *Effects) {
 	fx.Respond = true
 }
 
-// askRest asks the remaining replicas after a read at level one has responded, in order to find stale replicas.
+// askRest asks the remaining replicas after a read at level coord.One has responded, in order to find stale replicas.
 func (r *Read) askRest(fx *Effects) {
 	for {
 		i, ok := r.asks.spare()
@@ -468,7 +468,7 @@ func (r *Read) expire(fx *Effects) {
 		r.fail(r.fetches.shortfall("read", &r.ReplicaPlan), fx)
 	case readWritingBack:
 		if r.repairs.tally.verdict() == won {
-			r.respond(fx) // Only awaitRepair has delayed the response.
+			r.respond(fx) // The read has its quorum, and was waiting only to repair further replicas.
 			return
 		}
 		r.fail(r.repairs.shortfall("write back for read", &r.ReplicaPlan), fx)

@@ -2,9 +2,9 @@ package protocol
 
 import "github.com/pairdb/coordinator/coord"
 
-// Transfer carries a version to restore into a read, and the version that was found out of the read.
+// Transfer lets bulk work pass a backup's version into a Read, and receive the version that the Read has found.
 type Transfer struct {
-	Restored *coord.Version // Restored is the version to restore, or nil for an export.
+	Restored *coord.Version // Restored is the version to import from a backup, or nil.
 	Version  coord.Version
 	Sent     bool // Sent is set if the read has sent Version to a replica, or has run Paxos.
 	Complete bool // Complete is set if all replicas have responded, none with a higher version.
@@ -12,24 +12,24 @@ type Transfer struct {
 	Stale bool
 }
 
-// fillTransfer records the outcome of a read that responds.
+// fillTransfer copies the outcome of the read into r.transfer, when the read responds.
 func (r *Read) fillTransfer() {
 	t := r.transfer
 	t.Version, t.Sent = r.best, r.repairs.asked != 0 || r.proposer != nil
 	t.Complete = r.asks.tally.yes == FirstN(len(r.Targets)) && !r.passedOver
-	// A proposer leaves hints for the replicas that miss the version.
+	// A read that has run Paxos leaves hints for the replicas that miss the version.
 	t.Stale = r.best.Exists() && r.proposer == nil && r.stale() != 0
 }
 
-// restores reports whether the read restores a version.
+// restores reports whether the read imports a version from a backup.
 func (r *Read) restores() bool { return r.transfer != nil && r.transfer.Restored != nil }
 
-// supersedes reports whether the read restores a change that is later than the change in h.
+// supersedes reports whether the read imports, from a backup, a change that is later than the change in h.
 func (r *Read) supersedes(h *coord.Head) bool {
 	return r.restores() && h.Origin() < r.transfer.Restored.Origin()
 }
 
-// ReadMode is an additional purpose of a read.
+// ReadMode says whether a read also copies the key to new replicas, repairs all replicas, or imports from a backup.
 type ReadMode uint8
 
 const (

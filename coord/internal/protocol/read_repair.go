@@ -6,8 +6,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// writeBack sends best to the stale replicas, and also to further replicas if a majority needs more. The read
-// responds when a majority holds best.
+// writeBack sends the highest version found to the stale replicas, and also to further replicas if a majority needs
+// more. The read responds when a majority holds the version.
 func (r *Read) writeBack(now Instant, fx *Effects) {
 	r.repairStale(fx)
 	for {
@@ -68,11 +68,11 @@ func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 	}
 }
 
-// committed reports whether so many replicas hold exactly best that the version cannot be lost.
+// committed reports whether so many replicas hold exactly r.best, the highest version found, that it cannot be lost.
 func (r *Read) committed() bool {
 	t := tally{groups: r.at(coord.Quorum), yes: r.repairs.tally.yes & r.repairs.asked &^ r.sentLower}
 	if r.mode == ModeCopy {
-		// Until the topology change ends, every Paxos prepare asks a quorum of the old replicas, and so finds best.
+		// Until the topology change ends, every Paxos prepare asks a quorum of the old replicas, and so finds r.best.
 		t.groups = groups{{r.sets[0].members, r.sets[0].fence}}
 	}
 	for i := range r.Targets {
@@ -83,7 +83,7 @@ func (r *Read) committed() bool {
 	return t.verdict() == won
 }
 
-// insist sends best again to the replicas that rejected best because of a promise, once best is known to be committed.
+// insist repeats the write-back on replicas that rejected it for a Paxos promise, once the version is known committed.
 func (r *Read) insist(fx *Effects) {
 	for i := range r.Targets {
 		if preempted := (*coord.PreemptedError)(nil); r.repairs.tally.no.has(i) && errors.As(r.repairs.errs[i], &preempted) && r.committed() {
@@ -94,15 +94,16 @@ func (r *Read) insist(fx *Effects) {
 }
 
 const (
-	// maxRereads is how often a preempted read begins again before competing with updates for a ballot.
+	// maxRereads is how often a read begins again after a Paxos promise has blocked its write-back, before it runs Paxos.
 	maxRereads = 3
 	// rereadReserve keeps time for Paxos: a read begins again only if this many attempts like the last attempt fit
 	// into the remaining time.
 	rereadReserve = 16
 )
 
-// mayReread reports whether a preempted read may begin again. Only ModeRead may, because the other modes must
-// commit the version that was found. If a read finds the same version twice, nobody else is about to commit that version.
+// mayReread reports whether a read whose write-back a Paxos promise has blocked may begin again. Only ModeRead may,
+// because the other modes must commit the version that was found. If a read finds the same version twice, nobody else
+// is about to commit that version.
 func (r *Read) mayReread(now Instant) bool {
 	return r.mode == ModeRead && r.pending == 0 && r.best.Ballot() != r.preempted &&
 		r.rereads < maxRereads && rereadReserve*(now-r.began) < r.deadline-now
@@ -150,7 +151,7 @@ func (r *Read) choose(found *coord.Version, _ coord.Ballot) (coord.Version, choi
 	return restored, changeValue
 }
 
-// conclude ends the read if the proposer has ended.
+// conclude ends the read if the read's Paxos rounds have ended.
 func (r *Read) conclude(fx *Effects) {
 	c := r.proposer
 	switch {

@@ -30,7 +30,7 @@ func (r *Read) hedge(now Instant, fx *Effects) {
 		return
 	}
 	if !r.overdue && !r.hedges.take() {
-		// The budget is used up. After SilentAfter the slow replica counts as silent, and the hedge needs no budget.
+		// No hedges are left in hedgeBudget. But once the replica has been silent for SilentAfter, the hedge is free.
 		r.overdue, r.hedgeAt = true, now.Add(SilentAfter)
 		return
 	}
@@ -51,9 +51,9 @@ func (r *Read) askValue(i int, fx *Effects) {
 	r.call(coord.CallRead, 0, phaseRead, i, fx)
 }
 
-// bypassHolders continues a read after all replicas that hold best have fallen silent before sending the value.
-// The read asks the other replicas. If the other replicas meet the level without having best, the read continues as
-// if the holders' responses had been lost. That is safe, because best was neither returned nor sent to anybody.
+// bypassHolders continues a read after all replicas with the highest version have stopped responding before sending
+// the value. The read asks the other replicas. If enough of those respond without that version, the read continues as
+// if the holders' responses had been lost. That is safe, because the version was neither returned nor sent to anybody.
 func (r *Read) bypassHolders(now Instant, fx *Effects) {
 	if !r.giveUp.lasts(now, RequestStragglerWait) {
 		others := r.asks.tally
@@ -69,7 +69,7 @@ func (r *Read) bypassHolders(now Instant, fx *Effects) {
 	}
 }
 
-// forgetHolders marks the replicas that hold best as failed, and makes best the highest version of the other replicas.
+// forgetHolders marks the replicas with the highest version as failed, and sets r.best to the highest of the others.
 func (r *Read) forgetHolders() {
 	silent := r.holders()
 	r.asks.tally.yes &^= silent
@@ -85,7 +85,7 @@ func (r *Read) forgetHolders() {
 	r.value = !r.best.Exists() || r.best.Tombstone || r.best.Stripped
 }
 
-// stopWaiting continues a stage whose countdown has ended.
+// stopWaiting continues the read without the replicas that have not responded in time.
 func (r *Read) stopWaiting(now Instant, fx *Effects) {
 	switch r.stage {
 	case readAsking:
@@ -124,8 +124,8 @@ func (r *Read) stragglerWait() time.Duration {
 	return RequestStragglerWait
 }
 
-// WaitedInVain returns how long the read has waited without success for target i after having a quorum, or 0.
-// The driver passes the duration to later reads as Target.Lag.
+// WaitedInVain returns how long the read has waited without success for replica i after having a quorum, or 0.
+// The caller passes the duration to later reads as Target.Lag.
 func (r *Read) WaitedInVain(i int) time.Duration {
 	if !r.stragglers.has(i) {
 		return 0

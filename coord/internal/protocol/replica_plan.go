@@ -31,13 +31,13 @@ type ReplicaPlan struct {
 	sets     [2]ReplicaSet
 	outdated bool // outdated is set if a replica knows a newer ring.
 	retry    retryWindow
-	// priority is sent with each call that reads, and replicas remember the priority for priorityFor.
+	// priority is sent with reads, and asks requests that began later to leave the key alone for priorityFor.
 	priority    coord.Priority
 	priorityFor time.Duration
 }
 
-// NewReplicaPlan returns a plan without replicas. The operation may wait for unreachable replicas, but not beyond
-// due, the time at which the caller wants the response.
+// NewReplicaPlan returns a ReplicaPlan that has a key but no replicas yet. The operation may wait for unreachable
+// replicas, but not beyond due, the time at which the caller wants the response.
 func NewReplicaPlan(keyspace, key string, token ring.Token, level coord.Level, due Instant) ReplicaPlan {
 	return ReplicaPlan{keyspace: keyspace, key: key, token: token, level: level, retry: retryWindow{due: due}}
 }
@@ -46,28 +46,28 @@ func NewReplicaPlan(keyspace, key string, token ring.Token, level coord.Level, d
 // One more replica is asked if a response takes longer than hedgeAfter.
 func (s *ReplicaPlan) Place(epoch uint64, rf int, targets []Target, sets [2]ReplicaSet, hedgeAfter time.Duration) {
 	s.Epoch, s.rf, s.Targets, s.sets, s.hedgeAfter, s.outdated = epoch, rf, targets, sets, hedgeAfter, false
-	s.retry.pollAt = 0 // A pause for the former replicas ends.
+	s.retry.pollAt = 0 // A wait for the former ring's unreachable replicas ends.
 }
 
-// Outdate records that a replica knows a newer ring. The operation asks nothing new
-// until the driver calls Place and Machine.Restart.
+// Outdate records that a replica knows a newer ring. The operation asks nothing new until the caller has called Place
+// and Machine.Restart.
 func (s *ReplicaPlan) Outdate() { s.outdated = true }
 
-// Waiting reports whether the operation waits for unreachable replicas. The driver must then update Targets before
+// Waiting reports whether the operation waits for unreachable replicas. The caller must then update Targets before
 // waking the operation.
 func (s *ReplicaPlan) Waiting() bool { return s.retry.waits() && !s.outdated }
 
 // Waited reports whether the operation has ever waited for unreachable replicas.
 func (s *ReplicaPlan) Waited() bool { return s.retry.ends != 0 }
 
-// awaitsReplicas reports whether the operation waits for absent replicas, without which q cannot succeed.
+// awaitsReplicas reports whether the operation waits for unreachable replicas, without which q cannot succeed.
 // If the result is false, the operation must fail.
 func (s *ReplicaPlan) awaitsReplicas(q *quorumCall, now Instant) bool {
 	return q.recoverable() && s.retry.lasts(now)
 }
 
-// Counts reports whether the driver may pass the response to a call to the machine, because a phase counts responses
-// of one ring only. The driver numbers the rings that an operation uses: made is the call's number, now the current.
+// Counts reports whether a call's response may be passed to Machine.Reply: a phase counts responses of one ring only.
+// The caller numbers the rings that an operation uses. made is the number when the call was made, now the current one.
 func (s *ReplicaPlan) Counts(made, now uint32) bool {
 	return made == now && !s.outdated
 }
@@ -75,8 +75,8 @@ func (s *ReplicaPlan) Counts(made, now uint32) bool {
 // joint reports whether the key's replicas are changing.
 func (s *ReplicaPlan) joint() bool { return s.sets[1].members != 0 }
 
-// at returns the votes that a phase needs at a level. At level one, a single response from the current replicas is
-// enough. At other levels, both replica sets must respond.
+// at returns the votes that a phase needs at a consistency level. At coord.One, a single response from the current
+// replicas is enough. At other levels, both the current and any future replicas must respond.
 func (s *ReplicaPlan) at(level coord.Level) (g groups) {
 	for i := range s.sets {
 		set := &s.sets[i]

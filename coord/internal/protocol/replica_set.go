@@ -18,11 +18,11 @@ func Needed(l coord.Level, rf int) int {
 // number of existing replicas, and rf the replication factor. The result is 0 if there are too few members for a quorum.
 func Fence(members, rf int) int { return max(members-rf/2, 0) }
 
-// ReplicaSet is one replica set among an operation's targets.
+// ReplicaSet is either the current or the future replicas of a key, with the sizes of their quorums.
 type ReplicaSet struct {
 	members Set
 	quorum  int  // quorum is how many members a quorum operation needs.
-	all     int  // all is how many members the level all needs.
+	all     int  // all is how many members an operation at level coord.All needs.
 	fence   int  // fence is the smallest number of members that intersects every quorum.
 	lossy   bool // lossy is set if quorums need not intersect, so any member may hold the only copy of a version.
 }

@@ -42,7 +42,7 @@ func (p *retryWindow) lasts(now Instant) bool {
 
 func (p *retryWindow) waits() bool { return p.pollAt != 0 }
 
-// polls reports whether the pause is over, and if so clears the pause.
+// polls reports whether it is time to look for the unreachable replicas again, and if so clears pollAt.
 func (p *retryWindow) polls(now Instant) bool {
 	if now < p.pollAt {
 		return false

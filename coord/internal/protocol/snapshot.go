@@ -6,11 +6,11 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Snapshot is a read-only picture of a state machine, for checkers of invariants. A driver needs no Snapshot.
+// Snapshot is a read-only picture of an operation's state machine, which only checkers of invariants need.
 type Snapshot struct {
 	// Version is the version of a write, or the highest version that a read has found.
 	Version *coord.Version
-	// Wall is the time at which a read judges expiry.
+	// Wall is the time against which a read checks expiry.
 	Wall time.Time
 
 	ClocksKnown bool // ClocksKnown is set once enough replicas have reported their versions to a write.

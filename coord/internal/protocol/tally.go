@@ -32,7 +32,7 @@ func (s Set) With(i int) Set { return s | 1<<i }
 func (s Set) without(i int) Set { return s &^ (1 << i) }
 func (s Set) size() int         { return bits.OnesCount32(uint32(s)) }
 
-// first returns the lowest index of a set that is not empty, which is the set's most preferred target.
+// first returns the lowest index of a set that is not empty, which is the set's most preferred replica.
 func (s Set) first() int { return bits.TrailingZeros32(uint32(s)) }
 
 // group is a set of voters, and the number of voters that must agree. The zero group always agrees.
@@ -48,8 +48,8 @@ type groups [2]group
 // voters returns all replicas that may be asked.
 func (g *groups) voters() Set { return g[0].voters | g[1].voters }
 
-// tally counts the responses of one phase. Each replica counts once in each group. A replica's first yes is final:
-// a later no changes nothing.
+// tally counts the responses of one phase, separately for the current and the future replicas. Each replica counts
+// once. A replica's first yes is final: a later no changes nothing.
 type tally struct {
 	groups
 	yes Set

@@ -17,7 +17,7 @@ type Update struct {
 // Plan implements Machine.
 func (e *Update) Plan() *ReplicaPlan { return &e.ReplicaPlan }
 
-// Prepare sets up a zero update whose replica plan is filled in. A request with an idempotency key must be the only
+// Prepare sets up a zero Update whose ReplicaPlan is filled in. A request with an idempotency key must be the only
 // request. attempt is used only for such a request.
 func (e *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRequest, attempt coord.AttemptID) {
 	env.hedges.earn()
@@ -168,8 +168,8 @@ func notNil(value []byte) []byte {
 	return value
 }
 
-// settle ends the update if the proposer has ended. Replicas that have missed the result get hints, even if a failure
-// is reported only after the response.
+// settle ends the update if its Paxos rounds have ended. Replicas that have missed the result get hints, even if a
+// failure is reported only after the response.
 func (e *Update) settle(fx *Effects) {
 	e.conclude(fx)
 	if e.done {

@@ -16,8 +16,8 @@ type idempotentUpdate struct {
 	attempt     coord.AttemptID
 	retryAt     Instant // retryAt is when to look again at a record that another attempt holds.
 	backoff     time.Duration
-	record      coord.IdempotencyRecord // record holds the decision that this attempt has made or follows.
-	busy        bool                    // busy is set while a step on the record is in progress.
+	record      coord.IdempotencyRecord // record holds the version or rejection that this attempt has chosen or taken over.
+	busy        bool                    // busy is set while a call on the idempotency record is in progress.
 }
 
 // These constants are the first byte of a response in an idempotency record.
@@ -36,7 +36,7 @@ func (e *Update) RecordArguments() RecordArguments {
 	return a
 }
 
-// followRecord requests the step on the idempotency record that the proposer's stage calls for.
+// followRecord requests the action on the idempotency record that the state of the Paxos rounds calls for.
 func (e *Update) followRecord(fx *Effects) {
 	k, c := e.idempotent, &e.proposer
 	switch {
@@ -47,7 +47,8 @@ func (e *Update) followRecord(fx *Effects) {
 		c.fail(coord.ErrDeadlineExceeded) // The client has left, and nothing was sent.
 		fx.Store = StepRelease
 	case c.stage == proposerDecided && e.results[0].Blocked:
-		// A blocked update has no response to store. Earlier attempts are settled, and their record is retracted.
+		// An update that found a transaction's lock has no response to store. What earlier attempts sent can no longer
+		// take effect, and their record is retracted.
 		c.stage, fx.Store = proposerEnded, StepRelease
 	case c.stage == proposerDecided:
 		changed := byte(responseUnchanged)

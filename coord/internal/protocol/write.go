@@ -26,7 +26,7 @@ type Write struct {
 	deadline Instant
 	hedgeAt  Instant // hedgeAt is when one more replica is asked for its version.
 	hedges   *hedgeBudget
-	overdue  bool // overdue is set if a replica is silent, so that the next hedge needs no budget.
+	overdue  bool // overdue exempts the next hedge from hedgeBudget, because a replica has stopped responding.
 
 	clocks         quorumCall
 	clocksOK       bool
@@ -34,15 +34,15 @@ type Write struct {
 	lowWaterMark   int64      // lowWaterMark is the highest coord.Call.LowWaterMark that replicas have returned.
 	joined         coord.Clock
 	conflict       conflict       // conflict is a pair of concurrent versions that the write has seen, for events.
-	oldestPriority coord.Priority // oldestPriority comes from the responses since the write last yielded.
-	since          coord.Since    // The write's age counts from the first meeting with a transaction's priority.
+	oldestPriority coord.Priority // oldestPriority is the oldest waiting request's claim since the last check.
+	since          coord.Since    // This is when the write first met a transaction's claim on the key.
 	yielded        bool           // yielded is set if the write has let an older transaction go first at the last check.
 
 	owns    bool // owns is set if the idempotency record belongs to this attempt, or no record is needed.
 	retryAt Instant
 	backoff time.Duration
 	noted   coord.RecordState // noted is the state of the idempotency record when the write adopted the record's version.
-	doneAt  coord.Level       // doneAt is the level that the adopted version had met by then.
+	doneAt  coord.Level       // doneAt is the consistency level that the idempotency record showed as met.
 
 	version    coord.Version
 	intent     coord.Intent
@@ -51,11 +51,11 @@ type Write struct {
 	// sentBefore is set if the version was also sent to the replicas of an older ring, with an unknown result.
 	sentBefore bool
 	verdictAt  Instant   // verdictAt is when a failed write stops waiting for the last rejections, or 0.
-	giveUp     countdown // giveUp limits the wait for silent replicas after a replica has preempted the version.
-	hinted     Set       // hinted are the targets that a hint was created for.
+	giveUp     countdown // giveUp limits the wait for other replicas after one rejected the write for a Paxos promise.
+	hinted     Set       // hinted are the replicas that a hint was created for.
 	duplicate  bool
 
-	proposer *proposer // proposer is nil unless an update has preempted the write.
+	proposer *proposer // proposer is nil unless a Paxos promise has forced the write to run Paxos too.
 
 	result coord.WriteResult
 	err    error
@@ -69,7 +69,7 @@ const (
 	writeAssigning
 	writeSending
 	writeContending // The write's proposer runs rounds of Paxos.
-	writeResponded  // Calls of the sending stage may still be in flight.
+	writeResponded  // Calls that carry the new version may still be in flight.
 )
 
 // conflict is a pair of versions that were written without knowledge of each other.
@@ -94,7 +94,7 @@ const (
 	rejectionGrace = 50 * time.Millisecond
 )
 
-// Prepare sets up a zero write whose replica plan is filled in. attempt is used only with an idempotency key.
+// Prepare sets up a zero Write whose ReplicaPlan is filled in. attempt is used only with an idempotency key.
 func (w *Write) Prepare(env Environment, deadline Instant, req *coord.WriteRequest, attempt coord.AttemptID) {
 	env.hedges.earn()
 	w.hlc, w.hedges, w.deadline = env.hlc, env.hedges, deadline
@@ -107,7 +107,7 @@ func (w *Write) Prepare(env Environment, deadline Instant, req *coord.WriteReque
 // Response returns the result of a write that has responded. The error is a *coord.WriteError.
 func (w *Write) Response() (coord.WriteResult, error) { return w.result, w.err }
 
-// Decided returns the write's version, and a pair of concurrent versions. Each result may be zero.
+// Decided returns the write's version, and a pair of concurrent versions if any was seen. Each result may be zero.
 func (w *Write) Decided() (version, winner, loser coord.Head) {
 	return w.version.Head, w.conflict.winner, w.conflict.loser
 }
@@ -126,7 +126,7 @@ func (w *Write) Start(now Instant, fx *Effects) {
 	w.askClocks(now, fx)
 }
 
-// Restart continues with the replicas of a newer ring, which are already in the replica plan. A phase counts responses
+// Restart continues with the replicas of a newer ring, which are already in w.ReplicaPlan. A phase counts responses
 // of one ring only, so the current phase begins again. A version that was already issued is kept.
 func (w *Write) Restart(now Instant, fx *Effects) {
 	if w.stage == writeResponded {
@@ -136,7 +136,7 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 		w.sentBefore = true
 	}
 	if w.stage == writeContending {
-		// The failed sends are indexes into the former plan, and so must not become hints.
+		// The failed sends are indexes into the former ring's replicas, and so must not become hints.
 		w.hinted = w.sends.tally.no
 		w.proposer.restart(now, fx)
 		w.settle(fx)

@@ -2,7 +2,7 @@ package protocol
 
 import "github.com/pairdb/coordinator/coord"
 
-// openClocks begins the phase that asks for the replicas' clocks. The phase needs a majority, except at level one.
+// openClocks begins the phase that asks which versions the replicas hold. It needs a majority, except at coord.One.
 func (w *Write) openClocks() {
 	level := coord.Quorum
 	if w.level == coord.One {
@@ -59,8 +59,8 @@ func (w *Write) clockReply(i int, held *coord.Version, err error, now Instant, f
 	w.proceed(now, fx)
 }
 
-// yields reports whether an older transaction has priority on the key. Sending the version would replace that
-// transaction's lock, so the write instead asks for the clocks again after a round trip.
+// yields reports whether a transaction that began earlier has claimed the key (coord.Priority). Sending the version
+// would replace that transaction's lock, so the write instead asks for the replicas' versions again after a round trip.
 func (w *Write) yields(now Instant) bool {
 	if w.oldestPriority.Exclusive && w.since == 0 {
 		w.since = coord.NewSince(w.hlc.wall())
@@ -84,7 +84,7 @@ func (w *Write) observe(held *coord.Head) {
 	w.joined = w.joined.Join(held.Clock)
 }
 
-// proceed issues the version once the clocks are known and the idempotency record is reserved.
+// proceed issues the new version once the replicas' versions are known and the idempotency record is reserved.
 func (w *Write) proceed(now Instant, fx *Effects) {
 	if w.stage != writeGathering || !w.clocksOK || !w.owns || !w.reachable(now, fx) {
 		return
@@ -99,14 +99,14 @@ func (w *Write) proceed(now Instant, fx *Effects) {
 	w.send(now, fx)
 }
 
-// issue creates the write's version, with a timestamp above seen.
+// issue creates the write's version, with a higher timestamp than the argument.
 func (w *Write) issue(seen int64) {
 	h, intent := w.hlc.issue(w.token, w.keyspace, w.key, seen, w.joined, w.delete)
 	switch {
 	case w.ttl == 0:
 	case intent == coord.IntentWrite:
 		h.Expires = h.Timestamp + int64(w.ttl)
-	default: // The timestamp is far ahead, so the lifetime counts from the wall clock.
+	default: // The version's timestamp is far in the future, so the lifetime counts from the wall clock.
 		if h.Expires = w.hlc.wall().Add(w.ttl).UnixNano(); h.Expires <= h.Timestamp {
 			h.History = h.Repeated()
 		}

@@ -50,8 +50,8 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 	case record.State >= coord.RecordAssigned && record.Attempt == w.attempt && record.Version.Compare(&w.version.Head) == 0:
 		w.send(now, fx)
 	case record.State == 0:
-		// The reservation ended before the assignment arrived. The attempt keeps the same id, and assignSent stays set.
-		// If a delayed copy of the assignment still takes effect, the write continues with the version in the record.
+		// The reservation of the idempotency record ended before the version was stored there. The attempt keeps its id,
+		// and assignSent stays set: if a delayed copy of the call still stores the version, the write continues with it.
 		w.stage = writeGathering
 		w.owns = false
 		fx.Store = StepReserve

@@ -124,14 +124,14 @@ func (w *Write) contend(now Instant, fx *Effects) bool {
 
 func (w *Write) needsValue() bool { return false }
 
-// choose proposes the write's version again, whatever was found. The version replaces a lock.
+// choose proposes the write's version again, whatever the key holds. The version replaces any transaction's lock.
 func (w *Write) choose(_ *coord.Version, _ coord.Ballot) (coord.Version, choice) {
 	again := w.version
 	again.History = w.version.Repeated()
 	return again, changeValue
 }
 
-// settle ends the write if the proposer has ended.
+// settle ends the write if the write's Paxos rounds have ended.
 func (w *Write) settle(fx *Effects) {
 	c := w.proposer
 	switch {

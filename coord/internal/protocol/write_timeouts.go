@@ -62,8 +62,8 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 			fx.hedged()
 			w.overdue, w.hedgeAt = true, nextHedge(now, w.hedgeAfter)
 		default:
-			// The budget is used up, but limits only hedges for slow replicas. After SilentAfter the replica counts
-			// as silent, and another replica is asked without budget.
+			// No hedges are left in hedgeBudget, which applies only while a replica is merely slow. Once the replica has been
+			// silent for SilentAfter, another replica is asked anyway.
 			w.overdue, w.hedgeAt = true, now.Add(SilentAfter)
 		}
 	case w.stage == writeSending:
@@ -113,8 +113,8 @@ func (w *Write) expire(fx *Effects) {
 }
 
 // Abandon is called when the client has gone or the client's deadline has passed, and returns the outcome to report.
-// Abandon cancels only a write that has had no effect yet. A version that was assigned or sent continues without
-// the client.
+// Abandon cancels only a write that has had no effect yet. A write whose version was sent to a replica or to the
+// idempotency record continues without the client.
 func (w *Write) Abandon(cause error, fx *Effects) coord.Outcome {
 	switch w.stage {
 	case writeGathering:
@@ -130,7 +130,7 @@ func (w *Write) Abandon(cause error, fx *Effects) coord.Outcome {
 // Cancel implements Machine.
 func (w *Write) Cancel(err error, fx *Effects) {
 	w.Abandon(err, fx)
-	if !w.Responded() { // The version was sent or assigned.
+	if !w.Responded() { // The version was sent to a replica or to the idempotency record.
 		w.fail(coord.InDoubt, err, fx)
 	}
 }
