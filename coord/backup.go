@@ -11,11 +11,11 @@ type KeyVersion struct {
 // ExportRequest asks for all versions of a tenant's keys, with values, including tombstones and expired values.
 type ExportRequest struct {
 	Tenant string
-	// Keyspace and After come from the last ExportPage, and continue an earlier export. The export fails with
+	// Keyspace and After are copied from the last ExportPage to resume an interrupted export. The export fails with
 	// ErrTenantNotFound if the keyspace no longer belongs to the tenant.
 	Keyspace string
 	After    *Position
-	// A non-nil Since lets the export omit versions that have certainly not changed after the mark.
+	// A non-nil Since makes the export incremental: versions that are certainly unchanged since that backup may be omitted.
 	Since *BackupMark
 	// Cluster is the expected cluster id, or empty. A cluster with another id fails with ErrInvalidRequest.
 	Cluster string
@@ -33,7 +33,7 @@ type BackupMark struct {
 	Nodes map[string]Moment
 }
 
-// BackupStart is the beginning of a backup.
+// BackupStart is what a client learns before exporting: the state to record, and whether the backup must be full.
 type BackupStart struct {
 	Cluster string // Cluster is the id of the cluster (see Topology.Cluster).
 	Mark    BackupMark

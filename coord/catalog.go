@@ -8,7 +8,7 @@ import (
 )
 
 // The catalog is the topology, plus a record of every tenant id that was ever used. The metadata store orders the
-// changes of the catalog. Every storage node keeps a copy, from which a store that went back in time is restored.
+// changes of the catalog. Every storage node keeps a copy, from which a store that has lost recent writes is restored.
 
 // TenantRecord is the latest state of a tenant id. The record of a deleted tenant
 // has only ID, Generation and Deleted. The zero value means that there is no record.
@@ -18,7 +18,7 @@ type TenantRecord struct {
 	Generation        uint64       `json:"generation,omitempty"`
 	Deleted           bool         `json:"deleted,omitempty"`
 	ReplicationFactor int          `json:"replication_factor,omitempty"`
-	Since             uint64       `json:"since,omitempty"`      // Tenant.Since explains this epoch.
+	Since             uint64       `json:"since,omitempty"`      // The tenant got its replication factor at this epoch.
 	CreatedAt         int64        `json:"created_at,omitempty"` // CreatedAt is in Unix seconds.
 	UpdatedAt         int64        `json:"updated_at,omitempty"` // UpdatedAt is in Unix seconds.
 	Limits            TenantLimits `json:"limits,omitzero"`
@@ -75,8 +75,8 @@ type TopologyStamp struct {
 	Ring    uint64 `json:"ring"` // Ring is a hash of the fields that decide the quorums of keys.
 }
 
-// Stamp returns the stamp of t. All topologies of one epoch have the same Ring,
-// unless the metadata store went back and issued the epoch twice.
+// Stamp returns what identifies t. All topologies of one epoch have the same hash in TopologyStamp.Ring, unless the
+// metadata store has lost recent writes and issued the epoch twice.
 func (t *Topology) Stamp() TopologyStamp {
 	text := fmt.Appendln(nil, t.TenantsEpoch)
 	for i := range t.Nodes {
@@ -108,7 +108,7 @@ func (s TopologyStamp) After(o TopologyStamp) bool {
 // MaxCatalogPage is the maximum number of tenant records in a request or response.
 const MaxCatalogPage = 1000
 
-// CatalogRequest first changes and then reads a storage node's copy of the catalog.
+// CatalogRequest first updates and then reads a storage node's copy of the topology and the tenant records.
 type CatalogRequest struct {
 	// NodeID and UUID name the intended node; any other node rejects the request. Empty strings match every node.
 	NodeID, UUID string
@@ -126,7 +126,7 @@ type CatalogRequest struct {
 	Limit int
 }
 
-// CatalogResponse is a storage node's copy of the catalog, after the request's changes are durable.
+// CatalogResponse is a storage node's copy of the topology and tenant records, after the request's changes are durable.
 type CatalogResponse struct {
 	NodeID, UUID string
 	Epoch        uint64        // Epoch is the highest epoch that the node knows, and may be above Stamp.Epoch.
@@ -135,11 +135,11 @@ type CatalogResponse struct {
 	Topology []byte
 	Tenants  []TenantRecord // Tenants are sorted by id.
 	Checksum uint64         // Checksum covers all records of the node, not only Tenants.
-	// Unrecorded names up to 100 keyspaces that have keys on the node, but that no record of the node Covers.
+	// Unrecorded names up to 100 keyspaces that have keys on the node, but that none of the node's tenant records explains.
 	Unrecorded []string
 }
 
-// Restoration brings a metadata store up to date.
+// Restoration writes a topology and tenant records back to a metadata store that has lost them.
 type Restoration struct {
 	Replaces uint64   // Replaces is the topology version that the store must have.
 	Topology Topology // Topology has a higher version than Replaces.
@@ -149,8 +149,8 @@ type Restoration struct {
 
 // CatalogStats is the result of the comparisons of the metadata store with the storage nodes.
 type CatalogStats struct {
-	Restorations uint64   // Restorations counts how often this coordinator has brought the store up to date.
-	Diverged     error    // Diverged is the reason why changes of the catalog are rejected, or nil.
+	Restorations uint64   // Restorations counts how often this coordinator has written lost data back to the store.
+	Diverged     error    // Diverged is why the store contradicts the nodes, or nil. Tenants and topology cannot change then.
 	Unrecorded   []string // Unrecorded are the sorted keyspaces that have keys, but no tenant and no recorded deletion.
 }
 
@@ -161,7 +161,7 @@ type Recovery struct {
 	Epoch       uint64 // Epoch is the epoch after the recovery.
 	// Needed is false if the metadata store lacks nothing.
 	Needed bool
-	// Tenants and Deletions count the records that the metadata store lacks.
+	// Tenants and Deletions count the records of existing and of deleted tenants that the metadata store lacks.
 	Tenants, Deletions int
 	// Nodes are the registered nodes after the recovery. Only StorageNode and Unavailable are set.
 	Nodes []NodeState

@@ -1,5 +1,6 @@
 // Package coord is the contract between the parts of a coordinator: the shared types, the errors, and the
-// interfaces of the stores. Stores and transports need only this package. Package engine has the logic.
+// interfaces of the stores. Stores and transports need only this package and small helper packages, such as
+// acceptor, backoff, headcodec and ring. Package engine has the logic.
 //
 // A Version is a value or a deletion of a key. Head.Compare orders the versions of a key totally, and every replica
 // keeps the highest version received. The stores are Replica (one storage node), Metadata (tenants, topology,
@@ -10,7 +11,7 @@
 //
 //   - The topology version counts every change of the Topology document, and guards the compare-and-set.
 //   - The epoch rises with each change that makes earlier topologies unsafe to use, such as new replicas for a key.
-//     Every Call carries an epoch, and a storage node rejects an epoch below the highest epoch seen.
+//     Every Call carries an epoch, and a storage node rejects a non-zero epoch below the highest epoch seen.
 //   - The cluster version selects the formats of messages, disks and tables. ClusterVersionOf derives the cluster
 //     version from the epoch.
 //   - An incarnation identifies one run of a process, and rises with every start of a coordinator or storage node.

@@ -127,13 +127,13 @@ func (e *StaleRingError) Error() string {
 // Unwrap returns ErrReplicaRejected.
 func (e *StaleRingError) Unwrap() error { return ErrReplicaRejected }
 
-// OlderDiskError rejects every call on a node whose disk was replaced by an older copy of the same disk.
+// OlderDiskError rejects every call on a node that runs on an outdated copy of its disk, such as a restored snapshot.
 type OlderDiskError struct {
-	Generation uint64 // Generation is the generation on the disk.
-	Known      uint64 // Known is the highest generation that the disk is known to have had.
+	Generation uint64 // Generation is the disk's counter (see Replica.RaiseGeneration).
+	Known      uint64 // Known is the highest value that the counter is known to have had.
 }
 
-// CheckGeneration returns an *OlderDiskError if the generation on a disk is below the known generation.
+// CheckGeneration returns an *OlderDiskError if a disk's counter (see Replica.RaiseGeneration) is below a known value.
 func CheckGeneration(disk, known uint64) error {
 	if disk < known {
 		return &OlderDiskError{disk, known}
@@ -149,7 +149,7 @@ func (e *OlderDiskError) Error() string {
 // Unwrap returns ErrReplicaRejected.
 func (e *OlderDiskError) Unwrap() error { return ErrReplicaRejected }
 
-// StalledError says for how long a frozen disk has not finished a commit.
+// StalledError says for how long a hanging disk has not finished a commit.
 type StalledError time.Duration
 
 func (e StalledError) Error() string {

@@ -14,7 +14,7 @@ type Hint struct {
 	Key      string
 	Token    ring.Token // Token is the hash of the tenant's id and Key.
 	Version  Version
-	// Committed is set if a quorum has accepted the version. Otherwise a later change may preempt the version.
+	// Committed is set if a quorum has accepted the version. Otherwise a Paxos promise may make the replica reject it.
 	Committed bool
 	// Since is when the write began, which starts the hint's lifetime.
 	Since time.Time
@@ -28,8 +28,8 @@ func (h *Hint) Size() int64 {
 // hintOverhead is the approximate size of a hint without strings and value.
 const hintOverhead = 128
 
-// RangeBits defines the ranges that low-water marks and dirty marks refer to. A range contains all tokens with
-// the same first RangeBits bits.
+// RangeBits divides the ring into equal ranges, by which collected tombstones (LowWaterMark) and lost hints are
+// tracked. A range contains all tokens with the same first RangeBits bits.
 const RangeBits = 12
 
 // RangeOf returns the number of the range that contains a token.
@@ -49,8 +49,8 @@ type HintBacklog struct {
 // ends. An error wraps ErrMetadataUnavailable if the store did not respond.
 type Hints interface {
 	// PutHints atomically stores the hints that a coordinator has made. Of two hints for the same node, tenant and
-	// key, the store keeps the higher version. A hint that exceeds the store's limits of count, bytes or key size
-	// is not stored; the same transaction marks the hint's range as dirty instead.
+	// key, the store keeps the higher version. A hint that exceeds the store's limits of count, bytes or key size is
+	// not stored; the same transaction marks the hint's range for repair instead (see MarkDirty).
 	PutHints(ctx context.Context, coordinator string, hints []Hint) error
 	// Hints lists hints for node after a position, in the order of Position. The list has the hints that coordinator
 	// wrote, and the hints that any coordinator stored before orphanedBefore, whose writer may be gone.
@@ -58,16 +58,16 @@ type Hints interface {
 	Hints(ctx context.Context, node, coordinator string, orphanedBefore time.Time, after *Position, limit int, maxBytes int64) ([]Hint, error)
 	// DropHints removes the given hints. A stored hint with a higher version stays.
 	DropHints(ctx context.Context, hints []Hint) error
-	// ExpireHints removes at most limit hints whose Since is before a time, and marks the ranges of the hints as
-	// dirty. The result is the number of hints removed.
+	// ExpireHints removes at most limit hints whose Since is before a time, and marks the ranges of the hints for
+	// repair (see MarkDirty). The result is the number of hints removed.
 	ExpireHints(ctx context.Context, before time.Time, limit int) (int, error)
-	// MarkDirty marks ranges as dirty for node.
+	// MarkDirty records that hints for node were lost in these ranges (see RangeOf), so that the ranges need a repair.
 	MarkDirty(ctx context.Context, node string, ranges []uint16) error
-	// DirtyRanges lists the ranges that are dirty for node, in order.
+	// DirtyRanges lists, in order, the ranges in which hints for node were lost.
 	DirtyRanges(ctx context.Context, node string) ([]uint16, error)
-	// MarkClean removes the marks of ranges that are no longer dirty for node.
+	// MarkClean undoes MarkDirty for ranges that have been repaired on node.
 	MarkClean(ctx context.Context, node string, ranges []uint16) error
-	// Backlogs lists the backlog of each node that has hints or dirty ranges, sorted by node.
+	// Backlogs lists the backlog of each node that has hints, or ranges whose hints were lost, sorted by node.
 	Backlogs(ctx context.Context) ([]HintBacklog, error)
 }
 

@@ -29,10 +29,10 @@ const MaxUpdates = 8
 // History lists the recent changes that led to a conditional version, so that a proposer can tell whether an earlier
 // attempt took effect. A plain (unconditional) version needs no History. A History is immutable.
 type History struct {
-	// Plain is the ballot of the key's newest plain write, or zero if there was no plain write.
+	// Plain is the ballot of the key's newest unconditional write, or zero if there was none.
 	Plain Ballot
 	// Updates are the last MaxUpdates conditional changes since Plain, newest first. A version without Updates is
-	// the plain write, proposed again under another ballot.
+	// the unconditional write, proposed again under another ballot.
 	Updates []UpdateID
 	// Part is the index of the newest change within a batch of changes that were proposed under one ballot.
 	Part uint32
@@ -58,7 +58,7 @@ func (w Writer) hash() uint32 {
 	return h
 }
 
-// plain returns the newest plain write up to h, and the conditional changes after that write.
+// plain returns the newest unconditional write up to h, and the conditional changes after that write.
 func (h *Head) plain() (Ballot, []UpdateID) {
 	if h.History == nil {
 		return h.Ballot(), nil
@@ -67,7 +67,7 @@ func (h *Head) plain() (Ballot, []UpdateID) {
 }
 
 // Conditional reports whether a version comes from a conditional operation. A History alone does not tell, because
-// a plain write whose Expires is before Timestamp has a History too.
+// an unconditional write whose Expires is before Timestamp has a History too.
 func (h *Head) Conditional() bool { return h.History != nil && h.History.Plain != h.Ballot() }
 
 // Changed returns the history of a version that replaces h by a conditional change
@@ -88,7 +88,7 @@ func (h *Head) Repeated() *History {
 
 // Origin returns the timestamp of the ballot under which the content of h took effect, or 0 if the key was never
 // written. Only Origin orders the changes of a key. Timestamp also rises when the same content is proposed again,
-// and Change does not rise when a preempted plain write takes effect later.
+// and Change does not rise when an unconditional write that a Paxos promise has delayed takes effect later.
 func (h *Head) Origin() int64 {
 	plain, _ := h.plain()
 	origin := max(plain.Timestamp, h.Change().Timestamp)
@@ -98,11 +98,11 @@ func (h *Head) Origin() int64 {
 	return min(origin, h.Timestamp)
 }
 
-// Fate is what a later version of a key shows about an earlier attempt.
+// Fate is what a later version of a key shows about whether an earlier attempt to change the key took effect.
 type Fate uint8
 
 const (
-	// FateUnknown means that the history does not reach back far enough.
+	// FateUnknown means that the version's History does not reach back to the attempt.
 	FateUnknown Fate = iota
 	// FateApplied means that the attempt took effect.
 	FateApplied
@@ -117,7 +117,7 @@ func (h *Head) Fate(attempt *Head) Fate {
 	plain, updates := h.plain()
 	base, own := attempt.plain()
 	if len(own) == 0 {
-		// The attempt is a plain write. If a later plain write has replaced the attempt, the attempt counts as
+		// The attempt is an unconditional write. If a later such write has replaced the attempt, the attempt counts as
 		// applied immediately before the later write.
 		if plain.Compare(base) >= 0 {
 			return FateApplied
@@ -140,7 +140,7 @@ func (h *Head) Fate(attempt *Head) Fate {
 type ChangeID struct {
 	Timestamp int64
 	Writer    uint32 // Writer is a hash of the ballot's writer.
-	Part      uint32 // Part is the index of the change within the ballot's batch.
+	Part      uint32 // Part tells apart changes that were proposed together under one ballot.
 }
 
 // Change returns the newest change of a version.

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// DefaultIdempotencyTTL is how long an idempotency record is kept once a version is assigned.
+// DefaultIdempotencyTTL is how long an idempotency record is kept once the record holds the request's version.
 const DefaultIdempotencyTTL = 24 * time.Hour
 
 // IdempotentRequest identifies a request with an idempotency key. The same idempotency
@@ -26,7 +26,7 @@ type AttemptID [16]byte
 type RecordState uint8
 
 const (
-	// RecordReserved means that an attempt is in progress and nothing is decided. The record expires with the lease.
+	// RecordReserved means that an attempt is in progress and nothing is decided. The record expires (see Reserve).
 	RecordReserved RecordState = iota + 1
 	// RecordAssigned means that the request's version is final. Replicas may or may not have received the version,
 	// and sending the version again is always correct.

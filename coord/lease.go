@@ -33,7 +33,7 @@ type HeldLease struct {
 	LeaseState
 }
 
-// ReadLease returns the lease in a version that a replica has held for age.
+// ReadLease decodes the lease in a version. The argument age is how long a replica has held the version.
 func ReadLease(v *Version, age time.Duration) (*LeaseState, error) {
 	found := State{Exists: true, Value: v.Value, Change: v.Change(), Age: age}
 	l, err := leaseOf(&found)

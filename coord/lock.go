@@ -16,7 +16,7 @@ func (id TransactionID) String() string { return hex.EncodeToString(id[:]) }
 type Lock struct {
 	ID     TransactionID
 	Record string // Record names the transaction record, which decides whether the transaction has committed.
-	Since  Since  // The transaction's age decides which request goes first.
+	Since  Since  // The transaction's start time decides which request goes first.
 }
 
 // MaxRecordNameBytes limits Lock.Record.
@@ -32,16 +32,16 @@ func NewSince(now time.Time) Since {
 	return Since(max(now.UnixNano(), 0)&^random | 1 + rand.Int64N(random))
 }
 
-// Priority asks younger requests to leave a key to a request that has waited. Replicas keep a Priority briefly,
-// in memory. The zero Priority holds back no request.
+// Priority is a waiting request's claim on a key, which asks requests that began later to stand back. Replicas keep a
+// Priority briefly, in memory. The zero Priority holds back no request.
 type Priority struct {
 	Since Since
-	// Exclusive is set by a transaction, and holds back all younger writes. Any other Priority holds back only
-	// locks, so that the conditional operations which have waited for a key can all run in one round.
+	// Exclusive is set by a transaction, and holds back all writes that began later. Any other Priority holds back only
+	// transactions' locks, so that the conditional operations which have waited for a key can all run in one Paxos round.
 	Exclusive bool
 }
 
-// Older returns the older of two priorities, ignoring a zero Priority.
+// Older returns the Priority whose request began first, ignoring a zero Priority.
 func (c Priority) Older(d Priority) Priority {
 	if c.Since == 0 || d.Since != 0 && d.Since < c.Since {
 		return d
@@ -49,12 +49,12 @@ func (c Priority) Older(d Priority) Priority {
 	return c
 }
 
-// Before reports whether the priority is older than a request. A request whose Since is 0 has just begun.
+// Before reports whether c's owner began before the given request. A request whose Since is 0 has just begun.
 func (c Priority) Before(request Since) bool {
 	return c.Since != 0 && (request == 0 || c.Since < request)
 }
 
-// HoldsBack reports whether a plain write or a conditional operation must wait for the priority's owner.
+// HoldsBack reports whether a write outside a transaction, which began at the given time, must wait for c's owner.
 func (c Priority) HoldsBack(request Since) bool { return c.Exclusive && c.Before(request) }
 
 // LockStatus describes the lock of a key for operators.

@@ -34,11 +34,11 @@ type Watcher interface {
 	Watch(ctx context.Context, changed func(MetadataEvent))
 }
 
-// TopologyStep is a new topology, with the conditions and the tenant change of the same transaction.
+// TopologyStep is a new topology, with the conditions to check and the tenant to change in the same transaction.
 type TopologyStep struct {
 	Next Topology
-	// LeastReplicas is the smallest replication factor that any tenant may have before the step, including tenants
-	// that are created concurrently. 0 means no condition.
+	// LeastReplicas is the smallest replication factor that any tenant may have before the topology changes, including
+	// tenants that are created concurrently. 0 means no condition.
 	LeastReplicas int
 	// MostReplicas is the highest replication factor that any tenant may have. 0 means no condition.
 	MostReplicas int
@@ -48,7 +48,7 @@ type TopologyStep struct {
 }
 
 // CheckReplicas returns ErrMigrationConflict if the smallest or the highest replication factor of all tenants
-// breaks the step's conditions. Both arguments are 0 if there are no tenants.
+// violates s.LeastReplicas or s.MostReplicas. Both arguments are 0 if there are no tenants.
 func (s *TopologyStep) CheckReplicas(fewest, most int) error {
 	switch {
 	case most == 0:
@@ -69,7 +69,7 @@ type Resize struct {
 	ReplicationFactor int
 }
 
-// MaxCheckpoint is the maximum size of a checkpoint in bytes.
+// MaxCheckpoint is the maximum size in bytes of a document in Checkpoints.
 const MaxCheckpoint = 64 << 10
 
 // Metadata is the store that coordinators share. All methods are safe for concurrent use, and return when the
@@ -107,21 +107,21 @@ type TenantStore interface {
 	ForgetKeyspace(ctx context.Context, keyspace string) error
 }
 
-// CatalogStore keeps the topology, and restores the catalog from the copies on storage nodes.
+// CatalogStore keeps the topology, and can take back the topology and tenant records from copies on storage nodes.
 type CatalogStore interface {
 	// Topology returns a consistent snapshot, or the zero Topology before the first SetTopology.
 	Topology(ctx context.Context) (Topology, error)
 	// NewerTopology returns the topology only if the topology version is higher than version. Otherwise the call
 	// is cheaper than Topology.
 	NewerTopology(ctx context.Context, version uint64) (t Topology, newer bool, err error)
-	// SetTopology applies a step in one transaction. The call fails with ErrMigrationConflict unless the stored
-	// topology version is step.Next.Version-1 and the step's conditions hold. If the store did not respond,
-	// the step may have taken effect.
+	// SetTopology stores step.Next and step.Resize in one transaction. The call fails with ErrMigrationConflict unless
+	// the stored topology version is step.Next.Version-1 and step.CheckReplicas passes. If the store did not respond,
+	// the change may have taken effect.
 	SetTopology(ctx context.Context, step TopologyStep) error
 	// TenantRecords lists at most limit records of existing and deleted tenants, in byte order of the ids.
 	// The first record has the lowest id that is not below from.
 	TenantRecords(ctx context.Context, from string, limit int) ([]TenantRecord, error)
-	// Restore applies a restoration in one transaction, and adds the restored deletions to DeletedKeyspaces.
+	// Restore writes r's topology and tenant records in one transaction, and adds deleted tenants to DeletedKeyspaces.
 	// The call fails with ErrMigrationConflict unless the stored topology version is r.Replaces.
 	Restore(ctx context.Context, r Restoration) error
 }

@@ -53,15 +53,16 @@ type Migration struct {
 	Kind     MigrationKind   `json:"kind"`
 	Status   MigrationStatus `json:"status"`
 	Node     string          `json:"node,omitempty"`     // Node is the id of the node that is added, replaced or removed.
-	Tenant   string          `json:"tenant,omitempty"`   // Tenant is the id of the tenant that is resized.
+	Tenant   string          `json:"tenant,omitempty"`   // Tenant is the id of the tenant whose replication factor changes.
 	Keyspace string          `json:"keyspace,omitempty"` // Keyspace tells Tenant from a later tenant with the same id.
-	From     int             `json:"from,omitempty"`     // A resize changes the replication factor From into To.
+	From     int             `json:"from,omitempty"`     // A MigrationResize changes the replication factor From into To.
 	To       int             `json:"to,omitempty"`
 	// Zones maps node ids to the new zones while a MigrationZones is in progress.
 	Zones map[string]string `json:"zones,omitempty"`
 	// Joining is the node to be added, or the new data directory and address of a replaced node.
 	Joining *StorageNode `json:"joining,omitempty"`
-	// Older is the highest known disk generation if the node's disk is an older copy that must be wiped first.
+	// Older is non-zero if the node runs on an outdated copy of its disk, which must be wiped first. The value is the
+	// highest known generation of the disk (see Replica.RaiseGeneration).
 	Older uint64 `json:"older,omitempty"`
 	// Force removes a node that is lost. The other nodes rebuild the lost node's data.
 	Force bool `json:"force,omitempty"`
@@ -74,11 +75,11 @@ type Migration struct {
 	Damaged map[string][]ring.Span `json:"damaged,omitempty"`
 	// Partial limits a replacement to the spans in Damaged. The node keeps the rest of the disk.
 	Partial bool `json:"partial,omitempty"`
-	// Discarding is set while nodes may delete the spans in Damaged. The copy begins in a later epoch.
+	// Discarding is set while nodes may delete the spans in Damaged. Refilling the spans begins in a later epoch.
 	Discarding bool `json:"discarding,omitempty"`
-	// Joint is the epoch from which operations need both the old and the new replicas, or 0 before the first step.
+	// Joint is the epoch from which operations need both the old and the new replicas, or 0 before the migration begins.
 	Joint uint64 `json:"joint,omitempty"`
-	// Attempt changes when the copy must begin again, because the metadata store may have lacked tenants.
+	// Attempt changes when copying the data must begin again, for example because the metadata store lacked tenants.
 	Attempt   uint64    `json:"attempt,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
 	StartedAt time.Time `json:"started_at,omitzero"`
@@ -86,22 +87,22 @@ type Migration struct {
 	Error     string    `json:"error,omitempty"` // Error is why the migration failed.
 }
 
-// MigrationProgress is the progress of a migration's copy.
+// MigrationProgress says how far a migration has copied the data.
 type MigrationProgress struct {
 	Keys  int64 `json:"keys"`  // Keys counts the keys examined so far.
 	Total int64 `json:"total"` // Total is the number of keys, as estimated at the start.
 	Bytes int64 `json:"bytes"` // Bytes is the size of the copied values.
 	// Part is the finished share of the tokens that move, from 0 to 1.
 	Part float64 `json:"part"`
-	// MarksMoved is set once the new replicas know the low-water marks of the old replicas (see Call.LowWaterMark).
+	// MarksMoved is set once the new replicas know the old ones' highest collected timestamps (see Call.LowWaterMark).
 	MarksMoved bool `json:"marks_moved,omitempty"`
-	// After is the position after which the copy continues.
+	// After is the position after which the migration continues to copy keys.
 	After *Position `json:"after,omitempty"`
 	// Waiting describes what the migration waits for, or is empty.
 	Waiting string `json:"-"`
 }
 
-// MigrationState is a migration and the progress of the copy.
+// MigrationState is a migration, with how far it has copied the data.
 type MigrationState struct {
 	Migration
 	MigrationProgress
@@ -117,7 +118,7 @@ type Removal struct {
 	AcceptLoss bool
 }
 
-// PlanRequest describes one topology change: adding a node, removing a node by id, or applying the recorded zones.
+// PlanRequest asks for an estimate of one topology change: adding a node, removing one, or placing replicas by zone.
 type PlanRequest struct {
 	Add    *StorageNode
 	Remove string
@@ -134,7 +135,7 @@ type Plan struct {
 	Nodes  []PlanNode // Nodes are sorted by id, and include the added or removed node.
 }
 
-// PlanMove is what one node would receive from another.
+// PlanMove is the data that one node would receive from another in a topology change.
 type PlanMove struct {
 	From, To string
 	Ranges   int
@@ -142,8 +143,8 @@ type PlanMove struct {
 	Bytes    int64
 }
 
-// PlanNode is what a node holds before and after the change. A share is the node's fraction, from 0 to 1, of all
-// replicas of the tenants with the highest replication factor.
+// PlanNode is what a node would hold before and after a topology change. A share is the node's fraction, from 0 to 1,
+// of all replicas of the tenants with the highest replication factor.
 type PlanNode struct {
 	ID                      string
 	KeysBefore, KeysAfter   int64

@@ -13,14 +13,14 @@ import (
 type CallKind uint8
 
 const (
-	// CallHead returns the head of the version that the replica holds for the key.
+	// CallHead returns the version that the replica holds for the key, without the value.
 	CallHead CallKind = iota + 1
 	// CallRead returns the whole version.
 	CallRead
 	// CallApply stores Call.Version, unless the replica already holds the same version or a higher version.
 	CallApply
-	// CallDrop removes the key if the replica holds exactly Call.Version. Dropping a tombstone or an expired
-	// version raises the low-water mark of the key's range (see Call.LowWaterMark).
+	// CallDrop removes the key if the replica holds exactly Call.Version. Dropping a tombstone or an expired version
+	// raises the timestamp that new versions in the key's range must exceed (see Call.LowWaterMark).
 	CallDrop
 	// CallPrepare is phase 1 of Paxos: the replica promises to reject every ballot below the ballot of Call.Version.
 	// The response has the held version, with the value if the value has at most ShortValueBytes, and reflects
@@ -66,8 +66,8 @@ type Call struct {
 	Version Version
 	// Hold is how long the replica rejects other ballots as busy after CallPrepare, or how long Priority lasts.
 	Hold     time.Duration
-	Priority Priority // Priority lets a CallHead or CallRead ask younger requests to leave the key alone.
-	Repeats  bool     // Repeats marks a CallPrepare whose proposer will at most propose the found version again.
+	Priority Priority // Priority lets a CallHead or CallRead ask later requests to leave the key alone.
+	Repeats  bool     // Repeats marks a CallPrepare whose proposer will at most propose the current version again.
 	Owned    bool     // Owned lets the replica keep the slices of Version without copying.
 	// MaxValue lets a replica omit a value with more bytes from the response to CallRead. 0 means no limit.
 	MaxValue int
@@ -76,7 +76,8 @@ type Call struct {
 	// An Incarnation of 0 disables both checks.
 	Incarnation uint64
 	NodeClock   time.Duration
-	// Generation is the highest known disk generation of the node. A lower generation causes an *OlderDiskError.
+	// Generation is the highest known counter of the node's disk (see Replica.RaiseGeneration). A node whose counter is
+	// lower runs on an outdated copy of the disk, and returns an *OlderDiskError.
 	Generation uint64
 	// Trace is the span of a traced call.
 	Trace TraceContext
@@ -97,7 +98,7 @@ type Call struct {
 	// Undecided is at least the timestamp of every earlier, unreleased ballot that the replica has promised for a
 	// change of the key. Such a change may be in flight, or on other replicas. Undecided is 0 unless above Held.
 	Undecided int64
-	// OldestPriority is the oldest Priority that is still in force for the key.
+	// OldestPriority is the claim on the key (see Priority) of the earliest request that is still waiting.
 	OldestPriority Priority
 	// Err is why the call has no response. Err wraps ErrReplicaRejected if the call has had no effect and will have
 	// none, ErrReplicaUnavailable if the replica may respond later, and both errors if the call may be sent again.
@@ -168,8 +169,8 @@ type Scanner interface {
 
 // NodeMaintainer is the role of a storage node that serves the background work of coordinators.
 type NodeMaintainer interface {
-	// Catalog changes and reads the node's copy of the catalog. Other calls with a higher epoch make the node
-	// adopt only the epoch, without the topology.
+	// Catalog updates and then reads the node's copy of the topology and the tenant records. Other calls with a higher
+	// epoch make the node adopt only the epoch, without the topology.
 	Catalog(context.Context, CatalogRequest) (CatalogResponse, error)
 	// LowWaterMarks durably raises the low-water marks (see Call.LowWaterMark) of ranges to at least the given
 	// timestamps, and returns all marks in the order of ranges. Each returned mark is at least the highest ballot
@@ -177,26 +178,26 @@ type NodeMaintainer interface {
 	// The replica does not keep raise, and the caller owns the result.
 	LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []LowWaterMark) ([]LowWaterMark, error)
 	// DropExpiredValues drops the bytes of values that expired before a time, in nanoseconds since 1970, and have
-	// also expired by the node's wall clock. The heads stay, marked Head.Stripped. Checksums, ages and change
+	// also expired by the node's wall clock. The metadata stays, with Head.Stripped set. Checksums, ages and change
 	// logs do not change. A replica limits the work of one call, and reports whether more work is left.
 	DropExpiredValues(ctx context.Context, before int64) (more bool, err error)
 	// DropDamaged deletes the keys of each damaged span (see NodeDescription.Damaged) that lies within spans, so
 	// that the keys can be written again. Promises and low-water marks stay. The node checks epoch as in
 	// ScanRequest, and epoch must not be 0.
 	DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error
-	// RaiseGeneration durably raises the disk generation to at least minGeneration, and returns the result. Any copy
-	// of the disk that lacks a write from before the call then has a lower generation. A disk that has not changed
-	// since the last raise needs no new generation. A generation below expected causes an *OlderDiskError.
+	// RaiseGeneration durably raises a counter on the disk, the generation, to at least minGeneration, and returns it.
+	// Any copy of the disk that lacks a write from before the call then has a lower generation. A disk that has not
+	// changed since the last raise needs no new generation. A generation below expected causes an *OlderDiskError.
 	RaiseGeneration(ctx context.Context, expected, minGeneration uint64) (generation uint64, err error)
-	// Wipe atomically deletes everything on the node's disk and gives the disk a new UUID, provided that the disk
-	// generation is lower than below. Wipe reports whether the disk has the given UUID afterwards.
+	// Wipe atomically deletes everything on the node's disk and gives the disk a new UUID, if the disk's generation
+	// (see RaiseGeneration) is less than the argument below. Wipe reports whether the disk has that UUID afterwards.
 	Wipe(ctx context.Context, below uint64, uuid string) (bool, error)
 }
 
-// LostCommitChecker is implemented by a storage node that coordinators reach over connections.
+// LostCommitChecker lets a storage node find out, when a coordinator connects, that its disk has lost synced writes.
 type LostCommitChecker interface {
-	// CheckLostCommits tells the node the highest Heartbeat.Synced that the caller has seen from the disk with a
-	// UUID. If the node has lost that commit, the disk generation becomes 0, which marks the disk as an older copy.
+	// CheckLostCommits tells the node the highest Heartbeat.Synced that the caller has seen from the disk with a UUID.
+	// If the node has lost that commit, the disk's generation becomes 0, so that calls fail with an *OlderDiskError.
 	// CheckLostCommits does not wait for the disk.
 	CheckLostCommits(uuid string, synced uint64)
 }
@@ -249,10 +250,10 @@ type NodeDescription struct {
 	// Damaged are the sorted, disjoint spans of tokens that the node cannot read completely.
 	// Calls that need the damaged blocks fail with ErrCorrupt.
 	Damaged []ring.Span
-	Stalled time.Duration // Stalled is how long a commit has been waiting for a frozen disk, or 0.
-	// LostGeneration is the disk generation at the moment when CheckLostCommits found lost writes, or 0.
-	// Coordinators treat LostGeneration as a known generation until the disk is wiped or accepted, because
-	// coordinators and the metadata store can forget generations.
+	Stalled time.Duration // Stalled is how long a commit has been waiting for a hanging disk, or 0.
+	// LostGeneration is the value that Generation had when CheckLostCommits found lost writes, or 0. Coordinators
+	// require at least this generation until the disk is wiped or an operator accepts the loss, because coordinators
+	// and the metadata store can forget generations.
 	LostGeneration uint64
 }
 
@@ -317,7 +318,7 @@ type ScanPage struct {
 	// At is the moment of the node's last write before the scan began. Every later call sees all versions that the
 	// node had stored by that moment.
 	At Moment
-	// OldestUnlisted is the highest ScanItem.Dead among the records that a scan with DeadFor has skipped.
+	// OldestUnlisted is the highest ScanItem.Dead among the keys that a scan with DeadFor has skipped.
 	OldestUnlisted time.Duration
 }
 
@@ -357,7 +358,7 @@ type KeyspaceChecksum struct {
 	Checksum uint64 // Checksum is the exclusive or of VersionChecksum over all keys.
 }
 
-// LowWaterMark is the low-water mark of one range (see Call.LowWaterMark and RangeOf).
+// LowWaterMark is a timestamp that new versions of all keys in one range must exceed (see Call.LowWaterMark, RangeOf).
 type LowWaterMark struct {
 	Range     uint16 // Range is below 1 << RangeBits.
 	Timestamp int64  // Timestamp is positive.

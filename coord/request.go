@@ -87,11 +87,12 @@ type ReadResult struct {
 	Change    ChangeID // Change of an absent key identifies the tombstone or expired value, if any is left.
 	Expires   int64    // Expires is in nanoseconds since 1970. 0 means no expiry.
 	UpdatedAt time.Time
-	Now       time.Time // Now is the coordinator's time at which the read judged expiry.
-	// Remembered is set for an absent key. No tombstone that is written after the read is collected before
-	// Remembered, by the monotonic clock of this process.
+	Now       time.Time // Now is the coordinator's time against which the read checked expiry.
+	// Remembered is set for an absent key: until this time, by the monotonic clock of this process, any later write of
+	// the key leaves a trace, because no tombstone that is written after the read is collected earlier.
 	Remembered time.Time
-	// Lock and Priority are the key's lock and oldest priority. The engine has already waited for locks if necessary.
+	// Lock is a transaction's lock on the key, and Priority the oldest waiting request's claim. The engine has already
+	// waited for locks if necessary.
 	Lock     *Lock
 	Priority Priority
 }
@@ -109,7 +110,7 @@ type KeysRequest struct {
 	Tenant string
 	// Database selects the keys of one Redis database (see package keyname), or is AllDatabases.
 	Database int
-	Prefix   string // Prefix is a prefix of stored keys, or of lease names if Leases is set.
+	Prefix   string // Prefix limits the escaped key names (keyname.Stored), or the lease names if Leases is set.
 	// After is KeysPage.Next of the previous page, or nil for the first page.
 	After  *Position
 	Limit  int  // Limit is the maximum number of keys, from 1 to MaxScanPage.
@@ -126,7 +127,7 @@ type KeysPage struct {
 	Expiring []bool      // Expiring[i] is set if Keys[i] has an expiry.
 	Leases   []HeldLease // Leases replaces Keys if KeysRequest.Leases is set.
 	Next     *Position
-	// Values has the short, committed values of the listed keys, in the order of Keys and up to a total size.
+	// Values has the committed values of up to ShortValueBytes each, in the order of Keys and up to a total size.
 	Values []ListedValue
 }
 

@@ -8,7 +8,7 @@ type NodeStats struct {
 	DiskUsedFraction float64 // DiskUsedFraction is the used part of the file system, from 0 to 1.
 	DiskFreeBytes    uint64
 	DiskFull         bool          // DiskFull is set while the node rejects writes for lack of space.
-	DiskStalled      time.Duration // DiskStalled is how long a commit has waited for a frozen disk, or 0.
+	DiskStalled      time.Duration // DiskStalled is how long a commit has waited for a hanging disk, or 0.
 	DamagedTables    int
 	CheckedTables    uint64
 
@@ -34,7 +34,7 @@ type NodeStats struct {
 
 	KeyCacheBytes                int64
 	KeyCacheHits, KeyCacheMisses uint64
-	// KeyCacheComplete is the share of all possible keys for which the cache has every head, from 0 to 1.
+	// KeyCacheComplete is the share of the key space, from 0 to 1, in which the cache has the metadata of every key.
 	KeyCacheComplete float64
 }
 

@@ -9,7 +9,7 @@ import (
 // Counters contains totals since the start, and current sizes, for metrics.
 type Counters struct {
 	HintsReplayed  uint64 // HintsReplayed counts the versions delivered to nodes that had missed the versions.
-	HintsGivenUp   uint64 // HintsGivenUp counts the hints that a limit turned into dirty ranges.
+	HintsGivenUp   uint64 // HintsGivenUp counts the hints dropped at a limit and left to anti-entropy.
 	HintsInMemory  int64  // HintsInMemory is the size in bytes of the hints that are not stored yet.
 	CachedTenants  int
 	EvictedTenants uint64 // EvictedTenants counts the tenants dropped from the full cache.
@@ -22,7 +22,7 @@ type Counters struct {
 
 // MaintenanceStats counts the maintenance work of this coordinator.
 type MaintenanceStats struct {
-	LeaseHolder bool  // LeaseHolder is set while this coordinator holds the maintenance lease.
+	LeaseHolder bool  // LeaseHolder is set while this coordinator is elected to run migrations, repairs and GC.
 	KeysCopied  int64 // KeysCopied counts the keys that topology changes have copied.
 	BytesCopied int64 // BytesCopied is the size of the copied values.
 	Repairs     RepairStats
@@ -125,8 +125,8 @@ type Events struct {
 	// ZoneEmpty is called when the coordinator learns that storage nodes have zones, but no node is in the
 	// coordinator's zone. The argument has the sorted zones of the nodes.
 	ZoneEmpty func(others []string)
-	// MetadataRestored is called when the metadata store had gone back in time, and was
-	// brought up to date. Recovery.Nodes is not set.
+	// MetadataRestored is called when the metadata store had lost recent writes, and was brought up to date from the
+	// storage nodes. Recovery.Nodes is not set.
 	MetadataRestored func(Recovery)
 	// Isolated is called with true when this coordinator reaches no majority of the storage nodes although another
 	// coordinator does, and with false when the isolation is no longer evident.

@@ -74,8 +74,8 @@ func (t *Tenant) CheckEpoch(epoch uint64) error {
 	return fmt.Errorf("%w: the decision about tenant %q was made at epoch %d, but the epoch is now %d", ErrMigrationConflict, t.ID, epoch, t.AsOf)
 }
 
-// keyspaceMark separates the tenant id from the tenant generation in a keyspace. No id contains the mark.
-// The keyspace of generation 0 is the id alone.
+// keyspaceMark separates the tenant id in a keyspace from the number of deleted tenants with the same id. No id
+// contains the mark. The keyspace of the first tenant with an id is the id alone.
 const keyspaceMark = "\x01"
 
 // MaxKeyspaceBytes is the maximum number of bytes by which a keyspace is longer than the tenant's id.
@@ -96,10 +96,10 @@ func TenantOfKeyspace(keyspace string) string {
 	return id
 }
 
-// generationOfKeyspace is the inverse of TenantKeyspace.
+// generationOfKeyspace returns the number that TenantKeyspace has put into a keyspace.
 func generationOfKeyspace(keyspace string) uint64 {
 	_, text, _ := strings.Cut(keyspace, keyspaceMark)
-	generation, _ := strconv.ParseUint(text, 10, 64) // A keyspace without the mark has generation 0.
+	generation, _ := strconv.ParseUint(text, 10, 64) // A keyspace without keyspaceMark yields 0.
 	return generation
 }
 

@@ -19,8 +19,8 @@ type Topology struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Version counts the changes of the document, and is 0 before the first change.
 	Version uint64 `json:"version"`
-	// Epoch counts the steps that change the replicas of any key, or accept older disks of replicas.
-	// Every call on a replica carries the epoch. The epoch also encodes the ClusterVersion.
+	// Epoch rises when the replicas of any key change, or when an operator accepts an outdated copy of a disk. Every
+	// call on a replica carries the epoch. The epoch also encodes the ClusterVersion.
 	Epoch uint64 `json:"epoch"`
 	// TenantsEpoch is the last epoch that changed a tenant's replication factor.
 	TenantsEpoch uint64        `json:"tenants_epoch,omitempty"`
@@ -189,7 +189,8 @@ type StorageNode struct {
 	// CleanupEpoch is the epoch since which the node may hold keys of ranges that have moved away, or 0.
 	// The node receives no new range until the leftover keys are dropped.
 	CleanupEpoch uint64 `json:"cleanup_epoch,omitempty"`
-	// Generation is the highest known disk generation. A disk with a lower generation does not count for quorums.
+	// Generation is the highest known counter of the node's disk (see Replica.RaiseGeneration). A disk with a lower
+	// counter is an outdated copy, and does not count for quorums.
 	Generation uint64 `json:"generation,omitempty"`
 	// Synced passes Heartbeat.Synced from the former connection to a new connection, when a node's address changes.
 	Synced uint64 `json:"-"`

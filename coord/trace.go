@@ -22,7 +22,7 @@ type Trace struct {
 	steps   []TraceStep
 	left    int // left counts the steps that were dropped beyond maxTraceSteps.
 	winner  Head
-	settled bool // settled is set once winner is known.
+	settled bool // settled is set once Settle has recorded the version that was written or found.
 }
 
 // TraceContext identifies a span as the W3C Trace Context does: by the two
@@ -42,7 +42,7 @@ func (c TraceContext) Child() TraceContext {
 // maxTraceSteps is the maximum number of recorded steps.
 const maxTraceSteps = 128
 
-// TraceKind is the kind of a step.
+// TraceKind is the kind of an event in a Trace.
 type TraceKind uint8
 
 const (
@@ -51,7 +51,7 @@ const (
 	// TraceSend and TraceReply are the start and the end of a call on a replica.
 	TraceSend
 	TraceReply
-	// TraceRecord and TraceRecorded are the start and the end of a step on the idempotency record.
+	// TraceRecord and TraceRecorded are the start and the end of a call on the idempotency store.
 	TraceRecord
 	TraceRecorded
 	// TraceHint means that a hint is made for a replica that missed the version.

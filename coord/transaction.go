@@ -61,10 +61,10 @@ type TransactionStats struct {
 	Committed, Unchanged, NotApplied, InDoubt uint64
 
 	Attempts uint64
-	Aborts   uint64 // Aborts counts the transactions that were aborted for locking too long or for a commit in doubt.
-	Waits    uint64 // Waits counts the requests of any kind that have waited for a lock or a Priority.
+	Aborts   uint64 // Aborts counts the transactions aborted for locking too long or for a commit of unknown outcome.
+	Waits    uint64 // Waits counts the requests that have waited for a lock or for an earlier request's claim.
 
-	RecordBytes, ReceiptBytes uint64 // RecordBytes and ReceiptBytes count what commits have written.
+	RecordBytes, ReceiptBytes uint64 // These count the bytes of transaction records and of stored responses.
 }
 
 // Draft is a TransactionFunc's working copy of the keys. A Draft reads each key once, and later reads see

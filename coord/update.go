@@ -11,7 +11,7 @@ type State struct {
 	Change  ChangeID // Change is also set for a deleted or expired key.
 	// Age is how long a replica has held the value, by Heartbeat.Clock.
 	Age time.Duration
-	// Remembered is ReadResult.Remembered if a read has found the state, and zero otherwise.
+	// Remembered is the time until which a later write of an absent key leaves a trace (see ReadResult), or zero.
 	Remembered time.Time
 	// Lock and Priority matter only to transactions (see UpdateRequest.Locking).
 	Lock     *Lock
@@ -20,9 +20,9 @@ type State struct {
 
 // Observation is what a read has found, kept to tell later whether the key has changed.
 //
-// An absent key is identified by the ChangeID of the tombstone or expired version, which survives repairs,
-// stripping and repeated proposals. After garbage collection, the key looks as if never written. Collection cannot
-// hide a change from a recent observation, because a tombstone is collected only long after the deletion.
+// An absent key is identified by the ChangeID of the tombstone or expired version, which survives repairs, the dropping
+// of expired bytes, and repeated proposals. After garbage collection, the key looks as if never written. Collection
+// cannot hide a change from a recent observation, because a tombstone is collected only long after the deletion.
 type Observation struct {
 	exists     bool
 	change     ChangeID
@@ -32,7 +32,7 @@ type Observation struct {
 // Observe returns the observation of a state that a read has found.
 func (s *State) Observe() Observation { return Observation{s.Exists, s.Change, s.Remembered} }
 
-// Holds reports whether the key has certainly neither been written nor expired between the observation and found.
+// Holds reports whether the key has certainly neither been written nor expired between o and the later state found.
 func (o Observation) Holds(found *State) bool {
 	if found.Change == (ChangeID{}) {
 		return !o.exists && time.Now().Before(o.remembered)
@@ -88,8 +88,8 @@ type UpdateRequest struct {
 	// NeedsValue is set if Update depends on State.Value. Otherwise a value of more
 	// than ShortValueBytes may be missing.
 	NeedsValue bool
-	// Locking is set by transactions, and runs Update even if the key has a Lock or an older Priority, for which
-	// other requests wait. Since is 0 unless the request has waited before.
+	// Locking is set by transactions, and runs Update even if the key has a Lock or an earlier request's claim (Priority),
+	// for which other requests wait. Since is when the request began, or 0 unless the request has waited before.
 	Locking bool
 	Since   Since
 	// Level is Quorum or All. Other levels mean Quorum.
@@ -115,8 +115,8 @@ type UpdateResult struct {
 	Level    Level
 	// Duplicate is set if Response comes from an earlier request with the same idempotency key.
 	Duplicate bool
-	// Blocked means that the UpdateFunc has not run, because of the transaction named by Lock, or because of a
-	// Priority if Lock is zero. Only the engine sees a blocked result, and then waits and tries again.
+	// Blocked means that the UpdateFunc has not run, because of the transaction named by Lock or, if Lock is zero,
+	// another request's claim (Priority). Only the engine sees a blocked result, and then waits and tries again.
 	Blocked bool
 	Lock    TransactionID
 }

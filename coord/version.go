@@ -23,7 +23,7 @@ func (w Writer) compare(x Writer) int {
 // ValueType says how to read the bytes of a value. The engine stores the type, but never interprets values.
 type ValueType uint8
 
-// A plain write stores a string. Package collection has the format of the other types.
+// An unconditional write stores a string. Package collection has the format of the other types.
 const (
 	TypeString ValueType = iota
 	TypeHash
@@ -59,14 +59,14 @@ type Head struct {
 	// Expires is when the value ends, in nanoseconds since 1970, or 0 for no expiry. The expiry is part of the
 	// version, so that all replicas agree.
 	Expires int64
-	// History is set for conditional versions, and for plain versions whose Expires is before Timestamp.
+	// History is set for versions from conditional changes, and for other versions whose Expires is before Timestamp.
 	History *History
 	// Lock is set while a transaction may change the key. A version with a Lock always has a History.
 	Lock *Lock
 }
 
-// Version is a written value or a deletion. Nobody may change Value. Value is empty for a tombstone and for a
-// stripped version, and a live value may be empty too.
+// Version is a written value or a deletion. Nobody may change Value. Value is empty for a tombstone and if the
+// expired bytes were dropped (Stripped), and a live value may be empty too.
 type Version struct {
 	Head
 	Value []byte
@@ -78,13 +78,14 @@ func (h *Head) Exists() bool { return h.Timestamp != 0 }
 // Live reports whether the version is a value that has not expired by now.
 func (h *Head) Live(now time.Time) bool { return h.Exists() && !h.Tombstone && !h.Expired(now) }
 
-// Expired reports whether the value has expired by now. A stripped value is expired at any time.
+// Expired reports whether the value has expired by now. If a replica has already dropped the expired bytes
+// (Stripped), the result is true whatever the time.
 func (h *Head) Expired(now time.Time) bool {
 	return h.Expires != 0 && (h.Stripped || now.UnixNano() >= h.Expires)
 }
 
 // TakeValue gives v the value of another copy of the same version. The Stripped flag is copied too, so that a
-// stripped value does not pass for an empty value.
+// value whose expired bytes were dropped does not pass for an empty value.
 func (v *Version) TakeValue(from *Version) {
 	v.Value, v.Stripped = from.Value, from.Stripped
 }

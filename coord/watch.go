@@ -47,12 +47,12 @@ func (i Intent) Reported() bool {
 	return i != IntentRepair
 }
 
-// WatchRequest asks for the changes of a tenant's keys in database 0.
+// WatchRequest asks for the changes of a tenant's keys in Redis database 0, which all protocols share.
 type WatchRequest struct {
 	Tenant string
 	Prefix string // Prefix limits the watch to keys with this prefix.
-	Token  []byte // Token comes from the last update received. A watch without a token begins with all existing keys.
-	// FromNow leaves out the existing keys of a watch without a token.
+	Token  []byte // Token resumes after an earlier WatchUpdate. Without it, all existing keys are sent first.
+	// FromNow makes a watch without a Token skip the existing keys, and send only changes.
 	FromNow bool
 }
 

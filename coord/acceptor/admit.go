@@ -21,9 +21,9 @@ const justAbove = time.Second
 // held and storing the version. Only a version higher than held is stored.
 //
 // Unless the version is committed (coord.IntentRepair), Admit returns a *coord.PreemptedError if the version's
-// ballot is below promised, or below the ballot of a conditional held version. The low-water mark counts as a
-// promise, because the mark contains the promises of the range's former replicas. A mark far ahead of the clock
-// also contains this replica's own promises, so the promised ballot passes such a mark.
+// ballot is below promised, or below the ballot of a conditional held version. The range's low-water mark (see
+// coord.Call.LowWaterMark) counts as a promise, because it contains the promises of the range's former replicas. A mark
+// far ahead of the clock also contains this replica's own promises, so the promised ballot passes such a mark.
 //
 // A new write (coord.IntentWrite) more than maxOffset ahead of the replica's time, wall, fails with
 // coord.ErrReplicaRejected, unless the timestamp is just above held, promised or the mark. The timestamps of other

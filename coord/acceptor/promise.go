@@ -15,7 +15,7 @@ const (
 	// A replica remembers a key's promise for at least promiseMemory, unless there are more than maxPromises.
 	promiseMemory = 10 * time.Second
 	maxPromises   = 1 << 16
-	// promiseLead is how far the stored bound is ahead of the highest promise, so that the bound is seldom written.
+	// promiseLead is how far the upper bound of all promises on disk is set ahead, so that the bound is seldom written.
 	promiseLead = time.Second
 )
 
@@ -33,7 +33,7 @@ const (
 type Promises struct {
 	wall      func() time.Time
 	maxOffset time.Duration
-	started   int64 // started is the stored bound at the replica's start.
+	started   int64 // started is the upper bound of all promises that was on disk at the replica's start.
 
 	// rest is the highest timestamp among the promises that are no longer in memory, because of age or a restart.
 	rest atomic.Int64
@@ -43,15 +43,15 @@ type Promises struct {
 	stored        int64
 	recent, older map[coord.Position]promise
 	turned        time.Duration
-	undecided     map[uint16]int64 // undecided has the highest undecided timestamp among each range's forgotten promises.
+	undecided     map[uint16]int64 // undecided keeps, by range, the highest promise.undecided of evicted promises.
 }
 
 type promise struct {
 	ballot    coord.Ballot
 	busyUntil time.Duration
-	marked    bool // marked is set if the ballot is stored in the low-water mark of the key's range.
-	// undecided is the highest timestamp that was promised for a change and not released.
-	// Releasing ballot resets undecided to the value of before.
+	marked    bool // marked is set if the ballot is so far in the future that it is stored as a coord.LowWaterMark.
+	// undecided is the highest timestamp that was promised for a change and not released: such a change may still be
+	// in flight. Releasing this promise's ballot resets undecided to the field before.
 	undecided, before int64
 	superseded        bool // superseded is set if the replica holds, or is syncing, a version at or above undecided.
 }
@@ -59,11 +59,11 @@ type promise struct {
 // Cover is what a replica must store before responding, so that a promise survives a restart.
 type Cover struct {
 	Stored       int64 // Stored is the new upper bound of all promises (see NewPromises), or 0.
-	LowWaterMark int64 // LowWaterMark is the new minimum for the low-water mark of the key's range, or 0.
+	LowWaterMark int64 // LowWaterMark is a timestamp that new versions in the key's range must exceed, or 0.
 }
 
-// NewPromises returns the promises of a starting replica. Stored is the last Cover.Stored, or 0. A ballot counts
-// as far ahead if the ballot is more than maxOffset ahead of the replica's wall clock.
+// NewPromises returns the promises of a starting replica. The argument stored is the last Cover.Stored, or 0. A ballot
+// more than maxOffset ahead of the replica's wall clock is stored per range instead (see Promises).
 func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *Promises {
 	p := &Promises{wall: wall, maxOffset: maxOffset, started: stored, stored: stored, recent: map[coord.Position]promise{}, undecided: map[uint16]int64{}}
 	p.rest.Store(stored)
@@ -91,11 +91,11 @@ func (p *Promises) general() coord.Ballot {
 	return coord.Ballot{}
 }
 
-// Report returns Call.LowWaterMark and Call.Undecided for a key. Held is the replica's version, and mark is the
-// low-water mark of the key's range. The reported mark omits a promise far ahead of the clock, unless mark is far
-// ahead too, because the other replicas may form a quorum without this replica.
+// Report returns Call.LowWaterMark and Call.Undecided for a key. The argument held is the replica's version, and mark
+// is the stored coord.LowWaterMark of the key's range. The result omits a promise far ahead of the clock, unless mark
+// is far ahead too, because the other replicas may form a quorum without this replica.
 func (p *Promises) Report(key *coord.Position, held *coord.Head, mark int64) (lowWaterMark, undecided int64) {
-	// The mark contains the promises of the range's former replicas.
+	// The range's low-water mark (mark) includes ballots that the range's former replicas have promised.
 	promised, undecided := p.rest.Load(), max(mark, p.started)
 	if p.size.Load() > 0 {
 		p.mu.RLock()
@@ -178,7 +178,7 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 	if h.Ballot().Compare(known.ballot) < 0 { // Only a repair passes Admit below the promise.
 		return Cover{}
 	}
-	// Reads do not see the version before the sync, so the ballot stays undecided for reads.
+	// Reads do not see the version until it is on disk, so they must still be told that a change may be in flight.
 	return p.keep(key, promise{ballot: h.Ballot(), undecided: known.undecided, before: known.undecided, superseded: true}, now)
 }
 

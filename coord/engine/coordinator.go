@@ -27,7 +27,7 @@ import (
 type Coordinator struct {
 	Cluster      *cluster.Cluster      // Cluster knows the topology and the storage nodes.
 	Tenants      *cluster.Tenants      // Tenants creates, changes and caches tenants.
-	KV           *kv.Executor          // KV runs plain writes, which do not wait for locks.
+	KV           *kv.Executor          // KV runs unconditional writes, which do not wait for transactions' locks.
 	Transactions *txn.Manager          // Transactions also runs reads and conditional writes, which wait for locks.
 	Members      *rebalance.Rebalancer // Members adds and removes storage nodes, and runs the migrations.
 	Repairs      *repair.Repairer
@@ -110,7 +110,7 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	if c.closed.Swap(true) {
 		return nil
 	}
-	// Transactions drain first, because unlocking needs operations. The handoff stops last, because operations leave hints.
+	// Transactions drain first, because unlocking needs operations. Hinted handoff stops last, as operations leave hints.
 	err := c.Transactions.Drain(ctx)
 	err = errors.Join(err, c.Cluster.InFlight.Drain(ctx))
 	c.stop()

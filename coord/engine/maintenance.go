@@ -17,7 +17,7 @@ const (
 )
 
 // maintenanceLease elects the coordinator that runs topology changes, anti-entropy and garbage collection.
-// The lease only avoids duplicate work: every step of a task is safe even if several coordinators run the step.
+// The lease only avoids duplicate work: all of this work is safe even if several coordinators do it at once.
 type maintenanceLease struct {
 	metadata coord.LeaseStore
 	report   func(ctx context.Context, what string, err error)

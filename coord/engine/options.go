@@ -37,8 +37,8 @@ type Options struct {
 	Supports coord.ClusterVersions
 
 	DefaultLevel coord.Level   // The default is Quorum.
-	WriteTimeout time.Duration // WriteTimeout bounds the replica phase of a write. The default is 5 s.
-	ReadTimeout  time.Duration // ReadTimeout bounds the replica phase of a read. The default is 3 s.
+	WriteTimeout time.Duration // WriteTimeout bounds how long a write waits for replicas. The default is 5 s.
+	ReadTimeout  time.Duration // ReadTimeout bounds how long a read waits for replicas. The default is 3 s.
 	// AwaitRepair makes a read wait for the repair of all stale replicas found, instead of only a majority.
 	AwaitRepair bool
 	// MaxClockOffset is how far ahead of the wall clock a version may be. A higher offset indicates a broken clock.

@@ -69,7 +69,8 @@ func (c *Coordinator) Upgrade(ctx context.Context) (coord.Upgrade, error) {
 	return upgrade.Status(ctx, c.Cluster)
 }
 
-// FinishUpgrade raises the cluster version if necessary. An older or silent process causes coord.ErrUpgradeBlocked.
+// FinishUpgrade raises the cluster version to the newest that any process supports. The error is
+// coord.ErrUpgradeBlocked if a process lacks that version or does not respond, or while a migration has not ended.
 func (c *Coordinator) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool, err error) {
 	return upgrade.Finish(ctx, c.Cluster)
 }

@@ -1,4 +1,4 @@
-// Package headcodec encodes the heads of versions for disks, backups and messages.
+// Package headcodec encodes coord.Head, the metadata of a version, for disks, backups and messages.
 package headcodec
 
 import (

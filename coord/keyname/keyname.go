@@ -19,13 +19,14 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Databases is the number of databases in a tenant.
+// Databases is the number of Redis databases in a tenant.
 const Databases = 16
 
-// MaxBytes is the size of the longest stored key for a key of coord.MaxKeyBytes.
+// MaxBytes is the most bytes that Stored returns for a key of coord.MaxKeyBytes, after escaping.
 const MaxBytes = len(databaseMark) + 1 + len(escapeMark) + 3*coord.MaxKeyBytes
 
-// MarkByte begins both marks and every internal key. A stored key without MarkByte is a plain key of database 0.
+// MarkByte begins escapeMark, databaseMark and the keys of leases and transactions. A key in storage that lacks
+// MarkByte is an unescaped key of Redis database 0.
 const MarkByte = 1
 
 const (
@@ -34,10 +35,11 @@ const (
 	digits       = "0123456789abcdef"
 )
 
-// OtherDatabases is the prefix of the stored keys of all databases but 0.
+// OtherDatabases is the prefix under which the keys of all Redis databases but 0 are stored.
 const OtherDatabases = databaseMark
 
-// Stored returns the stored key for a key in a database below Databases. The result is never an internal key.
+// Stored returns the escaped name under which a key of Redis database db is stored. db must be below Databases.
+// The result never collides with the keys of leases and transactions.
 func Stored(db int, key string) string {
 	if n := plainBytes(key); n < len(key) || key == "" {
 		key = key[:n] + escapeMark + url.PathEscape(key[n:])
@@ -58,7 +60,7 @@ func Parse(stored string) (db int, key string, ok bool) {
 	return db, key, Stored(db, key) == stored
 }
 
-// Database returns the database of a stored key.
+// Database returns the Redis database of a key, given the name that Stored has returned.
 func Database(stored string) int {
 	if rest, found := strings.CutPrefix(stored, databaseMark); found && rest != "" {
 		return max(strings.IndexByte(digits, rest[0]), 0)
@@ -66,10 +68,10 @@ func Database(stored string) int {
 	return 0
 }
 
-// Prefix returns a stored prefix that matches all keys of a database that begin with prefix. The result may match
-// further keys too, and for database 0 even keys of other databases.
+// Prefix returns a prefix of the escaped names (see Stored) of all keys in a Redis database that begin with prefix.
+// The result may match further keys too, and for database 0 even keys of other databases.
 func Prefix(db int, prefix string) string {
-	prefix, _, _ = strings.Cut(prefix, "\x01") // MarkByte may be the beginning of a mark.
+	prefix, _, _ = strings.Cut(prefix, "\x01") // This byte may begin an escape sequence in the stored name.
 	return databasePrefix(db) + prefix[:plainBytes(prefix)]
 }
 
