@@ -15,8 +15,8 @@ type readResult struct {
 	err   error
 }
 
-// ReadKeys reads keys at quorum in a mode, all at the same time, and waits until the stale replicas are repaired. The
-// results are the total size of the values found, and the first error. A key that no longer exists is not an error.
+// ReadKeys reads keys at quorum, all at once, and waits until the stale replicas are repaired as the mode demands.
+// The results are the total size of the values found, and the first error. A key that no longer exists is not an error.
 func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key) (bytes int64, err error) {
 	results := make(chan readResult, len(keys))
 	started := 0
@@ -49,7 +49,7 @@ func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key)
 type Key struct {
 	Tenant *coord.Tenant
 	Name   string
-	// Transfer receives the version that is found, and provides the version to restore. Transfer may be nil.
+	// Transfer receives the version that is found, and may provide a version to import from a backup. It may be nil.
 	Transfer *protocol.Transfer
 }
 
@@ -67,8 +67,8 @@ func (w resultWaiter) Found(r coord.ReadResult, err error) {
 	w <- readResult{len(r.Value), err}
 }
 
-// StartTransfer starts a quorum read of a key in a mode, and returns at once. The waiter is called when the transfer
-// contains the version that was found. ctx limits only the wait for the tenant.
+// StartTransfer starts a quorum read of a key, and returns at once. The waiter is called once the whole version that
+// was found is stored in the argument into. ctx limits only the wait for the tenant.
 //
 // Watches use StartTransfer instead of ReadKeys, because a slow key must not delay the events of other keys.
 // StartTransfer needs no goroutine for each key, and responds as soon as a client's read would.

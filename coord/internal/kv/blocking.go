@@ -36,7 +36,7 @@ func (x *Executor) Update(ctx context.Context, req coord.UpdateRequest) (result 
 	return result, err
 }
 
-// future is the waiter of a caller that blocks. A future can be reused after await.
+// future is a coord.Waiter for a caller that blocks until the response. A future can be reused after await.
 type future struct {
 	response response
 	done     chan struct{} // done receives a token when response is set.

@@ -3,8 +3,8 @@
 //
 // The invariants:
 //
-//   - A caller gets exactly one result, by the caller's deadline. A version that was assigned or sent continues
-//     without the caller.
+//   - A caller gets exactly one result, by the caller's deadline. A write whose version was sent to a replica or to
+//     the idempotency record continues without the caller.
 //   - A state machine sees one event at a time, and the effects are dispatched without the operation's lock.
 //   - A phase counts responses of one epoch. An operation that meets a newer ring waits until this coordinator knows
 //     that ring, and restarts the phase.

@@ -37,7 +37,7 @@ type Executor struct {
 	reservesSlowly atomic.Bool // reservesSlowly is set while the idempotency store is slow (see operation.standAside).
 }
 
-// New returns an Executor that gives hints the versions that replicas have missed.
+// New returns an Executor that passes the versions that replicas have missed to hints, for hinted handoff.
 // Operations that meet a newer ring continue only while Run is running.
 func New(c *cluster.Cluster, hints *handoff.Handoff, options Options) *Executor {
 	return &Executor{

@@ -57,7 +57,7 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 	return copies, nil
 }
 
-// relate compares each copy with the highest copy, and sets Highest and Relation.
+// relate compares each replica's version with the highest version, and sets Copy.Highest and Copy.Relation.
 func relate(copies []coord.Copy) {
 	var highest *coord.Head
 	for i := range copies {
@@ -84,7 +84,7 @@ func relate(copies []coord.Copy) {
 // inspected is a call of Inspect.
 type inspected struct {
 	coord.Call
-	at        int // The replica has this index among the copies.
+	at        int // This is the replica's index in the result of Inspect.
 	responses chan<- *inspected
 }
 

@@ -45,12 +45,12 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 }
 
 // Only the responses of several nodes together show that a key is deleted or expired, so the coordinator skips such
-// records, not the nodes. Keys of other databases are skipped, too. A page that is short because of skipped records
-// continues with further scans, until maxSkipped records were skipped or skipTime has passed.
+// keys, not the nodes. Keys of other Redis databases are skipped, too. A page that is not full because of skipped keys
+// continues with further scans, until maxSkipped keys were skipped or skipTime has passed.
 const (
 	maxSkipped  = 10_000
 	skipTime    = 250 * time.Millisecond
-	maxSkipScan = 4096 // maxSkipScan limits the keys in each further scan.
+	maxSkipScan = 4096 // maxSkipScan limits the keys in each further scan that fills up a page.
 )
 
 // keys lists a page with one view of the ring and tenant. The error is a *coord.StaleRingError if a node knows a
@@ -77,13 +77,13 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 		if err != nil && skipped == 0 {
 			return coord.KeysPage{}, err
 		} else if err != nil {
-			break // The page so far is valid.
+			break // The keys listed so far are returned as a smaller page.
 		}
 		scan.After = l.add(found, next, responses, x.cluster.Clock.Wall())
 		if scan.After == nil || l.room == 0 || l.skipped == skipped || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}
-		// The next scan asks for twice the records that would fill the page if skipped records stay as frequent.
+		// The next scan asks for twice the keys that would fill the page, if deleted or filtered keys stay as frequent.
 		listed := len(l.page.Keys) + len(l.page.Leases)
 		scan.Limit = min(2*l.room*(1+l.skipped/(listed+1)), maxSkipScan)
 	}
@@ -91,7 +91,7 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 	return l.page, nil
 }
 
-// settle waits for the locks of the found keys, and replaces each locked head by the head after the wait.
+// settle waits for transactions' locks on the found keys, and then updates each such key's version metadata.
 func settle(ctx context.Context, tenant *coord.Tenant, found []cluster.FoundKey, locks Locks) error {
 	var locked []*cluster.FoundKey
 	var keys []coord.KeyVersion
@@ -115,11 +115,11 @@ type listing struct {
 
 	page    coord.KeysPage
 	room    int // room is how many more entries fit into the page.
-	skipped int // skipped counts the records that were not listed.
+	skipped int // skipped counts the scanned keys that were not listed, such as deleted keys.
 	bytes   int // bytes is the size of the listed values.
 }
 
-// maxListedBytes limits the values of a page. A scan asks for half as many bytes, and may get twice what it asks for.
+// maxListedBytes limits the values in a page of keys. A scan asks for half as many bytes, as it may get twice as many.
 const maxListedBytes = 512 << 10
 
 // add adds the live entries of a scan, as far as there is room. The result is the position after which the listing

@@ -59,7 +59,7 @@ func (o *operation) resume() {
 	}
 	if now := x.cluster.Clock.Now(); now >= o.deadline {
 		// The process may have been paused, so that the operation's timer has not fired yet. The operation must end
-		// here: the clocks that nodes reported before the pause are too old for a new call.
+		// here: a new call would carry a node's uptime from before the pause, and the node would reject it as too old.
 		o.machine.Wake(now, &o.fx)
 		o.refs--
 		o.dispatch()
@@ -67,7 +67,7 @@ func (o *operation) resume() {
 	}
 	v, t, ok := x.cluster.Tenants.Ready(o.tenantID)
 	if !ok {
-		// The tenant's record must be loaded again, because the replication factor may have changed.
+		// The tenant must be loaded again, because the replication factor may have changed.
 		id, due := o.tenantID, o.expires
 		o.mu.Unlock()
 		go func() {

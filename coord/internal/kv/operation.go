@@ -10,11 +10,11 @@ import (
 )
 
 // operation runs one write, read or update over real replicas and stores. The operation passes one event at a time to
-// the state machine while holding mu, and then runs the machine's effects without mu. Calls on replicas need no
-// goroutine: the goroutine that finishes a call continues the operation.
+// the state machine while holding mu, and then does the I/O that the machine asks for without mu. Calls on replicas
+// need no goroutine: the goroutine that finishes a call continues the operation.
 //
-// Operations are pooled. An operation returns to the pool when the caller has left and all calls and store steps have
-// ended. Every call and store step has a deadline.
+// Operations are pooled. An operation returns to the pool when the caller has left and all calls to replicas and to the
+// idempotency store have ended. Every such call has a deadline.
 type operation struct {
 	x *Executor
 
@@ -24,23 +24,23 @@ type operation struct {
 	write   protocol.Write
 	read    protocol.Read
 	update  *protocol.Update // update is nil before the first use for an update.
-	fx      protocol.Effects // fx holds the effects of the current event.
-	refs    int              // refs counts the caller, and the calls and store steps in flight.
+	fx      protocol.Effects // fx holds the I/O that the state machine asks for after the current event.
+	refs    int              // refs counts the caller, and the calls to replicas and the idempotency store.
 	wakeAt  protocol.Instant // wakeAt is when the timer fires.
 	timer   *time.Timer      // timer calls wake, and is nil before the first use.
 
 	tenantID  string
 	key       string
 	deletes   bool // deletes is set if the write stores a tombstone.
-	transfers bool // transfers is set if a backup or a watch reads. Write-backs then do not count as read repairs.
+	transfers bool // transfers marks a read for a backup or watch, whose write-backs are not counted as read repairs.
 
 	record   coord.IdempotentRequest
-	began    time.Time // began is started as a time of the cluster's wall clock.
+	began    time.Time // began is the instant o.started by the cluster's wall clock.
 	started  protocol.Instant
 	deadline protocol.Instant
-	expires  time.Time               // expires is deadline as a time.Time, for calls.
-	limit    protocol.Instant        // limit is the caller's own deadline, or Never if deadline comes first.
-	queued   *protocol.UpdateRequest // queued is set while an update has the turn in the key's queue.
+	expires  time.Time               // expires is o.deadline as a time.Time, for calls.
+	limit    protocol.Instant        // limit is the caller's own deadline, or Never if o.deadline comes first.
+	queued   *protocol.UpdateRequest // queued is set while this update is the one that runs for its key (see Queue).
 	trace    *coord.Trace            // trace is nil if the operation is not traced.
 	waiter   coord.Waiter            // waiter receives the response. The field is nil afterwards, and for an update.
 
@@ -70,7 +70,7 @@ type outCall struct {
 	o       *operation
 	peer    *cluster.Peer
 	sentAt  protocol.Instant
-	attempt uint32 // attempt is route.attempt at the time of the call.
+	attempt uint32 // attempt is how often the operation had restarted with a newer ring at the time of the call.
 	send    protocol.Send
 }
 
@@ -127,7 +127,7 @@ func (out *outCall) Done(call *coord.Call) {
 		o.outdate(newer)
 	default:
 		if out.send.Phase == protocol.PhasePrepare {
-			// The replica's clock is taken again, because the earlier reading may be too old for the proposal by now.
+			// A node rejects a write that carries an old reading of its uptime, so the proposal gets a fresh reading.
 			o.route.clocks[out.send.Target] = out.peer.NodeClock()
 		}
 		o.machine.Reply(out.send.Phase, int(out.send.Target), protocol.ResponseTo(call), now, &o.fx)
@@ -146,8 +146,8 @@ func (o *operation) wake() {
 	o.wakeAt = protocol.Never
 	if plan := o.machine.Plan(); plan.Waiting() && !o.machine.Responded() {
 		o.doubtRing()
-		// The nodes' clocks are read before the local time. If the process is paused in between, the nodes reject
-		// the calls that are sent afterwards as too old.
+		// The nodes' uptimes, which calls carry, are read before the local time. If the process is paused in
+		// between, the nodes reject the calls that are sent afterwards as too old.
 		cluster.Revisit(o.route.peers, plan.Targets, o.route.clocks[:])
 	}
 	now := o.x.cluster.Clock.Now()
@@ -159,8 +159,8 @@ func (o *operation) wake() {
 	o.dispatch()
 }
 
-// dispatch runs the effects of the last event. mu is held before, and released after. A call may finish before
-// Replica.Do returns, and then continues the operation on the same goroutine.
+// dispatch does the I/O that the state machine has asked for in o.fx. mu is held before, and released after. A call
+// may finish before Replica.Do returns, and then continues the operation on the same goroutine.
 func (o *operation) dispatch() {
 	fx := o.fx
 	o.fx.Reset()
@@ -189,8 +189,8 @@ func (o *operation) dispatch() {
 		callback = o.waiter != nil || o.kind == opUpdate
 	}
 	o.setTimer()
-	// The operation may be recycled once mu is released and no reference is left. The code after the unlock uses
-	// only the calls, store step and waiter that hold a reference.
+	// The operation may be recycled once mu is released and no reference is left. The code after the unlock uses only
+	// the replica calls, the idempotency store call and the waiter, each of which holds a reference.
 	if o.refs == 0 {
 		o.recycle()
 		return
@@ -235,7 +235,7 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 
 func (o *operation) setTimer() {
 	at := o.machine.WakeAt()
-	if at != protocol.Never { // The machine has not responded yet.
+	if at != protocol.Never { // The state machine has not produced its result yet.
 		at = min(at, o.limit)
 	}
 	if at >= o.wakeAt {

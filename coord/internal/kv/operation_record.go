@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// store takes one step on the operation's idempotency record, and passes the result to the state machine.
+// store makes one call on the operation's idempotency record, and passes the result to the state machine.
 func (o *operation) store(step protocol.StoreStep) {
 	machine := o.machine.(protocol.Recorder)
 	a := machine.RecordArguments()
@@ -51,13 +51,13 @@ func (o *operation) store(step protocol.StoreStep) {
 // if the reservation's owner dies.
 const minReservation = 700 * time.Millisecond
 
-// reservationTime returns how long a reservation lasts. The time grows with the age of the operation, so that an
-// operation whose reservation has run out gets enough time with the next reservation.
+// reservationTime returns for how long the operation reserves its idempotency record. The time grows with the age of
+// the operation, so that an operation whose reservation has run out gets enough time with the next reservation.
 func (o *operation) reservationTime() time.Duration {
 	return minReservation + time.Duration(o.x.cluster.Clock.Now()-o.started)
 }
 
-// reserveWait is how long an update that waits for a reservation may block the other updates of the same key.
+// reserveWait is how long an update that is reserving its idempotency record may block other updates of the same key.
 const reserveWait = 100 * time.Millisecond
 
 // standAside runs the reservation of an idempotency record. If the reservation is slow, an update lets the other
@@ -69,7 +69,7 @@ func (o *operation) standAside(reserve func() error) error {
 	}
 	x, wait := o.x, reserveWait
 	if x.reservesSlowly.Load() {
-		wait = 0 // Otherwise the waits in a queue would add up.
+		wait = 0 // Otherwise each queued update would hold up the key for reserveWait in turn.
 	}
 	left := make(chan *protocol.UpdateRequest, 1)
 	timer := time.AfterFunc(wait, func() {
@@ -89,8 +89,8 @@ func (o *operation) standAside(reserve func() error) error {
 	return o.awaitTurn(&protocol.UpdateRequest{Request: request.Request, Turn: make(chan struct{})})
 }
 
-// passTurn starts the next update of the key, and returns the request that had the turn. The result is nil if the
-// update has ended.
+// passTurn lets the next queued update of the key run, and returns this update's entry in the key's Queue. The result
+// is nil if this update has ended.
 func (o *operation) passTurn() *protocol.UpdateRequest {
 	o.mu.Lock()
 	queued := o.queued

@@ -96,8 +96,8 @@ func (o *operation) expire() {
 	o.dispatch()
 }
 
-// abandon ends the wait of w, because ctx has ended. Nothing happens if w has received the response or is about to.
-// The operation may then already belong to another caller.
+// abandon stops w from waiting for the response, because ctx has ended. Nothing happens if w has received the response
+// or is about to. The operation may then already belong to another caller.
 func (o *operation) abandon(ctx context.Context, w coord.Waiter) {
 	o.mu.Lock()
 	if o.waiter != w || o.machine.Responded() {

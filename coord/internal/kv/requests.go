@@ -51,7 +51,7 @@ func (x *Executor) startWrite(ctx context.Context, v *cluster.View, t *coord.Ten
 }
 
 // StartRead starts a read and returns at once. The waiter receives the value or ErrKeyNotFound, at the latest when
-// the deadline has passed or ctx ends. The read does not wait for a lock.
+// the deadline has passed or ctx ends. The read does not wait for a transaction's lock.
 func (x *Executor) StartRead(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
 	if err := x.begin(ctx); err != nil {
 		w.Found(coord.ReadResult{}, err)

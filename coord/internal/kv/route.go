@@ -15,15 +15,15 @@ type route struct {
 	level    coord.Level
 	attempt  uint32 // attempt counts the operation's restarts with a newer ring.
 
-	peers      []*cluster.Peer // peers[i] is target i of the replica plan.
+	peers      []*cluster.Peer // peers[i] is the node of ReplicaPlan.Targets[i].
 	peersBuf   [protocol.MaxTargets]*cluster.Peer
 	targetsBuf [protocol.MaxTargets]protocol.Target
-	// clocks[i] is the clock that peers[i] had reported before the operation decided on its version.
+	// clocks[i] is the uptime that peers[i] had reported before the operation chose its version (see Call.NodeClock).
 	clocks [protocol.MaxTargets]cluster.NodeClock
 	calls  []outCall // The spare capacity of calls is the memory for further calls.
 }
 
-// place chooses rf replicas from the view, ranks the replicas, and stores the result in plan.
+// place chooses the key's rf replicas from v, orders them by preference, and stores the result in the argument plan.
 func (r *route) place(plan *protocol.ReplicaPlan, v *cluster.View, rf int, kind operationKind, now protocol.Instant) {
 	var down [protocol.MaxTargets]error
 	var p cluster.Placement
@@ -47,7 +47,7 @@ func (r *route) place(plan *protocol.ReplicaPlan, v *cluster.View, rf int, kind 
 	}
 }
 
-// nextAttempt prepares a restart. Calls of the previous attempt may be in flight, and keep their memory.
+// nextAttempt prepares a restart with a newer ring. Earlier calls may be in flight, and keep their memory.
 func (r *route) nextAttempt() { r.attempt, r.calls = r.attempt+1, nil }
 
 func (r *route) newCall() *outCall {

@@ -34,7 +34,7 @@ func (o *operation) traceReply(out *outCall, now protocol.Instant) {
 	o.trace.Record(s)
 }
 
-// traceEffects records the store step, the hints and the response that an event has caused.
+// traceEffects adds to the trace the idempotency store call, the hints and the response that fx asks for.
 func (o *operation) traceEffects(fx *protocol.Effects) {
 	at := time.Duration(o.x.cluster.Clock.Now() - o.started)
 	if fx.Store != protocol.NoStep {

@@ -23,7 +23,7 @@ func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 		t.Leave(err)
 		return
 	}
-	// The timer and ctx may end the request at once. Both wait for ready, so that Callback can stop both.
+	// The timer and ctx may end the request at once. Both wait for early.ready, so that t.Callback can stop both.
 	var early struct {
 		ready sync.WaitGroup
 		timer *time.Timer

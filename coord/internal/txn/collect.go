@@ -12,8 +12,8 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// The window is the number of keys that are collected at once. The size of a value is unknown until the value has
-// arrived, so the window starts small, grows with each short value, and shrinks with each large value.
+// The window is the number of keys that a transaction locks or reads at once. A value's size is unknown until the
+// value has arrived, so the window starts small, grows with each small value, and shrinks with each large value.
 const (
 	minWindow   = 4
 	firstWindow = 32
@@ -21,15 +21,15 @@ const (
 	largeValue  = coord.MaxCollectedBytes / maxWindow
 )
 
-// finding is the result of an operation on a key.
+// finding is the result of locking or reading one key of a transaction.
 type finding struct {
 	key   *key
 	state coord.State
 	err   error
 }
 
-// gather starts an operation for each key, and passes the findings to take. window is the initial number of operations
-// in flight. If gather fails, the operations in flight continue, and their findings are dropped.
+// gather starts an operation for each key, and passes each result to take. window is the initial number of operations
+// in flight. If gather fails, the operations in flight continue, and their results are dropped.
 func (t *transaction) gather(keys []*key, window int, start func(*key, chan<- finding), take func(*finding) error) error {
 	most := max(window, maxWindow)
 	findings := make(chan finding, min(len(keys), most))
@@ -52,7 +52,8 @@ func (t *transaction) gather(keys []*key, window int, start func(*key, chan<- fi
 	return nil
 }
 
-// collect locks or reads the keys that are not collected yet. A key that another request holds stays uncollected.
+// collect locks the writable keys and reads the others, unless already done. A key that another request holds is left
+// for a later call.
 func (t *transaction) collect() error {
 	began, size := time.Now(), 0
 	defer func() { t.collectTook = time.Since(began) }()
@@ -85,8 +86,8 @@ func (t *transaction) collect() error {
 	})
 }
 
-// startLock locks a key, unless the key has another lock or an older request has priority. The finding is the key's
-// state after the operation.
+// startLock locks a key, unless the key has another lock or an earlier request has claimed it (coord.Priority).
+// The channel receives the key's state after the operation.
 func (t *transaction) startLock(k *key, to chan<- finding) {
 	k.tried = true
 	lock := t.record.lock
@@ -131,8 +132,8 @@ func unlessAbsent(err error) error {
 	return err
 }
 
-// notice records the lock and the priority that a key was found with. The result reports whether the transaction can
-// use the key: a writable key must have the transaction's own lock, and any other key must have no lock.
+// notice records any lock, and any other request's claim, that was found on a key. The result reports whether the
+// transaction can use the key: a writable key must have the transaction's own lock, and any other key no lock.
 func (t *transaction) notice(k *key, found *coord.State) bool {
 	lock := found.Lock
 	k.locked, k.obstacle = lock != nil && t.record != nil && lock.ID == t.record.lock.ID, 0
@@ -149,8 +150,8 @@ func (t *transaction) notice(k *key, found *coord.State) bool {
 	return false
 }
 
-// check reads the heads of all keys and of the record again, and judges expiry at now. Keys that have changed become
-// uncollected. If the record is not open any more, the attempt ends.
+// check reads the versions of all keys and of the transaction record again, without values, and checks expiry at now.
+// Changed keys must be locked or read anew. If the record shows that the transaction was aborted, the attempt ends.
 func (t *transaction) check(now time.Time) error {
 	began := time.Now()
 	defer func() { t.checkTook = time.Since(began) }()

@@ -9,10 +9,10 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// maxBadRecords is how many records a transaction tries. After so many failures, further records would fail too.
+// maxBadRecords is how many transaction records (see record) one transaction tries before it gives up.
 const maxBadRecords = 3
 
-// open begins an attempt by taking a record from the pool. The record is usually open already.
+// open begins an attempt by taking a transaction record from the pool. The record usually is marked as open already.
 func (t *transaction) open() error {
 	r, err := t.m.pools.take(t.ctx, t.Tenant, t.m.options.NodeID)
 	if err != nil {
@@ -32,13 +32,13 @@ func (t *transaction) open() error {
 	return nil
 }
 
-// recordDeadline returns the deadline of an operation on the record. Half of the remaining time is kept for another
-// record, in case this record's replicas are silent.
+// recordDeadline returns the deadline of an operation on the transaction record. Half of the remaining time is kept
+// for trying another record, in case this record's replicas do not respond.
 func (t *transaction) recordDeadline() time.Time {
 	return time.Now().Add(time.Until(t.Deadline) / 2)
 }
 
-// distrustRecord ends an attempt whose record has failed with err. The result is nil if another record may work.
+// distrustRecord ends an attempt whose transaction record has failed with err. The result is nil if another may work.
 func (t *transaction) distrustRecord(err error) error {
 	t.record.failure = err
 	t.release(nil)
@@ -50,8 +50,8 @@ func (t *transaction) distrustRecord(err error) error {
 
 var errCommitInDoubt = errors.New("commit")
 
-// commit stores the changes in the record, and ends the attempt. The result is false without an error if the
-// transaction was aborted.
+// commit stores the changes in the transaction record, and ends the attempt. The result is false without an error if
+// the transaction was aborted.
 func (t *transaction) commit(changes map[string]coord.Mutation) (committed bool, err error) {
 	m, r := t.m, t.record
 	id, value := r.id, encodeCommit(r.id, changes)
@@ -81,7 +81,7 @@ func (t *transaction) commit(changes map[string]coord.Mutation) (committed bool,
 	return true, nil
 }
 
-// detach ends the attempt. The results are the attempt's record, or nil, and the keys that the attempt tried to lock.
+// detach ends the attempt, and returns its transaction record, or nil, and the keys that the attempt tried to lock.
 func (t *transaction) detach() (r *record, tried []string) {
 	r, t.record = t.record, nil
 	for _, k := range t.keys {
@@ -102,7 +102,7 @@ func (t *transaction) release(changes map[string]coord.Mutation) {
 	}
 	m := t.m
 	if r.failure != nil && len(keys) == 0 {
-		m.recycle(r, false, nil) // recycle does not block for a record that has failed.
+		m.recycle(r, false, nil) // recycle does no I/O for a transaction record that has failed.
 		return
 	}
 	unlocks := m.startUnlocks(r.tenant, r.id, keys, changes)
@@ -127,8 +127,8 @@ func (t *transaction) releaseInDoubt() {
 	})
 }
 
-// recycle opens a record for the next transaction, and returns the record to the pool. err is the error of the
-// unlocks. A lock that remains after an error is removed by the next request that waits for the lock.
+// recycle prepares a transaction record for the next transaction, and returns the record to the pool. err is the error
+// of unlocking the keys. A lock that remains after an error is removed by the next request that waits for the lock.
 func (m *Manager) recycle(r *record, committed bool, err error) {
 	m.options.Report(m.life, "unlock the keys of a transaction", err)
 	if committed && err == nil {
@@ -144,7 +144,7 @@ func (m *Manager) recycle(r *record, committed bool, err error) {
 	m.pools.put(r)
 }
 
-// open stores in the record that transaction r.id is open.
+// open stores in the transaction record that transaction r.id is in progress, and so may lock keys.
 func (m *Manager) open(ctx context.Context, r *record) (err error) {
 	next := coord.Mutation{Kind: coord.MutationSet, Value: encodeOpen(r.id)}
 	r.change, err = m.replace(ctx, r.tenant, r.key, r.finished, func(*coord.State) coord.Mutation { return next })
@@ -152,8 +152,8 @@ func (m *Manager) open(ctx context.Context, r *record) (err error) {
 	return err
 }
 
-// replace changes a record as next says. If the record holds the commit of a transaction other than finished, replace
-// first applies that commit's changes.
+// replace changes a transaction record as the function next says. If the record holds the commit of a transaction
+// other than the one with the id "finished", replace first applies that commit's changes.
 func (m *Manager) replace(ctx context.Context, tenant, key string, finished coord.TransactionID, next func(*coord.State) coord.Mutation) (coord.ChangeID, error) {
 	for {
 		applied := finished // The closure needs a copy, because the closure may outlive this call.
@@ -184,8 +184,8 @@ func (m *Manager) replace(ctx context.Context, tenant, key string, finished coor
 	}
 }
 
-// abort deletes the record of a lock if the record is still open for the lock's transaction. The result is the changes
-// if the transaction has committed, and nil if the transaction will never commit.
+// abort deletes the transaction record that a lock points to, if the lock's transaction is still in progress. The
+// result is the changes if the transaction has committed, and nil if the transaction will never commit.
 func (m *Manager) abort(ctx context.Context, tenant string, lock *coord.Lock) (map[string]coord.Mutation, error) {
 	result, err := m.store.Update(ctx, coord.UpdateRequest{
 		Tenant: tenant, Key: coord.RecordKey(lock.Record), NeedsValue: true,

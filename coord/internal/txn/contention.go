@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	// graceTrips is how many round trips a request waits before claiming priority on a key, and before suspecting
-	// that the owner of a lock has died.
+	// graceTrips is how many round trips a request waits before claiming a key ahead of later requests
+	// (coord.Priority), and before suspecting that the owner of a lock has died.
 	graceTrips = 8
-	// claimTrips is the least number of round trips for which replicas remember a request's priority.
+	// claimTrips is the least number of round trips for which replicas remember a waiting request's claim on a key.
 	claimTrips = 4
 	// minTrip is the shortest result of Store.Trip.
 	minTrip = 2 * time.Millisecond
 )
 
-// obstacle returns the start time of the oldest request whose lock or priority blocks a key, or 0.
+// obstacle returns the start time of the oldest request that has locked or claimed one of t's keys, or 0.
 func (t *transaction) obstacle() (oldest coord.Since) {
 	for _, k := range t.keys {
 		if k.obstacle != 0 && (oldest == 0 || k.obstacle < oldest) {
@@ -31,8 +31,8 @@ func (t *transaction) obstacle() (oldest coord.Since) {
 	return oldest
 }
 
-// wait pauses, and then checks the keys again. A transaction that waits for an older request first unlocks all keys,
-// because the older request may be waiting for this transaction.
+// wait pauses, and then reads the keys again. A transaction that waits for a request that began earlier first unlocks
+// all keys, because that request may be waiting for this transaction.
 func (t *transaction) wait() error {
 	if !t.waited {
 		t.m.count(&t.m.stats.Waits, 1)
@@ -47,8 +47,8 @@ func (t *transaction) wait() error {
 	return t.check(time.Time{})
 }
 
-// claiming adds the transaction's priority to the options of a read, if the transaction is old enough. The priority
-// must last until the next read, however many keys there are.
+// claiming makes a read claim its key ahead of later requests (coord.Priority), once the transaction has run for
+// graceTrips round trips. The claim must last until the next read, however many keys there are.
 func (t *transaction) claiming(options protocol.ReadOptions) protocol.ReadOptions {
 	age := time.Since(t.began)
 	if age < graceTrips*minTrip {

@@ -24,7 +24,7 @@ const (
 
 const typeShift = 4
 
-// entry is the value of a record. The zero entry stands for an absent record.
+// entry is the decoded value of a transaction record. The zero entry stands for an absent record.
 type entry struct {
 	id        coord.TransactionID
 	committed bool
@@ -49,7 +49,7 @@ func encodeCommit(id coord.TransactionID, changes map[string]coord.Mutation) []b
 	return b
 }
 
-// decodeEntry returns the entry in a record. The entry shares memory with the record's value.
+// decodeEntry decodes the value of a transaction record. The result shares memory with the value.
 func decodeEntry(record *coord.State) (e entry, err error) {
 	b := record.Value
 	switch {
@@ -63,7 +63,7 @@ func decodeEntry(record *coord.State) (e entry, err error) {
 
 func (e *entry) openFor(id coord.TransactionID) bool { return e.id == id && !e.committed }
 
-// changesOf returns the changes if the entry is the commit of transaction id, and otherwise nil.
+// changesOf returns the changes if the transaction record holds the commit of transaction id, and otherwise nil.
 func (e *entry) changesOf(id coord.TransactionID) (map[string]coord.Mutation, error) {
 	if e.id != id || !e.committed {
 		return nil, nil

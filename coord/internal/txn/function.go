@@ -62,7 +62,7 @@ func (t *transaction) discover(name string, writable bool) error {
 	return t.add(name, writable)
 }
 
-// at returns the state of a collected key at the time now, when the value may have expired.
+// at returns the state that was read for the key, as of the time now, by when the value may have expired.
 func (k *key) at(now time.Time) coord.State {
 	s := coord.State{Change: k.state.Change}
 	if k.state.Exists && (k.state.Expires == 0 || now.UnixNano() < k.state.Expires) {
@@ -71,8 +71,8 @@ func (k *key) at(now time.Time) coord.State {
 	return s
 }
 
-// decide runs the transaction's function on the checked keys, unless a receipt already holds the response. If the
-// function needs further keys or locks, t.complete is false afterwards.
+// decide runs the transaction's function on the keys, unless the response is already stored under the idempotency
+// key. If the function needs further keys or locks, t.complete is false afterwards.
 func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, result coord.TransactionResult, err error) {
 	if t.receipt != nil {
 		if stored := t.receipt.at(now); stored.Exists {
@@ -117,7 +117,7 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 // transaction, and so is committed together with the changes. The receipt's value is the fingerprint of the request,
 // followed by the response.
 
-// remember returns the change that creates the receipt.
+// remember returns the change that stores the response under the transaction's idempotency key.
 func (t *transaction) remember(response any, now time.Time) (coord.Mutation, error) {
 	encoded := t.Encode(response)
 	if len(encoded) > coord.MaxReceiptBytes {
@@ -127,7 +127,7 @@ func (t *transaction) remember(response any, now time.Time) (coord.Mutation, err
 	return coord.Mutation{Kind: coord.MutationSet, Value: value, Expires: now.Add(t.m.options.IdempotencyTTL).UnixNano()}, nil
 }
 
-// recall returns the result in a receipt.
+// recall decodes the response that an earlier request with the same idempotency key has stored.
 func (t *transaction) recall(receipt []byte) (coord.TransactionResult, error) {
 	encoded, same := bytes.CutPrefix(receipt, t.Fingerprint[:])
 	if !same {

@@ -28,7 +28,7 @@ type Options struct {
 	DefaultLevel                              coord.Level
 	WriteTimeout, ReadTimeout, IdempotencyTTL time.Duration
 
-	NodeID func() string    // NodeID returns this coordinator's id, for the names of records.
+	NodeID func() string    // NodeID returns this coordinator's id, which names its transaction records.
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.
 	// Report receives the result of background work. err is nil after a success.
 	Report func(ctx context.Context, what string, err error)

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// maxRecords limits the records of a coordinator for one tenant. Further transactions wait.
+	// maxRecords limits a coordinator's transaction records for one tenant. Further transactions wait.
 	maxRecords = 256
-	// restTime is how long a record is avoided after a failure.
+	// restTime is how long a transaction record is not reused after an operation on it has failed.
 	restTime = time.Minute
-	// poolLifetime is how long an unused pool is kept. The pool's records are deleted some time later, by Sweep.
+	// poolLifetime is how long a tenant's unused pool of transaction records is kept. Sweep deletes the records later.
 	poolLifetime = coord.RecordLifetime / 4
 )
 
@@ -29,39 +29,39 @@ type record struct {
 	pool              *pool
 	tenant, name, key string
 
-	id       coord.TransactionID // id identifies the current or next attempt.
-	open     bool                // open is set if the record was opened for id, by the version in change.
+	id       coord.TransactionID // id identifies the current or next transaction attempt that uses the record.
+	open     bool                // open is set if the stored record, in version r.change, shows r.id as in progress.
 	change   coord.ChangeID
 	lock     *coord.Lock         // lock is what the current attempt sets on keys.
 	finished coord.TransactionID // finished is the last commit whose changes were all applied.
-	failure  error               // failure is why the record must rest: no quorum, or a commit that was not applied.
-	rests    time.Time           // rests is when the record's rest began.
+	failure  error               // failure is why the record is set aside: no quorum, or an unapplied commit.
+	rests    time.Time           // rests is when the record was set aside after a failure.
 }
 
-// renew gives the record the id of another attempt.
+// renew gives the transaction record a new random transaction id, for the next attempt.
 func (r *record) renew() {
 	rand.Read(r.id[:])
 	r.open, r.lock = false, nil
 }
 
-// pool holds the records of one tenant.
+// pool holds the reusable transaction records of one tenant.
 type pool struct {
-	places  chan struct{} // places holds a token for each record in use.
+	places  chan struct{} // places is a semaphore that counts the transaction records in use.
 	ready   []*record
-	resting []*record // resting holds the records that have failed, oldest failure first.
+	resting []*record // resting holds the transaction records set aside after a failure, oldest first.
 	made    int
-	users   int // users counts the transactions that have a record or wait for a record.
+	users   int // users counts the transactions that have a transaction record or wait for one.
 	used    time.Time
 }
 
-// pools holds the records of a coordinator.
+// pools holds a coordinator's reusable transaction records, by tenant.
 type pools struct {
 	mu       sync.Mutex
 	byTenant map[string]*pool
 	pruned   time.Time
 }
 
-// take returns a record of the tenant, and waits if all records are in use.
+// take returns a transaction record of the tenant, and waits if all records are in use.
 func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) (*record, error) {
 	p := ps.join(tenant)
 	select {
@@ -107,7 +107,7 @@ func (ps *pools) join(tenant string) *pool {
 	return p
 }
 
-// put returns a record to the pool. Requests for a tenant that does not exist leave no pool behind.
+// put returns a transaction record to the pool. Requests for a tenant that does not exist leave no pool behind.
 func (ps *pools) put(r *record) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

@@ -55,10 +55,10 @@ func (r *reader) wait(found coord.ReadResult, err error) {
 	r.Waiter.Found(r.m.readPast(r.ctx, r.req, protocol.ReadOptions{}, found, err))
 }
 
-// readPast continues a read that has found a lock, until that lock is gone. The read must wait even for an open
-// transaction, which may already be ordered before a plain write that has replaced another lock of the transaction
-// since the check. The read need not wait for a later lock: such a lock was set during the read, so the value under
-// the lock was current during the read.
+// readPast continues a read that has found a lock, until that lock is gone. The read must wait even for an uncommitted
+// transaction, which may already be ordered before an unconditional write that has replaced another of its locks (see
+// the package comment). The read need not wait for a later lock: such a lock was set during the read, so the value
+// under the lock was current during the read.
 func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, found coord.ReadResult, err error) (coord.ReadResult, error) {
 	m.count(&m.stats.Waits, 1)
 	ctx, cancel := bound(ctx, req.Deadline, m.options.ReadTimeout)
@@ -125,11 +125,11 @@ func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVer
 	return group.Wait()
 }
 
-// inspectTimeout is how long LockOf waits for a silent replica.
+// inspectTimeout is how long LockOf waits for a replica that does not respond.
 const inspectTimeout = protocol.RequestStragglerWait
 
-// LockOf returns the lock of a key, or nil. LockOf uses the highest versions of the key and the record among the
-// replicas that respond, and changes nothing.
+// LockOf returns the lock of a key, or nil. LockOf uses the highest versions of the key and of the transaction record
+// among the replicas that respond, and changes nothing.
 func (m *Manager) LockOf(ctx context.Context, tenant, key string) (*coord.LockStatus, error) {
 	version, err := m.highest(ctx, tenant, key)
 	if err != nil || version.Lock == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
-// sweepWindow limits the deletions of records in flight.
+// sweepWindow limits how many abandoned transaction records are deleted concurrently.
 const sweepWindow = 8
 
 // Sweep cleans up after dead coordinators, in case no request does. found holds locked keys, whose locks are removed,

@@ -22,14 +22,14 @@ type transaction struct {
 	keys       []*key
 	byName     map[string]*key
 	undeclared int
-	receipt    *key // receipt is nil without an idempotency key.
+	receipt    *key // receipt is the internal key that stores the response, or nil without an idempotency key.
 	locks      bool // locks is set if some key is writable.
 
-	record     *record // record belongs to the current attempt, and is nil between attempts or without writes.
-	badRecords int     // badRecords counts the records that could not be used.
+	record     *record // record is where the current attempt commits. It is nil between attempts or without writes.
+	badRecords int     // badRecords counts the transaction records that could not be used.
 	heldUp     bool    // heldUp is set once other requests have delayed the transaction.
-	waited     bool    // waited is set once the transaction has waited for a lock or a priority.
-	// collectTook and checkTook are the durations of the last collect phase and the last check phase.
+	waited     bool    // waited is set once the transaction has waited for another request's lock or claim.
+	// collectTook and checkTook are how long the last calls of t.collect and t.check took.
 	collectTook, checkTook time.Duration
 }
 
@@ -38,7 +38,7 @@ type key struct {
 	name      string
 	writable  bool
 	state     coord.State
-	collected bool        // collected is set if state is current as far as is known, and a writable key is locked.
+	collected bool        // collected is set if k.state was read and is not known to be stale, and a writable key is locked.
 	tried     bool        // tried is set if this attempt has tried to lock the key.
 	locked    bool        // locked is set if the key had this attempt's lock at the last read.
 	obstacle  coord.Since // obstacle is the start time of the oldest request that blocks the key, or 0.
@@ -59,7 +59,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		t.Trace.Begin(wall)
 		defer t.endTrace()
 	}
-	defer t.release(nil) // The record must return to the pool even if the transaction's function panics.
+	defer t.release(nil) // The transaction record must return to the pool even if t's function panics.
 	result, err := t.run()
 	failure, _ := errors.AsType[*coord.WriteError](err)
 	switch {
@@ -129,11 +129,11 @@ func (t *transaction) inTime() error {
 	return nil
 }
 
-// conclude checks the keys, runs the transaction's function, and commits the changes. Both results are nil if the
-// transaction must go on.
+// conclude verifies that no key has changed, runs the transaction's function, and commits the changes. Both results
+// are nil if the transaction must go on.
 func (t *transaction) conclude() (*coord.TransactionResult, error) {
-	// The time is taken before the check. With a later time, a value that is renewed just after the check would
-	// count as expired.
+	// The time is taken before the keys are read again. With a later time, a value that is renewed just after that
+	// read would count as expired.
 	now := t.m.options.Wall()
 	if err := t.phase("check", func() error { return t.check(now) }); err != nil {
 		return nil, err
@@ -142,7 +142,7 @@ func (t *transaction) conclude() (*coord.TransactionResult, error) {
 		t.heldUp = true
 		return nil, nil
 	}
-	// A check after the deadline could miss that a key was written and deleted, and the tombstone garbage-collected.
+	// After the deadline, t.check could miss that a key was written and deleted, and the tombstone garbage-collected.
 	if !time.Now().Before(t.Deadline) {
 		return nil, cluster.AbandonError(t.ctx)
 	}
@@ -163,7 +163,7 @@ func (t *transaction) conclude() (*coord.TransactionResult, error) {
 	return &result, nil
 }
 
-// complete reports whether all keys are collected.
+// complete reports whether all keys have been read, and all writable keys locked.
 func (t *transaction) complete() bool {
 	return !slices.ContainsFunc(t.keys, func(k *key) bool { return !k.collected })
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Update runs a conditional operation, once the key has no lock and no older transaction has priority on the key.
-// Every error is a *coord.WriteError with the outcome.
+// Update runs a conditional operation, once no transaction has locked the key and none that began earlier has claimed
+// the key (coord.Priority). Every error is a *coord.WriteError with the outcome.
 func (m *Manager) Update(ctx context.Context, req coord.UpdateRequest) (coord.UpdateResult, error) {
 	result, err := m.store.Update(ctx, req)
 	if !result.Blocked {
@@ -32,7 +32,7 @@ func (m *Manager) callBackLater(ctx context.Context, req coord.UpdateRequest, bl
 	callback(m.updateLater(ctx, req, blocked))
 }
 
-// updateLater waits for the key, and repeats an operation that was blocked. A blocked operation has had no effect.
+// updateLater repeats an operation that a transaction's lock or claim has kept from running, once the key is free.
 func (m *Manager) updateLater(ctx context.Context, req coord.UpdateRequest, result coord.UpdateResult) (_ coord.UpdateResult, err error) {
 	m.count(&m.stats.Waits, 1)
 	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)

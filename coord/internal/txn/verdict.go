@@ -11,8 +11,8 @@ import (
 // abortAfter is how long a transaction may keep other requests waiting before being aborted.
 const abortAfter = time.Second
 
-// verdict is what this coordinator knows about the end of a transaction. The waits for the transaction's keys share
-// one verdict, so that only one wait reads the record. waits.mu guards the fields that change.
+// verdict is what this coordinator knows about the end of a transaction. The pollers of the transaction's keys (type
+// wait) share one verdict, so that only one reads the transaction record. waits.mu guards the fields that change.
 type verdict struct {
 	lock  *coord.Lock
 	found time.Time // found is when the first lock of the transaction was found.
@@ -20,12 +20,12 @@ type verdict struct {
 
 	asking  bool
 	asked   time.Time
-	failure error // failure is the error of the last call of ask.
+	failure error // failure is the error of the last attempt to learn the transaction's outcome.
 	ended   bool
 	changes map[string]coord.Mutation // changes is nil unless the transaction has committed.
 }
 
-// join returns the verdict for the lock that w has found, and leaves w's earlier verdict, which may be nil.
+// join returns the shared state (verdict) of the transaction whose lock w has found, and releases earlier, if not nil.
 func (ws *waits) join(earlier *verdict, w *wait, lock *coord.Lock) *verdict {
 	if earlier != nil && earlier.lock.ID == lock.ID {
 		return earlier
@@ -45,7 +45,7 @@ func (ws *waits) join(earlier *verdict, w *wait, lock *coord.Lock) *verdict {
 	return v
 }
 
-// leave ends the use of a verdict, which may be nil.
+// leave drops a reference to v, the shared knowledge about a transaction's outcome. v may be nil.
 func (ws *waits) leave(v *verdict) {
 	if v == nil {
 		return

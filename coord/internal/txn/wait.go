@@ -16,18 +16,18 @@ import (
 )
 
 const (
-	// maxWaits limits the keys that are polled. One tenant may use only as many waits as stay free for other tenants.
+	// maxWaits limits the blocked keys that are polled. One tenant may use only as many slots as stay free for others.
 	maxWaits = 1 << 15
-	// maxFailures is the number of failures in a row after which polling of a key stops, unless a request waits.
+	// maxFailures is the number of failures in a row after which polling of a locked key stops, unless a request waits.
 	maxFailures = 3
 	maxPause    = 100 * time.Millisecond
 )
 
 type address struct{ tenant, key string }
 
-// waits holds the keys on which this coordinator waits for a lock or for another request's priority to end.
+// waits holds the keys on which this coordinator waits for a lock or another request's claim (coord.Priority) to end.
 type waits struct {
-	mu       sync.Mutex // mu also guards each wait and verdict.
+	mu       sync.Mutex // mu also guards the fields of each value in byKey and verdicts.
 	byKey    map[address]*wait
 	ofTenant map[string]int // ofTenant counts each tenant's keys in byKey.
 	verdicts map[coord.TransactionID]*verdict
@@ -42,15 +42,15 @@ type wait struct {
 	wake    chan struct{} // wake receives a token when the first request begins to wait.
 	waiters map[*waiter]struct{}
 
-	followed coord.TransactionID // Polling goes on until the lock of transaction followed is gone.
-	found    time.Time           // found is when the lock of followed was found.
-	news     bool                // news is set if followed has changed since the poll began.
+	followed coord.TransactionID // Polling goes on until this transaction's lock on the key is gone.
+	found    time.Time           // found is when the lock of transaction w.followed was found.
+	news     bool                // news is set if w.followed has changed since the current read of the key began.
 	failure  error               // failure is the error of the last attempt to end a transaction.
 }
 
 // waiter is a request that waits for a key.
 type waiter struct {
-	lock  coord.TransactionID // lock is the lock that the request has met, or zero if a priority blocks the request.
+	lock  coord.TransactionID // lock is the lock that the request has met, or zero if another's claim blocks it.
 	since coord.Since         // A conditional operation has its start time in since. A read has 0.
 	began time.Time
 	free  chan struct{} // free is closed when the request may try again.
@@ -67,10 +67,10 @@ func (w *waiter) heldUpBy(head *coord.ReadResult) bool {
 func (m *Manager) Follow(tenant, key string, lock coord.TransactionID) {
 	m.waits.mu.Lock()
 	defer m.waits.mu.Unlock()
-	_, _ = m.waitFor(address{tenant, key}, lock) // Errors do not matter: the next request for the key starts a wait.
+	_, _ = m.waitFor(address{tenant, key}, lock) // Errors do not matter: the next request for the key polls it anyway.
 }
 
-// waitFor returns the wait of a key, and starts the wait if necessary. lock may be zero. The caller holds waits.mu.
+// waitFor returns the poller of a blocked key, and starts one if necessary. lock may be zero. The caller holds waits.mu.
 func (m *Manager) waitFor(a address, lock coord.TransactionID) (*wait, error) {
 	w := m.waits.byKey[a]
 	switch {
@@ -126,10 +126,10 @@ func (m *Manager) await(ctx context.Context, a address, request waiter) error {
 
 var errLocked = fmt.Errorf("%w: transactions have held the key until the deadline", coord.ErrContention)
 
-// run polls the key until nobody waits, and the followed lock is gone.
+// run polls the key until no request waits, and the lock of transaction w.followed is gone.
 func (w *wait) run() {
 	m := w.m
-	var current *verdict // current is the verdict for the lock that was found last.
+	var current *verdict // current tracks the outcome of the transaction whose lock was found last.
 	defer func() { m.waits.leave(current) }()
 	for failures := 0; ; {
 		trip := m.store.Trip(w.tenant, w.key)
@@ -167,8 +167,8 @@ func (w *wait) unattended() bool {
 	return len(w.waiters) == 0
 }
 
-// beginPoll returns the options of the next read. The read claims priority for the oldest waiting conditional
-// operation, if that operation has waited long enough.
+// beginPoll returns the options of the next read of the key. The read claims the key (coord.Priority) for the oldest
+// waiting conditional operation, if that operation has waited long enough.
 func (w *wait) beginPoll(trip, pause time.Duration) protocol.ReadOptions {
 	w.m.waits.mu.Lock()
 	defer w.m.waits.mu.Unlock()
