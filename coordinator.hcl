@@ -333,7 +333,8 @@ limits {
 
   # Maximum size of all values in memory, in bytes, 1048576 (1 MiB) to
   # 1125899906842624. One half is for values that are being written, the other half for
-  # requests that are arriving and responses that wait to be sent. No tenant gets all of it.
+  # requests that are arriving, running transactions, and responses that wait to be sent.
+  # No tenant gets all of it.
   max_held_bytes = 536870912
 
   # Default limits of each tenant; 0 means no limit. The command coordinator tenant

@@ -37,6 +37,9 @@ type TransactionRequest struct {
 	Run           TransactionFunc
 	// A non-nil Expected reports which undeclared keys do not count towards MaxUndeclaredKeys.
 	Expected func(key string) bool
+	// A non-nil Collected receives the total size of the values that the engine holds for Run, after each value.
+	// An error ends the transaction without effect. Collected and Run are never called concurrently.
+	Collected func(bytes int) error
 	// IdempotencyKey, Fingerprint, Encode and Decode work as in UpdateRequest, and are ignored without Writes.
 	// The idempotency key is scoped to the whole tenant, and a response may have up to MaxReceiptBytes.
 	IdempotencyKey string
@@ -68,13 +71,18 @@ type TransactionStats struct {
 }
 
 // Draft is a TransactionFunc's working copy of the keys. A Draft reads each key once, and later reads see
-// earlier changes.
+// earlier changes. Get and Apply spend the budget. Once the budget is used up, every key seems absent, so that
+// the function ends soon. The owner of the budget then discards the function's result.
 type Draft struct {
 	Now     time.Time
 	get     func(string) (State, bool)
 	keys    map[string]*draftKey
+	budget  *Budget
 	handled int
 }
+
+// stepBytes is the work of a step, apart from the value.
+const stepBytes = 64
 
 type draftKey struct {
 	state  State
@@ -82,8 +90,9 @@ type draftKey struct {
 }
 
 // NewDraft returns a draft for the arguments of a TransactionFunc.
-func NewDraft(get func(string) (State, bool), now time.Time) *Draft {
-	return &Draft{Now: now, get: get, keys: map[string]*draftKey{}}
+// The budget may be nil only if something else bounds the work.
+func NewDraft(get func(string) (State, bool), now time.Time, budget *Budget) *Draft {
+	return &Draft{Now: now, get: get, keys: map[string]*draftKey{}, budget: budget}
 }
 
 func (d *Draft) key(name string) *draftKey {
@@ -99,13 +108,15 @@ func (d *Draft) key(name string) *draftKey {
 // Get returns the state of a key. A key that Apply has changed has no ChangeID.
 func (d *Draft) Get(name string) State {
 	found := d.key(name).state
-	d.handled += len(found.Value)
+	if d.handled += len(found.Value); d.budget.Spend(stepBytes+len(found.Value)) != nil {
+		return State{}
+	}
 	return found
 }
 
 // Apply changes a key.
 func (d *Draft) Apply(name string, m Mutation) {
-	if m.Kind == MutationNone {
+	if m.Kind == MutationNone || d.budget.Spend(len(m.Value)) != nil {
 		return
 	}
 	k := d.key(name)

@@ -88,6 +88,11 @@ type UpdateRequest struct {
 	// NeedsValue is set if Update depends on State.Value. Otherwise a value of more
 	// than ShortValueBytes may be missing.
 	NeedsValue bool
+	// A nil Scheduler promises that Update is cheap for any value. Otherwise Update runs through Scheduler unless the
+	// value is short and Cost is small, and an error of Scheduler becomes the response. Cost is the work of Update
+	// apart from the value (see CheapBytes). A request with a Scheduler needs a Deadline, and has no IdempotencyKey.
+	Scheduler Scheduler
+	Cost      int
 	// Locking is set by transactions, and runs Update even if the key has a Lock or an earlier request's claim (Priority),
 	// for which other requests wait. Since is when the request began, or 0 unless the request has waited before.
 	Locking bool

@@ -31,7 +31,7 @@ func measureLimits(page *metrics.Set, l *limit.Limiter) {
 	page.Counter("coordinator_shed_total", "Operations rejected because the coordinator is overloaded.", func() uint64 { _, load := l.Rejected(); return load })
 	page.Gauge("coordinator_operations_in_flight", "Operations in flight.", func() float64 { return float64(l.InFlight()) })
 	page.Gauge("coordinator_operations_allowed", "Operations that may be in flight now. Below limits.max_in_flight while operations take too long.", func() float64 { return float64(l.Allowed()) })
-	page.Gauge("coordinator_values_held_bytes", "Bytes of values received or waiting to be sent.", func() float64 { return float64(l.Bytes()) })
+	page.Gauge("coordinator_values_held_bytes", "Bytes of values received, in use by transactions and costly work, or waiting to be sent.", func() float64 { return float64(l.Bytes()) })
 	page.Gauge("coordinator_limited_tenants", "Tenants whose operations are limited separately.", func() float64 { return float64(l.Tenants()) })
 	page.Quotas(func(n int) []metrics.Quota {
 		var all []metrics.Quota

@@ -4,15 +4,13 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // ErrNoMemory rejects a request whose sender already holds a full share of the memory.
-var ErrNoMemory error = &limit.Rejection{Kind: coord.ErrOverloaded, After: overloadRetry,
-	Text: coord.ErrOverloaded.Error() + ": too many bytes of requests and unread responses are in memory"}
+var ErrNoMemory = limit.ErrNoMemory
 
 // AuthenticationTimeout is how long a connection may take to send a valid token.
 const AuthenticationTimeout = 10 * time.Second

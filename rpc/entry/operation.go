@@ -36,6 +36,7 @@ type Operation struct {
 	gate     *Gate
 	pass     limit.Pass
 	left     atomic.Bool
+	deadline time.Time
 	maxValue int
 	raw      bool // raw is KeyRequest.Raw.
 	held     int  // held is how many bytes of the read value the tenant's account counts.
@@ -71,7 +72,7 @@ func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxVa
 	o.Method, o.maxValue, o.raw = ReadKey, maxValue, r.Raw
 	read, err := g.Checker.read(r, o.Began)
 	if g.start(ctx, o, r, read.Level, &read.Deadline, parent, w, err) {
-		read.Trace = o.Trace
+		read.Trace, o.deadline = o.Trace, read.Deadline
 		g.engine().Transactions.StartRead(o.context(), read, o)
 	}
 }
@@ -153,22 +154,40 @@ func (o *Operation) Written(r coord.WriteResult, err error) {
 func (o *Operation) Found(r coord.ReadResult, err error) {
 	o.leave(len(r.Value), err)
 	if r.Type != coord.TypeString && !o.raw && (o.maxValue == 0 || len(r.Value) <= o.maxValue) {
+		if len(r.Value) > coord.ShortValueBytes {
+			go o.showAside(r)
+			return
+		}
 		r, err = showRead(r)
 	}
+	o.keep(&r, err)
+}
+
+// showAside converts a long collection in the tenant's turn, because all tenants share the goroutine that calls Found.
+func (o *Operation) showAside(r coord.ReadResult) {
+	var err error
+	if refused := o.gate.limiter.Compute(o.context(), o.Tenant, o.deadline, len(r.Value), func() { r, err = showRead(r) }); refused != nil {
+		r, err = coord.ReadResult{}, refused
+	}
+	o.keep(&r, err)
+}
+
+// keep ends a read with a result, if the client accepts the value and the tenant has the memory.
+func (o *Operation) keep(r *coord.ReadResult, err error) {
 	if o.maxValue != 0 && len(r.Value) > o.maxValue {
 		if o.TooLarge != nil {
-			r, err = coord.ReadResult{}, o.TooLarge
+			*r, err = coord.ReadResult{}, o.TooLarge
 		} else {
 			r.Value, o.Omitted = nil, true
 		}
 	}
 	account := o.gate.limiter.AccountOf(o.pass)
 	if !account.MayKeep(len(r.Value)) {
-		r, err = coord.ReadResult{}, ErrNoMemory
+		*r, err = coord.ReadResult{}, ErrNoMemory
 	}
 	o.held = len(r.Value)
 	account.Hold(o.held)
-	o.Read = r
+	o.Read = *r
 	o.end(err)
 }
 

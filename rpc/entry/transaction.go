@@ -17,6 +17,9 @@ type Transaction struct {
 	coord.TransactionRequest
 	Bytes int  // Bytes is the total size of the values that the client sent.
 	Raw   bool // Raw permits keys of any database, like KeyRequest.Raw.
+	Cost  int  // Cost is the work of Run apart from the keys' values; see coord.CheapBytes.
+	// Budget limits each run. The gate fills in Budget, and Run must pass a pointer to Budget to coord.NewDraft.
+	Budget coord.Budget
 
 	result coord.TransactionResult
 }
@@ -76,7 +79,11 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 	defer grant.Release()
 	pass, meter := grant.Enter(req.Deadline), meter{gate: g, Transaction: t, grant: grant}
 	req.Run = meter.run
+	memory := limit.Reservation{Account: g.limiter.AccountOf(pass)}
+	defer memory.Release()
+	req.Run = t.budgeted(ctx, &req, &memory)
 	result, err := g.engine().Transactions.Transact(ctx, req)
+	memory.Release()
 	g.limiter.Leave(pass, meter.found, err)
 	if err == nil && len(t.Writes) == 0 && !g.limiter.AccountOf(pass).MayKeep(meter.found) {
 		return coord.TransactionResult{}, ErrNoMemory

@@ -67,7 +67,7 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 	var request coord.UpdateRequest
 	if err == nil {
 		request, err = g.Checker.updateRequest(r, &write, update)
-		request.NeedsValue = !r.Delete
+		request.NeedsValue, request.Scheduler, request.Cost = !r.Delete, g.limiter, r.Cost
 	}
 	g.startUpdate(ctx, o, r, request, parent, w, err)
 }

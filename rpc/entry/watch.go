@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/base64"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -68,10 +69,19 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 		}
 		account.Hold(bytes)
 		defer account.Hold(-bytes)
-		return within(watchSendTimeout, func() error { return send(watchUpdate(&u, req.IncludeValues)) })
+		var update *WatchUpdate
+		show := func() { update = watchUpdate(&u, req.IncludeValues) }
+		if !req.IncludeValues || bytes <= coord.ShortValueBytes || !slices.ContainsFunc(u.Keys, isCollection) {
+			show()
+		} else if err := g.Compute(ctx, req.Tenant, time.Now(), show); err != nil {
+			return err
+		}
+		return within(watchSendTimeout, func() error { return send(update) })
 	}
 	return g.Traffic.UntilDrain(ctx, func(ctx context.Context) error { return g.engine().Watch(ctx, r, forward) })
 }
+
+func isCollection(k coord.KeyVersion) bool { return k.Version.Type != coord.TypeString }
 
 // within runs send, and fails if send does not return before the timeout.
 func within(timeout time.Duration, send func() error) error {

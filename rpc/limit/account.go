@@ -75,3 +75,39 @@ func (a Account) Hold(bytes int) {
 		a.limiter.waiting.Add(int64(bytes))
 	}
 }
+
+// ErrNoMemory rejects a request whose sender already holds a full share of the memory.
+var ErrNoMemory error = &Rejection{ErrOverloaded, ErrOverloaded.Error() + ": too many bytes of requests and unread responses are in memory", defaultRetry}
+
+// Reservation counts the values that one running request has fetched or computed. A Reservation never waits, so
+// requests cannot deadlock. One Reservation at a time may exceed the tenant's share, so that a request on its own
+// always runs, and competing requests do not all fail. A Reservation is not safe for concurrent use.
+type Reservation struct {
+	Account
+	held      int
+	overdrawn bool
+}
+
+// Grow raises the reservation to a total of bytes, or fails with ErrNoMemory.
+func (r *Reservation) Grow(bytes int) error {
+	if bytes <= r.held {
+		return nil
+	}
+	if bytes > Large && !r.overdrawn && !r.MayGrow(r.held, bytes-r.held) {
+		if r.overdrawn = r.limiter.overdrawn.CompareAndSwap(false, true); !r.overdrawn {
+			r.tenant.dropped.Store(int64(bytes))
+			return ErrNoMemory
+		}
+	}
+	r.Hold(bytes - r.held)
+	r.held = bytes
+	return nil
+}
+
+// Release frees the reservation. Further calls have no effect.
+func (r *Reservation) Release() {
+	if r.Hold(-r.held); r.overdrawn {
+		r.limiter.overdrawn.Store(false)
+	}
+	r.held, r.overdrawn = 0, false
+}

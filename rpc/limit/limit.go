@@ -88,6 +88,9 @@ type Limiter struct {
 	busy     atomic.Int64 // busy counts the tenants with operations in flight.
 	window   window
 
+	turns     chan struct{} // turns holds a token for each turn in progress.
+	overdrawn atomic.Bool   // overdrawn is set while a Reservation exceeds a tenant's share.
+
 	measuring atomic.Bool  // measuring is set while the stored sizes are being measured.
 	measured  atomic.Int64 // measured is when the last measurement began.
 
@@ -102,7 +105,7 @@ func New(o Options) *Limiter {
 	if o.Of == nil {
 		o.Of = func(string) (coord.TenantLimits, bool) { return coord.TenantLimits{}, false }
 	}
-	l := &Limiter{opts: o, origin: time.Now(), overflow: newTenant()}
+	l := &Limiter{opts: o, origin: time.Now(), overflow: newTenant(), turns: make(chan struct{}, allTurns())}
 	l.window.open(int64(o.MaxInFlight))
 	l.evicted.Store(-evictionInterval)
 	l.measured.Store(-int64(quotaInterval))
@@ -129,6 +132,8 @@ type tenant struct {
 	free     atomic.Int64 // free is the time until which the tenant is known to have no limits.
 	reloadAt atomic.Int64 // reloadAt is the earliest time of the next reload.
 
+	turns chan struct{} // turns holds a token for each turn that the tenant has, or awaits from the coordinator.
+
 	mu         sync.Mutex // mu guards the fields below.
 	own        coord.TenantLimits
 	limits     coord.TenantLimits // limits is the result of InForce for own.
@@ -139,7 +144,9 @@ type tenant struct {
 	quota      quota
 }
 
-func newTenant() *tenant { return &tenant{lookedUp: math.MinInt64 / 2, limits: unlimited} }
+func newTenant() *tenant {
+	return &tenant{lookedUp: math.MinInt64 / 2, limits: unlimited, turns: make(chan struct{}, tenantTurns())}
+}
 
 // Pass stands for an accepted operation. Leave ignores the zero Pass.
 type Pass struct {
@@ -276,7 +283,7 @@ func (l *Limiter) evictIdle(now int64) {
 	}
 	l.tenants.Range(func(id, value any) bool {
 		t := value.(*tenant)
-		if t.inFlight.Load() == 0 && t.waiting.Load() == 0 && now-t.used.Load() > int64(idle) && l.tenants.CompareAndDelete(id, value) {
+		if t.inFlight.Load() == 0 && t.waiting.Load() == 0 && len(t.turns) == 0 && now-t.used.Load() > int64(idle) && l.tenants.CompareAndDelete(id, value) {
 			l.count.Add(-1)
 		}
 		return true

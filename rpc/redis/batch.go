@@ -28,6 +28,7 @@ type job struct {
 	started int          // started counts the steps that have started.
 	replies []resp.Reply // replies collects the replies of the steps for Task.Join.
 	done    bool         // done is set when Reply is final.
+	cost    int          // cost is the work of one step apart from the keys' values; see coord.CheapBytes.
 	held    int          // held is how many bytes count as the client's memory until the reply is sent.
 }
 
@@ -182,28 +183,29 @@ func (c *connection) startNext(j *job, otherKeys []string) {
 	o.Caller, o.Source, o.Began, o.Group = c.caller, c, time.Now(), j.group
 	c.round.add(runningStep{s, j, o}, otherKeys)
 	_ = c.server.opts.Gate.Traffic.Enter(1) // A shutdown waits for the commands that were already accepted.
-	c.start(o, s.Key, s.Op)
+	c.start(o, s.Key, s.Op, j.cost)
 }
 
 // start passes an operation to the gate. The gate calls round.Ended when o has the result.
-func (c *connection) start(o *entry.Operation, key string, op command.Op) {
+func (c *connection) start(o *entry.Operation, key string, op command.Op, cost int) {
 	switch gate := c.server.opts.Gate; op := op.(type) {
 	case *command.Read:
 		gate.StartRead(c.ctx, o, new(c.request(key, op)), 0, "", &c.round)
 	case *command.Put:
 		gate.StartWrite(c.ctx, o, new(c.request(key, op)), "", &c.round)
 	case *command.Update:
-		gate.StartUpdate(c.ctx, o, new(c.request(key, op)), func(found coord.State, now time.Time) (coord.Mutation, any) {
+		r := c.request(key, op)
+		r.Cost = cost
+		gate.StartUpdate(c.ctx, o, &r, func(found coord.State, now time.Time) (coord.Mutation, any) {
 			return op.Apply(&found, now)
 		}, "", &c.round)
 	case *command.Transaction:
-		t := entry.Transaction(*op)
-		t.Tenant, t.Raw = c.tenant, true
-		gate.StartTransaction(c.ctx, o, &t, &c.round)
+		op.Tenant, op.Raw, op.Cost = c.tenant, true, cost
+		gate.StartTransaction(c.ctx, o, (*entry.Transaction)(op), &c.round)
 	case *command.MultiKey:
-		c.start(o, key, op.Transaction())
+		c.start(o, key, op.Transaction(), cost)
 	case *command.Script:
-		c.start(o, key, op.Op)
+		c.start(o, key, op.Op, cost+op.Cost)
 	}
 }
 
@@ -211,7 +213,12 @@ func (c *connection) start(o *entry.Operation, key string, op command.Op) {
 func (c *connection) finishRound() {
 	r, bytes, built := &c.round, 0, 0
 	for _, s := range r.steps {
-		reply := s.reply()
+		var reply resp.Reply
+		if s.costly() {
+			reply = c.replyInTurn(s)
+		} else {
+			reply = s.reply()
+		}
 		size := reply.Size()
 		// A read has reserved memory only for the stored value, but the reply for a collection can be much larger.
 		if _, reads := s.Op.(*command.Read); reads && size-len(s.operation.Read.Value) > limit.Large {
@@ -277,6 +284,26 @@ func (s runningStep) reply() resp.Reply {
 		failure.Message += pipelineAdvice
 	}
 	return rejection(&failure)
+}
+
+// costly reports whether the step is a read whose reply takes much work to compute.
+func (s runningStep) costly() bool {
+	op, cost := s.Op, s.job.cost
+	if script, ok := op.(*command.Script); ok {
+		op, cost = script.Op, cost+script.Cost
+	}
+	if found := &s.operation.Read; found.Type != coord.TypeString {
+		cost += len(found.Value)
+	}
+	_, reads := op.(*command.Read)
+	return reads && cost > coord.CheapBytes && !s.failed()
+}
+
+func (c *connection) replyInTurn(s runningStep) (reply resp.Reply) {
+	if failed := c.compute(s.operation.Began, func() { reply = s.reply() }); failed != nil {
+		return *failed
+	}
+	return reply
 }
 
 func (s runningStep) failed() bool {

@@ -21,6 +21,8 @@ const (
 	maxBatchBytes = 8 << 20
 	// argumentBytes is about what the step and the reply for one argument occupy.
 	argumentBytes = 320
+	// argumentCost is the work for one argument, apart from the argument's bytes; see coord.CheapBytes.
+	argumentCost = 16
 	// smallCommand is the size in bytes up to which a command does not count as the client's memory.
 	smallCommand = 2 << 10
 	// idleBatch is how many commands an idle connection keeps space for.
@@ -188,6 +190,7 @@ func (c *connection) take(args [][]byte) {
 	if size += more; size > smallCommand {
 		c.hold(&j, overhead+more)
 	}
+	j.cost = (size - len(args)*(argumentBytes-argumentCost)) / max(len(t.Steps), 1)
 	c.batch, c.bytes = append(c.batch, j), c.bytes+size
 	if t.Serial != nil && cmd.Name == "exec" {
 		c.flush() // The result of EXEC determines the database of the next command.

@@ -75,14 +75,16 @@ func (c *connection) Walk(db int, prefix string, visit func(key string) (kept in
 	defer func() { c.memory.Hold(-held) }()
 	return c.serveCall(&entry.Call{Method: entry.MethodNamed("ScanKeys")}, walkTimeout, func(ctx context.Context) error {
 		return c.eachPage(ctx, db, prefix, func(page *coord.KeysPage) (bool, error) {
-			bytes := 0
-			for _, key := range page.Keys {
-				kept, more := visit(key)
-				if bytes += kept; !more {
-					return false, nil
+			bytes, kept, more := 0, 0, true
+			err := c.server.opts.Gate.Compute(ctx, c.tenant, time.Now(), func() {
+				for i := 0; more && i < len(page.Keys); i++ {
+					kept, more = visit(page.Keys[i])
+					bytes += kept
 				}
-			}
+			})
 			switch {
+			case err != nil || !more:
+				return false, err
 			case held+bytes > maxWalkBytes:
 				return false, errWalkBytes
 			case held+bytes > limit.Large && !c.memory.HasRoom(bytes):
@@ -93,6 +95,17 @@ func (c *connection) Walk(db int, prefix string, visit func(key string) (kept in
 			return true, nil
 		})
 	})
+}
+
+// Compute implements command.Keyspace.
+func (c *connection) Compute(work func()) *resp.Reply { return c.compute(time.Now(), work) }
+
+// compute calls work in the tenant's turn, for a command that began at the given time. The result is an error reply, or nil.
+func (c *connection) compute(began time.Time, work func()) *resp.Reply {
+	if err := c.server.opts.Gate.Compute(c.ctx, c.tenant, began, work); err != nil {
+		return new(rejection(c.fail(err, true)))
+	}
+	return nil
 }
 
 // Flush implements command.Keyspace.

@@ -17,9 +17,8 @@ import (
 const (
 	// maxTransactionBytes limits the memory of the watched keys and the commands before EXEC.
 	maxTransactionBytes = 8 << 20
-	// These constants limit the memory and the time of a block, in which each small command may copy a large value.
+	// maxBlockReplyBytes limits the memory of a block, in which each small command may copy a large value.
 	maxBlockReplyBytes = 64 << 20
-	maxBlockWorkBytes  = 1 << 30
 )
 
 var errTransactionSize = fmt.Errorf("%w: want at most %d bytes of commands and watched keys"+pipelineAdvice, coord.ErrTransactionLimit, maxTransactionBytes)
@@ -148,7 +147,7 @@ func parseExec(c *connection, _ [][]byte) command.Task {
 	if after == c.selection && !slices.ContainsFunc(x.tasks, func(t command.Task) bool { return t.Serial != nil }) {
 		return t
 	}
-	return command.Task{Serial: func(command.Keyspace) resp.Reply { return c.execSerially(t, x.tasks, after) }}
+	return command.Task{Serial: func(command.Keyspace) resp.Reply { return c.execSerially(t, &x, after) }}
 }
 
 // blockTask returns a transaction as one atomic task.
@@ -191,10 +190,10 @@ func (x *transaction) run(keys *coord.Draft) resp.Reply {
 			return resp.Reply{}
 		}
 		replies[i] = x.tasks[i].RunOn(keys)
-		if replied += replies[i].Size(); replied > maxBlockReplyBytes || keys.Handled() > maxBlockWorkBytes {
+		if replied += replies[i].Size(); replied > maxBlockReplyBytes {
 			keys.Discard()
-			return resp.Error(fmt.Sprintf("ERR %v: want at most %d bytes of replies, and %d of values that its commands read and write in turn%s (not_applied)",
-				coord.ErrTransactionLimit, maxBlockReplyBytes, maxBlockWorkBytes, pipelineAdvice))
+			return resp.Error(fmt.Sprintf("ERR %v: want at most %d bytes of replies%s (not_applied)",
+				coord.ErrTransactionLimit, maxBlockReplyBytes, pipelineAdvice))
 		}
 	}
 	return resp.Array(replies...)
@@ -202,8 +201,9 @@ func (x *transaction) run(keys *coord.Draft) resp.Reply {
 
 // execSerially runs a MULTI block. If the block succeeds, the block's last SELECT takes effect, and the
 // commands with a Task.Serial run.
-func (c *connection) execSerially(t command.Task, tasks []command.Task, after selection) resp.Reply {
-	jobs := []job{newJob(t)}
+func (c *connection) execSerially(t command.Task, x *transaction, after selection) resp.Reply {
+	jobs, tasks := []job{newJob(t)}, x.tasks
+	jobs[0].cost = x.bytes
 	defer c.drop(jobs)
 	c.advance(jobs)
 	replies := jobs[0].Reply.Elements()

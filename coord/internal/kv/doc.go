@@ -6,6 +6,7 @@
 //   - A caller gets exactly one result, by the caller's deadline. A write whose version was sent to a replica or to
 //     the idempotency record continues without the caller.
 //   - A state machine sees one event at a time, and the effects are dispatched without the operation's lock.
+//   - A costly function of a client never runs on the goroutine that finishes a call, which all tenants share.
 //   - A phase counts responses of one epoch. An operation that meets a newer ring waits until this coordinator knows
 //     that ring, and restarts the phase.
 //   - One coordinator has one proposal in flight for each key. Updates that arrive meanwhile share the next proposal.

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -43,6 +44,9 @@ type operation struct {
 	queued   *protocol.UpdateRequest // queued is set while this update is the one that runs for its key (see Queue).
 	trace    *coord.Trace            // trace is nil if the operation is not traced.
 	waiter   coord.Waiter            // waiter receives the response. The field is nil afterwards, and for an update.
+
+	inline []*protocol.UpdateRequest // inline holds the requests of an update that may still move aside.
+	aside  atomic.Bool               // aside is set by moveAside.
 
 	route route
 }
@@ -116,7 +120,24 @@ func (out *outCall) Done(call *coord.Call) {
 	if f := o.x.options.Events.ReplicaCall; f != nil {
 		f(out.peer.Node.ID, call.Kind, took, call.Err)
 	}
-	o.mu.Lock()
+	if !o.aside.Load() {
+		if o.mu.Lock(); !o.aside.Load() {
+			out.reply(now)
+			return
+		}
+		o.mu.Unlock()
+	}
+	go out.replyAside()
+}
+
+func (out *outCall) replyAside() {
+	out.o.mu.Lock()
+	out.reply(out.o.x.cluster.Clock.Now())
+}
+
+// reply passes a finished call to the state machine. mu is held before, and released after.
+func (out *outCall) reply(now protocol.Instant) {
+	o, call := out.o, &out.Call
 	if o.trace != nil {
 		o.traceReply(out, now)
 	}
@@ -220,6 +241,10 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 			o.x.noteRepair(o.tenantID, o.key, out.peer.Node.ID)
 		}
 	}
+	// A function gets a long value only after a fetch, or from the update's own earlier proposal.
+	if o.inline != nil && (out.Kind == coord.CallRead || len(out.Version.Value) > coord.ShortValueBytes) {
+		o.moveAside()
+	}
 	out.Generation = out.peer.Disk.Generation()
 	out.sentAt = now
 	out.peer.Sending(out.sentAt)
@@ -270,7 +295,8 @@ func (o *operation) recycle() {
 	case opRead:
 		o.read = protocol.Read{}
 	case opUpdate:
-		*o.update = protocol.Update{}
+		*o.update, o.inline = protocol.Update{}, nil
+		o.aside.Store(false)
 	}
 	trace := o.trace
 	o.kind, o.wakeAt, o.record, o.trace = opNone, protocol.Never, coord.IdempotentRequest{}, nil

@@ -96,6 +96,7 @@ func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protoc
 	}
 	o := x.open(opUpdate, v, t, requests[0].Request.Key, level, time.Time{})
 	o.queued = requests[0]
+	o.takeFunctions(requests)
 	o.traceFrom(requests[0].Request.Trace)
 	o.update.Prepare(x.env, o.deadline, requests, o.newAttempt(requests[0].Request.IdempotencyKey))
 	o.start()

@@ -82,6 +82,9 @@ func (t *transaction) collect() error {
 		if size > coord.MaxCollectedBytes {
 			return fmt.Errorf("%w: want keys whose values have at most %d bytes (%d MiB)", coord.ErrTransactionLimit, coord.MaxCollectedBytes, coord.MaxCollectedBytes>>20)
 		}
+		if t.Collected != nil {
+			return t.Collected(size)
+		}
 		return nil
 	})
 }

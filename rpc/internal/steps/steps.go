@@ -69,7 +69,7 @@ type step struct {
 
 // run implements coord.TransactionFunc.
 func (p *Program) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-	keys, steps := coord.NewDraft(get, now), p.then
+	keys, steps := coord.NewDraft(get, now, &p.Budget), p.then
 	response := &pb.TransactResponse{Success: true, Matched: true}
 	for _, c := range p.compare {
 		if !c.holds(new(keys.Get(c.key))) {
@@ -81,11 +81,17 @@ func (p *Program) run(get func(string) (coord.State, bool), now time.Time) (map[
 	if p.Encode != nil {
 		room = rememberedBytes
 	}
+	omitted := map[string]bool{} // The room only shrinks, so a collection that did not fit is not converted again.
 	for i, s := range steps {
 		found, result := keys.Get(s.key), new(pb.StepResult)
 		response.Results = append(response.Results, result)
 		if s.change == nil {
-			room -= describe(result, &found, room)
+			if omitted[s.key] && found.Type != coord.TypeString {
+				describe(result, &found, 0)
+			} else {
+				room -= describe(result, &found, room)
+				omitted[s.key] = result.ValueOmitted
+			}
 			continue
 		}
 		change, outcome := s.change(found, now)

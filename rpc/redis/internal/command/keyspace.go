@@ -17,6 +17,8 @@ type Keyspace interface {
 	Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply)
 	// Walk passes each key of a database to visit once. Walk fails after a timeout, or if visit keeps too many bytes.
 	Walk(db int, prefix string, visit func(key string) (kept int, more bool)) (failed *resp.Reply)
+	// Compute calls work in the tenant's turn.
+	Compute(work func()) (failed *resp.Reply)
 	// Flush deletes the keys of a database, or of coord.AllDatabases.
 	Flush(db int) resp.Reply
 }
@@ -87,10 +89,14 @@ func parseScan(env Env, args [][]byte) Task {
 			return *failed
 		}
 		var found []resp.Reply
-		for i, stored := range page.Keys {
-			if key := ClientKey(stored); hasType(page.Types[i]) && match.Matches(key) {
-				found = append(found, resp.String(key))
+		if failed := space.Compute(func() {
+			for i, stored := range page.Keys {
+				if key := ClientKey(stored); hasType(page.Types[i]) && match.Matches(key) {
+					found = append(found, resp.String(key))
+				}
 			}
+		}); failed != nil {
+			return *failed
 		}
 		return resp.Array(resp.String(strconv.FormatUint(next, 10)), resp.Array(found...))
 	}}

@@ -27,7 +27,7 @@ func (m *MultiKey) Transaction() *Transaction {
 	t := &Transaction{Bytes: m.Bytes}
 	t.Reads, t.Writes = m.Reads, m.Writes
 	t.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-		keys := coord.NewDraft(get, now)
+		keys := coord.NewDraft(get, now, &t.Budget)
 		reply := m.Run(keys)
 		return keys.Changes(), reply, nil
 	}
@@ -40,12 +40,12 @@ func (m *MultiKey) Task() Task {
 	all := m.Keys()
 	switch {
 	case len(all) == 0:
-		return Replied(m.Run(coord.NewDraft(func(string) (coord.State, bool) { return coord.State{}, false }, time.Now())))
+		return Replied(m.Run(coord.NewDraft(func(string) (coord.State, bool) { return coord.State{}, false }, time.Now(), nil)))
 	case len(all) > 2 || all[0] != all[len(all)-1]:
 		return OnKey(all[0], m)
 	}
 	return OnKey(all[0], m.SingleKey(len(m.Writes) == 0, func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-		keys := coord.NewDraft(func(string) (coord.State, bool) { return *found, true }, now)
+		keys := coord.NewDraft(func(string) (coord.State, bool) { return *found, true }, now, nil)
 		reply := m.Run(keys)
 		return keys.Changes()[all[0]], reply
 	}))

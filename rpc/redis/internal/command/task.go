@@ -201,6 +201,7 @@ type Script struct {
 	Op             // Op runs the stage: a *Read, *Update or *Transaction.
 	Keys  []string // Keys are the keys that the stage may touch. Commands on the same keys run in order.
 	Alone bool     // Alone orders the stage with all other commands of the connection.
+	Cost  int      // Cost is the work that the size of the request does not reveal; see coord.CheapBytes.
 	// Divisible is set for a block without Lua scripts, which a client could send as a pipeline instead.
 	Divisible bool
 	// Ended is called after the stage has run or failed. Ended returns the next stage, or nil if reply is final.

@@ -1,10 +1,8 @@
 package scripts
 
 import (
-	"errors"
 	"testing"
 
-	"github.com/pairdb/coordinator/ops/test/virtualtime"
 	"github.com/pairdb/coordinator/rpc/redis/internal/script"
 )
 
@@ -38,24 +36,4 @@ func TestCacheEvictsFairly(t *testing.T) {
 	put("small", "a")
 	expect("large", "")
 	expect("small", "axy")
-}
-
-func TestOneTenantCannotTakeAllSlots(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
-		s := newSlots(2)
-		release, _ := s.take("greedy")
-		if _, err := s.take("greedy"); !errors.Is(err, errNoSlot) {
-			t.Errorf("got %v for a second slot", err)
-		}
-		others := 0
-		for _, tenant := range []string{"a", "b", "c", "d", "e", "f"} { // some may share the hash of the first
-			if _, err := s.take(tenant); err == nil {
-				others++
-			}
-		}
-		release()
-		if _, err := s.take("greedy"); err != nil || others != 1 {
-			t.Errorf("other tenants have got %d slots; after the release: %v", others, err)
-		}
-	})
 }

@@ -2,7 +2,6 @@ package scripts
 
 import (
 	"errors"
-	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -40,13 +39,12 @@ const (
 type Runner struct {
 	off      bool
 	cache    *cache
-	slots    *slots
 	outcomes [Unknown + 1]atomic.Uint64
 }
 
 // NewRunner returns a runner. If off is set, the runner refuses all scripting commands.
 func NewRunner(off bool) *Runner {
-	return &Runner{off: off, cache: newCache(tenantCacheBytes, cacheBytes), slots: newSlots(max(runtime.GOMAXPROCS(0)/2, 2))}
+	return &Runner{off: off, cache: newCache(tenantCacheBytes, cacheBytes)}
 }
 
 // Count returns how many calls have had an outcome.
@@ -96,7 +94,7 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 	case keys < 0:
 		return command.BadArguments("ERR Number of keys can't be negative")
 	}
-	s, err := r.find(c.Tenant(), args[1], bySHA)
+	s, err := r.find(c, args[1], bySHA)
 	switch {
 	case err != nil:
 		r.outcomes[outcomeOf(err)].Add(1)
@@ -126,25 +124,18 @@ func (r *Runner) noScript() command.Task {
 	return command.Replied(resp.Error("NOSCRIPT No matching script. Please use EVAL."))
 }
 
-// shortSource is the size in bytes up to which a script is compiled without taking one of Runner.slots.
-const shortSource = 4 << 10
-
 // find looks up a script by SHA, or else compiles the source text. The result is nil for an unknown SHA.
-func (r *Runner) find(tenant string, text []byte, bySHA bool) (*script.Script, error) {
+func (r *Runner) find(c Client, text []byte, bySHA bool) (s *script.Script, err error) {
+	tenant := c.Tenant()
 	if bySHA {
 		return r.cache.get(tenant, strings.ToLower(string(text))), nil
 	}
 	if s := r.cache.get(tenant, script.SHA(text)); s != nil {
 		return s, nil
 	}
-	if len(text) > shortSource {
-		release, err := r.slots.take(tenant)
-		if err != nil {
-			return nil, err
-		}
-		defer release()
+	if failed := c.Compute(func() { s, err = script.Compile(text, fullBudget()) }); failed != nil {
+		return nil, errors.New(strings.TrimPrefix(failed.Text(), "ERR "))
 	}
-	s, err := script.Compile(text, fullBudget())
 	if err == nil {
 		r.cache.put(tenant, s)
 	}
@@ -169,7 +160,7 @@ func failure(err error) resp.Reply {
 func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 	switch sub := strings.ToLower(resp.Printable(args[1])); {
 	case sub == "load" && len(args) == 3:
-		s, err := r.find(c.Tenant(), args[2], false)
+		s, err := r.find(c, args[2], false)
 		if err != nil {
 			return command.Replied(failure(err))
 		}
@@ -177,7 +168,7 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 	case sub == "exists" && len(args) > 2:
 		known := make([]resp.Reply, len(args)-2)
 		for i, name := range args[2:] {
-			s, _ := r.find(c.Tenant(), name, true) // Only a compilation can fail.
+			s, _ := r.find(c, name, true) // Only a compilation can fail.
 			known[i] = resp.Boolean(s != nil)
 		}
 		return command.Replied(resp.Array(known...))

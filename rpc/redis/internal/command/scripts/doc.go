@@ -4,13 +4,13 @@
 // A script is atomic, and its cost depends on the keys that the script really touches. The names in KEYS are only
 // hints, because a name need not be a key. A script takes up to three stages, and only the last stage has an effect:
 //
-//  1. The script runs without data up to the first key. A script without keys ends here.
+//  1. The script runs without data up to the first key. A script without keys skips the next stage.
 //  2. The script runs as an atomic update of that key, or on the result of a read if the script may not write.
 //     A script ends here if no other key is touched, and the small budget is enough.
 //  3. The script runs as the function of a transaction, which discovers the further keys.
 //
 // For example, a rate limiter that calls INCR and EXPIRE ends in stage 2, and costs one round of Paxos.
-// Stage 2 runs on a goroutine of the engine that other tenants need, so only stage 3 has the full budget.
+// Every run takes a turn of the tenant. Stage 2 holds up a round of Paxos, so only stage 3 has the full budget.
 // A script that calls KEYS or SCAN repeats stage 3 for each such listing.
 // A MULTI block takes the same stages as a whole, even if the block has no scripts.
 //

@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// smallBudget limits a run on a shared goroutine of the engine. A budget covers all scripts of a request together.
+// smallBudget limits a run outside a transaction. A budget covers all scripts of a request together.
 // The steps run out long before the time does, unless the machine is overloaded.
 func smallBudget() lua.Budget {
 	return lua.Budget{Steps: 30_000, Bytes: 1 << 20, Time: 50 * time.Millisecond}
@@ -36,7 +36,7 @@ const (
 // any number of scripts. A request may run several times, but never concurrently, so no lock is needed.
 type Request struct {
 	runner *Runner
-	tenant string
+	space  command.Keyspace
 	memory resp.Memory
 	now    time.Time // now is the time for runs that touch no key.
 	calls  []*call
@@ -51,20 +51,23 @@ type Request struct {
 	held   int  // held is the size of the reply that counts as the client's memory.
 	listed int  // listed is the size of the listings that count as the client's memory.
 
-	run *run // run is the current or last run.
+	run    *run          // run is the current or last run.
+	budget *coord.Budget // budget belongs to the current transaction, and is nil in the earlier stages.
 }
 
 // NewRequest returns a request without scripts.
 func (r *Runner) NewRequest(client Client) *Request {
-	return &Request{runner: r, tenant: client.Tenant(), memory: client.Memory()}
+	return &Request{runner: r, space: client, memory: client.Memory()}
 }
 
 // add adds a script to the request. The result runs the script, and has the keys of the script's first command.
 func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 	r.calls, r.now = append(r.calls, c), now
 	r.names.add(c.db, c.input.Keys)
-	first, err := c.probe(now, smallBudget())
-	r.long = r.long || err != nil && !errors.Is(err, errFirstKey)
+	var first command.MultiKey
+	var err error
+	refused := r.space.Compute(func() { first, err = c.probe(now, smallBudget()) }) // A transaction needs no probe.
+	r.long = r.long || refused != nil || err != nil && !errors.Is(err, errFirstKey)
 	r.alone = r.alone || slices.ContainsFunc(first.Keys(), r.names.lacks)
 	first.Bytes, first.Run = c.bytes, func(keys *coord.Draft) resp.Reply { return r.run.script(c, keys) }
 	return &first
@@ -78,7 +81,7 @@ func (r *Request) Task(m *command.MultiKey) command.Task {
 	case r.long || slices.ContainsFunc(keys, func(key string) bool { return key != keys[0] }):
 	case len(keys) > 0:
 		return command.OnKey(keys[0], r.onKey(keys[0]))
-	default:
+	case len(r.calls) == 0: // The tenant's limits apply to a script without keys, too.
 		if _, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.now); finished {
 			r.end(false)
 			return command.Replied(reply)
@@ -118,7 +121,7 @@ func (r *Request) onKey(key string) *command.Script {
 		}
 		return changes[key], reply
 	})
-	return &command.Script{Op: op, Keys: r.names.besides(key), Alone: r.alone, Ended: func(reply resp.Reply, failed bool) *command.Step {
+	return &command.Script{Op: op, Keys: r.names.besides(key), Alone: r.alone, Cost: r.cost(), Ended: func(reply resp.Reply, failed bool) *command.Step {
 		if !failed && isUnfinished(reply) {
 			return new(r.transaction())
 		}
@@ -126,6 +129,9 @@ func (r *Request) onKey(key string) *command.Script {
 		return nil
 	}}
 }
+
+// cost returns command.Script.Cost. The work of a Lua script is unknown, so a script never counts as cheap.
+func (r *Request) cost() int { return len(r.calls) * (coord.CheapBytes + 1) }
 
 func (r *Request) readOnly() bool {
 	return !slices.ContainsFunc(r.calls, func(c *call) bool { return !c.readOnly })
@@ -140,7 +146,7 @@ func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time) (
 
 func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, budget lua.Budget) (map[string]coord.Mutation, resp.Reply) {
 	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}, small: budget == smallBudget()}
-	keys := coord.NewDraft(r.run.fetch, now)
+	keys := coord.NewDraft(r.run.fetch, now, r.budget)
 	reply := r.block.Run(keys)
 	r.spent += r.run.account.Used.Steps
 	if r.run.changes = keys.Changes(); len(r.run.missing) > 0 {
@@ -154,6 +160,7 @@ func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, b
 func (r *Request) transaction() command.Step {
 	t := &command.Transaction{Bytes: r.block.Bytes}
 	t.Reads, t.Writes, t.Run = r.block.Reads, r.block.Writes, r.transact
+	r.budget = &t.Budget
 	t.Expected = func(key string) bool { return !r.names.lacks(key) }
 	if r.run != nil {
 		r.alone = r.alone || slices.ContainsFunc(r.run.missing, r.names.lacks)
@@ -167,7 +174,7 @@ func (r *Request) transaction() command.Step {
 	}
 	alone, keys := r.alone || r.long, slices.Concat(t.Writes, t.Reads, r.names.stored)
 	s := command.Step{Op: &command.Script{
-		Op: t, Keys: keys, Alone: alone, Divisible: len(r.calls) == 0,
+		Op: t, Keys: keys, Alone: alone, Cost: r.cost(), Divisible: len(r.calls) == 0,
 		Ended: func(reply resp.Reply, failed bool) *command.Step {
 			if failed || !isUnfinished(reply) {
 				r.end(failed)
@@ -199,12 +206,9 @@ func (r *Request) transact(get func(string) (coord.State, bool), now time.Time) 
 		r.calls = nil
 		return nil, failure(&lua.BoundError{Limit: totalSteps, Unit: "steps in all its runs"}), nil
 	}
-	release, err := r.runner.slots.take(r.tenant)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer release()
-	changes, reply := r.execute(get, now, fullBudget())
+	budget := fullBudget()
+	budget.Time = min(budget.Time, max(time.Until(r.budget.Deadline), 1))
+	changes, reply := r.execute(get, now, budget)
 	r.run.guess()
 	return changes, reply, r.hold(reply.Size())
 }

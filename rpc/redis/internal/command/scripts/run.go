@@ -98,7 +98,7 @@ func (r *run) guess() {
 // script runs a script, and applies the script's changes to keys unless the script is cut short.
 func (r *run) script(c *call, keys *coord.Draft) resp.Reply {
 	h := c.newHost(keys.Now)
-	h.keys = coord.NewDraft(func(key string) (coord.State, bool) { return keys.Get(key), true }, keys.Now)
+	h.keys = coord.NewDraft(func(key string) (coord.State, bool) { return keys.Get(key), true }, keys.Now, nil)
 	reply, err := c.script.Run(&c.input, h, &r.account)
 	changes := h.keys.Changes()
 	switch {

@@ -1,0 +1,52 @@
+package entry
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// Compute calls work in the tenant's turn, for a request that began at the given time. A protocol must pass all work
+// above coord.CheapBytes to Compute, except for the functions of updates and transactions. After an error, work has not run.
+func (g *Gate) Compute(ctx context.Context, tenant string, began time.Time, work func()) error {
+	return g.limiter.Compute(ctx, tenant, earlier(ctx, began.Add(g.opts.ReadTimeout)), 0, work)
+}
+
+// budgeted returns the function of req, limited by t.Budget. The values of the transaction count in memory.
+func (t *Transaction) budgeted(ctx context.Context, req *coord.TransactionRequest, memory *limit.Reservation) coord.TransactionFunc {
+	run, deadline, collected := req.Run, req.Deadline, 0
+	req.Collected = func(bytes int) error {
+		collected = bytes
+		return memory.Grow(bytes)
+	}
+	return func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+		hasTurn := false
+		defer func() {
+			if hasTurn {
+				memory.EndTurn()
+			}
+		}()
+		t.Budget = coord.Budget{Deadline: deadline, AwaitTurn: func() error {
+			err := memory.AwaitTurn(ctx, deadline)
+			hasTurn = err == nil
+			return err
+		}}
+		if err := t.Budget.Spend(t.Cost); err != nil {
+			return nil, nil, err
+		}
+		changes, response, err := run(get, now)
+		if exceeded := t.Budget.Spend(0); exceeded != nil {
+			return nil, nil, exceeded
+		}
+		bytes := collected
+		for _, change := range changes {
+			bytes += len(change.Value)
+		}
+		if err == nil && bytes-collected <= coord.MaxChangedBytes { // The engine rejects larger changes for good.
+			err = memory.Grow(bytes)
+		}
+		return changes, response, err
+	}
+}
