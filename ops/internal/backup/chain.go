@@ -14,7 +14,7 @@ import (
 // A single larger version is returned alone.
 const (
 	partVersions = 256
-	partBytes    = 512 << 10 // An import request, heads included, stays below the 1 MiB that proxies accept.
+	partBytes    = 512 << 10 // An import request, with version metadata, stays below the 1 MiB that proxies accept.
 )
 
 // Chain merges a full backup and the following incremental backups into one stream, which has the highest
@@ -25,7 +25,7 @@ type Chain struct {
 	open  []*cursor // open lists the files that have versions of the current tenant.
 }
 
-// NewChain opens backup files, given oldest first. The files must be valid and form one chain.
+// NewChain opens backup files, which must be valid: a full backup, and then its incremental backups in order.
 func NewChain(files ...io.Reader) (*Chain, error) {
 	c := new(Chain)
 	for _, f := range files {
@@ -38,7 +38,7 @@ func NewChain(files ...io.Reader) (*Chain, error) {
 	return c, nil
 }
 
-// Tenant advances to a tenant of the newest file, and returns the tenant's settings. Ids must rise from call to call.
+// Tenant advances to a tenant of the newest file, and returns the tenant's settings. Callers must ask in id order.
 func (c *Chain) Tenant(id string) (*Tenant, error) {
 	c.open = c.open[:0]
 	last := c.files[len(c.files)-1]
@@ -54,7 +54,7 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 		case f == last:
 			return nil, fmt.Errorf("the backup does not contain tenant %q, or not in the order of ids", id)
 		}
-		break // Older files lack the tenant, or have an earlier tenant with the same id.
+		break // This file and earlier files lack the tenant, or have a deleted tenant with the same id.
 	}
 	return last.tenant, nil
 }
@@ -76,7 +76,7 @@ func (c *Chain) Next() (part []Version, err error) {
 	return part, nil
 }
 
-// least returns the file with the next key in token order, and skips older versions of that key in the other files.
+// least returns the file with the next key in token order. Of that key, all but the highest version are skipped.
 func (c *Chain) least() (least *cursor, err error) {
 	for _, f := range c.open {
 		if err := f.fill(); err != nil {

@@ -41,7 +41,7 @@ func (b *backupFile) checked() CheckResult {
 	return c
 }
 
-// checkLine describes the progress of a check.
+// checkLine is the progress line of a backup's verification: the bytes read so far, and the file's size.
 type checkLine struct{ done, all atomic.Int64 }
 
 func (l *checkLine) String() string {
@@ -51,8 +51,8 @@ func (l *checkLine) String() string {
 	return fmt.Sprintf("checked %s of %s", human.Size(l.done.Load()), human.Size(l.all.Load()))
 }
 
-// checkBackup reads and verifies a whole backup, and calls each, if not nil, for every block. For a compressed
-// file, the error suggests piping the decompressed file into command, a shell command that reads standard input.
+// checkBackup reads and verifies a whole backup, and passes every block to the callback each, if not nil. The error
+// for a compressed file suggests piping the decompressed data into the shell command in the argument command.
 func checkBackup(ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*Block)) (*backupFile, error) {
 	b := &backupFile{path: path, tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{}}
 	var line checkLine
@@ -133,7 +133,7 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 	if path == "-" {
 		path = standardInput
 	}
-	selected := int64(0) // selected counts the current tenant's versions that match the prefixes.
+	selected := int64(0) // selected counts the current tenant's versions that match RestoreOptions.Prefixes.
 	b, err := checkBackup(ctx, r.reporter, path, source, r.opts.CommandLine(paths), func(b *Block) {
 		switch b.Kind {
 		case KindTenant:

@@ -73,7 +73,7 @@ func (k Kind) String() string {
 	return fmt.Sprintf("kind %d", byte(k))
 }
 
-// ErrUnknownFormat means that a newer release, or a build before 0.1.0, has written the file.
+// ErrUnknownFormat means that the file comes from a newer release than this program, or from a build before 0.1.0.
 var ErrUnknownFormat = errors.New("unknown format of backup")
 
 // NotBackupError means that a file does not begin like a backup.
@@ -115,11 +115,11 @@ type Contents struct {
 	Nodes     []Node   `json:"nodes"`   // Nodes is informational; a restore ignores the list.
 	// Cluster is the id of the cluster.
 	Cluster string `json:"cluster,omitempty"`
-	// DataLoss means that the versions were read without a quorum. Such a backup has no Mark.
+	// DataLoss means that the versions were read without a quorum, so no incremental backup can build on this backup.
 	DataLoss bool `json:"data_loss,omitempty"`
 	// Mark is an opaque position from the coordinator. The next incremental backup exports the changes after Mark.
 	Mark []byte `json:"mark,omitempty"`
-	// Previous is the backup that an incremental backup continues, and nil for a full backup.
+	// Previous is the backup that an incremental backup builds on, and nil for a full backup.
 	Previous *Previous `json:"previous,omitempty"`
 }
 
@@ -153,7 +153,7 @@ func (t *Tenant) same(other *Tenant) bool {
 	return other != nil && t.ID == other.ID && t.CreatedAt == other.CreatedAt && t.Keyspace == other.Keyspace
 }
 
-// Limits are a tenant's own limits: 0 means as configured, -1 means none.
+// Limits are a tenant's own rate limits and quota. The value 0 selects the configured default, and -1 means no limit.
 type Limits struct {
 	OperationsPerSecond int64 `json:"operations_per_second,omitempty"`
 	BytesPerSecond      int64 `json:"bytes_per_second,omitempty"`
@@ -161,9 +161,9 @@ type Limits struct {
 	StoredBytes         int64 `json:"stored_bytes,omitempty"`
 }
 
-// Versions is a part of a tenant's data.
+// Versions is the payload of a block that holds a batch of a tenant's keys, each with one version.
 type Versions struct {
-	Token    string // Token is where the export resumes after this block.
+	Token    string // Token is the opaque position at which the export resumes after this block.
 	Versions []Version
 }
 

@@ -21,7 +21,7 @@ import (
 // Options select the contents of a backup.
 type Options struct {
 	Tenant string // Tenant limits the backup to one tenant. An empty Tenant selects all tenants.
-	Since  string // The path of the previous backup, or "-" for Stdin, makes the backup incremental.
+	Since  string // Since, if set, makes the backup incremental, and is the previous backup's path or "-" for Stdin.
 	Stdin  io.Reader
 	// AcceptDataLoss reads from whichever replicas respond. Since must be empty.
 	AcceptDataLoss bool
@@ -34,7 +34,7 @@ type Result struct {
 	Versions    int64  `json:"versions"`
 	Bytes       int64  `json:"bytes"`
 	Incremental bool   `json:"incremental"`
-	Since       int64  `json:"-"`                 // The previous backup began at this time, in Unix seconds.
+	Since       int64  `json:"-"`                 // Since is when the previous backup began, in Unix seconds.
 	Removed     int    `json:"removed,omitempty"` // Removed counts the expired backups deleted from the store.
 
 	DataLoss     bool                `json:"data_loss,omitempty"` // DataLoss is set if the data was read without a quorum.
@@ -71,11 +71,11 @@ type backupJob struct {
 	reporter  progress.Reporter
 	opts      Options
 	file      *Writer
-	continues bool // continues is set if the job resumes the file of an earlier run.
+	continues bool // continues is set if this backup resumes the partial file of an interrupted run.
 	missing   remote.MissingNodes
-	previous  *backupFile // previous is nil for a full backup.
+	previous  *backupFile // previous is the backup that an incremental backup builds on, or nil for a full backup.
 	contents  *Contents
-	at        atomic.Int64 // The job is at the tenant with this number, starting at 1.
+	at        atomic.Int64 // at is the number of the tenant that is being backed up, starting at 1.
 }
 
 func (b *backupJob) String() string {
@@ -183,7 +183,7 @@ func (b *backupJob) result(path string) *Result {
 	return r
 }
 
-// hasVersions reports whether the file contains anything worth continuing.
+// hasVersions reports whether the partial file contains any data, so that a later run should resume the file.
 func (b *backupJob) hasVersions() bool {
 	versions, _ := b.file.Written()
 	return versions > 0
@@ -243,7 +243,7 @@ func syncDirectory(path string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// begin continues the backup that an earlier run has begun in f, or starts a new backup and resets resumed.
+// begin resumes the interrupted backup in f if possible. Otherwise begin empties f, zeroes *resumed and starts afresh.
 func (b *backupJob) begin(ctx context.Context, f *os.File, resumed *Progress) error {
 	since := ""
 	if b.previous != nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // maxPartialAge is the age up to which an interrupted backup is resumed. The limit is well below a day,
-// so that a nightly job does not complete the file of the night before.
+// so that a nightly backup does not complete the partial file of the night before.
 const maxPartialAge = 6 * time.Hour
 
 // mustBeFullError says why an incremental backup would miss data, so that a full backup is needed.
@@ -22,8 +22,8 @@ func (e *mustBeFullError) Error() string {
 	return "an incremental backup is not possible, because " + e.reason
 }
 
-// mark fetches the cluster's id, and the position from which the next incremental backup continues.
-// The result full is not nil if this backup cannot be incremental.
+// mark fetches the cluster's id, and the position after which the next incremental backup will export changes.
+// The result full is not nil if this backup was meant to be incremental, but must be a full backup.
 func (b *backupJob) mark(ctx context.Context) (begun *pb.BeginBackupResponse, full *mustBeFullError, err error) {
 	req := new(pb.BeginBackupRequest)
 	if b.previous != nil {
@@ -48,7 +48,7 @@ func (b *backupJob) mark(ctx context.Context) (begun *pb.BeginBackupResponse, fu
 }
 
 // describe returns the Contents of a backup that begins now, and decides whether the backup is incremental.
-// The mark is taken before any data is read.
+// Contents.Mark, the starting point of the next incremental backup, is fetched before any data is read.
 func (b *backupJob) describe(ctx context.Context) (*Contents, error) {
 	c := &Contents{ID: uuid.NewString(), CreatedAt: time.Now().Unix(), Only: b.opts.Tenant, DataLoss: b.opts.AcceptDataLoss}
 	begun, full, err := b.mark(ctx)
@@ -130,8 +130,9 @@ func (b *backupJob) record(ctx context.Context) {
 	}
 }
 
-// obsolete returns why the interrupted backup begun must be replaced by the new backup now, or "" if begun can be
-// resumed. An error means that this job must not replace begun. The argument since is the id of the previous backup.
+// obsolete compares an interrupted backup (begun) with the backup that would start instead (now), and returns why
+// the interrupted backup must be replaced, or "" if resuming is possible. An error means that the partial file must
+// be left alone. The argument since is the id of the backup that the flag -since names.
 func obsolete(begun, now *Contents, since string) (reason string, err error) {
 	age := time.Unix(now.CreatedAt, 0).Sub(time.Unix(begun.CreatedAt, 0))
 	switch {

@@ -54,7 +54,7 @@ type storeJob struct {
 	backupJob
 	store  Store
 	policy Policy
-	last   *Entry // last is the store's entry for the backup that this job continues.
+	last   *Entry // last is the store's newest backup of the same cluster and tenants, or nil.
 }
 
 // abortAbandoned removes the uploads of killed commands. Such uploads are invisible in a bucket, but cost money.
@@ -65,7 +65,7 @@ func (s *storeJob) abortAbandoned(ctx context.Context) {
 	}
 }
 
-// choosePrevious finds the backup to continue, if there is one.
+// choosePrevious picks the stored backup that the new incremental backup builds on, unless a full backup is due.
 func (s *storeJob) choosePrevious(ctx context.Context, l listing) error {
 	begun, _, err := s.mark(ctx)
 	if err != nil {
@@ -84,7 +84,7 @@ func (s *storeJob) choosePrevious(ctx context.Context, l listing) error {
 		return nil
 	}
 	m, err := readManifest(ctx, s.store, s.last.Name)
-	if errors.Is(err, fs.ErrNotExist) { // Another command has begun a new chain, and removed the old chain.
+	if errors.Is(err, fs.ErrNotExist) { // Another command has made a full backup meanwhile, and removed the earlier backups.
 		return nil
 	} else if err != nil {
 		return err
@@ -99,7 +99,7 @@ func (s *storeJob) choosePrevious(ctx context.Context, l listing) error {
 	return nil
 }
 
-// upload writes the object of a backup, and returns a manifest whose Time is not yet set.
+// upload writes the data object of a backup to the store, and returns a manifest whose Time is not yet set.
 func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 	s.Records.Store(0)
 	s.Bytes.Store(0)
@@ -179,8 +179,8 @@ func (s *storeJob) verify(ctx context.Context, m *Manifest) error {
 	return nil
 }
 
-// finish makes sure that a restore would find the new backup and the whole chain. Only then does finish
-// record the backup and remove expired backups.
+// finish makes sure that a restore would find the new backup and all backups that the new backup builds on.
+// Only then does finish report the backup to the cluster's metrics and remove expired backups.
 func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
 	path := s.store.Path(m.object())
 	l, err := list(ctx, s.store)
@@ -193,7 +193,7 @@ func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
 	}
 	if own.Problem != "" {
 		err := fmt.Errorf("%s was written, but cannot be restored: %s; run the command again", path, own.Problem)
-		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+manifestSuffix)) // The broken backup must not hide a good backup.
+		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+manifestSuffix)) // A restore would pick the broken backup, which is the newest.
 	}
 	s.record(ctx)
 	r := s.result(path)

@@ -31,7 +31,7 @@ func (b *backupJob) tenant(ctx context.Context, id string) (t *Tenant, err error
 	return t, err
 }
 
-// tenants writes the tenants that the file lacks.
+// tenants backs up the tenants that the file does not contain completely yet, and ends the file.
 func (b *backupJob) tenants(ctx context.Context, resumed *Progress) error {
 	if resumed.Whole {
 		return nil
@@ -56,7 +56,7 @@ func (b *backupJob) tenants(ctx context.Context, resumed *Progress) error {
 			return err
 		}
 	}
-	if b.previous != nil { // The previous mark may have expired while this backup ran.
+	if b.previous != nil { // The cluster may have stopped accepting the previous backup as a base meanwhile.
 		if _, full, err := b.mark(ctx); err != nil {
 			return err
 		} else if full != nil {
@@ -90,7 +90,7 @@ func (b *backupJob) writeTenant(ctx context.Context, id string, resumed *Progres
 	req := &pb.ExportVersionsRequest{
 		TenantId: id, ResumeToken: token, ClusterId: b.contents.Cluster, Keyspace: t.Keyspace, AcceptDataLoss: b.contents.DataLoss,
 	}
-	// A restore uses the previous backup only for the same tenant (see Chain.Tenant).
+	// Only changes are exported, unless the tenant was created after the previous backup or is missing from that backup.
 	if p := b.previous; p != nil && t.same(p.settings[id]) && !p.tenants[id].Gone {
 		req.Since = p.contents.Mark
 	}

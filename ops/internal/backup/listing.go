@@ -27,7 +27,7 @@ type Entry struct {
 
 func (e *Entry) readable() bool { return e.Kind != "" }
 
-// chain returns the backups that restore e, oldest first.
+// chain returns the backups that a restore of e needs: the full backup, and then the incremental backups up to e.
 func (e *Entry) chain() (all []*Entry) {
 	for ; e != nil; e = e.previous {
 		all = append(all, e)
@@ -119,8 +119,8 @@ func (e *Entry) link(previous *Entry, objects map[string]Object) {
 	}
 }
 
-// needs reports whether a backup may depend on an object without a manifest. A lost manifest also loses a link
-// of the chain, so every object from the time span of a chain with a gap counts as needed.
+// needs reports whether an incremental backup may build on a data object that has no manifest. If a backup's
+// predecessor has lost its manifest, every object between the full backup and that backup counts as needed.
 func (l listing) needs(orphan string) bool {
 	_, began, _ := parseName(orphan)
 	return slices.ContainsFunc(l.entries, func(e *Entry) bool {

@@ -29,13 +29,13 @@ const (
 //
 // A backup is two objects: NAME.backup (NAME.backup.age if encrypted) and the manifest NAME.json.
 // The invariant: a manifest is written only after the backup was read back, and no name is written twice.
-// So a failed backup leaves the existing backups intact. Two commands that run at once continue the same
-// backup, and both results can be restored.
+// So a failed backup leaves the existing backups intact. Two incremental backups that run at the same time
+// build on the same earlier backup, and each of the two can be restored.
 type Manifest struct {
 	Name     string    `json:"name"`
 	Time     time.Time `json:"time"`               // Time is when the backup ended, and later than all earlier backups in the store.
-	Chain    string    `json:"chain"`              // Chain is the name of the full backup that begins the chain.
-	Previous string    `json:"previous,omitempty"` // Previous names the backup that an incremental backup continues.
+	Chain    string    `json:"chain"`              // Chain names the full backup that a restore of this backup starts from.
+	Previous string    `json:"previous,omitempty"` // Previous names the backup that an incremental backup builds on.
 
 	Cluster  string `json:"cluster"`
 	Only     string `json:"only,omitempty"` // Only names the tenant of a single-tenant backup.
@@ -45,7 +45,7 @@ type Manifest struct {
 	Size       int64    `json:"size"`                 // Size is the data object's size in bytes.
 	SHA256     string   `json:"sha256"`               // SHA256 is the data object's hexadecimal digest.
 
-	Base *Base `json:"base,omitempty"` // Base may be large, so an Entry leaves Base nil.
+	Base *Base `json:"base,omitempty"` // Base serves the next incremental backup. Base may be large, so List omits Base.
 }
 
 // Base is what the next incremental backup needs to know of a backup.
@@ -56,7 +56,7 @@ type Base struct {
 	Tenants   []*Tenant `json:"tenants"` // Tenants omits tenants that were deleted during the backup.
 }
 
-// storedManifest wraps a manifest with a checksum, because a damaged mark could make the next backup miss keys.
+// storedManifest wraps a manifest with a checksum, because damage to Base.Mark could make the next backup miss keys.
 type storedManifest struct {
 	Format   int             `json:"format"`
 	Checksum string          `json:"checksum"` // Checksum is the hexadecimal SHA-256 of Backup without white space.
@@ -98,7 +98,7 @@ func writeManifest(ctx context.Context, store Store, m *Manifest) error {
 	})
 }
 
-// errUnreadable means that a manifest is damaged, or of a newer release.
+// errUnreadable means that a manifest is damaged, or comes from a newer release than this program.
 var errUnreadable = errors.New("cannot be read")
 
 func readManifest(ctx context.Context, store Store, name string) (*Manifest, error) {

@@ -10,23 +10,24 @@ import (
 )
 
 const (
-	// maxChainAge starts a new chain every week. Half a day is subtracted, so that the weekday
-	// of a nightly job's full backup does not depend on how long the backup takes.
+	// maxChainAge forces a full backup every week. Half a day is subtracted, so that with nightly backups
+	// the weekday of the full backup does not depend on how long a backup takes.
 	maxChainAge = 7*24*time.Hour - 12*time.Hour
-	// maxChainLength bounds the memory of a restore, which holds a block of each backup.
+	// maxChainLength limits a full backup plus its incremental backups, because a restore holds a block of each in memory.
 	maxChainLength = 25
 	// abandonedAfter is the age at which a backup without a manifest counts as failed. The limit is well
-	// above a day, so that a nightly job never aborts a slow backup from the night before.
+	// so that a nightly backup never aborts a slow backup from the night before.
 	abandonedAfter = 3 * 24 * time.Hour
 )
 
 // Policy says how backups are kept in a Store.
 type Policy struct {
-	// Keep is how long a chain stays after the chain's last backup; 0 means forever. The newest chain always stays.
+	// Keep is how long a full backup and its incremental backups stay after the last of these was made; 0 means forever.
+	// The newest such group always stays.
 	Keep time.Duration
 	// Recipients are age public keys, or comma-separated lists of keys. Without recipients, backups are not encrypted.
 	Recipients []string
-	// Full begins a new chain.
+	// Full forces a full backup instead of an incremental backup.
 	Full bool
 }
 
@@ -36,10 +37,10 @@ func (p *Policy) Check() error {
 	return err
 }
 
-// newChainReason returns why the policy wants a full backup instead of continuing last, or "".
+// newChainReason returns why the policy wants a full backup instead of an incremental backup on top of last, or "".
 func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 	chain := last.chain()
-	// A chain can only be removed as a whole, so no chain may grow for longer than backups are kept.
+	// A full backup and its incremental backups are only removed together, so they must not span more than Keep.
 	age := now.Sub(chain[0].Time)
 	switch {
 	case last.Problem != "":
@@ -56,17 +57,17 @@ func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 	return ""
 }
 
-// expired returns the backups to remove after the backup own was written. The newest comes first, so that the
-// rest of a chain can be restored if the removal stops halfway. Backups of other clusters or tenants may have
-// another policy, and stay.
+// expired returns the backups to remove after a new backup (own) was written. The newest comes first, so that the
+// remaining backups can still be restored if the removal stops halfway. Backups of other clusters or tenants may
+// have another policy, and stay.
 func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 	if p.Keep == 0 {
 		return nil
 	}
 	needed, full := map[string]bool{own.Chain: true}, own.chain()[0]
 	for _, e := range l.entries {
-		// Only a chain that ended before the chain of own began is obsolete. Otherwise two commands that
-		// run at once could remove each other's chains.
+		// A chain (a full backup and its incremental backups) stays unless the chain ended before the new backup's chain
+		// began. Otherwise two commands that run at once could remove each other's chains.
 		if now.Sub(e.Time) <= p.Keep || !e.Time.Before(full.Time) {
 			needed[e.Chain] = true
 		}
@@ -79,9 +80,9 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 	return old
 }
 
-// prune removes expired backups, and returns how many. If Keep is set, prune also removes old objects without a
-// manifest. Such an object stays while later backups may depend on the object, because the chain can still be
-// restored from the files.
+// prune removes expired backups, and returns how many. If Keep is set, prune also removes old data objects without
+// a manifest. Such an object stays while incremental backups may build on the object, because a user can still
+// restore these backups by naming the files.
 func (p *Policy) prune(ctx context.Context, store Store, l listing, own *Entry, now time.Time) (int, error) {
 	old := p.expired(l, own, now)
 	var names []string

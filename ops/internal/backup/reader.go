@@ -73,7 +73,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 
 const headerBytes64 = int64(headerBytes)
 
-// resembles reports whether most bytes match magic, so that the file is probably a backup, perhaps a damaged backup.
+// resembles reports whether a file's first bytes mostly match the magic number, as in a slightly damaged backup.
 func resembles(begun []byte) bool {
 	same := 0
 	for i, b := range begun {

@@ -18,7 +18,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-// importsAtOnce is the number of imports in flight.
+// importsAtOnce is the number of ImportVersions requests that a restore has in flight.
 const importsAtOnce = 4
 
 // RestoreOptions select what is restored, and how.
@@ -26,8 +26,8 @@ type RestoreOptions struct {
 	Tenant   string    // Tenant selects one tenant. An empty Tenant selects all tenants.
 	Prefixes []string  // Prefixes select keys. Without prefixes, all keys are restored.
 	AsNew    bool      // AsNew writes the values as new versions, which replace later changes.
-	Deleted  bool      // Deleted limits AsNew to keys that do not exist now.
-	Plan     bool      // Plan lists what AsNew would change, and writes nothing.
+	Deleted  bool      // Deleted limits AsNew to keys that the cluster no longer has.
+	Plan     bool      // Plan selects a dry run, which lists what AsNew would change.
 	Create   bool      // Create creates missing tenants instead of failing.
 	Stdin    io.Reader // Stdin is read for the path "-".
 
@@ -35,7 +35,7 @@ type RestoreOptions struct {
 	// At and Cluster choose among the backups in a directory or bucket (see IsLocation).
 	At      time.Time     // The last backup that ended by this time is chosen; zero chooses the newest.
 	Cluster string        // Cluster selects by cluster id. An empty Cluster accepts any cluster.
-	Timeout time.Duration // Timeout limits silence in S3 requests; see OpenStore.
+	Timeout time.Duration // Timeout is how long an S3 request may transfer no byte; see OpenStore.
 
 	check bool // check is set by Check, which verifies without restoring.
 }
@@ -82,22 +82,22 @@ type restoreJob struct {
 	reporter   progress.Reporter
 	files      []*backupFile // files is sorted oldest first.
 	versions   int64         // versions is the number to restore, or an upper bound with several files.
-	restored   int           // restored counts tenants.
+	restored   int           // restored counts the tenants that were restored.
 	written    atomic.Int64
 	kept       atomic.Int64
-	newer      atomic.Int64 // newer is the part of kept for which the cluster has a newer version.
+	newer      atomic.Int64 // newer counts the keys that the cluster has in a newer version than the backup.
 	skipped    atomic.Int64
-	listed     atomic.Int64 // listed counts the keys of a plan, including keys beyond listedChanges.
+	listed     atomic.Int64 // listed counts the keys that a dry run would write, even beyond listedChanges.
 
 	mu      sync.Mutex
-	changes []Change // changes holds the first listedChanges keys of a plan.
+	changes []Change // changes holds the first listedChanges keys that a dry run would write.
 }
 
 func (r *restoreJob) String() string {
 	return fmt.Sprintf("of %s versions %s; %d already existed or were newer", r.most(), &r.Tally, r.kept.Load())
 }
 
-// most returns the number of versions to restore.
+// most formats the number of versions to restore, with "at most" if there are several files.
 func (r *restoreJob) most() string {
 	if len(r.files) > 1 { // A key may be in several files.
 		return fmt.Sprintf("at most %d", r.versions)
@@ -114,19 +114,19 @@ type RestoreResult struct {
 	Tenants  int    `json:"tenants"`
 	Versions int64  `json:"versions"`
 	Written  int64  `json:"written"`
-	Kept     int64  `json:"kept"`              // Kept counts keys for which the cluster had the same or a newer version.
-	Newer    int64  `json:"newer"`             // Newer counts the kept keys with a newer version or, with -deleted, another value.
+	Kept     int64  `json:"kept"`              // Kept counts keys that the cluster had in the backup's version or a newer one.
+	Newer    int64  `json:"newer"`             // Newer is the part of Kept with a newer version or, with -deleted, another value.
 	Skipped  int64  `json:"skipped,omitempty"` // Skipped counts the deletions and expired values that -as-new ignores.
 	Bytes    int64  `json:"bytes"`
 
 	DataLoss bool `json:"data_loss,omitempty"` // DataLoss is set if the backup was read without a quorum.
 
-	Plan    bool     `json:"plan,omitempty"`    // Plan is set if nothing was written.
-	Changes []Change `json:"changes,omitempty"` // Changes lists the first keys that a plan would write.
+	Plan    bool     `json:"plan,omitempty"`    // Plan is set for a dry run, which writes nothing.
+	Changes []Change `json:"changes,omitempty"` // Changes lists the first keys that a dry run would write.
 }
 
-// Check verifies backup files without a coordinator, and that several files form a
-// chain. At most one path may be "-".
+// Check verifies backup files without a coordinator. Several files must be a full backup and its incremental
+// backups, in order. At most one path may be "-".
 func Check(ctx context.Context, paths []string, opts RestoreOptions, reporter progress.Reporter) ([]CheckResult, error) {
 	opts.check = true
 	r := &restoreJob{opts: opts, paths: paths, reporter: reporter}
@@ -143,7 +143,7 @@ func Check(ctx context.Context, paths []string, opts RestoreOptions, reporter pr
 
 // Restore restores a full backup and the following incremental backups, oldest first.
 // All files are verified before anything changes. At most one path may be "-".
-// If the only path is a location, the options choose the files.
+// If the only path is a directory or a bucket (see IsLocation), the options choose among the backups there.
 func Restore(ctx context.Context, conn *remote.Conn, paths []string, opts RestoreOptions, reporter progress.Reporter) (*RestoreResult, error) {
 	r := &restoreJob{conn: conn, opts: opts, paths: paths, reporter: reporter}
 	defer r.close()
@@ -246,7 +246,7 @@ func (r *restoreJob) chosen(id string) bool {
 	return (r.opts.Tenant == "" || r.opts.Tenant == id) && !r.last().tenants[id].Gone
 }
 
-// selected returns the versions whose keys begin with one of the prefixes.
+// selected returns the versions whose keys begin with one of RestoreOptions.Prefixes, if any prefix is given.
 func (r *restoreJob) selected(versions []Version) []Version {
 	if len(r.opts.Prefixes) == 0 {
 		return versions

@@ -19,7 +19,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// listedChanges is how many keys a plan lists.
+// listedChanges is how many keys the dry run of a restore lists.
 const listedChanges = 100
 
 // Change is a key that a restore would write.
@@ -31,7 +31,7 @@ type Change struct {
 	Backup string `json:"backup"`          // Backup is an excerpt of the value in the backup.
 }
 
-// planCreated returns what an import into a new tenant would do.
+// planCreated computes, for a dry run, the response to importing versions into a tenant that does not exist yet.
 func planCreated(versions []Version) (*pb.ImportVersionsResponse, error) {
 	plan := new(pb.ImportVersionsResponse)
 	for i := range versions {
@@ -49,7 +49,7 @@ func planCreated(versions []Version) (*pb.ImportVersionsResponse, error) {
 	return plan, nil
 }
 
-// list adds keys to the plan, up to listedChanges keys in all.
+// list adds keys to the report of a dry run, up to listedChanges keys in all.
 func (r *restoreJob) list(ctx context.Context, tenant string, versions []Version, keys []string) error {
 	for _, key := range keys {
 		if r.listed.Add(1) > listedChanges {
@@ -70,7 +70,7 @@ func (r *restoreJob) list(ctx context.Context, tenant string, versions []Version
 	return nil
 }
 
-// compare describes the difference between a key and its version in the backup.
+// compare describes the difference between a key's current value in the cluster and the version in the backup.
 func (r *restoreJob) compare(ctx context.Context, tenant string, v *Version) (Change, error) {
 	c := Change{Tenant: tenant, Key: v.Key}
 	head, _, err := headcodec.DecodeHead(v.Head, nil)

@@ -47,7 +47,7 @@ func (r *restoreJob) open(ctx context.Context, path string) (first io.Reader, ag
 	}, err
 }
 
-// locate replaces r.paths by the chain of backups that the options choose in a store.
+// locate replaces r.paths by the full backup and the incremental backups that the options choose in a store.
 func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 	if r.store, err = OpenStore(ctx, location, r.opts.Timeout); err != nil {
 		return err
@@ -79,7 +79,7 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 }
 
 // checkNotOwn fails if a cluster would be rebuilt from its own backup although the store also has backups of
-// another cluster. A nightly job may have backed up a new cluster before the restore was complete.
+// another cluster. A nightly backup may have saved the replacement for a lost cluster before the data was restored.
 func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) error {
 	if r.opts.check || r.opts.AsNew {
 		return nil
@@ -103,20 +103,20 @@ func (l listing) orphanAfter(t, limit time.Time) string {
 }
 
 // choose returns the backup to restore. A broken backup is an error, because only the user can accept
-// the data loss of falling back to an older backup.
+// the data loss of falling back to an earlier, intact backup.
 func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 	if len(l.entries) == 0 {
 		return nil, errors.New("there are no backups")
 	}
 	at := opts.At
-	if !at.IsZero() && at.Nanosecond() == 0 { // A time in whole seconds, as the list prints, covers the entire second.
+	if !at.IsZero() && at.Nanosecond() == 0 { // A time in whole seconds, as the list of backups shows, covers that entire second.
 		at = at.Add(time.Second - 1)
 	}
 	matching := listing{entries: slices.DeleteFunc(slices.Clone(l.entries), func(e *Entry) bool {
 		return !at.IsZero() && e.Time.After(at) ||
 			e.readable() && (opts.Cluster != "" && e.Cluster != opts.Cluster || opts.Tenant != "" && e.Only != "" && e.Only != opts.Tenant)
 	})}
-	// A backup of one tenant must not hide a backup of all tenants.
+	// Unless a tenant was selected, a backup of all tenants is preferred even to a later backup of one tenant.
 	if opts.Tenant == "" && l.last(func(e *Entry) bool { return e.readable() && e.Only == "" }) != nil {
 		matching.entries = slices.DeleteFunc(matching.entries, func(e *Entry) bool { return e.Only != "" })
 	}
@@ -136,7 +136,7 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 	return chosen, matching.checkSuccession(chosen)
 }
 
-// checkSuccession fails unless the cluster of chosen has evidently replaced the other clusters in the store.
+// checkSuccession fails unless the chosen backup's cluster has evidently replaced the other clusters in the store.
 // The check fails if two clusters were backed up in turn, or if the new cluster was backed up while still empty.
 func (l listing) checkSuccession(chosen *Entry) error {
 	other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != chosen.Cluster })
@@ -151,7 +151,7 @@ func (l listing) checkSuccession(chosen *Entry) error {
 	return nil
 }
 
-// suggestEarlier adds to the error of a damaged backup in a store how to restore the last intact backup of the chain.
+// suggestEarlier adds advice to the error about a damaged backup in a store: how to restore the preceding backup.
 func (r *restoreJob) suggestEarlier(err error) error {
 	if r.store == nil || len(r.files) == 0 {
 		return err

@@ -13,7 +13,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// sendTenant restores the versions of a tenant. The argument exists may be false only for a plan.
+// sendTenant restores the versions of a tenant. The tenant may be missing (exists is false) only in a dry run.
 func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, chain *Chain) error {
 	imports, of := errgroup.WithContext(ctx)
 	imports.SetLimit(importsAtOnce)
@@ -35,7 +35,8 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 	return ctx.Err()
 }
 
-// tenant returns the cluster's tenant, and creates a missing tenant. A plan creates nothing, and gets nil.
+// tenant returns the cluster's tenant with t's id. A missing tenant is created if the options allow, except in a dry
+// run, which returns nil for a missing tenant. The limits are restored too, unless -as-new finds an existing tenant.
 func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantResponse, err error) {
 	id := t.ID
 	get := func(ctx context.Context) (err error) {
@@ -114,7 +115,7 @@ func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) er
 	return err
 }
 
-// restore imports one batch of a tenant's versions, or adds the batch to the plan.
+// restore imports one batch of a tenant's versions. A dry run only records what the import would change.
 func (r *restoreJob) restore(ctx context.Context, tenant string, exists bool, versions []Version) error {
 	var done *pb.ImportVersionsResponse
 	var err error

@@ -7,7 +7,7 @@ import (
 	"os"
 )
 
-// Progress describes an incomplete file.
+// Progress describes how far an interrupted backup has written its file.
 type Progress struct {
 	Contents *Contents // Contents is nil if the file has no Contents block.
 	// Done is the number of complete tenants. Begun is the following incomplete tenant, or nil. Token says

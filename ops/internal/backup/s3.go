@@ -59,7 +59,7 @@ func temporary(err error) bool {
 	return !errors.As(err, new(*tls.CertificateVerificationError)) && !errors.Is(err, http.ErrSchemeMismatch)
 }
 
-// explain adds to an error of the library what a user needs to know.
+// explain adds to an error of the S3 library what a user needs to know.
 func (b *bucket) explain(err error) error {
 	switch r := responseOf(err); {
 	case r.Code == minio.NoSuchKey:

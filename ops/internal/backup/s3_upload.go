@@ -20,7 +20,7 @@ const (
 	evenParts      = 4000
 )
 
-// partSize returns the size of the part with the zero-based index before.
+// partSize returns the size of the next part of a multipart upload, given the number of earlier parts.
 func partSize(before int) int {
 	if before < evenParts {
 		return firstPartBytes
@@ -98,7 +98,7 @@ func (u *upload) sendPart() error {
 	})
 }
 
-// complete sends the rest, and makes the object appear.
+// complete uploads the buffered data, and makes the object appear in the bucket.
 func (u *upload) complete() error {
 	b, key := u.bucket, u.bucket.prefix+u.name
 	if u.id == "" {
@@ -124,8 +124,8 @@ func (u *upload) complete() error {
 
 func (b *bucket) Abort(ctx context.Context, abandoned func(name string) bool) error {
 	return b.do(ctx, "remove interrupted uploads from", "", func() error {
-		// One page is enough, because every backup continues the work. With an empty
-		// delimiter, rclone lists nothing.
+		// One page of unfinished uploads is enough, because each later backup aborts another page.
+		// The delimiter is set because rclone's S3 server lists nothing without a delimiter.
 		page, err := b.client.ListMultipartUploads(ctx, b.name, b.prefix, "", "", "/", 1000)
 		if responseOf(err).Code == minio.NoSuchUpload { // Some servers report an empty list with this error.
 			return nil

@@ -12,8 +12,8 @@ import (
 // maxSpool limits the temporary copy of standard input, in bytes.
 const maxSpool = 64 << 30
 
-// open opens a backup that is read twice: from source for verification, and then from f. Standard input can
-// be read only once, so reading source copies the input to the temporary file f. The copy ends at the first damage.
+// open opens a backup that is read twice: from source for verification, and then from f. Standard input can be read
+// only once, so reading source copies the input to the temporary file f. Copying stops if the verification fails.
 func open(path string, stdin io.Reader) (f *os.File, source io.Reader, err error) {
 	if path != "-" {
 		f, err = os.Open(path)

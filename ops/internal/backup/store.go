@@ -13,7 +13,7 @@ import (
 // conditional writes, because each name is written once (see Manifest). All methods are safe for concurrent
 // use, and errors name the object.
 type Store interface {
-	// Put stores what write writes. The object appears only as a whole, and only if write
+	// Put stores the output of the callback write. The object appears only as a whole, and only if the callback
 	// returns nil. After any other failure of Put, the object may exist.
 	Put(ctx context.Context, name string, write func(io.Writer) error) error
 	// Get reads an object. The error for a missing object wraps fs.ErrNotExist.
@@ -22,7 +22,7 @@ type Store interface {
 	List(ctx context.Context) ([]Object, error)
 	// Delete removes an object. A missing object is no error.
 	Delete(ctx context.Context, name string) error
-	// Abort removes what interrupted calls of Put have left, for the names that abandoned accepts.
+	// Abort removes what interrupted calls of Put have left, for the names for which the callback returns true.
 	Abort(ctx context.Context, abandoned func(name string) bool) error
 	// Path returns how a user would name an object, or the store if name is empty.
 	Path(name string) string

@@ -46,7 +46,7 @@ func (b *Writer) Tenant(t *Tenant) error {
 	return b.object(KindTenant, t)
 }
 
-// Versions writes a part of the current tenant.
+// Versions writes a block with a batch of the current tenant's versions.
 func (b *Writer) Versions(v *Versions) error {
 	b.tenant.count(v)
 	b.total.count(v)

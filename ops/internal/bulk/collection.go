@@ -12,7 +12,7 @@ import (
 // maxMembers is the largest valid value of the setting redis.max_members.
 const maxMembers = 1 << 16
 
-// expiringFields labels skipped hashes with per-field expiry. The imported fields would never expire.
+// expiringFields is the import report's label for hashes that are skipped because PairDB has no per-field expiry.
 const expiringFields = "hash with expiring fields"
 
 // kindName returns the name of a value type in the report of an import.
@@ -23,7 +23,7 @@ func kindName(t coord.ValueType) string {
 	return t.String()
 }
 
-// tooLarge returns the report's label for a collection that is skipped because no setting permits the size.
+// tooLarge returns the import report's label for a collection that is skipped because no setting permits the size.
 func tooLarge(t coord.ValueType) string { return kindName(t) + " that is too large" }
 
 // collectionNamed is the inverse of kindName, for collections.
@@ -41,7 +41,7 @@ func collectionNamed(name string) (coord.ValueType, bool) {
 type builder struct {
 	kind    coord.ValueType
 	members []collection.Member
-	open    bool // open is set while the last member still lacks the value or score.
+	open    bool // open is set while the last member has a name, but no value or score yet.
 	bytes   int
 	err     error // err wraps errTooLong if the collection is too large.
 }

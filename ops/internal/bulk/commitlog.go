@@ -12,7 +12,7 @@ import (
 	"os"
 )
 
-// maxStoredBytes limits an entry in a file of a storage node. The largest value takes 14 MiB in base64.
+// maxStoredBytes limits an entry in a data file of the earlier PairDB. The largest value takes 14 MiB in base64.
 const maxStoredBytes = 64 << 20
 
 // checksumField begins the last field of a log line. No JSON string contains this text, because JSON escapes quotes.

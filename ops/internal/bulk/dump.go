@@ -32,8 +32,8 @@ type DumpOptions struct {
 	AcceptDataLoss bool
 }
 
-// Dump writes the keys, values and expiry times of all databases of a tenant as JSON lines, in token
-// order, and returns the totals. A dump is not a snapshot.
+// Dump writes the keys, values and expiry times of a tenant, from all numbered Redis databases, as JSON lines in
+// token order, and returns the totals. A dump is not a snapshot.
 func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter) (*progress.Tally, error) {
 	d := &dumper{conn: conn, opts: opts}
 	d.Start = time.Now()
@@ -96,7 +96,7 @@ type dumped struct {
 func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// The channel's capacity limits the reads in flight: a read starts only after the key's slot is queued.
+	// The channel's capacity limits the reads in flight: a read starts only after its result channel is queued.
 	slots := make(chan slot, concurrency)
 	var listing error
 	go func() {
@@ -108,7 +108,7 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	}()
 	err := d.print(slots, w)
 	cancel()
-	for range slots { // Drain the channel, so that the lister ends and starts no more reads.
+	for range slots { // Draining lets the goroutine that lists keys end, so no more reads start.
 	}
 	d.reads.Wait()
 	if err == nil {
@@ -117,7 +117,8 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	return err
 }
 
-// list queues a slot for each key whose stored name has the prefix, and reads the values that the listing omits.
+// list scans the keys with a prefix, which includes the encoded database number (see keyname), and queues a result
+// channel for each key. Values that the scan does not deliver are read in the background.
 func (d *dumper) list(ctx context.Context, prefix string, slots chan<- slot) error {
 	req := &pb.ScanKeysRequest{TenantId: d.opts.Tenant, Prefix: prefix, Raw: true}
 	req.IncludeValues = slices.Contains([]client.Level{"", client.One, client.Quorum}, client.Level(d.opts.Consistency))
@@ -156,7 +157,7 @@ func (d *dumper) read(ctx context.Context, key string) dumped {
 	return withValue(storedEntry(key), found.Type, found.Value, max(found.ExpiresAt.UnixMilli(), 0)) // The zero Time is negative in Unix milliseconds.
 }
 
-// withValue completes an entry with what the coordinator has sent.
+// withValue completes an entry with the type, value and expiry that the coordinator has sent.
 func withValue(e Entry, typeName string, value []byte, expires int64) dumped {
 	out := dumped{Entry: e}
 	if out.Value, out.Expires = value, expires; typeName != "" {

@@ -47,7 +47,7 @@ type importJob struct {
 	mu      sync.Mutex
 	skipped map[string]*Skipped // skipped is indexed by the label in the report, such as "expired key".
 
-	// Only the goroutine that reads the source changes damaged and warnings.
+	// Only the goroutine that reads the source changes the fields damaged and warnings.
 	damaged  int64
 	warnings []string
 }
@@ -64,7 +64,7 @@ const skippedNames = 5
 // ImportResult is the result of an import.
 type ImportResult struct {
 	Written int64               `json:"written"`
-	Kept    int64               `json:"kept"` // Kept counts the keys that existed already.
+	Kept    int64               `json:"kept"` // Kept counts the keys that were not written because they existed already.
 	Skipped map[string]*Skipped `json:"skipped,omitempty"`
 	Damaged int64               `json:"damaged"`
 	Failed  int64               `json:"failed"` // Failed counts the keys that could not be written.
@@ -76,7 +76,7 @@ type ImportResult struct {
 
 func (i *importJob) String() string { return fmt.Sprintf("%s, %d kept", &i.Tally, i.kept.Load()) }
 
-// run writes everything that read passes to the import, after checking that all tenants exist.
+// run checks that all tenants exist, calls the function read, and writes the entries that the function passes to Add.
 func (i *importJob) run(ctx context.Context, tenants []string, read func(context.Context) error) (_ *ImportResult, err error) {
 	if err := i.needTenants(ctx, tenants); err != nil {
 		return nil, err

@@ -36,7 +36,8 @@ func ImportRedis(ctx context.Context, conn *remote.Conn, source RedisSource, opt
 	if source.CA != "" || source.Cert != "" {
 		return nil, fmt.Errorf("%s is a file, but -source-ca and -source-cert are for a server", source.Location)
 	}
-	// Only the name reveals some base files of an append-only log, because a replica may reuse the primary's snapshot.
+	// The base file of a Redis append-only log lacks later writes. Sometimes only the name reveals such a file,
+	// because a Redis replica may reuse the primary's snapshot as the base file.
 	if strings.HasSuffix(source.Location, ".base.rdb") {
 		if err := i.Incomplete(errAppendOnly); err != nil {
 			return nil, fmt.Errorf("%s: %w", source.Location, err)

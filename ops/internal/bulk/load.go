@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// maxLoadBytes limits the values that load keeps in memory.
+	// maxLoadBytes limits the values that Load keeps in memory.
 	maxLoadBytes = 256 << 20
 	// queuedRecords limits the records that wait for one worker.
 	queuedRecords = 16
@@ -45,7 +45,7 @@ type LoadResult struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// Load writes the JSON lines of input. If a key occurs twice, the later line wins.
+// Load reads JSON lines from input, and writes the keys to the cluster. If a key occurs twice, the later line wins.
 // Once writing has begun, Load returns a result even with an error.
 func Load(ctx context.Context, conn *remote.Conn, input io.Reader, opts LoadOptions, reporter progress.Reporter) (_ *LoadResult, err error) {
 	l := &loader{conn: conn, writer: newWriter(conn, opts.Concurrency), opts: opts, reporter: reporter, memory: semaphore.NewWeighted(maxLoadBytes), seed: maphash.MakeSeed()}
@@ -74,7 +74,7 @@ type loader struct {
 type loadRecord struct {
 	Entry
 	line   int
-	weight int64 // weight is the bytes that the record holds of loader.memory.
+	weight int64 // weight is the record's share of the semaphore loader.memory, in bytes.
 }
 
 func (l *loader) run(ctx context.Context, input *lines, concurrency int) error {

@@ -152,8 +152,8 @@ func merge(versions []version, v *version) []version {
 	return append(versions, *v)
 }
 
-// compare compares two vector clocks. The result less means that some counter is lower in a than in b, and
-// greater that some counter is higher. If both are true, a and b are concurrent.
+// compare compares two vector clocks. The result "less" means that some counter is lower in a than in b, and
+// "greater" that some counter is higher. If both are true, a and b are concurrent.
 func compare(a, b []tick) (less, greater bool) {
 	for _, t := range a {
 		greater = greater || t.Count > count(b, t.Coordinator)

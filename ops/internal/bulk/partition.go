@@ -11,7 +11,7 @@ import (
 
 const (
 	// partitionBytes is how much of the source is merged in memory at once; sources above 16 GiB get larger
-	// partitions. Most of these bytes are copies of the same values.
+	// partitions. Most of the source consists of the replicas' copies of the same values.
 	partitionBytes = 64 << 20
 	// maxPartitions limits the open files.
 	maxPartitions = 256
@@ -30,7 +30,7 @@ type partition struct {
 	out    *gob.Encoder
 }
 
-// newPartitions creates files for an amount of data in bytes.
+// newPartitions creates enough temporary files for a source whose size in bytes is given.
 func newPartitions(size int64) (*partitions, error) {
 	dir, err := os.MkdirTemp("", "import-")
 	if err != nil {
@@ -55,7 +55,7 @@ func (p *partitions) add(v *version) error {
 	return p.parts[h.Sum64()%uint64(len(p.parts))].out.Encode(v)
 }
 
-// each calls use once for each key, with the key's versions that no other version supersedes.
+// each calls the function use once for each key, with the key's versions that no other version supersedes.
 func (p *partitions) each(use func([]version) error) error {
 	for _, part := range p.parts {
 		if err := part.buffer.Flush(); err != nil {

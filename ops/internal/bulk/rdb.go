@@ -31,7 +31,7 @@ const (
 // maxAuxBytes is the size limit of the auxiliary RDB fields that are examined. Longer fields are skipped.
 const maxAuxBytes = 64
 
-// appendOnlyAdvice is the way to import an append-only file.
+// appendOnlyAdvice tells the user how to import a Redis append-only file, which cannot be read directly.
 const appendOnlyAdvice = "start a server with the append-only files, and import from the server"
 
 var errAppendOnly = errors.New("this is the base of an append-only file, without the changes since its last rewrite; " + appendOnlyAdvice)
@@ -40,12 +40,12 @@ var errAppendOnly = errors.New("this is the base of an append-only file, without
 // that have keys, and so does not tell whether there are other nodes.
 const clusterFile = "the file is of one node of a cluster; import the files of all primaries, or the running cluster"
 
-// ReadRDB passes the strings and collections of an RDB file to a sink. A non-nil only selects one database.
-// The files of Redis up to 8.8, Valkey up to 9.1 and KeyDB are supported. In a newer file, ReadRDB fails at the
-// first unknown type, after passing on the earlier entries.
+// ReadRDB passes the strings and collections of an RDB file to a sink. The argument only, if not nil, selects one
+// database. The files of Redis up to 8.8, Valkey up to 9.1 and KeyDB are supported. In a file of a later release,
+// ReadRDB fails at the first unknown type, after passing on the earlier entries.
 //
-// An RDB file has only one checksum, at the end. So a wrong checksum is found after all entries have been
-// passed on, and any entry may be wrong.
+// An RDB file has only one checksum, at the end. So a wrong checksum is found after all entries
+// have been passed on, and any entry may be wrong.
 func ReadRDB(r io.Reader, only *int, to RedisSink) error {
 	f := &rdbFile{r: bufio.NewReaderSize(r, 64<<10), sum: ^uint64(0)}
 	if err := f.header(); err != nil {
@@ -98,7 +98,7 @@ type rdbFile struct {
 	r       *bufio.Reader
 	name    string // name is the file's signature, such as REDIS0012.
 	version int
-	at      int64  // This many bytes have been read.
+	at      int64  // at is the number of bytes read so far.
 	sum     uint64 // sum is the inverted CRC-64 of the bytes read.
 	err     error
 }
@@ -123,7 +123,7 @@ func (f *rdbFile) header() error {
 
 // aux reads an auxiliary field.
 func (f *rdbFile) aux(to RedisSink) error {
-	name, _ := f.text(maxAuxBytes) // Longer fields are of no interest.
+	name, _ := f.text(maxAuxBytes) // Fields above maxAuxBytes are of no interest.
 	value, _ := f.text(maxAuxBytes)
 	switch string(name) {
 	case "aof-base", "aof-preamble": // Redis 7 and later write aof-base, older releases aof-preamble.
@@ -138,7 +138,7 @@ func (f *rdbFile) aux(to RedisSink) error {
 	return nil
 }
 
-// entry reads a key and a value. A non-nil only selects one database, and other entries are skipped.
+// entry reads a key and a value. If the argument only is not nil, entries of all other databases are skipped.
 func (f *rdbFile) entry(kind byte, expires int64, database uint64, only *int, to Sink) error {
 	begin := f.at - 1
 	layout, known := f.layout(kind)

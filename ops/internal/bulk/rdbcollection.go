@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// maxPackedBytes limits a ziplist, listpack or intset. A packed element takes a few bytes more than a stored element.
+// maxPackedBytes limits a ziplist, listpack or intset. These formats take a few bytes more per element than PairDB's.
 const maxPackedBytes = 2 * coord.MaxValueBytes
 
 // plainNode marks a quicklist node that is a single element, and not a listpack.
@@ -18,7 +18,7 @@ const plainNode = 1
 
 var errPacked = errors.New("the packed members are damaged")
 
-// collection reads a whole hash, set, sorted set or list of the RDB type kind (see rdbLayouts).
+// collection reads a whole hash, set, sorted set or list. The argument kind is the RDB type (see rdbLayouts).
 func (f *rdbFile) collection(t coord.ValueType, kind byte) *builder {
 	b := &builder{kind: t}
 	// element reads one RDB string, and unpacks the string's elements into the builder.
@@ -95,7 +95,7 @@ func (p *packed) unsigned(width uint64) uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// addSigned adds the low size bits of n as a two's complement number.
+// addSigned adds an element to the collection: the lowest bits of n, as many as size says, in two's complement.
 func (p *packed) addSigned(n, size uint64) {
 	p.add(strconv.AppendInt(nil, int64(n<<(64-size))>>(64-size), 10))
 }

@@ -19,7 +19,7 @@ import (
 //	()  a count, followed by that many repetitions of the fields in the parentheses
 type rdbLayout struct{ name, elements string }
 
-// rdbLayouts are the types that all servers know.
+// rdbLayouts describes the RDB value types that have the same number in Redis and Valkey.
 var rdbLayouts = [...]rdbLayout{
 	0:  {"string", "t"},
 	1:  {"list", "(t)"},
@@ -162,8 +162,8 @@ var (
 	errTooLong    = errors.New("too long")
 )
 
-// text reads an RDB string. A string that is longer than most bytes, or damaged, is skipped with an error,
-// and the file stays readable.
+// text reads an RDB string. A string that is damaged, or longer than the limit in the argument most, is skipped
+// with an error, and the file stays readable.
 func (f *rdbFile) text(most int) ([]byte, error) {
 	n, encoded := f.size()
 	if !encoded {
@@ -191,7 +191,8 @@ func (f *rdbFile) text(most int) ([]byte, error) {
 	return nil, nil
 }
 
-// bytes reads n stored bytes of a string whose uncompressed length is size. A string longer than most is skipped.
+// bytes reads the n bytes that a string takes in the file. The string is skipped if its uncompressed length (size)
+// exceeds the limit (most).
 func (f *rdbFile) bytes(n, size uint64, most int) ([]byte, error) {
 	if most < 0 || max(n, size) > uint64(most) {
 		f.skip(n)

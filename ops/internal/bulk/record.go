@@ -19,9 +19,9 @@ import (
 // MaxLineBytes limits a line of JSON. The largest value fits, in base64.
 const MaxLineBytes = 16 << 20
 
-// record is a line of a dump. A key or a string value is text if valid UTF-8, and otherwise base64. The empty
-// key is base64, too. A collection is JSON. A value whose text or JSON would exceed MaxLineBytes is written as
-// the stored bytes in base64.
+// record is a line of a dump. A key or a string value is text if valid UTF-8, and otherwise base64.
+// The empty key is base64, too. A collection is JSON. A value whose text or JSON would exceed MaxLineBytes
+// is written in PairDB's binary encoding, as base64.
 type record struct {
 	Key       string          `json:"key,omitempty"`
 	KeyBase64 *string         `json:"key_base64,omitempty"`
@@ -92,7 +92,7 @@ func decodeRecord(line []byte) (e Entry, err error) {
 	return e, err
 }
 
-// text returns the value of a string.
+// text returns the value of a record whose type is string.
 func (r *record) text() ([]byte, error) {
 	switch {
 	case r.Members != nil:
@@ -105,7 +105,7 @@ func (r *record) text() ([]byte, error) {
 	return r.bytes()
 }
 
-// members returns the stored form of a collection.
+// members converts the record's hash, set, sorted set or list to PairDB's binary encoding.
 func (r *record) members(t coord.ValueType) ([]byte, error) {
 	switch {
 	case r.Value != nil || (r.Members == nil) == (r.Base64 == nil):

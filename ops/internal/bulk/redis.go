@@ -18,7 +18,7 @@ import (
 const (
 	// redisBatch is how many keys are read in one round trip.
 	redisBatch = 500
-	// redisInline is how many bytes of a value are read in a batch. Larger values are read again, one by one.
+	// redisInline is how many bytes of each value a batched read fetches. Longer values are read again, one by one.
 	redisInline = 16 << 10
 )
 
@@ -29,11 +29,11 @@ type redisServer struct {
 	old    bool // old is set if the server rejects PEXPIRETIME, as before Redis 7.
 	only   *int // only, if not nil, is the single database to import.
 	target int  // target is the PairDB database for the keys of the selected Redis database.
-	// lastingFields is set once the server has rejected HTTL, so that no hash field is assumed to expire.
+	// lastingFields is set once the server has rejected HTTL. Hash fields are then assumed never to expire.
 	lastingFields bool
 }
 
-// readAll passes on the keys of the wanted databases, and counts the keys of other databases as skipped.
+// readAll passes the keys of the wanted databases to the sink, and counts the keys of other databases as skipped.
 func (r *redisServer) readAll(ctx context.Context) error {
 	counts, err := r.countKeys(ctx)
 	if err == nil {
@@ -98,7 +98,7 @@ func (r *redisServer) selectDatabase(ctx context.Context, db int) (selected bool
 	return false, nil
 }
 
-// readDatabase passes on the keys of the selected database.
+// readDatabase passes the keys of the selected Redis database to the sink.
 func (r *redisServer) readDatabase(ctx context.Context) error {
 	for cursor := uint64(0); ; {
 		keys, next, err := r.client.Scan(ctx, cursor, "", redisBatch).Result()
@@ -119,7 +119,7 @@ func (r *redisServer) readDatabase(ctx context.Context) error {
 	}
 }
 
-// redisKey contains the responses about one key.
+// redisKey holds the Redis server's responses about one key: type, size, value and expiry.
 type redisKey struct {
 	kind    *driver.StatusCmd
 	size    *driver.IntCmd
@@ -150,8 +150,8 @@ func (r *redisServer) askExpiry(ctx context.Context, p driver.Pipeliner, key str
 	return expires
 }
 
-// read passes keys to the sink. Unless whole is set, strings that may be incomplete are read again:
-// long strings one by one, and empty strings in one batch.
+// read reads keys and passes them to the sink. Unless the argument whole is set, a batch fetches only the start of
+// each string. Strings that may be incomplete are then read again: long ones one by one, empty ones in one batch.
 func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error {
 	found := make([]redisKey, len(keys))
 	now, err := r.fetch(ctx, len(keys), func(p driver.Pipeliner, i int) { found[i] = r.ask(ctx, p, keys[i], whole) })
@@ -169,7 +169,7 @@ func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error
 			collections = append(collections, redisCollection{key: keys[i], kind: t})
 			continue
 		}
-		// The size does not show whether a value is complete, because other clients can
+		// The length from STRLEN does not show whether a value is complete, because other clients can
 		// change the key between two commands.
 		switch partial := !whole && k.kind.Val() == "string" && k.size.Val() <= coord.MaxValueBytes; {
 		case partial && len(k.value.Val()) == redisInline:
@@ -189,8 +189,8 @@ func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error
 	return r.read(ctx, empty, true)
 }
 
-// fetch calls ask for n keys, and sends the commands in one round trip. The result is the base time for PTTL:
-// the server's clock if the server is old and permits TIME, and otherwise the local clock.
+// fetch lets the callback queue commands for n keys, and sends the commands in one round trip. The result is the time
+// from which PTTL counts: the server's clock if the server lacks PEXPIRETIME and permits TIME, else the local clock.
 func (r *redisServer) fetch(ctx context.Context, n int, ask func(p driver.Pipeliner, i int)) (time.Time, error) {
 	var now *driver.TimeCmd
 	began := time.Now()

@@ -73,7 +73,7 @@ func (r slotRange) options(seed driver.Options) driver.Options {
 	return seed
 }
 
-// unmoved fails if the primary is migrating a slot, or reports slot ranges that differ from ranges.
+// unmoved fails if the primary is migrating a hash slot, or no longer reports the given slot ranges.
 func (r *redisServer) unmoved(ctx context.Context, ranges []slotRange) error {
 	nodes, err := r.client.ClusterNodes(ctx).Result()
 	if err != nil {

@@ -23,7 +23,7 @@ const (
 	guessedMemberBytes = 1 << 10
 )
 
-// redisCollection contains the responses about a collection.
+// redisCollection holds the Redis server's responses about one hash, set, sorted set or list.
 type redisCollection struct {
 	key      string
 	kind     coord.ValueType

@@ -117,7 +117,8 @@ func (s *RedisSource) onlyDatabase(connected int) *int {
 	return nil
 }
 
-// targetDatabase maps a Redis database to a PairDB database. A non-nil only imports just that database, as database 0.
+// targetDatabase maps a Redis database to a PairDB database. If the argument only is not nil, just the database
+// with that number is wanted, and becomes database 0.
 func targetDatabase(database uint64, only *int) (target int, wanted bool) {
 	if only != nil {
 		return 0, database == uint64(*only)
@@ -166,7 +167,7 @@ func newRedisServer(options driver.Options, to RedisSink) *redisServer {
 type redisState struct {
 	unknown bool
 	cluster bool
-	behind  error  // A non-nil error says why a replica may lack data.
+	behind  error  // behind, if not nil, says why a Redis replica may lack some of the primary's data.
 	history string // history is a replica's replication id, which changes when the data is replaced.
 }
 

@@ -12,7 +12,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// salvage prints the live values of an export that needs no quorum.
+// salvage dumps a tenant from whichever replicas respond, without a quorum, and returns the nodes that were not read.
 func (d *dumper) salvage(ctx context.Context, w io.Writer) (missing remote.MissingNodes, err error) {
 	req := &pb.ExportVersionsRequest{TenantId: d.opts.Tenant, AcceptDataLoss: true}
 	err = d.conn.Export(ctx, req, func(m *pb.ExportVersionsResponse) error {

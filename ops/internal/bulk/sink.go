@@ -16,11 +16,11 @@ type Entry struct {
 	DB      int    // DB is the Redis database number, below keyname.Databases.
 	Key     string // Key may contain any bytes.
 	Type    coord.ValueType
-	Value   []byte // Value holds a collection in the stored encoding.
+	Value   []byte // Value holds a string as is, and a collection in the encoding of package collection.
 	Expires int64  // Expires is in Unix milliseconds; 0 means never.
 }
 
-// storedEntry returns an entry without a value for a stored key.
+// storedEntry splits a key as the cluster stores it into the Redis database number and the key that clients see.
 func storedEntry(stored string) Entry {
 	if db, key, ok := keyname.Parse(stored); ok {
 		return Entry{DB: db, Key: key}

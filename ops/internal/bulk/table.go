@@ -109,7 +109,7 @@ func decodeStored(text []byte) (*version, error) {
 	}, nil
 }
 
-// nextStored returns the offset of the first entry whose JSON begins at from or later, or else the file's size.
+// nextStored returns the offset of the first SSTable entry whose JSON begins at or after an offset, or the file's size.
 func nextStored(f io.ReaderAt, from, size int64) (int64, error) {
 	b := make([]byte, 1<<20)
 	for from < size {

@@ -13,7 +13,7 @@ import (
 const (
 	// firstWindow is the initial and the minimum number of writes in flight.
 	firstWindow = 64
-	// A write takes one place in the window for each bytesPerPlace of value, up to a quarter of the largest window.
+	// A large write counts as one write in flight per bytesPerPlace of value, up to a quarter of the maximum concurrency.
 	bytesPerPlace = 16 << 10
 )
 
@@ -36,8 +36,8 @@ func newWriter(conn *remote.Conn, concurrency int) *writer {
 	return w
 }
 
-// write waits for a place in the window, and writes with retries. The wait need not watch ctx: when ctx ends,
-// the writes in flight fail and free the window.
+// write waits until the congestion window has room, and writes with retries. The wait need not watch ctx:
+// when ctx ends, the writes in flight fail and free the window.
 func (w *writer) write(ctx context.Context, request client.WriteRequest) error {
 	places := max(min(len(request.Value)/bytesPerPlace, w.most/4), 1)
 	w.mu.Lock()
@@ -73,7 +73,7 @@ func (w *writer) write(ctx context.Context, request client.WriteRequest) error {
 	return err
 }
 
-// resize frees places, and changes the window.
+// resize releases a finished write's share (free) of the congestion window, and lets the callback resize the window.
 func (w *writer) resize(free int, change func(window int) int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

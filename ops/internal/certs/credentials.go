@@ -150,8 +150,8 @@ func readFile(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// checkNames fails unless the client's certificate is valid for one of names. The check also runs for resumed
-// sessions, because Files.Names may have changed.
+// checkNames fails unless the client's certificate is valid for one of the given names.
+// The check also runs for resumed sessions, because Files.Names may have changed.
 func checkNames(state tls.ConnectionState, names []string) error {
 	if len(state.PeerCertificates) == 0 {
 		return errors.New("no client certificate")
@@ -169,7 +169,7 @@ func (c *Credentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.Auth
 	return c.current.Load().transport.ServerHandshake(conn)
 }
 
-// ClientHandshake secures a connection to authority.
+// ClientHandshake secures an outgoing connection. The argument authority is the server's HOST:PORT.
 func (c *Credentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if c.serverName != "" {
 		authority = c.serverName

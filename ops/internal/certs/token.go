@@ -29,7 +29,7 @@ type DevToken struct {
 	KeyID   string   // KeyID is the key's id in the configuration, by default DevTokenKeyID.
 	Tenants []string // The tenant "*" stands for all tenants.
 	Roles   []string
-	Node    string // Node, if set, is the only storage node that the role storage may register.
+	Node    string // Node, if set, is the only storage node that a token with the role "storage" may register.
 	TTL     time.Duration
 }
 

@@ -46,7 +46,7 @@ func (w *Watcher) Add(what string, source Reloader) {
 	w.watched = append(w.watched, &watched{what: what, source: source, seen: look(source.Paths())})
 }
 
-// Run checks the files until ctx ends. A signal on now reloads all files immediately, changed or not.
+// Run checks the files until ctx ends. A signal on the channel reloads all files immediately, changed or not.
 func (w *Watcher) Run(ctx context.Context, now <-chan os.Signal) {
 	ticker := time.NewTicker(cmp.Or(w.Interval, defaultInterval))
 	defer ticker.Stop()

@@ -24,7 +24,7 @@ import (
 var (
 	// ErrArgument marks an error that says what an argument should have been.
 	ErrArgument = errors.New("invalid argument")
-	// ErrUnsupported marks an error that says why a cluster cannot have a fault.
+	// ErrUnsupported marks an error that says why a fault cannot be injected into this cluster.
 	ErrUnsupported = errors.New("not possible with this cluster")
 )
 
@@ -81,7 +81,7 @@ func (f *Injector) Stopped() map[string]bool {
 	return all
 }
 
-// LoseResponses makes the next count effective writes fail as coord.InDoubt. The count replaces an earlier count.
+// LoseResponses makes the next writes take effect and then fail as coord.InDoubt. The count replaces an earlier count.
 func (f *Injector) LoseResponses(count int) error {
 	if count < 0 {
 		return fmt.Errorf("%w: count is %d, want 0 or more", ErrArgument, count)
@@ -107,7 +107,7 @@ func (f *Injector) Offset() time.Duration { return time.Duration(f.offset.Load()
 // Wall is the wall clock of the cluster.
 func (f *Injector) Wall() time.Time { return time.Now().Round(0).Add(f.Offset()) }
 
-// Clock is the running time of the storage nodes, by which leases age.
+// Clock is the monotonic clock of the storage nodes, which decides when leases expire.
 func (f *Injector) Clock() time.Duration { return time.Since(f.started) + f.Offset() }
 
 // Replica wraps a storage node, so that SetStopped can stop the node.

@@ -36,8 +36,8 @@ func (n *node) Do(call *coord.Call) {
 		call.Finish(stoppedError{})
 		return
 	}
-	// A jump of the node's clock must not make a call look old, so the call skips the node's age check.
-	// Within one process, the deadline is the stricter bound anyway.
+	// A node rejects mutations that were sent over coord.MessageLifetime ago. Advancing the clock must not cause that,
+	// so Incarnation 0 turns the check off. Within one process, the deadline is the stricter bound anyway.
 	if !call.Deadline.IsZero() && time.Until(call.Deadline) < coord.MessageLifetime {
 		call.Incarnation = 0
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Cluster is what the routes control. Each method returns after the change has taken effect.
+// Cluster is what the HTTP routes under /dev/ control. Each method returns after the change has taken effect.
 type Cluster interface {
 	StopNode(id string) error
 	StartNode(id string) error

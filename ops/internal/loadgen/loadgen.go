@@ -49,7 +49,7 @@ func (o *Options) TenantOf(key int) string {
 	return o.Tenant + "-" + strconv.Itoa(key%o.Tenants)
 }
 
-// Run measures a workload on one or more connections, after Fill if there are reads.
+// Run measures a workload on one or more connections. If the workload has reads, Run first writes all keys with Fill.
 func Run(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (*Report, error) {
 	if opts.ReadPercent > 0 {
 		if _, err := Fill(ctx, conns, opts, reporter); err != nil {
@@ -110,7 +110,7 @@ func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value
 	}
 	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := conn.WriteKeyValue(ctx, request, client.SendAtOnce()) // A plain gRPC client would not wait for acceptance either.
+	_, err := conn.WriteKeyValue(ctx, request, client.SendAtOnce()) // Like a plain gRPC client, send without an extra round trip.
 	return err
 }
 
@@ -237,7 +237,7 @@ func (g *generator) measure(ctx context.Context) *Report {
 	return report
 }
 
-// longest limits the duration of a measurement with Count.
+// longest limits the duration of a measurement that sends a fixed number of requests (Options.Count).
 const longest = 1000 * time.Hour
 
 // waitUntil sleeps until t, and returns false if ctx ends first.

@@ -61,7 +61,7 @@ func (s *series) add(worker int, err error, took time.Duration) {
 	_ = p.latency.RecordValue(min(max(took.Microseconds(), 1), maxLatency.Microseconds()))
 }
 
-// start reports each interval until stop is called. The function stop returns all intervals.
+// start passes each interval's summary to the callback, until the returned function stop, which returns all, is called.
 func (s *series) start(began time.Time, report func(Interval)) (stop func() []Interval) {
 	if s.interval == 0 {
 		return func() []Interval { return nil }
@@ -103,7 +103,7 @@ func (s *series) start(began time.Time, report func(Interval)) (stop func() []In
 	}
 }
 
-// take summarizes the measurements of all workers as one Interval, and resets the workers' parts.
+// take summarizes the measurements of all workers as one Interval, and resets these measurements.
 func (s *series) take(at, over time.Duration) Interval {
 	all := hdrhistogram.New(1, maxLatency.Microseconds(), 2)
 	l := Interval{Seconds: at.Seconds()}

@@ -11,9 +11,9 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/human"
 )
 
-// Reporter receives the progress of a job, and must be safe for concurrent use.
+// Reporter receives the progress of a long command, such as a backup, and must be safe for concurrent use.
 type Reporter interface {
-	// Show polls status, from another goroutine, until stop is called.
+	// Show displays the text of status, refreshed from another goroutine, until stop is called.
 	Show(status fmt.Stringer) (stop func())
 	// Printf reports an event, such as a rejected record, as one line.
 	Printf(format string, args ...any)
@@ -24,7 +24,7 @@ type Func func() string
 
 func (f Func) String() string { return f() }
 
-// Tally counts the progress of a job. A Tally is safe for concurrent use once Start is set.
+// Tally counts the records and bytes that a command has handled. Tally is safe for concurrent use once Start is set.
 type Tally struct {
 	Records, Bytes, Failed atomic.Int64
 	Start                  time.Time

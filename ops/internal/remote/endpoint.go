@@ -67,7 +67,7 @@ func (e *Endpoint) Client(opts client.Options) (*client.Client, error) {
 	if opts.TokenFile = e.TokenFile; e.TokenFile == "" {
 		opts.Token = os.Getenv("COORDINATOR_TOKEN")
 	}
-	// A plaintext token only causes a warning, because the operator may know that the network is trusted.
+	// A token on a connection without TLS only causes a warning, because the operator may trust the network.
 	opts.PlaintextToken = true
 	opts.OnPlaintextToken = func() {
 		fmt.Fprintf(e.Warnings, "warning: the token is sent to %s unencrypted; use -ca or -tls\n", e.Addr)

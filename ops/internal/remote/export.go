@@ -48,13 +48,13 @@ func (c *Conn) exportOnce(ctx context.Context, req *pb.ExportVersionsRequest, re
 	}
 }
 
-// DataLoss describes the result of an export that accepted data loss.
+// DataLoss is the warning about a backup or dump that was read without a quorum.
 const DataLoss = "read without a quorum (-accept-data-loss): keys may be missing or outdated, and deleted keys may be back"
 
 // MissingNodes are the sorted ids of the storage nodes that an export could not read completely.
 type MissingNodes []string
 
-// Add adds the nodes that a message names.
+// Add adds the nodes that an export message reports as missing.
 func (n *MissingNodes) Add(m *pb.ExportVersionsResponse) {
 	*n = append(*n, m.GetMissingNodes()...)
 	slices.Sort(*n)

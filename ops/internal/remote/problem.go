@@ -100,7 +100,7 @@ func Details(s *status.Status) (reason, outcome string) {
 	return "", ""
 }
 
-// currentVersion returns the version of the value that failed a condition, or "".
+// currentVersion returns the key's current version, which the status of a failed conditional write carries, or "".
 func currentVersion(s *status.Status) string {
 	for _, d := range s.Details() {
 		if current, ok := d.(*pb.CurrentValue); ok {

@@ -31,8 +31,8 @@ func (e *Endpoint) RetryIf(ctx context.Context, retriable func(error) bool, call
 	return e.Resume(ctx, retriable, func() (bool, error) { return false, e.Once(ctx, call) })
 }
 
-// Resume calls read, which continues a stream, until read succeeds or has used all attempts
-// without progress. Streams have no timeout.
+// Resume calls the function read, which reopens a stream where the stream broke, until the function succeeds or has
+// used all attempts without progress. Streams have no timeout.
 func (e *Endpoint) Resume(ctx context.Context, retriable func(error) bool, read func() (progressed bool, err error)) error {
 	for attempt := 1; ; attempt++ {
 		progressed, err := read()

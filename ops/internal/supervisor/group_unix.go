@@ -24,7 +24,7 @@ const (
 	stopDelay = 100 * time.Millisecond
 )
 
-// group is the process group of a job. Only one goroutine uses a group.
+// group is the process group of the supervised command. Only one goroutine uses a group.
 type group struct {
 	id       int // id is the process group id, which equals the command's process id.
 	lease    Lease
@@ -32,8 +32,8 @@ type group struct {
 	signals  chan os.Signal
 
 	status      *unix.WaitStatus // status is the command's exit status, or nil while the command runs.
-	interactive bool             // interactive is set if the job gets the terminal whenever this process has the terminal.
-	suspended   bool             // suspended is set while the job is stopped together with this process.
+	interactive bool             // interactive is set if the command gets the terminal whenever this process has the terminal.
+	suspended   bool             // suspended is set while the command's group is stopped together with this process.
 	interrupted bool             // interrupted is set once this process has received SIGINT.
 }
 
@@ -47,7 +47,7 @@ func supervise(command *exec.Cmd, lease Lease, grace time.Duration, signals chan
 	defer func() { g.terminal.reclaim(g.id) }() // Even a command that fails to start may have taken the terminal.
 
 	signal.Notify(signals, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2, unix.SIGWINCH, unix.SIGTSTP, unix.SIGCONT)
-	if !signal.Ignored(unix.SIGHUP) { // SIGHUP stays ignored under nohup, so that the job ignores SIGHUP too.
+	if !signal.Ignored(unix.SIGHUP) { // SIGHUP stays ignored under nohup, so that the command ignores SIGHUP too.
 		signal.Notify(signals, unix.SIGHUP)
 	}
 	children := make(chan os.Signal, 1)
@@ -69,15 +69,15 @@ func (g *group) start(command *exec.Cmd) error {
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	bindToParent(command.SysProcAttr)
 	// In a pipeline, or after & in a script, other processes of our own group may need the terminal.
-	// The job then gets the terminal only on first access.
+	// The supervised command then gets the terminal only on first access.
 	g.interactive = isTerminal(command.Stdin) && isTerminal(command.Stdout)
 	if g.interactive && g.terminal.ours() {
 		command.SysProcAttr.Foreground, command.SysProcAttr.Ctty = true, g.terminal.fd
 	}
 	err := command.Start()
 	if g.terminal != nil {
-		// SIGTTIN and SIGTTOU would stop the lease renewals, but not the job. Ignore the signals only
-		// after Start, so that the job does not inherit the setting.
+		// SIGTTIN and SIGTTOU would stop the lease renewals, but not the supervised command.
+		// The signals are ignored only after Start, so that the command does not inherit the setting.
 		signal.Ignore(unix.SIGTTIN, unix.SIGTTOU)
 	}
 	if err == nil {
@@ -98,7 +98,7 @@ func (g *group) await(children <-chan os.Signal, grace time.Duration) {
 		case <-poll:
 		case <-lost:
 			if lost = nil; g.suspended {
-				grace = 0 // A suspended job must not run again, because another holder may be running by now.
+				grace = 0 // A suspended command must not run again, because another process may hold the lease by now.
 			}
 			g.signal(unix.SIGTERM)
 			kill = time.After(grace)
@@ -118,7 +118,7 @@ func (g *group) await(children <-chan os.Signal, grace time.Duration) {
 	}
 }
 
-// relay passes a signal on to the job.
+// relay passes a signal on to the supervised command's process group.
 func (g *group) relay(s syscall.Signal) {
 	switch s {
 	case unix.SIGCONT:
@@ -129,7 +129,7 @@ func (g *group) relay(s syscall.Signal) {
 	}
 	g.signal(s)
 	if s == unix.SIGTERM && !g.suspended && g.lease.Err() == nil {
-		g.signal(unix.SIGCONT) // A stopped job cannot handle SIGTERM.
+		g.signal(unix.SIGCONT) // A stopped process cannot handle SIGTERM.
 	}
 }
 
@@ -152,14 +152,14 @@ func (g *group) reap() {
 	}
 }
 
-// stopped responds to a signal that has stopped a process of the job.
+// stopped responds to a signal that has stopped a process in the supervised command's group.
 func (g *group) stopped(by syscall.Signal) {
 	wantsTerminal := by == unix.SIGTTIN || by == unix.SIGTTOU
 	g.interactive = g.interactive || wantsTerminal
 	hasTerminal := g.terminal.foreground() == g.id
 	switch {
 	case g.terminal == nil, g.suspended, g.lease.Err() != nil:
-	case by == unix.SIGSTOP && !hasTerminal: // The sender of SIGSTOP will continue the job.
+	case by == unix.SIGSTOP && !hasTerminal: // The sender of SIGSTOP will continue the command.
 	case wantsTerminal && (hasTerminal || g.terminal.ours()):
 		g.resume()
 	case underJobControl():
@@ -172,14 +172,14 @@ func (g *group) stopped(by syscall.Signal) {
 // suspend stops the group of this process, so that the shell sees a stopped job.
 func (g *group) suspend() {
 	time.Sleep(stopDelay)
-	// No process of the job may continue, because the lease is no longer renewed.
+	// No supervised process may keep running, because the lease is not renewed while this process is stopped.
 	g.signal(unix.SIGSTOP)
 	g.terminal.reclaim(g.id)
 	g.suspended = true
 	_ = unix.Kill(0, unix.SIGSTOP) // SIGSTOP is used because Go cannot restore the default action of SIGTSTP.
 }
 
-// resume continues the job, unless the lease is lost.
+// resume continues the suspended command, unless the lease is lost.
 func (g *group) resume() {
 	if g.lease.Err() != nil {
 		return
@@ -203,7 +203,7 @@ func (g *group) result() Result {
 	// A caller that is a script shares a process group with this process, so this process is not the leader.
 	if g.status.Signal() == unix.SIGINT && ownGroup() != os.Getpid() {
 		switch {
-		case g.interrupted && g.terminal.ours(): // The script also got SIGINT, and waits to see whether this process dies from the signal.
+		case g.interrupted && g.terminal.ours(): // The calling script also got SIGINT, and waits to see whether this process dies from the signal.
 			r.interrupt = func() { interrupt(os.Getpid()) }
 		case !g.interrupted && g.terminal.foreground() == g.id:
 			r.interrupt = func() { interrupt(0) }

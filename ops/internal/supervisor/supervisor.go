@@ -25,10 +25,10 @@ import (
 	"time"
 )
 
-// TokenVariable is the environment variable that passes the fencing token to a job.
+// TokenVariable is the environment variable that passes the lease's fencing token to the supervised command.
 const TokenVariable = "PAIRDB_FENCING_TOKEN"
 
-// The following exit codes are reported, as in shells, for a job that did not start or was killed.
+// The following exit codes are reported, as in shells, for a command that did not start or was killed.
 const (
 	exitNotExecutable = 126
 	exitNoCommand     = 127
@@ -54,17 +54,17 @@ type Job struct {
 	Grace time.Duration
 }
 
-// Result says how a job has ended.
+// Result says how the supervised command has ended.
 type Result struct {
 	Code int   // Code is the command's exit code, as a shell would report.
 	Err  error // Err says why the command did not start, or is nil.
-	Lost error // Lost says why the lease was lost before the job ended, or is nil.
+	Lost error // Lost says why the lease was lost before the command ended, or is nil.
 
 	interrupt func() // interrupt, if not nil, passes Ctrl-C on to the calling script.
 }
 
-// PassInterrupt ends this process and the calling script if Ctrl-C has ended the job. Otherwise the script
-// would continue with the next command. PassInterrupt must be the last call of the process.
+// PassInterrupt ends this process and the calling script if Ctrl-C has ended the supervised command. Otherwise
+// the script would continue with its next line. PassInterrupt must be the last call of the process.
 func (r Result) PassInterrupt() {
 	if r.interrupt != nil {
 		r.interrupt()
@@ -77,7 +77,7 @@ func (r Result) PassInterrupt() {
 // Run takes over the signals of the process and reaps all child processes. So the process must
 // have no other children, and should exit soon afterwards.
 func Run(ctx context.Context, job Job, acquire func() (Lease, error)) (Result, error) {
-	// A signal that arrives just before the start of the job must not get lost.
+	// A signal that arrives just before the start of the command must not get lost.
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)

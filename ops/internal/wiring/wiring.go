@@ -1,4 +1,4 @@
-// Package wiring passes the parts of the engine to the roles that the gate and the administrative API declare.
+// Package wiring fills entry.Engine and admin.Engine, through which the API handlers call an engine.Coordinator.
 //
 // The command "go test ./ops/test/protocols ./ops/test/integration" tests this package.
 package wiring
@@ -17,8 +17,8 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 	}
 }
 
-// Admin returns the parts of e that execute administrative requests. Updates take the same path as the
-// updates of the gate, whose engine may inject faults.
+// Admin returns the parts of e that execute administrative requests. Updates of keys go through the argument gate,
+// the result of Gate, so that any faults injected there affect administrators as well as applications.
 func Admin(e *engine.Coordinator, gate *entry.Engine) *admin.Engine {
 	return &admin.Engine{
 		Tenants: e.Tenants, Members: e.Members, Migrations: e.Members, Cluster: e.Cluster, Status: e, Backups: e.Backups,
