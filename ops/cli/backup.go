@@ -24,7 +24,7 @@ type backupCommands struct {
 
 	saving    backup.Options
 	policy    backup.Policy
-	place     string // place is where the backup is written.
+	place     string // place is the file, directory or bucket for the backup, or "-" for standard output.
 	restoring backup.RestoreOptions
 	at        string
 	check     bool
@@ -113,7 +113,7 @@ func printBackups(w io.Writer, all []*backup.Entry) error {
 		if e.Problem != "" {
 			problems = append(problems, at+" cannot be restored: "+e.Problem)
 		}
-		if e.Kind != "" { // The manifest is readable.
+		if e.Kind != "" { // Kind is empty only if the backup's manifest cannot be read.
 			clusters[e.Cluster] = true
 			rows = append(rows, []string{
 				at, e.Kind, cmp.Or(e.Only, "(all)"), fmt.Sprint(e.Versions), human.Size(e.Size), yesOrNo(len(e.Recipients) > 0), yesOrNo(e.Problem == ""), e.Cluster,
@@ -157,7 +157,7 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 	var r *backup.Result
 	if g.place == "-" {
 		r, err = backup.WriteStream(ctx, conn, g.out.stdout, g.saving, g.out)
-		g.out.stdout = g.out.stderr // The result must not become part of the backup.
+		g.out.stdout = g.out.stderr // The summary goes to standard error, because standard output carries the backup.
 	} else if backup.IsLocation(g.place) {
 		var store backup.Store
 		if store, err = backup.OpenStore(ctx, g.place, g.conn.endpoint.Timeout); err == nil {

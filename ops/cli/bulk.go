@@ -189,7 +189,7 @@ interrupted, run the command again to continue it.`,
 	}
 }
 
-// imported prints the result of an import, which may be partial or nil, and returns err.
+// imported prints the result of an import, even of a failed one, unless the result is nil. The error is passed on.
 func (g *bulkCommands) imported(result *bulk.ImportResult, err error) error {
 	if result == nil {
 		return err

@@ -38,16 +38,16 @@ const (
 )
 
 // Env is everything that a command uses besides its arguments and the environment
-// variables.
+// Env is everything that a command uses besides its arguments and the environment variables.
 type Env struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
-	// IsTerminal reports whether one of the three streams is a terminal. If IsTerminal is nil, no stream is.
+	// IsTerminal reports whether standard input, output or error is a terminal. If IsTerminal is nil, none is.
 	IsTerminal func(stream any) bool
 	Version    string
 	Commit     string
 
-	// Coordinator and Storage each run a process, and return when the process has ended.
+	// Coordinator runs a coordinator, and Storage runs a storage node. Both return after the shutdown.
 	Coordinator func(context.Context, config.Source) error
 	Storage     func(context.Context, config.StorageProcess) error
 }
@@ -147,8 +147,8 @@ func category(name string, commands ...*cli.Command) []*cli.Command {
 // A real argument cannot contain a NUL byte.
 const mark = "\x00"
 
-// markArguments puts mark before negative numbers and before texts such as " -x". A word that follows a flag stays
-// unmarked, because the word may be the flag's value.
+// markArguments puts a NUL byte before negative numbers and texts such as " -x", so that the parser does not take them
+// for flags. A word that follows a flag stays unmarked, because the word may be the flag's value.
 func markArguments(words []string) []string {
 	words = slices.Clone(words)
 	for i, a := range words {
@@ -212,7 +212,7 @@ func (in *invocation) rejectEmptyFlags(c *cli.Command) error {
 		if mayBeEmpty(c.Name, name) {
 			continue
 		}
-		// The parser reads "-name=" as true if the flag is boolean, so the original words are searched.
+		// The parser reads "-name=" as true if the flag is boolean, so the command line is searched as typed.
 		empty := slices.ContainsFunc(f.Names(), func(n string) bool {
 			return slices.Contains(words, "-"+n+"=") || slices.Contains(words, "--"+n+"=")
 		})
@@ -249,7 +249,7 @@ func mayBeEmpty(command, flag string) bool {
 	return false
 }
 
-// acceptNames checks that names are a path of subcommands below c.
+// acceptNames checks that the given words name a subcommand of c, a subcommand of that, and so on.
 func (in *invocation) acceptNames(c *cli.Command, names []string) error {
 	for _, name := range names {
 		next := c.Command(name)
@@ -262,7 +262,7 @@ func (in *invocation) acceptNames(c *cli.Command, names []string) error {
 	return nil
 }
 
-// didYouMean returns a suggestion of like for a mistyped name, or "" if the two differ too much.
+// didYouMean suggests a similar valid name (like) for a mistyped name, or returns "" if the two differ too much.
 func didYouMean(name, dash, like string) string {
 	if levenshtein.Distance(name, like, nil) > min(2, len(name)/2) {
 		return ""

@@ -34,7 +34,7 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 	}
 	all, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ListCoordinators, &pb.ListCoordinatorsRequest{})
 	var notes []string
-	if err != nil { // The metadata store may be down, or the coordinator may be too old for this call.
+	if err != nil { // The metadata store may be down, or the coordinator's release may lack ListCoordinators.
 		all = &pb.ListCoordinatorsResponse{Coordinators: []*pb.CoordinatorInfo{{NodeId: a.GetNodeId(), Version: a.GetVersion(), StartedAt: a.GetStartedAt()}}}
 		notes = append(notes, "There may be other coordinators: "+g.conn.endpoint.Describe(err).String())
 	}
@@ -83,7 +83,7 @@ func yesOrNo(b bool) string {
 	return "no"
 }
 
-// catalogNotes describes how the metadata store differs from the storage nodes.
+// catalogNotes warns if the metadata store and the storage nodes disagree, or disagreed, about nodes or tenants.
 func catalogNotes(s *pb.GetStatusResponse) (notes []string) {
 	if len(s.GetNodes()) == 0 {
 		notes = append(notes, "No storage node is registered. If the metadata store was lost: coordinator recover HOST:PORT...")
@@ -189,7 +189,7 @@ func (g *clusterCommands) listMigrations(ctx context.Context, _ *cli.Command) er
 	})
 }
 
-// changes are short names of the types of migrations.
+// changes maps each type of migration to a short name for display.
 var changes = map[string]string{"node_addition": "add", "node_deletion": "remove", "replication_change": "replicas", "zone_change": "zones"}
 
 func (g *clusterCommands) cancelMigration(ctx context.Context, cmd *cli.Command) error {

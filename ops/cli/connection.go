@@ -38,9 +38,9 @@ func (v variable) Key() string            { return string(v) }
 
 func fromEnv(name string) cli.ValueSourceChain { return cli.NewValueSourceChain(variable(name)) }
 
-// flags returns the flags of a command that calls a coordinator: own, followed by the common flags.
-// Every such command accepts all common flags, so that a script can pass the same flags everywhere.
-// The help shows -tenant, -consistency and -idempotency-key only if uses names the flag.
+// flags returns the flags of a command that calls a coordinator: the command's own flags, then the common flags.
+// Every such command accepts all common flags, so that a script can pass the same flags everywhere. The help
+// shows -tenant, -consistency and -idempotency-key only if the string in the argument uses names the flag.
 func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 	const group = "Connection"
 	common := []cli.Flag{
@@ -105,7 +105,7 @@ func (c *connection) check() error {
 	return nil
 }
 
-// connected returns an action that dials the coordinator, calls run, and closes the connection.
+// connected returns an action that dials the coordinator, calls the given function, and closes the connection.
 func (c *connection) connected(run func(context.Context, *cli.Command, *remote.Conn) error) cli.ActionFunc {
 	return func(ctx context.Context, cmd *cli.Command) error {
 		conn, err := c.endpoint.Dial()

@@ -20,7 +20,7 @@ import (
 type healthCommand struct {
 	out *terminal
 
-	base        string // base is the URL of the ops server.
+	base        string // base is the URL of the HTTP server for health checks and metrics.
 	live, quiet bool
 	timeout     time.Duration
 }
@@ -61,7 +61,7 @@ $COORDINATOR_ADDR does not apply.`,
 // maxHealthBytes limits how much of a response is read.
 const maxHealthBytes = 1 << 20
 
-// defaultOps is the default address of the ops server.
+// defaultOps is the default address of the HTTP server for health checks and metrics.
 const defaultOps = "http://" + config.DefaultOpsListen
 
 // healthResponse is the response of the health endpoints.

@@ -149,7 +149,7 @@ func (g *leaseCommands) run(ctx context.Context, cmd *cli.Command) error {
 	defer c.Close()
 	job := supervisor.Job{
 		Args: args(cmd)[1:], Stdin: g.out.stdin, Stdout: g.out.stdout, Stderr: g.out.stderr,
-		Grace: request.Margin * 9 / 10, // SIGKILL must come before the lease ends.
+		Grace: request.Margin * 9 / 10, // SIGKILL follows SIGTERM after Grace, and must come before the lease ends.
 	}
 	var lease *client.Lease
 	result, err := supervisor.Run(ctx, job, func() (_ supervisor.Lease, err error) {

@@ -59,7 +59,7 @@ func (g *nodeCommands) addCommand() *cli.Command {
 			}
 			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AddStorageNode, &g.add)
 			if reason, _ := remote.Details(status.Convert(err)); reason == "QUORUM_NOT_REACHED" {
-				if strings.Contains(err.Error(), "compare the catalog") { // The reason code does not say which nodes are silent.
+				if strings.Contains(err.Error(), "compare the catalog") { // Only this text shows that existing members, not the new node, are silent.
 					return fmt.Errorf("too few members respond; start them, or give up one that is lost for good (coordinator node remove -force -accept-data-loss ID): %w", err)
 				}
 				return fmt.Errorf("the coordinator finds no storage node at %s; start it first (coordinator storage): %w", args(cmd)[1], err)
@@ -114,7 +114,7 @@ func (g *nodeCommands) removeCommand() *cli.Command {
 	}
 }
 
-// showPlan prints which data a change of members would move.
+// showPlan prints which data would move if storage nodes were added, removed or changed as requested.
 func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeRequest) error {
 	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.PlanNodeChange, req)
 	if err != nil {
@@ -232,8 +232,8 @@ Existing data stays where it is until the zones are applied.`,
 	}
 }
 
-// zoneNotes returns warnings about nodes without a zone and zones that are not applied yet. A cluster without
-// any zone gets no warning.
+// zoneNotes returns warnings about nodes without a zone, and about zones that the placement of replicas does not
+// use yet. A cluster without any zone gets no warning.
 func zoneNotes(nodes []*pb.StorageNodeInfo) (notes []string) {
 	var without []string
 	waits := false

@@ -19,8 +19,8 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-// message prints m as JSON with -json, and otherwise calls text. The JSON object also gets the fields of the
-// messages in more.
+// message prints m as JSON if the flag -json is set, and otherwise through the callback text. The JSON object
+// also gets the fields of any further messages.
 func (t *terminal) message(m proto.Message, text func(io.Writer) error, more ...proto.Message) error {
 	if !t.json {
 		return text(t.screen())
@@ -45,7 +45,7 @@ func (t *terminal) message(m proto.Message, text func(io.Writer) error, more ...
 	return err
 }
 
-// screen returns standard output. The writer has the type colours on a terminal, unless the environment forbids colours.
+// screen returns standard output. A terminal is wrapped in the type colours, unless NO_COLOR or TERM forbids colours.
 func (t *terminal) screen() io.Writer {
 	if t.isTerminal(t.stdout) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" {
 		return colours{t.stdout}
@@ -94,7 +94,7 @@ func appendObject(b []byte, m protoreflect.Message) ([]byte, error) {
 	for i := range fields.Len() {
 		f := fields.Get(i)
 		if !m.Has(f) && (f.HasPresence() || f.Name() == "error_message" || f.Name() == "type") {
-			continue // Errors are printed elsewhere, and only collections have a type.
+			continue // An empty error_message is left out, and so is the empty type of a plain string value.
 		}
 		if b[len(b)-1] != '{' {
 			b = append(b, ',')

@@ -55,7 +55,7 @@ It can be interrupted and repeated. A removal that has begun continues anyway.`,
 // been copied, also after an error.
 func (g *nodeCommands) scaleDown(ctx context.Context, name string, count int) (removed []string, err error) {
 	removed = []string{}
-	var leaving, removal string // leaving is a node's id, and removal is the id of the migration that removes the node.
+	var leaving, removal string // leaving is the id of the node being removed, and removal the id of that migration.
 	for {
 		busy, err := g.migrating(ctx, removal, func(id string) bool { return number(id, name) >= count })
 		if err != nil {
@@ -102,7 +102,7 @@ func (g *nodeCommands) checkScaledDown(ctx context.Context, name string, count i
 }
 
 // migrating reports whether a migration is unfinished for a node that the predicate selects. The call fails if the
-// migration with the id removal has failed or was cancelled.
+// migration whose id is in the argument removal has failed or was cancelled.
 func (g *nodeCommands) migrating(ctx context.Context, removal string, of func(node string) bool) (busy bool, err error) {
 	var all *pb.ListMigrationsResponse
 	err = g.conn.endpoint.Retry(ctx, func(ctx context.Context) (err error) {

@@ -64,7 +64,7 @@ func (g *processCommands) coordinatorCommand() *cli.Command {
 	}
 }
 
-// ended prints the error of a process verbatim, because the error may have several lines.
+// ended prints the error of a coordinator or storage node verbatim, because the error may have several lines.
 func (g *processCommands) ended(err error) error {
 	if err == nil {
 		return nil

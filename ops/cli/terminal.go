@@ -68,7 +68,7 @@ func (t *terminal) printable(text string) string {
 	return text
 }
 
-// Printf prints one line about the progress of a job on standard error. Printf is safe for concurrent use.
+// Printf prints one line about a command's progress on standard error. Printf is safe for concurrent use.
 func (t *terminal) Printf(format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -56,7 +56,7 @@ func drawTrailer(w io.Writer, trailer metadata.MD) error {
 // chartWidth is the width of the time axis, in columns.
 const chartWidth = 24
 
-// drawTrace draws a line for each call and step, over time from left to right.
+// drawTrace draws a request's trace as a chart with one line per call or event, and time from left to right.
 func drawTrace(w io.Writer, t *pb.Trace) error {
 	rows, end := timeline.Rows(t)
 	head := "trace of " + micros(max(end, 1))
@@ -84,7 +84,7 @@ func drawTrace(w io.Writer, t *pb.Trace) error {
 	return err
 }
 
-// bar draws the time span of a row on an axis from 0 to end. A step without duration is a point.
+// bar draws the time span of a row on an axis from 0 to end. A row without duration becomes a point.
 func bar(r timeline.Row, end int64) string {
 	column := func(at int64) int {
 		if end == 0 {

@@ -58,7 +58,8 @@ func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
 	return nil
 }
 
-// printChange prints a key in one line. The parameter resync means that the key exists and may not have changed.
+// printChange prints a watched key in one line. The parameter resync means that the watch lists the existing keys,
+// so this key may not have changed.
 func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync bool) error {
 	if g.out.json {
 		m := &pb.KeyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, ValueOmitted: k.Omitted || !values && !k.Deleted}

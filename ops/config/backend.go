@@ -26,7 +26,7 @@ const maxPoolSize, postgresPort = 100_000, 5432
 // postgresAddress is the address of Postgres, in parts that the environment can
 // override individually.
 type postgresAddress struct {
-	url      secret.Value // url comes from the file. The other fields override parts of url.
+	url      secret.Value // url comes from the configuration file. The other fields override parts of url.
 	host     string
 	port     int
 	database string
@@ -35,7 +35,7 @@ type postgresAddress struct {
 	tls      *certs.Files // tls is the file's tls block, and does not reflect parameters of url.
 }
 
-// complete joins the parts into one URL, with the parameters for TLS. Fields that are not empty override parts of url.
+// complete returns the Postgres URL with the overriding fields applied, and with the parameters for TLS.
 func (a postgresAddress) complete() (secret.Value, error) {
 	plain, err := a.plain()
 	if err != nil {

@@ -24,7 +24,7 @@ type block struct {
 	*decoder
 	path    string // path is the block's full name, such as "server.tls", or "" for the file.
 	body    *hclsyntax.Body
-	at      hcl.Range // The block's header is at this position.
+	at      hcl.Range // at is the position of the block's header in the file.
 	label   string
 	labelAt hcl.Range
 	schema  hcl.BodySchema // schema holds the names that were looked up so far.
@@ -38,7 +38,7 @@ func (b *block) qualify(name string) string {
 	return b.path + "." + name
 }
 
-// attr declares an attribute, and returns the attribute or nil if the block lacks it.
+// attr registers an attribute name as allowed in the block, and returns the attribute, or nil if absent.
 func (b *block) attr(name string) *hcl.Attribute {
 	if s := (hcl.AttributeSchema{Name: name}); !slices.Contains(b.schema.Attributes, s) {
 		b.schema.Attributes = append(b.schema.Attributes, s)
@@ -49,8 +49,8 @@ func (b *block) attr(name string) *hcl.Attribute {
 	return nil
 }
 
-// blocks declares a kind of nested block and returns the occurrences, which the caller must close.
-// For a kind with a label, label says what the label means, such as "id".
+// blocks registers a kind of nested block as allowed, and returns the occurrences, which the caller must close.
+// For a kind with a label, the argument label says what the label means, such as "id".
 func (b *block) blocks(kind string, label ...string) (found []*block) {
 	b.schema.Blocks = append(b.schema.Blocks, hcl.BlockHeaderSchema{Type: kind, LabelNames: label})
 	for _, raw := range b.body.Blocks {
@@ -68,7 +68,7 @@ func (b *block) blocks(kind string, label ...string) (found []*block) {
 }
 
 // single decodes a kind of block that may occur once, and returns the occurrences.
-// Duplicates are reported and decoded too, so that one run finds all faults.
+// are reported and decoded too, so that one run finds all mistakes in the file.
 func (b *block) single(kind string, decode func(*block)) []*block {
 	found := b.blocks(kind)
 	for _, nested := range found {
@@ -85,7 +85,7 @@ func (d *decoder) rejectDuplicates(blocks []*block) {
 	}
 }
 
-// close reports the attributes and nested blocks that were not declared.
+// close reports as unknown all attributes and nested blocks that the decoding code has not looked up.
 func (b *block) close() {
 	_, diags := b.body.Content(&b.schema)
 	for _, diag := range diags {
@@ -96,7 +96,7 @@ func (b *block) close() {
 	b.add(diags)
 }
 
-// expected lists the declared names.
+// expected lists the names of the attributes and nested blocks that are allowed in the block.
 func (b *block) expected() string {
 	var attributes, blocks, parts []string
 	for _, s := range b.schema.Attributes {

@@ -35,7 +35,7 @@ type Config struct {
 	AllowedHosts []string
 
 	Server, Redis, HTTP Listener
-	MaxConnections      int           // MaxConnections limits each of the three listeners.
+	MaxConnections      int           // MaxConnections limits the connections for each of gRPC, Redis and HTTP.
 	ShutdownTimeout     time.Duration // ShutdownTimeout is how long a shutdown waits for requests in flight.
 	RedisScripts        bool          // RedisScripts lets Redis clients run Lua scripts.
 
@@ -45,7 +45,7 @@ type Config struct {
 	Idempotency Idempotency
 
 	StorageNodes  []coord.StorageNode // StorageNodes are registered at the start, in the order of the file.
-	VirtualNodes  int                 // VirtualNodes is the default weight of a storage node.
+	VirtualNodes  int                 // VirtualNodes is the default number of ring tokens of a storage node.
 	EmbeddedNodes int                 // EmbeddedNodes is the number of storage nodes inside this process.
 	StorageTLS    *certs.Files        // Connections to storage nodes are plain text if StorageTLS is nil.
 
@@ -79,7 +79,7 @@ type Idempotency struct {
 	Postgres *Postgres                  // An empty URL means the database of the metadata store.
 }
 
-// Postgres is a PostgreSQL database. The URLs are kept outside Pool, so that printing a Config shows no password.
+// Postgres is a PostgreSQL database. The URLs are kept outside the field Pool, so that printing a Config shows no password.
 type Postgres struct {
 	// URL and SessionURL are complete: postgres://USER:PASSWORD@HOST:PORT/DATABASE?PARAMETERS, including the
 	// parameters for TLS. SessionURL may be empty.
@@ -94,9 +94,9 @@ func (p *Postgres) Options() *postgres.Options {
 	return &o
 }
 
-// Metrics configures the ops server.
+// Metrics configures the ops server, the HTTP server for metrics, health checks and the web console.
 type Metrics struct {
-	Enabled bool // Enabled serves the metrics at Path. The ops server runs in either case.
+	Enabled bool // Enabled serves the metrics at Path. Health checks are served in either case.
 	Listen  string
 	Path    string
 	PProf   bool // PProf serves /debug/pprof.

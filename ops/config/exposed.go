@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/hcl/v2"
 )
 
-// exposed reports each listener on a non-loopback address that lacks TLS or authentication. The ops server is exempt:
-// health and metrics are public, and package process protects the other routes.
+// exposed reports each listener on a non-loopback address that lacks TLS or authentication. The listener for health
+// and metrics is exempt: both are public, and package process protects that listener's other routes.
 func (d *decoder) exposed(c *Config, src Source) {
 	if c.Insecure {
 		c.Warnings = append(c.Warnings, "insecure = true: non-loopback addresses may lack TLS and tokens")

@@ -15,8 +15,8 @@ import (
 
 // Fault is a mistake in a configuration.
 type Fault struct {
-	Range   hcl.Range // Range is the position in the file, or zero for a fault outside the file.
-	Setting string    // Setting locates a fault outside the file, such as "flag -listen".
+	Range   hcl.Range // Range is the position in the file, or zero for a mistake in a flag or variable.
+	Setting string    // Setting names the mistaken flag or environment variable, such as "flag -listen".
 	Summary string
 	Detail  string // Detail is empty or consists of full sentences.
 	Source  string // Source is the faulty line without secrets, and may be empty.
@@ -42,8 +42,8 @@ func (f Fault) String() string {
 	return b.String()
 }
 
-// Faults are all faults of a configuration. The faults of the file come first, ordered by position.
-// A list that is returned as an error is never empty.
+// Faults are all mistakes in a configuration. The mistakes in the file come first, ordered by position. A list
+// that is returned as an error is never empty.
 type Faults []Fault
 
 func (fs Faults) Error() string {

@@ -122,7 +122,7 @@ func (d *decoder) stores(c *Config, present map[string]bool, src Source, end hcl
 	}
 }
 
-// finish computes derived settings, and reports faults that involve several settings.
+// finish computes derived settings, and reports mistakes that involve several settings.
 func (d *decoder) finish(c *Config, address postgresAddress) {
 	if c.Metadata.Postgres != nil {
 		url, err := address.complete()

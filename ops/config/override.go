@@ -25,7 +25,7 @@ type Flags struct {
 	AllowedHosts string // AllowedHosts is a comma-separated list.
 }
 
-// set sets dst to value, unless value is empty or invalid. An invalid value is reported as a fault of setting.
+// set sets dst to value, unless value is empty or invalid. The argument setting names the flag or variable in errors.
 func (d *decoder) set(dst *string, setting, value string, check func(string) error) {
 	if value == "" {
 		return

@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
-// postgresTLS decodes and returns a tls block, and adds the block's files to the URL address, unless the URL is empty.
+// postgresTLS decodes and returns a tls block, and adds the block's files to the given Postgres URL, unless empty.
 func (b *block) postgresTLS(address *secret.Value) *certs.Files {
 	var t *certs.Files
 	blocks := b.clientTLS(&t)

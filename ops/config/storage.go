@@ -16,29 +16,29 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 )
 
-// StorageProcess configures a storage node, which has flags and no file.
+// StorageProcess configures a storage node, which has flags and no configuration file.
 type StorageProcess struct {
 	ID           string
 	Listen       string
 	DataDir      string
-	Advertise    string // Advertise defaults to the listen address.
-	OpsListen    string // There is no ops server if OpsListen is empty.
+	Advertise    string // Advertise is where coordinators reach the node; default: the listen address.
+	OpsListen    string // OpsListen is the HTTP address for health checks and metrics, or empty for none.
 	PProf        bool   // PProf serves profiles at OpsListen.
 	Sync         bool
 	Memory       int64 // Memory is the process's budget in bytes. With 0, the cgroup or the machine decides.
-	WatchLog     int64 // WatchLog is the disk space for the change log, in MiB.
+	WatchLog     int64 // WatchLog is the disk space for the log of changed keys that watches read, in MiB.
 	Logging      logging.Options
 	TLS          certs.Files // Connections to the node are plain text if TLS is zero.
 	Insecure     bool        // Insecure lets other machines connect without a client certificate.
-	AllowedHosts []string    // AllowedHosts are the ops server's names besides localhost and IP addresses.
+	AllowedHosts []string    // AllowedHosts are the host names accepted at OpsListen, besides localhost and IP addresses.
 	Join         Join
 	Tracing      *Tracing // Nothing is traced if Tracing is nil.
 }
 
-// MinStorageMemory is the least budget of a storage node, in bytes.
+// MinStorageMemory is the smallest memory budget of a storage node, in bytes.
 const MinStorageMemory = 128 << 20
 
-// ParseMemory parses the budget of a storage node, such as 2GiB.
+// ParseMemory parses the memory budget of a storage node, such as 2GiB.
 func ParseMemory(text string) (int64, error) {
 	bytes, err := humanize.ParseBytes(text)
 	if err != nil || bytes < MinStorageMemory || bytes > math.MaxInt64 {

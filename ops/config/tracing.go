@@ -20,8 +20,8 @@ type Tracing struct {
 	Exporter tracing.Options
 	Insecure bool // Insecure sends spans as plain text.
 	TLS      certs.Files
-	// Headers are kept outside Exporter, so that printing a Config shows no API key. Without Headers, the exporter
-	// uses the headers of the environment.
+	// Headers are sent to the trace collector, and kept outside the field Exporter so that printing a Config shows
+	// no API key. Without Headers, the exporter uses the headers of the environment.
 	Headers map[string]secret.Value
 }
 

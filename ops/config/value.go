@@ -18,7 +18,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// decoder collects the faults of one configuration.
+// decoder collects the mistakes that are found while decoding one configuration.
 type decoder struct {
 	text   sourceText
 	faults Faults
@@ -31,7 +31,7 @@ func (d *decoder) report(subject hcl.Range, summary, detail string) {
 	})
 }
 
-// reportSetting reports a fault outside the file.
+// reportSetting reports a mistake in a flag or an environment variable.
 func (d *decoder) reportSetting(setting, summary, detail string) {
 	d.faults = append(d.faults, Fault{Setting: setting, Summary: summary, Detail: detail})
 }

@@ -125,8 +125,8 @@ func (c *Cluster) Advance(by time.Duration) {
 	c.check("Advance", c.running.Advance(by))
 }
 
-// Reset returns to the state after Start: no keys, only the tenant "default", no faults, and the
-// machine's time. Addresses and connections stay valid.
+// Reset returns to the state after Start: no keys, only the tenant "default", no injected faults, and the machine's
+// time. Addresses and connections stay valid.
 func (c *Cluster) Reset() {
 	c.t.Helper()
 	c.check("Reset", c.running.Reset())
