@@ -12,7 +12,7 @@ import (
 // backlog holds the calls that a node has accepted and not finished yet.
 type backlog struct {
 	writes, reads *queue
-	inFlight      []*inFlight   // inFlight has one element for the committer and for each reader.
+	inFlight      []*inFlight   // inFlight has the calls in progress of the committer goroutine and of each reader goroutine.
 	scans         chan struct{} // scans is the semaphore that limits concurrent scans.
 }
 
@@ -32,10 +32,10 @@ func (b *backlog) expire(now time.Time) {
 	}
 }
 
-// callTask is the kind of an internal call whose Caller is a *task.
+// callTask is the kind of a pseudo call that carries a function (a *task in the field Caller) through the write queue.
 const callTask = ^coord.CallKind(0)
 
-// task is a function that the committer runs between calls.
+// task is a function that the node's only writing goroutine, the committer, runs between two batches of writes.
 type task struct {
 	do   func() error
 	done chan error // done has capacity 1.
@@ -44,12 +44,13 @@ type task struct {
 // Done implements coord.Caller.
 func (t *task) Done(c *coord.Call) { t.done <- c.Err }
 
-// post asks the committer to run a function, and does not wait. The function is dropped if the queue is full.
+// post asks the committer goroutine to run a function, and does not wait. The function is dropped if the queue is full.
 func (b *backlog) post(do func() error) {
 	b.writes.submit(&coord.Call{Kind: callTask, Caller: &task{do, make(chan error, 1)}})
 }
 
-// run makes the committer run a function at an epoch, and waits for the result. Epoch 0 means any epoch.
+// run makes the committer goroutine run a function, and waits for the result. The node first adopts the given epoch
+// if higher than the node's. A lower epoch, except 0, makes the result an error.
 func (b *backlog) run(ctx context.Context, epoch uint64, do func() error) error {
 	t := &task{do, make(chan error, 1)}
 	call := &coord.Call{Kind: callTask, Epoch: epoch, Caller: t}
@@ -67,7 +68,7 @@ func (b *backlog) run(ctx context.Context, epoch uint64, do func() error) error 
 // while the disk hangs. Only the goroutine that takes a call first may finish the call.
 type inFlight struct {
 	mu    sync.Mutex
-	calls []*coord.Call // A call that has been taken is nil.
+	calls []*coord.Call // An element becomes nil once a goroutine has taken that call to finish it.
 }
 
 func (f *inFlight) set(calls []*coord.Call) {
@@ -107,7 +108,7 @@ func callBytes(c *coord.Call) int64 {
 }
 
 // queue holds waiting calls in order of arrival, limited in number and bytes. The last call may exceed maxBytes.
-// Calls with short values may use an extra quarter, so that one large value does not block all small calls.
+// Calls with values up to coord.ShortValueBytes may use a quarter more, so that one large value does not block them.
 type queue struct {
 	maxCalls int
 	maxBytes int64
@@ -117,7 +118,7 @@ type queue struct {
 	calls  []*coord.Call
 	head   int // head is the index of the first call that has not been taken.
 	bytes  int64
-	short  int64 // short is the part of bytes that belongs to calls with short values.
+	short  int64 // short is the total size of the waiting calls whose values have at most coord.ShortValueBytes.
 	closed error // closed is nil while the queue is open.
 }
 
@@ -152,7 +153,7 @@ func (q *queue) submit(c *coord.Call) {
 
 func isShort(c *coord.Call) bool { return len(c.Version.Value) <= coord.ShortValueBytes }
 
-// count adds the bytes of a call, or subtracts the bytes if sign is -1. The caller holds q.mu.
+// count adds a call's size to the queue's totals, or subtracts the size if sign is -1. The caller holds q.mu.
 func (q *queue) count(c *coord.Call, sign int64) {
 	q.bytes += sign * callBytes(c)
 	if isShort(c) {

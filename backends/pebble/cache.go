@@ -14,7 +14,7 @@ import (
 
 // held is the version that a node stores for a key.
 type held struct {
-	head  coord.Head // The zero head means that the key is absent.
+	head  coord.Head // head is the version's metadata, and is zero if the key is absent.
 	size  int        // size is the length of the stored value, even if the value is not loaded.
 	value []byte
 	known bool // known is set if value is loaded.
@@ -24,10 +24,10 @@ type held struct {
 type entry struct {
 	key coord.Position
 	held
-	changed time.Duration // changed is the node's clock when the key last changed, or a later reading.
+	changed time.Duration // changed is the node's running time when the key last changed, or a later time.
 }
 
-// cache keeps durable entries in memory, with short values. The head of a cached record is encoded as:
+// cache keeps the metadata and the small values of committed keys in memory. The metadata is encoded as:
 //
 //	entry.changed | size of the value | coord.Head
 type cache struct {
@@ -36,7 +36,7 @@ type cache struct {
 	hits, misses atomic.Uint64
 }
 
-// scratch is room on the stack for most keys and heads.
+// scratch is a buffer on the stack that is large enough to encode most keys and most version metadata.
 type scratch [128]byte
 
 func (s *scratch) key(p *coord.Position) []byte {
@@ -51,8 +51,8 @@ func (s *scratch) record(e *entry) resident.Record {
 	return resident.Record{Head: headcodec.AppendHead(head, &e.head), Value: e.value}
 }
 
-// get fills in the entry of e.key, with a copy of a value of at most wanted bytes. get reports false if the cache
-// lacks the head or such a value. The caller may then read the database and pass the stamp to fill.
+// get fills in e from the cache, and copies the value if the value's size is within the limit (wanted). On a miss of
+// the metadata or of such a value, the caller may read the database, and pass the stamp to the method fill.
 func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
 	stamp = c.Get(new(scratch).key(&e.key), func(r resident.Record) {
 		if e.held, found = (held{known: true}), true; len(r.Head) == 0 {
@@ -62,7 +62,7 @@ func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
 		size, m := binary.Uvarint(r.Head[n:])
 		head, _, err := headcodec.DecodeHead(r.Head[n+m:], c.intern)
 		if err != nil {
-			found = false // The read from the database reports the error.
+			found = false // A cache miss makes the caller read the database, and that read reports the error.
 			return
 		}
 		e.head, e.changed, e.size = head, time.Duration(changed), int(size)

@@ -21,7 +21,7 @@ const (
 	maxUnrecorded    = 100
 )
 
-// catalog mirrors the topology and the tenants that the node has stored. Only the committer changes the catalog.
+// catalog is the in-memory copy of the node's stored topology and tenant records. Only the committer goroutine writes.
 type catalog struct {
 	mu       sync.Mutex
 	topology storedTopology
@@ -124,10 +124,11 @@ func checkCatalogRequest(req *coord.CatalogRequest, who *coord.NodeDescription) 
 	return fmt.Errorf("%w: %s", coord.ErrReplicaRejected, problem)
 }
 
-// mergeCatalog stores a newer topology and newer tenant records in one commit. mergeCatalog runs on the committer.
+// mergeCatalog stores the offered topology and tenant records where they are newer than the node's own, in one commit.
+// mergeCatalog runs on the committer goroutine.
 func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord) error {
-	// This commit does not count as a change of the disk. Each raise of the generation changes the topology,
-	// so the generation of an idle node would otherwise rise for ever.
+	// This commit must not cause a rise of the disk's generation (see package diskstate). Each rise is recorded in the
+	// topology, which is then stored here, so the generation of an idle node would rise for ever.
 	defer n.db.changed.Store(n.db.changed.Load())
 	c, b := &n.catalog, n.db.newBatch()
 	defer b.Close()

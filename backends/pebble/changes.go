@@ -21,7 +21,7 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 		if err := cmp.Or(n.Unavailable(), n.disk.Check(req.Generation)); err != nil {
 			return page, err
 		}
-		// The epoch is read first, so that all changes of earlier epochs lie before the end of the log.
+		// The epoch is read before the end of the change log, so that all changes of earlier epochs lie before that end.
 		epoch := n.epoch.current.Load()
 		_, end, changed, ok := n.changes.Ask(req.Keyspace)
 		if !ok {

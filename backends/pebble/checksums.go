@@ -14,11 +14,11 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// maxChecksumWork limits the records read plus the checksums returned. A response at the limit omits further spans.
+// maxChecksumWork limits the records read plus the checksums returned. At the limit, further token ranges are omitted.
 const maxChecksumWork = 64 << 10
 
-// Checksums implements coord.Replica. The hash tree supplies the checksums of whole leaves. The ends of each span
-// are read from the database. While the tree is incomplete, whole spans are read from the database.
+// Checksums implements coord.Replica. The hash tree supplies the checksums of leaves that lie wholly in a token range.
+// The rest of each range is read from the database, and so is everything while the tree is still being built.
 func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, fmt.Errorf("%w: checksums of %d spans, at most %d are accepted", coord.ErrReplicaRejected, len(req.Spans), coord.MaxChecksumSpans)
@@ -28,7 +28,7 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		return nil, fmt.Errorf("checksums: %w", err)
 	}
 	defer end()
-	// All spans share one iterator, because separate iterators would each read the same large block again.
+	// All token ranges share one iterator, because separate iterators would each read the same large block again.
 	it, err := n.db.NewIter(layout.Bounds(layout.Record))
 	if err != nil {
 		return nil, fmt.Errorf("%w: checksums: %w", coord.ErrReplicaUnavailable, layout.Explain(err))
@@ -63,7 +63,7 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 	return all, n.epoch.check(req.Epoch)
 }
 
-// countTree completes the hash tree and loads the cache from a snapshot, in the background.
+// countTree builds the hash tree and fills the cache from a snapshot of the database, in the background.
 func (n *Node) countTree() {
 	var snapshot *pebble.Snapshot
 	var counted *hashtree.Tree
@@ -80,7 +80,7 @@ func (n *Node) countTree() {
 		counted.Count(&at, &rec.head, rec.size)
 		n.records.cache.load(load, new(n.records.entryOf(at, rec)))
 		if visits++; visits%checkEvery == 0 {
-			time.Sleep(time.Millisecond) // The pause leaves the processor to calls.
+			time.Sleep(time.Millisecond) // The pause leaves processor time for reads and writes.
 		}
 		return true, nil
 	})

@@ -17,20 +17,20 @@ import (
 
 const maxBatchCalls = 4 << 10
 
-// committer is the only goroutine that writes to the database. The committer decides on all waiting applies,
-// drops and prepares, and commits the resulting changes as one batch.
+// committer is the only goroutine that writes to the database. The committer accepts or rejects all waiting writes,
+// removals of keys and Paxos prepares, and commits the resulting changes as one batch.
 type committer struct {
 	node     *Node
-	maxBytes int64 // maxBytes limits the calls of one batch, unless a single call is larger.
+	maxBytes int64 // maxBytes limits the total size of the calls in one batch, unless a single call is larger.
 	inFlight inFlight
 	calls    []*coord.Call
 
 	changes       []change
-	byKey         map[coord.Position]int // byKey holds the index in changes of each changed key.
+	byKey         map[coord.Position]int // byKey maps each key that the batch changes to an index in the slice changes.
 	waiting       []*coord.Call          // waiting lists the calls that the next commit finishes.
 	responses     []response             // responses has one element for each waiting call.
-	promise       int64                  // promise is the new upper bound of all Paxos promises, or 0.
-	lowWaterMarks []coord.LowWaterMark   // lowWaterMarks must be raised to cover the promises of the batch.
+	promise       int64                  // promise is the upper bound of all Paxos promises that the batch must store, or 0.
+	lowWaterMarks []coord.LowWaterMark   // lowWaterMarks are the minimum timestamps that the batch stores for Paxos promises.
 	now           moment                 // now is the time stamp of the batch.
 
 	key, record []byte // key and record are reusable buffers.
@@ -38,7 +38,7 @@ type committer struct {
 
 	// Other goroutines read the following fields.
 	opened               time.Time
-	lastProgress         atomic.Int64 // lastProgress is the time from opened to the current commit or lookup; 0 means idle.
+	lastProgress         atomic.Int64 // lastProgress is when the current commit or lookup began, counted from the field opened; 0 means idle.
 	commits, commitNanos atomic.Int64
 }
 
@@ -47,17 +47,17 @@ type change struct {
 	before, after *entry
 	value         []byte // value is the new value, in the memory of an unfinished call.
 	lowWater      int64  // lowWater is the highest timestamp of a dropped tombstone or expired version, or 0.
-	reported      bool   // reported is set if the change belongs in the change log.
-	stored        moment // stored is the time stamp that a stripped record keeps. Zero means the batch's time stamp.
+	reported      bool   // reported is set if watchers must be told of the change, through the change log.
+	stored        moment // stored is the old time stamp, kept if only an expired value is removed. Zero means the batch's.
 }
 
 // response is what a call receives once the batch is durable.
 type response struct {
-	change    int    // change is the index in committer.changes for an apply or a drop.
-	found     *entry // found is the state of the key that a prepare sees, after all earlier calls.
-	value     []byte // value is the value of found, if valued is set.
+	change    int    // change is the index in committer.changes, for a call that writes or removes a key.
+	found     *entry // found is the state of the key that a Paxos prepare sees, after all earlier calls.
+	value     []byte // value is the value that belongs to the field found, and is valid if the field valued is set.
 	valued    bool
-	undecided int64 // undecided becomes coord.Call.Undecided.
+	undecided int64 // undecided bounds the timestamps of earlier Paxos rounds still in flight; see coord.Call.Undecided.
 }
 
 func newCommitter(n *Node, maxBytes int64) *committer {
@@ -79,7 +79,7 @@ func (c *committer) run() {
 	}
 }
 
-// progress restarts the timer of stalled. Lookups call progress too, because a frozen disk can block a lookup.
+// progress restarts the timer that detects a frozen disk. Lookups call progress too, because they can block as well.
 func (c *committer) progress() { c.lastProgress.Store(max(int64(time.Since(c.opened)), 1)) }
 
 // stalledAfter is how long a commit may take before the disk counts as frozen.
@@ -95,7 +95,8 @@ func (c *committer) stalled() time.Duration {
 	return 0
 }
 
-// step processes a prefix of the calls and returns the rest. A task and a higher epoch each get a separate commit.
+// step processes the first calls and returns the rest. A call that runs a function (a task), or that raises the
+// node's epoch, is not batched with other calls.
 func (c *committer) step(calls []*coord.Call) []*coord.Call {
 	n := c.node
 	at := slices.IndexFunc(calls, func(call *coord.Call) bool { return call.Kind == callTask || n.epoch.behind(call.Epoch) })
@@ -126,7 +127,7 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 	return calls[1:]
 }
 
-// process decides on calls of the current epoch and commits the changes.
+// process accepts or rejects calls that do not raise the node's epoch, and commits the changes as one batch.
 func (c *committer) process(calls []*coord.Call) {
 	n := c.node
 	now, wall, size := time.Now(), n.opts.Wall(), int64(0)
@@ -136,7 +137,7 @@ func (c *committer) process(calls []*coord.Call) {
 		var err error
 		switch {
 		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
-			n.read(call) // The read was queued here only to raise the node's epoch.
+			n.read(call) // The read came through the write queue only to raise the node's epoch.
 			continue
 		case rejection != nil && space.NeedsSpace(call):
 			err = rejection
@@ -240,7 +241,7 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found respons
 	return nil
 }
 
-// cover makes a promise durable with the next commit.
+// cover adds to the batch what must be stored so that a Paxos promise survives a restart.
 func (c *committer) cover(key *coord.Position, cover acceptor.Cover) {
 	c.promise = max(c.promise, cover.Stored)
 	if cover.LowWaterMark != 0 {
@@ -248,7 +249,7 @@ func (c *committer) cover(key *coord.Position, cover acceptor.Cover) {
 	}
 }
 
-// checkMutation returns an error if an apply or drop is malformed.
+// checkMutation returns an error if a call that writes or removes a key is malformed.
 func checkMutation(call *coord.Call) error {
 	if err := layout.CheckKey(call.Keyspace, call.Key); err != nil {
 		return err
@@ -262,8 +263,8 @@ func checkMutation(call *coord.Call) error {
 	return nil
 }
 
-// checkAge rejects a mutation that was sent too long ago, or to another incarnation of the node.
-// Such a mutation could bring back a key whose tombstone has been dropped in the meantime.
+// checkAge rejects a mutation that was sent too long ago, or before the node's last restart. Such a
+// mutation could bring back a key whose tombstone has been dropped in the meantime.
 func (m moment) checkAge(call *coord.Call) error {
 	switch age := m.clock - call.NodeClock; {
 	case call.Incarnation == 0:
@@ -277,11 +278,11 @@ func (m moment) checkAge(call *coord.Call) error {
 	return nil
 }
 
-// stage records the effect of an apply or a drop in the key's change.
+// stage records in ch the state that the key will have after a call that writes or removes the key.
 func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall time.Time) {
 	ch.after = &entry{key: current.key, changed: c.now.clock}
 	if call.Version.History != nil && call.Version.Change() == current.head.Change() {
-		ch.after.changed = current.changed // The same value was proposed again.
+		ch.after.changed = current.changed // Paxos has proposed the same value again, so the time of the change stays.
 	}
 	ch.value = nil
 	if call.Kind == coord.CallApply {
@@ -357,7 +358,7 @@ func (c *committer) makeDurable(b *layout.Batch) error {
 	n.records.committing.Lock()
 	defer n.records.committing.Unlock()
 	position := n.disk.State().Synced
-	if n.opts.Sync { // A node that does not sync may lose commits at any time, so the commits get no position.
+	if n.opts.Sync { // Only synced commits are numbered, because a node that does not sync may lose commits at any time.
 		position = n.disk.Stage(b)
 	}
 	if err := n.db.commit(b); err != nil {

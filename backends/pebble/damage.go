@@ -20,7 +20,7 @@ import (
 )
 
 // Probe returns why the disk does not work, or nil, without waiting for the disk. Even an idle node notices
-// a frozen disk, because the node commits the running time periodically.
+// a frozen disk, because the node periodically writes its total running time.
 func (n *Node) Probe() error {
 	if err := n.Unavailable(); err != nil {
 		return err
@@ -42,7 +42,7 @@ func (n *Node) checkDirectory() {
 	}
 }
 
-// scrub checks the tables until the node is closed. Damage outside of records and values is repaired at once.
+// scrub checks Pebble's SSTables until the node is closed. Damage to anything but users' data is repaired at once.
 func (n *Node) scrub() {
 	ctx := n.background
 	tick := time.NewTicker(min(n.opts.ScrubPeriod/16, time.Minute))
@@ -57,7 +57,7 @@ func (n *Node) scrub() {
 		}
 		if err != nil && n.Unavailable() == nil {
 			n.warn(fmt.Errorf("repair damaged tables: %w", err))
-			select { // The pause prevents a busy loop, because the failure may have made a table suspect.
+			select { // The pause prevents a busy loop, because the failure may have triggered another check.
 			case <-ctx.Done():
 			case <-time.After(warnEvery):
 			}
@@ -77,12 +77,12 @@ func (n *Node) scrub() {
 	}
 }
 
-// touches reports whether a range has keys of a namespace.
+// touches reports whether a range of Pebble keys includes keys whose first byte is ns.
 func touches(keys pebble.KeyRange, ns byte) bool {
 	return bytes.Compare(keys.Start, []byte{ns + 1}) < 0 && bytes.Compare(keys.End, []byte{ns}) > 0
 }
 
-// tokensOf returns the tokens whose records or values are in a range.
+// tokensOf returns the ring tokens whose data lies in a range of Pebble keys.
 func tokensOf(keys pebble.KeyRange) (spans []ring.Span) {
 	token := func(key []byte) ring.Token {
 		var padded [8]byte
@@ -105,7 +105,7 @@ func tokensOf(keys pebble.KeyRange) (spans []ring.Span) {
 	return spans
 }
 
-// damagedSpans returns coord.NodeDescription.Damaged.
+// damagedSpans returns the token ranges whose data is unreadable, for coord.NodeDescription.Damaged.
 func (n *Node) damagedSpans() (spans []ring.Span) {
 	for _, keys := range n.scrubber.Damaged() {
 		spans = append(spans, tokensOf(keys)...)
@@ -130,7 +130,8 @@ func (n *Node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 	return nil
 }
 
-// dropDamaged removes each damaged range whose tokens all lie within spans. dropDamaged runs on the committer.
+// dropDamaged removes each unreadable range of Pebble keys whose tokens all lie within the given token ranges.
+// dropDamaged runs on the committer goroutine.
 func (n *Node) dropDamaged(spans []ring.Span) error {
 	outside := func(lost ring.Span) bool {
 		return !slices.ContainsFunc(spans, func(s ring.Span) bool { return s.Contains(lost.First) && s.Contains(lost.Last) })
@@ -140,7 +141,7 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 			continue
 		}
 		if err := n.space.Check(); err != nil {
-			return err // The node would have no room for the rebuilt keys.
+			return err // The disk has no room for the keys that other replicas would send back.
 		}
 		if err := n.forget(keys); err != nil {
 			return err
@@ -161,8 +162,8 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 	return n.db.failure()
 }
 
-// forget deletes everything that depends on a range of keys, so that the database is consistent
-// with and without the range. Promises and low-water marks stay.
+// forget deletes the records, indexes and change logs that depend on a damaged range of Pebble keys, so that the
+// database is consistent with and without the range. Paxos promises and low-water marks stay.
 func (n *Node) forget(keys pebble.KeyRange) error {
 	n.content.Lock()
 	defer n.content.Unlock()
@@ -197,7 +198,7 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 	return nil
 }
 
-// saveState writes everything that loadState reads, except the change log. saveState runs on the committer.
+// saveState writes everything that loadState reads, except the change log. saveState runs on the committer goroutine.
 func (n *Node) saveState(b *layout.Batch) {
 	n.disk.Write(b, n.disk.State())
 	b.PutNumber(layout.KeyCountKey, uint64(n.records.count.Load()))
@@ -225,7 +226,7 @@ func (n *Node) saveState(b *layout.Batch) {
 func (n *Node) correctKeyCount() error {
 	table := hashtree.NewTable("")
 	if rest := n.tree.Checksums(ring.Everything(), table); len(rest) > 0 {
-		return nil // The tree is being counted again.
+		return nil // The hash tree is being rebuilt, and has no total yet.
 	}
 	var keys int64
 	for _, s := range table.Take() {
@@ -243,7 +244,7 @@ func (n *Node) correctKeyCount() error {
 // reindexPage is how many entries one commit of reindex writes.
 const reindexPage = 4096
 
-// reindex restores the next page of entries in the keyspace and expiry indexes. reindex runs on the committer.
+// reindex restores the next page of entries in the keyspace and expiry indexes, on the committer goroutine.
 func (n *Node) reindex() error {
 	if err := n.space.Check(); err != nil {
 		return err

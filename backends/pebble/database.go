@@ -20,7 +20,7 @@ import (
 )
 
 // formatMajorVersion is the format of Pebble's files. Pebble converts a directory irreversibly while opening
-// the directory, so a higher format needs a new cluster version.
+// the directory, so a higher format needs a new cluster version, the format level that an upgrade finalizes.
 const formatMajorVersion = pebble.FormatTableFormatV6
 
 // options returns Pebble's options for the database of a node.
@@ -35,7 +35,7 @@ func options(fs *files, m memory, maxOpenFiles int, log *logger) *pebble.Options
 		MaxOpenFiles:                maxOpenFiles,
 		Logger:                      log,
 		// Pebble would read table statistics from a damaged table in a busy loop. The statistics only help
-		// to free the space of deleted data, and Node.reclaim does that job.
+		// to free the space of deleted data, and Node.reclaim frees that space instead.
 		DisableTableStats: true,
 		EventListener:     &pebble.EventListener{BackgroundError: log.background},
 	}
@@ -126,13 +126,13 @@ type database struct {
 	*pebble.DB
 	files   *files
 	lock    *pebble.Lock
-	changed atomic.Bool  // changed is set if a commit may have happened since the generation was last raised.
+	changed atomic.Bool  // changed is set if data may have been committed since diskstate.State.Generation last rose.
 	closing sync.RWMutex // closing keeps Close from running while the metrics are read.
 }
 
 func (db *database) newBatch() *layout.Batch { return layout.NewBatch(db.DB) }
 
-// commit makes a batch durable. A failed commit stops the node, because Pebble may show the changes of the batch.
+// commit makes a batch durable. A failed commit stops the node, because reads might still see the batch's changes.
 func (db *database) commit(b *layout.Batch) error {
 	if b.Err == nil && !b.Empty() {
 		db.files.must.Store(b.Sync)
@@ -158,7 +158,7 @@ func (db *database) Close() error {
 	db.closing.Lock()
 	defer db.closing.Unlock()
 	if db.files.inconsistent.Load() {
-		return nil // Pebble must not be closed in this state. The end of the process frees the resources.
+		return nil // Pebble must not be closed after a fatal error. The end of the process frees the resources.
 	}
 	return errors.Join(layout.Explain(db.DB.Close()), db.lock.Close())
 }

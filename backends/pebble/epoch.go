@@ -36,8 +36,8 @@ func (s *epochState) check(epoch uint64) error {
 	return nil
 }
 
-// adopt commits a batch, and raises the node's epoch in the same commit if the given epoch is higher.
-// adopt rejects an epoch whose cluster version this build does not support. adopt runs on the committer.
+// adopt commits a batch, and raises the node's epoch in the same commit if the given epoch is higher. adopt rejects
+// an epoch whose data format (cluster version) this build does not support. adopt runs on the committer goroutine.
 func (n *Node) adopt(epoch uint64, b *layout.Batch) error {
 	if !n.epoch.behind(epoch) {
 		return n.db.commit(b)

@@ -15,7 +15,7 @@ import (
 
 const countExpiredEvery = time.Second
 
-// countExpired moves the hash tree's horizon to the wall clock, so that expired values leave the sizes of keyspaces.
+// countExpired subtracts the values that have expired by now from the keyspace sizes that the hash tree keeps.
 func (n *Node) countExpired() {
 	to := expiry.After(n.opts.Wall())
 	if min(n.tree.Horizon().At, to.At) > n.expiries.Last() {
@@ -41,7 +41,7 @@ func (n *Node) DropExpiredValues(ctx context.Context, before int64) (more bool, 
 		return false, n.Unavailable()
 	}
 	end, left := expiry.Position{At: min(max(before, 0), expiry.After(n.opts.Wall()).At)}, make(chan bool, 1)
-	if err = n.space.CheckSmall(); err == nil { // Dropping values frees space, and so may use the reserve.
+	if err = n.space.CheckSmall(); err == nil { // Dropping values frees space, and so is allowed on an almost full disk.
 		err = n.calls.run(ctx, 0, func() error {
 			more, err := n.committer.strip(end)
 			left <- more
@@ -57,7 +57,7 @@ func (n *Node) DropExpiredValues(ctx context.Context, before int64) (more bool, 
 	return <-left, nil
 }
 
-// strip drops the next values that expire before end, in one commit. The heads stay.
+// strip removes the next expired values before the position end, in one commit. The versions' metadata stays.
 func (c *committer) strip(end expiry.Position) (more bool, err error) {
 	if more, err = c.node.expiries.Drain(end, c.stageStrip); len(c.changes) > 0 {
 		c.tick()
@@ -80,7 +80,7 @@ func (c *committer) stageStrip(e expiry.Position) error {
 	defer closer.Close()
 	rec, err := decodeRecord(stored, n.records.ids.bytes)
 	if err != nil || !expiry.Indexed(&rec.head) || rec.head.Expires != e.At || rec.head.Lock != nil {
-		return err // A locked value is drained again after the write that unlocks the key.
+		return err // A value that a transaction has locked is visited again after the write that unlocks the key.
 	}
 	before := &entry{key: e.Key, held: held{head: rec.head, size: rec.size}, changed: n.clock.heldSince(rec.stored)}
 	stripped := &entry{key: e.Key, held: held{head: rec.head, known: true}, changed: before.changed}
@@ -89,8 +89,8 @@ func (c *committer) stageStrip(e expiry.Position) error {
 	return nil
 }
 
-// stageStripped is like stage for a version whose expired value another replica has dropped. If the node holds the
-// same value under a lower ballot, the node keeps the value, because only DropExpiredValues may drop a value.
+// stageStripped is like stage for a version that arrives without its expired value. If the node holds the same value
+// under a lower ballot, the node keeps the value, because only DropExpiredValues may drop a value.
 func (c *committer) stageStripped(ch *change, current *entry, call *coord.Call, wall time.Time) {
 	v, value := &call.Version, ch.value
 	keep := expiry.Indexed(&current.head) && current.head.Expires == v.Expires && current.head.Change() == v.Change()

@@ -16,10 +16,10 @@ import (
 
 // files is the file system that Pebble works on. Failed writes are hidden from Pebble, which would exit or panic.
 //
-// If the disk is full, removing the ballast file makes room. After that, flushes and compactions wait for space,
-// and the node can still be read. Any other error freezes the files. Frozen files drop all writes and report success
-// to Pebble, and the node acknowledges no further commit. The directory stays as if the process had been killed,
-// and the next opening recovers the database as usual.
+// If the disk is full, removing a placeholder file (space.Ballast) makes room. After that, flushes and compactions
+// wait for space, and the node can still be read. Any other error freezes the files. Frozen files drop all writes and
+// report success to Pebble, and the node acknowledges no further commit. The directory stays as if the process had
+// been killed, and the next opening recovers the database as usual.
 type files struct {
 	vfs.FS
 	// sync makes a commit wait for the disk. Otherwise a commit only reaches the operating system.
@@ -27,14 +27,14 @@ type files struct {
 	sync bool
 	// must makes the commit in progress wait for the disk even if sync is false.
 	must atomic.Bool
-	// running is false while the node is being opened or closed. A full disk then freezes the files without waiting.
+	// running is false while the node is being opened or closed. A full disk is then a fatal error, not a reason to wait.
 	running atomic.Bool
 	full    func(error) // full is called each time that the disk has no space for a write.
 	ballast *space.Ballast
 
 	freezing sync.Once
 	frozen   chan struct{}
-	cause    error // cause is set before frozen is closed.
+	cause    error // cause is the error that has ended all writing, and is set before the channel frozen is closed.
 
 	// inconsistent is set after a fatal error inside Pebble. The database must then be neither used nor closed.
 	inconsistent atomic.Bool
@@ -51,7 +51,7 @@ func (fs *files) freeze(cause error) {
 	})
 }
 
-// failure returns why the files are frozen, or nil.
+// failure returns the error that has ended all writing to the files, or nil.
 func (fs *files) failure() error {
 	select {
 	case <-fs.frozen:
@@ -64,8 +64,9 @@ func (fs *files) failure() error {
 // retryAfter is the delay before a failed operation is retried.
 const retryAfter = time.Second
 
-// change runs do, which changes the named file, unless the files are frozen. On a full disk, change releases the
-// ballast and then retries until there is space. The write-ahead log gets no such wait, which would block all calls.
+// change runs a function that changes the named file, unless an error has ended all writing. On a full disk, change
+// deletes the space.Ballast file and retries until there is room. Only the write-ahead log gets no such wait, which
+// would block all calls.
 func (fs *files) change(name string, do func() error) {
 	for fs.failure() == nil {
 		err := do()
@@ -101,7 +102,7 @@ func (fs *files) settle(name string, do func() error) {
 
 func isLog(name string) bool { return strings.HasSuffix(name, ".log") }
 
-// create runs do, which creates the named file.
+// create runs a function that creates the named file, and handles errors like the method change.
 func (fs *files) create(name string, do func() (vfs.File, error)) (vfs.File, error) {
 	var f vfs.File
 	fs.change(name, func() error {
@@ -111,7 +112,7 @@ func (fs *files) create(name string, do func() (vfs.File, error)) (vfs.File, err
 		}
 		return err
 	})
-	if f == nil { // The files are frozen, so Pebble gets a file in memory.
+	if f == nil { // An error has ended all writing, so Pebble gets a dummy file in memory.
 		var err error
 		if f, err = vfs.NewMem().Create("dropped", vfs.WriteCategoryUnspecified); err != nil {
 			return nil, err
@@ -208,7 +209,7 @@ func (f file) wait(sync func() error) {
 	}
 }
 
-// Close frees the descriptor even if the files are frozen.
+// Close frees the descriptor even after an error has ended all writing.
 func (f file) Close() error {
 	err := f.File.Close()
 	f.fs.settle(f.name, func() error { return err })

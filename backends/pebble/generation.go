@@ -23,7 +23,7 @@ func (n *Node) CheckLostCommits(uuid string, synced uint64) {
 	n.calls.post(func() error {
 		current := n.disk.State()
 		if current.UUID != s.UUID || !current.Lacks(synced) {
-			return nil // The disk was wiped or accepted in the meantime.
+			return nil // The disk was wiped in the meantime, or the loss of commits was accepted.
 		}
 		next := current.Lose(former)
 		n.disk.Set(next) // Calls must be rejected even while the commit is in progress.
@@ -31,7 +31,7 @@ func (n *Node) CheckLostCommits(uuid string, synced uint64) {
 	})
 }
 
-// commitDisk commits a batch together with a disk state, makes the state current, and closes the batch.
+// commitDisk commits a batch together with a new diskstate.State, puts that state into effect, and closes the batch.
 func (n *Node) commitDisk(b *layout.Batch, next diskstate.State) error {
 	defer b.Close()
 	n.disk.Write(b, next)
@@ -72,7 +72,7 @@ func (n *Node) Wipe(ctx context.Context, below uint64, uuid string) (bool, error
 	return wiped, nil
 }
 
-// wipe deletes all keys, indexes, change logs and low-water marks. The epoch, the promises and the catalog stay.
+// wipe deletes all keys, indexes, change logs and low-water marks. Epoch, Paxos promises, topology and tenants stay.
 func (n *Node) wipe(below uint64, uuid string) (bool, error) {
 	n.content.Lock()
 	defer n.content.Unlock()

@@ -14,13 +14,13 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// lowWaterMarks holds, for each range of tokens, the highest timestamp of a dropped tombstone or of a promise
-// far in the future. Marks only rise. A mark is raised before the drop becomes visible.
+// lowWaterMarks holds, for each range of tokens, the timestamp that new versions must exceed: the highest of a dropped
+// tombstone or of a Paxos promise far in the future. Marks only rise, and do so before the drop becomes visible.
 type lowWaterMarks [1 << coord.RangeBits]atomic.Int64
 
 func (f *lowWaterMarks) of(t ring.Token) int64 { return f[coord.RangeOf(t)].Load() }
 
-// raise makes a low-water mark at least timestamp, in memory and in a batch. raise runs on the committer.
+// raise lifts a token range's mark to at least the timestamp, in memory and in a batch, on the committer goroutine.
 func (f *lowWaterMarks) raise(at uint16, timestamp int64, b *layout.Batch) {
 	if timestamp > f[at].Load() {
 		f[at].Store(timestamp)

@@ -55,14 +55,14 @@ func (n *Node) fail() {
 
 // nodeClock measures the running time of a node across restarts (see coord.Heartbeat.Clock).
 type nodeClock struct {
-	incarnation uint64        // incarnation rises each time the node is opened.
-	ranBefore   time.Duration // ranBefore is the running time of all earlier incarnations.
+	incarnation uint64        // incarnation identifies this run of the node, and rises each time the node is opened.
+	ranBefore   time.Duration // ranBefore is the total running time before the node was last opened.
 	sinceOpen   func() time.Duration
 }
 
 func (c *nodeClock) now() time.Duration { return c.ranBefore + c.sinceOpen() }
 
-// heldSince returns the reading of the node's clock from which the age of a record counts.
+// heldSince returns the node's running time at which a record was stored, from which the record's age counts.
 func (c *nodeClock) heldSince(stored moment) time.Duration {
 	if stored.incarnation == c.incarnation {
 		return stored.clock
@@ -74,7 +74,7 @@ func (c *nodeClock) heldSince(stored moment) time.Duration {
 const saveEvery = 5 * time.Second
 
 // saveProgress stores the running time and the count of deleted bytes, unless the disk is full or the node
-// has failed. saveProgress runs on the committer, or after the committer has ended.
+// has failed. saveProgress runs on the committer goroutine, or after that goroutine has ended.
 func (n *Node) saveProgress() error {
 	if n.db.failure() != nil || n.space.CheckSmall() != nil {
 		return nil
@@ -83,13 +83,13 @@ func (n *Node) saveProgress() error {
 	defer b.Close()
 	b.PutNumber(layout.RunningKey, uint64(n.clock.now()))
 	b.PutNumber(layout.DeletedKey, uint64(n.space.Deleted.Load()))
-	// A copy of the disk without these numbers lacks nothing, so an idle node keeps its generation.
+	// Losing these two numbers loses no data, so this commit must not make the disk's generation rise (see diskstate).
 	defer n.db.changed.Store(n.db.changed.Load())
 	return n.db.commit(b)
 }
 
-// keepTime periodically makes the committer count expired values and store the running time.
-// A failed step is repeated at the next tick.
+// keepTime periodically subtracts expired values from the keyspaces' sizes, and stores the node's running time.
+// After a failure, the next tick tries again.
 func (n *Node) keepTime() {
 	count, save := time.NewTicker(countExpiredEvery), time.NewTicker(saveEvery)
 	defer count.Stop()
@@ -125,7 +125,7 @@ func (n *Node) reclaim() {
 		}
 		err := n.db.Compact(n.background, []byte{layout.Expiry}, []byte{layout.Value + 1}, true)
 		if n.background.Err() != nil {
-			return // The count of deleted bytes stays, so that the next incarnation compacts again.
+			return // The count of deleted bytes stays, so that the node compacts again after a restart.
 		}
 		if n.space.Deleted.Add(-deleted); err != nil {
 			n.warn(fmt.Errorf("reclaim disk space: %w", layout.Explain(err)))

@@ -57,7 +57,7 @@ type Node struct {
 	closed     atomic.Bool
 	closeOnce  func() error
 	failed     chan error  // failed has capacity 1.
-	reported   atomic.Bool // reported is set once failed has received the error.
+	reported   atomic.Bool // reported is set once the node's fatal error has been sent on the channel failed.
 }
 
 var _ coord.Replica = (*Node)(nil)
@@ -125,11 +125,11 @@ func openNode(opts NodeOptions) (*Node, error) {
 	return n, nil
 }
 
-// loadState reads the state that the node keeps in memory, and begins an incarnation.
+// loadState reads the state that the node keeps in memory, and gives this run of the node a new incarnation number.
 func (n *Node) loadState() error {
 	db, b := n.db.DB, n.db.newBatch()
 	defer b.Close()
-	if err := n.epoch.load(db, n.opts.Supports); err != nil { // The epoch decides the format of everything else.
+	if err := n.epoch.load(db, n.opts.Supports); err != nil { // The epoch includes the version of the data format, so it is checked first.
 		return err
 	}
 	uuid, err := diskstate.Identify(db, n.opts.ID, b)
@@ -139,7 +139,7 @@ func (n *Node) loadState() error {
 		}
 		return value
 	}
-	// The incarnation follows the wall clock, so that a node on an older copy of the directory repeats no incarnation.
+	// The number of this run follows the wall clock, so that a node restored from an old copy repeats no number.
 	incarnation := max(number(layout.IncarnationKey)+1, uint64(max(n.opts.Wall().UnixMilli(), 0)))
 	n.clock = nodeClock{incarnation, time.Duration(number(layout.RunningKey)), n.opts.Clock}
 	n.records.count.Store(int64(number(layout.KeyCountKey)))
@@ -221,7 +221,7 @@ func (n *Node) Do(call *coord.Call) {
 			n.read(call)
 			return
 		}
-		// The committer first stores the higher epoch of the call, and then starts the read.
+		// The call has a higher epoch than the node. The committer goroutine stores that epoch, and then starts the read.
 	default:
 		call.Finish(errUnknownCall)
 		return
@@ -253,8 +253,8 @@ func (n *Node) Heartbeat() coord.Heartbeat {
 	}
 }
 
-// Describe implements coord.Replica. The number of keys is exact. The number of bytes is
-// the size of the files until the hash tree is complete.
+// Describe implements coord.Replica. The number of keys is exact. The number of bytes comes from the hash tree,
+// and is the size of the files while that tree is being built.
 func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	if err := ctx.Err(); err != nil {
 		return coord.NodeDescription{}, fmt.Errorf("%w: describe node %s: %w", coord.ErrReplicaUnavailable, n.opts.ID, err)
@@ -298,10 +298,10 @@ func (n *Node) close() error {
 	n.calls.close(n.Unavailable())
 	n.stop()
 	n.running.Wait()
-	for range maxScans { // Taking every slot waits for the scans in progress.
+	for range maxScans { // Filling the whole semaphore waits for the scans in progress.
 		n.calls.scans <- struct{}{}
 	}
-	_ = n.saveProgress() // A failure is read from the files below.
+	_ = n.saveProgress() // A failed write is recorded by the file system wrapper, and reported below.
 	err := n.db.Close()
 	err = cmp.Or(n.db.files.failure(), err)
 	if space.IsFull(err) {

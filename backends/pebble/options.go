@@ -19,7 +19,7 @@ import (
 type NodeOptions struct {
 	ID  string // ID names the node, and must stay the same for a directory.
 	Dir string // Dir is the data directory, which is created if necessary.
-	// Version is the release of the software. Supports are the cluster versions; default coord.SupportedVersions.
+	// Version is the software's release. Supports are the data and protocol formats; default coord.SupportedVersions.
 	Version  string
 	Supports coord.ClusterVersions
 	// Sync makes each commit wait for the disk. Otherwise an acknowledged write survives a crash of the process,
@@ -27,7 +27,7 @@ type NodeOptions struct {
 	Sync bool
 	// MemoryBytes limits the memory for caches, memtables and waiting calls; default DefaultMemoryBytes.
 	MemoryBytes int64
-	// KeyCacheBytes is the memory for cached heads and short values; default: a share of MemoryBytes.
+	// KeyCacheBytes is the memory for cached version metadata and small values; default: a share of MemoryBytes.
 	KeyCacheBytes int64
 	// MaxOpenFiles is how many files the node keeps open, approximately; default 1000.
 	MaxOpenFiles int

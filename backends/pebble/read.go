@@ -27,10 +27,10 @@ type records struct {
 	count atomic.Int64 // count is the number of records, tombstones included.
 
 	committing sync.RWMutex // committing is locked while a commit is not durable yet.
-	committed  atomic.Int64 // committed is the node's clock at the last durable commit.
+	committed  atomic.Int64 // committed is the node's running time at the last durable commit.
 
 	unindexed   atomic.Bool // unindexed is set while the keyspace index or the expiry index lacks entries.
-	reindexFrom []byte      // reindexFrom is the stored key of the record at which Node.reindex continues.
+	reindexFrom []byte      // reindexFrom is the Pebble key of the record at which Node.reindex continues.
 }
 
 // keyOf returns a copy of the key of a call, which stays valid after the call is finished.
@@ -38,7 +38,7 @@ func (s *records) keyOf(call *coord.Call) coord.Position {
 	return coord.Position{Token: call.Token, Keyspace: s.ids.string(call.Keyspace), Key: strings.Clone(call.Key)}
 }
 
-// load fills in and caches the durable state of e.key. A value of at most wanted bytes is included, as a copy.
+// load fills in and caches the durable state of e.key. The value is copied only if within the size limit (wanted).
 func (s *records) load(e *entry, buffer *[]byte, wanted int) error {
 	stamp, cached := s.cache.get(e, wanted)
 	if cached {
@@ -46,7 +46,7 @@ func (s *records) load(e *entry, buffer *[]byte, wanted int) error {
 	}
 	*buffer = layout.AppendKey((*buffer)[:0], layout.Record, e.key.Token, e.key.Keyspace, e.key.Key)
 	var err error
-	if e.size <= inlineBytes { // The cache may already know that the value is long.
+	if e.size <= inlineBytes { // The cache may already know that the value is too large to be inside the record.
 		err = s.loadRecord(s.db, e, *buffer, wanted, stamp)
 	}
 	if err == nil && e.size > inlineBytes && e.size <= wanted {
@@ -124,7 +124,7 @@ func (s *records) awaitDurable(stored moment) error {
 	return nil
 }
 
-// own returns the version that a call stores. The result shares memory with the call only if Call.Owned is set.
+// own copies the version of a write for keeping after the call. With Call.Owned, the call's memory is reused instead.
 func (s *records) own(call *coord.Call) held {
 	v := &call.Version
 	h := held{head: v.Head, size: len(v.Value), known: len(v.Value) <= inlineBytes}
@@ -142,7 +142,7 @@ func (s *records) own(call *coord.Call) held {
 	return h
 }
 
-// readBatch is how many reads a reader takes at a time.
+// readBatch is how many queued reads a reader goroutine takes at a time.
 const readBatch = 64
 
 // reader serves reads that need the database.
@@ -163,7 +163,7 @@ func (n *Node) read(call *coord.Call) {
 	n.finishRead(call, &e, nil)
 }
 
-// headOnly is the wanted size of a call that needs no value.
+// headOnly is the limit on the value's size for a call that needs only the version's metadata.
 const headOnly = -1
 
 // wantedBytes returns the size up to which a call needs the value.
@@ -222,7 +222,7 @@ func (r *reader) read(i int, now time.Time) {
 	}
 }
 
-// finishRead completes a read, unless the node has reached a higher epoch meanwhile.
+// finishRead completes a read, or fails the read if the node's epoch has risen above the call's epoch meanwhile.
 func (n *Node) finishRead(call *coord.Call, e *entry, err error) {
 	if err == nil {
 		err = n.epoch.check(call.Epoch)

@@ -16,10 +16,10 @@ import (
 
 // A record is the stored form of the newest version of a key:
 //
-//	format (1 byte) | incarnation, clock | size of the value | head | short value
+//	format (1 byte) | incarnation, clock | size of the value | coord.Head | value, if at most inlineBytes
 //
-// Integers are unsigned varints. Incarnation and clock say when the node stored the record. A value above inlineBytes
-// is stored under a separate key, so that reading a head stays cheap. A new format gets a new first byte.
+// Integers are unsigned varints. Incarnation and clock say when the node stored the record (see moment). A larger value
+// is stored under a separate key, so that reading the metadata stays cheap. A new format gets a new first byte.
 const (
 	recordFormat  = 1
 	inlineBytes   = 4 << 10
@@ -27,7 +27,7 @@ const (
 	maxIDBytes    = 256
 )
 
-// moment is a time stamp of the node: an incarnation and a reading of the node's clock.
+// moment is a time stamp of the node: the number of the node's current run, and the node's total running time.
 type moment struct {
 	incarnation uint64
 	clock       time.Duration
@@ -37,7 +37,7 @@ type record struct {
 	stored moment
 	size   int
 	head   coord.Head
-	inline []byte // inline is the short value, and points into the buffer that was decoded.
+	inline []byte // inline is the value if at most inlineBytes, and points into the buffer that was decoded.
 }
 
 func appendRecord(dst []byte, h *held, value []byte, now moment) []byte {

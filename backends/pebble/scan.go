@@ -28,8 +28,8 @@ const checkEvery = 256
 // visitor receives a record, which is valid only during the call.
 type visitor func(coord.Position, *record) (more bool, err error)
 
-// walk passes the records of a span to each, in order, until each returns false or fails. The walk starts after
-// the given position, if any. If a keyspace is given, the walk skips most records of other keyspaces.
+// walk passes the records of a token range to a visitor, in order, until the visitor returns false or fails. The walk
+// starts after the given position, if any. If a keyspace is given, the walk skips most records of other keyspaces.
 func (s *records) walk(ctx context.Context, r pebble.Reader, keyspace string, span ring.Span, after *coord.Position, each visitor) error {
 	first, end := recordsOf(span, after)
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: first, UpperBound: end})
@@ -40,7 +40,7 @@ func (s *records) walk(ctx context.Context, r pebble.Reader, keyspace string, sp
 	return s.visitKeyspace(ctx, it, keyspace, first, end, each)
 }
 
-// recordsOf returns where the records of a span begin and end in the database.
+// recordsOf returns the Pebble keys at which the records of a token range begin and end.
 func recordsOf(span ring.Span, after *coord.Position) (first, end []byte) {
 	first = layout.AppendKey(nil, layout.Record, span.First, "", "")[:9]
 	if after != nil && after.Token >= span.First {
@@ -52,7 +52,7 @@ func recordsOf(span ring.Span, after *coord.Position) (first, end []byte) {
 	return first, binary.BigEndian.AppendUint64([]byte{layout.Record}, uint64(span.Last)+1)
 }
 
-// visit passes the records with stored keys in [first, end) to each, until each returns false or fails.
+// visit passes the records with Pebble keys in [first, end) to a visitor, until the visitor returns false or fails.
 func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []byte, each visitor) error {
 	last := "" // Neighbouring records often have the same tenant, and then share this string.
 	state := it.SeekGEWithLimit(first, end)
@@ -83,7 +83,8 @@ func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []b
 	return layout.Explain(it.Error())
 }
 
-// beginScan waits for a free scan slot, and checks the generation and the epoch. The caller must call end.
+// beginScan waits until fewer than maxScans scans run, and checks that the caller's epoch and expected disk generation
+// are valid. The caller must call the returned function.
 func (n *Node) beginScan(ctx context.Context, epoch, generation uint64) (end func(), err error) {
 	select {
 	case n.calls.scans <- struct{}{}:
@@ -155,8 +156,8 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	return page, nil
 }
 
-// deadFor returns how long an item has been deleted or expired, or 0, and whether a scan with
-// coord.ScanRequest.DeadFor lists the item. Held is how long the node has stored the item.
+// deadFor returns how long an item has been deleted or expired, or 0, and whether a scan for garbage (see
+// coord.ScanRequest.DeadFor) lists the item. The argument held is how long the node has stored the item.
 func deadFor(item *coord.ScanItem, held time.Duration, wall time.Time, least time.Duration) (dead time.Duration, listed bool) {
 	switch h := &item.Head; {
 	case item.Lease != nil:
@@ -212,8 +213,8 @@ func (s *records) visitKeyspace(ctx context.Context, records *pebble.Iterator, k
 	return ctx.Err()
 }
 
-// nextRecord returns the stored key of a keyspace's first record after a position, or nil.
-// The iterator is bounded by the index entries of the keyspace.
+// nextRecord returns the Pebble key of a keyspace's first record after a position, or nil. The iterator is
+// bounded by the index entries of the keyspace.
 func nextRecord(index *pebble.Iterator, keyspace string, after coord.Position) ([]byte, error) {
 	start := layout.AppendIndexKey(nil, &coord.Position{Token: after.Token, Keyspace: keyspace})
 	for valid := index.SeekGE(start); valid; valid = index.Next() {

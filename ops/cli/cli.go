@@ -37,7 +37,6 @@ const (
 	ExitCondition = 4
 )
 
-// Env is everything that a command uses besides its arguments and the environment
 // Env is everything that a command uses besides its arguments and the environment variables.
 type Env struct {
 	Stdin          io.Reader

@@ -114,7 +114,7 @@ func (g *nodeCommands) removeCommand() *cli.Command {
 	}
 }
 
-// showPlan prints which data would move if storage nodes were added, removed or changed as requested.
+// showPlan prints which data would move if a storage node were added or removed, or if the nodes' zones were applied.
 func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeRequest) error {
 	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.PlanNodeChange, req)
 	if err != nil {

@@ -68,7 +68,7 @@ func (b *block) blocks(kind string, label ...string) (found []*block) {
 }
 
 // single decodes a kind of block that may occur once, and returns the occurrences.
-// are reported and decoded too, so that one run finds all mistakes in the file.
+// Duplicates are reported and decoded too, so that one run finds all mistakes in the file.
 func (b *block) single(kind string, decode func(*block)) []*block {
 	found := b.blocks(kind)
 	for _, nested := range found {

@@ -15,8 +15,8 @@ import (
 
 // Fault is a mistake in a configuration.
 type Fault struct {
-	Range   hcl.Range // Range is the position in the file, or zero for a mistake in a flag or variable.
-	Setting string    // Setting names the mistaken flag or environment variable, such as "flag -listen".
+	Range   hcl.Range // Range is the position in the file, or zero for a mistake elsewhere, as in a flag.
+	Setting string    // Setting locates a mistake that has no position in the file, such as "flag -listen".
 	Summary string
 	Detail  string // Detail is empty or consists of full sentences.
 	Source  string // Source is the faulty line without secrets, and may be empty.

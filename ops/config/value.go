@@ -31,7 +31,7 @@ func (d *decoder) report(subject hcl.Range, summary, detail string) {
 	})
 }
 
-// reportSetting reports a mistake in a flag or an environment variable.
+// reportSetting reports a mistake that has no position in the file, as in a flag or an environment variable.
 func (d *decoder) reportSetting(setting, summary, detail string) {
 	d.faults = append(d.faults, Fault{Setting: setting, Summary: summary, Detail: detail})
 }

@@ -16,7 +16,7 @@ const (
 	// maxChainLength limits a full backup plus its incremental backups, because a restore holds a block of each in memory.
 	maxChainLength = 25
 	// abandonedAfter is the age at which a backup without a manifest counts as failed. The limit is well
-	// so that a nightly backup never aborts a slow backup from the night before.
+	// above a day, so that a nightly backup never aborts a slow backup from the night before.
 	abandonedAfter = 3 * 24 * time.Hour
 )
 

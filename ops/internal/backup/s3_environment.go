@@ -55,7 +55,7 @@ func openBucket(ctx context.Context, path string, timeout time.Duration) (Store,
 }
 
 // findCredentials uses the first configured source of credentials, and reports that source's failure. The
-// The S3 library's own search through the sources would hide the error, and send anonymous requests.
+// S3 library's own search through the sources would hide the error, and send anonymous requests.
 func findCredentials(cc *credentials.CredContext, region string) (*credentials.Credentials, error) {
 	try := func(source string, provider credentials.Provider) (*credentials.Credentials, error) {
 		creds := credentials.New(provider)

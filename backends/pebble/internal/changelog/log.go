@@ -19,7 +19,7 @@ import (
 )
 
 // Log holds the change logs of one node. Ask and Read may be called from any goroutine.
-// Only the node's committer may call the other methods.
+// Only the node's one writing goroutine may call the other methods.
 type Log struct {
 	db       *pebble.DB
 	opened   time.Time
@@ -28,21 +28,21 @@ type Log struct {
 
 	mu        sync.Mutex
 	keyspaces map[string]*watchedKeyspace
-	last      uint64             // last is the highest position that has been assigned.
+	last      uint64             // last is the highest sequence number that a change has been given.
 	fresh     []*watchedKeyspace // fresh lists the logs with changes that are not durable yet.
-	periods   []period           // periods is ordered by age, and ends with the current period.
+	periods   []period           // periods divides the logs into time slices, oldest first. The last slice is the current one.
 }
 
-// watchedKeyspace is the log of one keyspace. The log contains the changes after the position since.
+// watchedKeyspace is the change log of one keyspace. The log contains the changes numbered above the field since.
 type watchedKeyspace struct {
 	since   uint64
-	written uint64        // written is the position of the newest change in any batch.
-	durable uint64        // durable is the position of the newest committed change.
+	written uint64        // written is the sequence number of the newest change, committed or not.
+	durable uint64        // durable is the sequence number of the newest committed change.
 	asked   time.Time     // asked is the time of the last call of Ask.
 	changed chan struct{} // changed is closed at the next change, and is nil if nobody waits.
 }
 
-// period is a stretch of the log that Trim removes as a whole. A period ends at the position last.
+// period is a time slice of the change logs that Trim removes as a whole. The field last numbers the final change.
 type period struct {
 	began time.Duration
 	last  uint64
@@ -51,7 +51,7 @@ type period struct {
 
 const (
 	changePeriod = time.Minute
-	// changePeriods is the number of periods in a log that has reached the size limit.
+	// changePeriods is the number of slices into which the size limit is divided. Trim removes whole slices.
 	changePeriods = 16
 )
 
@@ -86,7 +86,7 @@ func decodeChange(b []byte) (c coord.KeyChange, err error) {
 	return c, nil
 }
 
-// Open loads the watched keyspaces for a new incarnation. The logs together keep about limit bytes at most.
+// Open loads the watched keyspaces at a start of the node. The logs together stay within about the given byte limit.
 func Open(db *pebble.DB, incarnation uint64, limit int64) (*Log, error) {
 	l := &Log{db: db, opened: time.Now(), limit: limit, keyspaces: map[string]*watchedKeyspace{}, last: layout.FirstPosition(incarnation)}
 	bytes, err := db.EstimateDiskUsage([]byte{layout.Change}, []byte{layout.Change + 1})
@@ -107,7 +107,7 @@ func Open(db *pebble.DB, incarnation uint64, limit int64) (*Log, error) {
 	return l, err
 }
 
-// lastChange returns the position of a keyspace's newest change in (since, upTo], or since if there is none.
+// lastChange returns the sequence number of a keyspace's newest change in (since, upTo], or since if there is none.
 func (l *Log) lastChange(keyspace string, since, upTo uint64) (uint64, error) {
 	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: changeKey(keyspace, since+1), UpperBound: changeKey(keyspace, max(since, upTo)+1)})
 	if err != nil {
@@ -210,8 +210,8 @@ func (l *Log) Trim(b *layout.Batch) {
 	l.watching.Store(int32(len(l.keyspaces)))
 }
 
-// forget makes a batch remove a keyspace's changes up to a position. The position of the last removed change
-// stays valid for Read, because no later change is missing.
+// forget makes a batch remove a keyspace's changes up to a sequence number. Read can still continue after the last
+// removed change, because no later change is missing.
 func (l *Log) forget(b *layout.Batch, keyspace string, k *watchedKeyspace, upTo uint64) {
 	since, err := l.lastChange(keyspace, k.since, upTo)
 	if err != nil || since <= k.since {
@@ -242,7 +242,7 @@ func (l *Log) Clear() {
 	l.watching.Store(0)
 }
 
-// Watch starts the log of a keyspace, and stores the start with the commit function.
+// Watch starts the change log of a keyspace, and makes the starting point durable through the callback commit.
 func (l *Log) Watch(keyspace string, commit func(*layout.Batch) error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -289,7 +289,7 @@ func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.Cha
 		return page, fmt.Errorf("%w: read the change log: %w", coord.ErrReplicaUnavailable, layout.Explain(err))
 	}
 	defer it.Close()
-	// The start is read after the iterator was opened, so the iterator sees every change after the start.
+	// The log's start is looked up after the iterator was opened, so the iterator sees every change after that start.
 	since, _, _, ok := l.Ask(req.Keyspace)
 	if !ok || req.After < since {
 		return page, forgotten

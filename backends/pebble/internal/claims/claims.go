@@ -1,5 +1,5 @@
-// Package claims remembers the oldest transaction priority that was announced for each key (see coord.Priority).
-// Only fairness depends on these claims, so claims stay in memory, and a full table ignores new keys.
+// Package claims remembers which of the transactions that wait for a key began first, so that the others stand back
+// (see coord.Priority). Only fairness depends on these claims, so they stay in memory, and a full table ignores new keys.
 package claims
 
 import (
@@ -17,9 +17,9 @@ const (
 	maxHold   = time.Second
 )
 
-// Table holds the claim of each key. The zero Table is empty. Table is safe for concurrent use.
+// Table holds the earliest waiting transaction of each key. The zero Table is empty. Table is safe for concurrent use.
 type Table struct {
-	size atomic.Int64 // size is the number of claims, and saves the lock while the table is empty.
+	size atomic.Int64 // size is len(byKey), and saves the lock while the table is empty.
 
 	mu     sync.Mutex
 	byKey  map[coord.Position]held
@@ -31,8 +31,8 @@ type held struct {
 	ends  time.Time
 }
 
-// Meet claims a key for the duration hold, unless the priority is zero or the key has an older claim.
-// Meet returns the priority that holds the key afterwards.
+// Meet records for a limited time (hold) that a transaction waits for a key, unless the priority is zero or a
+// transaction that began earlier waits too. Meet returns the priority that is recorded for the key afterwards.
 func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Duration) coord.Priority {
 	if claim.Since == 0 && t.size.Load() == 0 {
 		return coord.Priority{}
@@ -59,7 +59,7 @@ func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Durati
 	return h.claim
 }
 
-// End removes the claim of a key if the claim belongs to the request that the Since identifies.
+// End forgets the transaction that waits for a key, if that transaction has the given start time.
 func (t *Table) End(key *coord.Position, of coord.Since) {
 	if t.size.Load() == 0 {
 		return

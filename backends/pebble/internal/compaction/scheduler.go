@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Scheduler allows every compaction that Pebble wants, except while paused reports true.
-// Pebble's own scheduler would repeat a failed compaction at once, and for ever if a table is damaged.
+// Scheduler allows every compaction that Pebble wants, except while the callback paused returns true. Pebble's own
+// scheduler would repeat a failed compaction at once, and for ever if a table is damaged.
 type Scheduler struct {
 	paused func() bool
 
@@ -24,7 +24,7 @@ type Scheduler struct {
 	running int
 }
 
-// NewScheduler returns a scheduler for one database. Paused is called from any goroutine.
+// NewScheduler returns a scheduler for one database. Compactions wait while the callback, run on any goroutine, is true.
 func NewScheduler(paused func() bool) *Scheduler {
 	return &Scheduler{paused: paused, stop: make(chan struct{}), wake: make(chan struct{}, 1)}
 }

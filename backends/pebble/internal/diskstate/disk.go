@@ -1,10 +1,10 @@
 // Package diskstate holds the numbers by which coordinators recognise that a data directory has lost writes.
 //
-// The generation exposes an older copy of the directory. Only coordinators raise the generation, after comparing
-// the generation with the known value. If the node raised the generation, an older copy could catch up.
+// The generation is a counter that exposes a directory restored from an old copy. Only coordinators raise the counter,
+// after comparing it with the value they know. If the node raised the generation, an old copy could catch up.
 //
-// The synced position exposes a lost end of the write-ahead log. The node numbers the synced commits, and
-// coordinators tell the node the highest position that they have seen (see coord.LostCommitChecker).
+// Commit numbers (positions) expose a lost end of the write-ahead log. The node numbers the synced commits, and
+// coordinators tell the node the highest number that they have seen (see coord.LostCommitChecker).
 //
 // The transitions are pure methods of State. Disk holds the current State.
 package diskstate
@@ -30,22 +30,22 @@ import (
 type State struct {
 	UUID           string // UUID changes when the directory is wiped.
 	Generation     uint64
-	LostGeneration uint64 // LostGeneration is the generation at which commits were found missing, or 0.
-	Synced         uint64 // Synced is the position of the newest synced commit.
+	LostGeneration uint64 // LostGeneration is the value that Generation had when commits were found missing, or 0.
+	Synced         uint64 // Synced is the sequence number of the newest commit that was synced to disk.
 
-	// The remaining fields are not stored. The positions between resumed and first belong to no commit on this disk.
-	resumed uint64 // resumed is the value of Synced when the node started or the disk was last accepted.
-	first   uint64 // first is the lowest position that this incarnation assigns.
-	missed  uint64 // missed is the highest lost position that a coordinator has reported.
+	// The remaining fields are not stored. No commit on this disk has a number between the fields resumed and first.
+	resumed uint64 // resumed is the value of Synced when the node started, or when a loss of commits was last accepted.
+	first   uint64 // first is the lowest commit number that the node assigns since its last start.
+	missed  uint64 // missed is the highest commit number that a coordinator has seen acknowledged, but that this disk lacks.
 }
 
-// Lacks reports whether the disk has lost the commit at a position.
+// Lacks reports whether the disk has lost the commit with the given sequence number.
 func (s State) Lacks(position uint64) bool {
 	return position > s.resumed && (position < s.first || position > s.Synced)
 }
 
-// Raise returns the state after coord.Replica.RaiseGeneration. Changed says whether the database has changed since
-// the generation was last raised. A minGeneration above 0 accepts the disk, whatever the disk has lost.
+// Raise returns the state after coord.Replica.RaiseGeneration. The argument changed says whether data was written since
+// Generation last rose. A minGeneration above 0 declares the disk valid again, whatever commits the disk has lost.
 func (s State) Raise(expected, minGeneration uint64, changed bool) (State, error) {
 	if minGeneration == 0 {
 		expected = max(expected, s.LostGeneration)
@@ -61,15 +61,15 @@ func (s State) Raise(expected, minGeneration uint64, changed bool) (State, error
 	return s, nil
 }
 
-// Lose returns the state of a disk that has lost commits. Former is the generation that Disk.Suspend returned.
-// The generation may have been raised again since then.
+// Lose returns the state of a disk that has lost commits: Generation becomes 0, so the node rejects calls. The argument
+// former is the result of Disk.Suspend, but Generation may have been raised again since that call.
 func (s State) Lose(former uint64) State {
 	s.Generation, s.LostGeneration = 0, max(s.LostGeneration, former, s.Generation)
 	return s
 }
 
-// Wipe returns the state of an emptied directory. The generation is 0, so callers that expect
-// the former generation are still rejected.
+// Wipe returns the state of an emptied directory. Generation becomes 0, so coordinators that still expect
+// the directory's former contents are rejected.
 func (s State) Wipe(uuid string) State {
 	s.UUID, s.Generation, s.LostGeneration = uuid, 0, 0
 	return s
@@ -122,17 +122,17 @@ func checkEmpty(db *pebble.DB) error {
 	return errors.New("it holds a Pebble database without the identity of a storage node: it is damaged, or belongs to another program")
 }
 
-// Disk holds the current State. Only the node's committer may call Set, Stage and Committed.
+// Disk holds the current State. Only the node's one writing goroutine may call Set, Stage and Committed.
 // The other methods may be called from any goroutine.
 type Disk struct {
 	nodeID string
 	mu     sync.Mutex            // mu serialises the replacements of state.
 	state  atomic.Pointer[State] // state is current except for the field Synced.
-	synced atomic.Uint64         // synced is kept apart, so that a commit needs no lock and no allocation.
+	synced atomic.Uint64         // synced is State.Synced, kept separately so that a commit needs no lock and no allocation.
 	buffer []byte                // buffer holds layout.SyncedKey, followed by room for the value.
 }
 
-// Load reads the state of an identified directory for a new incarnation.
+// Load reads the state of a data directory at a start of the node, after Identify has returned the UUID.
 func Load(r pebble.Reader, nodeID, uuid string, incarnation uint64) (*Disk, error) {
 	generation, err1 := layout.Number(r, layout.GenerationKey)
 	lost, err2 := layout.Number(r, layout.LostGenerationKey)
@@ -150,7 +150,8 @@ func (d *Disk) State() State {
 	return s
 }
 
-// Check returns an *coord.OlderDiskError if the generation is below the expected generation or the lost generation.
+// Check returns an *coord.OlderDiskError if the disk lacks writes: State.Generation is below the caller's expectation,
+// or below State.LostGeneration.
 func (d *Disk) Check(expected uint64) error {
 	s := d.state.Load()
 	return coord.CheckGeneration(s.Generation, max(expected, s.LostGeneration))
@@ -174,8 +175,8 @@ func (d *Disk) Set(s State) {
 	d.state.Store(&s)
 }
 
-// Suspend sets the generation to 0 in memory because the commit at a position is lost, and returns the former generation.
-// The committer must then store the result of State.Lose.
+// Suspend makes the node reject calls because the commit with the given number is lost. Suspend sets State.Generation
+// to 0 in memory, and returns the former value. The node's writing goroutine must then store the result of State.Lose.
 func (d *Disk) Suspend(position uint64) (former uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -185,12 +186,12 @@ func (d *Disk) Suspend(position uint64) (former uint64) {
 	return former
 }
 
-// Stage adds the next synced position to a batch. After the commit, the caller passes the position to Committed.
+// Stage writes the next commit number into a batch. After the commit, the caller passes the number to Committed.
 func (d *Disk) Stage(b *layout.Batch) (position uint64) {
 	position = max(d.synced.Load()+1, d.state.Load().first)
 	b.Put(d.buffer, binary.BigEndian.AppendUint64(d.buffer[len(d.buffer):], position))
 	return position
 }
 
-// Committed makes a staged position current.
+// Committed records that the commit whose number Stage has returned is on the disk.
 func (d *Disk) Committed(position uint64) { d.synced.Store(position) }

@@ -41,7 +41,7 @@ type Position struct {
 // After returns the first position after all values that have expired at a time.
 func After(wall time.Time) Position { return Position{At: max(wall.UnixNano()+1, 0)} }
 
-// Compare orders positions like their stored keys.
+// Compare orders positions like their keys in Pebble: by expiry time first.
 func (p Position) Compare(q Position) int {
 	if p.At != q.At {
 		return cmp.Compare(p.At, q.At)
@@ -49,7 +49,7 @@ func (p Position) Compare(q Position) int {
 	return p.Key.Compare(q.Key)
 }
 
-// Append appends the stored key of the position.
+// Append appends the Pebble key of the index entry at this position.
 func (p Position) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(append(dst, layout.Expiry), uint64(p.At))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(p.Key.Token))
@@ -75,8 +75,8 @@ func LiveBytes(key string, h *coord.Head, value int) int64 {
 	return int64(len(key) + value)
 }
 
-// Index is the expiry index of one node. Last may be called from any goroutine.
-// Only the node's committer may call the other methods.
+// Index is the expiry index of one node. Last may be called from any goroutine. Only the node's one writing
+// goroutine may call the other methods.
 type Index struct {
 	db     *pebble.DB
 	first  Position // first is where Drain continues, so that no iterator passes deleted entries again.
@@ -102,8 +102,8 @@ func Open(db *pebble.DB) (*Index, error) {
 // Last returns an upper bound for the expiry times of all entries, or -1 if the index has been empty since Open.
 func (x *Index) Last() int64 { return x.last.Load() }
 
-// Update makes a batch replace the entry of a key whose head changes. Size is the size of the new value.
-// The index may keep the strings of the key.
+// Update makes a batch replace the index entry of a key whose version changes. The argument size is the length of the
+// new value. The index may keep the strings of the key.
 func (x *Index) Update(b *layout.Batch, key *coord.Position, before, after *coord.Head, size int) {
 	if Indexed(before) && !(Indexed(after) && after.Expires == before.Expires) {
 		x.buffer = Position{before.Expires, *key}.Append(x.buffer[:0])
@@ -123,8 +123,8 @@ func (x *Index) Update(b *layout.Batch, key *coord.Position, before, after *coor
 	}
 }
 
-// Move computes one step of the horizon towards a position. Move returns the position that the step reaches,
-// and by how many bytes the step changes the size of each keyspace.
+// Move advances, or sets back, the boundary between expired and live values, by a limited number of entries. Move
+// returns the position reached, and by how many bytes the live size of each keyspace changes.
 func (x *Index) Move(from, to Position) (reached Position, growth map[string]int64, err error) {
 	lower, upper, sign := from, to, int64(-1)
 	first, next := (*pebble.Iterator).First, (*pebble.Iterator).Next
@@ -143,7 +143,7 @@ func (x *Index) Move(from, to Position) (reached Position, growth map[string]int
 		if err != nil {
 			return from, nil, err
 		}
-		// The entry at the horizon counts as live. So a step forward excludes the last entry, and a step back includes that entry.
+		// The entry at the new boundary counts as live. So a move forward excludes that entry, and a move back includes it.
 		if passed <= MovedAtOnce || sign > 0 {
 			size, _ := binary.Varint(it.Value())
 			growth[p.Key.Keyspace] += sign * size
@@ -155,8 +155,8 @@ func (x *Index) Move(from, to Position) (reached Position, growth map[string]int
 	return to, growth, layout.Explain(it.Error())
 }
 
-// Drain calls drop with the next entries before end, and reports whether more entries are left. Drain returns the
-// first error, but continues: an entry for which drop fails is skipped until the next Open.
+// Drain passes the next index entries before the position end to the callback, and reports whether more are left. Drain
+// returns the first error, but continues: an entry for which the callback fails is skipped until the next Open.
 func (x *Index) Drain(end Position, drop func(Position) error) (more bool, failure error) {
 	if x.first.Compare(end) >= 0 {
 		return false, nil

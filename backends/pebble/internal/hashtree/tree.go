@@ -26,19 +26,19 @@ type Tree struct {
 	mu        sync.Mutex
 	bits      uint8 // bits is the length of the prefix that the tokens of a leaf share.
 	leaves    [][]leafEntry
-	spare     []leafEntry // spare is the allocation from which firstEntry takes room.
+	spare     []leafEntry // spare is preallocated room, from which each empty leaf takes its first entry.
 	entries   int
 	keyspaces map[string]*treeKeyspace
 	bytes     int64             // bytes is the sum of KeyBytes over all keys.
 	sizes     map[string]*int64 // sizes holds the sum of expiry.LiveBytes for each keyspace, unless the sum is 0.
-	horizon   expiry.Position   // Values that expire before the horizon do not count in sizes.
+	horizon   expiry.Position   // Values that expire before the horizon count as expired, and are left out of the map sizes.
 
-	since    time.Duration // The snapshot contains the commits up to this reading of the node's clock.
-	snapshot *Tree         // snapshot receives the records of the snapshot that is being counted.
-	counted  bool          // counted is set once the tree is complete.
+	since    time.Duration // since is the node's running time at the last commit in the snapshot that the tree is built from.
+	snapshot *Tree         // snapshot is a second tree, which adds up a database snapshot during a rebuild.
+	counted  bool          // counted is set once the tree covers all keys of the database.
 }
 
-// treeKeyspace is a keyspace with at least one entry.
+// treeKeyspace is a keyspace that has keys in at least one leaf.
 type treeKeyspace struct {
 	name    string
 	entries int
@@ -53,7 +53,7 @@ type leafEntry struct {
 // EntryBytes is the memory that one keyspace takes in one leaf.
 const EntryBytes = 24
 
-// New returns an incomplete tree with 2^bits leaves.
+// New returns a tree with 2^bits leaves. The tree reports no sizes or checksums before Complete or Empty.
 func New(bits uint8, maxEntries int) *Tree {
 	t := &Tree{maxEntries: maxEntries, bits: bits}
 	t.clear()
@@ -84,7 +84,7 @@ func (t *Tree) countedBytes(key *coord.Position, h *coord.Head, value int) int64
 	return expiry.LiveBytes(key.Key, h, value)
 }
 
-// MoveHorizon sets the horizon, and adds the given bytes to the sizes of the keyspaces.
+// MoveHorizon sets the point before which values count as expired, and adds the given bytes to the keyspaces' sizes.
 func (t *Tree) MoveHorizon(to expiry.Position, by map[string]int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -209,14 +209,15 @@ func (t *Tree) merge(a, b []leafEntry) []leafEntry {
 	return a
 }
 
-// Change is what a commit does to one key. The zero head stands for an absent key. The sizes are lengths of values.
+// Change is what a commit does to one key. A zero coord.Head stands for an absent key. The sizes are lengths of values.
 type Change struct {
 	Key                   *coord.Position
 	Before, After         *coord.Head
 	SizeBefore, SizeAfter int
 }
 
-// Apply applies the changes of the commit at a reading of the node's clock, unless the snapshot contains that commit.
+// Apply adds the changes of a commit, given with the node's running time at the commit. A commit is ignored if the
+// snapshot that the tree is built from contains the commit.
 func (t *Tree) Apply(changes []Change, at time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -250,8 +251,8 @@ func (t *Tree) apply(c *Change) {
 	t.resize(c.Key.Keyspace, t.countedBytes(c.Key, c.After, c.SizeAfter)-t.countedBytes(c.Key, c.Before, c.SizeBefore))
 }
 
-// Begin restarts the count from a snapshot whose last commit has the clock reading since. The caller adds the
-// snapshot's records to the returned tree with Count, and then passes that tree to Complete.
+// Begin starts to rebuild the tree from a database snapshot, given the node's running time at the snapshot's last commit.
+// The caller adds the snapshot's records to the returned tree with Count, and then passes that tree to Complete.
 func (t *Tree) Begin(since time.Duration) *Tree {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -270,7 +271,7 @@ func (t *Tree) Empty() {
 	t.snapshot, t.counted = nil, true
 }
 
-// Complete adds the counted snapshot, unless Begin or Empty has been called in the meantime.
+// Complete ends a rebuild by adding the tree that Begin has returned, unless Begin or Empty has been called since.
 func (t *Tree) Complete(counted *Tree) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -294,21 +295,21 @@ func (t *Tree) Complete(counted *Tree) {
 	t.counted = true
 }
 
-// Size returns the bytes of all keys and values, if the tree is complete.
+// Size returns the bytes of all keys and values, or false while the tree is being built.
 func (t *Tree) Size() (bytes int64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.bytes, t.counted
 }
 
-// LiveKeyspaces returns the keyspaces that have live keys. An incomplete tree may omit keyspaces.
+// LiveKeyspaces returns the keyspaces that have live keys. Keyspaces may be missing while the tree is being built.
 func (t *Tree) LiveKeyspaces() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Collect(maps.Keys(t.sizes))
 }
 
-// Sizes returns the sizes of keyspaces, if the tree is complete.
+// Sizes returns the bytes of live data in each keyspace, or false while the tree is being built.
 func (t *Tree) Sizes(keyspaces []string) (sizes []int64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -321,8 +322,8 @@ func (t *Tree) Sizes(keyspaces []string) (sizes []int64, known bool) {
 	return sizes, t.counted
 }
 
-// Checksums adds the leaves that lie wholly within a span to a table, and returns the uncovered ends of the span.
-// An incomplete tree returns the whole span.
+// Checksums adds the leaves that lie wholly within a token range to a Table, and returns the uncovered ends of the
+// range. While the tree is being built, the result is the whole range.
 func (t *Tree) Checksums(span ring.Span, into *Table) (rest []ring.Span) {
 	for from, more := span.First, true; more; {
 		from, rest, more = t.addLeaves(from, span.Last, into, rest)
@@ -333,7 +334,7 @@ func (t *Tree) Checksums(span ring.Span, into *Table) (rest []ring.Span) {
 // leavesAtOnce is how many leaves Checksums adds up before releasing the lock for waiting commits.
 const leavesAtOnce = 1024
 
-// addLeaves adds up to leavesAtOnce leaves to a table, and returns the token at which to continue, if any.
+// addLeaves adds at most leavesAtOnce leaves to a Table, and returns the token at which to continue, if any.
 func (t *Tree) addLeaves(from, last ring.Token, into *Table, rest []ring.Span) (ring.Token, []ring.Span, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -366,13 +367,13 @@ func find(leaf []leafEntry, name string) (int, bool) {
 	return slices.BinarySearchFunc(leaf, name, func(e leafEntry, name string) int { return strings.Compare(e.keyspace.name, name) })
 }
 
-// Table adds up the keys of a span by keyspace.
+// Table adds up the number of keys and the checksum of a token range, for each keyspace.
 type Table struct {
 	only      string
 	checksums map[string]coord.KeyspaceChecksum
 }
 
-// NewTable returns an empty table for the keyspace only, or for all keyspaces if only is "".
+// NewTable returns an empty table for the named keyspace, or for all keyspaces if the name is "".
 func NewTable(only string) *Table {
 	return &Table{only, map[string]coord.KeyspaceChecksum{}}
 }

@@ -49,19 +49,19 @@ func (b *Batch) PutJSON(key []byte, value any) {
 // Remove deletes a key.
 func (b *Batch) Remove(key []byte) { b.Keep(b.Delete(key, nil)) }
 
-// RemoveAll deletes all keys of the namespaces.
+// RemoveAll deletes all keys that begin with one of the given bytes.
 func (b *Batch) RemoveAll(namespaces ...byte) {
 	for _, ns := range namespaces {
 		b.Keep(b.DeleteRange([]byte{ns}, []byte{ns + 1}, nil))
 	}
 }
 
-// Bounds returns the options of an iterator over one namespace.
+// Bounds returns the options of an iterator over the keys whose first byte is ns.
 func Bounds(ns byte) *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: []byte{ns}, UpperBound: []byte{ns + 1}}
 }
 
-// Each calls visit with every key of a namespace, in order, until visit fails. The key lacks the namespace byte.
+// Each calls visit with every key whose first byte is ns, in order, until visit fails. The keys lack that first byte.
 func Each(r pebble.Reader, ns byte, visit func(key, value []byte) error) error {
 	it, err := r.NewIter(Bounds(ns))
 	if err != nil {
@@ -73,7 +73,7 @@ func Each(r pebble.Reader, ns byte, visit func(key, value []byte) error) error {
 	return cmp.Or(Explain(it.Close()), err)
 }
 
-// Get returns a copy of the value of a stored key, or nil if the key is absent.
+// Get returns a copy of the value of a Pebble key, or nil if the key is absent.
 func Get(r pebble.Reader, key []byte) ([]byte, error) {
 	b, closer, err := r.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {

@@ -14,15 +14,15 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// The first byte of a stored key is a namespace. The keys of the node's state begin with 'm'.
+// The first byte of a Pebble key, the namespace, tells the kind of data. The keys of the node's own state begin with 'm'.
 const (
-	Tenant   = 't' // Tenant holds the catalog's record of each tenant.
-	LowWater = 'f' // LowWater holds the low-water mark of each range of tokens.
-	Record   = 'r' // Record holds the head of each key, and the value if the value is short.
-	Value    = 'v' // Value holds the values that are too long for a record.
+	Tenant   = 't' // Tenant holds the node's copy of each tenant's record.
+	LowWater = 'f' // LowWater holds, for each range of tokens, the timestamp that new versions must exceed.
+	Record   = 'r' // Record holds each key's version metadata, and the value if at most 4 KiB.
+	Value    = 'v' // Value holds the values above 4 KiB.
 	Index    = 'k' // Index lists the records by keyspace.
 	Expiry   = 'e' // Expiry lists the values by expiry time.
-	Watch    = 'w' // Watch holds the position at which the change log of each watched keyspace begins.
+	Watch    = 'w' // Watch holds the sequence number at which the change log of each watched keyspace begins.
 	Change   = 'c' // Change holds the change logs.
 )
 
@@ -45,19 +45,19 @@ const (
 // ErrUnreleased is the error for a data directory whose format no release has used.
 var ErrUnreleased = errors.New("it was written by a build before 0.1.0, or by another program: start with an empty data directory")
 
-// FirstPosition returns the number from which an incarnation counts changes and synced commits.
-// Incarnations follow the wall clock in milliseconds, and no node commits 2^20 changes in a millisecond.
-// So a position that was lost, with the power or in an older copy of the disk, is never used again.
+// FirstPosition returns the number from which a node counts changes and synced commits after a start. The incarnation
+// is at least the start time in milliseconds, and no node commits 2^20 changes in a millisecond. So a number is never
+// used twice, even after a power loss or on an old copy of the disk.
 func FirstPosition(incarnation uint64) uint64 { return incarnation << 20 }
 
 // maxKeyBytes limits the combined length of a tenant and a key.
 const maxKeyBytes = 16 << 10
 
-// AppendKey appends the stored key of a record or value:
+// AppendKey appends the Pebble key under which a user key's record or large value is stored:
 //
 //	namespace | token (8 bytes, big-endian) | tenant | NUL | key
 //
-// Stored keys have the order of coord.Position, because a tenant contains no NUL.
+// These Pebble keys have the order of coord.Position, because a tenant contains no NUL.
 func AppendKey(dst []byte, ns byte, token ring.Token, tenant, key string) []byte {
 	dst = append(dst, ns)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(token))
@@ -66,7 +66,7 @@ func AppendKey(dst []byte, ns byte, token ring.Token, tenant, key string) []byte
 	return append(dst, key...)
 }
 
-// LowWaterKey returns the stored key of a range's low-water mark.
+// LowWaterKey returns the Pebble key of a token range's low-water mark, the timestamp that new versions must exceed.
 func LowWaterKey(at uint16) []byte { return binary.BigEndian.AppendUint16([]byte{LowWater}, at) }
 
 // CheckKey returns an error if tenant and key cannot be stored.
@@ -80,7 +80,7 @@ func CheckKey(tenant, key string) error {
 	return nil
 }
 
-// SplitKey returns the parts of a record's stored key. The returned slices point into b.
+// SplitKey returns the parts of a Pebble key that AppendKey has built. The returned slices point into b.
 func SplitKey(b []byte) (token ring.Token, tenant, key []byte, err error) {
 	if len(b) < 10 {
 		return 0, nil, nil, fmt.Errorf("decode key: %w: %d bytes", coord.ErrCorrupt, len(b))
@@ -98,7 +98,7 @@ func AppendIndexPrefix(dst []byte, keyspace string) []byte {
 	return append(append(append(dst, Index), keyspace...), 0)
 }
 
-// AppendIndexKey appends the stored key of an entry in the keyspace index. The entry has no value.
+// AppendIndexKey appends the Pebble key of an entry in the keyspace index. The entry has no value.
 //
 //	namespace | keyspace | NUL | token (8 bytes, big-endian) | key
 //

@@ -1,7 +1,7 @@
 // Package resident keeps the records of a database in memory, as far as they fit.
 //
-// A record has a key, a head and a value. A shard that has the heads of all keys also knows which keys are absent,
-// so a write needs no lookup in the database. If memory is short, a shard therefore evicts values before heads.
+// A record has a key, a head (metadata) and a value. A shard that has the heads of all keys also knows which keys are
+// absent, so a write needs no lookup in the database. If memory is short, a shard therefore evicts values before heads.
 // Eviction spares recently used records, like the CLOCK algorithm (Corbató, 1968).
 //
 // The invariant: what the cache says about a key is the result of the key's last Commit. A record from the database
@@ -17,7 +17,7 @@ import (
 
 // Record is the state of a key.
 type Record struct {
-	Head  []byte // Head is empty if the key is absent.
+	Head  []byte // Head is the encoded metadata, and is empty if the key is absent.
 	Value []byte // Value is empty if the value is empty or not in memory.
 }
 
@@ -28,10 +28,10 @@ type Cache struct {
 	loads  atomic.Uint64
 }
 
-// shardBytes is the largest size of a shard, and so limits how long a repacking blocks the shard.
+// shardBytes is the largest size of a shard, and so limits how long compacting a shard's memory blocks the shard.
 const shardBytes = 256 << 10
 
-// New returns an empty cache that grows up to a number of bytes. Every lookup misses at first.
+// New returns an empty cache that grows up to the given size. Every lookup misses at first.
 func New(bytes int64) *Cache {
 	c := &Cache{seed: maphash.MakeSeed(), shards: make([]shard, bytes/shardBytes+1)}
 	for i := range c.shards {
@@ -51,8 +51,8 @@ func (c *Cache) lock(key []byte) (*shard, uint32) {
 // Stamp counts the commits of a shard, so that Fill can detect a commit since Get.
 type Stamp uint64
 
-// Get calls read with the record of a key, if the cache knows the key. The record is valid until read returns,
-// and read must not use the cache. After a miss, the caller passes the returned stamp to Fill.
+// Get passes the record of a key to the callback, if the cache knows the key. The record is valid only during the
+// callback, which must not use the cache. After a miss, the caller passes the returned stamp to Fill.
 func (c *Cache) Get(key []byte, read func(Record)) Stamp {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()
@@ -65,7 +65,7 @@ func (c *Cache) Get(key []byte, read func(Record)) Stamp {
 	return s.stamp
 }
 
-// Fill adds a record that was read from the database after Get had returned the stamp.
+// Fill adds a record that was read from the database after a miss, unless the stamp from Get shows a commit since.
 func (c *Cache) Fill(key []byte, r Record, stamp Stamp) {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()
@@ -92,7 +92,7 @@ func (c *Cache) each(f func(*shard)) {
 	}
 }
 
-// Reset forgets all records and ends the load in progress. Empty tells the cache that all keys are absent.
+// Reset forgets all records and cancels a Load in progress. The argument empty says that the database has no keys.
 func (c *Cache) Reset(empty bool) {
 	c.each(func(s *shard) {
 		s.stamp++
@@ -103,7 +103,7 @@ func (c *Cache) Reset(empty bool) {
 // Stats describes a cache.
 type Stats struct {
 	Bytes    int64   // Bytes is the allocated memory.
-	Complete float64 // Complete is the share of the shards that have all heads, from 0 to 1.
+	Complete float64 // Complete is the share of the shards that hold the metadata of all their keys, from 0 to 1.
 }
 
 // Stats returns the current figures.

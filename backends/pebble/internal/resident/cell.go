@@ -13,8 +13,8 @@ const (
 	// The size of a cell is a multiple of cellUnit. The padding often lets a newer record of the key reuse the cell.
 	cellUnit = 8
 
-	flagUsed     = 1 // The cell was read since the last repacking.
-	flagReplaced = 2 // The key has outgrown this cell.
+	flagUsed     = 1 // The cell was read since the shard's memory was last compacted.
+	flagReplaced = 2 // The key's record has moved to a larger cell, so this cell is garbage.
 )
 
 func cellSize(key, head, value int) int {

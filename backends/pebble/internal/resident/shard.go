@@ -10,10 +10,10 @@ import (
 // shard is a hash table with linear probing. Only repack removes keys.
 type shard struct {
 	seed  maphash.Seed
-	limit int // limit is the maximum size of cells and slots together, in bytes.
+	limit int // limit is the maximum size of the records and the hash table together, in bytes.
 
 	mu       sync.Mutex
-	cells    []byte // The oldest cell comes first.
+	cells    []byte // cells holds the encoded records back to back, oldest first.
 	slots    []slot
 	keys     int // keys is the number of used slots.
 	stamp    Stamp
@@ -21,8 +21,8 @@ type shard struct {
 	complete bool   // complete is set if every key that the shard lacks is absent from the database.
 }
 
-// slot is 0 if free. A used slot has the position of a cell in the upper half, and 16 bits of the key's hash in
-// the lower half. The hash bits save most comparisons of keys.
+// slot is an entry of the hash table, and 0 if free. A used slot has the position of a record in the upper half, and
+// 16 bits of the key's hash in the lower half. The hash bits save most comparisons of keys.
 type slot uint32
 
 const slotBytes = 4
@@ -31,7 +31,7 @@ func newSlot(offset int, hash uint32) slot { return slot(offset/cellUnit+1)<<16 
 
 func (s slot) offset() int { return (int(s>>16) - 1) * cellUnit }
 
-// find returns the slot and the cell of a key, or a free slot and nil. A shard without slots returns nil and nil.
+// find returns a key's hash table slot and encoded record, or a free slot and nil. Without a table, both are nil.
 func (s *shard) find(key []byte, hash uint32) (*slot, cell) {
 	if len(s.slots) == 0 {
 		return nil, nil
@@ -53,7 +53,7 @@ func (s *shard) find(key []byte, hash uint32) (*slot, cell) {
 	}
 }
 
-// put stores a record, and reuses the key's cell if the record fits.
+// put stores a record, and overwrites the key's previous record in place if the new record fits.
 func (s *shard) put(key []byte, hash uint32, r Record) {
 	largest := min(maxCell, s.limit/16)
 	if cellSize(len(key), len(r.Head), len(r.Value)) > largest {
@@ -89,7 +89,7 @@ func (s *shard) loseKey() {
 	s.load, s.complete = 0, false
 }
 
-// needed iterates over the cells that a repacking must consider. The loop body may overwrite the current cell.
+// needed iterates over the encoded records that are not garbage. The loop body may overwrite the current record.
 func (s *shard) needed() iter.Seq[cell] {
 	cells, complete := s.cells, s.complete
 	return func(yield func(cell) bool) {
@@ -106,7 +106,7 @@ func (s *shard) needed() iter.Seq[cell] {
 // slotsFor returns the number of slots for a number of keys, with room for a third more keys.
 func slotsFor(keys int) int { return keys*3/2 + 8 }
 
-// usage holds the bytes of a shard's heads and values, indexed by cold or hot (recently used).
+// usage holds the bytes of a shard's metadata (heads) and values, indexed by cold or hot (recently used).
 type usage struct{ heads, values [2]int }
 
 const cold, hot = 0, 1
@@ -118,7 +118,7 @@ func temperature(c cell) int {
 	return cold
 }
 
-// surplus returns how many bytes of each kind must be evicted so that at most the given bytes remain.
+// surplus returns how many bytes of metadata and values, cold and hot, must be evicted to get down to the given size.
 func (u usage) surplus(most int, allHeads bool) (drop usage) {
 	excess := u.heads[cold] + u.heads[hot] + u.values[cold] + u.values[hot] - most
 	take := func(bytes int) int {
@@ -130,14 +130,14 @@ func (u usage) surplus(most int, allHeads bool) (drop usage) {
 	if allHeads && excess <= u.values[hot] {
 		drop.values[hot] = take(u.values[hot])
 	}
-	// The shard is not complete anyway, so a value in use is worth more than an idle head.
+	// The shard cannot hold all keys anyway, so a value in use is worth more than the metadata of an idle key.
 	drop.heads[cold] = take(u.heads[cold])
 	drop.values[hot] += take(u.values[hot])
 	drop.heads[hot] = take(u.heads[hot])
 	return drop
 }
 
-// repack removes unneeded cells, and makes room for a new cell of the given size. A full shard evicts an eighth
+// repack compacts the shard's memory, and makes room for a new record of the given size. A full shard evicts an eighth
 // of the limit, so that the work is amortised over many records.
 func (s *shard) repack(more int) {
 	var held usage

@@ -64,12 +64,12 @@ func (s *Scrubber) Suspect(path string) {
 	}
 }
 
-// Suspected returns a channel that receives when Check has a suspect to look at.
+// Suspected returns a channel that receives when a file may be damaged, so that Check should run at once.
 func (s *Scrubber) Suspected() <-chan struct{} { return s.wake }
 
-// Check reads the suspected tables, the damaged tables, and the tables whose turn came between two times.
-// The turn depends only on the table and the wall clock, so restarts do not delay a check.
-// Report receives new damage, and the errors that prevented a check. Calls must not overlap.
+// Check reads the SSTables that are suspected or known to be damaged, and those whose periodic check fell due between
+// two times. The schedule depends only on the table and the wall clock, so restarts do not delay a check. The callback
+// receives new damage, and the errors that prevented a check. Calls must not overlap.
 func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time, report func(error)) {
 	s.mu.Lock()
 	suspects := s.suspects

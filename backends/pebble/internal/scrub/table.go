@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// table is a part of a file that the database uses. A file from which a range was cut holds several tables.
+// table is an SSTable, or the part of one that the database still uses. Cutting a range out of a file leaves two parts.
 type table struct {
 	number uint64
 	name   string // name is the name of the file.
@@ -47,7 +47,7 @@ func live(db *pebble.DB, t table) bool {
 	return err != nil || slices.ContainsFunc(tables, func(o table) bool { return o.number == t.number })
 }
 
-// due reports whether the table's turn, a fixed offset in each period, lies between two times.
+// due reports whether the table's periodic check, at a fixed offset in each period, falls between two times.
 func (t table) due(from, to time.Time, period time.Duration) bool {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(t.name)) // Writing to a hash cannot fail.

@@ -30,7 +30,7 @@ type Monitor struct {
 	recent     atomic.Int64 // recent counts the bytes written since the last call of Reclaimable.
 }
 
-// NewMonitor returns a monitor that keeps a reserve of minFree bytes. The caller must call Measure first.
+// NewMonitor returns a monitor that keeps minFree bytes of the disk free. The caller must call Measure first.
 func NewMonitor(fs vfs.FS, dir string, minFree uint64) *Monitor {
 	return &Monitor{fs: fs, dir: dir, minFree: minFree}
 }
@@ -53,7 +53,7 @@ func (m *Monitor) Measure() error {
 	return nil
 }
 
-// Write counts bytes that are about to be written, and measures again after each eighth of the reserve.
+// Write counts bytes that are about to be written, and measures the free space again after each eighth of minFree.
 func (m *Monitor) Write(bytes int64) {
 	m.recent.Add(bytes)
 	if m.written.Add(bytes) > int64(m.minFree/8) {
@@ -61,12 +61,12 @@ func (m *Monitor) Write(bytes int64) {
 	}
 }
 
-// Check returns coord.ErrDiskFull if less than the reserve is free. Check measures a full disk again on each call,
-// so that writes are accepted as soon as there is room.
+// Check returns coord.ErrDiskFull if less than minFree bytes are free. Check measures a full disk again
+// on each call, so that writes are accepted as soon as there is room.
 func (m *Monitor) Check() error { return m.shortage(m.minFree) }
 
-// Admit is like Check for a call. Deletions and drops free space, and so may use the reserve.
-// Prepares may use the reserve too, because a conditional deletion begins with a prepare.
+// Admit is like Check for a call. Deletions free space, and so are accepted even somewhat below minFree.
+// So are Paxos prepares, because a conditional deletion begins with a prepare.
 func (m *Monitor) Admit(call *coord.Call) error {
 	if NeedsSpace(call) {
 		return m.Check()
@@ -79,7 +79,7 @@ func NeedsSpace(call *coord.Call) bool {
 	return call.Kind == coord.CallApply && !call.Version.Tombstone
 }
 
-// CheckSmall is like Check for a small write that may use the reserve.
+// CheckSmall is like Check for a small write, which needs only a few MiB of free space instead of minFree.
 func (m *Monitor) CheckSmall() error { return m.shortage(ballastBytes / 4) }
 
 func (m *Monitor) shortage(minFree uint64) error {
@@ -92,7 +92,7 @@ func (m *Monitor) shortage(minFree uint64) error {
 	return nil
 }
 
-// HasRoomForBallast reports whether the reserve would stay free after creating the ballast file.
+// HasRoomForBallast reports whether minFree bytes would stay free after creating the placeholder file (see Ballast).
 func (m *Monitor) HasRoomForBallast() bool { return m.free.Load() >= m.minFree+ballastBytes }
 
 // UsedFraction returns the used share of the disk, from 0 to 1, ignoring blocks that the file system reserves.
@@ -104,7 +104,7 @@ func (m *Monitor) UsedFraction() float64 {
 	return used / (used + free)
 }
 
-// ballastBytes is enough for a commit with the largest value and the node's own state.
+// ballastBytes is the size of the Ballast file: enough for a commit with the largest value and the node's own state.
 const ballastBytes = 16 << 20
 
 // Ballast is a file that only takes up space. If another program fills the disk, the node removes the file
@@ -117,7 +117,7 @@ type Ballast struct {
 	held bool
 }
 
-// NewBallast returns the ballast of a directory. The file is not created before Renew.
+// NewBallast returns the placeholder file of a directory. The file is not created before Renew.
 func NewBallast(fs vfs.FS, dir string) *Ballast {
 	b := &Ballast{fs: fs, path: fs.PathJoin(dir, "BALLAST")}
 	_, err := fs.Stat(b.path)
@@ -168,8 +168,8 @@ const reclaimLeast = 4 << 20
 // Wiped records that all data was deleted, so that a compaction follows even if the files are small.
 func (m *Monitor) Wiped(fileBytes uint64) { m.Deleted.Add(max(int64(fileBytes), reclaimLeast)) }
 
-// Reclaimable returns Deleted if a compaction of all files is worthwhile, and otherwise 0. A compaction is worthwhile
-// if the node was idle since the previous call and the deleted bytes amount to a quarter of the files.
+// Reclaimable returns the count of deleted bytes if a compaction of all files is worthwhile, and otherwise 0. That is
+// the case if the node was idle since the previous call and the deleted bytes amount to a quarter of the files.
 func (m *Monitor) Reclaimable(fileBytes func() uint64) int64 {
 	idle, deleted := m.recent.Swap(0) < reclaimLeast, m.Deleted.Load()
 	if !idle || deleted < reclaimLeast || deleted < int64(fileBytes()/4) {
