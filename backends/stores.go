@@ -44,7 +44,7 @@ type Options struct {
 	// Opening is called when a store is about to be opened. The function ping fails unless the store is open and
 	// responds, and may be called at any time and concurrently.
 	Opening func(store string, ping func(context.Context) error)
-	// Waiting is called with the failure before each backoff.
+	// Waiting is called with the error each time that opening a store has failed and will be retried.
 	Waiting func(doing string, err error)
 }
 
@@ -93,7 +93,7 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		waiting(doing, err)
 	}
 	if o.Badger != nil && !o.InMemory {
-		// SQLite waits on a full disk, and would hide this error.
+		// The disk space is checked first, because opening SQLite on a full disk would be retried and hide this error.
 		if err := badger.CheckSpace(*o.Badger); err != nil {
 			return err
 		}
@@ -106,13 +106,14 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	s.mu.Lock()
 	s.open.metadata, s.open.failure = s.Metadata, nil
 	s.mu.Unlock()
-	// A build that is too old must not change anything. The engine reports other errors.
+	// A release that does not support the cluster's version must stop before changing anything. Other errors
+	// of reading the topology are reported later, by the engine.
 	t, err := s.Metadata.Topology(ctx)
 	if err = cmp.Or(err, coord.SupportedVersions().CheckEpoch(t.Epoch)); errors.Is(err, coord.ErrClusterVersion) {
 		return fmt.Errorf("open the metadata store: %w", err)
 	}
-	// The node id comes before stores that only one process can open, because the error
-	// for a node id names the other process.
+	// The node id is taken before opening stores that only one process can open, because the error
+	// about a node id in use names the other process.
 	s.Identity, err = Retry(ctx, o.Waiting, "take a node id", func() (coord.Identity, error) {
 		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
 		defer cancel()
@@ -144,7 +145,7 @@ func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) erro
 	return nil
 }
 
-// Retry repeats try while a store is unavailable, until ctx ends. Waiting receives each such failure.
+// Retry calls the function try again while a store is unavailable, until ctx ends. The callback waiting gets each failure.
 func Retry[T any](ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error)) (T, error) {
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {

@@ -28,7 +28,7 @@ var (
 type recordCall struct {
 	ctx    context.Context
 	key    recordKey
-	change func(r *storedRecord, now time.Time) // change edits the record, which is zero if missing or expired.
+	change func(r *storedRecord, now time.Time) // change edits the idempotency record, which is zero if missing or expired.
 	result coord.IdempotencyRecord
 	err    error
 	done   chan struct{} // done is closed when the call is committed or has failed.

@@ -13,14 +13,14 @@ import (
 
 type recordKey = [idempotency.HashBytes]byte
 
-// deferred contains the records that a crash may lose, so that a request needs one sync instead of three.
+// deferred holds the idempotency records that are only in memory so far, so that a request needs one sync, not three.
 //
-// A request takes effect at most once because the version is durable before any replica receives the version.
-// A reservation only excludes other attempts, which a crash ends too. If a completion is lost, the record is
+// A request takes effect at most once because the write's version is durable before any replica receives the version.
+// A reservation only excludes other attempts, which a crash ends too. If a crash loses a completion, the record is
 // coord.RecordAssigned again, and a retry sends the same version once more.
 type deferred struct {
 	reserved  map[recordKey]storedRecord
-	completed map[recordKey]storedRecord // Completed records join the next commit.
+	completed map[recordKey]storedRecord // completed holds the records of finished requests until the next commit.
 }
 
 func (d deferred) get(key recordKey) (storedRecord, bool) {
@@ -31,7 +31,7 @@ func (d deferred) get(key recordKey) (storedRecord, bool) {
 	return r, ok
 }
 
-// put replaces a deferred record, or reports false if the new record must be committed instead.
+// put keeps a record in memory if the record is reserved or done. Any other record must be committed, and yields false.
 func (d deferred) put(key recordKey, r storedRecord) bool {
 	d.remove(key)
 	switch {
@@ -55,8 +55,8 @@ func (d deferred) expire(now time.Time) {
 	maps.DeleteFunc(d.reserved, func(_ recordKey, r storedRecord) bool { return !now.Before(r.ends) })
 }
 
-// commitWith commits a transaction, together with as many deferred records as fit. The added records are removed
-// from the map even if the commit fails, as in a crash.
+// commitWith commits a transaction, together with as many of the given in-memory records as fit. The added records
+// are removed from the map even if the commit fails, as in a crash.
 func (c *Idempotency) commitWith(txn *badger.Txn, records map[recordKey]storedRecord) error {
 	now := c.opts.Wall()
 	for key, r := range records {
@@ -70,7 +70,7 @@ func (c *Idempotency) commitWith(txn *badger.Txn, records map[recordKey]storedRe
 	return c.commit(txn)
 }
 
-// flush commits deferred records, unless the database is broken or the disk is full.
+// flush commits records that were only in memory, unless an earlier commit has failed or the disk is full.
 func (c *Idempotency) flush(records map[recordKey]storedRecord) (err error) {
 	for len(records) > 0 && !c.broken && c.diskFull() == nil {
 		txn := c.db.NewTransaction(true)

@@ -15,9 +15,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// An older copy of the directory lacks records, so retries would take effect twice. The directory generation reveals
-// such a copy: the generation is stored both in the directory and in a checkpoint of the metadata store, and rises
-// at every opening, in every minute with changes, and at Close. An older copy rejects requests with an idempotency
+// A directory that was restored from an old copy lacks records, so retries would take effect twice. A counter, the
+// generation, reveals such a copy: the counter is stored both in the directory and in the metadata store, and rises
+// at every opening, in every minute with changes, and at Close. An old copy rejects requests with an idempotency
 // key until the missing records would have expired.
 
 const (
@@ -29,7 +29,7 @@ const (
 type directory struct {
 	UUID       string    `json:"uuid"`
 	Generation uint64    `json:"generation"`
-	Older      time.Time `json:"older,omitzero"` // Older is when the directory was found to be an older copy.
+	Older      time.Time `json:"older,omitzero"` // Older is when the directory was found to be restored from an outdated copy.
 }
 
 // directoryKey cannot collide with the key of a record, because record keys are longer.
@@ -37,7 +37,8 @@ var directoryKey = []byte("directory")
 
 func (d *directory) checkpoint() string { return "idempotency/" + d.UUID }
 
-// recognise detects an older copy by comparing the directory's generation with the checkpoint, and then raises both.
+// recognise detects a directory that was restored from an outdated copy: the directory's counter (Generation) is then
+// below the value in the metadata store. Afterwards recognise raises the counter in both places.
 func (c *Idempotency) recognise() error {
 	if c.opts.Checkpoints == nil {
 		return nil
@@ -81,8 +82,8 @@ func (c *Idempotency) recognise() error {
 	return c.save(ctx, d.Generation)
 }
 
-// raise increments the generation in the directory. The caller must save the new generation in the checkpoint
-// afterwards, and must be the only user of the database.
+// raise increments the directory's counter that exposes outdated copies. The caller must then save the new value in
+// the metadata store, and must be the only user of the database.
 func (c *Idempotency) raise() error {
 	c.directory.Generation++
 	value, err := json.Marshal(&c.directory)
@@ -100,7 +101,7 @@ func (c *Idempotency) save(ctx context.Context, generation uint64) error {
 	return c.opts.Checkpoints.SaveCheckpoint(ctx, c.directory.checkpoint(), strconv.AppendUint(nil, generation, 10))
 }
 
-// raiseIfChanged raises the generation if records have changed, and saves the checkpoint in the background.
+// raiseIfChanged raises directory.Generation if records have changed, and updates the metadata store in the background.
 func (c *Idempotency) raiseIfChanged() {
 	if c.opts.Checkpoints == nil || !c.changed || c.broken || c.disk.want(closingBytes) != nil {
 		return
@@ -117,7 +118,7 @@ func (c *Idempotency) raiseIfChanged() {
 	})
 }
 
-// older returns an error while records may be missing because the directory is an older copy.
+// older returns an error while records may be missing because the directory was restored from an outdated copy.
 func (c *Idempotency) older(now time.Time) error {
 	until := c.directory.Older.Add(c.opts.TTL)
 	if c.directory.Older.IsZero() || !now.Before(until) {

@@ -28,10 +28,10 @@ type Idempotency struct {
 	maxBatch int // maxBatch bounds the calls in a transaction.
 
 	directory directory
-	changed   bool           // changed is set if a record has changed since the generation was raised.
-	saving    sync.WaitGroup // saving tracks the background saves of the generation.
+	changed   bool           // changed is set if a record has changed since directory.Generation last rose.
+	saving    sync.WaitGroup // saving tracks the goroutines that save directory.Generation in the metadata store.
 
-	mu     sync.RWMutex // Senders on calls hold mu shared, and Close holds mu exclusively.
+	mu     sync.RWMutex // mu is read-locked to send on the channel calls, and locked by Close.
 	closed bool
 	calls  chan *recordCall
 	ended  chan error // ended receives the result of closing the database.

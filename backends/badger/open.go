@@ -15,20 +15,20 @@ import (
 // IdempotencyOptions are the options of OpenIdempotency. Zero values take the defaults.
 type IdempotencyOptions struct {
 	Dir string // Dir is the data directory, which is created if needed.
-	// TTL is how long a record with an assigned version is kept. The default is coord.DefaultIdempotencyTTL.
+	// TTL is how long a record is kept once the request's write has a version. The default is coord.DefaultIdempotencyTTL.
 	TTL time.Duration
 	// InMemory keeps the records in up to 1 GiB of memory instead of Dir, until Close.
 	InMemory bool
 	// Sync makes each commit wait for the disk. Without Sync, a commit survives only a crash of the process.
 	Sync bool
-	// Wall is the clock by which leases and the TTL end. The default is time.Now.
+	// Wall is the clock by which reservations and records expire. The default is time.Now.
 	Wall func() time.Time
 	// MinFreeBytes (default 128 MiB) is the free space below which changes and OpenIdempotency fail.
 	// Space measures the file system, by default with statfs.
 	MinFreeBytes uint64
 	Space        func(dir string) (DiskSpace, error)
-	// Checkpoints remembers the directory generation, so that an older copy of the directory is recognised.
-	// Nil disables the check. With AcceptOlder, an older copy is used as if nothing were missing.
+	// Checkpoints keeps a counter outside the directory, which exposes a directory restored from an outdated copy.
+	// Nil disables the check. With AcceptOlder, an outdated copy is used as if nothing were missing.
 	Checkpoints coord.Checkpoints
 	AcceptOlder bool
 	// Warn is called with each failure in the background, from any goroutine.
@@ -157,8 +157,8 @@ func (c *Idempotency) open() error {
 	return nil
 }
 
-// end raises the generation and closes the database. Without the disk space for closing, end leaves the database
-// as if the process had been killed, and the next opening recovers the log.
+// end raises directory.Generation, which exposes outdated copies, and closes the database. Without the disk space for
+// closing, end leaves the database as if the process had been killed, and the next opening recovers the log.
 func (c *Idempotency) end() error {
 	c.warn(errors.Join(c.flush(c.deferred.completed), c.flush(c.deferred.reserved)))
 	c.saving.Wait()

@@ -46,7 +46,7 @@ type settings struct {
 	statement time.Duration
 	lock      time.Duration
 	idle      time.Duration // idle is how long a connection may be idle inside a transaction.
-	session   bool          // session marks a long-lived, mostly idle connection whose failure the server must notice soon.
+	session   bool          // session marks the long-lived connection that holds locks, whose failure the server must notice soon.
 
 	later []sqlstore.Migration // later has additional schema migrations, for tests.
 }

@@ -15,15 +15,15 @@ const (
 	// maxCommits bounds the transactions in flight: one transaction runs while a second waits for the disk.
 	maxCommits = 2
 	// slowCommit is the time after which a transaction no longer counts towards maxCommits, so that a silent
-	// connection delays only the steps of one transaction.
+	// connection delays only the requests in one transaction.
 	slowCommit = 50 * time.Millisecond
-	// shareLockTimeout is how long a transaction of several steps waits for a row lock. Each step then tries alone.
+	// shareLockTimeout is how long a transaction of several requests waits for a row lock. Each request then tries alone.
 	shareLockTimeout = "100ms"
-	// maxSteps bounds the steps of a transaction.
+	// maxSteps bounds the row changes that share a transaction.
 	maxSteps = 256
 )
 
-// step changes one row. A step must be idempotent.
+// step is one caller's change of one row, which may share a transaction with others. A step must be idempotent.
 type step struct {
 	row []byte // row is the primary key.
 	// queue adds the statements. The statements' callbacks may run more than once, even after groupCommit.do has failed.
@@ -33,18 +33,18 @@ type step struct {
 	done chan error
 }
 
-// groupCommit runs concurrent steps as one transaction, which needs only one round trip and one flush of the log.
-// A group forms while earlier transactions are in flight; a single step is sent at once.
+// groupCommit runs concurrent row changes as one transaction, which needs only one round trip and one flush of the
+// log. A group forms while earlier transactions are in flight; a single change is sent at once.
 type groupCommit struct {
 	db   *database
-	life context.Context // The end of life cancels the transactions in flight.
+	life context.Context // life is the store's context, whose end cancels the transactions in flight.
 
 	mu      sync.Mutex
 	waiting []*step
 	commits int
 }
 
-// do returns when the step is committed. A step that returns an error may still have taken effect.
+// do changes a row, and returns after the commit. After an error, the change may still have taken effect.
 func (g *groupCommit) do(ctx context.Context, row []byte, queue func(*pgx.Batch)) error {
 	ctx, cancel := context.WithTimeout(ctx, g.db.timeout)
 	defer cancel()
@@ -58,13 +58,13 @@ func (g *groupCommit) do(ctx context.Context, row []byte, queue func(*pgx.Batch)
 	g.mu.Unlock()
 	select {
 	case err := <-s.done:
-		return cmp.Or(err, ctx.Err()) // commit silently omits a step whose context has ended.
+		return cmp.Or(err, ctx.Err()) // The method commit silently omits a change whose context has ended.
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-// run commits groups until no step waits. If a commit is slow, another goroutine takes over and this goroutine ends.
+// run commits groups of changes until none waits. If a commit is slow, a new goroutine takes over and this one ends.
 func (g *groupCommit) run() {
 	for group := g.take(); group != nil; group = g.take() {
 		successor := time.AfterFunc(slowCommit, g.run)
@@ -82,7 +82,7 @@ func (g *groupCommit) run() {
 	}
 }
 
-// take returns the oldest steps whose callers still wait. Without such steps, take frees one of the maxCommits slots.
+// take returns the oldest row changes whose callers still wait. If there is none, take frees one of maxCommits slots.
 func (g *groupCommit) take() []*step {
 	g.mu.Lock()
 	defer g.mu.Unlock()

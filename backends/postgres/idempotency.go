@@ -25,15 +25,15 @@ const (
 
 // IdempotencyOptions are the options of Idempotency. Zero values take the defaults.
 type IdempotencyOptions struct {
-	// TTL is how long a record with an assigned version is kept. The default is coord.DefaultIdempotencyTTL.
+	// TTL is how long a record is kept once the request's write has a version. The default is coord.DefaultIdempotencyTTL.
 	TTL time.Duration
 	// Warn is called with each failure in the background, from any goroutine.
 	Warn func(message string)
 }
 
 // Idempotency stores idempotency records in Postgres. When a call returns, the change is on the disks of the server
-// and of all synchronous standbys, so a failover to such a standby loses nothing. Leases and the TTL end by the
-// database's clock. Concurrent calls share a round trip and a transaction, which works through any connection
+// and of all synchronous standbys, so a failover to such a standby loses nothing. Reservations and records expire by
+// the database's clock. Concurrent calls share a round trip and a transaction, which works through any connection
 // pooler. Idempotency is safe for concurrent use.
 type Idempotency struct {
 	db     *database
@@ -200,8 +200,8 @@ func (c *Idempotency) change(ctx context.Context, what string, key *coord.Idempo
 	return failure(ctx, what, c.group.do(ctx, id[:], func(b *pgx.Batch) { b.Queue(statement, append([]any{id[:]}, args...)...) }))
 }
 
-// changeOrRead runs a statement that returns the changed record, as is usual for a request's first attempt.
-// If the statement changes nothing, changeOrRead repeats the statement in one transaction with read.
+// changeOrRead runs a statement that returns the changed record, as is usual for a request's first attempt. If the
+// statement changes nothing, changeOrRead repeats the statement in one transaction with the query in the argument read.
 func (c *Idempotency) changeOrRead(ctx context.Context, what string, key *coord.IdempotentRequest, statement, read string, args ...any) (coord.IdempotencyRecord, error) {
 	id := idempotency.Hash(key)
 	args = append([]any{id[:]}, args...)

@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// identityPoll is how often an id that another process holds is tried again.
+	// identityPoll is how often a coordinator retries a node id that another process holds.
 	identityPoll = 50 * time.Millisecond
 	// terminateTimeout is how long the server may take to release the locks of a terminated connection.
 	terminateTimeout = 2 * time.Second
 )
 
-// holding is a node id that the session holds, or will lock again after reconnecting. Only the session's goroutine
-// uses a holding, except for the channel lost.
+// holding is a node id that this process holds by an advisory lock, or will lock again after reconnecting. Only the
+// goroutine that owns the connection uses a holding, except for the channel lost.
 type holding struct {
 	nodeID      string
 	key         int64
@@ -30,12 +30,12 @@ type holding struct {
 	lost        chan struct{}
 }
 
-// AcquireIdentity implements coord.Metadata. An advisory lock of the session holds the id, so the server releases
-// the id when the process dies.
+// AcquireIdentity implements coord.Metadata. An advisory lock on a dedicated connection holds the node id, so the
+// server releases the id when the process dies.
 //
-// The identity stays valid while the server is unreachable, because no other process can take the id then. The
-// session locks the id again after reconnecting. Lost is closed if another process has taken the id in between, and
-// when the store is closed. Two holders never issue the same version, because the holders' incarnations differ.
+// The identity stays valid while the server is unreachable, because no other process can take the id then. The store
+// locks the id again after reconnecting. Lost is closed if another process has taken the id in between, and when the
+// store is closed. Two holders never issue the same version, because each holder gets a new incarnation number.
 func (s *Store) AcquireIdentity(ctx context.Context, nodeID string) (coord.Identity, error) {
 	doing := fmt.Sprintf("acquire node id %q", nodeID)
 	again := time.NewTicker(identityPoll)
@@ -67,9 +67,9 @@ func errTaken(ctx context.Context, nodeID, holder string) error {
 	return fmt.Errorf("%w: %q is held by %s: %w", coord.ErrNodeIDTaken, nodeID, holder, ctx.Err())
 }
 
-// acquire tries once to take an id. If another process holds the id, acquire returns a description of that process.
+// acquire tries once to take a node id. If another process holds the id, acquire returns a description of that process.
 func (s *session) acquire(ctx context.Context, nodeID string) (*holding, string, error) {
-	// The session's goroutine owns h and holder until do has returned nil.
+	// The goroutine that owns the connection uses the variables h and holder until s.do has returned nil.
 	var h *holding
 	var holder string
 	abandoned := ctx.Err
@@ -96,7 +96,7 @@ func (s *session) acquire(ctx context.Context, nodeID string) (*holding, string,
 	return h, holder, nil
 }
 
-// takeFree takes the lowest free id. Concurrent processes get different ids.
+// takeFree takes the lowest free node id. Concurrent processes get different ids.
 func (s *session) takeFree(ctx context.Context, conn *pgx.Conn, abandoned func() error) (*holding, error) {
 	for n := 1; ; n++ {
 		h, err := s.take(ctx, conn, fmt.Sprintf("coordinator-%d", n), abandoned)
@@ -106,8 +106,8 @@ func (s *session) takeFree(ctx context.Context, conn *pgx.Conn, abandoned func()
 	}
 }
 
-// take locks an id and increments the id's incarnation. The holding is nil if the id is already held.
-// Abandoned returns an error once the caller has given up.
+// take locks a node id and increments the id's incarnation number. The result is nil if the id is already held.
+// The callback abandoned returns an error once the caller has given up.
 func (s *session) take(ctx context.Context, conn *pgx.Conn, nodeID string, abandoned func() error) (*holding, error) {
 	if s.held[nodeID] != nil {
 		return nil, nil // Postgres would let the same connection take the lock twice.
@@ -117,7 +117,7 @@ func (s *session) take(ctx context.Context, conn *pgx.Conn, nodeID string, aband
 		return nil, err
 	}
 	if err := abandoned(); err != nil {
-		// A new incarnation would take the id from a holder that is only reconnecting.
+		// The caller has given up. Raising the incarnation now would needlessly evict a holder that is only reconnecting.
 		s.giveBack(ctx, conn, h)
 		return nil, err
 	}
@@ -144,8 +144,8 @@ func (s *session) lock(ctx context.Context, conn *pgx.Conn, h *holding) error {
 	return nil
 }
 
-// giveBack unlocks an id. If unlocking fails, giveBack closes the connection, which unlocks all ids. The session
-// locks the remaining ids again after reconnecting.
+// giveBack unlocks a node id. If unlocking fails, giveBack closes the connection, which unlocks all ids.
+// The remaining ids are locked again after reconnecting.
 func (s *session) giveBack(ctx context.Context, conn *pgx.Conn, h *holding) {
 	if s.held[h.nodeID] == h {
 		delete(s.held, h.nodeID)
@@ -159,8 +159,8 @@ func (s *session) giveBack(ctx context.Context, conn *pgx.Conn, h *holding) {
 	}
 }
 
-// release gives an id back. Without a connection the id is unlocked already, and release only keeps the session
-// from locking the id again.
+// release gives a node id back. Without a connection the id is unlocked already, and release only prevents
+// the id from being locked again after reconnecting.
 func (s *session) release(h *holding) error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.settings.connect+sessionTimeout)
 	defer cancel()
@@ -195,7 +195,7 @@ func describeHolder(ctx context.Context, conn *pgx.Conn, nodeID string) (string,
 	return fmt.Sprintf("process %d on %s since %s", process, host, since.UTC().Format(time.RFC3339)), nil
 }
 
-// takeBack locks the ids of the former connection again on a new connection. An id is lost if another process
+// takeBack locks the node ids of the former connection again on a new connection. An id is lost if another process
 // has taken the id in between, even temporarily.
 func (s *session) takeBack(ctx context.Context, conn *pgx.Conn, former server) error {
 	// If only the network broke, the server may not have noticed yet, and the former

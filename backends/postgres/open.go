@@ -30,7 +30,7 @@ type Options struct {
 	// HOST:PORT,HOST:PORT, the server that accepts writes is used. Errors never contain the URL.
 	// Tables are created in the first schema of the search_path.
 	URL string
-	// SessionURL leads to the same database without a pooler. The default is URL.
+	// SessionURL leads to the same database without a pooler, for advisory locks and LISTEN. The default is URL.
 	SessionURL string
 
 	MaxConnections  int           // MaxConnections bounds the pool. The default is 10.
@@ -157,7 +157,7 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 	}, nil
 }
 
-// opening wraps an error of Open like failed does, but treats a wrong configuration as a permanent error.
+// opening classifies an error of Open as temporary or permanent. A wrong configuration counts as permanent.
 func opening(ctx context.Context, doing string, err error) error {
 	if isMisdirected(err) || errors.Is(err, errUnsuitable) {
 		return fmt.Errorf("%s: %w", doing, err)
@@ -165,7 +165,8 @@ func opening(ctx context.Context, doing string, err error) error {
 	return failed(ctx, doing, err)
 }
 
-// probe reports whether the pool's address leads through a pooler, and fails unless the address leads to store.
+// probe reports whether the pool's address leads through a pooler. The call fails unless the database there has the
+// identifying name in the argument store.
 func probe(ctx context.Context, config *pgx.ConnConfig, s settings, store string) (pooled bool, err error) {
 	conn, found, err := s.dial(ctx, config)
 	if err != nil {
@@ -183,7 +184,7 @@ func probe(ctx context.Context, config *pgx.ConnConfig, s settings, store string
 	return !found.direct, nil
 }
 
-// PoolStats describes the pool of connections for queries, which excludes the session.
+// PoolStats describes the pool of connections for queries, without the connection for locks and notifications.
 func (s *Store) PoolStats() coord.PoolStats { return s.db.stats() }
 
 // Close rejects new calls, waits for the calls in flight, and releases all node ids that are still held.

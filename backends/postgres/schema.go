@@ -14,13 +14,13 @@ import (
 //go:embed migrations/1_tables.sql
 var tables string
 
-// schema returns the schema of this build, in the namespace of a connection.
+// schema returns the table definitions of this build, for the Postgres schema with the given object id.
 func (s settings) schema(namespace uint32) sqlstore.Schema {
 	return sqlstore.Schema{
 		Migrations: append([]sqlstore.Migration{
 			{ClusterVersion: 1, Script: tables},
 		}, s.later...),
-		// Functions such as to_regclass use a cache that may be older than the wait for the lock.
+		// Functions such as to_regclass use a cache, which may miss tables created while this process waited for the lock.
 		Exists: fmt.Sprintf("SELECT 1 FROM pg_catalog.pg_class WHERE relname = $1 AND relnamespace = %d", namespace),
 		// Only the context limits the wait for another coordinator. The migration runs with the usual timeouts,
 		// because a migration blocks all other statements on a table, even if the migrating client hangs.

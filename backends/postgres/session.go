@@ -21,7 +21,7 @@ import (
 const (
 	// keepalive is how often an idle connection is checked.
 	keepalive = 5 * time.Second
-	// sessionTimeout bounds each request and check on the session's connection.
+	// sessionTimeout bounds each request and check on the connection that holds the advisory locks.
 	sessionTimeout = 5 * time.Second
 	// reconnectMin and reconnectMax bound the backoff between attempts to reconnect.
 	reconnectMin = 25 * time.Millisecond
@@ -35,7 +35,7 @@ const (
 type session struct {
 	config   *pgx.ConnConfig
 	settings settings
-	store    string // store is the name in pairdb_schema, which identifies the store.
+	store    string // store is the name in the table pairdb_schema, which tells this database from others.
 	found    server // found describes the server of the current connection.
 	broken   func() // broken is called when the connection breaks.
 
@@ -53,15 +53,15 @@ type session struct {
 
 var errSessionClosed = errors.New("the store is closed")
 
-// errDisconnected means that the session has no connection at the moment.
+// errDisconnected means that the connection for advisory locks and notifications is down at the moment.
 var errDisconnected = errors.New("not connected")
 
-// request is work for the session's connection.
+// request is work for the connection that holds the advisory locks.
 type request struct {
-	// The session's goroutine calls run with the connection. Without a connection, the goroutine calls a non-nil down.
+	// The connection's goroutine calls the function run. While disconnected, the goroutine calls down instead, if not nil.
 	run  func(ctx context.Context, conn *pgx.Conn) error
 	down func()
-	// A non-nil undo reverts a successful run whose caller has given up.
+	// undo, if not nil, reverts the function run if run has succeeded but the caller has given up.
 	undo func(ctx context.Context, conn *pgx.Conn)
 
 	ctx  context.Context // ctx is the caller's context.
@@ -299,7 +299,7 @@ func (s *session) resume(former server) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-// sameStore fails if the connection leads to another store than before.
+// sameStore fails if a new connection leads to another database or schema than the first connection did.
 func (s *session) sameStore(ctx context.Context, conn *pgx.Conn) error {
 	var store string
 	if err := conn.QueryRow(ctx, "SELECT store FROM pairdb_schema").Scan(&store); err != nil {
@@ -319,7 +319,7 @@ func (s *session) announce(n *pgconn.Notification) {
 	} else if n.Payload == "topology" {
 		change.Topology = true
 	} else {
-		change.Lost = true // A newer release may send unknown payloads.
+		change.Lost = true // A later release may send unknown payloads, which count as missed changes.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

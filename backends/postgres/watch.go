@@ -26,7 +26,7 @@ func (w *watcher) report(c coord.MetadataEvent) {
 	}
 	select {
 	case w.lost <- struct{}{}:
-	default: // A Lost event is pending already.
+	default: // The watcher already has a pending notice that changes were missed.
 	}
 }
 
@@ -54,7 +54,7 @@ func (s *Store) Watch(ctx context.Context, changed func(coord.MetadataEvent)) {
 	}
 }
 
-// drain drops the pending events, which a Lost event makes redundant.
+// drain drops the pending events, which are redundant once the watcher is told that changes were missed.
 func (w *watcher) drain() {
 	for {
 		select {

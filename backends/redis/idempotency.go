@@ -68,7 +68,7 @@ func (s *Store) decode(script *script, reply any) (coord.IdempotencyRecord, erro
 	return record, nil
 }
 
-// isAssigned reports whether a response is a record with an assigned version.
+// isAssigned reports whether a Redis response is an idempotency record that already holds the write's version.
 func isAssigned(reply any) bool {
 	value, ok := reply.(string)
 	return ok && len(value) > 1 && value[1] >= idempotency.StageAssigned
@@ -79,7 +79,7 @@ func milliseconds(d time.Duration) int64 {
 	return max(int64((d+time.Millisecond-1)/time.Millisecond), 1)
 }
 
-// waits returns the argument that tells scripts whether the store waits for replicas.
+// waits returns the argument that tells the Lua scripts whether the store waits for Redis replicas.
 func (s *Store) waits() string {
 	if s.opts.WaitReplicas > 0 {
 		return "1"

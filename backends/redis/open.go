@@ -49,11 +49,11 @@ type Options struct {
 	// MaxQueued bounds the calls that wait to be sent. Further calls fail at once. The default is 4,096.
 	MaxQueued int
 
-	// TTL is how long a record with an assigned version is kept. The default is coord.DefaultIdempotencyTTL.
+	// TTL is how long a record is kept once the request's write has a version. The default is coord.DefaultIdempotencyTTL.
 	TTL time.Duration
 	// KeyPrefix is the beginning of all Redis keys. The default is "pairdb:idempotency:".
 	KeyPrefix string
-	// WaitReplicas is the number of replicas that must have an assigned version before the call succeeds.
+	// WaitReplicas is how many Redis replicas must have a record with the write's version before the write proceeds.
 	// WaitReplicas is not available with Cluster. The package comment explains the trade-off.
 	WaitReplicas int
 
@@ -114,11 +114,11 @@ func (o *Options) check() error {
 // Store implements coord.Idempotency in Redis. A Store is safe for concurrent use.
 type Store struct {
 	opts   Options
-	where  string // Error messages name the server by these addresses.
+	where  string // where is the server's addresses, for error messages.
 	client driver.UniversalClient
 	count  counters
 
-	mu     sync.RWMutex // Senders on queues hold mu shared, and Close holds mu exclusively.
+	mu     sync.RWMutex // mu is read-locked to send on one of the queues, and locked by Close.
 	closed bool
 	queues []chan *step
 

@@ -10,7 +10,7 @@ type script struct {
 	name    string // name is the script's action, for error messages.
 	source  any    // source and digest are strings, converted to interfaces only once.
 	digest  any
-	decides bool // decides is set if the caller acts on an assigned version in the response.
+	decides bool // decides is set if the caller acts on the returned record, so Options.WaitReplicas applies.
 }
 
 func newScript(name, source string, decides bool) *script {
@@ -18,15 +18,15 @@ func newScript(name, source string, decides bool) *script {
 	return &script{name: name, source: source, digest: hex.EncodeToString(sum[:]), decides: decides}
 }
 
-// The scripts index the bytes of a record from 1, as Lua does: 1 is the format, 2 the stage, 3 to 18 the
-// fingerprint, 19 to 34 the attempt, 35 the head's format, and 36 the head's flags.
+// The scripts index the bytes of a record from 1, as Lua does: 1 is the format, 2 the stage, 3 to 18 the request's
+// fingerprint, 19 to 34 the attempt's id, and 35 and 36 the format and the flags of the encoded coord.Head.
 //
-// ARGV[3] of reserveScript and assignScript is "1" if the store waits for replicas. The script then rewrites an
-// existing assigned record without a change. The replicas may not have the record yet, and the following WAIT is
-// certain to cover only writes of the same connection.
+// ARGV[3] of reserveScript and assignScript is "1" if the store waits for Redis replicas. The script then rewrites an
+// existing record that has a version, without a change. The replicas may not have the record yet, and the following
+// WAIT is certain to cover only writes of the same connection.
 var (
-	// reserveScript takes the record, the lease in ms and the wait flag. The result is 1 if the script has stored
-	// the record, and the existing record otherwise.
+	// reserveScript takes a new record, its lifetime in ms, and whether the store waits for Redis replicas.
+	// The result is 1 if the script has stored the record, and the existing record otherwise.
 	reserveScript = newScript("reserve", `
 if redis.call('SET', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2]) then return 1 end
 local v = redis.call('GET', KEYS[1])
@@ -35,8 +35,8 @@ redis.call('SETRANGE', KEYS[1], 1, string.sub(v, 2, 2))
 end
 return v`, true)
 
-	// assignScript takes the attempt, the encoded head and response, the wait flag and the TTL in ms. The result is
-	// the current record, or 0 if no record exists.
+	// assignScript takes the attempt's id, the encoded version and response, whether the store waits for Redis replicas,
+	// and the TTL in ms. The result is the current record, or 0 if no record exists.
 	assignScript = newScript("assign version in", `
 local v = redis.call('GET', KEYS[1])
 if not v then return 0 end
@@ -51,7 +51,7 @@ redis.call('SETRANGE', KEYS[1], 1, string.sub(v, 2, 2))
 end
 return v`, true)
 
-	// completeScript takes the versionPrefix and the new stage. SETRANGE keeps the record's expiry.
+	// completeScript marks a request as done, given the versionPrefix and the new stage byte. SETRANGE keeps the expiry.
 	completeScript = newScript("complete", `
 local v = redis.call('GET', KEYS[1])
 if v and string.byte(v, 1) == 1 and string.byte(v, 2) > 1 and string.byte(v, 2) < string.byte(ARGV[2])
@@ -61,7 +61,7 @@ redis.call('SETRANGE', KEYS[1], 1, ARGV[2])
 end
 return 1`, false)
 
-	// releaseScript takes the attempt whose reservation is deleted.
+	// releaseScript deletes the reservation of an idempotency key, given the id of the attempt that holds it.
 	releaseScript = newScript("release", `
 local v = redis.call('GET', KEYS[1])
 if v and string.byte(v, 1) == 1 and string.byte(v, 2) == 1 and string.sub(v, 19, 34) == ARGV[1] then
@@ -69,7 +69,7 @@ redis.call('DEL', KEYS[1])
 end
 return 1`, false)
 
-	// retractScript takes the attempt and the versionPrefix of the assigned record that is deleted.
+	// retractScript deletes a record that already has a version, given the attempt's id and the versionPrefix.
 	retractScript = newScript("retract", `
 local v = redis.call('GET', KEYS[1])
 if v and string.byte(v, 1) == 1 and string.byte(v, 2) == 2 and string.sub(v, 19, 34) == ARGV[1]

@@ -6,10 +6,10 @@ import "sync/atomic"
 type Stats struct {
 	Steps      uint64 // Steps counts the calls that ran a script.
 	RoundTrips uint64 // RoundTrips counts the pipelines that were sent.
-	Retries    uint64 // Retries counts the steps that were sent again.
-	Overflows  uint64 // Overflows counts the steps that failed because the queue was full.
+	Retries    uint64 // Retries counts the script calls that were sent again.
+	Overflows  uint64 // Overflows counts the script calls that failed because the queue was full.
 
-	Queued          int // Queued counts the steps that wait to be sent.
+	Queued          int // Queued counts the script calls that wait to be sent.
 	Connections     uint32
 	IdleConnections uint32
 }

@@ -18,10 +18,10 @@ const (
 	// singleSenders is the number of pipelines to one server that may be in flight:
 	// the second pipeline is sent while the responses to the first arrive.
 	singleSenders = 2
-	// clusterQueues is the number of queues with a cluster. Each queue serves a range of hash slots and has one
-	// pipeline in flight, so that an unresponsive node delays few steps for other nodes.
+	// clusterQueues is the number of queues with a Redis Cluster. Each queue serves a range of hash slots and has one
+	// pipeline in flight, so that an unresponsive node delays few calls for other nodes.
 	clusterQueues = 16
-	// maxBatch bounds the steps in a pipeline.
+	// maxBatch bounds the script calls in a pipeline.
 	maxBatch = 256
 	// dialPause is the delay between attempts to connect.
 	dialPause = 20 * time.Millisecond
@@ -37,7 +37,7 @@ var (
 	errReplicas     = errors.New("the version is assigned, but too few replicas have it")
 )
 
-// step is one run of a script. The caller may read reply and err once done is closed.
+// step is one call of a Lua script. The caller may read the fields reply and err once the channel done is closed.
 type step struct {
 	ctx    context.Context // ctx is the caller's context, limited by Options.Timeout.
 	script *script
@@ -48,7 +48,7 @@ type step struct {
 	absent atomic.Pointer[error] // absent is why an earlier attempt did not reach the server.
 
 	tries int
-	whole bool // whole makes the step send the script's source instead of the digest.
+	whole bool // whole is set if the script's source must be sent instead of the digest.
 	cmd   *driver.Cmd
 }
 
@@ -104,7 +104,7 @@ func (s *Store) queue(st *step, key []byte) error {
 	}
 }
 
-// send sends the steps of a queue until the queue is closed. Waiting steps share a pipeline.
+// send sends the script calls of a queue until the queue is closed. Waiting calls share a pipeline.
 func (s *Store) send(queue chan *step) {
 	for st := range queue {
 		batch := []*step{st}
@@ -124,7 +124,7 @@ func (s *Store) send(queue chan *step) {
 	}
 }
 
-// sendBatch sends steps until each step has a response or has failed. Steps whose callers have given up are skipped.
+// sendBatch sends script calls until each has a response or has failed. Calls whose callers have given up are skipped.
 func (s *Store) sendBatch(batch []*step) {
 	var latest time.Time
 	waiting := batch[:0]
@@ -151,8 +151,8 @@ func (s *Store) sendBatch(batch []*step) {
 	}
 }
 
-// settle finishes the steps that have a response or have failed for good. The results are the steps to send again,
-// and whether to back off first.
+// settle finishes the script calls that have a response or have failed for good. The results are the calls to send
+// again, and whether to back off first.
 func (s *Store) settle(steps []*step) (again []*step, pause bool) {
 	again = steps[:0]
 	for _, st := range steps {
@@ -186,7 +186,7 @@ func (st *step) timeLeft() time.Duration {
 	return time.Until(deadline)
 }
 
-// roundTrip sends steps in one pipeline and stores each response in the step.
+// roundTrip sends script calls in one pipeline, and stores each response with its call.
 func (s *Store) roundTrip(ctx context.Context, steps []*step) {
 	s.count.roundTrips.Add(1)
 	pipe := s.client.Pipeline()
@@ -212,8 +212,7 @@ func (s *Store) roundTrip(ctx context.Context, steps []*step) {
 	}
 }
 
-// replicaTimeout returns how long to wait for replicas, so that the response still
-// arrives before the steps end.
+// replicaTimeout returns how long to wait for Redis replicas, so that the response still arrives before ctx ends.
 func (s *Store) replicaTimeout(ctx context.Context) time.Duration {
 	left := min(s.opts.Timeout, s.opts.ReadTimeout)
 	if ends, ok := ctx.Deadline(); ok {
@@ -233,7 +232,7 @@ func (s *Store) replicated(wait *driver.Cmd) error {
 	return nil
 }
 
-// isAbsent reports whether a step has had no effect, because the server cannot be reached or is still loading data.
+// isAbsent reports whether a call has had no effect, because the server cannot be reached or is still loading data.
 func isAbsent(err error) bool {
 	var dial *net.OpError
 	return errors.As(err, &dial) && dial.Op == "dial" || driver.HasErrorPrefix(err, "LOADING")

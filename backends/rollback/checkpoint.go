@@ -12,8 +12,8 @@ import (
 // saveInterval is the least time between two periodic saves.
 const saveInterval = 10 * time.Second
 
-// checkpoint hands the newest samples to the next process, through the metadata store. A failed load or save is
-// repeated in a later round. Only the Detector's goroutine uses a checkpoint.
+// checkpoint saves the newest sampled idempotency records in the metadata store, so that the next process can check
+// that they still exist. A failed load or save is repeated later. Only the Detector's goroutine uses a checkpoint.
 type checkpoint struct {
 	store   coord.Checkpoints
 	name    string
@@ -34,7 +34,7 @@ type storedSample struct {
 	Until          time.Time       `json:"until"`
 }
 
-// load adds the samples of the previous process, once.
+// load reads, once, which idempotency records the previous process had sampled, so that they are checked too.
 func (c *checkpoint) load(ctx context.Context) {
 	if c.loaded {
 		return
@@ -61,7 +61,7 @@ func (c *checkpoint) load(ctx context.Context) {
 
 func (c *checkpoint) due() bool { return c.loaded && time.Since(c.savedAt) >= saveInterval }
 
-// save stores the newest samples, unless the same samples were saved before.
+// save writes the newest sampled records to the metadata store, unless the same samples were saved before.
 func (c *checkpoint) save(ctx context.Context) {
 	newest := c.samples.newest()
 	if slices.EqualFunc(newest, c.saved, func(a, b sample) bool { return a.attempt == b.attempt }) {

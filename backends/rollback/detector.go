@@ -28,10 +28,10 @@ type Options struct {
 	TTL time.Duration
 	// Wall is the clock by which Store's records expire. The default is time.Now.
 	Wall func() time.Time
-	// Checkpoints keeps samples for the next process with the same NodeID.
+	// Checkpoints passes the sampled records, which must still exist later, to the next process with the same NodeID.
 	Checkpoints coord.Checkpoints
 	NodeID      string
-	// Warn is called for each loss. Calls do not overlap.
+	// Warn is called each time that records are found missing. Calls do not overlap.
 	Warn func(message string)
 }
 
@@ -73,8 +73,8 @@ func (d *Detector) Losses() uint64 { return d.losses.Load() }
 
 // AssignVersion implements coord.Idempotency.
 func (d *Detector) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
-	// A tenth of the TTL allows for a faster clock at the store. Round drops the monotonic reading, which stops
-	// while a machine sleeps.
+	// The record is expected to exist for nine tenths of the TTL, in case the store's clock runs faster than this one.
+	// Round drops the monotonic reading, which stops while a machine sleeps.
 	until := d.opts.Wall().Round(0).Add(d.opts.TTL - d.opts.TTL/10)
 	record, err := d.Idempotency.AssignVersion(ctx, key, attempt, version, response)
 	if s := (sample{key: key, attempt: attempt, confirmed: time.Now(), until: until}); err == nil && s.matches(&record) {
@@ -89,7 +89,7 @@ func (d *Detector) Complete(ctx context.Context, key coord.IdempotentRequest, ve
 	return d.Idempotency.Complete(ctx, key, version, level)
 }
 
-// Close implements coord.Idempotency. Close saves the newest samples, so the metadata store must still be open.
+// Close implements coord.Idempotency. Close saves the sampled records in the metadata store, which must still be open.
 func (d *Detector) Close() error {
 	d.stop()
 	d.running.Wait()
@@ -108,7 +108,7 @@ func (d *Detector) run(ctx context.Context) {
 	}
 }
 
-// check looks up all samples, and reports whether any is lost.
+// check looks up all sampled idempotency records in the store, and reports whether any is missing.
 func (d *Detector) check(ctx context.Context) bool {
 	var lost []sample
 	for _, shard := range d.samples.byShard() {
@@ -124,7 +124,7 @@ func (d *Detector) check(ctx context.Context) bool {
 	return true
 }
 
-// checkShard looks up the samples of a shard, oldest first, and returns the lost samples.
+// checkShard looks up the sampled records of one part of the store, oldest first, and returns the missing ones.
 func (d *Detector) checkShard(ctx context.Context, samples []sample) (lost []sample) {
 	var found *sample
 	for _, s := range samples {
@@ -147,7 +147,7 @@ func (d *Detector) checkShard(ctx context.Context, samples []sample) (lost []sam
 	return lost
 }
 
-// lookUp reads a record. AssignVersion changes nothing here, because the zero attempt never has a reservation.
+// lookUp reads a record through AssignVersion, which changes nothing because attempt id 0 never holds a reservation.
 func (d *Detector) lookUp(ctx context.Context, key coord.IdempotentRequest) (coord.IdempotencyRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

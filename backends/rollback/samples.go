@@ -10,21 +10,21 @@ import (
 )
 
 const (
-	// Each shard gets one sample per slotLength.
+	// In each interval of slotLength, one record per part of the store is remembered, to check later that it exists.
 	slotLength = 100 * time.Millisecond
-	// pendingFor is how long an assigned record may wait for completion and still become a sample.
+	// pendingFor is how long a request may take from getting a version to completion, for its record to be sampled.
 	pendingFor = time.Minute
-	// maxPending and maxSamples bound the memory. Further records do not become samples.
+	// maxPending and maxSamples bound the memory. Further records are not checked for loss.
 	maxPending = 1 << 14
 	maxSamples = 1 << 10
 )
 
-// sample is a record that the store has confirmed.
+// sample is an idempotency record that the store has confirmed, and that must therefore still be there later.
 type sample struct {
 	key       coord.IdempotentRequest
 	attempt   coord.AttemptID
 	confirmed time.Time
-	until     time.Time // The record is certain not to expire before until.
+	until     time.Time // until is a time before which the record certainly does not expire.
 }
 
 func (s *sample) matches(r *coord.IdempotencyRecord) bool {
@@ -33,7 +33,7 @@ func (s *sample) matches(r *coord.IdempotencyRecord) bool {
 
 func byConfirmation(a, b sample) int { return a.confirmed.Compare(b.confirmed) }
 
-// assignment identifies a version in a record.
+// assignment identifies an idempotency record together with the version that the request's write got.
 type assignment struct {
 	key       coord.IdempotentRequest
 	timestamp int64
@@ -45,12 +45,12 @@ type slot struct {
 	number int64
 }
 
-// samples selects the records to look up. The methods are safe for concurrent use.
+// samples selects the idempotency records that are checked for loss. The methods are safe for concurrent use.
 type samples struct {
 	shard func(coord.IdempotentRequest) int
 
 	mu      sync.Mutex
-	pending map[assignment]sample // pending has the records that are assigned but not completed.
+	pending map[assignment]sample // pending has the records of requests that have a version, but are not completed.
 	last    map[slot]sample
 }
 

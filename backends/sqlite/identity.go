@@ -101,7 +101,7 @@ func (s *Store) identityPath(nodeID string) string {
 	return fmt.Sprintf("%s.node-%x.lock", s.path, sum[:16])
 }
 
-// countIncarnation records this process in the lock file of a node id, and increments the id's incarnation.
+// countIncarnation records this process in the lock file of a node id, and counts one more start under that id.
 func (s *Store) countIncarnation(ctx context.Context, nodeID string) (incarnation uint64, err error) {
 	host, err := os.Hostname()
 	if err != nil {

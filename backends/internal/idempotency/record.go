@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 )
 
-// ErrOlderCopy means that a store rejects calls because the store's data is known to be an older copy.
+// ErrOlderCopy means that a store rejects calls because the store was restored from an outdated copy, and lacks records.
 var ErrOlderCopy = errors.New("an older copy")
 
 // HashBytes is the length of a Hash: long enough to resist collisions, and short because every record has a Hash.
@@ -29,7 +29,7 @@ func Hash(k *coord.IdempotentRequest) [HashBytes]byte {
 	return [HashBytes]byte(sum[:])
 }
 
-// EncodeAssigned returns the binary form of a version to assign to a record, followed by the response.
+// EncodeAssigned encodes the part of an idempotency record that holds the write's version and the client's response.
 // Input that DecodeAssigned would not accept fails with coord.ErrInvalidRequest.
 func EncodeAssigned(version *coord.Head, response []byte) ([]byte, error) {
 	if len(response) > coord.MaxResponseBytes {

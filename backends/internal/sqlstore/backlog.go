@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// backlog is the number and size of a node's hints, and a bitmap of the dirty ranges, whose hints were lost.
+// backlog is the number and size of a node's hints, and a bitmap of the token ranges whose hints were lost (dirty).
 type backlog struct {
 	hints, size int64
 	ranges      [1 << coord.RangeBits / 8]byte
@@ -32,10 +32,10 @@ func (d *backlog) dirtyRanges() []uint16 {
 	return ranges
 }
 
-// backlogTable holds the backlogs by node.
+// backlogTable holds the totals of the waiting hints, by storage node.
 type backlogTable map[string]*backlog
 
-// of returns the backlog of a node, which the caller may change.
+// of returns the totals of a node's waiting hints, which the caller may change.
 func (l backlogTable) of(node string) *backlog {
 	if l[node] == nil {
 		l[node] = &backlog{}
@@ -51,7 +51,7 @@ func (l backlogTable) total() (hints, size int64) {
 	return hints, size
 }
 
-// updateBacklogs calls f in a transaction and stores what f changes in the backlogs.
+// updateBacklogs calls f in a transaction and stores what f changes in the nodes' hint totals and lost ranges.
 // Such transactions run one after the other, even across coordinators.
 func (s *Store) updateBacklogs(ctx context.Context, doing string, f func(Tx, backlogTable) error) error {
 	return s.update(ctx, doing, func(tx Tx) error {

@@ -53,8 +53,8 @@ func (s *Store) Restore(ctx context.Context, r coord.Restoration) error {
 	})
 }
 
-// maxRestoredDeletions limits how many deleted keyspaces of one tenant id a restoration purges again. The cleanup
-// after a topology change still drops the keys of older keyspaces.
+// maxRestoredDeletions limits, per tenant id, the deleted tenants whose keys Restore queues for purging again.
+// The cleanup after a topology change still drops the keys from earlier deletions.
 const maxRestoredDeletions = 100
 
 func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord.TenantRecord) error {

@@ -8,9 +8,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Failed classifies the error of a database call, and returns nil for nil. A response such as coord.ErrTenantNotFound
-// is returned unchanged. A rejected statement, an unsupported schema and an unreadable record are permanent errors.
-// Any other error wraps coord.ErrMetadataUnavailable.
+// Failed classifies the error of a database call, and returns nil for nil. An error meant for the caller, such as
+// coord.ErrTenantNotFound, is returned unchanged. A rejected statement, an unsupported schema and an unreadable
+// record are permanent errors. Any other error wraps coord.ErrMetadataUnavailable.
 func Failed(ctx context.Context, doing string, err error, rejected func(error) bool) error {
 	switch {
 	case err == nil:
@@ -23,8 +23,8 @@ func Failed(ctx context.Context, doing string, err error, rejected func(error) b
 	return Unavailable(ctx, coord.ErrMetadataUnavailable, doing, err)
 }
 
-// Unavailable wraps err in kind, which says that a store did not respond. The result wraps a context error if and
-// only if ctx has ended.
+// Unavailable wraps err in the sentinel error kind, such as coord.ErrMetadataUnavailable. The result wraps a
+// context error if and only if ctx has ended.
 func Unavailable(ctx context.Context, kind error, doing string, err error) error {
 	switch cause := ctx.Err(); {
 	case cause != nil && !errors.Is(err, cause):

@@ -42,7 +42,7 @@ const whereKey = " WHERE node = $1 AND token = $2 AND keyspace = $3 AND key = $4
 
 func (k hintKey) args() []any { return []any{k.node, fromToken(k.Token), k.Keyspace, k.Key} }
 
-// storedHint is the head and the size of a stored hint. The zero value means that no hint is stored.
+// storedHint is the version metadata and the size of a stored hint. The zero value means that no hint is stored.
 type storedHint struct {
 	head coord.Head
 	size int64
@@ -79,12 +79,12 @@ func decodeHead(b []byte, node, key string) (coord.Head, error) {
 	return head, nil
 }
 
-// maxHintKeyBytes keeps a hint within the 2,704 bytes that PostgreSQL allows for a row of an index. Only escaped
-// keys are longer. The range of such a key is marked dirty instead, so that repair delivers the key.
+// maxHintKeyBytes keeps a hint within the 2,704 bytes that PostgreSQL allows for a row of an index. Only keys that grew
+// by escaping (keyname.Stored) are longer. Such a key gets no hint, and its token range is marked for repair instead.
 const maxHintKeyBytes = 2 << 10
 
-// PutHints implements coord.Hints. If a newer version of a hint is too large for
-// the bounds, the older version stays.
+// PutHints implements coord.Hints. A hint that would exceed the store's size limits is dropped, and the key's token
+// range is marked for repair. An earlier hint for the same key then stays.
 func (s *Store) PutHints(ctx context.Context, coordinator string, hints []coord.Hint) error {
 	doing := fmt.Sprintf("put %d hints", len(hints))
 	for i := range hints {

@@ -33,8 +33,8 @@ type Schema struct {
 	Run func(tx Tx, script string) error
 }
 
-// Open applies the migrations that the cluster version of the stored topology allows. If the tables need a newer
-// build, Open fails with ErrUnsupportedSchema and changes nothing.
+// Open applies the migrations that the stored topology's coord.ClusterVersion allows. If the tables need a later
+// release than this program, Open fails with ErrUnsupportedSchema and changes nothing.
 func (s *Schema) Open(tx Tx) error {
 	if err := s.Migrate(tx, 1); err != nil {
 		return err

@@ -21,8 +21,8 @@ type DB interface {
 	Update(ctx context.Context, f func(Tx) error) error
 }
 
-// Tx runs a statement once for each list of arguments, all in one round trip. The statement names the arguments
-// $1, $2 and so on. A non-nil row is called for each result row, with the index i of the list of arguments.
+// Tx runs a statement once for each list of arguments, all in one round trip. The statement names the arguments $1, $2
+// and so on. The callback, if not nil, gets each result row, with the index i of the list of arguments.
 type Tx func(statement string, lists [][]any, row func(i int, r Row) error) error
 
 // Row is a row of a result.
@@ -33,7 +33,7 @@ func (tx Tx) Exec(statement string, args ...any) error {
 	return tx(statement, [][]any{args}, nil)
 }
 
-// Get scans the row of a query into places, and reports whether the query returned a row.
+// Get scans the row of a query into the given pointers, and reports whether the query returned a row.
 func (tx Tx) Get(places []any, query string, args ...any) (found bool, err error) {
 	err = tx(query, [][]any{args}, func(_ int, r Row) error {
 		found = true
@@ -75,7 +75,7 @@ type Dialect struct {
 // seconds is an expression for the current time in Unix seconds.
 func (d *Dialect) seconds() string { return "(" + d.Now + ") / 1000000000" }
 
-// The following bounds apply to the hints of all nodes together, unless New gets other bounds.
+// The following limits apply to the hints of all nodes together, unless New is given other limits.
 const (
 	defaultMaxHints     = 1_000_000
 	defaultMaxHintBytes = 1 << 30

@@ -21,7 +21,7 @@ func scanTenant(r Row) (t coord.Tenant, err error) {
 	return t, err
 }
 
-// oneTenant returns the tenant that a statement returns. Without a row, the error wraps the argument none.
+// oneTenant returns the tenant that a statement returns. Without a row, the result wraps the given error (none).
 func oneTenant(tx Tx, none error, id, statement string, args ...any) (coord.Tenant, error) {
 	tenants, err := list(tx, scanTenant, statement, args...)
 	if err != nil {

@@ -39,7 +39,7 @@ func (s *Store) NewerTopology(ctx context.Context, than uint64) (t coord.Topolog
 	return t, newer, nil
 }
 
-// SetTopology implements coord.Metadata. No tenant is created or deleted during the step.
+// SetTopology implements coord.Metadata. No tenant is created or deleted while the topology is replaced.
 func (s *Store) SetTopology(ctx context.Context, step coord.TopologyStep) error {
 	doing := fmt.Sprintf("set topology of version %d", step.Next.Version)
 	return s.replaceTopology(ctx, doing, step.Next.Version-1, &step.Next, func(tx Tx) error {
