@@ -24,7 +24,7 @@ type block struct {
 	*decoder
 	path    string // path is the block's full name, such as "server.tls", or "" for the file.
 	body    *hclsyntax.Body
-	at      hcl.Range // at is the position of the block's header in the file.
+	at      hcl.Range // The field at is the position of the block's header in the file.
 	label   string
 	labelAt hcl.Range
 	schema  hcl.BodySchema // schema holds the names that were looked up so far.

@@ -14,7 +14,7 @@ import (
 // controls implements faults.Cluster for a coordinator in dev mode.
 type controls struct{ c *coordinator }
 
-// with calls f with the current core, and prevents a reset from replacing the core meanwhile.
+// with passes the current stores, embedded nodes and engine to f, and keeps a reset from replacing them meanwhile.
 func (d controls) with(f func(*core) error) error {
 	d.c.replacing.Lock()
 	defer d.c.replacing.Unlock()

@@ -29,15 +29,15 @@ import (
 type coordinator struct {
 	*process
 	configured         *config.Config // configured is the configuration as loaded.
-	cfg                *config.Config // cfg is configured, plus the temporary data directory of dev mode.
+	cfg                *config.Config // cfg is the loaded configuration, plus the temporary data directory of dev mode.
 	dev, inMemory      bool
-	clients, operators net.Addr // The gRPC server listens at clients, and the ops server at operators.
+	clients, operators net.Addr // These are the listen addresses for gRPC, and for health checks, metrics and the console.
 	addresses          Addresses
 	guard              *guard
 	metrics            *metrics.Set
 	requests           *requestLog
 	traces             *tracing.Tracing // Nothing is traced if traces is nil.
-	gate               *entry.Gate      // gate rejects requests until the engine is ready.
+	gate               *entry.Gate      // gate admits the requests of all protocols, and rejects them until the engine is ready.
 	admin              *admin.Service
 	console            *console.Console
 	server             *api.Server
@@ -45,7 +45,7 @@ type coordinator struct {
 	messages           storage.Messages
 
 	core      atomic.Pointer[core]
-	replacing sync.Mutex // replacing is held while the core is replaced or closed.
+	replacing sync.Mutex // replacing is held while the stores and the engine are replaced by a reset, or closed.
 }
 
 func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) {
@@ -238,8 +238,8 @@ func (c *coordinator) opsOptions() opsOptions {
 	return o
 }
 
-// serveClients starts the gRPC server before the engine. The gate rejects requests until the engine
-// is ready, so that clients learn at once why the coordinator cannot serve yet.
+// serveClients starts the gRPC server before the engine. Requests are rejected until the engine is ready,
+// so that clients learn at once why the coordinator cannot serve yet.
 func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server, error) {
 	measureLimits(c.metrics, c.gate.Limiter())
 	o := api.Options{Gate: c.gate, Admin: c.admin, Version: Version(), Stores: c.storeStatus, TLS: c.guard.Clients, MaxConnections: connections}
@@ -256,7 +256,7 @@ func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server
 	return server, nil
 }
 
-// requestOptions returns the options of the gate, through which the requests of all protocols pass.
+// requestOptions returns the options of entry.Gate, which admits the requests of all protocols.
 func (c *coordinator) requestOptions() entry.Options {
 	o := c.cfg.Gate
 	o.DefaultLevel, o.MaxTenants = c.cfg.Engine.DefaultLevel, c.cfg.Engine.TenantCacheSize

@@ -27,7 +27,7 @@ type core struct {
 	admin  *admin.Engine
 }
 
-// newCore returns a core in which nothing is open yet. The core will keep files in the data directory of cfg.
+// newCore returns a holder for stores, embedded nodes and engine, none open yet, with files in cfg's data directory.
 func (c *coordinator) newCore(cfg *config.Config) *core {
 	k := &core{scope: newScope(c.log, c.fail), cfg: cfg, wall: time.Now}
 	if c.dev {
@@ -44,12 +44,12 @@ func (c *coordinator) openStores(ctx context.Context, k *core, opening func(stor
 	options := storeOptions(k.cfg, c.guard, c.health, c.log)
 	options.Opening, options.Wall, options.InMemory = opening, k.wall, c.inMemory
 	if options.Badger != nil {
-		options.Badger.AcceptOlder = c.dev // A developer's data directory may be a copy.
+		options.Badger.AcceptOlder = c.dev // Dev mode accepts a data directory that was restored from an outdated copy.
 	}
 	return k.stores.Open(ctx, options)
 }
 
-// use directs requests, the console and the metrics to the core k, whose engine must have started.
+// use directs requests, the console and the metrics to the stores and the engine in k. The engine must have started.
 func (c *coordinator) use(k *core) {
 	served := wiring.Gate(k.engine)
 	if k.faults != nil {
@@ -69,14 +69,14 @@ func (c *coordinator) attachConsole(e *engine.Coordinator) {
 	})
 }
 
-// closeCore waits for a reset in progress, and closes the current core.
+// closeCore waits for a reset in progress, and closes the current engine, embedded nodes and stores.
 func (c *coordinator) closeCore() error {
 	c.replacing.Lock()
 	defer c.replacing.Unlock()
 	return c.core.Load().close(nil)
 }
 
-// replaceCore opens an empty core, and then closes the previous core. The caller holds c.replacing.
+// replaceCore opens new, empty stores and a new engine, and then closes the previous ones. The caller holds c.replacing.
 func (c *coordinator) replaceCore(cfg *config.Config) error {
 	ctx, cancel := context.WithTimeout(context.Background(), cfg.ShutdownTimeout)
 	defer cancel()

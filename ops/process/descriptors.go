@@ -23,7 +23,7 @@ const (
 type descriptors struct {
 	limit     int
 	clients   int // clients counts incoming connections. A storage node's clients are coordinators.
-	operators int // operators counts connections to the ops server.
+	operators int // operators counts connections for health checks, metrics and the console.
 	tables    int // tables counts the open table files of all storage nodes in the process.
 }
 
@@ -31,7 +31,7 @@ func divide(limit int) descriptors {
 	return descriptors{limit: limit, clients: limit / 2, operators: limit / 8, tables: limit / 4}
 }
 
-// maxConnections returns the connection limit for each of several protocols: wanted, or less if file descriptors are scarce.
+// maxConnections returns the connection limit of each protocol: the wanted number, or less if file descriptors are scarce.
 func (p *process) maxConnections(wanted, protocols int) int {
 	possible := p.descriptors.clients / protocols
 	if wanted <= possible {

@@ -55,8 +55,8 @@ func (c *coordinator) openEmbedded(k *core) error {
 	return nil
 }
 
-// connect returns the replica for a registered storage node: the embedded node, or else a client that is dialled
-// with the options remote.
+// connect returns the replica for a registered storage node: the embedded node, or else a network client
+// with the given options.
 func (e embedded) connect(n coord.StorageNode, remote storage.Options) (coord.Replica, error) {
 	if node := e[n.ID]; node != nil {
 		return node, nil
@@ -65,8 +65,8 @@ func (e embedded) connect(n coord.StorageNode, remote storage.Options) (coord.Re
 	return storage.Dial(remote)
 }
 
-// borrowed wraps an embedded node so that Close does nothing. The engine closes all replicas, but the core owns
-// the embedded nodes, and closes the nodes after the engine.
+// borrowed wraps an embedded node so that Close does nothing. The engine closes all replicas, but the process
+// owns the embedded nodes, and closes the nodes after the engine.
 type borrowed struct{ coord.Replica }
 
 func (borrowed) Close() error { return nil }

@@ -131,7 +131,7 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 	}
 	for _, n := range embedded {
 		_, err := k.engine.Members.AddNode(ctx, n)
-		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // An operator cannot run "recover" for embedded nodes.
+		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // The metadata store contradicts the nodes, and no operator can run "recover" for embedded nodes.
 			if _, failed := k.engine.Cluster.Recover(ctx, embedded, false); failed == nil {
 				_, err = k.engine.Members.AddNode(ctx, n)
 			}
@@ -140,14 +140,14 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 			return fmt.Errorf("register embedded storage node %s: %w", n.ID, err)
 		}
 	}
-	if c.dev && !c.inMemory && len(k.nodes) > 0 { // A developer's data directory may be a copy.
+	if c.dev && !c.inMemory && len(k.nodes) > 0 { // Dev mode accepts a data directory that was restored from an outdated copy.
 		if _, err := k.engine.Members.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil {
 			return fmt.Errorf("accept the disks of embedded storage nodes: %w", err)
 		}
 	}
 	for _, n := range c.cfg.StorageNodes {
 		member, err := k.engine.Members.RegisterNode(ctx, n)
-		if errors.Is(err, coord.ErrDiverged) { // The start continues, because "recover" needs a running coordinator.
+		if errors.Is(err, coord.ErrDiverged) { // The metadata store contradicts the nodes. The start continues, because "recover" needs a running coordinator.
 			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
 			break
 		}

@@ -32,7 +32,7 @@ type guard struct {
 	Audit *logging.AuditLog
 
 	watcher certs.Watcher
-	// certificates are all certificates that the process uses, including files that the guard does not load, as for Postgres.
+	// certificates are all certificates that the process uses, including files that other code loads, as for Postgres.
 	certificates []interface {
 		Expiries(time.Time) []certs.Expiry
 	}
@@ -108,7 +108,7 @@ func (g *guard) terms() map[string]auth.Term {
 	terms := map[string]auth.Term{}
 	for _, source := range g.certificates {
 		for _, e := range source.Expiries(time.Now()) {
-			// Two users of a file disagree if only one has reloaded the file. The earlier expiry counts.
+			// Two components have different certificates from one file if only one has reloaded it. The earlier expiry counts.
 			if other, ok := terms[e.File]; !ok || e.Expires.Before(other.Expires) {
 				terms[e.File] = e.Term
 			}
@@ -172,7 +172,7 @@ func (g *guard) credentials(what string, open func(certs.Files) (*certs.Credenti
 	return c, err
 }
 
-// watched calls open, and registers the result to be reloaded when the underlying files change.
+// watched calls the given function, and registers the result to be reloaded when the underlying files change.
 func watched[O any, R certs.Reloader](g *guard, what string, open func(O) (R, error), options O) (R, error) {
 	r, err := open(options)
 	if err != nil {
@@ -182,7 +182,7 @@ func watched[O any, R certs.Reloader](g *guard, what string, open func(O) (R, er
 	return r, nil
 }
 
-// Watch reloads changed files in the background until ctx ends. Each signal on now reloads all files.
+// Watch reloads changed files in the background until ctx ends. Each signal on the channel reloads all files.
 // The returned function waits until the background work has ended.
 func (g *guard) Watch(ctx context.Context, now <-chan os.Signal) (wait func()) {
 	done := make(chan struct{})

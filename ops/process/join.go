@@ -16,8 +16,8 @@ import (
 
 const joinTimeout = 10 * time.Second
 
-// join registers the storage node id with the address advertise, and retries until the coordinator accepts the node
-// or ctx ends. The callback failed receives each error that differs from the previous error.
+// join registers a storage node under the given id and address, and retries until the coordinator accepts the
+// node or ctx ends. The callback failed receives each error that differs from the previous error.
 func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise string, failed func(error)) error {
 	host, portText, err := net.SplitHostPort(advertise)
 	if err != nil {

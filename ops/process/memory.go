@@ -53,8 +53,8 @@ func setGCPercent() {
 // programBytes is reserved for the program's code and constants, which the runtime's limit does not count.
 const programBytes = 32 << 20
 
-// budgetMemory keeps a storage node's process within a budget of bytes. A budget of 0 selects the default, and
-// GOMEMLIMIT can lower the budget. The results are the budget in force and the store's share. The rest is for requests and garbage.
+// budgetMemory keeps a storage node's process within a memory budget. A budget of 0 selects the default, and GOMEMLIMIT
+// can lower the budget. The results are the budget in force and Pebble's share. The rest is for requests and garbage.
 func budgetMemory(log hclog.Logger, budget int64) (total, store int64) {
 	setGCPercent()
 	if budget == 0 {

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// opsShutdownTimeout limits how long a shutdown waits for requests to the ops server.
+	// opsShutdownTimeout limits how long a shutdown waits for health checks, scrapes and console requests.
 	opsShutdownTimeout = time.Second
 	// maxOperators limits the connections of health probes, scrapers and browsers.
 	maxOperators = 256

@@ -38,8 +38,8 @@ type opsOptions struct {
 	Dev            http.Handler // Dev serves /dev/, and may be nil.
 	OnShutdown     func()       // OnShutdown ends streams when Shutdown begins, and may be nil.
 	ErrorLog       *log.Logger  // The server's errors are not logged if ErrorLog is nil.
-	// Connections limits the server's connections. Only a connection with a request in flight occupies a place.
-	// The default is a pool with maxOperators places.
+	// Connections limits the server's connections. Only a connection with a request in flight counts.
+	// The default limit is maxOperators.
 	Connections *admission.Pool
 }
 
@@ -74,7 +74,7 @@ func newOpsServer(o opsOptions) *opsServer {
 	return &opsServer{server, o.Connections}
 }
 
-// admitOperators gives a connection a place in the pool for the duration of a request. If the pool is full,
+// admitOperators counts a connection against the limit for the duration of a request. At the limit,
 // only health checks and metrics are served.
 func admitOperators(o opsOptions, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -89,8 +89,8 @@ func admitOperators(o opsOptions, next http.Handler) http.Handler {
 	})
 }
 
-// opsPolicy returns the host names that the ops port accepts. On a non-loopback address, health probes and
-// metrics scrapers may use any host name.
+// opsPolicy returns the host names that the HTTP server for operators accepts. On a non-loopback address, health
+// probes and metrics scrapers may use any host name.
 func opsPolicy(listen, metricsPath string, hosts []string) web.Policy {
 	policy := web.Policy{Hosts: hosts, Page: "/"}
 	if !config.IsLoopback(listen) {

@@ -30,8 +30,8 @@ func (c *coordinator) listenOthers() (o others, err error) {
 	return o, err
 }
 
-// listenOther opens a listener, unless the address is empty. If another process uses dev, the default address of
-// dev mode, a free port is opened instead.
+// listenOther opens a listener for Redis or HTTP clients, unless the address is empty. In dev mode, a free port is
+// opened instead if the address is the default (the argument dev) and is in use.
 func (c *coordinator) listenOther(address, dev, flag string) (net.Listener, error) {
 	if address == "" {
 		return nil, nil
@@ -43,8 +43,8 @@ func (c *coordinator) listenOther(address, dev, flag string) (net.Listener, erro
 	return l, err
 }
 
-// serveOthers starts the Redis and HTTP servers, which share the gate with gRPC. The returned function stops
-// both servers, and is to be called after the gate has drained.
+// serveOthers starts the Redis and HTTP servers, which share one entry.Gate with gRPC. The returned function stops
+// both servers, and is to be called after the requests in flight have ended.
 func (c *coordinator) serveOthers(o others, connections int) (stop func(context.Context) error, err error) {
 	var stops []func(context.Context) error
 	if o.redis != nil {

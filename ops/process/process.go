@@ -15,7 +15,7 @@ import (
 type process struct {
 	*scope
 	health      *health.Health
-	rejections  rejections.Counter // rejections counts for all listeners.
+	rejections  rejections.Counter // rejections counts the rejected connections and requests of all listeners.
 	descriptors descriptors
 	test        bool // test is set if the process serves the tests of an application.
 

@@ -76,7 +76,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	s.measureHealth(page, "storage")
 	page.Certificates("storage", protection.terms)
 	if j := s.opts.Join; j.Coordinator != "" {
-		// The node needs the credentials of -join only at the next start, so only the metrics reveal an expiry in time.
+		// The credentials for -join are used only at a start, so without a metric their expiry would go unnoticed until then.
 		protection.certificates = append(protection.certificates, certs.Files{Cert: j.Cert, CA: j.CA})
 		page.JoinToken(func() (auth.Term, error) { return certs.TokenTerm(j.TokenFile) })
 	}
@@ -159,7 +159,8 @@ func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
 	if err != nil {
 		return err
 	}
-	// The disk's generation is read after the topology, because the disk is raised before the topology records the rise.
+	// The disk's generation, a counter that exposes outdated disks, rises before the topology records the new value.
+	// So the disk is read after the topology, or a good disk could look outdated.
 	who, err := node.Describe(ctx)
 	switch member := t.Node(who.ID); {
 	case err != nil || member == nil:

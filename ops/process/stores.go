@@ -74,8 +74,8 @@ func waitingFor(state *health.Health, log hclog.Logger) func(what string, err er
 	}
 }
 
-// measureStores adds the traffic and the connection pools of the stores to the metrics.
-// The function current returns the stores in use. A reset replaces the stores, but never changes the kind of a store.
+// measureStores adds the traffic and the connection pools of the stores to the metrics. The function current
+// returns the stores in use. A reset in dev mode replaces the stores, but never changes the kind of a store.
 func measureStores(page *metrics.Set, current func() *backends.Stores) {
 	s := current()
 	page.Counter("coordinator_metadata_transactions_total", "Transactions in the metadata store.", func() uint64 {

@@ -34,7 +34,7 @@ type Result struct {
 	Versions    int64  `json:"versions"`
 	Bytes       int64  `json:"bytes"`
 	Incremental bool   `json:"incremental"`
-	Since       int64  `json:"-"`                 // Since is when the previous backup began, in Unix seconds.
+	Since       int64  `json:"-"`                 // The field Since is when the previous backup began, in Unix seconds.
 	Removed     int    `json:"removed,omitempty"` // Removed counts the expired backups deleted from the store.
 
 	DataLoss     bool                `json:"data_loss,omitempty"` // DataLoss is set if the data was read without a quorum.
@@ -75,7 +75,7 @@ type backupJob struct {
 	missing   remote.MissingNodes
 	previous  *backupFile // previous is the backup that an incremental backup builds on, or nil for a full backup.
 	contents  *Contents
-	at        atomic.Int64 // at is the number of the tenant that is being backed up, starting at 1.
+	at        atomic.Int64 // The field at is the number of the tenant that is being backed up, starting at 1.
 }
 
 func (b *backupJob) String() string {

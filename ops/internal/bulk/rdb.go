@@ -98,7 +98,7 @@ type rdbFile struct {
 	r       *bufio.Reader
 	name    string // name is the file's signature, such as REDIS0012.
 	version int
-	at      int64  // at is the number of bytes read so far.
+	at      int64  // The field at is the number of bytes read so far.
 	sum     uint64 // sum is the inverted CRC-64 of the bytes read.
 	err     error
 }

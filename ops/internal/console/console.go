@@ -75,7 +75,7 @@ type Options struct {
 	Requests *Requests // Requests, if not nil, supplies the recent slow and failed requests.
 	// Rejections, if not nil, counts the requests and connections that the coordinator has rejected.
 	Rejections *rejections.Counter
-	// Stores names the product behind each dependency in Health, such as "Redis" for "idempotency".
+	// Stores names the product behind each dependency of the health check, such as "Redis" for "idempotency".
 	Stores map[string]string
 	// TenantLimits are the default limits of tenants.
 	TenantLimits coord.TenantLimits

@@ -19,7 +19,7 @@ type event struct {
 	Text     string   `json:"text"`
 }
 
-// changes returns the events between two samples. At the start of the process, before is nil.
+// changes derives events, such as a node going down, from two snapshots of the state. The first snapshot may be nil.
 func changes(before, after *sample) (events []event) {
 	add := func(s severity, format string, args ...any) {
 		events = append(events, event{after.at.UnixMilli(), s, cut(fmt.Sprintf(format, args...), maxErrorBytes)})

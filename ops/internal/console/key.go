@@ -66,8 +66,8 @@ type shownCopy struct {
 	Relation   string  `json:"relation"` // Relation is "highest", "outdated" or "concurrent" among the copies.
 }
 
-// readKeyRequest decodes the page's request for a key, or for a key prefix if prefix is set. If the request is
-// forbidden or invalid, the error response is sent and ok is false.
+// readKeyRequest decodes the page's request for a key, or for a key prefix if the argument prefix is true. If the
+// request is forbidden or invalid, the error response is sent and ok is false.
 func (c *Console) readKeyRequest(w http.ResponseWriter, r *http.Request, prefix bool) (q keyRequest, ok bool) {
 	if !c.options.showsKeys() {
 		writeError(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")

@@ -14,7 +14,7 @@ func (r *recent[T]) add(item T) {
 	r.seen++
 }
 
-// since returns the retained items numbered seen or higher, oldest first.
+// since returns the retained items, oldest first, without the given number of items that were added first.
 func (r *recent[T]) since(seen int) []T {
 	var items []T
 	for n := max(seen, r.seen-len(r.items), 0); n < r.seen; n++ {

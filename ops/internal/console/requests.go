@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// maxGroups limits the remembered groups of requests.
+	// maxGroups limits the rows of slow and failed requests that are remembered. Similar requests share a row.
 	maxGroups = 100
-	// sameMoment is the longest gap between two requests of a group.
+	// sameMoment is the longest gap between two similar requests that still share a row on the page.
 	sameMoment = time.Minute
 	// maxKeyBytes and maxErrorBytes limit the strings that are kept of a request.
 	maxKeyBytes   = 128
@@ -98,7 +98,7 @@ func (r *Requests) Add(q Request) {
 	}
 }
 
-// since returns the total number of requests, and, if the total differs from seen, all groups, latest first.
+// since returns the number of requests ever added. If that differs from the argument, all rows follow, latest first.
 func (r *Requests) since(seen uint64) (all uint64, groups []requestGroup) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

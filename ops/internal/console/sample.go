@@ -19,7 +19,7 @@ type sample struct {
 	ended    *coord.MigrationState // ended is the migration that ended since the previous sample, or nil.
 }
 
-// span is the time between two samples.
+// span is the time between two snapshots of the process's counters.
 type span struct{ from, to *sample }
 
 // rate returns the growth of a total per second. A total that shrank was reset in between, and yields 0.

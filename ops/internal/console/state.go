@@ -34,7 +34,7 @@ type state struct {
 	Rejections    []shownRejection   `json:"rejections"`
 	Points        []point            `json:"points,omitempty"`   // Points holds the chart points that the page lacks, oldest first.
 	Events        []event            `json:"events,omitempty"`   // Events holds the events that the page lacks, oldest first.
-	Requests      []requestGroup     `json:"requests,omitempty"` // Requests holds all groups, but only after a change.
+	Requests      []requestGroup     `json:"requests,omitempty"` // Requests holds all slow and failed requests, or is empty if unchanged.
 }
 
 type shownCoordinator struct {
@@ -56,7 +56,7 @@ type shownNode struct {
 	Address       string    `json:"address"`          // Address includes the node's zone, if any.
 	State         string    `json:"state"`            // State is "up", "down", "joining" or "leaving".
 	Reason        string    `json:"reason,omitempty"` // Reason says why the node is down.
-	ClockSeconds  float64   `json:"clock_s"`          // ClockSeconds is how far the node's wall clock is ahead.
+	ClockSeconds  float64   `json:"clock_s"`          // ClockSeconds is how far the node's wall clock is ahead of this coordinator's.
 	Keys          int64     `json:"keys"`
 	Disk          float64   `json:"disk"` // Disk is the used share of the disk, from 0 to 1.
 	Hints         int64     `json:"hints"`
@@ -66,7 +66,7 @@ type shownNode struct {
 	Errors        float64   `json:"errors"`
 }
 
-// shownTenant is a row of the tenant table. Factor is 0 for a tenant that is known only from the metrics.
+// shownTenant is a row of the tenant table. The replication factor is 0 for a tenant known only from the metrics.
 type shownTenant struct {
 	ID     string      `json:"id"`
 	Factor int         `json:"replication_factor"`
@@ -97,7 +97,7 @@ type shownMigration struct {
 	Part float64 `json:"part"` // Part is the progress, from 0 to 1.
 }
 
-// shownRepairs are totals since the start.
+// shownRepairs counts repairs and hints since the start of the process.
 type shownRepairs struct {
 	Conflicts uint64 `json:"conflicts"`
 	Repaired  uint64 `json:"repaired"`
@@ -105,7 +105,7 @@ type shownRepairs struct {
 	Dropped   uint64 `json:"dropped"`   // Dropped counts the hints that were given up.
 }
 
-// shownTransactions are totals since the start.
+// shownTransactions counts transactions since the start of the process.
 type shownTransactions struct {
 	Succeeded uint64 `json:"succeeded"`
 	Failed    uint64 `json:"failed"`
@@ -114,7 +114,7 @@ type shownTransactions struct {
 	Aborts    uint64 `json:"aborts"`
 }
 
-// received counts the points, events and requests that one open page has received.
+// received counts the chart points, events and slow or failed requests that one open page has received.
 type received struct {
 	console        *Console
 	points, events int
@@ -140,7 +140,7 @@ func (c *Console) serveEvents(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// next returns the current state, with the points, events and requests that the page has not received yet.
+// next returns the current state, with the chart points, events and requests that the page has not received yet.
 func (s *received) next(now time.Time) state {
 	c := s.console
 	recent := c.watcher.look(now)
@@ -229,7 +229,7 @@ func (s span) node(n *coord.NodeState) shownNode {
 	return shown
 }
 
-// tenants returns the tenants from the metadata store, and any further tenants that the metrics track by name.
+// tenants returns the tenants from the metadata store, and any further tenants that have their own request metrics.
 func (s span) tenants(known *catalogue, fallback coord.TenantLimits) []shownTenant {
 	rates := s.tenantRates()
 	var all []shownTenant

@@ -15,7 +15,7 @@ type traceResponse struct {
 	Found      bool       `json:"found"`
 	Error      string     `json:"error,omitempty"` // Error says why the read failed. An absent key is no failure.
 	TookMillis float64    `json:"took_ms"`
-	EndMicros  int64      `json:"end_us"`  // EndMicros is the time of the last step, which may follow the response.
+	EndMicros  int64      `json:"end_us"`  // EndMicros is the time of the trace's last event, which may follow the response.
 	Version    string     `json:"version"` // Version is empty if no version was found.
 	Rows       []traceRow `json:"rows"`
 	LeftOut    int32      `json:"left_out"`
@@ -33,7 +33,7 @@ type traceRow struct {
 	Note    string `json:"note"`
 }
 
-// serveTrace reads a key like a client and returns the steps of the read.
+// serveTrace reads a key like a client, and responds with a timeline of what the coordinator and the replicas did.
 func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Engine) {
 	q, ok := c.readKeyRequest(w, r, false)
 	if !ok {

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// clockApart is the clock offset from which a storage node is reported.
+	// clockApart is the difference between a storage node's clock and this coordinator's from which the console warns.
 	clockApart = 2 * time.Second
-	// clockRejected is how far a storage node's clock may be behind before the node rejects new versions.
+	// clockRejected is how far a storage node's clock may lag the coordinator's before the node rejects new versions.
 	clockRejected = coord.DefaultMaxClockOffset
 	// diskFilling is the used share of a disk above which the console warns. The alert
 	// StorageDiskFilling uses the same limit.
@@ -27,7 +27,7 @@ const (
 	usualFactor = 3
 )
 
-// severity is the colour of a finding: green, amber or red. Red means that ordinary requests fail.
+// severity is the colour of a message about the cluster's health: green, amber or red. Red means that requests fail.
 type severity int
 
 const (
@@ -44,7 +44,7 @@ type finding struct {
 	Do       string   `json:"do"`    // Do is the remedy, if any. Commands are between backquotes.
 }
 
-// facts are the inputs from which verdict derives the findings.
+// facts are the inputs from which the function verdict derives the messages about the cluster's health.
 type facts struct {
 	Ready        bool
 	Reason       string // Reason says why the process is not ready.
@@ -59,7 +59,7 @@ type facts struct {
 	HidesErrors  bool                  // HidesErrors is set if the page may not show the errors of requests.
 }
 
-// verdict returns the findings, the most severe first. A healthy cluster has the single finding "All is well."
+// verdict returns the messages about the cluster's health, the most severe first. A healthy cluster gets "All is well."
 func verdict(f facts) []finding {
 	var all []finding
 	add := func(s severity, what, means, do string) { all = append(all, finding{s, what, means, do}) }
@@ -228,7 +228,7 @@ func describe(m *coord.Migration) string {
 	return fmt.Sprintf("tenant %s gets %d replicas instead of %d", m.Tenant, m.To, m.From)
 }
 
-// reach reports which keys can be read and written without the missing nodes.
+// reach says which share of the keys still has a quorum without the given nodes, and how severe that is.
 func (f *facts) reach(missing map[string]bool) (severity, string) {
 	if !slices.Contains(slices.Collect(maps.Values(missing)), true) {
 		return warning, "All keys can be read and written."

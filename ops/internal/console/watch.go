@@ -32,7 +32,7 @@ type watcher struct {
 	engine  func() *Engine // engine returns nil before Attach.
 
 	mu      sync.Mutex
-	samples []*sample // samples covers the last window, oldest first.
+	samples []*sample // samples holds the snapshots of the last ten seconds, oldest first.
 	points  recent[point]
 	events  recent[event]
 	drawn   *sample // drawn is the sample at which the latest chart point ends.
@@ -52,7 +52,7 @@ type catalogue struct {
 // and p50 and p99 of reads and then of writes, in seconds (0 without requests).
 type point [8]float64
 
-// run samples until closed is closed.
+// run takes a snapshot of the process's state every second, until the given channel is closed.
 func (w *watcher) run(closed <-chan struct{}) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
@@ -66,8 +66,8 @@ func (w *watcher) run(closed <-chan struct{}) {
 	}
 }
 
-// readCatalogue refreshes the catalogue until closed is closed. The loop has a separate goroutine, so that a
-// silent metadata store does not delay the samples.
+// readCatalogue keeps rereading the tenants and coordinators until the given channel is closed. The loop has
+// a separate goroutine, so that a silent metadata store does not delay the snapshots of the state.
 func (w *watcher) readCatalogue(closed <-chan struct{}) {
 	for {
 		if engine := w.engine(); engine != nil {
@@ -101,7 +101,7 @@ func (w *watcher) known() catalogue {
 	return w.catalogue
 }
 
-// look returns the span from the oldest to the newest sample of the window, after taking a new sample if one is due.
+// look returns the oldest and the newest snapshot of the last ten seconds, after taking a new one if due.
 func (w *watcher) look(now time.Time) span {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -112,7 +112,7 @@ func (w *watcher) look(now time.Time) span {
 	return span{w.samples[0], w.samples[len(w.samples)-1]}
 }
 
-// add stores a sample, and derives the events, the findings and the chart point.
+// add stores a snapshot of the state, and derives the events, the health messages and the next chart point.
 func (w *watcher) add(s *sample) {
 	var before *sample
 	if len(w.samples) > 0 {
@@ -166,7 +166,7 @@ func (w *watcher) take(engine *Engine, now time.Time) *sample {
 	return s
 }
 
-// outcome returns the final state of the migration before, or nil unless that migration has just ended.
+// outcome returns the final state of the migration that ran at the previous snapshot, or nil unless it has just ended.
 func outcome(engine *Engine, before, after *coord.MigrationState) *coord.MigrationState {
 	if before == nil || after != nil && after.ID == before.ID {
 		return nil
@@ -180,7 +180,7 @@ func outcome(engine *Engine, before, after *coord.MigrationState) *coord.Migrati
 	return &m
 }
 
-// tenantRates returns the load of each tenant that is counted by name.
+// tenantRates returns the load of each tenant that has its own request metrics.
 func (s span) tenantRates() map[string]tenantRate {
 	before := map[string]metrics.TenantTotals{}
 	for _, t := range s.from.tenants {
@@ -194,7 +194,7 @@ func (s span) tenantRates() map[string]tenantRate {
 	return rates
 }
 
-// since returns the points and events that are new to a page, each followed by the total count so far.
+// since returns the chart points and the events that are new to a page, each followed by the total count so far.
 func (w *watcher) since(points, events int) ([]point, int, []event, int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -33,7 +33,7 @@ type Tree struct {
 	sizes     map[string]*int64 // sizes holds the sum of expiry.LiveBytes for each keyspace, unless the sum is 0.
 	horizon   expiry.Position   // Values that expire before the horizon count as expired, and are left out of the map sizes.
 
-	since    time.Duration // since is the node's running time at the last commit in the snapshot that the tree is built from.
+	since    time.Duration // The field since is the node's running time at the last commit in the snapshot that the tree is built from.
 	snapshot *Tree         // snapshot is a second tree, which adds up a database snapshot during a rebuild.
 	counted  bool          // counted is set once the tree covers all keys of the database.
 }

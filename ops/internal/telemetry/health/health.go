@@ -193,10 +193,10 @@ type check struct {
 
 	mu      sync.Mutex
 	latest  Dependency
-	at      time.Time     // The last probe ended at this time, which is zero until a probe after Opened.
+	at      time.Time     // The field at is when the last probe ended. Probes before Health.Opened leave the time zero.
 	failed  bool          // failed is set if the last probe after Opened failed.
 	running chan struct{} // running is closed when the current probe ends, and is nil between probes.
-	since   time.Time     // The current probe began at this time.
+	since   time.Time     // The field since is when the current probe began.
 }
 
 // result returns a recent result, or runs a new probe. If a probe takes too long, the dependency counts as

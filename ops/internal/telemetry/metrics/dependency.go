@@ -7,8 +7,8 @@ type Dependency struct {
 	Seconds float64 // Seconds is how long the probe took to respond or time out.
 }
 
-// Health adds readiness and dependencies to the page, with what as the prefix of the metric names.
-// Both functions are called for each scrape, from any goroutine. The function dependencies may take a second.
+// Health adds metrics for readiness and dependencies, whose names begin with the first argument. Both callbacks
+// are called for each scrape, from any goroutine. The callback dependencies may take a second.
 func (p *Page) Health(what string, ready func() bool, dependencies func() []Dependency) {
 	p.Gauge(what+"_ready", "1 if this process is ready for requests, else 0.", func() float64 { return oneIf(ready()) })
 	each := func(name, help string, of func(Dependency) float64) {

@@ -2,7 +2,7 @@ package metrics
 
 import "github.com/pairdb/coordinator/coord"
 
-// Engine adds the engine's totals to the page. Each scrape calls read, which must be quick and safe for concurrent use.
+// Engine adds the engine's counters to the metrics. Each scrape calls read, which must be quick and safe for concurrent use.
 func (p *Page) Engine(read func() coord.Counters) {
 	p.Counter("coordinator_hints_replayed_total", "Versions sent to storage nodes that had missed them.",
 		func() uint64 { return read().HintsReplayed })

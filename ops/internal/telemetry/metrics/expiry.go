@@ -7,8 +7,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
-// Certificates adds the expiry and lifetime of a process's certificates, by file. The prefix is
-// "coordinator" or "storage". The rules of Gauge apply to read.
+// Certificates adds the expiry and lifetime of a process's certificates, by file. The prefix is "coordinator" or
+// "storage". Each scrape runs the callback, which must be quick.
 func (p *Page) Certificates(prefix string, read func() map[string]auth.Term) {
 	p.terms(prefix+"_certificate", "the certificate in a file that expires next", func() map[string]auth.Term {
 		terms := map[string]auth.Term{}
@@ -19,7 +19,7 @@ func (p *Page) Certificates(prefix string, read func() map[string]auth.Term) {
 	})
 }
 
-// PresentedTokens adds the expiry and lifetime of the tokens that clients use. The rules of Gauge apply to read.
+// PresentedTokens adds the expiry and lifetime of the tokens that clients use. Each scrape runs the quick callback.
 func (p *Page) PresentedTokens(read func() []auth.Expiry) {
 	p.terms("coordinator_token", "the long-lived token of a client that expires next", func() map[string]auth.Term {
 		terms := map[string]auth.Term{}
@@ -30,7 +30,7 @@ func (p *Page) PresentedTokens(read func() []auth.Expiry) {
 	})
 }
 
-// JoinToken adds the expiry and lifetime of a storage node's token, unless read fails. The rules of Gauge apply to read.
+// JoinToken adds the expiry and lifetime of a storage node's token. Each scrape runs the callback, and skips a failure.
 func (p *Page) JoinToken(read func() (auth.Term, error)) {
 	p.terms("storage_token", "the token with which the node joins at its next start", func() map[string]auth.Term {
 		term, err := read()
@@ -41,8 +41,8 @@ func (p *Page) JoinToken(read func() (auth.Term, error)) {
 	})
 }
 
-// terms adds an expiry gauge and a lifetime gauge. The lifetime lets an alert wait until an automatic renewal is
-// overdue. The keys of read's result are formatted labels.
+// terms adds an expiry gauge and a lifetime gauge. The lifetime lets an alert wait until an automatic renewal
+// is overdue. The callback returns a map whose keys are formatted labels.
 func (p *Page) terms(prefix, of string, read func() map[string]auth.Term) {
 	gauge := func(name, help string, value func(auth.Term) float64) {
 		p.add(family{name, "gauge", help, func(w *writer) {

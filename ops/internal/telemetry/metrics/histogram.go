@@ -30,8 +30,8 @@ func (h *histogram) observe(took time.Duration) {
 	h.sum.Add(int64(took))
 }
 
-// write prints the histogram. The count is the sum of the printed buckets, so
-// a page is consistent although requests continue.
+// write prints the histogram. The count is the sum of the printed buckets, so a scrape is consistent
+// although requests continue.
 func (h *histogram) write(w *writer, name, labels string) {
 	sep := ""
 	if labels != "" {

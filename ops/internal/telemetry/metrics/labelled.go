@@ -9,7 +9,7 @@ import (
 	"github.com/VictoriaMetrics/metrics"
 )
 
-// other is the label value that collects all values beyond a limit.
+// other is the label value that stands for all further values once a label has too many distinct values.
 const other = "other"
 
 // labelled holds a T for each of at most limit label values, and one more T for the value "other".

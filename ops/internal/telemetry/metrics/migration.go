@@ -6,7 +6,7 @@ type Migration struct {
 	Moved, Keys int64 // Moved counts the keys moved so far, and Keys is the estimated total.
 }
 
-// Migrations adds the topology changes in progress to the page. The rules of Gauge apply to read.
+// Migrations adds metrics for the topology changes in progress. Each scrape runs the callback, which must be quick.
 func (p *Page) Migrations(read func() []Migration) {
 	each := func(name, help string, of func(Migration) float64) {
 		p.add(family{name, "gauge", help, func(w *writer) {

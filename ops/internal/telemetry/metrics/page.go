@@ -49,12 +49,12 @@ func (p *Page) Gauge(name, help string, read func() float64) {
 	p.add(family{name, "gauge", help, func(w *writer) { w.sample(name, "", read()) }})
 }
 
-// Counter adds a value that only goes up. The name ends in _total. The rules of Gauge apply to read.
+// Counter adds a value that only goes up. The name ends in _total. Each scrape runs the callback, as with Gauge.
 func (p *Page) Counter(name, help string, read func() uint64) {
 	p.add(family{name, "counter", help, func(w *writer) { w.count(name, "", read()) }})
 }
 
-// Outcomes adds a counter with the label "outcome". The rules of Gauge apply to read.
+// Outcomes adds a counter with the label "outcome". Each scrape runs the callback, as with Gauge.
 func (p *Page) Outcomes(name, help string, read func() map[string]uint64) {
 	p.add(family{name, "counter", help, func(w *writer) {
 		counts := read()
@@ -104,7 +104,7 @@ func (w *writer) text(parts ...string) {
 	}
 }
 
-// open writes the name and the labels of a sample. The labels must already be formatted, as by label.
+// open writes the name and the labels of a sample. The labels must already have the form NAME="VALUE".
 func (w *writer) open(name, labels string) {
 	w.text(name)
 	if labels != "" {

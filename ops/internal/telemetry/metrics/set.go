@@ -46,7 +46,7 @@ type Method struct {
 // codeCount is the number of gRPC status codes, including OK.
 const codeCount = int(codes.Unauthenticated) + 1
 
-// shownCodes are the documented status codes, which are on the page from the start. Any other code
+// shownCodes are the documented status codes, whose counters are exported from the start. Any other code
 // appears when first counted.
 var shownCodes = [codeCount]bool{
 	codes.OK: true, codes.InvalidArgument: true, codes.NotFound: true, codes.AlreadyExists: true,
@@ -63,8 +63,8 @@ type replica struct {
 
 var callKinds = [...]coord.CallKind{coord.CallHead, coord.CallRead, coord.CallApply}
 
-// New returns the metrics of a coordinator. Metrics whose labels are
-// known beforehand are on the page from the start, with the value 0, so that rates work.
+// New returns the metrics of a coordinator. Metrics whose labels are known beforehand are exported from
+// the start, with the value 0, so that rates work.
 func New(version, commit string) *Set {
 	s := &Set{
 		methods:        newLabelled[Method](maxMethods),

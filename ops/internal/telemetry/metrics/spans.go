@@ -8,7 +8,7 @@ type Spans struct {
 	Waiting  int64
 }
 
-// Spans adds the span counts of the process "coordinator" or "storage". The rules of Gauge apply to read.
+// Spans adds the trace span counts of the process "coordinator" or "storage". Each scrape runs the quick callback.
 func (p *Page) Spans(process string, read func() Spans) {
 	p.Counter(process+"_spans_exported_total", "Spans that the trace collector accepted.", func() uint64 { return read().Exported })
 	dropped := process + "_spans_dropped_total"

@@ -19,36 +19,36 @@ const (
 	maxTenants = 100
 	// tenantRotation is the time between checks for tenants that became busy.
 	tenantRotation = time.Minute
-	// tenantIdle is the time without requests after which any other tenant may replace a tracked tenant.
+	// tenantIdle is the time without requests after which a tenant may lose its own metrics to any other tenant.
 	tenantIdle = 10 * time.Minute
-	// To find busy tenants among the untracked, one in tenantSample requests is sampled, for at most
-	// maxCandidates tenants between two rotations.
+	// To find busy tenants among those without their own metrics, one in tenantSample requests is sampled.
+	// At most maxCandidates such tenants are counted in each interval of tenantRotation.
 	tenantSample  = 16
 	maxCandidates = 1000
 )
 
-// Tenant counts the requests of one tenant. A tenant that is replaced and later tracked again starts at zero.
+// Tenant counts the requests of one tenant. A tenant that loses its own metrics and later regains them starts at zero.
 type Tenant struct {
 	read, written metrics.Counter // Both counters count requests.
 	failed        metrics.Counter // failed counts failures that the client did not cause.
 	rejected      metrics.Counter // rejected counts requests that exceeded a limit.
 	micros        metrics.Counter // micros is the total duration of the requests.
 
-	counted uint64    // counted is the number of requests at the last rotation.
-	recent  uint64    // recent is the number of requests between the last two rotations.
-	busyAt  time.Time // busyAt is the time of the last rotation that found new requests.
+	counted uint64    // counted is the total of requests when the busiest tenants were last chosen.
+	recent  uint64    // recent is the number of requests between the last two choices of the busiest tenants.
+	busyAt  time.Time // busyAt is the last time that the periodic check found new requests.
 }
 
 func (t *Tenant) requests() uint64 { return t.read.Get() + t.written.Get() }
 
 // tenants counts requests by tenant. The counts are exact for up to maxTenants tenants. Beyond that number,
-// a periodic rotation replaces the least busy tracked tenants by busier tenants.
+// only the busiest tenants have their own counters, and the choice is revised periodically.
 type tenants struct {
 	tracked atomic.Pointer[map[string]*Tenant]
 	other   Tenant
 	now     func() time.Time
 
-	mu           sync.Mutex // mu guards candidates, and serializes changes of tracked.
+	mu           sync.Mutex // mu guards the map candidates, and serializes replacements of the map tracked.
 	candidates   map[string]uint64
 	nextRotation atomic.Int64 // nextRotation is in Unix nanoseconds.
 }
@@ -60,7 +60,7 @@ func newTenants(now func() time.Time) *tenants {
 	return t
 }
 
-// get returns the counts for id, or the shared counts "other". Only an existing tenant can become tracked.
+// get returns the counters of a tenant, or the shared counters "other". Only an existing tenant gets its own counters.
 func (t *tenants) get(id string, exists bool) *Tenant {
 	tracked := *t.tracked.Load()
 	if tenant, ok := tracked[id]; ok {
@@ -98,7 +98,7 @@ func (t *tenants) track(id string) *Tenant {
 	return tenant
 }
 
-// rotate starts tracking the tenants that became busy, if a rotation is due.
+// rotate gives tenants that became busy their own counters, in place of quiet tenants, at most once per tenantRotation.
 func (t *tenants) rotate() {
 	now := t.now()
 	due := t.nextRotation.Load()
@@ -115,7 +115,7 @@ func (t *tenants) rotate() {
 			tenant.busyAt = now
 		}
 	}
-	// Sort the tracked tenants from least to most busy, and the candidates from most to least busy.
+	// The tenants with their own counters are sorted from least to most busy, and the others from most to least busy.
 	quietest := slices.SortedFunc(maps.Keys(tracked), func(a, b string) int {
 		return cmp.Or(cmp.Compare(tracked[a].recent, tracked[b].recent), cmp.Compare(a, b))
 	})
@@ -128,7 +128,7 @@ func (t *tenants) rotate() {
 				break
 			}
 			victim := tracked[quietest[0]]
-			// A candidate must be twice as busy as an active tenant, so that two similar tenants do not alternate.
+			// A tenant must be twice as busy as an active tenant to take over its counters, so that the two do not alternate.
 			idle := now.Sub(victim.busyAt) >= tenantIdle
 			if !idle && t.candidates[id]*tenantSample < 2*victim.recent+2*tenantSample {
 				break
@@ -142,7 +142,7 @@ func (t *tenants) rotate() {
 	t.tracked.Store(&tracked)
 }
 
-// each calls f for the tracked tenants in order of id, and then for "other".
+// each calls f for the tenants that have their own counters, in order of id, and then for "other".
 func (t *tenants) each(f func(id string, tenant *Tenant)) {
 	t.rotate()
 	tracked := *t.tracked.Load()
@@ -152,8 +152,8 @@ func (t *tenants) each(f func(id string, tenant *Tenant)) {
 	f(other, &t.other)
 }
 
-// TenantRequest counts a read, write or delete. Only a successful request proves that
-// the tenant exists, and so can make the tenant tracked by name.
+// TenantRequest counts a read, write or delete. Only a successful request proves that the tenant exists,
+// and so can give the tenant its own metrics.
 func (s *Set) TenantRequest(id string, write bool, c codes.Code, took time.Duration) {
 	t := s.tenants.get(id, c == codes.OK)
 	if write {
@@ -195,13 +195,13 @@ func (s *Set) addTenants() {
 	}})
 }
 
-// TenantTotals holds a tenant's counts since the tenant became tracked by name.
+// TenantTotals holds a tenant's counts since the tenant got its own metrics.
 type TenantTotals struct {
 	ID                              string
 	Reads, Writes, Failed, Rejected uint64
 }
 
-// Tenants returns the tenants that are counted by name.
+// Tenants returns the tenants that have their own metrics, instead of being counted as "other".
 func (s *Set) Tenants() []TenantTotals {
 	var all []TenantTotals
 	s.tenants.each(func(id string, t *Tenant) {

@@ -10,18 +10,18 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Row is one row of the chart: a step with a beginning and an end, or an event.
+// Row is one row of a trace's chart: an activity with a beginning and an end, such as a replica call, or an event.
 type Row struct {
-	Node, What string // Node is empty for steps of the coordinator.
+	Node, What string // Node is empty for the coordinator's own activities.
 	From, To   int64  // Both times are microseconds since the start of the operation.
-	Open       bool   // Open is set if the step had not ended. To is then the end of the trace.
+	Open       bool   // Open is set if the activity had not ended. To is then the end of the trace.
 	Hedge      bool
 	Failed     bool
-	Skipped    bool // Skipped is set if the step never started, because the node was known to be down.
+	Skipped    bool // Skipped is set if the call was never sent, because the node was known to be down.
 	Note       string
 }
 
-// Rows returns the steps in order of start time, and the time of the last event in microseconds.
+// Rows returns the rows of a trace's chart in order of start time, and the time of the last event in microseconds.
 func Rows(t *pb.Trace) (rows []Row, end int64) {
 	begun := map[string]int{} // begun maps each unfinished call to the index of the call's row.
 	for _, s := range t.GetSteps() {
@@ -72,7 +72,7 @@ var whatOf = map[string]string{
 func endRow(rows []Row, begun map[string]int, key string, s *pb.TraceStep) {
 	i, ok := begun[key]
 	if !ok {
-		return // The start of the step was not recorded.
+		return // The trace does not have the start of this activity.
 	}
 	r := &rows[i]
 	r.To, r.Open = s.GetAtUs(), false

@@ -57,7 +57,7 @@ func (t *Tracing) Operation(ctx context.Context, parent, method, tenant, key str
 	case parent != "":
 		kind = trace.SpanKindServer
 		outer = trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), traceparent(parent)))
-	case outer.IsRemote(): // The span of the client that opened the stream would otherwise adopt every operation.
+	case outer.IsRemote(): // Otherwise every operation would become a child of the client's span that opened the stream.
 		outer = trace.SpanContext{}
 	}
 	if outer.IsValid() {
@@ -120,7 +120,7 @@ func (traceparent) Set(string, string) {}
 // Keys returns the names that Get knows.
 func (traceparent) Keys() []string { return []string{"traceparent"} }
 
-// follow returns a recording for the steps of an operation under the span parent. The steps become spans
+// follow returns a coord.Trace that records an operation's events under the given parent span. The events become spans
 // only after the operation has ended, so the operation only pays for the recording.
 func (t *Tracing) follow(parent trace.SpanContext, tenant string) *coord.Trace {
 	id, span := parent.TraceID(), parent.SpanID()
@@ -155,7 +155,7 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 		s := &steps[i]
 		switch s.Kind {
 		case coord.TraceSend:
-			// A call without a recorded reply ends with the last recorded step.
+			// A call without a recorded reply ends with the last event of the trace.
 			end, reply := steps[len(steps)-1].At, (*coord.TraceStep)(nil)
 			for j := i + 1; j < len(steps) && reply == nil; j++ {
 				if steps[j].Kind == coord.TraceReply && steps[j].Span == s.Span {
