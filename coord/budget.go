@@ -27,6 +27,8 @@ type Budget struct {
 	Deadline time.Time
 	// AwaitTurn is called once, before the work exceeds CheapBytes.
 	AwaitTurn func() error
+	// Reread sums up the sizes of the values that steps have read after an earlier step had read the same key.
+	Reread int
 
 	spent int
 	began time.Time // began is when the turn began.

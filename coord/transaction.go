@@ -46,6 +46,7 @@ type TransactionRequest struct {
 	Fingerprint    Fingerprint
 	Encode         func(response any) []byte
 	Decode         func([]byte) (response any, err error)
+	Prepaid        int // Prepaid is the same as in UpdateRequest, and applies to the transaction's record.
 	// Deadline and Trace are the same as in WriteRequest.
 	Deadline time.Time
 	Trace    *Trace
@@ -107,7 +108,11 @@ func (d *Draft) key(name string) *draftKey {
 
 // Get returns the state of a key. A key that Apply has changed has no ChangeID.
 func (d *Draft) Get(name string) State {
+	_, again := d.keys[name]
 	found := d.key(name).state
+	if again && d.budget != nil {
+		d.budget.Reread += len(found.Value)
+	}
 	if d.handled += len(found.Value); d.budget.Spend(stepBytes+len(found.Value)) != nil {
 		return State{}
 	}

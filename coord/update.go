@@ -88,6 +88,8 @@ type UpdateRequest struct {
 	// NeedsValue is set if Update depends on State.Value. Otherwise a value of more
 	// than ShortValueBytes may be missing.
 	NeedsValue bool
+	// Prepaid is how many bytes of the new value the tenant's byte rate has already counted.
+	Prepaid int
 	// A nil Scheduler promises that Update is cheap for any value. Otherwise Update runs through Scheduler unless the
 	// value is short and Cost is small, and an error of Scheduler becomes the response. Cost is the work of Update
 	// apart from the value (see CheapBytes). A request with a Scheduler needs a Deadline, and has no IdempotencyKey.

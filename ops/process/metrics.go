@@ -28,6 +28,7 @@ func measureHTTP(page *metrics.Set, s *http.Server) {
 // measureLimits adds the admission of client requests to the metrics.
 func measureLimits(page *metrics.Set, l *limit.Limiter) {
 	page.Counter("coordinator_rate_limited_total", "Operations rejected because their tenant reached its limits.", func() uint64 { rate, _ := l.Rejected(); return rate })
+	page.Counter("coordinator_charged_bytes_total", "Bytes that were counted in the byte rates of tenants that have one.", l.Charged)
 	page.Counter("coordinator_shed_total", "Operations rejected because the coordinator is overloaded.", func() uint64 { _, load := l.Rejected(); return load })
 	page.Gauge("coordinator_operations_in_flight", "Operations in flight.", func() float64 { return float64(l.InFlight()) })
 	page.Gauge("coordinator_operations_allowed", "Operations that may be in flight now. Below limits.max_in_flight while operations take too long.", func() float64 { return float64(l.Allowed()) })

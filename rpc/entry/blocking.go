@@ -72,7 +72,7 @@ func (b *blocked) wait() error {
 // so release only frees the operation's place in the limiter.
 func (b *blocked) release() {
 	if !b.ended {
-		b.leave(0, context.Canceled)
+		b.leave(context.Canceled)
 		return
 	}
 	pool := &b.gate.blocked

@@ -134,6 +134,9 @@ func New(opts Options) (*Gate, error) {
 
 // Open lets requests pass to an engine. A later call replaces the engine, and resets the limiter's state of all tenants.
 func (g *Gate) Open(e *Engine) {
+	if e.ChargeTo != nil {
+		e.ChargeTo(g.limiter.Charge)
+	}
 	g.opened.Store(e)
 	g.limiter.Forget()
 	g.Traffic.opened.Store(true)

@@ -14,6 +14,10 @@ import (
 // MaxBatchItems limits the operations in a batch and the versions in an import.
 const MaxBatchItems = 1000
 
+// maxRequestDebt is how many bytes an admitted request may get ahead of the tenant's byte rate, before the request's
+// further reads and updates fail.
+const maxRequestDebt = coord.MaxCollectedBytes
+
 // Group is one request that consists of operations on several keys. A Group is validated and admitted as a whole,
 // runs at the pace that the tenant's limits allow, and fails as a whole.
 //

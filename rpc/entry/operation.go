@@ -67,11 +67,12 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 	}
 }
 
-// StartRead starts a read like StartWrite. The client accepts values of at most maxValue bytes; 0 means no limit.
+// StartRead starts a read like StartWrite, but may first wait for a slot (see limit.Limiter.AwaitSlot). The
+// client accepts values of at most maxValue bytes; 0 means no limit.
 func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxValue int, parent string, w Waiter) {
 	o.Method, o.maxValue, o.raw = ReadKey, maxValue, r.Raw
 	read, err := g.Checker.read(r, o.Began)
-	if g.start(ctx, o, r, read.Level, &read.Deadline, parent, w, err) {
+	if g.start(ctx, o, r, read.Level, &read.Deadline, parent, w, err) && o.awaitSlot(r) {
 		read.Trace, o.deadline = o.Trace, read.Deadline
 		g.engine().Transactions.StartRead(o.context(), read, o)
 	}
@@ -105,6 +106,21 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 		o.pass, err = g.limiter.Enter(r.Tenant, len(r.Value)+r.OtherBytes, r.stores(), *deadline)
 	}
 	if err != nil {
+		o.end(err)
+	}
+	return err == nil
+}
+
+// awaitSlot waits until an admitted operation may fetch a value, and has a result like start. Only a tenant with a
+// byte rate waits, which slows down the caller's connection.
+func (o *Operation) awaitSlot(r *KeyRequest) bool {
+	allowed := len(r.Value) + r.OtherBytes
+	if o.Group != nil {
+		allowed = o.Group.demand.Bytes + maxRequestDebt
+	}
+	err := o.gate.limiter.AwaitSlot(&o.pass, allowed)
+	if err != nil {
+		o.leave(err)
 		o.end(err)
 	}
 	return err == nil
@@ -145,14 +161,14 @@ var _ coord.Waiter = (*Operation)(nil)
 
 // Written takes the engine's response to a write or delete.
 func (o *Operation) Written(r coord.WriteResult, err error) {
-	o.leave(0, err)
+	o.leave(err)
 	o.Write = r
 	o.end(err)
 }
 
 // Found takes the engine's response to a read.
 func (o *Operation) Found(r coord.ReadResult, err error) {
-	o.leave(len(r.Value), err)
+	o.leave(err)
 	if r.Type != coord.TypeString && !o.raw && (o.maxValue == 0 || len(r.Value) <= o.maxValue) {
 		if len(r.Value) > coord.ShortValueBytes {
 			go o.showAside(r)
@@ -192,9 +208,9 @@ func (o *Operation) keep(r *coord.ReadResult, err error) {
 }
 
 // leave returns the operation's pass to the limiter, at most once.
-func (o *Operation) leave(found int, err error) {
+func (o *Operation) leave(err error) {
 	if !o.left.Swap(true) {
-		o.gate.limiter.Leave(o.pass, found, err)
+		o.gate.limiter.Leave(o.pass, 0, err)
 	}
 }
 

@@ -20,6 +20,8 @@ type Transaction struct {
 	Cost  int  // Cost is the work of Run apart from the keys' values; see coord.CheapBytes.
 	// Budget limits each run. The gate fills in Budget, and Run must pass a pointer to Budget to coord.NewDraft.
 	Budget coord.Budget
+	// Continues marks a further stage of an admitted request, which the bytes of the earlier stages must not stop.
+	Continues bool
 
 	result coord.TransactionResult
 }
@@ -72,19 +74,29 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 	}
 	req := t.TransactionRequest
 	req.Deadline = earlier(ctx, began.Add(g.opts.WriteTimeout))
-	grant, err := g.admitAll(ctx, t.Tenant, limit.Demand{Operations: max(keys, 1), Bytes: t.Bytes}, time.Until(req.Deadline))
+	demand := limit.Demand{Operations: max(keys, 1), Bytes: t.Bytes}
+	if t.Continues {
+		demand.Debt = maxRequestDebt
+	}
+	grant, err := g.admitAll(ctx, t.Tenant, demand, time.Until(req.Deadline))
 	if err != nil {
 		return coord.TransactionResult{}, err
 	}
 	defer grant.Release()
 	pass, meter := grant.Enter(req.Deadline), meter{gate: g, Transaction: t, grant: grant}
-	req.Run = meter.run
+	failure := context.Canceled // The limiter ignores the duration of a transaction that is rejected or panics.
+	// The engine has charged only for the first read of each key.
+	defer func() { g.limiter.Leave(pass, t.Budget.Reread, failure) }()
+	if err := g.limiter.AwaitSlot(&pass, t.Bytes+demand.Debt); err != nil {
+		return coord.TransactionResult{}, err
+	}
+	req.Run, req.Prepaid = meter.run, t.Bytes
 	memory := limit.Reservation{Account: g.limiter.AccountOf(pass)}
 	defer memory.Release()
 	req.Run = t.budgeted(ctx, &req, &memory)
 	result, err := g.engine().Transactions.Transact(ctx, req)
 	memory.Release()
-	g.limiter.Leave(pass, meter.found, err)
+	failure = err
 	if err == nil && len(t.Writes) == 0 && !g.limiter.AccountOf(pass).MayKeep(meter.found) {
 		return coord.TransactionResult{}, ErrNoMemory
 	}

@@ -55,7 +55,7 @@ func currentOf(found *coord.State) *Current {
 	return c
 }
 
-// StartUpdate starts a conditional operation like StartWrite. The response of update becomes o.Response. If r.Delete is
+// StartUpdate starts a conditional operation like StartRead. The response of update becomes o.Response. If r.Delete is
 // set, update may not receive the value. The quota counts what update stores, regardless of r.Value.
 func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateFunc, parent string, w Waiter) {
 	o.Method = WriteKey
@@ -74,8 +74,8 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 
 // startUpdate starts a conditional operation, or rejects the operation if validation failed with err.
 func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error) {
-	if g.start(ctx, o, r, update.Level, &update.Deadline, parent, w, err) {
-		update.Trace = o.Trace
+	if g.start(ctx, o, r, update.Level, &update.Deadline, parent, w, err) && (!update.NeedsValue || update.Lease || o.awaitSlot(r)) {
+		update.Trace, update.Prepaid = o.Trace, len(r.Value)+r.OtherBytes
 		g.engine().Transactions.StartUpdate(o.context(), update, o.updated)
 	}
 }

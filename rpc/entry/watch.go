@@ -62,13 +62,17 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 			return fmt.Errorf("%w: invalid resume_token, want one from an earlier update", coord.ErrInvalidRequest)
 		}
 	}
+	if err := g.limiter.Prepay(req.Tenant, 0); err != nil {
+		return err
+	}
 	forward := func(u coord.WatchUpdate) error {
-		account, bytes := g.limiter.Account(req.Tenant), sizeOf(&u)
+		account, bytes := g.limiter.Account(req.Tenant), sizeOf(&u, true)
 		if bytes > limit.Large && !account.HasRoom(bytes) {
 			return ErrNoMemory // The client resumes later.
 		}
 		account.Hold(bytes)
 		defer account.Hold(-bytes)
+		g.limiter.Charge(req.Tenant, sizeOf(&u, req.IncludeValues))
 		var update *WatchUpdate
 		show := func() { update = watchUpdate(&u, req.IncludeValues) }
 		if !req.IncludeValues || bytes <= coord.ShortValueBytes || !slices.ContainsFunc(u.Keys, isCollection) {
@@ -78,7 +82,15 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 		}
 		return within(watchSendTimeout, func() error { return send(update) })
 	}
-	return g.Traffic.UntilDrain(ctx, func(ctx context.Context) error { return g.engine().Watch(ctx, r, forward) })
+	return g.Traffic.UntilDrain(ctx, func(ctx context.Context) error {
+		return g.engine().Watch(ctx, r, func(u coord.WatchUpdate) error {
+			err := forward(u)
+			if err == nil && len(u.Keys) > 0 {
+				g.limiter.Repay(ctx, req.Tenant)
+			}
+			return err
+		})
+	})
 }
 
 func isCollection(k coord.KeyVersion) bool { return k.Version.Type != coord.TypeString }
@@ -102,10 +114,12 @@ func within(timeout time.Duration, send func() error) error {
 	}
 }
 
-// sizeOf returns the bytes of the keys and values in an update.
-func sizeOf(u *coord.WatchUpdate) (bytes int) {
+// sizeOf returns the bytes of the keys in an update, and optionally of the values.
+func sizeOf(u *coord.WatchUpdate, values bool) (bytes int) {
 	for i := range u.Keys {
-		bytes += len(u.Keys[i].Key) + len(u.Keys[i].Version.Value)
+		if bytes += len(u.Keys[i].Key); values {
+			bytes += len(u.Keys[i].Version.Value)
+		}
 	}
 	return bytes
 }

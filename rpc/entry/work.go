@@ -28,7 +28,7 @@ func (t *Transaction) budgeted(ctx context.Context, req *coord.TransactionReques
 				memory.EndTurn()
 			}
 		}()
-		t.Budget = coord.Budget{Deadline: deadline, AwaitTurn: func() error {
+		t.Budget = coord.Budget{Deadline: deadline, Reread: t.Budget.Reread, AwaitTurn: func() error {
 			err := memory.AwaitTurn(ctx, deadline)
 			hasTurn = err == nil
 			return err

@@ -94,6 +94,9 @@ type Limiter struct {
 	measuring atomic.Bool  // measuring is set while the stored sizes are being measured.
 	measured  atomic.Int64 // measured is when the last measurement began.
 
+	rated   atomic.Bool   // rated is set once any tenant has had a byte rate.
+	charged atomic.Uint64 // charged is the sum of the bytes that byte rates have counted.
+
 	shed, limited atomic.Uint64 // shed counts the rejections for load, and limited the rejections for a tenant's limits.
 }
 
@@ -140,6 +143,7 @@ type tenant struct {
 	lookedUp   int64
 	operations *rate.Limiter // operations is nil without a limit.
 	bytes      *rate.Limiter // bytes is nil without a limit.
+	slots      chan struct{} // slots holds a token for each operation that has a slot (see AwaitSlot).
 	renewals   *rate.Limiter // renewals is nil before the first renewal of a lease.
 	quota      quota
 }
@@ -154,6 +158,7 @@ type Pass struct {
 	bytes  int64
 	began  int64
 	due    int64
+	slots  chan struct{} // slots is nil unless the operation has a slot.
 	// granted marks an operation of a Grant. The Grant counts as in flight instead of the operation.
 	granted bool
 }
@@ -176,6 +181,11 @@ func (l *Limiter) Rejected() (limits, load uint64) { return l.limited.Load(), l.
 // Enter accepts an operation, or fails with a *Rejection. The operation sends a value of the size bytes, and adds at
 // most stores bytes to the tenant's data. Before a rejection, Enter may wait for reloadWait. The caller must call Leave.
 func (l *Limiter) Enter(id string, bytes, stores int, deadline time.Time) (Pass, error) {
+	return l.enter(id, bytes, stores, 0, deadline)
+}
+
+// enter is Enter for an operation that tolerates a debt of so many bytes in the tenant's byte rate.
+func (l *Limiter) enter(id string, bytes, stores, debt int, deadline time.Time) (Pass, error) {
 	now := l.now()
 	t := l.tenant(id, now)
 	if err := l.checkLoad(t, int64(bytes)); err != nil {
@@ -184,7 +194,7 @@ func (l *Limiter) Enter(id string, bytes, stores int, deadline time.Time) (Pass,
 	}
 	if now < t.free.Load() {
 		l.begin(t)
-	} else if err := l.confirmed(t, id, func() error { return l.checkLimits(t, id, bytes, int64(stores), now) }); err != nil {
+	} else if err := l.confirmed(t, id, func() error { return l.checkLimits(t, id, bytes, debt, int64(stores), now) }); err != nil {
 		l.limited.Add(1)
 		return Pass{}, err
 	}
@@ -206,7 +216,7 @@ func (l *Limiter) begin(t *tenant) {
 	}
 }
 
-// Leave ends an operation. The size of a read value, found, counts against the tenant's next operations.
+// Leave ends an operation. The bytes that were not charged yet, found, count against the tenant's next operations.
 func (l *Limiter) Leave(p Pass, found int, failure error) {
 	t := p.tenant
 	if t == nil {
@@ -219,10 +229,11 @@ func (l *Limiter) Leave(p Pass, found int, failure error) {
 	}
 	if found > 0 && t.rated.Load() {
 		t.mu.Lock()
-		if t.bytes != nil {
-			spend(t.bytes, found, l.origin.Add(time.Duration(now)))
-		}
+		l.spendBytes(t, found, l.origin.Add(time.Duration(now)))
 		t.mu.Unlock()
+	}
+	if p.slots != nil {
+		<-p.slots
 	}
 	var inFlight int64
 	if p.granted {
@@ -291,7 +302,7 @@ func (l *Limiter) evictIdle(now int64) {
 }
 
 // checkLimits charges an operation to the tenant's limits and counts the operation as in flight, or returns a *Rejection.
-func (l *Limiter) checkLimits(t *tenant, id string, bytes int, stores, now int64) error {
+func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, stores, now int64) error {
 	at := l.origin.Add(time.Duration(now))
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -308,17 +319,13 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes int, stores, now int64
 		}
 	}
 	// A value may exceed one second's rate. The value passes if the tenant has no deficit, and later operations must wait.
-	if t.bytes != nil {
-		if wait := untilOne(t.bytes, at); wait > 0 {
-			return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant's limit is %d bytes of values per second", ErrRate, t.limits.BytesPerSecond), wait}
-		}
+	if err := t.checkBytes(int64(debt), at); err != nil {
+		return err
 	}
 	if t.operations != nil && !t.operations.AllowN(at, 1) {
 		return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant's limit is %d operations per second", ErrRate, t.limits.OperationsPerSecond), untilOne(t.operations, at)}
 	}
-	if t.bytes != nil && bytes > 0 {
-		spend(t.bytes, bytes, at)
-	}
+	l.spendBytes(t, bytes, at)
 	if t.limits.StoredBytes != coord.NoLimit {
 		t.quota.written += stores
 	}
@@ -371,6 +378,10 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	}
 	if t.limits.BytesPerSecond != before.BytesPerSecond {
 		t.bytes = newRate(t.limits.BytesPerSecond)
+		if t.bytes != nil {
+			t.slots = make(chan struct{}, minSlots+min(t.limits.BytesPerSecond/Large, int64(l.opts.MaxInFlight)))
+			l.rated.Store(true)
+		}
 		t.rated.Store(t.bytes != nil)
 	}
 	if t.limits == unlimited {

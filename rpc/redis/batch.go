@@ -228,6 +228,10 @@ func (c *connection) finishRound() {
 				reply, size = rejection(c.fail(entry.ErrNoMemory, true)), 0
 			}
 		}
+		// A command can compute a reply that is much larger than the values that the engine has charged for.
+		if more := size - len(s.operation.Read.Value); more > limit.Large {
+			c.server.opts.Gate.Limiter().Charge(c.tenant, more)
+		}
 		s.deliver(reply)
 		s.job.held += size
 		bytes += size

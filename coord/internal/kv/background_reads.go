@@ -90,7 +90,7 @@ func (x *Executor) StartTransfer(ctx context.Context, tenant, key string, mode p
 		return
 	}
 	o := x.open(opRead, v, t, key, coord.Quorum, time.Time{})
-	o.waiter = w
+	o.waiter, o.meter.requests = w, 1
 	o.takeRead(nil, protocol.ReadOptions{Mode: mode, Transfer: into})
 	o.start()
 }

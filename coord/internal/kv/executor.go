@@ -34,7 +34,8 @@ type Executor struct {
 	pool    sync.Pool // pool holds *operation values.
 	futures sync.Pool
 
-	reservesSlowly atomic.Bool // reservesSlowly is set while the idempotency store is slow (see operation.standAside).
+	charge         atomic.Pointer[func(tenant string, bytes int)] // charge is nil before ChargeTo.
+	reservesSlowly atomic.Bool                                    // reservesSlowly is set while the idempotency store is slow (see operation.standAside).
 }
 
 // New returns an Executor that passes the versions that replicas have missed to hints, for hinted handoff.

@@ -49,6 +49,7 @@ type operation struct {
 	aside  atomic.Bool               // aside is set by moveAside.
 
 	route route
+	meter meter
 }
 
 // machine is a state machine that also reports versions for traces and events.
@@ -140,6 +141,9 @@ func (out *outCall) reply(now protocol.Instant) {
 	o, call := out.o, &out.Call
 	if o.trace != nil {
 		o.traceReply(out, now)
+	}
+	if call.Err == nil {
+		o.chargeFetch(&call.Held)
 	}
 	newer := protocol.NewerEpoch(call.Err)
 	switch {
@@ -237,6 +241,9 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 	if mutates := fx.FillCall(&out.Call, o.machine, s); mutates {
 		clock := &o.route.clocks[s.Target]
 		out.Incarnation, out.NodeClock = clock.Incarnation, clock.Clock
+		if s.Phase == protocol.PhasePropose {
+			o.chargeProposal(&out.Version)
+		}
 		if s.Phase == protocol.PhaseRepair && !o.transfers {
 			o.x.noteRepair(o.tenantID, o.key, out.peer.Node.ID)
 		}
@@ -300,7 +307,7 @@ func (o *operation) recycle() {
 	}
 	trace := o.trace
 	o.kind, o.wakeAt, o.record, o.trace = opNone, protocol.Never, coord.IdempotentRequest{}, nil
-	o.tenantID, o.key, o.transfers = "", "", false
+	o.tenantID, o.key, o.transfers, o.meter = "", "", false, meter{}
 	o.mu.Unlock()
 	x.pool.Put(o)
 	if trace != nil && trace.Ended != nil {

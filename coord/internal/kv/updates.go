@@ -90,12 +90,12 @@ func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 }
 
 func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest) {
-	level := coord.Quorum
+	level, prepaid := coord.Quorum, 0
 	for _, waiting := range requests {
-		level = max(level, waiting.Request.Level)
+		level, prepaid = max(level, waiting.Request.Level), prepaid+waiting.Request.Prepaid
 	}
 	o := x.open(opUpdate, v, t, requests[0].Request.Key, level, time.Time{})
-	o.queued = requests[0]
+	o.queued, o.meter = requests[0], meter{requests: len(requests), prepaid: prepaid}
 	o.takeFunctions(requests)
 	o.traceFrom(requests[0].Request.Trace)
 	o.update.Prepare(x.env, o.deadline, requests, o.newAttempt(requests[0].Request.IdempotencyKey))

@@ -56,7 +56,7 @@ func (t *transaction) commit(changes map[string]coord.Mutation) (committed bool,
 	m, r := t.m, t.record
 	id, value := r.id, encodeCommit(r.id, changes)
 	result, err := m.store.Update(t.ctx, coord.UpdateRequest{
-		Tenant: t.Tenant, Key: r.key, NeedsValue: true,
+		Tenant: t.Tenant, Key: r.key, NeedsValue: true, Prepaid: t.Prepaid,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if held, _ := decodeEntry(&found); !held.openFor(id) {
 				return coord.Mutation{}, false

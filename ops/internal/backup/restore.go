@@ -279,7 +279,7 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
-		tenant, err := r.tenant(ctx, settings)
+		tenant, limits, err := r.tenant(ctx, settings)
 		if err != nil {
 			return err
 		}
@@ -291,6 +291,10 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 		}
 		if err := r.stillThere(ctx, tenant); err != nil {
 			return err
+		}
+		// The limits follow the keys, because the byte rate would slow down the restore.
+		if err := r.limits(ctx, id, limits); err != nil {
+			return fmt.Errorf("restore the limits of tenant %q: %w", id, err)
 		}
 	}
 	return nil

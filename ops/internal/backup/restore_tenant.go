@@ -36,8 +36,8 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 }
 
 // tenant returns the cluster's tenant with t's id. A missing tenant is created if the options allow, except in a dry
-// run, which returns nil for a missing tenant. The limits are restored too, unless -as-new finds an existing tenant.
-func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantResponse, err error) {
+// run, which returns nil for a missing tenant. limits remain to be restored, and are zero if -as-new finds an existing tenant.
+func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantResponse, limits Limits, err error) {
 	id := t.ID
 	get := func(ctx context.Context) (err error) {
 		made, err = r.conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: id})
@@ -46,16 +46,16 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 	err = r.conn.Retry(ctx, get)
 	if r.opts.AsNew && err == nil { // The flag -as-new undoes changes of keys, and leaves the tenant's settings alone.
 		r.restored++
-		return made, nil
+		return made, Limits{}, nil
 	}
 	if status.Code(err) == codes.NotFound {
 		if !r.opts.Create {
-			return nil, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w", id, err)
+			return nil, Limits{}, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w", id, err)
 		}
 		if r.opts.Plan {
 			r.reporter.Printf("tenant %q does not exist and would be created", id)
 			r.restored++
-			return nil, nil
+			return nil, Limits{}, nil
 		}
 		err = r.conn.Retry(ctx, func(ctx context.Context) error {
 			_, err := r.conn.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor})
@@ -65,7 +65,7 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 			return err
 		})
 		if reason, _ := remote.Details(status.Convert(err)); reason == "INVALID_REPLICATION_FACTOR" {
-			return nil, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
+			return nil, Limits{}, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
 				id, t.ReplicationFactor, id, err)
 		}
 		if err == nil {
@@ -73,29 +73,25 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("restore tenant %q: %w", id, err)
-	}
-	if err := r.limits(ctx, t); err != nil {
-		return nil, fmt.Errorf("restore the limits of tenant %q: %w", id, err)
+		return nil, Limits{}, fmt.Errorf("restore tenant %q: %w", id, err)
 	}
 	r.restored++
-	return made, nil
+	return made, t.Limits, nil
 }
 
 // limits restores the tenant's limits from the backup, unless the tenant already has limits.
-func (r *restoreJob) limits(ctx context.Context, t *Tenant) error {
-	l := t.Limits
+func (r *restoreJob) limits(ctx context.Context, id string, l Limits) error {
 	if l == (Limits{}) {
 		return nil
 	}
 	return r.conn.Retry(ctx, func(ctx context.Context) error {
-		now, err := r.conn.GetTenantLimits(ctx, &pb.GetTenantLimitsRequest{TenantId: t.ID})
+		now, err := r.conn.GetTenantLimits(ctx, &pb.GetTenantLimitsRequest{TenantId: id})
 		set := now.GetSet()
 		if err != nil || set.GetOperationsPerSecond() != 0 || set.GetBytesPerSecond() != 0 || set.GetConcurrency() != 0 || set.GetStoredBytes() != 0 {
 			return err
 		}
 		_, err = r.conn.SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{
-			TenantId: t.ID, OperationsPerSecond: &l.OperationsPerSecond, BytesPerSecond: &l.BytesPerSecond, Concurrency: &l.Concurrency,
+			TenantId: id, OperationsPerSecond: &l.OperationsPerSecond, BytesPerSecond: &l.BytesPerSecond, Concurrency: &l.Concurrency,
 			StoredBytes: &l.StoredBytes,
 		})
 		return err
@@ -146,9 +142,13 @@ func (r *restoreJob) importVersions(ctx context.Context, tenant string, versions
 	for i, v := range versions {
 		req.Versions[i] = &pb.StoredVersion{Key: v.Key, Head: v.Head, Value: v.Value}
 	}
-	err = r.conn.RetryIf(ctx, remote.Transient, func(ctx context.Context) (err error) {
-		done, err = r.conn.ImportVersions(ctx, req)
-		return err
+	err = r.conn.Resume(ctx, remote.Transient, func() (bool, error) {
+		err := r.conn.Once(ctx, func(ctx context.Context) (err error) {
+			done, err = r.conn.ImportVersions(ctx, req)
+			return err
+		})
+		reason, _ := remote.Details(status.Convert(err))
+		return reason == "RATE_LIMIT_EXCEEDED", err // The tenant's byte rate slows a restore down, but never ends the restore.
 	})
 	return done, err
 }

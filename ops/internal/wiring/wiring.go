@@ -13,7 +13,7 @@ import (
 func Gate(e *engine.Coordinator) *entry.Engine {
 	return &entry.Engine{
 		StartWrite: e.KV.StartWrite, Transactions: e.Transactions, Tenants: e.Tenants, Keys: e.Keys,
-		Watch: e.Watches.Watch, StoredSizes: e.Cluster.StoredSizes, Now: e.Cluster.Clock.Wall,
+		Watch: e.Watches.Watch, StoredSizes: e.Cluster.StoredSizes, ChargeTo: e.KV.ChargeTo, Now: e.Cluster.Clock.Wall,
 	}
 }
 

@@ -67,6 +67,8 @@ type client interface {
 	cluster.Session
 	// requests returns all kinds of requests that the protocol describes.
 	requests() []request
+	// costliest returns the forms of requests that cost more, for their size, than the examples of requests do.
+	costliest() []request
 	// emptySafeguards sends writes and deletes whose condition is given, but empty.
 	emptySafeguards(key string) map[string]result
 	// watch blocks until a stream ends. It returns false at once if the protocol has none.

@@ -46,6 +46,9 @@ func (s *Service) Rewrite(ctx context.Context, tenant string, versions []coord.K
 		return Rewritten{}, err
 	}
 	defer end()
+	if err := s.gate.Limiter().Prepay(tenant, 0); err != nil { // The engine charges for each update.
+		return Rewritten{}, err
+	}
 	did := make([]rewriting, len(versions))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(rewritesAtOnce)

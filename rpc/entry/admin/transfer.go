@@ -110,13 +110,16 @@ func (s *Service) Import(ctx context.Context, tenant string, versions []coord.Ke
 		return coord.ImportResult{}, err
 	}
 	defer end()
-	stores, now := 0, time.Now()
+	bytes, stores, now := 0, 0, time.Now()
 	for i := range versions {
+		bytes += len(versions[i].Version.Value)
 		if v := &versions[i]; v.Version.Live(now) {
 			stores += len(v.Key) + len(v.Version.Value)
 		}
 	}
-	s.gate.Limiter().Refresh(tenant)
+	if err := s.gate.Limiter().Prepay(tenant, bytes); err != nil {
+		return coord.ImportResult{}, err
+	}
 	if err := s.gate.Limiter().Store(tenant, stores); err != nil {
 		return coord.ImportResult{}, err
 	}

@@ -45,11 +45,12 @@ type Request struct {
 	block *command.MultiKey // block runs all commands, and lists the keys known so far.
 	// alone is set if the request lists keys, or touches keys that are not in KEYS. No other command of the
 	// connection may then run at the same time.
-	alone  bool
-	long   bool // long is set if the small budget is not enough.
-	spent  int  // spent counts the steps of all runs.
-	held   int  // held is the size of the reply that counts as the client's memory.
-	listed int  // listed is the size of the listings that count as the client's memory.
+	alone    bool
+	admitted bool // admitted is set once a stage has passed the tenant's limits.
+	long     bool // long is set if the small budget is not enough.
+	spent    int  // spent counts the steps of all runs.
+	held     int  // held is the size of the reply that counts as the client's memory.
+	listed   int  // listed is the size of the listings that count as the client's memory.
 
 	run    *run          // run is the current or last run.
 	budget *coord.Budget // budget belongs to the current transaction, and is nil in the earlier stages.
@@ -123,6 +124,7 @@ func (r *Request) onKey(key string) *command.Script {
 	})
 	return &command.Script{Op: op, Keys: r.names.besides(key), Alone: r.alone, Cost: r.cost(), Ended: func(reply resp.Reply, failed bool) *command.Step {
 		if !failed && isUnfinished(reply) {
+			r.admitted = true
 			return new(r.transaction())
 		}
 		r.end(failed)
@@ -158,7 +160,7 @@ func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, b
 // transaction returns the stage that runs the request as a transaction. The transaction declares the keys that
 // an unfinished run has asked for.
 func (r *Request) transaction() command.Step {
-	t := &command.Transaction{Bytes: r.block.Bytes}
+	t := &command.Transaction{Bytes: r.block.Bytes, Continues: r.admitted}
 	t.Reads, t.Writes, t.Run = r.block.Reads, r.block.Writes, r.transact
 	r.budget = &t.Budget
 	t.Expected = func(key string) bool { return !r.names.lacks(key) }
@@ -183,7 +185,7 @@ func (r *Request) transaction() command.Step {
 			if alone { // Otherwise earlier commands may still be waiting, and the listing would miss their keys.
 				r.calls[0].listings.err = r.fetchListing()
 			}
-			r.alone = true
+			r.alone, r.admitted = true, true
 			return new(r.transaction())
 		},
 	}}
