@@ -34,7 +34,10 @@ func startTarget(t *testing.T) *target {
 	key := filepath.Join(t.TempDir(), "key")
 	must(t, os.WriteFile(key, []byte(secret), 0o600))
 	p := harness.StartConfiguredAt(t, "coordinator-1", t.TempDir(), "127.0.0.1:0", fmt.Sprintf(`
-redis { listen = "127.0.0.1:0" }
+redis {
+  listen      = "127.0.0.1:0"
+  max_members = 65536
+}
 http { listen = "127.0.0.1:0" }
 limits { max_held_bytes = %d }
 auth {

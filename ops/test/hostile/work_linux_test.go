@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	workers    = 8      // Each worker sends one costly request after another.
-	setMembers = 60_000 // The default of redis.max_members permits this size.
-	slowdown   = 3      // The other tenant's median read may take this many times longer than without an attack.
+	workers    = 8 // Each worker sends one costly request after another.
+	setMembers = 60_000
+	slowdown   = 3 // The other tenant's median read may take this many times longer than without an attack.
 )
 
 // costly is a valid request of the tenant "bad" that is much cheaper to send than to serve.
