@@ -75,11 +75,10 @@ type TransactionStats struct {
 // earlier changes. Get and Apply spend the budget. Once the budget is used up, every key seems absent, so that
 // the function ends soon. The owner of the budget then discards the function's result.
 type Draft struct {
-	Now     time.Time
-	get     func(string) (State, bool)
-	keys    map[string]*draftKey
-	budget  *Budget
-	handled int
+	Now    time.Time
+	get    func(string) (State, bool)
+	keys   map[string]*draftKey
+	budget *Budget
 }
 
 // stepBytes is the work of a step, apart from the value.
@@ -113,7 +112,7 @@ func (d *Draft) Get(name string) State {
 	if again && d.budget != nil {
 		d.budget.Reread += len(found.Value)
 	}
-	if d.handled += len(found.Value); d.budget.Spend(stepBytes+len(found.Value)) != nil {
+	if d.budget.Spend(stepBytes+len(found.Value)) != nil {
 		return State{}
 	}
 	return found
@@ -126,14 +125,10 @@ func (d *Draft) Apply(name string, m Mutation) {
 	}
 	k := d.key(name)
 	k.state, k.change = State{}, m
-	d.handled += len(m.Value)
 	if m.Expires == 0 || m.Expires > d.Now.UnixNano() {
 		k.state = m.State()
 	}
 }
-
-// Handled returns the bytes of the values of all calls of Get and Apply, as a measure of work.
-func (d *Draft) Handled() int { return d.handled }
 
 // Discard undoes all changes.
 func (d *Draft) Discard() { clear(d.keys) }

@@ -128,6 +128,14 @@ func (c *connection) count(reason rejections.Reason) {
 	c.server.opts.Gate.Rejections().Add(rejections.Redis, reason)
 }
 
+func (c *connection) countRefusal(r *resp.Reply) {
+	if cause, name := r.Cause(); cause == resp.Missing {
+		c.server.opts.Gate.Rejections().AddUnknownCommand(name, true)
+	} else {
+		c.count(rejections.Reason(cause.String()))
+	}
+}
+
 // flush runs the batch, and sends the replies in order. If the client does not read the replies,
 // the remaining commands do not run, and the connection ends.
 func (c *connection) flush() {
@@ -140,6 +148,9 @@ func (c *connection) flush() {
 	for len(jobs) > 0 && err == nil {
 		done := jobs[:c.advance(jobs)]
 		for i := range done {
+			if done[i].Reply.IsRefusal() {
+				c.countRefusal(&done[i].Reply)
+			}
 			done[i].Reply.Encode(out, c.resp3)
 		}
 		c.drop(done)
@@ -240,7 +251,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	case c.closed != nil:
 		return command.Replied(postponement(c.fail(c.closed, !cmd.Is(command.Write)))), false
 	}
-	return t, t.Fault < command.MultiFault
+	return t, t.Fault < command.MultiFault && !t.Reply.IsRefusal()
 }
 
 // ID implements entry.Source.

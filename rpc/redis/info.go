@@ -78,7 +78,7 @@ const maxConfigPatterns = 256
 func parseConfig(c *connection, args [][]byte) command.Task {
 	switch {
 	case !strings.EqualFold(string(args[1]), "GET"):
-		return command.BadArguments("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Only CONFIG GET is supported.")
+		return command.Refused(resp.Unsupported, "unknown subcommand '"+resp.Printable(args[1])+"'. Only CONFIG GET is supported.")
 	case len(args) == 2 || len(args) > 2+maxConfigPatterns:
 		return command.AbortsMulti(command.ArityError("config|get"))
 	}

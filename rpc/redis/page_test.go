@@ -52,7 +52,7 @@ func describeFamily(f command.Family) string {
 	}
 	title := strings.NewReplacer("-", " ", "generic", "key", "transactions", "transaction").Replace(f.Name) + " commands"
 	text := fmt.Sprintf("\n## %s%s\n\n%s\n", strings.ToUpper(title[:1]), title[1:], names(func(*command.Command) bool { return true }))
-	if refused := names(func(c *command.Command) bool { return c.Is(command.NoScript) }); refused != "" {
+	if refused := names(func(c *command.Command) bool { return c.Is(command.NoScript | command.NotInScripts) }); refused != "" {
 		text += "\nScripts cannot call " + refused + ".\n"
 	}
 	var notes []string

@@ -167,9 +167,9 @@ func parseClient(c *connection, args [][]byte) command.Task {
 		// Many clients try this subcommand on each connection. Redis replies with the same error, so no rejection is counted.
 		return command.Replied(resp.Error("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP."))
 	case sub == "TRACKING" || sub == "CACHING":
-		return command.BadArguments("ERR client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")
+		return command.Refused(resp.Unsupported, "client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")
 	case slices.Contains([]string{"SETINFO", "SETNAME", "GETNAME", "ID", "INFO", "NO-EVICT", "NO-TOUCH", "HELP"}, sub):
 		return command.BadArguments(command.ArityError("client|" + strings.ToLower(sub)))
 	}
-	return command.BadArguments("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP.")
+	return command.Refused(resp.Unsupported, "unknown subcommand '"+resp.Printable(args[1])+"'. Try CLIENT HELP.")
 }

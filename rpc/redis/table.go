@@ -34,7 +34,7 @@ func newTable(runner *scripts.Runner) *command.Table {
 				Differs: "Only `GETNAME`, `ID`, `INFO`, `LIST`, `NO-EVICT`, `NO-TOUCH`, `SETINFO` and `SETNAME`. `LIST` shows only this connection."}),
 		}},
 		command.Family{Name: "server", Commands: []command.Command{
-			own(parseInfo, command.Command{Name: "info", Arity: -1,
+			own(parseInfo, command.Command{Name: "info", Arity: -1, Flags: command.NotInScripts,
 				Differs: "It has few fields, and reports version " + redisVersion + ". `# Keyspace` counts up to 10,000 keys of the tenant within half a second. If there are more, it estimates from these, and may miss a small database. " +
 					"Above 1,000 keys, or after many deletes, the count may be 10 s old, except with `INFO keyspace`."}),
 			own(parseConfig, command.Command{Name: "config", Arity: -2, Differs: "Only `GET`, for the few settings that clients and tools ask for."}),
@@ -44,7 +44,9 @@ func newTable(runner *scripts.Runner) *command.Table {
 
 // own completes a command whose parser needs the connection. Scripts may not call such a command.
 func own(parse func(*connection, [][]byte) command.Task, cmd command.Command) command.Command {
-	cmd.Flags |= command.NoScript
+	if !cmd.Is(command.NotInScripts) {
+		cmd.Flags |= command.NoScript
+	}
 	cmd.Parser = func(env command.Env, args [][]byte) command.Task {
 		if c, ok := env.(*connection); ok {
 			return parse(c, args)

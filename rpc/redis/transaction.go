@@ -17,11 +17,14 @@ import (
 const (
 	// maxTransactionBytes limits the memory of the watched keys and the commands before EXEC.
 	maxTransactionBytes = 8 << 20
-	// maxBlockReplyBytes limits the memory of a block, in which each small command may copy a large value.
+	// These constants limit the memory of a block, in which each small command may copy a large value.
 	maxBlockReplyBytes = 64 << 20
+	maxBlockMemory     = 256 << 20
 )
 
 var errTransactionSize = fmt.Errorf("%w: want at most %d bytes of commands and watched keys"+pipelineAdvice, coord.ErrTransactionLimit, maxTransactionBytes)
+
+var errBlockReplies = fmt.Errorf("%w: the replies of the block take more than %d bytes", coord.ErrInvalidRequest, maxBlockReplyBytes)
 
 // pipelineAdvice is appended to the error for a MULTI block that exceeds a limit.
 const pipelineAdvice = "; if it need not be atomic, use a pipeline without MULTI"
@@ -176,8 +179,8 @@ func (c *connection) blockTask(x *transaction) command.Task {
 	return t
 }
 
-// run applies each command in turn, unless a watched key has changed.
-func (x *transaction) run(keys *coord.Draft) resp.Reply {
+// run applies each command in turn, unless a watched key has changed. A refusal ends the block without effect.
+func (x *transaction) run(keys *command.Draft) resp.Reply {
 	for key, seen := range x.watched {
 		if !seen.Holds(new(keys.Get(key))) {
 			return resp.NullArray()
@@ -189,10 +192,14 @@ func (x *transaction) run(keys *coord.Draft) resp.Reply {
 		if x.request != nil && !x.request.Affords(x.bytes+replied+keys.Handled()) {
 			return resp.Reply{}
 		}
-		replies[i] = x.tasks[i].RunOn(keys)
+		if replies[i] = x.tasks[i].RunOn(keys); replies[i].IsRefusal() {
+			return replies[i]
+		}
+		if keys.Allocated() > maxBlockMemory {
+			return resp.Refusal(resp.WorkLimit, fmt.Sprintf("%v: want at most %d bytes of memory for collections%s", coord.ErrTransactionLimit, maxBlockMemory, pipelineAdvice))
+		}
 		if replied += replies[i].Size(); replied > maxBlockReplyBytes {
-			keys.Discard()
-			return resp.Error(fmt.Sprintf("ERR %v: want at most %d bytes of replies%s (not_applied)",
+			return resp.Refusal(resp.WorkLimit, fmt.Sprintf("%v: want at most %d bytes of replies%s",
 				coord.ErrTransactionLimit, maxBlockReplyBytes, pipelineAdvice))
 		}
 	}
@@ -212,14 +219,16 @@ func (c *connection) execSerially(t command.Task, x *transaction, after selectio
 	}
 	c.selection = after
 	for i, bytes := 0, 0; i < len(tasks); i++ {
-		switch {
-		case tasks[i].Serial == nil:
-		case bytes > maxBlockReplyBytes:
-			replies[i] = resp.Error(fmt.Sprintf("ERR the replies of the block take more than %d bytes (not_applied)", maxBlockReplyBytes))
-		default:
-			replies[i] = tasks[i].Serial(c)
-			c.hold(&jobs[0], replies[i].Size())
-			bytes += replies[i].Size()
+		if tasks[i].Serial == nil {
+			continue
+		}
+		replies[i] = tasks[i].Serial(c)
+		c.hold(&jobs[0], replies[i].Size())
+		if bytes += replies[i].Size(); bytes > maxBlockReplyBytes {
+			replies[i] = rejection(c.fail(errBlockReplies, true))
+		}
+		if replies[i].IsError() { // Redis has no such error, so clients would overlook the error among the replies.
+			return resp.Error(fmt.Sprintf("ERR the block has run, except for command %d and later listings and flushes: %s (in_doubt)", i+1, replies[i].Text()))
 		}
 	}
 	return resp.Array(replies...)

@@ -89,6 +89,7 @@ func TestBlockBeyondALimitChangesNothing(t *testing.T) {
 func TestMuchWorkOnOneKeyIsATransaction(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		c.expect("SADD s "+strings.Repeat("v", 100<<10)+" -> 1", "SET n 0 -> OK")
+		scan := []string{"SSCAN", "s", "0", "MATCH", "x"}
 		count, add := []string{"SCARD", "s"}, func(member string) [][]string { return [][]string{{"SADD", "s", member}} }
 		for _, example := range []struct {
 			commands     [][]string
@@ -96,8 +97,8 @@ func TestMuchWorkOnOneKeyIsATransaction(t *testing.T) {
 			transactions uint64
 		}{
 			{append(add("a"), count, count), "[1 2 2]", 0},
-			{append(add("b"), slices.Repeat([][]string{count}, 50)...), "[1 3 3 ", 1},
-			{append(slices.Repeat([][]string{count}, 50), eval("return redis.call('sadd', KEYS[1], 'c')", "s")), " 3 3 1]", 1},
+			{append(add("b"), slices.Repeat([][]string{scan}, 50)...), "[1 [0 []] ", 1},
+			{append(slices.Repeat([][]string{scan}, 50), eval("return redis.call('sadd', KEYS[1], 'c')", "s")), " [0 []] 1]", 1},
 			{slices.Repeat([][]string{{"INCR", "n"}}, 4000), " 3999 4000]", 1},
 		} {
 			before := s.transactions()

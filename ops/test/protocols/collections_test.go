@@ -28,7 +28,7 @@ func TestCollectionsShrinkWithAFullQuota(t *testing.T) {
 func TestReadsCountAsWorkOfABlock(t *testing.T) {
 	withRedis(t, settings{}, func(_ *site, c *redisClient) {
 		c.expect("HSET h f " + strings.Repeat("v", 1<<20) + " -> 1")
-		c.expect(slices.Concat([]string{"MULTI -> OK", "HSET h new 1 -> QUEUED"}, slices.Repeat([]string{"HLEN h -> QUEUED"}, 1024),
+		c.expect(slices.Concat([]string{"MULTI -> OK", "HSET h new 1 -> QUEUED"}, slices.Repeat([]string{"HSCAN h 0 MATCH x -> QUEUED"}, 1024),
 			[]string{"EXEC -> ERR invalid request: the transaction is too large", "HEXISTS h new -> 0"})...)
 	})
 }

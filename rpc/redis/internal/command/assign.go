@@ -36,6 +36,14 @@ func (c condition) holds(found *coord.State) bool {
 	return true
 }
 
+func isDigestOption(option []byte) bool {
+	return bytes.EqualFold(option, []byte("IFDEQ")) || bytes.EqualFold(option, []byte("IFDNE"))
+}
+
+func noDigests() resp.Reply {
+	return resp.Refusal(resp.Unsupported, "IFDEQ and IFDNE are not supported")
+}
+
 // assignment is SET with its options.
 type assignment struct {
 	value      []byte
@@ -73,6 +81,9 @@ func parseSet(env Env, args [][]byte) Task {
 	var options [3]choice
 	if _, valid := parseChoices(args[3:], options[:],
 		[]string{"EX", "PX", "EXAT", "PXAT", "KEEPTTL"}, []string{"NX", "XX", "IFEQ", "IFNE"}, []string{"GET"}); !valid {
+		if slices.ContainsFunc(args[3:], isDigestOption) {
+			return Replied(noDigests())
+		}
 		return BadArguments(SyntaxError)
 	}
 	life, rejection := parseLifetime(options[0], "set")
@@ -153,7 +164,7 @@ func assignEach(env Env, pairs [][]byte, life lifetime) Task {
 func allOrNone(t Task, only condition) Task {
 	m := new(MultiKey)
 	m.Declare(&t)
-	m.Run = func(keys *coord.Draft) resp.Reply {
+	m.Run = func(keys *Draft) resp.Reply {
 		if slices.ContainsFunc(t.Steps, func(s Step) bool { return !only.holds(new(keys.Get(s.Key))) }) {
 			return resp.Integer(0)
 		}

@@ -31,12 +31,13 @@ type Parser func(env Env, args [][]byte) Task
 type Flags uint8
 
 const (
-	ReadOnly   Flags = 1 << iota // The command reads keys, and changes none.
-	Write                        // The command may change keys.
-	NoScript                     // Scripts may not call the command.
-	BeforeAuth                   // The command is permitted before AUTH.
-	Session                      // The command changes the session, so all earlier commands run first.
-	Immediate                    // The command runs at once within MULTI, instead of being queued.
+	ReadOnly     Flags = 1 << iota // The command reads keys, and changes none.
+	Write                          // The command may change keys.
+	NoScript                       // Scripts may not call the command, as in Redis.
+	NotInScripts                   // Only Redis lets scripts call the command.
+	BeforeAuth                     // The command is permitted before AUTH.
+	Session                        // The command changes the session, so all earlier commands run first.
+	Immediate                      // The command runs at once within MULTI, instead of being queued.
 )
 
 // Is reports whether the command has one of the flags.
@@ -51,7 +52,7 @@ func (c *Command) Parse(env Env, args [][]byte) Task {
 		return AbortsMulti(ArityError(c.Name))
 	}
 	if refusal := c.Keys.store(env.Database(), args); refusal != "" {
-		return Task{Reply: resp.Error(refusal), Fault: LongKeyFault}
+		return Refused(resp.SizeLimit, refusal)
 	}
 	return c.Parser(env, args)
 }
@@ -146,7 +147,7 @@ func (k Keys) each(args [][]byte, visit func(position int)) bool {
 	return true
 }
 
-// store replaces the keys in args with the stored keys of a database. If a key is too long, refusal is the error reply.
+// store replaces the keys in args with the stored keys of a database. If a key is too long, refusal says so.
 func (k Keys) store(db int, args [][]byte) (refusal string) {
 	if k.Names {
 		return ""
@@ -154,7 +155,7 @@ func (k Keys) store(db int, args [][]byte) (refusal string) {
 	k.each(args, func(i int) {
 		switch key := args[i]; {
 		case len(key) > coord.MaxKeyBytes:
-			refusal = fmt.Sprintf("ERR invalid request: key is %d bytes, want at most %d (not_applied)", len(key), coord.MaxKeyBytes)
+			refusal = fmt.Sprintf("invalid request: key is %d bytes, want at most %d", len(key), coord.MaxKeyBytes)
 		case db != 0 || len(key) == 0 || slices.ContainsFunc(key, func(c byte) bool { return c < ' ' || c > '~' }):
 			args[i] = []byte(keyname.Stored(db, string(key)))
 		}

@@ -71,23 +71,17 @@ func typeOf(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 	return Keep(resp.Status(found.Type.String()))
 }
 
-// copyKey copies the value, the type and the expiry from one key to another key.
-func copyKey(keys *coord.Draft, from, to string) {
-	source := keys.Get(from)
-	keys.Apply(to, coord.Mutation{Kind: coord.MutationSet, Value: source.Value, Type: source.Type, Expires: source.Expires})
-}
-
 // parseRename is the parser of RENAME and RENAMENX.
 func parseRename(_ Env, args [][]byte) Task {
 	from, to, onlyNew := string(args[1]), string(args[2]), len(args[0]) == len("renamenx")
-	m := MultiKey{Writes: []string{from, to}, Run: func(keys *coord.Draft) resp.Reply {
+	m := MultiKey{Writes: []string{from, to}, Run: func(keys *Draft) resp.Reply {
 		switch {
 		case !keys.Get(from).Exists:
 			return resp.Error("ERR no such key")
 		case onlyNew && keys.Get(to).Exists:
 			return resp.Integer(0)
 		case from != to:
-			copyKey(keys, from, to)
+			keys.Copy(from, to)
 			keys.Apply(from, coord.Mutation{Kind: coord.MutationDelete})
 		}
 		if onlyNew {
@@ -120,11 +114,11 @@ func parseCopy(_ Env, args [][]byte) Task {
 	if from == to {
 		return BadArguments(sameKeyError)
 	}
-	m := MultiKey{Reads: []string{from}, Writes: []string{to}, Run: func(keys *coord.Draft) resp.Reply {
+	m := MultiKey{Reads: []string{from}, Writes: []string{to}, Run: func(keys *Draft) resp.Reply {
 		if !keys.Get(from).Exists || !replace && keys.Get(to).Exists {
 			return resp.Integer(0)
 		}
-		copyKey(keys, from, to)
+		keys.Copy(from, to)
 		return resp.Integer(1)
 	}}
 	return m.Task()
@@ -140,11 +134,11 @@ func parseMove(_ Env, args [][]byte) Task {
 	if from == to {
 		return BadArguments(sameKeyError)
 	}
-	m := MultiKey{Writes: []string{from, to}, Run: func(keys *coord.Draft) resp.Reply {
+	m := MultiKey{Writes: []string{from, to}, Run: func(keys *Draft) resp.Reply {
 		if !keys.Get(from).Exists || keys.Get(to).Exists {
 			return resp.Integer(0)
 		}
-		copyKey(keys, from, to)
+		keys.Copy(from, to)
 		keys.Apply(from, coord.Mutation{Kind: coord.MutationDelete})
 		return resp.Integer(1)
 	}}

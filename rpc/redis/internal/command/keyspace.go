@@ -34,10 +34,10 @@ func keyspaceCommands() []Command {
 	return []Command{
 		{Name: "scan", Arity: -2, Flags: ReadOnly, Parser: parseScan, Differs: listing + " Order and cursors differ, and `COUNT` is at most 1,000." + scripted},
 		{Name: "keys", Arity: 2, Flags: ReadOnly, Parser: parseKeys, Differs: walking + " The order differs. The reply may take 64 MiB, which is about 500,000 keys." + scripted},
-		{Name: "dbsize", Arity: 1, Flags: ReadOnly | NoScript, Parser: parseDBSize, Differs: walking},
-		{Name: "randomkey", Arity: 1, Flags: ReadOnly | NoScript, Parser: parseRandomKey, Differs: listing},
-		{Name: "flushdb", Arity: -1, Flags: Write | NoScript, Parser: parseFlush, Differs: flushing},
-		{Name: "flushall", Arity: -1, Flags: Write | NoScript, Parser: parseFlush, Differs: flushing},
+		{Name: "dbsize", Arity: 1, Flags: ReadOnly | NotInScripts, Parser: parseDBSize, Differs: walking},
+		{Name: "randomkey", Arity: 1, Flags: ReadOnly | NotInScripts, Parser: parseRandomKey, Differs: listing},
+		{Name: "flushdb", Arity: -1, Flags: Write | NotInScripts, Parser: parseFlush, Differs: flushing},
+		{Name: "flushall", Arity: -1, Flags: Write | NotInScripts, Parser: parseFlush, Differs: flushing},
 	}
 }
 

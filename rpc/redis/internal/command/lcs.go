@@ -22,14 +22,14 @@ type lcsOptions struct {
 func parseLCS(_ Env, args [][]byte) Task {
 	first, second := string(args[1]), string(args[2])
 	o, rejection := parseLCSOptions(args[3:])
-	m := MultiKey{Reads: []string{first, second}, Run: func(keys *coord.Draft) resp.Reply {
+	m := MultiKey{Reads: []string{first, second}, Run: func(keys *Draft) resp.Reply {
 		switch a, b := keys.Get(first), keys.Get(second); {
 		case a.Exists && a.Type != coord.TypeString || b.Exists && b.Type != coord.TypeString:
 			return resp.Error("ERR The specified keys must contain string values")
 		case rejection != "":
 			return resp.Error(rejection)
 		case int64(len(a.Value))*int64(len(b.Value)) > maxLCSCells:
-			return resp.Error(fmt.Sprintf("ERR String too long for LCS: the lengths are %d and %d, want a product of at most %d", len(a.Value), len(b.Value), maxLCSCells))
+			return resp.Refusal(resp.WorkLimit, fmt.Sprintf("String too long for LCS: the lengths are %d and %d, want a product of at most %d", len(a.Value), len(b.Value), maxLCSCells))
 		default:
 			return o.reply(a.Value, commonRuns(a.Value, b.Value))
 		}

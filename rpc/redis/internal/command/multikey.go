@@ -12,8 +12,8 @@ import (
 // MultiKey reads and changes several keys atomically, as RENAME or a MULTI block does.
 type MultiKey struct {
 	Reads, Writes []string
-	Bytes         int                                // Bytes is the size of the values that the client has sent.
-	Run           func(keys *coord.Draft) resp.Reply // Run must be pure, like a Func.
+	Bytes         int                          // Bytes is the size of the values that the client has sent.
+	Run           func(keys *Draft) resp.Reply // Run must be pure, like a Func.
 }
 
 // Keys returns all keys, possibly repeated.
@@ -27,9 +27,8 @@ func (m *MultiKey) Transaction() *Transaction {
 	t := &Transaction{Bytes: m.Bytes}
 	t.Reads, t.Writes = m.Reads, m.Writes
 	t.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-		keys := coord.NewDraft(get, now, &t.Budget)
-		reply := m.Run(keys)
-		return keys.Changes(), reply, nil
+		changes, reply := Atomically(get, now, &t.Budget, m.Run)
+		return changes, reply, nil
 	}
 	return t
 }
@@ -40,24 +39,21 @@ func (m *MultiKey) Task() Task {
 	all := m.Keys()
 	switch {
 	case len(all) == 0:
-		return Replied(m.Run(coord.NewDraft(func(string) (coord.State, bool) { return coord.State{}, false }, time.Now(), nil)))
+		_, reply := SingleKeyFunc("", m.Run)(new(coord.State), time.Now())
+		return Replied(reply)
 	case len(all) > 2 || all[0] != all[len(all)-1]:
 		return OnKey(all[0], m)
 	}
-	return OnKey(all[0], m.SingleKey(len(m.Writes) == 0, func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-		keys := coord.NewDraft(func(string) (coord.State, bool) { return *found, true }, now, nil)
-		reply := m.Run(keys)
-		return keys.Changes()[all[0]], reply
-	}))
+	return OnKey(all[0], m.SingleKey(len(m.Writes) == 0, SingleKeyFunc(all[0], m.Run)))
 }
 
 // SingleKey returns the operation for a MultiKey whose keys are all the same. The function run gets a value of
 // any type, and chooses the type of the new value.
 func (m *MultiKey) SingleKey(readOnly bool, run Func) Op {
 	if readOnly {
-		return &Read{Run: run, Other: anyType, Bytes: m.Bytes}
+		return &Read{Run: run, InDraft: m.Run, Other: anyType, Bytes: m.Bytes}
 	}
-	return &Update{Run: run, Other: anyType, Bytes: m.Bytes}
+	return &Update{Run: run, InDraft: m.Run, Other: anyType, Bytes: m.Bytes}
 }
 
 // Declare adds the keys and the bytes of a task to m.
@@ -76,20 +72,33 @@ func (m *MultiKey) Declare(t *Task) {
 }
 
 // RunOn runs the steps of a task within a MultiKey that has declared the task.
-func (t *Task) RunOn(keys *coord.Draft) resp.Reply {
+func (t *Task) RunOn(keys *Draft) resp.Reply {
 	if len(t.Steps) == 0 {
 		return t.Reply
 	}
 	replies := make([]resp.Reply, len(t.Steps))
 	for i, s := range t.Steps {
-		switch op := s.Op.(type) {
-		case *MultiKey:
-			replies[i] = op.Run(keys)
-		case KeyOp:
-			var change coord.Mutation
-			change, replies[i] = op.Apply(new(keys.Get(s.Key)), keys.Now)
-			keys.Apply(s.Key, change)
+		if replies[i] = s.runOn(keys); replies[i].IsRefusal() {
+			return replies[i]
 		}
 	}
 	return t.Result(replies)
+}
+
+func (s Step) runOn(keys *Draft) resp.Reply {
+	var run func(*Draft) resp.Reply
+	switch op := s.Op.(type) {
+	case *MultiKey:
+		run = op.Run
+	case *Read:
+		run = op.InDraft
+	case *Update:
+		run = op.InDraft
+	}
+	if run != nil {
+		return run(keys)
+	}
+	change, reply := s.Op.(KeyOp).Apply(new(keys.Get(s.Key)), keys.Now)
+	keys.Apply(s.Key, change)
+	return reply
 }

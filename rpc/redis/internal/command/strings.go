@@ -14,17 +14,17 @@ import (
 const keyByKey = "Outside `MULTI` and scripts, it runs key by key, and is not atomic."
 
 func stringCommands() []Command {
-	const noDigests = "There is no `IFDEQ` or `IFDNE`."
+	const digests = "There is no `IFDEQ` or `IFDNE`."
 	pairs := Keys{First: 1, Last: -1, Paired: true}
 	return []Command{
 		{Name: "get", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: keyOnly(&Read{Run: get})},
 		{Name: "mget", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseMGet, Differs: keyByKey},
 		{Name: "getex", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseGetEX},
 		{Name: "getdel", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: getDel, SkipQuota: true})},
-		{Name: "delex", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseDelEX, Differs: noDigests},
+		{Name: "delex", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseDelEX, Differs: digests},
 		{Name: "delifeq", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseDelIfEq, Differs: "It is a command of Valkey."},
 
-		{Name: "set", Arity: -3, Keys: oneKey(), Flags: Write, Parser: parseSet, Differs: noDigests + " `NX`, `XX`, `IFEQ` and `IFNE` exclude each other in any order."},
+		{Name: "set", Arity: -3, Keys: oneKey(), Flags: Write, Parser: parseSet, Differs: digests + " `NX`, `XX`, `IFEQ` and `IFNE` exclude each other in any order."},
 		{Name: "setnx", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseSetNX},
 		{Name: "setex", Arity: 4, Keys: oneKey(), Flags: Write, Parser: settingWith("setex", "EX")},
 		{Name: "psetex", Arity: 4, Keys: oneKey(), Flags: Write, Parser: settingWith("psetex", "PX")},
@@ -38,7 +38,7 @@ func stringCommands() []Command {
 		{Name: "substr", Arity: 4, Keys: oneKey(), Flags: ReadOnly, Parser: parseGetRange},
 		{Name: "append", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseAppend},
 		{Name: "setrange", Arity: 4, Keys: oneKey(), Flags: Write, Parser: parseSetRange, Differs: "The string may grow to 10 MiB, and the error says so."},
-		{Name: "lcs", Arity: -3, Keys: twoKeys(), Flags: ReadOnly | NoScript, Parser: parseLCS,
+		{Name: "lcs", Arity: -3, Keys: twoKeys(), Flags: ReadOnly | NotInScripts, Parser: parseLCS,
 			Differs: "The product of the two lengths may be at most " + strconv.Itoa(maxLCSCells) + "."},
 
 		{Name: "incr", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: add(1)})},
@@ -102,11 +102,13 @@ func parseDelEX(env Env, args [][]byte) Task {
 	}
 	var option [1]choice
 	_, valid := parseChoices(args[2:], option[:], []string{"IFEQ", "IFNE"})
-	remove := removeIf(conditionOf(env, option[0]))
+	remove, digest := removeIf(conditionOf(env, option[0])), isDigestOption(args[2])
 	return OnKey(args[1], &Update{SkipQuota: true, Other: PreserveOther, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		switch {
 		case found.Exists && found.Type != coord.TypeString:
 			return Keep(resp.Error("ERR Key should be of string type if conditions are specified"))
+		case found.Exists && digest:
+			return Keep(noDigests())
 		case found.Exists && !valid:
 			return Keep(resp.Error("ERR Invalid condition. Use IFEQ or IFNE"))
 		}
@@ -187,7 +189,7 @@ func parseSetRange(env Env, args [][]byte) Task {
 // overwrite stores a copy of the found string, with part written at offset. Zero bytes fill any gap.
 func overwrite(found *coord.State, offset int64, part []byte) (coord.Mutation, resp.Reply) {
 	if offset > int64(coord.MaxValueBytes-len(part)) {
-		return Keep(resp.Error("ERR string exceeds maximum allowed size (" + strconv.Itoa(coord.MaxValueBytes) + " bytes)"))
+		return Keep(resp.Refusal(resp.SizeLimit, "string exceeds maximum allowed size ("+strconv.Itoa(coord.MaxValueBytes)+" bytes)"))
 	}
 	next := make([]byte, max(len(found.Value), int(offset)+len(part)))
 	copy(next, found.Value)

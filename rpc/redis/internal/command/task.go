@@ -19,7 +19,7 @@ type Task struct {
 	// returns a reply, the steps do not run.
 	Guard func() *resp.Reply
 	// Serial runs a command that lists keys, after all earlier commands have ended.
-	// Such a command has the flag NoScript, except for KEYS and SCAN.
+	// Such a command has the flag NotInScripts, except for KEYS and SCAN.
 	Serial func(Keyspace) resp.Reply
 	// Memory is how many bytes the task may allocate beyond the arguments and the values of the keys.
 	Memory int
@@ -34,7 +34,6 @@ const (
 	NoFault       Fault = iota
 	ArgumentFault       // The arguments are wrong or unsupported.
 	MultiFault          // A MULTI block with the command must not run.
-	LongKeyFault        // A key exceeds coord.MaxKeyBytes, which ends a script.
 )
 
 // Step is one operation of a command.
@@ -60,6 +59,9 @@ func BadArguments(text string) Task { return Task{Reply: resp.Error(text), Fault
 
 // AbortsMulti is like BadArguments, but the command also makes the enclosing MULTI block fail.
 func AbortsMulti(text string) Task { return Task{Reply: resp.Error(text), Fault: MultiFault} }
+
+// Refused returns the task of a command that only PairDB refuses; see resp.Refusal.
+func Refused(cause resp.Cause, text string) Task { return Replied(resp.Refusal(cause, text)) }
 
 // Replied returns a task that only replies.
 func Replied(r resp.Reply) Task { return Task{Reply: r} }
@@ -101,10 +103,11 @@ type Func func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply)
 
 // Read computes a reply from the result of a plain read, as GET does.
 type Read struct {
-	Run   Func            // Run must not change the key.
-	Type  coord.ValueType // Type is the type of value that Run expects. The zero Type is a string.
-	Other OtherType
-	Bytes int // Bytes is the size of the client's arguments, for the tenant's limits.
+	Run     Func            // Run must not change the key.
+	Type    coord.ValueType // Type is the type of value that Run expects. The zero Type is a string.
+	Other   OtherType
+	Bytes   int                     // Bytes is the size of the client's arguments, for the tenant's limits.
+	InDraft func(*Draft) resp.Reply // InDraft, if set, replaces Run within a block or a script.
 }
 
 // Request implements KeyOp.
@@ -145,10 +148,11 @@ type Update struct {
 	Run       Func
 	Type      coord.ValueType // Type is the type of value that Run expects and stores. The zero Type is a string.
 	Other     OtherType
-	Value     []byte // Value is what the client has sent for Run to store, if anything.
-	Bytes     int    // Bytes is the size of the client's other values, for the tenant's limits.
-	Deletes   bool   // Deletes is set if Run only deletes the key, and does not need the current value.
-	SkipQuota bool   // SkipQuota admits the update even if the quota is full. Run must not enlarge the value.
+	Value     []byte                  // Value is what the client has sent for Run to store, if anything.
+	Bytes     int                     // Bytes is the size of the client's other values, for the tenant's limits.
+	Deletes   bool                    // Deletes is set if Run only deletes the key, and does not need the current value.
+	SkipQuota bool                    // SkipQuota admits the update even if the quota is full. Run must not enlarge the value.
+	InDraft   func(*Draft) resp.Reply // InDraft, if set, replaces Run within a block or a script.
 }
 
 // Request implements KeyOp.

@@ -11,7 +11,7 @@ import (
 
 // These limits apply to one command.
 const (
-	maxArguments    = 1 << 16
+	maxArguments    = 1<<17 + 16 // One ZADD can fill the largest collection.
 	maxCommandBytes = 2*coord.MaxValueBytes + 1<<20
 	maxLineBytes    = 64 << 10 // maxLineBytes limits an inline command, which is plain text.
 )

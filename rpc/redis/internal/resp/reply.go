@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bufio"
+	"cmp"
 	"strconv"
 	"strings"
 )
@@ -9,8 +10,9 @@ import (
 // Reply is the reply to a command. The zero Reply is Null.
 type Reply struct {
 	kind  Kind
+	cause Cause
 	text  string // text is the content of a status or an error.
-	data  []byte // data is the content of a bulk string, a verbatim string, a double or a big number.
+	data  []byte // data is the content of a bulk string, a verbatim string, a double or a big number, or the name of a missing command.
 	n     int64
 	items []Reply
 }
@@ -48,7 +50,7 @@ func OK() Reply { return Status("OK") }
 // Status returns a simple string. The text must not contain a line break.
 func Status(text string) Reply { return Reply{kind: KindStatus, text: text} }
 
-// Error returns an error reply. The first word of text is the error code. Line breaks are sent as spaces.
+// Error returns an error reply that Redis has too; see Refusal. The first word of text is the error code. Line breaks are sent as spaces.
 func Error(text string) Reply { return Reply{kind: KindError, text: text} }
 
 // Integer returns an integer.
@@ -102,7 +104,7 @@ func Decimal(text []byte) Reply { return Reply{kind: KindDouble, data: text} }
 func (r *Reply) Kind() Kind { return r.kind }
 
 // Text returns the content of a status, an error, a string or a double.
-func (r *Reply) Text() string { return r.text + string(r.data) }
+func (r *Reply) Text() string { return cmp.Or(r.text, string(r.data)) }
 
 // IsError reports whether the reply is an error.
 func (r *Reply) IsError() bool { return r.kind == KindError }

@@ -70,6 +70,9 @@ func execute(c lua.Call) resp.Reply {
 		}
 	}
 	reply, err := lua.Private[session](c.Machine).host.Call(c.Machine, args)
+	if reply.IsRefusal() {
+		err = &resp.RefusalError{Reply: reply}
+	}
 	if err != nil {
 		lua.Abort(err)
 	}

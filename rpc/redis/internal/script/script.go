@@ -45,7 +45,7 @@ func SHA(source []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Compile compiles a script within a budget. The error is a *lua.BoundError, or has the same text as in Redis.
+// Compile compiles a script within a budget. The error is a *lua.BoundError, or a CompileError.
 func Compile(source []byte, budget lua.Budget) (*Script, error) {
 	if len(source) > MaxSourceBytes {
 		return nil, &lua.BoundError{Limit: MaxSourceBytes, Unit: "bytes of source"}
@@ -58,7 +58,7 @@ func Compile(source []byte, budget lua.Budget) (*Script, error) {
 	account := lua.Account{Limit: budget}
 	err = lua.Run(environment(), &account, func(m *lua.Machine) { s.main = m.Compile("user_script", body) })
 	if _, invalid := errors.AsType[*lua.Error](err); invalid {
-		return nil, rejection("Error compiling script (new function): " + err.Error())
+		return nil, CompileError("Error compiling script (new function): " + err.Error())
 	} else if err != nil {
 		return nil, err
 	}
@@ -66,10 +66,10 @@ func Compile(source []byte, budget lua.Budget) (*Script, error) {
 	return s, nil
 }
 
-// rejection is an error with the same text as in Redis.
-type rejection string
+// CompileError is an error with the same text as in Redis.
+type CompileError string
 
-func (r rejection) Error() string { return string(r) }
+func (r CompileError) Error() string { return string(r) }
 
 // readFlags parses a first line such as "#!lua flags=no-writes". The line numbers in rest are unchanged.
 func (s *Script) readFlags(source string) (rest string, err error) {
@@ -78,16 +78,16 @@ func (s *Script) readFlags(source string) (rest string, err error) {
 	}
 	line, _, found := strings.Cut(source, "\n")
 	if !found {
-		return "", rejection("Invalid script shebang")
+		return "", CompileError("Invalid script shebang")
 	}
 	words := strings.Fields(line)
 	if words[0] != "#!lua" {
-		return "", rejection("Unexpected engine in script shebang: " + resp.Printable([]byte(words[0])))
+		return "", CompileError("Unexpected engine in script shebang: " + resp.Printable([]byte(words[0])))
 	}
 	for _, option := range words[1:] {
 		flags, found := strings.CutPrefix(option, "flags=")
 		if !found {
-			return "", rejection("Unknown lua shebang option: " + resp.Printable([]byte(option)))
+			return "", CompileError("Unknown lua shebang option: " + resp.Printable([]byte(option)))
 		}
 		for flag := range strings.FieldsFuncSeq(flags, func(r rune) bool { return r == ',' }) {
 			switch flag {
@@ -95,7 +95,7 @@ func (s *Script) readFlags(source string) (rest string, err error) {
 				s.NoWrites = true
 			case "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys", "allow-key-locking":
 			default:
-				return "", rejection("Unexpected flag in script shebang: " + resp.Printable([]byte(flag)))
+				return "", CompileError("Unexpected flag in script shebang: " + resp.Printable([]byte(flag)))
 			}
 		}
 	}
@@ -110,7 +110,7 @@ type Meter interface {
 
 // Host executes the commands of a script.
 type Host interface {
-	// Call executes a command, and charges meter. Call may keep and change args. An error ends the run.
+	// Call executes a command, and charges meter. Call may keep and change args. An error or a refusal ends the run.
 	Call(meter Meter, args [][]byte) (resp.Reply, error)
 	// Knows reports whether a command exists.
 	Knows(name []byte) bool

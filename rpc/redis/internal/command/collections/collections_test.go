@@ -44,8 +44,8 @@ func (d *database) do(line string) resp.Reply {
 	cmd := d.table.Lookup(args[0])
 	task := cmd.Parse(d, args)
 	run := func() (resp.Reply, map[string]coord.Mutation) {
-		keys := coord.NewDraft(func(key string) (coord.State, bool) { return d.keys[key], true }, time.Unix(1, 0), nil)
-		return task.RunOn(keys), keys.Changes()
+		changes, reply := command.Atomically(func(key string) (coord.State, bool) { return d.keys[key], true }, time.Unix(1, 0), nil, task.RunOn)
+		return reply, changes
 	}
 	reply, changes := run()
 	text := encoded(reply)

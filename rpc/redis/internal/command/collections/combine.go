@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
@@ -89,22 +90,22 @@ func (c *combination) members(vs *values) []member {
 		// Redis begins with the smallest input, and the order affects the rounding of sums.
 		slices.SortStableFunc(inputs, func(a, b input) int { return cmp.Compare(len(a.members), len(b.members)) })
 	}
-	result := value{valueType: vs.valueType}
+	result, positions := value{keys: vs.keys, valueType: vs.valueType, dirty: true}, map[string]int{}
 	var repeats []int // repeats[i] counts the later inputs that also have member i of the result.
 	for n, in := range inputs {
+		vs.keys.Charge(in.bytes)
+		in.visit(hashing * len(in.members))
 		for i := range in.members {
-			m, at := &in.members[i], -1
+			m := &in.members[i]
 			score := in.score(m, c.aggregate)
 			if n == 0 || c.operator == union {
 				score = zeroIfNaN(score)
 			}
-			if n > 0 {
-				at = result.position(m.Name)
-			}
-			if at >= 0 {
+			if at, known := positions[string(m.Name)]; known {
 				result.members[at].Score = c.aggregate.of(result.members[at].Score, score)
 				repeats[at]++
 			} else if n == 0 || c.operator == union {
+				positions[string(m.Name)] = len(result.members)
 				result.add(member{Name: m.Name, Score: score})
 				repeats = append(repeats, 0)
 			}
@@ -117,8 +118,10 @@ func (c *combination) members(vs *values) []member {
 		}
 	}
 	result.remove(excluded...)
-	result.sort()
-	return result.members
+	if vs.valueType == coord.TypeSortedSet {
+		slices.SortFunc(result.members, collection.Compare)
+	}
+	return result.ordered()
 }
 
 // parseSets is the parser of SUNION, SINTER and SDIFF.

@@ -35,7 +35,7 @@ func lookUpEach(p part) func(*call) command.Task {
 // listAll returns the parser of a command that replies with parts of all members.
 func listAll(reply func(...resp.Reply) resp.Reply, which ...part) func(*call) command.Task {
 	return func(c *call) command.Task {
-		return c.read(func(v *value) resp.Reply { return reply(parts(v.members, which...)...) })
+		return c.read(func(v *value) resp.Reply { return reply(parts(v.ordered(), which...)...) })
 	}
 }
 

@@ -1,8 +1,9 @@
 // Package collections implements the Redis commands of hashes, sets, sorted sets and lists.
 //
-// A collection is one value (see package collection). A command decodes the value, works on the members in
-// memory, and stores all members again. So the cost of a command grows with the size of the collection.
-// A command that replies with an error changes nothing.
+// A collection is one value (see package collection). A run of a command, a block or a script decodes the value,
+// works on the members in memory, and stores all members again. So the cost of a run grows with the size of the
+// collection. The commands of a run share the members. A command therefore must not change or reorder the members
+// before an error reply that is not a refusal, and must call value.visit for work that the reply does not show.
 package collections
 
 import "github.com/pairdb/coordinator/rpc/redis/internal/command"

@@ -45,6 +45,7 @@ func (v *value) push(to end, items ...[]byte) {
 		slices.Reverse(added)
 		at = 0
 	}
+	v.visit(len(v.members) - at)
 	v.replace(slices.Insert(v.members, at, added...))
 }
 
@@ -146,19 +147,24 @@ func parseLMove(c *call) command.Task {
 func (c *call) move(from, to end) command.Task {
 	keys := c.keys(1, 3)
 	return c.multiKey(nil, keys, func(vs *values) resp.Reply {
-		item := first(vs.open(keys[0]).pop(1, from))
-		reply := nameOf(item)
-		if item != nil {
-			vs.open(keys[1]).push(to, item.Name)
+		source := vs.open(keys[0])
+		if len(source.members) == 0 {
+			return resp.Null()
 		}
-		return reply
+		target := vs.open(keys[1])
+		if vs.failure.IsError() {
+			return vs.failure
+		}
+		item := first(source.pop(1, from))
+		target.push(to, item.Name)
+		return nameOf(item)
 	})
 }
 
 func parseLRange(c *call) command.Task {
 	find := c.span(2, byRank, false)
 	return c.read(func(v *value) resp.Reply {
-		from, to := find(v.members)
+		from, to := find(v)
 		return names(v.members[from:to])
 	})
 }
@@ -166,7 +172,7 @@ func parseLRange(c *call) command.Task {
 func parseLTrim(c *call) command.Task {
 	find := c.span(2, byRank, false)
 	return c.shrink(func(v *value) resp.Reply {
-		if from, to := find(v.members); to-from < len(v.members) {
+		if from, to := find(v); to-from < len(v.members) {
 			v.replace(v.members[from:to])
 		}
 		return resp.OK()
@@ -175,6 +181,7 @@ func parseLTrim(c *call) command.Task {
 
 // indexesOf returns the indexes of an item, in the order of a search from one end.
 func (v *value) indexesOf(item []byte, from end) (indexes []int) {
+	v.compare(item, len(v.members))
 	for n := range v.members {
 		if i := v.countFrom(from, n); bytes.Equal(v.members[i].Name, item) {
 			indexes = append(indexes, i)

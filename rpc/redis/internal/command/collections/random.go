@@ -14,10 +14,10 @@ const maxRepeats = 100_000
 
 const randomDiffers = "A negative count is at least -100,000."
 
-// choose returns the positions of count distinct members out of n, or all positions if count is at least n.
+// choose returns the positions of count distinct members, or all positions if there are no more members.
 // A negative count permits repeats. The same arguments give the same result.
-func choose(seed uint64, n int, count int64) []int {
-	random := rand.New(rand.NewPCG(seed, 0))
+func (v *value) choose(seed uint64, count int64) []int {
+	random, n := rand.New(rand.NewPCG(seed, 0)), len(v.members)
 	if n > 0 && (count < 0 || count == 1) {
 		positions := make([]int, max(count, -count))
 		for i := range positions {
@@ -32,6 +32,7 @@ func choose(seed uint64, n int, count int64) []int {
 		}
 		return positions
 	}
+	v.visit(4 * n)
 	return random.Perm(n)[:max(count, 0)]
 }
 
@@ -50,7 +51,7 @@ func sample(option string, second part) func(*call) command.Task {
 	return func(c *call) command.Task {
 		seed := c.env.Seed()
 		if !c.has(2) {
-			return c.read(func(v *value) resp.Reply { return nameOf(first(v.at(choose(seed, len(v.members), 1)))) })
+			return c.read(func(v *value) resp.Reply { return nameOf(first(v.at(v.choose(seed, 1)))) })
 		}
 		paired := c.has(3)
 		c.require(!paired || option != "", command.SyntaxError)
@@ -59,9 +60,9 @@ func sample(option string, second part) func(*call) command.Task {
 		c.require(!paired || max(n, -n) <= math.MaxInt64/2, "ERR value is out of range")
 		t := c.read(func(v *value) resp.Reply {
 			if n < -maxRepeats && len(v.members) > 0 {
-				return resp.Error(fmt.Sprintf("ERR the count is %d, want at least %d", n, -maxRepeats))
+				return resp.Refusal(resp.SizeLimit, fmt.Sprintf("the count is %d, want at least %d", n, -maxRepeats))
 			}
-			return listing(v.at(choose(seed, len(v.members), n)), paired, second)
+			return listing(v.at(v.choose(seed, n)), paired, second)
 		})
 		if n < 0 && n >= -maxRepeats {
 			t.Memory = int(-n) * memberBytes
@@ -75,7 +76,7 @@ func parseSPop(c *call) command.Task {
 	n, many := c.optionalCount(2)
 	seed := c.env.Seed()
 	return c.shrink(func(v *value) resp.Reply {
-		positions := choose(seed, len(v.members), n)
+		positions := v.choose(seed, n)
 		popped := v.at(positions)
 		if v.remove(positions...); many {
 			return resp.Set(parts(popped, nameOf)...)

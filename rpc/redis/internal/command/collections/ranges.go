@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+	"sort"
 
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
@@ -18,8 +19,8 @@ const (
 	byName
 )
 
-// span finds the indexes [from, to) of a range in members, which may be in reverse order.
-type span func(members []member) (from, to int)
+// span finds the indexes [from, to) of a range. The indexes of a reverse range count from the back.
+type span func(v *value) (from, to int)
 
 // ranks converts an inclusive range, whose negative positions count from the end, to the indexes
 // [from, to) of n members.
@@ -72,7 +73,7 @@ func (c *call) nameBound(i int) bound {
 func (c *call) span(i int, by measure, reverse bool) span {
 	if by == byRank {
 		start, stop := c.integer(i), c.integer(i+1)
-		return func(members []member) (from, to int) { return ranks(start, stop, len(members)) }
+		return func(v *value) (from, to int) { return ranks(start, stop, len(v.members)) }
 	}
 	read, onward := c.scoreBound, 1
 	if by == byName {
@@ -82,16 +83,21 @@ func (c *call) span(i int, by measure, reverse bool) span {
 		onward = -1
 	}
 	start, stop := read(i), read(i+1)
-	return func(members []member) (from, to int) {
-		// Names are sorted only if all scores are equal. Otherwise the result matches what Redis returns for a small set.
-		n := len(members)
-		if n == 0 || !start.admits(&members[n-1], onward) || !stop.admits(&members[0], -onward) {
+	return func(v *value) (from, to int) {
+		n, at := len(v.members), func(i int) *member { return &v.members[v.countFrom(end(!reverse), i)] }
+		if n == 0 || !start.admits(at(n-1), onward) || !stop.admits(at(0), -onward) {
 			return 0, 0
 		}
-		for !start.admits(&members[from], onward) {
+		if by == byScore || at(0).Score == at(n-1).Score {
+			from = sort.Search(n, func(i int) bool { return start.admits(at(i), onward) })
+			return from, from + sort.Search(n-from, func(i int) bool { return !stop.admits(at(from+i), -onward) })
+		}
+		// Names are sorted only if all scores are equal. Otherwise the result matches what Redis returns for a small set.
+		v.keys.Charge(v.bytes)
+		for !start.admits(at(from), onward) {
 			from++
 		}
-		for to = from; to < n && stop.admits(&members[to], -onward); {
+		for to = from; to < n && stop.admits(at(to), -onward); {
 			to++
 		}
 		return from, to
@@ -102,7 +108,7 @@ func (c *call) span(i int, by measure, reverse bool) span {
 func (by measure) parseCount(c *call) command.Task {
 	find := c.span(2, by, false)
 	return c.read(func(v *value) resp.Reply {
-		from, to := find(v.members)
+		from, to := find(v)
 		return count(to - from)
 	})
 }
@@ -111,10 +117,8 @@ func (by measure) parseCount(c *call) command.Task {
 func (by measure) parseRemove(c *call) command.Task {
 	find := c.span(2, by, false)
 	return c.shrink(func(v *value) resp.Reply {
-		from, to := find(v.members)
-		if from < to {
-			v.replace(slices.Delete(v.members, from, to))
-		}
+		from, to := find(v)
+		v.cut(from, to)
 		return count(to - from)
 	})
 }
@@ -154,30 +158,32 @@ func (q *query) read(c *call, at int, out output) {
 	}
 }
 
-// pick returns the members in the range, and may reverse the slice members in place.
-func (q *query) pick(members []member) []member {
-	if q.reverse {
-		slices.Reverse(members)
-	}
-	from, to := q.find(members)
+// pick returns a copy of the members in the range.
+func (q *query) pick(v *value) []member {
+	from, to := q.find(v)
 	if q.offset < 0 || q.offset >= int64(to-from) {
 		return nil
 	}
-	members = members[from+int(q.offset) : to]
-	if q.limit >= 0 && q.limit < int64(len(members)) {
-		return members[:q.limit]
+	if from += int(q.offset); q.limit >= 0 && q.limit < int64(to-from) {
+		to = from + int(q.limit)
 	}
-	return members
+	return v.slice(end(!q.reverse), from, to)
 }
 
 // parse is the parser of a command whose name implies the options in q, such as ZREVRANGEBYSCORE.
 func (q query) parse(c *call) command.Task {
 	q.read(c, 2, listed)
-	return c.read(func(v *value) resp.Reply { return listing(q.pick(v.members), q.withScores, scoreOf) })
+	return c.read(func(v *value) resp.Reply { return listing(q.pick(v), q.withScores, scoreOf) })
 }
 
 func parseZRangeStore(c *call) command.Task {
 	to, from, q := c.keys(1, 2), c.keys(2, 3), query{general: true}
 	q.read(c, 3, stored)
-	return c.multiKey(from, to, func(vs *values) resp.Reply { return vs.overwrite(to[0], q.pick(vs.open(from[0]).members)) })
+	return c.multiKey(from, to, func(vs *values) resp.Reply {
+		members := q.pick(vs.open(from[0]))
+		if q.reverse {
+			slices.Reverse(members)
+		}
+		return vs.overwrite(to[0], members)
+	})
 }

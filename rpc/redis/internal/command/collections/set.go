@@ -52,7 +52,7 @@ func parseSMove(c *call) command.Task {
 			return count(0)
 		}
 		to, i := vs.open(keys[1]), from.position(name)
-		if i >= 0 && from != to {
+		if i >= 0 && from != to && !vs.failure.IsError() {
 			if from.remove(i); to.find(name) == nil {
 				to.add(member{Name: name})
 			}

@@ -102,28 +102,45 @@ func addScores(implied addition) func(*call) command.Task {
 
 func (a *addition) apply(v *value, members []member) resp.Reply {
 	changes, last := 0, (*member)(nil) // last is the latest member that the options have permitted.
+	var moved []int
+	var added []member
+	pending := map[string]int{} // pending indexes added, so that the set is reordered only once.
 	for _, m := range members {
-		old := v.find(m.Name)
+		var old *member
+		k, again := pending[string(m.Name)]
+		at := v.position(m.Name)
+		if again {
+			old = &added[k]
+		} else if at >= 0 {
+			old = &v.members[at]
+		}
 		if old != nil && a.increment {
 			m.Score += old.Score
 		}
 		switch {
 		case old == nil && a.onlyOld, old != nil && a.onlyNew:
 			continue
-		case old == nil:
-			v.add(m)
-			changes++
 		case math.IsNaN(m.Score):
 			return resp.Error("ERR resulting score is not a number (NaN)")
-		case a.onlyGreater && m.Score <= old.Score, a.onlyLess && m.Score >= old.Score:
+		case old != nil && (a.onlyGreater && m.Score <= old.Score || a.onlyLess && m.Score >= old.Score):
 			continue
-		case m.Score != old.Score:
-			old.Score, v.changed = m.Score, true
+		case old != nil && m.Score == old.Score:
+		case again:
+			old.Score = m.Score + 0 // -0 + 0 is 0.
 			changes++
+		default:
+			pending[string(m.Name)], added = len(added), append(added, member{Name: m.Name, Score: m.Score + 0})
+			if changes++; at >= 0 {
+				moved = append(moved, at)
+			}
 		}
 		if a.increment {
 			last = new(m)
 		}
+	}
+	if len(added) > 0 {
+		v.remove(moved...)
+		v.merge(added)
 	}
 	switch {
 	case a.increment:

@@ -2,9 +2,9 @@ package collections
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
@@ -21,67 +21,64 @@ type operation func(v *value) resp.Reply
 
 // read returns the task of an operation that changes nothing.
 func (c *call) read(op operation) command.Task {
-	return command.OnKey(c.args[1], &command.Read{Run: c.onValue(op), Type: c.valueType})
+	key, run := c.onValue(op)
+	return command.OnKey(key, &command.Read{Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType})
 }
 
 // shrink returns the task of an operation that only removes members.
 func (c *call) shrink(op operation) command.Task {
-	return command.OnKey(c.args[1], &command.Update{Run: c.onValue(op), Type: c.valueType, SkipQuota: true})
+	key, run := c.onValue(op)
+	return command.OnKey(key, &command.Update{Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType, SkipQuota: true})
 }
 
 // write returns the task of an operation that may store the command's arguments.
 func (c *call) write(op operation) command.Task {
-	return command.OnKey(c.args[1], &command.Update{Run: c.onValue(op), Type: c.valueType, Value: c.sent})
+	key, run := c.onValue(op)
+	return command.OnKey(key, &command.Update{Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType, Value: c.sent})
 }
 
-// onValue returns the function that decodes a key's collection, applies op, and encodes the result.
-func (c *call) onValue(op operation) command.Func {
-	t, maxMembers := c.valueType, c.env.MaxMembers()
-	return func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
-		v, failure := open(t, found)
-		if failure != "" {
-			return command.Keep(resp.Error(failure))
-		}
-		reply := op(v)
-		switch {
-		case reply.IsError():
-			return command.Keep(reply)
-		case reply.Size() > maxWorkBytes:
-			return command.Keep(resp.Error(fmt.Sprintf("ERR the reply would have %d bytes, want at most %d", reply.Size(), maxWorkBytes)))
-		}
-		change, failure := v.mutation(maxMembers)
-		if failure != "" {
-			return command.Keep(resp.Error(failure))
-		}
-		return change, reply
-	}
-}
-
-// values holds the collections of a multi-key command during one run. The first failure
-// replaces the reply, and cancels all changes.
-type values struct {
-	keys      *coord.Draft
-	valueType coord.ValueType
-	byKey     map[string]*value
-	work      int // work counts the bytes opened so far, up to maxWorkBytes.
-	failure   string
+// onValue returns the command's key, and the function that applies op to the key's collection.
+func (c *call) onValue(op operation) (string, func(*command.Draft) resp.Reply) {
+	key := string(c.args[1])
+	return key, c.onValues(func(vs *values) resp.Reply { return op(vs.open(key)) })
 }
 
 // multiKey returns the task of a pure function that works on several keys atomically.
 func (c *call) multiKey(reads, writes []string, run func(*values) resp.Reply) command.Task {
-	t, maxMembers := c.valueType, c.env.MaxMembers()
-	m := command.MultiKey{Reads: reads, Writes: writes, Bytes: len(c.sent), Run: func(keys *coord.Draft) resp.Reply {
+	m := command.MultiKey{Reads: reads, Writes: writes, Bytes: len(c.sent), Run: c.onValues(run)}
+	return m.Task()
+}
+
+// values holds the collections of one command during one run.
+type values struct {
+	keys      *command.Draft
+	valueType coord.ValueType
+	byKey     map[string]*value
+	work      int        // work counts the bytes opened so far, up to maxWorkBytes.
+	failure   resp.Reply // failure is the first error, which replaces the reply.
+}
+
+// onValues returns the function that calls run, checks the limits, and stores the changed collections.
+func (c *call) onValues(run func(*values) resp.Reply) func(*command.Draft) resp.Reply {
+	t, maxMembers, sent := c.valueType, c.env.MaxMembers(), len(c.sent)
+	return func(keys *command.Draft) resp.Reply {
 		vs := values{keys: keys, valueType: t, byKey: map[string]*value{}}
 		reply := run(&vs)
-		if vs.failure == "" && !reply.IsError() {
-			vs.store(maxMembers)
+		switch {
+		case vs.failure.IsError():
+			return vs.failure
+		case reply.Size() > maxWorkBytes:
+			return resp.Refusal(resp.SizeLimit, fmt.Sprintf("the reply would have %d bytes, want at most %d", reply.Size(), maxWorkBytes))
 		}
-		if vs.failure != "" {
-			return resp.Error(vs.failure)
+		for key, v := range vs.byKey {
+			// A collection that already exceeds the limit, because the limit was lowered, may change but not grow.
+			if n := len(v.members); n > max(maxMembers, v.found) {
+				return resp.Refusal(resp.MemberLimit, fmt.Sprintf("the %s would have %d members, want at most %d (redis.max_members)", v.valueType, n, maxMembers))
+			}
+			v.store(key, sent)
 		}
 		return reply
-	}}
-	return m.Task()
+	}
 }
 
 // open returns a key's collection, and the same pointer on later calls. After a failure, every collection is empty.
@@ -90,37 +87,30 @@ func (vs *values) open(key string) *value { return vs.openAs(vs.valueType, key) 
 func (vs *values) openAs(t coord.ValueType, key string) *value {
 	found, v := vs.keys.Get(key), vs.byKey[key]
 	switch {
-	case vs.failure != "":
+	case vs.failure.IsError():
 	case found.Exists && found.Type != t:
-		vs.failure = command.WrongTypeError
+		vs.failure = resp.Error(command.WrongTypeError)
 	case v == nil:
-		v, vs.failure = open(t, &found)
+		v, vs.failure = open(vs.keys, t, key, &found)
 		vs.byKey[key] = v
 	}
-	if vs.failure == "" {
-		if vs.work += len(found.Value) + v.found*memberBytes; vs.work <= maxWorkBytes {
+	if !vs.failure.IsError() {
+		if vs.work += v.bytes + v.found*memberBytes; vs.work <= maxWorkBytes {
 			return v
 		}
-		vs.failure = fmt.Sprintf("ERR the keys of the command hold more than %d bytes, counting %d for each member", maxWorkBytes, memberBytes)
+		vs.failure = resp.Refusal(resp.WorkLimit, fmt.Sprintf("the keys of the command hold more than %d bytes, counting %d for each member", maxWorkBytes, memberBytes))
 	}
-	return &value{valueType: t}
+	return &value{keys: vs.keys, valueType: t}
 }
 
 // overwrite replaces a value of any type with members, removes the expiry, and returns the reply of a STORE command.
 func (vs *values) overwrite(key string, members []member) resp.Reply {
-	vs.byKey[key] = &value{valueType: vs.valueType, members: members, changed: len(members) > 0 || vs.keys.Get(key).Exists}
+	v := &value{keys: vs.keys, valueType: vs.valueType, members: members, changed: len(members) > 0 || vs.keys.Get(key).Exists}
+	v.bytes, vs.byKey[key] = collection.Size(v.valueType, members), v
+	for i := range members {
+		members[i].Score += 0 // -0 + 0 is 0.
+	}
+	vs.keys.Allocate(v.bytes)
+	v.visit(hashing * len(members))
 	return count(len(members))
-}
-
-// store applies all changes, or none.
-func (vs *values) store(maxMembers int) {
-	changes := make(map[string]coord.Mutation, len(vs.byKey))
-	for key, v := range vs.byKey {
-		if changes[key], vs.failure = v.mutation(maxMembers); vs.failure != "" {
-			return
-		}
-	}
-	for key, change := range changes {
-		vs.keys.Apply(key, change)
-	}
 }

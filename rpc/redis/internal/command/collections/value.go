@@ -3,76 +3,92 @@ package collections
 import (
 	"bytes"
 	"cmp"
-	"fmt"
 	"slices"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
+	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 type member = collection.Member
 
-// value is a decoded collection during one run of a command. A missing key has no members.
+// value is a decoded collection during one run. A missing key has no members.
 // The bytes of names and values are shared, and must not be changed.
 type value struct {
+	keys      *command.Draft
 	valueType coord.ValueType
 	members   []member
-	expires   int64
-	found     int  // found is how many members the key had before the command.
-	changed   bool // changed is set if the members must be stored.
+	bytes     int  // bytes is about the size of the encoded members.
+	dirty     bool // dirty is set if any command of the run has changed the members.
 
-	searches  int
-	positions map[string]int // positions indexes members by name, once find has been called often.
+	// These fields belong to the current command.
+	expires int64
+	found   int  // found is how many members the key had before the command.
+	changed bool // changed is set if the members must be stored.
+
+	searches int
+	// scores leads from a name to the member's Score, once position has been called often. A binary search then finds
+	// the member, so a removal need not update the map. In a hash or a set, the Score is a serial number.
+	scores map[string]float64
 }
 
-// open decodes a key's state as a collection of type t, or returns an error reply.
-func open(t coord.ValueType, found *coord.State) (v *value, failure string) {
-	v = &value{valueType: t}
-	if !found.Exists {
-		return v, ""
+// open returns the collection of a key whose state is found, or an error reply.
+func open(keys *command.Draft, t coord.ValueType, key string, found *coord.State) (v *value, failure resp.Reply) {
+	v, decoded := keys.Decoded(key).(*value)
+	if !decoded || !found.Exists {
+		v = &value{keys: keys, valueType: t, bytes: len(found.Value)}
 	}
-	members, err := collection.Decode(t, found.Value)
-	if err != nil {
-		return v, "ERR the stored value cannot be read: " + err.Error()
-	}
-	v.members, v.expires, v.found = members, found.Expires, len(members)
-	return v, ""
-}
-
-// mutation returns the change to store, or an error reply. A collection that already exceeds
-// maxMembers, because the limit was lowered, may change but not grow.
-func (v *value) mutation(maxMembers int) (change coord.Mutation, failure string) {
-	switch n := len(v.members); {
-	case !v.changed:
-		return change, ""
-	case n == 0:
-		return coord.Mutation{Kind: coord.MutationDelete}, ""
-	case n > max(maxMembers, v.found):
-		return change, fmt.Sprintf("ERR the %s would have %d members, want at most %d (redis.max_members)", v.valueType, n, maxMembers)
-	}
-	v.sort()
-	return coord.Mutation{Kind: coord.MutationSet, Value: collection.Encode(v.valueType, v.members), Type: v.valueType, Expires: v.expires}, ""
-}
-
-// sort restores the order that the type requires, after members were added or scores have changed.
-func (v *value) sort() {
-	v.positions = nil
-	switch v.valueType {
-	case coord.TypeSortedSet:
-		reorder(v.members, collection.Compare)
-	case coord.TypeSet:
-		if !slices.ContainsFunc(v.members, func(m member) bool { return !isInteger(m.Name) }) {
-			reorder(v.members, compareIntegers)
+	if !decoded && found.Exists {
+		keys.Charge(v.bytes)
+		var err error
+		if v.members, err = collection.Decode(t, found.Value); err != nil {
+			return v, resp.Refusal(resp.Unsupported, "the stored value cannot be read: "+err.Error())
 		}
+		keys.Allocate(len(v.members) * memberBytes)
+		keys.Keep(key, v)
+	}
+	v.expires, v.found, v.changed = found.Expires, len(v.members), false
+	return v, failure
+}
+
+// store passes the change of the current command to the draft. The command has added at most sent bytes.
+func (v *value) store(key string, sent int) {
+	switch {
+	case !v.changed:
+	case len(v.members) == 0:
+		v.keys.Apply(key, coord.Mutation{Kind: coord.MutationDelete})
+	default:
+		if v.bytes = min(v.bytes+sent, coord.MaxValueBytes); !v.dirty {
+			v.keys.Charge(v.bytes) // The encoding is paid in advance.
+		}
+		v.dirty = true
+		v.keys.Allocate(max(len(v.members)-v.found, 0) * memberBytes)
+		v.keys.Keep(key, v)
+		v.keys.Apply(key, coord.Mutation{Kind: coord.MutationSet, Type: v.valueType, Expires: v.expires})
 	}
 }
 
-// reorder sorts members. The time is linear in the usual case that at most one member is out of place.
-func reorder(members []member, compare func(a, b member) int) {
-	if !slices.IsSortedFunc(members, compare) {
-		slices.SortStableFunc(members, compare)
+// Encode implements command.Collection.
+func (v *value) Encode() []byte { return collection.Encode(v.valueType, v.ordered()) }
+
+// hashing is how many visits take as long as putting a member into a map.
+const hashing = 32
+
+// visit pays for moving or passing n members.
+func (v *value) visit(n int) { v.keys.Charge(2 * n) }
+
+// compare pays for comparing a name with n members.
+func (v *value) compare(name []byte, n int) { v.visit(n * (2 + len(name)/32)) }
+
+// ordered returns the members in the order of their type. Only a set of integers is sorted as late as this.
+func (v *value) ordered() []member {
+	if v.dirty && v.valueType == coord.TypeSet && !slices.ContainsFunc(v.members, func(m member) bool { return !isInteger(m.Name) }) {
+		slices.SortFunc(v.members, compareIntegers)
+		v.scores, v.searches = nil, 0
 	}
+	return v.members
 }
 
 // linearSearches is about how many searches cost as much as building a map.
@@ -88,44 +104,78 @@ func (v *value) find(name []byte) *member {
 
 // position returns the index of the member of a name, or -1.
 func (v *value) position(name []byte) int {
-	if v.searches++; v.searches <= linearSearches {
+	if v.searches++; v.searches <= linearSearches || v.valueType == coord.TypeList {
+		v.compare(name, len(v.members))
+		return slices.IndexFunc(v.members, func(m member) bool { return bytes.Equal(m.Name, name) })
+	}
+	if v.scores == nil {
+		v.visit(hashing * len(v.members))
+		v.keys.Allocate(v.bytes + len(v.members)*memberBytes)
+		v.scores = make(map[string]float64, len(v.members))
 		for i := range v.members {
-			if bytes.Equal(v.members[i].Name, name) {
-				return i
+			m := &v.members[i]
+			if v.valueType != coord.TypeSortedSet {
+				m.Score = float64(i)
 			}
-		}
-		return -1
-	}
-	if v.positions == nil {
-		v.positions = make(map[string]int, len(v.members))
-		for i := range v.members {
-			v.positions[string(v.members[i].Name)] = i
+			v.scores[string(m.Name)] = m.Score
 		}
 	}
-	if i, ok := v.positions[string(name)]; ok {
-		return i
+	if score, known := v.scores[string(name)]; known {
+		if i, found := slices.BinarySearchFunc(v.members, member{Name: name, Score: score}, collection.Compare); found {
+			return i
+		}
 	}
 	return -1
 }
 
+// add appends a member to a hash or a set.
 func (v *value) add(m member) {
-	if v.positions != nil {
-		v.positions[string(m.Name)] = len(v.members)
+	if n := len(v.members); v.scores != nil {
+		if n > 0 {
+			m.Score = v.members[n-1].Score + 1
+		}
+		v.scores[string(m.Name)] = m.Score
 	}
-	v.members, v.changed = append(v.members, m), true
+	v.replace(append(v.members, m))
 }
 
-// put adds m, or replaces the member of the same name. The result says whether the name is new.
-func (v *value) put(m member) bool {
+// put adds m to a hash, or replaces the value of the field.
+func (v *value) put(m member) {
 	if old := v.find(m.Name); old != nil {
-		*old, v.changed = m, true
-		return false
+		old.Value, v.changed = m.Value, true
+	} else {
+		v.add(m)
 	}
-	v.add(m)
-	return true
 }
 
-func (v *value) replace(members []member) { v.members, v.positions, v.changed = members, nil, true }
+// merge adds members with new names to a sorted set. Each old member moves at most once.
+func (v *value) merge(added []member) {
+	slices.SortFunc(added, collection.Compare)
+	end := len(v.members)
+	v.replace(append(v.members, added...))
+	for k, m := range slices.Backward(added) {
+		at, _ := slices.BinarySearchFunc(v.members[:end], m, collection.Compare)
+		v.visit(hashing + copy(v.members[at+k+1:], v.members[at:end]))
+		if v.members[at+k], end = m, at; v.scores != nil {
+			v.scores[string(m.Name)] = m.Score
+		}
+	}
+}
+
+func (v *value) replace(members []member) { v.members, v.changed = members, true }
+
+// cut removes the members in [from, to) by moving the shorter side.
+func (v *value) cut(from, to int) {
+	switch all := v.members; {
+	case from == to:
+	case from < len(all)-to:
+		v.visit(copy(all[to-from:], all[:from]))
+		v.replace(all[to-from:])
+	default:
+		v.visit(len(all) - to)
+		v.replace(append(all[:from], all[to:]...))
+	}
+}
 
 // remove removes the members at the given positions, which may repeat, and returns the number removed.
 // The slice positions is sorted in place.
@@ -135,11 +185,12 @@ func (v *value) remove(positions ...int) int {
 	}
 	slices.Sort(positions)
 	positions = slices.Compact(positions)
-	kept, from := v.members[:0], 0
-	for _, i := range positions {
-		kept, from = append(kept, v.members[from:i]...), i+1
+	kept := positions[0]
+	for k, i := range positions[1:] {
+		kept += copy(v.members[kept:], v.members[positions[k]+1:i])
 	}
-	v.replace(append(kept, v.members[from:]...))
+	v.visit(kept - positions[0])
+	v.cut(kept, kept+len(positions))
 	return len(positions)
 }
 
@@ -161,18 +212,23 @@ func (v *value) countFrom(from end, i int) int {
 
 // pop removes up to count members from one end, and returns the members in the order of removal.
 func (v *value) pop(count int64, from end) []member {
-	n, all := int(min(count, int64(len(v.members)))), v.members
-	switch {
-	case n == 0:
-		return nil
-	case from == front:
-		v.replace(all[n:])
-		return all[:n]
+	n := int(min(count, int64(len(v.members))))
+	popped := v.slice(from, 0, n)
+	if from == front {
+		v.cut(0, n)
+	} else {
+		v.cut(len(v.members)-n, len(v.members))
 	}
-	rest := len(all) - n
-	v.replace(all[:rest:rest])
-	slices.Reverse(all[rest:])
-	return all[rest:]
+	return popped
+}
+
+// slice returns a copy of the members whose distance from an end is in [from, to), the nearest first.
+func (v *value) slice(start end, from, to int) []member {
+	members := make([]member, to-from)
+	for i := range members {
+		members[i] = v.members[v.countFrom(start, from+i)]
+	}
+	return members
 }
 
 // isInteger reports whether Redis would keep a member in a set of integers, which is sorted.

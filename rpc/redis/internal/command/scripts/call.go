@@ -52,7 +52,7 @@ func (c *call) probe(now time.Time, budget lua.Budget) (first command.MultiKey, 
 // host executes the commands of one run, and implements script.Host and command.Env.
 type host struct {
 	*call
-	keys    *coord.Draft     // keys is nil in a probe, which ends at the first key.
+	keys    *command.Draft   // keys is nil in a probe, which ends at the first key.
 	touched command.MultiKey // touched has the keys of the current command.
 	now     time.Time
 	db      int
@@ -74,24 +74,24 @@ func (h *host) Now() time.Time             { return h.now }
 func (h *host) Seed() uint64               { return h.random.Uint64() }
 func (h *host) Knows(name []byte) bool     { return h.commands.Lookup(name) != nil }
 
-const notAllowed = "ERR This Redis command is not allowed from script"
+const notAllowed = "This Redis command is not allowed from script"
 
 func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	cmd := h.commands.Lookup(args[0])
 	switch {
 	case cmd == nil:
-		return resp.Error("ERR Unknown Redis command called from script"), nil
+		return unknownCommand(args[0]), nil
 	case !cmd.Accepts(len(args)):
 		return resp.Error("ERR Wrong number of args calling Redis command from script"), nil
 	case cmd.Is(command.NoScript):
-		return resp.Error(notAllowed), nil
+		return resp.Error("ERR " + notAllowed), nil
+	case cmd.Is(command.NotInScripts):
+		return resp.Refusal(resp.Unsupported, notAllowed+": '"+cmd.Name+"'"), nil
 	case cmd.Is(command.Write) && h.readOnly:
 		return resp.Error("ERR Write commands are not allowed from read-only scripts."), nil
 	}
 	task := cmd.Parse(h, args)
 	switch {
-	case task.Fault == command.LongKeyFault: // The reply says not_applied, which must be true of the whole script.
-		return resp.Reply{}, &lua.BoundError{Limit: coord.MaxKeyBytes, Unit: "bytes in a key"}
 	case task.Serial != nil:
 		return h.list(meter, args)
 	case len(task.Steps) == 0:
@@ -101,6 +101,7 @@ func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	if h.touched.Declare(&task); h.keys == nil {
 		return resp.Reply{}, errFirstKey
 	}
+	h.keys.Meter = meter
 	meter.Allocate(task.Memory)
 	before := h.payForValues(meter)
 	reply := task.RunOn(h.keys)
@@ -109,23 +110,20 @@ func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	return reply, nil
 }
 
-// These prices are charged for each key of a command, before the command runs and again afterwards.
-const (
-	keySteps = 20
-	// A command may decode and encode each member of a collection, but it only copies a string.
-	collectionBytesPerStep = 16
-)
+// keySteps is charged for each key of a command, before the command runs and again afterwards.
+const keySteps = 20
 
-// payForValues charges the budget for the values of the current command, and returns the total size of the values.
+// payForValues charges the budget for the strings of the current command, and returns the total size of the strings.
+// The draft charges for collections.
 func (h *host) payForValues(meter script.Meter) (bytes int) {
 	for _, keys := range [][]string{h.touched.Reads, h.touched.Writes} {
 		for _, key := range keys {
-			found, rate := h.keys.Get(key), collectionBytesPerStep
-			if found.Type == coord.TypeString {
-				rate = lua.BytesPerStep
+			size := 0
+			if found := h.keys.Draft.Get(key); found.Type == coord.TypeString {
+				size = len(found.Value)
 			}
-			meter.Spend(keySteps + len(found.Value)/rate)
-			bytes += len(found.Value)
+			meter.Spend(keySteps + size/lua.BytesPerStep)
+			bytes += size
 		}
 	}
 	return bytes

@@ -73,9 +73,9 @@ func (r *Runner) parser(parse func(Client, [][]byte) command.Task) command.Parse
 		c, ok := env.(Client)
 		switch {
 		case r.off:
-			return command.AbortsMulti("ERR scripts are turned off by the setting redis.scripts")
+			return command.Refused(resp.Unsupported, "scripts are turned off by the setting redis.scripts")
 		case !ok:
-			return command.AbortsMulti(notAllowed)
+			return command.AbortsMulti("ERR " + notAllowed)
 		}
 		return parse(c, args)
 	}
@@ -149,12 +149,19 @@ func outcomeOf(err error) Outcome {
 	return Failed
 }
 
-// failure is the reply to a script that was not compiled, or was cut short.
+// failure is the reply to a script that was not compiled, or was cut short. Redis has only the errors of the compiler.
 func failure(err error) resp.Reply {
-	if outcomeOf(err) == Exceeded {
-		return resp.Error("ERR " + err.Error() + " (not_applied)")
+	if refused, ok := errors.AsType[*resp.RefusalError](err); ok {
+		return refused.Reply
 	}
-	return resp.Error("ERR " + err.Error())
+	if _, ok := errors.AsType[script.CompileError](err); ok {
+		return resp.Error("ERR " + err.Error())
+	}
+	cause := resp.ScriptAborted
+	if outcomeOf(err) == Exceeded {
+		cause = resp.WorkLimit
+	}
+	return resp.Refusal(cause, strings.TrimSuffix(err.Error(), " (not_applied)"))
 }
 
 func (r *Runner) parseScript(c Client, args [][]byte) command.Task {

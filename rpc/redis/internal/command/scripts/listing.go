@@ -32,7 +32,7 @@ var (
 	// errUnlisted ends a run that needs another listing.
 	errUnlisted = errors.New("the script has reached a listing")
 	// errListAndCreate exists because two scripts that count keys and then add a key would not see each other.
-	errListAndCreate = errors.New("a script that calls KEYS or SCAN cannot create keys, because listings are not atomic (not_applied)")
+	errListAndCreate = errors.New("a script that calls KEYS or SCAN cannot create keys, because listings are not atomic")
 )
 
 // listings are the replies to the KEYS and SCAN commands of a script. A transaction cannot list keys,
@@ -57,7 +57,7 @@ type listing struct {
 func (h *host) list(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	l, wanted := h.listings, listing{db: h.db}
 	if l == nil {
-		return resp.Error(notAllowed + " within MULTI"), nil
+		return resp.Refusal(resp.Unsupported, notAllowed+" within MULTI"), nil
 	}
 	for _, argument := range args {
 		wanted.args = append(wanted.args, string(argument))
@@ -83,9 +83,9 @@ func (h *host) list(meter script.Meter, args [][]byte) (resp.Reply, error) {
 }
 
 // creates reports whether changes add a key.
-func creates(changes map[string]coord.Mutation, before *coord.Draft) bool {
+func creates(changes map[string]coord.Mutation, before func(string) (coord.State, bool)) bool {
 	for key, change := range changes {
-		if change.Kind == coord.MutationSet && !before.Get(key).Exists {
+		if found, _ := before(key); change.Kind == coord.MutationSet && !found.Exists {
 			return true
 		}
 	}
@@ -113,7 +113,7 @@ func (r *Request) fetchListing() error {
 	case r.listed+bytes > maxListedBytes:
 		return &lua.BoundError{Limit: maxListedBytes, Unit: "bytes of listed keys"}
 	case r.listed+bytes > limit.Large && !r.memory.HasRoom(bytes):
-		return fmt.Errorf("%w (not_applied)", entry.ErrNoMemory)
+		return entry.ErrNoMemory
 	}
 	r.memory.Hold(bytes)
 	l.fetched, r.listed = append(l.fetched, next), r.listed+bytes

@@ -70,7 +70,7 @@ func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 	refused := r.space.Compute(func() { first, err = c.probe(now, smallBudget()) }) // A transaction needs no probe.
 	r.long = r.long || refused != nil || err != nil && !errors.Is(err, errFirstKey)
 	r.alone = r.alone || slices.ContainsFunc(first.Keys(), r.names.lacks)
-	first.Bytes, first.Run = c.bytes, func(keys *coord.Draft) resp.Reply { return r.run.script(c, keys) }
+	first.Bytes, first.Run = c.bytes, func(keys *command.Draft) resp.Reply { return r.run.script(c, keys) }
 	return &first
 }
 
@@ -148,10 +148,9 @@ func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time) (
 
 func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, budget lua.Budget) (map[string]coord.Mutation, resp.Reply) {
 	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}, small: budget == smallBudget()}
-	keys := coord.NewDraft(r.run.fetch, now, r.budget)
-	reply := r.block.Run(keys)
+	changes, reply := command.Atomically(r.run.fetch, now, r.budget, r.block.Run)
 	r.spent += r.run.account.Used.Steps
-	if r.run.changes = keys.Changes(); len(r.run.missing) > 0 {
+	if r.run.changes = changes; len(r.run.missing) > 0 {
 		return nil, resp.Reply{}
 	}
 	return r.run.changes, reply

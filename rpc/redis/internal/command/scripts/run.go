@@ -6,6 +6,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
@@ -95,17 +96,18 @@ func (r *run) guess() {
 	}
 }
 
-// script runs a script, and applies the script's changes to keys unless the script is cut short.
-func (r *run) script(c *call, keys *coord.Draft) resp.Reply {
+// script runs a script on keys. A script that is cut short voids the whole run.
+func (r *run) script(c *call, keys *command.Draft) resp.Reply {
 	h := c.newHost(keys.Now)
-	h.keys = coord.NewDraft(func(key string) (coord.State, bool) { return keys.Get(key), true }, keys.Now, nil)
+	h.keys = keys
 	reply, err := c.script.Run(&c.input, h, &r.account)
-	changes := h.keys.Changes()
+	keys.Meter = nil
 	switch {
 	case errors.Is(err, errUnlisted):
+		keys.Discard()
 		r.cutShort = true
 		return resp.Status(unfinished)
-	case err == nil && h.listed && creates(changes, keys):
+	case err == nil && h.listed && len(r.missing) == 0 && creates(keys.Changes(), r.get):
 		c.outcome.Store(uint32(Failed))
 		return failure(errListAndCreate)
 	case err != nil:
@@ -116,9 +118,6 @@ func (r *run) script(c *call, keys *coord.Draft) resp.Reply {
 		c.outcome.Store(uint32(Failed))
 	default:
 		c.outcome.Store(uint32(Succeeded))
-	}
-	for key, change := range changes {
-		keys.Apply(key, change)
 	}
 	return reply
 }
