@@ -74,8 +74,8 @@ server {
 #   listen = "127.0.0.1:6379"
 #
 #   # How many members a hash, a set, a sorted set or a list may have, 1 to 65536.
-#   # Every change rewrites the whole collection.
-#   max_members = 4096
+#   # Every change rewrites the whole collection. From 4096 members on, metrics and the log name the key.
+#   max_members = 65536
 #
 #   # Whether clients may run Lua scripts.
 #   scripts = true

@@ -126,7 +126,7 @@ func defaults(dev bool) *Config {
 		RedisScripts:    true,
 		Gate: entry.Options{
 			ReadTimeout: entry.DefaultTimeout, WriteTimeout: entry.DefaultTimeout,
-			MaxMembers: collection.DefaultMaxMembers, MaxValue: coord.MaxValueBytes,
+			MaxMembers: collection.MaxMembers, MaxValue: coord.MaxValueBytes,
 			MaxInFlight: limit.DefaultMaxInFlight, MaxHeldBytes: limit.DefaultMaxBytes,
 		},
 		VirtualNodes: ring.DefaultVirtualNodes,

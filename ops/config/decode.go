@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
@@ -22,7 +23,6 @@ const (
 	maxTimeout = time.Hour
 	// maxEmbedded limits the storage nodes in one process.
 	maxEmbedded = 64
-	maxMembers  = 1 << 16
 	maxCount    = 1_000_000_000
 )
 
@@ -79,7 +79,7 @@ func (b *block) listeners(c *Config) {
 	})
 	b.single("redis", func(b *block) {
 		listener(b, &c.Redis)
-		b.integer(&c.Gate.MaxMembers, "max_members", 1, maxMembers)
+		b.integer(&c.Gate.MaxMembers, "max_members", 1, collection.MaxMembers)
 		b.boolean(&c.RedisScripts, "scripts")
 	})
 	b.single("http", func(b *block) { listener(b, &c.HTTP) })

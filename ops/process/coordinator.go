@@ -132,6 +132,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	c.metrics = metrics.New(Version(), Commit())
 	c.measureHealth(&c.metrics.Page, "coordinator")
 	c.metrics.Rejections(&c.rejections)
+	c.metrics.LargeCollections(&c.collections)
 	c.metrics.Certificates("coordinator", c.guard.terms)
 	if c.guard.Tokens != nil {
 		c.metrics.PresentedTokens(c.guard.Tokens.Expiries)
@@ -149,7 +150,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		stopped = controls{c}.stopped
 	}
 	c.console = console.New(console.Options{
-		Version: Version(), Metrics: c.metrics, Health: c.health, Requests: c.requests.recent, Rejections: &c.rejections,
+		Version: Version(), Metrics: c.metrics, Health: c.health, Requests: c.requests.recent, Rejections: &c.rejections, Collections: &c.collections,
 		Stores: products(c.cfg), TenantLimits: c.cfg.Gate.TenantLimits, TraceMessage: api.TraceMessage,
 		Authorize: c.authorizeOperator(), ShowKeys: c.dev, Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
 		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped,
@@ -262,6 +263,7 @@ func (c *coordinator) requestOptions() entry.Options {
 	o.DefaultLevel, o.MaxTenants = c.cfg.Engine.DefaultLevel, c.cfg.Engine.TenantCacheSize
 	o.Starting = func() string { _, reason := c.health.Ready(); return reason }
 	o.Auth, o.Audit = c.guard.Tokens, c.audit
+	o.Collections = &c.collections
 	o.Rejections, o.Warn, o.Observe = &c.rejections, c.log.Warn, c.requests.observe
 	if c.traces != nil {
 		o.Tracing = c.traces

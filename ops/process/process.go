@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -16,6 +17,7 @@ type process struct {
 	*scope
 	health      *health.Health
 	rejections  rejections.Counter // rejections counts the rejected connections and requests of all listeners.
+	collections collection.Census
 	descriptors descriptors
 	test        bool // test is set if the process serves the tests of an application.
 

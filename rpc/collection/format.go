@@ -13,8 +13,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// DefaultMaxMembers is the default of the setting redis.max_members.
-const DefaultMaxMembers = 4096
+// MaxMembers is the default and the largest valid value of the setting redis.max_members.
+const MaxMembers = 1 << 16
 
 const (
 	format     = 1

@@ -120,6 +120,7 @@ func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update
 func (c *Checker) WithinLimits(tenant, key string, admitted int, update coord.UpdateFunc) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		next, response := update(found, now)
+		c.observe(tenant, key, &found, &next)
 		more := len(next.Value) - len(found.Value)
 		if !found.Exists {
 			more += len(key)
@@ -138,5 +139,12 @@ func (c *Checker) WithinLimits(tenant, key string, admitted int, update coord.Up
 			admitted = more // The engine may run the function again.
 		}
 		return next, response
+	}
+}
+
+// observe passes a computed change to the census of large collections. The change may still fail.
+func (c *Checker) observe(tenant, key string, found *coord.State, next *coord.Mutation) {
+	if members, warn := c.opts.Collections.Observe(tenant, key, found, next); warn && c.opts.Warn != nil {
+		c.opts.Warn("a collection is large, and every command on it is slow", "tenant", tenant, "key", key, "members", members, "max_members", c.opts.MaxMembers)
 	}
 }

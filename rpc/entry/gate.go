@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -61,7 +62,9 @@ type Options struct {
 	Audit func(*Admin)
 	// Rejections counts the rejected requests and connections [a new counter].
 	Rejections *rejections.Counter
-	// Warn logs rejected connections, with pairs of names and values. Warn may be nil.
+	// Collections learns the sizes of the collections that requests write [a new census].
+	Collections *collection.Census
+	// Warn logs rejected connections and large collections, with pairs of names and values. Warn may be nil.
 	Warn func(message string, pairs ...any)
 }
 
@@ -71,6 +74,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Rejections == nil {
 		o.Rejections = new(rejections.Counter)
 	}
+	o.Collections = cmp.Or(o.Collections, new(collection.Census))
 	var faults []error
 	if o.Engine == nil && o.Starting == nil {
 		faults = append(faults, errors.New("no engine"))
@@ -157,6 +161,9 @@ func (g *Gate) Now() time.Time {
 
 // Limiter returns the limiter that admits operations.
 func (g *Gate) Limiter() *limit.Limiter { return g.limiter }
+
+// Collections returns the census of large collections.
+func (g *Gate) Collections() *collection.Census { return g.opts.Collections }
 
 // Rejections returns the counter of rejections. A protocol counts only the rejections that the gate never sees.
 func (g *Gate) Rejections() *rejections.Counter { return g.opts.Rejections }

@@ -153,6 +153,7 @@ func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[st
 	more := 0
 	for key, change := range changes {
 		before, _ := checked(key)
+		m.gate.Checker.observe(m.Tenant, key, &before, &change)
 		if len(change.Value) > max(m.gate.opts.MaxValue, len(before.Value)) {
 			return nil, nil, check.Value(change.Value, m.gate.opts.MaxValue)
 		}

@@ -28,7 +28,7 @@ type Options struct {
 	Secure func(net.Conn) net.Conn
 	// MaxConnections is how many connections may be open at once [1000]; see package admission.
 	MaxConnections int
-	// MaxMembers is how many members a hash, a set, a sorted set or a list may have [4096].
+	// MaxMembers is how many members a hash, a set, a sorted set or a list may have [65,536].
 	MaxMembers int
 	// NoScripts turns off EVAL, EVALSHA and SCRIPT.
 	NoScripts bool
@@ -57,7 +57,7 @@ func New(opts Options) (*Server, error) {
 	if opts.Gate == nil || opts.MaxConnections < 0 || opts.MaxMembers < 0 {
 		return nil, errors.New("options for Redis clients: no gate, or a negative limit")
 	}
-	opts.MaxConnections, opts.MaxMembers = cmp.Or(opts.MaxConnections, entry.DefaultMaxConnections), cmp.Or(opts.MaxMembers, collection.DefaultMaxMembers)
+	opts.MaxConnections, opts.MaxMembers = cmp.Or(opts.MaxConnections, entry.DefaultMaxConnections), cmp.Or(opts.MaxMembers, collection.MaxMembers)
 	runner := scripts.NewRunner(opts.NoScripts)
 	return &Server{
 		opts: opts, started: time.Now(), commands: newTable(runner), scripts: runner, open: map[*connection]struct{}{},

@@ -9,9 +9,6 @@ import (
 	"github.com/pairdb/coordinator/rpc/collection"
 )
 
-// maxMembers is the largest valid value of the setting redis.max_members.
-const maxMembers = 1 << 16
-
 // expiringFields is the import report's label for hashes that are skipped because PairDB has no per-field expiry.
 const expiringFields = "hash with expiring fields"
 
@@ -69,7 +66,7 @@ func (b *builder) add(element []byte) {
 		b.members = append(b.members, collection.Member{Name: element})
 		b.open = b.kind == coord.TypeHash || b.kind == coord.TypeSortedSet
 	}
-	if b.bytes += len(element); b.bytes > coord.MaxValueBytes || len(b.members) > maxMembers {
+	if b.bytes += len(element); b.bytes > coord.MaxValueBytes || len(b.members) > collection.MaxMembers {
 		b.fail(errTooLong)
 	}
 }

@@ -16,7 +16,7 @@ import (
 const (
 	// maxRedisMemory is the most memory that an importable collection can take in Redis. The same limit applies
 	// to all collections that are read in one round trip.
-	maxRedisMemory = 2*coord.MaxValueBytes + maxMembers*memberOverhead
+	maxRedisMemory = 2*coord.MaxValueBytes + collection.MaxMembers*memberOverhead
 	// memberOverhead is an upper bound for the memory that Redis needs for a member, besides the content.
 	memberOverhead = 128
 	// guessedMemberBytes is the assumed size of a member if the server rejects MEMORY USAGE.
@@ -64,7 +64,7 @@ func (r *redisServer) readCollections(ctx context.Context, all []redisCollection
 	bytes := int64(0)
 	for _, c := range all {
 		count, _ := c.count.Int64() // The read of the members reports any error.
-		if count > maxMembers || c.memory.Val() > maxRedisMemory {
+		if count > collection.MaxMembers || c.memory.Val() > maxRedisMemory {
 			r.to.Skipped(tooLarge(c.kind), c.key, 1)
 			continue
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
@@ -75,6 +76,8 @@ type Options struct {
 	Requests *Requests // Requests, if not nil, supplies the recent slow and failed requests.
 	// Rejections, if not nil, counts the requests and connections that the coordinator has rejected.
 	Rejections *rejections.Counter
+	// Collections, if not nil, knows the large collections.
+	Collections *collection.Census
 	// Stores names the product behind each dependency of the health check, such as "Redis" for "idempotency".
 	Stores map[string]string
 	// TenantLimits are the default limits of tenants.

@@ -22,6 +22,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
@@ -564,6 +565,18 @@ func TestStreamReportsRejections(t *testing.T) {
 	want := []shownRejection{{"redis", "UNKNOWN_COMMAND", "hset", 2}, {"http", "CONNECTION_LIMIT", "", 1}}
 	if got := follow(t, base, "")().Rejections; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestStreamReportsLargeCollections(t *testing.T) {
+	t.Parallel()
+	o := options()
+	o.Collections = new(collection.Census)
+	list := collection.Encode(coord.TypeList, make([]collection.Member, 5000))
+	o.Collections.Observe("shop", "queue", new(coord.State), &coord.Mutation{Kind: coord.MutationSet, Type: coord.TypeList, Value: list})
+	base, _ := serve(t, o, threeNodes())
+	if got := follow(t, base, "")().Collections; !slices.Equal(got, []collection.Large{{Tenant: "shop", Key: "queue", Members: 5000}}) {
+		t.Errorf("got %v", got)
 	}
 }
 

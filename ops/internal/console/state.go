@@ -6,6 +6,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/rpc/collection"
 )
 
 // state is the data that the page receives every second. Rates and latencies cover the last ten seconds.
@@ -32,6 +33,7 @@ type state struct {
 	Repairs       shownRepairs       `json:"repairs"`
 	Transactions  shownTransactions  `json:"transactions"`
 	Rejections    []shownRejection   `json:"rejections"`
+	Collections   []collection.Large `json:"collections"`
 	Points        []point            `json:"points,omitempty"`   // Points holds the chart points that the page lacks, oldest first.
 	Events        []event            `json:"events,omitempty"`   // Events holds the events that the page lacks, oldest first.
 	Requests      []requestGroup     `json:"requests,omitempty"` // Requests holds all slow and failed requests, or is empty if unchanged.
@@ -171,6 +173,9 @@ func describeState(s span, known catalogue, o *Options) state {
 	}
 	t := &to.counters.Transactions
 	e.Transactions = shownTransactions{t.Committed + t.Unchanged, t.NotApplied + t.InDoubt, t.Attempts, t.Waits, t.Aborts}
+	if o.Collections != nil {
+		e.Collections = o.Collections.Large()
+	}
 	if o.Rejections != nil {
 		e.Rejections = describeRejections(o.Rejections)
 	}

@@ -166,12 +166,12 @@ func listCommand(r *random) command {
 	)
 }
 
-// TestFullCollectionsLikeRedis uses the most members that are permitted. Redis stores that many in other structures.
+// TestFullCollectionsLikeRedis uses large collections. Redis stores that many in other structures.
 func TestFullCollectionsLikeRedis(t *testing.T) {
 	inBothProtocols(t, func(t *testing.T, p *pair) {
 		r := p.random()
 		var names, pairs []string
-		for _, n := range r.Perm(collection.DefaultMaxMembers) {
+		for _, n := range r.Perm(collection.LargeMembers) {
 			names, pairs = append(names, strconv.Itoa(n)), append(pairs, strconv.Itoa(r.IntN(500)), strconv.Itoa(n))
 		}
 		commands := []command{

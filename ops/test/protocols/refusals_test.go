@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/redis"
 )
@@ -109,5 +110,31 @@ func TestCommandsOfABlockShareACollection(t *testing.T) {
 		}
 		c.pipeline(block...)
 		c.expect("LRANGE copy 0 -1 -> [a b]", "LRANGE moved 0 -1 -> [a b c]", "TTL moved -> 100", "LRANGE l 0 -1 -> [d]", "TTL l -> -1")
+	})
+}
+
+func TestLargestCollectionIsUsableAndReported(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		add, all := []string{"ZADD", "z"}, strconv.Itoa(collection.MaxMembers)
+		for i, name := range numbered("m", collection.MaxMembers) {
+			add = append(add, strconv.Itoa(i%100), name)
+		}
+		expectLarge := func(want ...string) {
+			s.t.Helper()
+			var got []string
+			for _, l := range s.gate.Collections().Large() {
+				got = append(got, fmt.Sprint(l.Key, " ", l.Members))
+			}
+			if !slices.Equal(got, want) {
+				s.t.Errorf("the large collections are %q, want %q", got, want)
+			}
+		}
+		c.expectReply(add, all)
+		expectLarge("z " + all)
+		c.expect("ZADD z 1 more -> ERR the zset would have 65537 members", "RENAME z moved -> OK")
+		expectLarge("moved " + all)
+		c.expectReply(eval("return #redis.call('zrange', KEYS[1], 0, -1, 'withscores') / 2", "moved"), all)
+		c.expect("DEL moved -> 1")
+		expectLarge()
 	})
 }

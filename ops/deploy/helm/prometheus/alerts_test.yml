@@ -198,6 +198,24 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorConnectionsRejected", alertstate="firing"}))
         eval_time: 12m
         exp_samples: []
+  - name: CoordinatorLargeCollection fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_large_collection_members{instance="c1:9090", job="coordinator", tenant="shop", key="tags"}'
+        values: '4096x30'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorLargeCollection", alertstate="firing"}))
+        eval_time: 12m
+        exp_samples: [{value: 1}]
+  - name: CoordinatorLargeCollection is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_large_collection_members{instance="c1:9090", job="coordinator", tenant="shop", key="tags"}'
+        values: '5000x9 stale'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorLargeCollection", alertstate="firing"}))
+        eval_time: 12m
+        exp_samples: []
   - name: CoordinatorRejectsLoad fires
     interval: 1m
     input_series:

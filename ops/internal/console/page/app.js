@@ -39,6 +39,7 @@ function show(s) {
   once(showCoordinators, (s.coordinators || []).map((c) => [c.id + (c.id === s.node_id ? ' (this one)' : ''), c.version, duration((s.at - c.started_at) / 1000), c.grpc, c.ops]));
   once(showTenants, s.tenants || []);
   once(showRejections, s.rejections || []);
+  once(showCollections, s.collections || []);
   for (const e of document.querySelectorAll('[data-total]')) e.textContent = number(s.repairs[e.dataset.total]);
   for (const e of document.querySelectorAll('[data-transactions]')) e.textContent = number(s.transactions[e.dataset.transactions]);
   if (s.requests) {
@@ -124,6 +125,12 @@ function showRejections(rejections) {
   table.tBodies[0].replaceChildren(...rejections.slice(0, rest).map((r) => row(table, [r.reason, r.protocol, r.command || '–', number(r.count)])));
   if (!rejections.length) table.tBodies[0].append(line(table, 'none', 'dim'));
   if (rejections.length > rest) table.tBodies[0].append(line(table, `and ${rejections.length - rest} more in the metrics`, 'dim'));
+}
+
+function showCollections(collections) {
+  const table = $('collections');
+  table.closest('section').hidden = !collections.length;
+  table.tBodies[0].replaceChildren(...collections.map((c) => row(table, [c.tenant, number(c.members), visible(c.key)])));
 }
 
 function showRequests() {

@@ -1,6 +1,9 @@
 package metrics
 
-import "github.com/pairdb/coordinator/rpc/entry/rejections"
+import (
+	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+)
 
 // Rejections adds the counts of rejected requests, connections and unknown Redis commands.
 func (p *Page) Rejections(c *rejections.Counter) {
@@ -19,4 +22,14 @@ func (p *Page) Rejections(c *rejections.Counter) {
 	p.Counter("coordinator_connections_rejected_total", "Client connections of all protocols that were rejected or closed because of max_connections.", func() uint64 {
 		return c.Of(rejections.GRPC, rejections.ConnectionLimit) + c.Of(rejections.Redis, rejections.ConnectionLimit) + c.Of(rejections.HTTP, rejections.ConnectionLimit)
 	})
+}
+
+// LargeCollections adds the sizes of the collections that a census knows.
+func (p *Page) LargeCollections(c *collection.Census) {
+	const name = "coordinator_large_collection_members"
+	p.add(family{name, "gauge", "Members of the largest collections with at least 4096 members that were written within the last hour.", func(w *writer) {
+		for _, l := range c.Large() {
+			w.count(name, label("tenant", l.Tenant)+","+label("key", l.Key), uint64(l.Members))
+		}
+	}})
 }

@@ -1,0 +1,88 @@
+package collection
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// LargeMembers is the number of members from which a collection is reported as large.
+const LargeMembers = 4096
+
+const (
+	// These constants bound the entries of a Census, so that one tenant cannot hide the other tenants.
+	maxLarge, maxLargeOfTenant = 64, 8
+	// largeLifetime ends the entry of a key that has expired, or was deleted in a way that the Census does not see.
+	largeLifetime = time.Hour
+	warnInterval  = time.Minute
+)
+
+// Large is a collection with at least LargeMembers members.
+type Large struct {
+	Tenant  string `json:"tenant"`
+	Key     string `json:"key"` // Key is a stored key.
+	Members int    `json:"members"`
+
+	written, logged time.Time
+}
+
+// Census remembers the largest collections that were written through one coordinator within the last hour.
+// The zero value is ready for use, and safe for concurrent use.
+type Census struct {
+	mu     sync.Mutex
+	large  []Large // large is sorted, the largest first.
+	warned time.Time
+}
+
+// Observe notes a change of a key whose state is found. The result asks the caller to log the collection, which
+// happens at most once a minute, and once an hour for the same key. A change of a string takes no lock.
+func (c *Census) Observe(tenant, key string, found *coord.State, next *coord.Mutation) (members int, warn bool) {
+	if next.Kind == coord.MutationNone || found.Type == coord.TypeString && next.Type == coord.TypeString {
+		return 0, false
+	}
+	if next.Type != coord.TypeString && len(next.Value) > 0 {
+		count, _ := binary.Uvarint(next.Value[1:])
+		members = int(count)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	entry := Large{Members: members, written: time.Now()}
+	if i := slices.IndexFunc(c.large, func(l Large) bool { return l.Key == key && l.Tenant == tenant }); i >= 0 {
+		entry.logged, c.large = c.large[i].logged, slices.Delete(c.large, i, i+1)
+	}
+	if members < LargeMembers {
+		return members, false
+	}
+	if warn = time.Since(c.warned) >= warnInterval && time.Since(entry.logged) >= largeLifetime; warn {
+		c.warned, entry.logged = entry.written, entry.written
+	}
+	entry.Tenant, entry.Key = strings.Clone(tenant), strings.Clone(key)
+	c.large = append(c.large, entry)
+	c.prune()
+	return members, warn
+}
+
+func (c *Census) prune() {
+	slices.SortStableFunc(c.large, func(a, b Large) int { return cmp.Compare(b.Members, a.Members) })
+	kept, ofTenant := c.large[:0], map[string]int{}
+	for _, l := range c.large {
+		if time.Since(l.written) < largeLifetime && len(kept) < maxLarge && ofTenant[l.Tenant] < maxLargeOfTenant {
+			kept = append(kept, l)
+			ofTenant[l.Tenant]++
+		}
+	}
+	c.large = kept
+}
+
+// Large returns the large collections, the largest first.
+func (c *Census) Large() []Large {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.prune()
+	return slices.Clone(c.large)
+}
