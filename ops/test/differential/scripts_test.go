@@ -13,12 +13,13 @@ var scriptCount = flag.Int("redis.scripts", 400, "how many random scripts TestSc
 
 // TestProbesLikeRedis compares the corners of Lua in which an interpreter is most likely to differ.
 func TestProbesLikeRedis(t *testing.T) {
+	controls := strings.NewReplacer("⏎", "\n", "␍", "\r", "␌", "\f", "␋", "\v")
 	probes, err := os.ReadFile("testdata/probes.lua")
 	must(t, err)
 	inBothProtocols(t, func(t *testing.T, p *pair) {
 		for line := range strings.Lines(string(probes)) {
 			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "--") {
-				p.compare(t, []command{cmd("EVAL", strings.ReplaceAll(line, "⏎", "\n"), "2", "a", "b", "42", "text"), cmd("MGET", "a", "b"), cmd("DEL", "a", "b")})
+				p.compare(t, []command{cmd("EVAL", controls.Replace(line), "2", "a", "b", "42", "text"), cmd("MGET", "a", "b"), cmd("DEL", "a", "b")})
 			}
 		}
 	})
@@ -38,6 +39,21 @@ func TestScriptCommandsLikeRedis(t *testing.T) {
 			cmd("SELECT", "2"), cmd("EVAL", incr, "1", "\x00"), cmd("EVAL", "return KEYS", "2", "\x00", strings.Repeat("long", 1000)), cmd("GET", "\x00"),
 			cmd("MULTI"), cmd("SET", "a", "5"), cmd("EVAL", "return redis.call('get', 'a') and redis.call('incr', 'b')", "0"), cmd("GET", "a"), cmd("EXEC"), cmd("GET", "b"),
 		})
+	})
+}
+
+// TestRunsOfCommandsLikeRedis sends long blocks, whose commands share their decoded collections.
+func TestRunsOfCommandsLikeRedis(t *testing.T) {
+	inBothProtocols(t, func(t *testing.T, p *pair) {
+		r := p.random()
+		for range 10 {
+			commands := []command{cmd("MULTI")}
+			for len(commands) < 600 {
+				c := plainCommand(r)
+				commands = append(commands, cmd("EVAL", "return redis.pcall(unpack(ARGV))", "0").with(c.args...))
+			}
+			p.compare(t, append(commands, cmd("EXEC")))
+		}
 	})
 }
 

@@ -184,3 +184,21 @@ return {struct.unpack('>hBc0s', '\255\254\2abc\0')}
 return struct.unpack('i', 'a')
 return struct.pack('i')
 return struct.pack('z', 1)
+
+-- The table arg, and corners of the syntax. ␍, ␌ and ␋ stand for a carriage return, a form feed and a vertical tab.
+local function f(a, ...) return {a, arg.n, #arg, unpack(arg)} end return {f(), f(1), f(1, 2, 3)}
+local function f(...) return {arg.n, arg[1] or 'nil', arg[2]} end return f(nil, 5, nil)
+local arg = 5 local function f(...) local a = ... return type(arg) end return {f(1), arg}
+local function f(arg, ...) return function(...) return ... end, function() return arg[1] end end local _, g = f(1, 2) return g()
+local t = {} function t:m(...) arg = arg.n return arg end return t:m(1, 2)
+return arg
+return 1 --[= short⏎+ 2 --[==⏎+ 4 --[=[ long⏎]] ]=] + 8 --[ ]⏎+ 16 --[=
+return␌1␋+␌#'␌␋' + #[[␌]]␌
+local goto, t = 1, {goto = 2} function t:goto() return 3 end return {goto, t:goto(), t['goto'](), 'goto', [[goto]], (next({goto = 1}))}
+local function f(goto) return goto.goto end return f({['go' .. 'to'] = 7})
+return goto
+return {0x1p4, 0X10P1 .. '', 0xAp0, 0xep1, 0x1p9999 > 1e308, 0x1e+1, 0xA..'', 1e1..'', 3., .5e1, 1E+2, 007, 0e0, 0xffffffffff}
+return {'--[=', "\"--\f", '\\', [==[]]--]=]]==], [[⏎a␍⏎b⏎␍c␍d]], 'a\⏎b', '\q\0651\9\255', [[a[[b]], #'\␍⏎'}
+local a = 1; local t = {1; 2, x = 3;}; do end; for i = 1, 2 do break; end; return t[ [[x]] ] - -a;
+local function f(...) return ... end return {f'a', f"b", f[[c]], (f{1})[1], ((f(1, 2))), (f)(3), ('x'):rep(2), -2^2, 2^-1 * 4, not 1 == 2}
+return 1 --c␍+ 2

@@ -182,7 +182,7 @@ func TestDifferencesFromRedis(t *testing.T) {
 		"return cjson.encode({b = 1, a = 2})":       `$13 {"b":1,"a":2}`,
 		"return {string.dump, rawget(_G, 'os'), 1}": "*0",
 		"return\n1 +": "Error compiling script (new function): user_script:2: syntax error near '<eof>'",
-		"goto next":   "Error compiling script (new function): user_script:1: Lua 5.1 has no goto and no labels",
+		"::next::":    "Error compiling script (new function): user_script:1: Lua 5.1 has no goto and no labels",
 	} {
 		got, err := evaluate(source, ample(), 0)
 		if err != nil {

@@ -19,6 +19,7 @@ const (
 // Compile returns the function of a chunk, which any number of runs with the same environment may share.
 // Error messages call the chunk by name. A syntax error is raised as a Lua error.
 func (m *Machine) Compile(name, source string) *Function {
+	source, alias := m.respell(source)
 	m.payForParser(source)
 	chunk, err := parse.Parse(strings.NewReader(source), name)
 	c := &compiler{m: m, code: &code{source: name}}
@@ -27,9 +28,15 @@ func (m *Machine) Compile(name, source string) *Function {
 		if line == parse.EOF {
 			line, near = 1+strings.Count(source, "\n"), "<eof>"
 		}
+		if near == alias && alias != "" {
+			near = "goto"
+		}
 		c.reject(line, "%s near '%.80s'", invalid.Message, near)
 	} else if err != nil {
 		c.reject(1, "%v", err)
+	}
+	if alias != "" {
+		restoreGoto(chunk, alias)
 	}
 	c.function(&ast.FunctionExpr{ParList: &ast.ParList{HasVargs: true}, Stmts: chunk}, false)
 	return &Function{code: c.code}
@@ -57,16 +64,18 @@ type compiler struct {
 	code     *code
 	locals   []*local // locals are the variables in scope, indexed by slot.
 	upvalues []upvalue
-	loops    int // loops counts the loops around the current statement.
-	level    int // level is the depth of the current node within the function.
-	above    int // The function itself lies this deep in the whole syntax tree.
-	steps    int // steps counts the nodes compiled during the current call of priced.
+	loops    int  // loops counts the loops around the current statement.
+	level    int  // level is the depth of the current node within the function.
+	above    int  // The function itself lies this deep in the whole syntax tree.
+	usesDots bool // usesDots is set if the function has the expression `...`.
+	steps    int  // steps counts the nodes compiled during the current call of priced.
 }
 
 // local is a local variable.
 type local struct {
 	name   string
 	slot   int
+	used   bool // used is set if any code names the variable.
 	shared bool // shared is set if a closure captures the variable, so the slot holds a *cell. Read shared only at run time.
 }
 
@@ -145,6 +154,7 @@ func (c *compiler) resolve(name *ast.IdentExpr) (variable *local, index int) {
 	c.m.Spend(1 + len(c.locals)/2)
 	for _, l := range slices.Backward(c.locals) {
 		if l.name == name.Value {
+			l.used = true
 			return l, -1
 		}
 	}
@@ -172,7 +182,27 @@ func (c *compiler) function(f *ast.FunctionExpr, method bool) {
 		names = append([]string{"self"}, names...)
 	}
 	c.code.parameters, c.code.variadic = c.declare(f.Line(), names...), f.ParList.HasVargs
-	c.code.body = c.block(f.Stmts)
+	var arg *local
+	if c.code.variadic && c.outer != nil {
+		arg = c.declare(f.Line(), "arg")[0]
+	}
+	body := c.block(f.Stmts)
+	if c.code.body = body; arg == nil || !arg.used {
+		return
+	}
+	// As in Lua 5.1, the variable arg has the variable arguments, or is nil if the function uses `...`.
+	usesDots := c.usesDots
+	c.code.body = func(m *Machine) flow {
+		if arg.declare(m, nil); !usesDots {
+			t := m.NewTable()
+			for i, v := range m.stack[m.base-m.varargs : m.base] {
+				m.SetAt(t, i+1, v)
+			}
+			m.Set(t, "n", float64(m.varargs))
+			arg.set(m, t)
+		}
+		return body(m)
+	}
 }
 
 // closure compiles the expression that creates a function.

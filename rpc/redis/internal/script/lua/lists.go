@@ -25,6 +25,7 @@ func (c *compiler) multiple(e ast.Expr) multiple {
 	if !c.code.variadic {
 		c.reject(e.Line(), "cannot use '...' outside a vararg function near '...'")
 	}
+	c.usesDots = true
 	return func(m *Machine) []Value { return m.stack[m.base-m.varargs : m.base] }
 }
 
