@@ -11,6 +11,7 @@ import (
 	driver "github.com/redis/go-redis/v9"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
 )
 
 const (
