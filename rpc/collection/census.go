@@ -53,7 +53,8 @@ func (c *Census) Observe(tenant, key string, found *coord.State, next *coord.Mut
 	defer c.mu.Unlock()
 	entry := Large{Members: members, written: time.Now()}
 	if i := slices.IndexFunc(c.large, func(l Large) bool { return l.Key == key && l.Tenant == tenant }); i >= 0 {
-		entry.logged, c.large = c.large[i].logged, slices.Delete(c.large, i, i+1)
+		entry.logged = c.large[i].logged
+		c.large = slices.Delete(c.large, i, i+1)
 	}
 	if members < LargeMembers {
 		return members, false
