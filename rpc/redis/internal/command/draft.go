@@ -25,13 +25,22 @@ type Draft struct {
 	budget             *coord.Budget
 	decoded            map[string]Collection
 	handled, allocated int
+	reread             int // reread is the bytes of the strings that Get has returned, less the bytes fetched.
 }
 
 // Atomically calls run with a new draft, and returns the changes and the reply. A refusal has no changes.
 // The budget works as in coord.Draft, but pays for the work on a collection instead of for each access.
 func Atomically(get func(string) (coord.State, bool), now time.Time, budget *coord.Budget, run func(*Draft) resp.Reply) (map[string]coord.Mutation, resp.Reply) {
-	d := &Draft{Draft: coord.NewDraft(get, now, nil), budget: budget, decoded: map[string]Collection{}}
+	d := &Draft{budget: budget, decoded: map[string]Collection{}}
+	d.Draft = coord.NewDraft(func(key string) (coord.State, bool) {
+		found, ok := get(key)
+		d.reread -= len(found.Value)
+		return found, ok
+	}, now, nil)
 	reply := run(d)
+	if budget != nil {
+		budget.Reread += max(d.reread, 0)
+	}
 	if reply.IsRefusal() || budget.Spend(0) != nil {
 		return nil, reply
 	}
@@ -69,7 +78,7 @@ func (d *Draft) spend(bytes int) (affordable bool) {
 func (d *Draft) Get(key string) coord.State {
 	found, work := d.Draft.Get(key), accessBytes
 	if found.Type == coord.TypeString {
-		work += len(found.Value)
+		work, d.reread = work+len(found.Value), d.reread+len(found.Value)
 	}
 	if !d.spend(work) {
 		return coord.State{}
