@@ -3,14 +3,14 @@ package collection
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 func TestCensusIsBoundedAndForgets(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var c Census
 		warnings := 0
 		write := func(tenant, key string, members int) {

@@ -128,11 +128,11 @@ func (c *connection) count(reason rejections.Reason) {
 	c.server.opts.Gate.Rejections().Add(rejections.Redis, reason)
 }
 
-func (c *connection) countRefusal(r *resp.Reply) {
+func countRefusal(counter *rejections.Counter, r *resp.Reply) {
 	if cause, name := r.Cause(); cause == resp.Missing {
-		c.server.opts.Gate.Rejections().AddUnknownCommand(name, true)
+		counter.AddUnknownCommand(name, true)
 	} else {
-		c.count(rejections.Reason(cause.String()))
+		counter.Add(rejections.Redis, rejections.Reason(cause.String()))
 	}
 }
 
@@ -149,7 +149,7 @@ func (c *connection) flush() {
 		done := jobs[:c.advance(jobs)]
 		for i := range done {
 			if done[i].Reply.IsRefusal() {
-				c.countRefusal(&done[i].Reply)
+				countRefusal(c.server.opts.Gate.Rejections(), &done[i].Reply)
 			}
 			done[i].Reply.Encode(out, c.resp3)
 		}
