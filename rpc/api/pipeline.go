@@ -167,6 +167,9 @@ func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
 // send sends the responses to operations, and releases the operations.
 func (p *pipeline) send(operations []*pipelined) error {
 	p.responses.fill(operations)
+	for _, o := range operations {
+		p.endTrace(o) // A client that has a response may ask for the next trace before SendMsg returns.
+	}
 	err := p.stream.SendMsg(&p.responses.message)
 	for i, o := range operations {
 		p.responses.made[i].clear()
@@ -176,11 +179,17 @@ func (p *pipeline) send(operations []*pipelined) error {
 	return err
 }
 
-// release is called when the response to an operation was sent, or never will be.
-func (p *pipeline) release(o *pipelined) {
+// endTrace frees the operation's trace slot, if the operation has a slot.
+func (p *pipeline) endTrace(o *pipelined) {
 	if o.traced {
+		o.traced = false
 		p.traces.Add(-1)
 	}
+}
+
+// release is called when the response to an operation was sent, or never will be.
+func (p *pipeline) release(o *pipelined) {
+	p.endTrace(o)
 	o.Release()
 	*o = pipelined{}
 	p.service.pipelined.Put(o)

@@ -118,7 +118,7 @@ func TestExplain(t *testing.T) {
 // number of operations in flight with a trace is limited.
 func TestPipelinedOperationsAreTraced(t *testing.T) {
 	engine := &held{instant: instant{}}
-	server, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)})
 	p := openPipe(t, testContext(t), conn)
 	read := func(id uint64, trace bool) *pb.PipelineOperation {
 		return &pb.PipelineOperation{Id: id, Kind: kindRead, TenantId: "t", Key: fmt.Sprint(id), Trace: trace}
@@ -138,9 +138,6 @@ func TestPipelinedOperationsAreTraced(t *testing.T) {
 			t.Errorf("operation %d: trace %v, want one: %t", id, a.Trace, want)
 		}
 	}
-	// Operations make room for others when their responses have been sent. The client may
-	// have a response before the server knows that.
-	eventually(t, "nothing is in flight", func() bool { return server.service.gate.Traffic.InFlight() == 0 })
 	p.send(read(500, true))
 	eventually(t, "it is in flight", func() bool { return engine.waits() == 1 })
 	engine.answer("500", "v")
@@ -154,6 +151,29 @@ func TestPipelinedOperationsAreTraced(t *testing.T) {
 	engine.answer("502", "v")
 	if got := p.take(2); got[501].Trace != nil || got[501].Status == nil || got[502].Trace == nil {
 		t.Errorf("one that is refused and one that is not: %v", got)
+	}
+}
+
+// sending is a stream that calls a function in place of sending a message.
+type sending struct {
+	grpc.ServerStream
+	send func()
+}
+
+func (sending) Context() context.Context { return context.Background() }
+func (s sending) SendMsg(any) error      { s.send(); return nil }
+
+func TestTraceSlotIsFreeBeforeTheResponse(t *testing.T) {
+	server, _ := start(t, entry.Options{Engine: fakeengine.Parts(&instant{})})
+	var p *pipeline
+	during := int64(-1)
+	p = newPipeline(server.service, sending{send: func() { during = p.traces.Load() }})
+	p.traces.Store(1)
+	if err := errors.Join(server.service.gate.Traffic.Enter(1), p.send([]*pipelined{{traced: true}})); err != nil {
+		t.Fatal(err)
+	}
+	if after := p.traces.Load(); during != 0 || after != 0 {
+		t.Errorf("%d slots are taken while the response is sent, and %d afterwards", during, after)
 	}
 }
 
