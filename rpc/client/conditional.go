@@ -54,6 +54,11 @@ func (c *Client) Update(ctx context.Context, key string, change func(old []byte)
 	return err
 }
 
+// notAString is the error of a change that would store the JSON form of a collection as a string.
+func notAString(key, collection string) *Error {
+	return invalid(true, fmt.Sprintf("the value of %q is a %s, want a string; change it with the Redis protocol", key, collection))
+}
+
 // maxUpdateBackoff limits the backoff between two rounds of an update.
 const maxUpdateBackoff = 100 * time.Millisecond
 
@@ -72,7 +77,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 			current = &Current{Absent: err != nil, Value: found.Value, Type: found.Type, Version: found.Version}
 		}
 		if current.Type != "" {
-			return WriteResult{}, invalid(true, "the value is a "+current.Type+", want a string; change it with the Redis protocol")
+			return WriteResult{}, notAString(req.Key, current.Type)
 		}
 		value, err := change(current.Value)
 		if err != nil || value == nil && current.Absent {

@@ -27,7 +27,7 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
 	for round := 1; ; round++ {
-		tx := &Tx{client: c, ctx: ctx, values: map[string][]byte{}}
+		tx := &Tx{client: c, ctx: ctx, values: map[string][]byte{}, types: map[string]string{}}
 		rejection := f(tx)
 		switch {
 		case tx.failure != nil:
@@ -58,8 +58,9 @@ type Tx struct {
 	client  *Client
 	ctx     context.Context
 	values  map[string][]byte // values holds what this run has read or written. A nil value is an absent key.
+	types   map[string]string // types holds the type of each value that this run has read and not deleted.
 	request TransactRequest
-	failure *Error // failure is the error of a failed read.
+	failure *Error // failure is the error of a failed read or a rejected write.
 }
 
 // Get returns the value of a key, including the transaction's own changes. Get fails with
@@ -78,6 +79,7 @@ func (tx *Tx) Get(key string) ([]byte, error) {
 			return nil, tx.failure
 		default:
 			tx.request.Compare, value = append(tx.request.Compare, IfVersion(key, found.Version)), found.Value
+			tx.types[key] = found.Type
 		}
 		tx.values[key] = value
 	}
@@ -87,14 +89,29 @@ func (tx *Tx) Get(key string) ([]byte, error) {
 	return bytes.Clone(value), nil
 }
 
-// Put writes a value when the transaction commits. The value does not expire.
+// Put writes a value when the transaction commits. After a Get of the key, Put works like Client.Update: the expiry
+// time is kept, and a collection makes Transact fail with ErrInvalidRequest. A key that the transaction has not used
+// before is replaced as by Client.Put, and does not expire.
 func (tx *Tx) Put(key string, value []byte) {
-	tx.values[key] = append([]byte{}, value...)
-	tx.request.Then = append(tx.request.Then, Step{Kind: StepWrite, Key: key, Value: tx.values[key]})
+	_, known := tx.values[key]
+	tx.write(Step{Key: key, Value: value, KeepTTL: known})
+}
+
+// PutTTL is like Put, but the value expires after ttl, which is rounded up to seconds. With 0, the value never expires.
+func (tx *Tx) PutTTL(key string, value []byte, ttl time.Duration) {
+	tx.write(Step{Key: key, Value: value, TTL: ttl})
+}
+
+func (tx *Tx) write(s Step) {
+	if t := tx.types[s.Key]; t != "" && tx.failure == nil {
+		tx.failure = notAString(s.Key, t)
+	}
+	s.Kind, s.Value = StepWrite, append([]byte{}, s.Value...)
+	tx.values[s.Key], tx.request.Then = s.Value, append(tx.request.Then, s)
 }
 
 // Delete deletes a key when the transaction commits.
 func (tx *Tx) Delete(key string) {
-	tx.values[key] = nil
+	tx.values[key], tx.types[key] = nil, ""
 	tx.request.Then = append(tx.request.Then, Step{Kind: StepDelete, Key: key})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/client"
+	"github.com/pairdb/coordinator/rpc/collection"
 )
 
 func writeStep(key, value string) client.Step {
@@ -250,4 +251,37 @@ func TestTransactionsOverHTTP(t *testing.T) {
 			t.Errorf("%s: %s %s, and a is %s", test.body, response.Status, text, s.value("a"))
 		}
 	}
+}
+
+func TestTransactKeepsExpiryAndCollections(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, _ *engine, c *client.Client) {
+		lifetimes := map[string]time.Duration{"kept": time.Hour, "replaced": 0, "shortened": time.Minute, "permanent": 0, "recreated": 0}
+		for key := range lifetimes {
+			commit(t, c, client.TransactRequest{Then: []client.Step{{Kind: client.StepWrite, Key: key, TTL: time.Hour}}})
+		}
+		if err := c.Transact(t.Context(), func(tx *client.Tx) error {
+			tx.Put("replaced", nil)
+			tx.PutTTL("shortened", nil, time.Minute)
+			tx.PutTTL("permanent", nil, 0)
+			tx.Delete("recreated")
+			return addOne("kept", "shortened", "recreated")(tx)
+		}); err != nil {
+			t.Fatal(err)
+		}
+		for key, want := range lifetimes {
+			found, err := c.Read(t.Context(), client.ReadRequest{Key: key})
+			if got := max(time.Until(found.ExpiresAt), 0).Round(time.Minute); err != nil || got != want {
+				t.Errorf("%s expires in %v, error %v, want %v", key, got, err, want)
+			}
+		}
+
+		if _, err := c.Write(t.Context(), client.WriteRequest{Key: "list", Raw: true, Type: "list", Value: collection.Encode(coord.TypeList, []collection.Member{{Name: []byte("a")}})}); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.Transact(t.Context(), addOne("other", "list")); !errors.Is(err, client.ErrInvalidRequest) {
+			t.Errorf("a collection was read and put again: %v", err)
+		}
+		holds(t, c, "other", "", "list", `["a"]`)
+	})
 }
