@@ -146,6 +146,7 @@ type WriteRequest struct {
 	Tenant string // Tenant defaults to Options.Tenant.
 	Level  Level  // Level defaults to Options.Level.
 	// IdempotencyKey ensures that the write takes effect at most once, even if sent several times.
+	// IdempotencyKey belongs to Key: with another Key, the same IdempotencyKey names another request.
 	// Options.IdempotentWrites fills in an empty IdempotencyKey. A repeated Update fails with
 	// ErrIdempotencyKeyConflict if the value has changed since the first Update.
 	IdempotencyKey string
