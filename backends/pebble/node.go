@@ -329,7 +329,6 @@ func (n *Node) Stats() coord.NodeStats {
 		return coord.NodeStats{}
 	}
 	m := n.db.Metrics()
-	total := m.Total()
 	s := coord.NodeStats{
 		Keys: n.records.count.Load(), DiskUsedFraction: n.space.UsedFraction(),
 		DiskFreeBytes: n.space.Free(), DiskFull: n.space.Check() != nil,
@@ -337,8 +336,7 @@ func (n *Node) Stats() coord.NodeStats {
 		Commits: uint64(n.committer.commits.Load()), CommitTime: time.Duration(n.committer.commitNanos.Load()),
 
 		FileBytes: m.DiskSpaceUsage(), LogBytesWritten: m.WAL.BytesWritten,
-		TableBytesWritten: total.TableBytesFlushed + total.TableBytesCompacted,
-		Flushes:           uint64(m.Flush.Count), Compactions: uint64(m.Compact.Count), CompactionDebtBytes: m.Compact.EstimatedDebt,
+		Flushes: uint64(m.Flush.Count), Compactions: uint64(m.Compact.Count), CompactionDebtBytes: m.Compact.EstimatedDebt,
 		ReadAmplification: m.ReadAmp(),
 
 		MemTableBytes: m.MemTable.Size, BlockCacheBytes: m.BlockCache.Size,
@@ -347,6 +345,7 @@ func (n *Node) Stats() coord.NodeStats {
 	for _, level := range m.Levels {
 		s.Tables = append(s.Tables, level.TablesCount)
 		s.TableBytes += level.TablesSize
+		s.TableBytesWritten += level.TableBytesFlushed + level.TableBytesCompacted // Pebble's total would include the log.
 	}
 	cached := n.records.cache.Stats()
 	s.KeyCacheBytes, s.KeyCacheComplete, s.KeyCacheHits, s.KeyCacheMisses = cached.Bytes, cached.Complete, n.records.cache.hits.Load(), n.records.cache.misses.Load()

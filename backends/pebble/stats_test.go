@@ -16,6 +16,9 @@ func TestStatsFollowTheNode(t *testing.T) {
 	for _, key := range []string{"a", "b", "c"} {
 		mustApply(t, n, key, testVersion(1, make([]byte, 100)))
 	}
+	if s := n.Stats(); s.TableBytesWritten != 0 {
+		t.Errorf("%d bytes were written to tables before the first flush", s.TableBytesWritten)
+	}
 	if err := n.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
