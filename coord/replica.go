@@ -53,7 +53,8 @@ const (
 // and passes the Call to Replica.Do exactly once. The owner must not touch the Call again until Done is called.
 type Call struct {
 	Kind     CallKind
-	Intent   Intent // Intent applies to CallApply and CallPrepare.
+	Intent   Intent  // Intent applies to CallApply and CallPrepare.
+	Reserve  Reserve // Reserve applies to CallApply.
 	Keyspace string
 	Key      string
 	Token    ring.Token // Token is the hash of the tenant's id and Key.

@@ -63,6 +63,8 @@ type Mutation struct {
 	// With MutationNone, the key's value, ChangeID and clock stay the same.
 	Lock   *Lock
 	Unlock bool
+	// Auxiliary marks a transaction record that holds no new data, and so may be stored on full disks.
+	Auxiliary bool
 }
 
 // State returns the key's state after a MutationSet or a MutationDelete, without a ChangeID.

@@ -10,7 +10,6 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
-	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/acceptor"
 )
@@ -132,15 +131,12 @@ func (c *committer) process(calls []*coord.Call) {
 	n := c.node
 	now, wall, size := time.Now(), n.opts.Wall(), int64(0)
 	c.tick()
-	rejection := n.space.Check()
 	for _, call := range calls {
 		var err error
 		switch {
 		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
 			n.read(call) // The read came through the write queue only to raise the node's epoch.
 			continue
-		case rejection != nil && space.NeedsSpace(call):
-			err = rejection
 		case expired(call, now):
 			err = errLate
 		default:
@@ -201,6 +197,9 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 	default:
 		var err error
 		if store, err = acceptor.Admit(&current.head, lowWater, n.promises.Of(&key), &call.Version.Head, call.Intent, wall, n.opts.MaxClockOffset); err != nil {
+			return err
+		}
+		if err := n.space.Admit(call, &current.head); err != nil && store {
 			return err
 		}
 		c.cover(&key, n.promises.Accept(&key, &call.Version.Head, store, c.now.clock))
@@ -414,6 +413,8 @@ func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	}
 	if before.head.Exists() && (after.head.Tombstone || after.head.Stripped || !after.head.Exists()) {
 		n.space.Deleted.Add(hashtree.KeyBytes(key, before.size))
+	} else if after.head.Type != coord.TypeString && after.size < before.size {
+		n.space.Deleted.Add(int64(before.size - after.size))
 	}
 	return created
 }

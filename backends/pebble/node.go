@@ -208,7 +208,7 @@ func (n *Node) Do(call *coord.Call) {
 	}
 	switch call.Kind {
 	case coord.CallApply, coord.CallDrop, coord.CallPrepare:
-		if err := n.space.Admit(call); err != nil {
+		if err := n.space.Admit(call, nil); err != nil {
 			call.Finish(err)
 			return
 		}

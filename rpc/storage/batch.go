@@ -31,7 +31,7 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 	op.Key = call.Key
 	op.Token = uint64(call.Token)
 	op.Epoch, op.Generation = call.Epoch, call.Generation
-	op.Intent = storagepb.Intent(call.Intent)
+	op.Intent, op.Reserve = storagepb.Intent(call.Intent), uint32(call.Reserve)
 	op.TimeoutMs = uint32(min(max(left.Milliseconds(), 1), maxCallTime.Milliseconds()))
 	op.AcceptLarge = acceptLarge
 	op.Version = nil

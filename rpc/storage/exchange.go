@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"strings"
 	"time"
 
@@ -283,7 +284,7 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 		return false, fmt.Errorf("%w: no version to %s", coord.ErrReplicaRejected, c.Kind)
 	}
 	c.Incarnation, c.NodeClock = op.NodeIncarnation, time.Duration(op.NodeClock)
-	c.Repeats = op.Repeats
+	c.Repeats, c.Reserve = op.Repeats, coord.Reserve(min(op.Reserve, math.MaxUint8))
 	if c.Kind == coord.CallApply || op.Intent != storagepb.Intent_INTENT_UNSPECIFIED {
 		if op.Intent < storagepb.Intent_INTENT_WRITE || op.Intent > storagepb.Intent_INTENT_PROPOSE {
 			return false, fmt.Errorf("%w: intent %d is unknown", coord.ErrReplicaRejected, op.Intent)

@@ -80,6 +80,9 @@ func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) 
 		return false
 	}
 	call.Version, call.Hold, call.Repeats = *m.outgoing(s.Phase), fx.hold, fx.repeats
+	if s.Phase == PhaseRepair || s.Phase == PhasePropose {
+		call.Reserve = reserveFor(m, s.Phase)
+	}
 	return true
 }
 

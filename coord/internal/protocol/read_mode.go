@@ -5,6 +5,7 @@ import "github.com/pairdb/coordinator/coord"
 // Transfer lets bulk work pass a backup's version into a Read, and receive the version that the Read has found.
 type Transfer struct {
 	Restored *coord.Version // Restored is the version to import from a backup, or nil.
+	Awaited  bool           // Awaited is set if a client waits for the version, although the mode is not ModeRead.
 	Version  coord.Version
 	Sent     bool // Sent is set if the read has sent Version to a replica, or has run Paxos.
 	Complete bool // Complete is set if all replicas have responded, none with a higher version.

@@ -10,6 +10,7 @@ type Update struct {
 	requests   []*UpdateRequest
 	results    []coord.UpdateResult   // results[i] is the result of requests[i] in the last round.
 	sent       [][]coord.UpdateResult // sent[i] holds the results that belong to proposer.attempts[i].
+	adds       bool                   // adds is set if a function of the last round stores new data.
 	done       bool
 	idempotent *idempotentUpdate // idempotent is nil without an idempotency key.
 }
@@ -114,6 +115,7 @@ func (e *Update) needsValue() bool {
 // choose runs the functions of the requests in order, each on the result of the previous function.
 func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, how choice) {
 	wall := e.proposer.hlc.wall()
+	e.adds = false
 	state := coord.State{Exists: found.Live(wall), Change: found.Change(), Age: e.proposer.age}
 	if state.Exists {
 		state.Type, state.Expires = found.Type, found.Expires
@@ -141,7 +143,7 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 			next.Lock = update.Lock
 		}
 		if update.Kind != coord.MutationNone {
-			how, last = changeValue, id.Part
+			how, last, e.adds = changeValue, id.Part, e.adds || update.Adds(&state)
 			state = update.State()
 			if state.Change = id; state.Exists {
 				state.Value = notNil(state.Value)

@@ -54,14 +54,14 @@ var errCommitInDoubt = errors.New("commit")
 // the transaction was aborted.
 func (t *transaction) commit(changes map[string]coord.Mutation) (committed bool, err error) {
 	m, r := t.m, t.record
-	id, value := r.id, encodeCommit(r.id, changes)
+	id, value, adds := r.id, encodeCommit(r.id, changes), t.adds(changes)
 	result, err := m.store.Update(t.ctx, coord.UpdateRequest{
 		Tenant: t.Tenant, Key: r.key, NeedsValue: true, Prepaid: t.Prepaid,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if held, _ := decodeEntry(&found); !held.openFor(id) {
 				return coord.Mutation{}, false
 			}
-			return coord.Mutation{Kind: coord.MutationSet, Value: value}, true
+			return coord.Mutation{Kind: coord.MutationSet, Value: value, Auxiliary: !adds}, true
 		},
 	})
 	if failure, ok := errors.AsType[*coord.WriteError](err); ok && failure.Outcome == coord.InDoubt {
@@ -146,7 +146,7 @@ func (m *Manager) recycle(r *record, committed bool, err error) {
 
 // open stores in the transaction record that transaction r.id is in progress, and so may lock keys.
 func (m *Manager) open(ctx context.Context, r *record) (err error) {
-	next := coord.Mutation{Kind: coord.MutationSet, Value: encodeOpen(r.id)}
+	next := coord.Mutation{Kind: coord.MutationSet, Value: encodeOpen(r.id), Auxiliary: true}
 	r.change, err = m.replace(ctx, r.tenant, r.key, r.finished, func(*coord.State) coord.Mutation { return next })
 	r.open = err == nil
 	return err

@@ -113,6 +113,21 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 	return changes, result, err
 }
 
+// adds reports whether changes store new data. The receipt counts only if the receipt is long, and longer than what
+// the changes remove.
+func (t *transaction) adds(changes map[string]coord.Mutation) bool {
+	growth := 0
+	for _, k := range t.keys {
+		if change, changed := changes[k.name]; changed {
+			if k != t.receipt && change.Adds(&k.state) {
+				return true
+			}
+			growth += len(change.Value) - len(k.state.Value)
+		}
+	}
+	return growth > coord.ShortValueBytes
+}
+
 // A receipt makes a transaction with an idempotency key take effect at most once. The receipt is one more key of the
 // transaction, and so is committed together with the changes. The receipt's value is the fingerprint of the request,
 // followed by the response.

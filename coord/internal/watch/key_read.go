@@ -63,7 +63,7 @@ func (f *feed) newest(key string, pending pendingKey, committed bool, since time
 	}
 	f.forget(l)
 	f.reading++
-	l.running, l.began, l.err, l.Transfer = true, now, nil, protocol.Transfer{}
+	l.running, l.began, l.err, l.Transfer = true, now, nil, protocol.Transfer{Awaited: true}
 	f.mu.Unlock()
 	l.start()
 	return coord.Version{}, false

@@ -120,6 +120,11 @@ func (n *Node) ResumeDisk() {
 	}
 }
 
+// SetFree sets the free disk space, as a share of the node's reserve, until the node crashes.
+func (n *Node) SetFree(share float64) {
+	n.files.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: uint64(share * 2 * pebble.MinMemoryBytes)})
+}
+
 // LoseDisk restarts the node with an empty disk. Cluster.Add rebuilds it.
 func (n *Node) LoseDisk() {
 	n.Crash()

@@ -25,7 +25,7 @@ type scenario struct {
 func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
 
 func scenarios() (all []scenario) {
-	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, featureScenarios, limitScenarios} {
+	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, featureScenarios, limitScenarios, fullDiskScenarios} {
 		all = append(all, of...)
 	}
 	return all

@@ -485,8 +485,9 @@ type Operation struct {
 	HoldUs     uint32 `protobuf:"varint,17,opt,name=hold_us,json=holdUs,proto3" json:"hold_us,omitempty"` // of a prepare: how long the node rejects other ballots as busy; with claim: how long that lasts
 	Repeats    bool   `protobuf:"varint,18,opt,name=repeats,proto3" json:"repeats,omitempty"`             // of a prepare: the ballot proposes no change, at most the version that it finds
 	// Of a head or read: claims the key for a request that began at this time. Absent: no claim.
-	Claim         int64 `protobuf:"fixed64,19,opt,name=claim,proto3" json:"claim,omitempty"`
-	Exclusive     bool  `protobuf:"varint,20,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // the claim is that of a transaction
+	Claim         int64  `protobuf:"fixed64,19,opt,name=claim,proto3" json:"claim,omitempty"`
+	Exclusive     bool   `protobuf:"varint,20,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // the claim is that of a transaction
+	Reserve       uint32 `protobuf:"varint,21,opt,name=reserve,proto3" json:"reserve,omitempty"`     // why an apply may use the reserve of a full disk: 1 for a deletion, 2 for a read
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -659,6 +660,13 @@ func (x *Operation) GetExclusive() bool {
 		return x.Exclusive
 	}
 	return false
+}
+
+func (x *Operation) GetReserve() uint32 {
+	if x != nil {
+		return x.Reserve
+	}
+	return 0
 }
 
 type Reply struct {
@@ -3125,7 +3133,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x06synced\x18\x04 \x01(\x06R\x06synced\"/\n" +
 	"\tNodeHello\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
-	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\xf9\x04\n" +
+	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\x93\x05\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.KindR\x04kind\x12\x1a\n" +
@@ -3153,7 +3161,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\ahold_us\x18\x11 \x01(\rR\x06holdUs\x12\x18\n" +
 	"\arepeats\x18\x12 \x01(\bR\arepeats\x12\x14\n" +
 	"\x05claim\x18\x13 \x01(\x10R\x05claim\x12\x1c\n" +
-	"\texclusive\x18\x14 \x01(\bR\texclusive\"\xda\x02\n" +
+	"\texclusive\x18\x14 \x01(\bR\texclusive\x12\x18\n" +
+	"\areserve\x18\x15 \x01(\rR\areserve\"\xda\x02\n" +
 	"\x05Reply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.CodeR\x04code\x12\x12\n" +

@@ -288,6 +288,13 @@ func (m *Operation) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Reserve != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Reserve))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xa8
+	}
 	if m.Exclusive {
 		i--
 		if m.Exclusive {
@@ -2960,6 +2967,9 @@ func (m *Operation) SizeVT() (n int) {
 	if m.Exclusive {
 		n += 3
 	}
+	if m.Reserve != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.Reserve))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -4800,6 +4810,25 @@ func (m *Operation) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.Exclusive = bool(v != 0)
+		case 21:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Reserve", wireType)
+			}
+			m.Reserve = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Reserve |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -65,25 +65,39 @@ func (m *Monitor) Write(bytes int64) {
 // on each call, so that writes are accepted as soon as there is room.
 func (m *Monitor) Check() error { return m.shortage(m.minFree) }
 
-// Admit is like Check for a call. Deletions free space, and so are accepted even somewhat below minFree.
-// So are Paxos prepares, because a conditional deletion begins with a prepare.
-func (m *Monitor) Admit(call *coord.Call) error {
-	if NeedsSpace(call) {
-		return m.Check()
+// Admit is like Check for an apply, drop or prepare, and is the one place that decides who may use the
+// reserve, which is the last minFree bytes.
+// held is the key's version on this node. If held is nil, Admit rejects only a call that no version would let pass.
+//
+// The reserve is given out in steps, so that a flood of one kind of call leaves room for the kinds below:
+//
+//	free space              admitted
+//	the reserve             new data
+//	a quarter               locks, transaction records, smaller collections, tombstones of keys that the node lacks
+//	an eighth               unlocks, and versions that a read needs
+//	enough for one commit   tombstones of existing keys, drops, and the prepares that deletions begin with
+func (m *Monitor) Admit(call *coord.Call, held *coord.Head) error {
+	v, keep := &call.Version, m.minFree
+	deletes := call.Reserve == coord.ReserveForDeletion
+	switch empty := v.Tombstone || v.Stripped; {
+	case call.Kind != coord.CallApply, empty && (held == nil || held.Exists()):
+		keep = 0
+	case call.Reserve == coord.ReserveForRead, deletes && (held == nil || held.Lock != nil):
+		keep /= 8
+	case deletes, empty:
+		keep /= 4
 	}
-	return m.shortage(min(m.minFree, ballastBytes/4))
+	return m.shortage(min(m.minFree, keep+smallBytes+uint64(len(v.Value))))
 }
 
-// NeedsSpace reports whether a call stores a value.
-func NeedsSpace(call *coord.Call) bool {
-	return call.Kind == coord.CallApply && !call.Version.Tombstone
-}
+// smallBytes is the free space that even the smallest write leaves.
+const smallBytes = ballastBytes / 4
 
 // CheckSmall is like Check for a small write, which needs only a few MiB of free space instead of minFree.
-func (m *Monitor) CheckSmall() error { return m.shortage(ballastBytes / 4) }
+func (m *Monitor) CheckSmall() error { return m.shortage(smallBytes) }
 
 func (m *Monitor) shortage(minFree uint64) error {
-	if m.free.Load() < minFree {
+	if m.free.Load() < max(minFree, m.minFree) { // Writes to the reserve must not rely on an old measurement.
 		_ = m.Measure() // The periodic measurement reports errors.
 	}
 	if free := m.free.Load(); free < minFree {

@@ -11,23 +11,41 @@ import (
 
 const mib = 1 << 20
 
-func TestDeletionsMayUseTheReserve(t *testing.T) {
+func TestTheReserveIsGivenOutInSteps(t *testing.T) {
 	fs := vfs.NewMem()
-	m := NewMonitor(fs, "", 100*mib)
-	write, deletion := &coord.Call{Kind: coord.CallApply}, &coord.Call{Kind: coord.CallApply}
-	deletion.Version.Tombstone = true
-	// Rising space is noticed without a call of Measure.
-	for _, c := range []struct {
-		free             uint64
-		writes, deletion bool
-	}{{mib, false, false}, {99 * mib, false, true}, {100 * mib, true, true}} {
-		fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: c.free})
-		for call, admitted := range map[*coord.Call]bool{write: c.writes, deletion: c.deletion} {
-			if err := m.Admit(call); errors.Is(err, coord.ErrDiskFull) == admitted {
-				t.Errorf("%d MiB free, deletion %t: error %v", c.free/mib, call == deletion, err)
-			}
+	m := NewMonitor(fs, "", 96*mib)
+	absent, value, locked := &coord.Head{}, &coord.Head{Timestamp: 1}, &coord.Head{Timestamp: 1, Lock: &coord.Lock{}}
+	apply := func(why coord.Reserve, size int) *coord.Call {
+		return &coord.Call{Kind: coord.CallApply, Reserve: why, Version: coord.Version{Head: coord.Head{Tombstone: size == 0}, Value: make([]byte, size)}}
+	}
+	for name, c := range map[string]struct {
+		call  *coord.Call
+		held  *coord.Head
+		needs uint64
+	}{
+		"new data":                  {apply(coord.ReserveNone, 1), value, 96 * mib},
+		"new data over a lock":      {apply(coord.ReserveNone, 1), locked, 96 * mib},
+		"unknown reason":            {apply(9, 1), locked, 96 * mib},
+		"lock":                      {apply(coord.ReserveForDeletion, mib), value, 29 * mib},
+		"deletion of an absent key": {apply(coord.ReserveNone, 0), absent, 28 * mib},
+		"unlock":                    {apply(coord.ReserveForDeletion, mib), locked, 17 * mib},
+		"write-back":                {apply(coord.ReserveForRead, mib), absent, 17 * mib},
+		"deletion":                  {apply(coord.ReserveNone, 0), value, 4 * mib},
+		"prepare":                   {&coord.Call{Kind: coord.CallPrepare}, absent, 4 * mib},
+	} {
+		// Rising space is noticed without a call of Measure.
+		fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: c.needs - 1})
+		_ = m.Measure()
+		if err := m.Admit(c.call, c.held); !errors.Is(err, coord.ErrDiskFull) {
+			t.Errorf("%s with less than %d MiB: error %v", name, c.needs/mib, err)
+		}
+		fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: c.needs})
+		if err := errors.Join(m.Admit(c.call, nil), m.Admit(c.call, c.held)); err != nil {
+			t.Errorf("%s with %d MiB: %v", name, c.needs/mib, err)
 		}
 	}
+	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 100 * mib})
+	_ = m.Measure()
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 80 * mib})
 	if m.Write(20 * mib); m.Check() == nil {
 		t.Error("a large write caused no measurement")

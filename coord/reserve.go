@@ -1,0 +1,22 @@
+package coord
+
+// Reserve says why an apply may use the disk space that a full storage node keeps free. The node decides how much
+// of that space each reason gets. A node that does not know a reason treats the apply as new data.
+type Reserve uint8
+
+const (
+	// ReserveNone marks new data, and copies that no client waits for.
+	ReserveNone Reserve = iota
+	// ReserveForDeletion marks a lock, an unlock, or a change that adds no data (see Mutation.Adds). Any lock may
+	// belong to a deletion, because a transaction's function runs only after the keys are locked.
+	ReserveForDeletion
+	// ReserveForRead marks an existing version that a quorum must hold before the key can be read.
+	ReserveForRead
+)
+
+// Adds reports whether a mutation of found stores new data, which full storage nodes reject. Removing members from a
+// collection adds no data. An unlock adds none either, because the transaction's record already holds the change.
+func (m *Mutation) Adds(found *State) bool {
+	shrinks := m.Type != TypeString && m.Type == found.Type && len(m.Value) < len(found.Value)
+	return m.Kind == MutationSet && !shrinks && !m.Unlock && !m.Auxiliary
+}
