@@ -41,8 +41,8 @@ type Options struct {
 
 	// NodeID is the node id to take. With coord.AutoNodeID, Open takes a free id.
 	NodeID string
-	// Opening is called when a store is about to be opened. The function ping fails unless the store is open and
-	// responds, and may be called at any time and concurrently.
+	// Opening is called when a store is about to be opened. The function ping fails unless the store is open,
+	// responds and accepts writes. The function may be called at any time and concurrently.
 	Opening func(store string, ping func(context.Context) error)
 	// Waiting is called with the error each time that opening a store has failed and will be retried.
 	Waiting func(doing string, err error)
@@ -65,7 +65,11 @@ type Stores struct {
 	Watched  *rollback.Detector
 	Identity coord.Identity
 
-	mu   sync.Mutex // mu guards open.
+	metadataWrites, idempotencyWrites writeProbe
+	stopProbes                        context.CancelFunc // stopProbes is nil until the probes have started.
+	probes                            sync.WaitGroup
+
+	mu   sync.Mutex // mu guards open and stopProbes.
 	open struct {
 		metadata    coord.Metadata
 		idempotency coord.Idempotency
@@ -131,9 +135,24 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		Store: s.Idempotency, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: s.Identity.Writer.ID, Warn: o.Lost,
 	})
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.open.idempotency = s.Watched
-	s.mu.Unlock()
+	s.startProbes(&o)
 	return nil
+}
+
+// startProbes starts to write to the stores. A store in memory refuses nothing. Badger's Ping checks the free space,
+// and a write would turn each copy of an idle directory into an older copy.
+func (s *Stores) startProbes(o *Options) {
+	ctx, stop := context.WithCancel(context.Background())
+	s.stopProbes = stop
+	id := s.Identity.Writer.ID
+	if o.SQLite == nil || !o.InMemory {
+		s.probes.Go(func() { s.metadataWrites.run(ctx, writeCheckpoint(s.Metadata, id)) })
+	}
+	if o.Badger == nil {
+		s.probes.Go(func() { s.idempotencyWrites.run(ctx, writeRecords(s.Idempotency, id)) })
+	}
 }
 
 // Migrate adapts the idempotency store to a cluster version. The metadata store needs no such call, because the
@@ -231,7 +250,7 @@ func (s *Stores) pingMetadata(ctx context.Context) error {
 	if store == nil {
 		return cmp.Or(failure, errNotOpen)
 	}
-	return store.Ping(ctx)
+	return cmp.Or(store.Ping(ctx), s.metadataWrites.err())
 }
 
 func (s *Stores) pingIdempotency(ctx context.Context) error {
@@ -241,13 +260,17 @@ func (s *Stores) pingIdempotency(ctx context.Context) error {
 	if store == nil {
 		return cmp.Or(failure, errNotOpen)
 	}
-	return store.Ping(ctx)
+	return cmp.Or(store.Ping(ctx), s.idempotencyWrites.err())
 }
 
 // Close closes the stores that were opened, and releases the node id if the engine has not done so.
 func (s *Stores) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.stopProbes != nil {
+		s.stopProbes()
+		s.probes.Wait()
+	}
 	var errs []error
 	if s.open.idempotency != nil {
 		errs = append(errs, s.open.idempotency.Close())

@@ -28,6 +28,8 @@ var (
 	ErrShuttingDown           = errors.New("shutting down")
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
+	// ErrWritesRefused means that a store responds, but does not commit writes.
+	ErrWritesRefused = errors.New("a write fails")
 	// ErrDiverged means that the metadata store contradicts the storage nodes.
 	ErrDiverged = fmt.Errorf("%w: it has diverged from the storage nodes", ErrMetadataUnavailable)
 	// ErrClusterVersion means that a build does not support the version of the cluster.

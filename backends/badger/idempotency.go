@@ -99,8 +99,8 @@ func (c *Idempotency) Retract(ctx context.Context, key coord.IdempotentRequest, 
 // Ping implements coord.Idempotency. Ping reads from the database, and also fails if the disk is full.
 func (c *Idempotency) Ping(ctx context.Context) error {
 	_, err := c.do(ctx, "ping", &coord.IdempotentRequest{}, func(*storedRecord, time.Time) {})
-	if err == nil {
-		err = c.diskFull()
+	if full := c.diskFull(); err == nil && full != nil {
+		return fmt.Errorf("%w: %w", coord.ErrWritesRefused, full)
 	}
 	return err
 }

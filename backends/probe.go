@@ -1,0 +1,102 @@
+package backends
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
+)
+
+const (
+	// probeInterval is the pause after a write that has succeeded, and probeRetry the pause after a failure.
+	probeInterval = 5 * time.Second
+	probeRetry    = time.Second
+	// probeTimeout is how long the write of a probe may take.
+	probeTimeout = 4 * time.Second
+)
+
+// writeProbe finds out whether a store accepts writes, because a store that is full, read-only or without a
+// required standby still responds to pings. One write is in flight at most. A writeProbe is safe for concurrent use.
+type writeProbe struct {
+	mu      sync.Mutex
+	began   time.Time // began is when the write in flight began, or zero.
+	failure error     // failure is the result of the last write.
+}
+
+// run repeats write until ctx ends.
+func (p *writeProbe) run(ctx context.Context, write func(context.Context) error) {
+	for pause := probeRetry; backoff.Sleep(ctx, pause); {
+		p.mu.Lock()
+		p.began = time.Now()
+		p.mu.Unlock()
+		bounded, cancel := context.WithTimeout(ctx, probeTimeout)
+		err := write(bounded)
+		cancel()
+		p.mu.Lock()
+		p.began, p.failure = time.Time{}, err
+		p.mu.Unlock()
+		if pause = probeInterval; err != nil {
+			pause = probeRetry
+		}
+	}
+}
+
+// err returns coord.ErrWritesRefused if the last write has failed, or if a write hangs beyond the timeout.
+func (p *writeProbe) err() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case p.failure != nil:
+		return fmt.Errorf("%w: %w", coord.ErrWritesRefused, p.failure)
+	case !p.began.IsZero() && time.Since(p.began) > probeTimeout:
+		return fmt.Errorf("%w: no commit within %v", coord.ErrWritesRefused, probeTimeout)
+	}
+	return nil
+}
+
+// writeCheckpoint returns a write that saves a checkpoint and removes the checkpoint again.
+func writeCheckpoint(store coord.Checkpoints, nodeID string) func(context.Context) error {
+	name := "probe/" + nodeID
+	return func(ctx context.Context) error {
+		if err := store.SaveCheckpoint(ctx, name, []byte{1}); err != nil {
+			return err
+		}
+		return store.SaveCheckpoint(ctx, name, nil)
+	}
+}
+
+// writeRecords returns a write that takes the steps of a request in each shard of a store, and removes the records.
+// All writes use the same records and attempt, so a write also removes what an interrupted write has left.
+// The records belong to no tenant.
+func writeRecords(store coord.Idempotency, nodeID string) func(context.Context) error {
+	const candidates = 256 // So many keys hit each of a few dozen shards.
+	keys := map[int]coord.IdempotentRequest{}
+	for i := range candidates {
+		key, shard := coord.IdempotentRequest{Key: "probe/" + nodeID, IdempotencyKey: strconv.Itoa(i)}, 0
+		if sharded, ok := store.(interface {
+			Shard(coord.IdempotentRequest) int
+		}); ok {
+			shard = sharded.Shard(key)
+		}
+		keys[shard] = key
+	}
+	attempt, version := coord.AttemptID{1}, coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "probe"}}
+	return func(ctx context.Context) error {
+		for _, key := range keys {
+			if _, err := store.Reserve(ctx, key, coord.Fingerprint{}, attempt, probeTimeout); err != nil {
+				return err
+			}
+			if _, err := store.AssignVersion(ctx, key, attempt, version, nil); err != nil {
+				return err
+			}
+			if err := store.Retract(ctx, key, attempt, version); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
