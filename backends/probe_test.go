@@ -15,10 +15,11 @@ import (
 	"github.com/pairdb/coordinator/backends/redis"
 	"github.com/pairdb/coordinator/backends/redistest"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 func TestAHangingWriteIsReportedAndNotRepeated(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var p writeProbe
 		var writes atomic.Int32
 		healed := make(chan struct{})

@@ -30,6 +30,7 @@ type ExplainedReplica struct {
 	Place       int // Place is the replica's position in the ring's preference list, from 1.
 	Standing    Standing
 	Unavailable error // Unavailable is the reason if Standing is Down.
+	ServesReads bool  // ServesReads is set if the replica is Down only for writes.
 	Latency     time.Duration
 	P95         time.Duration // P95 and Latency describe recent reads, and are 0 if there were none.
 	Outstanding int           // Outstanding counts the calls that await the replica's response.
@@ -39,8 +40,8 @@ type ExplainedReplica struct {
 // ExplainedLevel is what a consistency level requires of a key's replicas.
 type ExplainedLevel struct {
 	Level Level
-	Need  int // Need is the number of replicas that must respond.
-	Met   bool
+	Need  int  // Need is the number of replicas that must respond.
+	Met   bool // Met is set if both reads and writes can meet the level.
 }
 
 // Explanation describes where a key is stored, and what an operation on the key would do.

@@ -221,7 +221,7 @@ type Heartbeat struct {
 	// Synced identifies the newest commit that the node has made durable, or is 0. Synced covers every write that
 	// the node has acknowledged. A connection remembers the highest value (see LostCommitChecker).
 	Synced uint64
-	// Degraded is set while the node's disk is damaged or stalled (see NodeDescription).
+	// Degraded is set while the node's disk is damaged, stalled or full (see NodeDescription).
 	Degraded bool
 }
 
@@ -245,6 +245,7 @@ type NodeDescription struct {
 	Keys             int64 // Keys is an estimate that includes tombstones.
 	Bytes            int64 // Bytes is the estimated size of all keys and values.
 	DiskUsedFraction float64
+	DiskFull         bool   // DiskFull is set while the node rejects writes for lack of space.
 	Generation       uint64 // Generation is the disk generation (see Replica.RaiseGeneration).
 	Epoch            uint64 // Epoch is the highest epoch that the node knows.
 	Cluster          string // Cluster is the id of the node's cluster, or empty on a node without keys and tenant records.

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/ring"
@@ -57,6 +58,32 @@ type NodeState struct {
 	Backlog          HintBacklog
 	DamagedShare     float64 // DamagedShare is the damaged fraction of all tokens, from 0 to 1.
 	Rebuilding       bool    // Rebuilding is set while other replicas refill all or part of the node's disk.
+	DiskFull         bool    // DiskFull is set while the node rejects writes for lack of space.
+	Foreign          bool    // Foreign is set if the node is Unavailable because the node holds the data of another cluster.
+}
+
+var errClockBehind = fmt.Errorf("%w: its clock is too far behind", ErrReplicaRejected)
+
+// RejectsWrites returns why a node that may still serve reads rejects new values, or nil.
+func (n *NodeState) RejectsWrites() error {
+	switch {
+	case n.DiskFull:
+		return ErrDiskFull
+	case n.ClockKnown && n.ClockOffset < -DefaultMaxClockOffset:
+		return errClockBehind
+	}
+	return nil
+}
+
+// UsualReplicationFactor is assumed for a prediction while no tenant is known.
+const UsualReplicationFactor = 3
+
+// Outage describes the keys of the tenants with one replication factor that have too few votes for a level.
+type Outage struct {
+	Factor int
+	Level  Level
+	// Reads and Writes are the shares of the keys that cannot be read and cannot be written, from 0 to 1.
+	Reads, Writes float64
 }
 
 // RunningCoordinator is what a coordinator announces to the other coordinators of the cluster.
@@ -77,8 +104,11 @@ type Status struct {
 	StartedAt   time.Time
 	InFlight    int // InFlight counts the operations in progress.
 	Nodes       []NodeState
-	Maintenance MaintenanceStats
-	Catalog     CatalogStats
+	Migration   *MigrationState // Migration is the topology change in progress, or nil.
+	// MetadataLost is set while the storage nodes hold a cluster that the metadata store does not know.
+	MetadataLost bool
+	Maintenance  MaintenanceStats
+	Catalog      CatalogStats
 	// TargetVersion is the newest cluster version that this coordinator or a storage node supports.
 	// The current cluster version is ClusterVersionOf(Epoch).
 	TargetVersion ClusterVersion

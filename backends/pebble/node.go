@@ -249,7 +249,7 @@ func (n *Node) Heartbeat() coord.Heartbeat {
 	damaged, _ := n.scrubber.Stats()
 	return coord.Heartbeat{
 		Incarnation: n.clock.incarnation, Clock: n.clock.now(), Wall: n.opts.Wall(), At: time.Now(),
-		Synced: n.disk.State().Synced, Degraded: damaged > 0 && n.damagedSpans() != nil || n.committer.stalled() > 0,
+		Synced: n.disk.State().Synced, Degraded: damaged > 0 && n.damagedSpans() != nil || n.committer.stalled() > 0 || n.space.Full(),
 	}
 }
 
@@ -273,7 +273,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		ID: n.opts.ID, UUID: disk.UUID, Version: n.opts.Version, Supports: n.opts.Supports,
 		Keys: n.records.count.Load(), Bytes: size, DiskUsedFraction: n.space.UsedFraction(),
 		Generation: disk.Generation, Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(n.records.count.Load()),
-		Damaged: n.damagedSpans(), Stalled: n.committer.stalled(), LostGeneration: disk.LostGeneration,
+		Damaged: n.damagedSpans(), Stalled: n.committer.stalled(), LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(),
 	}, nil
 }
 

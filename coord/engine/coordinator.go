@@ -37,6 +37,7 @@ type Coordinator struct {
 	handoff   *handoff.Handoff
 	collector *gc.Collector
 	lease     *maintenanceLease
+	level     coord.Level // level is the default consistency level.
 
 	closed     atomic.Bool
 	stop       context.CancelFunc
@@ -63,7 +64,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	if err != nil {
 		return nil, errors.Join(err, state.Disconnect())
 	}
-	c := &Coordinator{Cluster: state, Tenants: state.Tenants, handoff: hints}
+	c := &Coordinator{Cluster: state, Tenants: state.Tenants, handoff: hints, level: o.DefaultLevel}
 	c.KV = kv.New(state, hints, kv.Options{
 		Idempotency: o.Idempotency, DefaultLevel: o.DefaultLevel,
 		WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,

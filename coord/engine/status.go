@@ -27,13 +27,19 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 	for i := range nodes {
 		target = max(target, nodes[i].Supports.Newest)
 	}
+	var migration *coord.MigrationState
+	if m, ok := c.Members.RunningMigration(); ok {
+		migration = &m
+	}
 	return coord.Status{
-		NodeID:      writer.ID,
-		Incarnation: writer.Incarnation,
-		Epoch:       v.Topology.Epoch,
-		StartedAt:   state.StartedAt,
-		InFlight:    state.InFlight,
-		Nodes:       nodes,
+		Migration:    migration,
+		MetadataLost: v.MetadataLost() != nil,
+		NodeID:       writer.ID,
+		Incarnation:  writer.Incarnation,
+		Epoch:        v.Topology.Epoch,
+		StartedAt:    state.StartedAt,
+		InFlight:     state.InFlight,
+		Nodes:        nodes,
 		Maintenance: coord.MaintenanceStats{
 			LeaseHolder: c.lease.held.Load(),
 			KeysCopied:  copied.Keys,
@@ -47,6 +53,16 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 		ClockCorrection: state.ClockCorrection,
 		LastBackup:      c.Backups.Last(),
 	}
+}
+
+// Outages returns which keys lack a quorum, or all replicas if that is the default level, while the nodes have the
+// given states. Outages does no I/O.
+func (c *Coordinator) Outages(nodes []coord.NodeState) []coord.Outage {
+	v, factors := c.Cluster.View(), c.Cluster.Catalog().KnownFactors()
+	if len(factors) == 0 && v.Ring.Len() > 0 {
+		factors = []int{min(coord.UsualReplicationFactor, v.Ring.Len())}
+	}
+	return v.Votes(nodes).Outages(factors, max(c.level, coord.Quorum))
 }
 
 // Nodes asks each registered node for the current state, and orders the states by node id.

@@ -691,22 +691,22 @@ func TestAdministration(t *testing.T) {
 		}}, ``, "PROCESS  KIND          VERSION  CLUSTER VERSIONS\nc1       coordinator   9        1 to 2\ns1       storage node  8        1\ns2       storage node  -        -\n\n" +
 			"The cluster has version 1. The upgrade to version 2 cannot be finished yet:\ns1 is older.\ns2 is down.\n"},
 		{"migration cancel m1", &pb.CancelMigrationResponse{}, `migration_id:"m1"`, "cancelled migration m1\n"},
-		{"status", &pb.GetStatusResponse{NodeId: "coordinator-1", Version: "9", Incarnation: 2, Epoch: 4, StartedAt: 1767225600, InFlight: 1, ClockCorrectionMs: -7200_000,
+		{"status", &pb.GetStatusResponse{NodeId: "coordinator-1", Version: "9", Incarnation: 2, Epoch: 4, StartedAt: 1767225600, InFlight: 1,
+			Verdict: &pb.Verdict{State: "degraded", Findings: []*pb.Finding{{What: "A.", Means: "B.", Do: strings.Repeat("c", 65) + ": `coordinator node list`"}, {What: "D.", Means: "E."}}},
 			Nodes: []*pb.NodeStatus{
 				{Node: node, Reachable: true, LatencyUs: 1500, ClockOffsetMs: new(int64(-7200_030))}, {Node: node, Reachable: true, ClockOffsetMs: new(int64)},
 				{Node: node, UnavailableReason: "refused"},
 			},
 			Stores: []*pb.StoreStatus{{Name: "metadata", Product: "Postgres", Reachable: true}, {Name: "idempotency", Product: "Redis", UnavailableReason: "timeout"}}}, ``,
-			"COORDINATOR    VERSION  STARTED\ncoordinator-1  9        2026-01-01T00:00:00Z\ncoordinator-2  8        2026-01-01T00:00:01Z\n\n" +
+			"DEGRADED: A.\n  B.\n  " + strings.Repeat("c", 65) + ":\n  coordinator node list\nD.\n  E.\n\n" +
+				"COORDINATOR    VERSION  STARTED\ncoordinator-1  9        2026-01-01T00:00:00Z\ncoordinator-2  8        2026-01-01T00:00:01Z\n\n" +
 				"As coordinator-1 sees it, with ring epoch 4 and 1 operations in flight:\n\n" +
 				"NODE       ADDRESS        STATUS  VNODES  KEYS  DISK  UP   LATENCY\n" +
 				"storage-1  10.0.0.1:7000  active  150     12    3.2%  yes  1.5ms\n" +
 				"storage-1  10.0.0.1:7000  active  150     12    3.2%  yes  -\n" +
-				"storage-1  10.0.0.1:7000  active  150     12    3.2%  no   -\n\n" +
-				"The clock of this coordinator differs from those of most storage nodes. It is\ncorrected by -2h0m0s.\nRedis (idempotency store) does not respond to this coordinator: timeout\n" +
-				"Node storage-1 has a clock that is 2h0m0s behind.\nNode storage-1 is down: refused\n"},
-		{"status", &pb.GetStatusResponse{NodeId: "c", Nodes: []*pb.NodeStatus{{Node: &pb.StorageNodeInfo{NodeId: "s", Host: "h", Port: 1, Status: "active", Zone: "a"}, Reachable: true}}}, ``,
-			"COORDINATOR    VERSION  STARTED\ncoordinator-1  9        2026-01-01T00:00:00Z\ncoordinator-2  8        2026-01-01T00:00:01Z\n\n" +
+				"storage-1  10.0.0.1:7000  active  150     12    3.2%  no   -\n"},
+		{"status", &pb.GetStatusResponse{NodeId: "c", Verdict: &pb.Verdict{State: "ok", Findings: []*pb.Finding{{What: "All is well."}}}, Nodes: []*pb.NodeStatus{{Node: &pb.StorageNodeInfo{NodeId: "s", Host: "h", Port: 1, Status: "active", Zone: "a"}, Reachable: true}}}, ``,
+			"OK: All is well.\n\nCOORDINATOR    VERSION  STARTED\ncoordinator-1  9        2026-01-01T00:00:00Z\ncoordinator-2  8        2026-01-01T00:00:01Z\n\n" +
 				"As c sees it, with ring epoch 0 and 0 operations in flight:\n\nNODE  ADDRESS  STATUS  VNODES  KEYS  DISK  UP   LATENCY\n" +
 				"s     h:1      active  0       -     -     yes  -\n\nSome nodes have a zone that is not used yet: coordinator node zones -plan\n"},
 	}

@@ -7,11 +7,12 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
+	"github.com/mitchellh/go-wordwrap"
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/verdict"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -24,7 +25,11 @@ type clusterCommands struct {
 }
 
 func (g *clusterCommands) statusCommand() *cli.Command {
-	return &cli.Command{Name: "status", Usage: "Show the coordinator and its storage nodes", Flags: g.conn.flags(""), Action: g.showStatus}
+	return &cli.Command{
+		Name: "status", Usage: "Show whether requests work, and the storage nodes",
+		Description: "Begins with the verdict: ok, degraded or failing. Exits with 1 if it is failing.",
+		Flags:       g.conn.flags(""), Action: g.showStatus,
+	}
 }
 
 func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error {
@@ -38,7 +43,14 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 		all = &pb.ListCoordinatorsResponse{Coordinators: []*pb.CoordinatorInfo{{NodeId: a.GetNodeId(), Version: a.GetVersion(), StartedAt: a.GetStartedAt()}}}
 		notes = append(notes, "There may be other coordinators: "+g.conn.endpoint.Describe(err).String())
 	}
-	return g.out.message(a, func(w io.Writer) error {
+	if a.Verdict == nil {
+		a.Verdict = verdict.Judge(verdict.FactsOf(a)).Message()
+		notes = append(notes, "This coordinator is too old to send a verdict. The one above assumes three replicas, and misses stores and disks that refuse writes.")
+	}
+	err = g.out.message(a, func(w io.Writer) error {
+		if err := printVerdict(w, a.GetVerdict()); err != nil {
+			return err
+		}
 		coordinators := [][]string{{"COORDINATOR", "VERSION", "STARTED"}}
 		for _, c := range all.GetCoordinators() {
 			coordinators = append(coordinators, []string{c.GetNodeId(), c.GetVersion(), human.Time(c.GetStartedAt())})
@@ -50,15 +62,9 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 			return err
 		}
 		rows := [][]string{append(nodeHeader[:len(nodeHeader):len(nodeHeader)], "UP", "LATENCY")}
-		if by := milliseconds(a.GetClockCorrectionMs()); by != 0 {
-			notes = append(notes, fmt.Sprintf("The clock of this coordinator differs from those of most storage nodes. It is corrected by %v.", by))
+		if a.GetMetadataRestorations() > 0 {
+			notes = append(notes, "The metadata store had lost changes. This coordinator has restored them from the storage nodes.")
 		}
-		for _, s := range a.GetStores() {
-			if !s.GetReachable() {
-				notes = append(notes, fmt.Sprintf("%s (%s store) does not respond to this coordinator: %s", s.GetProduct(), s.GetName(), s.GetUnavailableReason()))
-			}
-		}
-		notes = append(notes, catalogNotes(a)...)
 		notes = append(notes, upgradeNotes(a)...)
 		var nodes []*pb.StorageNodeInfo
 		for _, n := range a.GetNodes() {
@@ -66,7 +72,7 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 			row := append(nodeRow(n.GetNode()), yesOrNo(n.GetReachable()), micros(n.GetLatencyUs()))
 			row[1] = shortAddress(row[1])
 			rows = append(rows, row)
-			notes = append(notes, nodeNotes(n)...)
+			notes = append(notes, backlogNotes(n)...)
 		}
 		notes = append(notes, zoneNotes(nodes)...)
 		if at := a.GetLastBackupAt(); at > 0 {
@@ -74,45 +80,37 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 		}
 		return errors.Join(table(w, rows), paragraphs(w, notes...))
 	}, all)
+	if err == nil && a.GetVerdict().GetState() == verdict.Failing.String() {
+		return &exit{code: ExitFailed}
+	}
+	return err
 }
 
-func yesOrNo(b bool) string {
-	if b {
-		return "yes"
+// printVerdict prints each finding with its consequence and its remedy, and then an empty line.
+func printVerdict(w io.Writer, v *pb.Verdict) error {
+	const indent, glue = "  ", "\x00"
+	var b strings.Builder
+	for i, f := range v.GetFindings() {
+		what := f.GetWhat()
+		if i == 0 {
+			what = strings.ToUpper(v.GetState()) + ": " + what
+		}
+		// A command stays in one line, so that the command can be copied.
+		do := strings.Split(human.OneLine(f.GetDo()), "`")
+		for i := 1; i < len(do); i += 2 {
+			do[i] = strings.ReplaceAll(do[i], " ", glue)
+		}
+		text := strings.TrimSpace(what + "\n" + f.GetMeans() + "\n" + strings.Join(do, ""))
+		b.WriteString(strings.NewReplacer("\n", "\n"+indent, glue, " ").Replace(wordwrap.WrapString(text, human.ScreenWidth-uint(len(indent)))) + "\n")
 	}
-	return "no"
+	_, err := fmt.Fprintln(w, b.String())
+	return err
 }
 
-// catalogNotes warns if the metadata store and the storage nodes disagree, or disagreed, about nodes or tenants.
-func catalogNotes(s *pb.GetStatusResponse) (notes []string) {
-	if len(s.GetNodes()) == 0 {
-		notes = append(notes, "No storage node is registered. If the metadata store was lost: coordinator recover HOST:PORT...")
-	}
-	if reason := s.GetDivergedReason(); reason != "" {
-		notes = append(notes, "Tenants and nodes cannot be changed: "+reason)
-	}
-	if s.GetMetadataRestorations() > 0 {
-		notes = append(notes, "The metadata store had lost changes. This coordinator has restored them from the storage nodes.")
-	}
-	for _, id := range s.GetUnrecordedTenants() {
-		notes = append(notes, fmt.Sprintf("Storage nodes hold keys of the unknown tenant %q. They are kept. To use them, or to delete them afterwards: coordinator tenant create %s", id, id))
-	}
-	return notes
-}
-
-// nodeNotes describes what is unusual about a storage node.
-func nodeNotes(n *pb.NodeStatus) (notes []string) {
+// backlogNotes describes the writes that a storage node has missed.
+func backlogNotes(n *pb.NodeStatus) (notes []string) {
 	add := func(format string, args ...any) {
 		notes = append(notes, fmt.Sprintf("Node "+n.GetNode().GetNodeId()+" "+format, args...))
-	}
-	if !n.GetReachable() {
-		add("is down: %s", n.GetUnavailableReason())
-	}
-	if n.GetRebuilding() {
-		add("is being rebuilt, and has no vote for these keys until that ends: coordinator migration list")
-	} else if share := n.GetDamagedShare(); share > 0 {
-		add("has corrupt tables in %.3g %% of the ring. It is healed as soon as the other replicas can supply these keys."+
-			" If they are lost for good: coordinator node add -accept-data-loss %s %s", 100*share, n.GetNode().GetNodeId(), nodeRow(n.GetNode())[1])
 	}
 	if at := n.GetOldestHintAt(); at > 0 {
 		add("has missed %d writes, the oldest %s ago. It gets them when it is up.", n.GetHints(), age(at))
@@ -122,15 +120,15 @@ func nodeNotes(n *pb.NodeStatus) (notes []string) {
 	if n.GetDirtyRanges() > 0 {
 		add("has missed writes that were not kept. %d ranges will be compared with other replicas.", n.GetDirtyRanges())
 	}
-	if ahead := milliseconds(n.GetClockOffsetMs()); ahead >= time.Second {
-		add("has a clock that is %v ahead.", ahead.Round(time.Second))
-	} else if ahead <= -time.Second {
-		add("has a clock that is %v behind.", -ahead.Round(time.Second))
-	}
 	return notes
 }
 
-func milliseconds(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
+func yesOrNo(b bool) string {
+	if b {
+		return "yes"
+	}
+	return "no"
+}
 
 // shortAddress truncates a long host name to fit a table. The command "node list" shows the whole name.
 func shortAddress(address string) string {

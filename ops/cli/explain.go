@@ -58,10 +58,12 @@ func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
 		if zones {
 			rows[i+1][3] = cmp.Or(r.GetZone(), "-")
 		}
-		notes = append(notes, nodeNotes(&pb.NodeStatus{
-			Node: &pb.StorageNodeInfo{NodeId: r.GetNodeId()}, Reachable: r.GetUnavailableReason() == "",
-			UnavailableReason: r.GetUnavailableReason(), Hints: r.GetHints(), DirtyRanges: r.GetDirtyRanges(),
-		})...)
+		if reason := r.GetUnavailableReason(); r.GetServesReads() {
+			notes = append(notes, fmt.Sprintf("Node %s serves only reads: %s", r.GetNodeId(), reason))
+		} else if reason != "" {
+			notes = append(notes, fmt.Sprintf("Node %s is down: %s", r.GetNodeId(), reason))
+		}
+		notes = append(notes, backlogNotes(&pb.NodeStatus{Node: &pb.StorageNodeInfo{NodeId: r.GetNodeId()}, Hints: r.GetHints(), DirtyRanges: r.GetDirtyRanges()})...)
 	}
 	if err := table(w, rows); err != nil {
 		return err
@@ -108,7 +110,7 @@ func describeLock(l *pb.ExplainedLock) string {
 
 // readPlan describes what a read would do. The response lists the replicas in the order in which a read asks.
 func readPlan(a *pb.ExplainResponse) string {
-	asked := firstNodes(a, need(a))
+	asked := firstNodes(a, need(a), true)
 	if asked == "" {
 		return "A read would fail at once: too few replicas can be asked."
 	}
@@ -120,7 +122,7 @@ func readPlan(a *pb.ExplainResponse) string {
 }
 
 func writePlan(a *pb.ExplainResponse) string {
-	if firstNodes(a, need(a)) == "" {
+	if !askedLevel(a).GetMet() {
 		return "A write would fail at once, without effect."
 	}
 	heads := need(a)
@@ -132,25 +134,30 @@ func writePlan(a *pb.ExplainResponse) string {
 		acknowledgements = fmt.Sprintf("%d acknowledgements", need(a))
 	}
 	return fmt.Sprintf("A write would ask %s for the version held, then send to all, and respond after %s.",
-		firstNodes(a, heads), acknowledgements)
+		firstNodes(a, heads, false), acknowledgements)
 }
 
-func need(a *pb.ExplainResponse) int {
+func need(a *pb.ExplainResponse) int { return int(askedLevel(a).GetNeed()) }
+
+func askedLevel(a *pb.ExplainResponse) *pb.ExplainedLevel {
 	for _, l := range a.GetLevels() {
 		if l.GetConsistency() == a.GetConsistency() {
-			return int(l.GetNeed())
+			return l
 		}
 	}
-	return 0
+	return nil
 }
 
-// firstNodes lists the first n available replicas, or returns "" if fewer are available.
-func firstNodes(a *pb.ExplainResponse, n int) string {
+// firstNodes lists the first n replicas that vote in a read or a write, or returns "" if too few replicas vote.
+func firstNodes(a *pb.ExplainResponse, n int, read bool) string {
 	var names []string
 	for _, r := range a.GetReplicas() {
-		if r.GetUnavailableReason() == "" && len(names) < n {
+		if (r.GetUnavailableReason() == "" || read && r.GetServesReads()) && len(names) < n {
 			names = append(names, r.GetNodeId())
 		}
+	}
+	if askedLevel(a).GetMet() {
+		n = len(names) // Fewer replicas may be enough during a rebuild.
 	}
 	switch {
 	case len(names) < n || n == 0:

@@ -291,7 +291,9 @@ func showRecovery(w io.Writer, r *pb.RecoverMetadataResponse, plan bool) error {
 	}
 	for _, n := range r.GetNodes() {
 		rows = append(rows, append(nodeRow(n.GetNode())[:3], yesOrNo(n.GetReachable())))
-		notes = append(notes, nodeNotes(n)...)
+		if !n.GetReachable() {
+			notes = append(notes, fmt.Sprintf("Node %s is down: %s", n.GetNode().GetNodeId(), n.GetUnavailableReason()))
+		}
 	}
 	return errors.Join(table(w, rows), paragraphs(w, notes...))
 }

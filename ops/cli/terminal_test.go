@@ -52,9 +52,31 @@ func TestOutputFitsTheScreen(t *testing.T) {
 		}
 	}
 	out := run(t, addr, "", "status").out
-	for _, want := range []string{"1996 writes", "7 ranges", "1m30s ahead", "other coordinators: the metadata store does not respond", "storage-1.stor…:50052"} {
+	for _, want := range []string{"1996 writes", "7 ranges", "other coordinators: the metadata store does not respond", "storage-1.stor…:50052"} {
 		if !strings.Contains(human.OneLine(out), want) {
 			t.Errorf("status lacks %q:\n%s", want, out)
+		}
+	}
+}
+
+// A coordinator of release 0.1.0 sends no verdict.
+func TestStatusJudgesAnOlderCoordinator(t *testing.T) {
+	for down, want := range []struct {
+		begins string
+		code   int
+	}{{"OK: All is well.", 0}, {"DEGRADED: 1 of 3", 0}, {"FAILING: 2 of 3", 1}} {
+		status := new(pb.GetStatusResponse)
+		for i, id := range []string{"a", "b", "c"} {
+			status.Nodes = append(status.Nodes, &pb.NodeStatus{Node: &pb.StorageNodeInfo{NodeId: id, Status: "active", VirtualNodes: 8}, Reachable: i >= down})
+		}
+		addr := (&server{other: func(q any) (any, error) {
+			if _, also := q.(*pb.ListCoordinatorsRequest); also {
+				return new(pb.ListCoordinatorsResponse), nil
+			}
+			return status, nil
+		}}).start(t)
+		if o := run(t, addr, "", "status"); o.code != want.code || !strings.HasPrefix(o.out, want.begins) {
+			t.Errorf("%d nodes down: %+v", down, o)
 		}
 	}
 }

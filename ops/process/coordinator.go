@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
+	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
@@ -40,6 +41,7 @@ type coordinator struct {
 	gate               *entry.Gate      // gate admits the requests of all protocols, and rejects them until the engine is ready.
 	admin              *admin.Service
 	console            *console.Console
+	judge              judge
 	server             *api.Server
 	stopOthers         func(context.Context) error
 	messages           storage.Messages
@@ -131,6 +133,12 @@ func (c *coordinator) start(ctx context.Context) error {
 	c.protect(c.guard)
 	c.metrics = metrics.New(Version(), Commit())
 	c.measureHealth(&c.metrics.Page, "coordinator")
+	c.judge.Observer = verdict.Observer{
+		Health: c.health, Products: products(c.cfg), Failed: func() uint64 { return c.metrics.Snapshot().Failed },
+		Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
+	}
+	c.health.Verdict = func() any { return c.judge.verdict() }
+	c.metrics.Gauge("coordinator_verdict", "0 if all is well, 1 if something needs attention, 2 if requests fail.", func() float64 { return float64(c.judge.verdict().Severity()) })
 	c.metrics.Rejections(&c.rejections)
 	c.metrics.LargeCollections(&c.collections)
 	c.metrics.Certificates("coordinator", c.guard.terms)
@@ -150,9 +158,9 @@ func (c *coordinator) start(ctx context.Context) error {
 		stopped = controls{c}.stopped
 	}
 	c.console = console.New(console.Options{
-		Version: Version(), Metrics: c.metrics, Health: c.health, Requests: c.requests.recent, Rejections: &c.rejections, Collections: &c.collections,
-		Stores: products(c.cfg), TenantLimits: c.cfg.Gate.TenantLimits, TraceMessage: api.TraceMessage,
-		Authorize: c.authorizeOperator(), ShowKeys: c.dev, Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
+		Version: Version(), Metrics: c.metrics, Observer: &c.judge.Observer, Requests: c.requests.recent, Rejections: &c.rejections, Collections: &c.collections,
+		TenantLimits: c.cfg.Gate.TenantLimits, TraceMessage: api.TraceMessage,
+		Authorize: c.authorizeOperator(), ShowKeys: c.dev,
 		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped,
 	})
 	c.serveOps(operators, c.opsOptions())
@@ -243,7 +251,7 @@ func (c *coordinator) opsOptions() opsOptions {
 // so that clients learn at once why the coordinator cannot serve yet.
 func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server, error) {
 	measureLimits(c.metrics, c.gate.Limiter())
-	o := api.Options{Gate: c.gate, Admin: c.admin, Version: Version(), Stores: c.storeStatus, TLS: c.guard.Clients, MaxConnections: connections}
+	o := api.Options{Gate: c.gate, Admin: c.admin, Version: Version(), Judge: c.judge.status, TLS: c.guard.Clients, MaxConnections: connections}
 	if c.traces != nil {
 		o.Spans = c.traces.Handler()
 	}

@@ -1,8 +1,6 @@
 package process
 
 import (
-	"strings"
-
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/pairdb/coordinator/backends"
@@ -11,7 +9,6 @@ import (
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
-	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // storeOptions returns the options for opening the stores that the configuration names.
@@ -55,15 +52,6 @@ func products(cfg *config.Config) map[string]string {
 		names["idempotency"] = "Postgres"
 	}
 	return names
-}
-
-// storeStatus returns the state of the stores for clients.
-func (c *coordinator) storeStatus() (all []*coordinatorpb.StoreStatus) {
-	product := products(c.cfg)
-	for _, d := range c.health.Dependencies() {
-		all = append(all, &coordinatorpb.StoreStatus{Name: d.Name, Product: product[d.Name], Reachable: d.State == "up", UnavailableReason: strings.ToValidUTF8(d.Error, "\uFFFD")})
-	}
-	return all
 }
 
 // waitingFor returns a function that reports why a process cannot start yet.

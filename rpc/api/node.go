@@ -130,8 +130,8 @@ func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusReque
 	for _, keyspace := range status.Catalog.Unrecorded {
 		resp.UnrecordedTenants = append(resp.UnrecordedTenants, coord.TenantOfKeyspace(keyspace))
 	}
-	if s.opts.Stores != nil {
-		resp.Stores = s.opts.Stores()
+	if s.opts.Judge != nil {
+		resp.Verdict, resp.Stores = s.opts.Judge(nodes)
 	}
 	for i := range nodes {
 		resp.Nodes = append(resp.Nodes, nodeStatusMessage(&nodes[i]))

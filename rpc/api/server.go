@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/stats"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -42,8 +43,8 @@ type Options struct {
 	// Admin serves the administrative requests. Without Admin, such requests fail as internal errors.
 	Admin   *admin.Service
 	Version string // Version is the program's release, for GetStatus
-	// Stores, if not nil, returns the state of the stores for GetStatus.
-	Stores func() []*coordinatorpb.StoreStatus
+	// Judge, if not nil, returns the verdict and the state of the stores for GetStatus.
+	Judge func([]coord.NodeState) (*coordinatorpb.Verdict, []*coordinatorpb.StoreStatus)
 
 	// TLS secures connections. If TLS is nil, connections are plaintext.
 	TLS credentials.TransportCredentials

@@ -6371,8 +6371,130 @@ func (*GetStatusRequest) Descriptor() ([]byte, []int) {
 	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
 }
 
+// Verdict says whether the requests of one coordinator work.
+type Verdict struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	State         string                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`       // ok, degraded or failing; failing means that ordinary requests fail
+	Findings      []*Finding             `protobuf:"bytes,2,rep,name=findings,proto3" json:"findings,omitempty"` // the most severe first; never empty
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Verdict) Reset() {
+	*x = Verdict{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Verdict) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Verdict) ProtoMessage() {}
+
+func (x *Verdict) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Verdict.ProtoReflect.Descriptor instead.
+func (*Verdict) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
+}
+
+func (x *Verdict) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *Verdict) GetFindings() []*Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+type Finding struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Severity      int32                  `protobuf:"varint,1,opt,name=severity,proto3" json:"severity,omitempty"` // 0: ok, 1: degraded, 2: failing
+	What          string                 `protobuf:"bytes,2,opt,name=what,proto3" json:"what,omitempty"`          // what is wrong
+	Means         string                 `protobuf:"bytes,3,opt,name=means,proto3" json:"means,omitempty"`        // the consequence for reads and writes
+	Do            string                 `protobuf:"bytes,4,opt,name=do,proto3" json:"do,omitempty"`              // the remedy, with commands between backquotes; may be empty
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Finding) Reset() {
+	*x = Finding{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Finding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Finding) ProtoMessage() {}
+
+func (x *Finding) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Finding.ProtoReflect.Descriptor instead.
+func (*Finding) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
+}
+
+func (x *Finding) GetSeverity() int32 {
+	if x != nil {
+		return x.Severity
+	}
+	return 0
+}
+
+func (x *Finding) GetWhat() string {
+	if x != nil {
+		return x.What
+	}
+	return ""
+}
+
+func (x *Finding) GetMeans() string {
+	if x != nil {
+		return x.Means
+	}
+	return ""
+}
+
+func (x *Finding) GetDo() string {
+	if x != nil {
+		return x.Do
+	}
+	return ""
+}
+
 type GetStatusResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
+	Verdict     *Verdict               `protobuf:"bytes,16,opt,name=verdict,proto3" json:"verdict,omitempty"`            // absent from the response of release 0.1.0
 	NodeId      string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"` // of the coordinator that responds
 	Version     string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`             // of its software
 	Incarnation uint64                 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`    // increases with each start of the coordinator
@@ -6399,7 +6521,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6411,7 +6533,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6424,7 +6546,14 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
+}
+
+func (x *GetStatusResponse) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
 }
 
 func (x *GetStatusResponse) GetNodeId() string {
@@ -6545,7 +6674,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6557,7 +6686,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6570,7 +6699,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *StoreStatus) GetName() string {
@@ -6624,7 +6753,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6636,7 +6765,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6649,7 +6778,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *NodeStatus) GetNode() *StorageNodeInfo {
@@ -6744,7 +6873,7 @@ type ListCoordinatorsRequest struct {
 
 func (x *ListCoordinatorsRequest) Reset() {
 	*x = ListCoordinatorsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6756,7 +6885,7 @@ func (x *ListCoordinatorsRequest) String() string {
 func (*ListCoordinatorsRequest) ProtoMessage() {}
 
 func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6769,7 +6898,7 @@ func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsRequest.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
 }
 
 type ListCoordinatorsResponse struct {
@@ -6781,7 +6910,7 @@ type ListCoordinatorsResponse struct {
 
 func (x *ListCoordinatorsResponse) Reset() {
 	*x = ListCoordinatorsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6793,7 +6922,7 @@ func (x *ListCoordinatorsResponse) String() string {
 func (*ListCoordinatorsResponse) ProtoMessage() {}
 
 func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6806,7 +6935,7 @@ func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsResponse.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListCoordinatorsResponse) GetCoordinators() []*CoordinatorInfo {
@@ -6829,7 +6958,7 @@ type CoordinatorInfo struct {
 
 func (x *CoordinatorInfo) Reset() {
 	*x = CoordinatorInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6841,7 +6970,7 @@ func (x *CoordinatorInfo) String() string {
 func (*CoordinatorInfo) ProtoMessage() {}
 
 func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6854,7 +6983,7 @@ func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorInfo.ProtoReflect.Descriptor instead.
 func (*CoordinatorInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CoordinatorInfo) GetNodeId() string {
@@ -6900,7 +7029,7 @@ type GetUpgradeStatusRequest struct {
 
 func (x *GetUpgradeStatusRequest) Reset() {
 	*x = GetUpgradeStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6912,7 +7041,7 @@ func (x *GetUpgradeStatusRequest) String() string {
 func (*GetUpgradeStatusRequest) ProtoMessage() {}
 
 func (x *GetUpgradeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6925,7 +7054,7 @@ func (x *GetUpgradeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUpgradeStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetUpgradeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
 }
 
 type GetUpgradeStatusResponse struct {
@@ -6941,7 +7070,7 @@ type GetUpgradeStatusResponse struct {
 
 func (x *GetUpgradeStatusResponse) Reset() {
 	*x = GetUpgradeStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6953,7 +7082,7 @@ func (x *GetUpgradeStatusResponse) String() string {
 func (*GetUpgradeStatusResponse) ProtoMessage() {}
 
 func (x *GetUpgradeStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6966,7 +7095,7 @@ func (x *GetUpgradeStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUpgradeStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetUpgradeStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *GetUpgradeStatusResponse) GetClusterVersion() uint32 {
@@ -7005,7 +7134,7 @@ type ProcessBuild struct {
 
 func (x *ProcessBuild) Reset() {
 	*x = ProcessBuild{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7017,7 +7146,7 @@ func (x *ProcessBuild) String() string {
 func (*ProcessBuild) ProtoMessage() {}
 
 func (x *ProcessBuild) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7030,7 +7159,7 @@ func (x *ProcessBuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessBuild.ProtoReflect.Descriptor instead.
 func (*ProcessBuild) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ProcessBuild) GetNodeId() string {
@@ -7083,7 +7212,7 @@ type FinishUpgradeRequest struct {
 
 func (x *FinishUpgradeRequest) Reset() {
 	*x = FinishUpgradeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7095,7 +7224,7 @@ func (x *FinishUpgradeRequest) String() string {
 func (*FinishUpgradeRequest) ProtoMessage() {}
 
 func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7108,7 +7237,7 @@ func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
 }
 
 type FinishUpgradeResponse struct {
@@ -7121,7 +7250,7 @@ type FinishUpgradeResponse struct {
 
 func (x *FinishUpgradeResponse) Reset() {
 	*x = FinishUpgradeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7133,7 +7262,7 @@ func (x *FinishUpgradeResponse) String() string {
 func (*FinishUpgradeResponse) ProtoMessage() {}
 
 func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7146,7 +7275,7 @@ func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeResponse.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *FinishUpgradeResponse) GetClusterVersion() uint32 {
@@ -7174,7 +7303,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7186,7 +7315,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7199,7 +7328,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ExplainRequest) GetTenantId() string {
@@ -7241,7 +7370,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7253,7 +7382,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7266,7 +7395,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ExplainResponse) GetTenantId() string {
@@ -7352,7 +7481,7 @@ type ExplainedLock struct {
 
 func (x *ExplainedLock) Reset() {
 	*x = ExplainedLock{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7364,7 +7493,7 @@ func (x *ExplainedLock) String() string {
 func (*ExplainedLock) ProtoMessage() {}
 
 func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7377,7 +7506,7 @@ func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLock.ProtoReflect.Descriptor instead.
 func (*ExplainedLock) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ExplainedLock) GetTransactionId() string {
@@ -7421,13 +7550,14 @@ type ExplainedReplica struct {
 	Hints             int64                  `protobuf:"varint,9,opt,name=hints,proto3" json:"hints,omitempty"`                                                 // as in NodeStatus
 	DirtyRanges       int32                  `protobuf:"varint,10,opt,name=dirty_ranges,json=dirtyRanges,proto3" json:"dirty_ranges,omitempty"`                 // as in NodeStatus
 	Zone              string                 `protobuf:"bytes,11,opt,name=zone,proto3" json:"zone,omitempty"`
+	ServesReads       bool                   `protobuf:"varint,12,opt,name=serves_reads,json=servesReads,proto3" json:"serves_reads,omitempty"` // the node is down only for writes
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ExplainedReplica) Reset() {
 	*x = ExplainedReplica{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7439,7 +7569,7 @@ func (x *ExplainedReplica) String() string {
 func (*ExplainedReplica) ProtoMessage() {}
 
 func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7452,7 +7582,7 @@ func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedReplica.ProtoReflect.Descriptor instead.
 func (*ExplainedReplica) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ExplainedReplica) GetNodeId() string {
@@ -7532,6 +7662,13 @@ func (x *ExplainedReplica) GetZone() string {
 	return ""
 }
 
+func (x *ExplainedReplica) GetServesReads() bool {
+	if x != nil {
+		return x.ServesReads
+	}
+	return false
+}
+
 type ExplainedLevel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Consistency   string                 `protobuf:"bytes,1,opt,name=consistency,proto3" json:"consistency,omitempty"`
@@ -7543,7 +7680,7 @@ type ExplainedLevel struct {
 
 func (x *ExplainedLevel) Reset() {
 	*x = ExplainedLevel{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7555,7 +7692,7 @@ func (x *ExplainedLevel) String() string {
 func (*ExplainedLevel) ProtoMessage() {}
 
 func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7568,7 +7705,7 @@ func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLevel.ProtoReflect.Descriptor instead.
 func (*ExplainedLevel) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ExplainedLevel) GetConsistency() string {
@@ -7605,7 +7742,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7617,7 +7754,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7630,7 +7767,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Trace) GetSteps() []*TraceStep {
@@ -7673,7 +7810,7 @@ type TraceStep struct {
 
 func (x *TraceStep) Reset() {
 	*x = TraceStep{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7685,7 +7822,7 @@ func (x *TraceStep) String() string {
 func (*TraceStep) ProtoMessage() {}
 
 func (x *TraceStep) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7698,7 +7835,7 @@ func (x *TraceStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceStep.ProtoReflect.Descriptor instead.
 func (*TraceStep) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *TraceStep) GetAtUs() int64 {
@@ -7778,7 +7915,7 @@ type StoredVersion struct {
 
 func (x *StoredVersion) Reset() {
 	*x = StoredVersion{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7790,7 +7927,7 @@ func (x *StoredVersion) String() string {
 func (*StoredVersion) ProtoMessage() {}
 
 func (x *StoredVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7803,7 +7940,7 @@ func (x *StoredVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredVersion.ProtoReflect.Descriptor instead.
 func (*StoredVersion) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *StoredVersion) GetKey() string {
@@ -7836,7 +7973,7 @@ type BeginBackupRequest struct {
 
 func (x *BeginBackupRequest) Reset() {
 	*x = BeginBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7848,7 +7985,7 @@ func (x *BeginBackupRequest) String() string {
 func (*BeginBackupRequest) ProtoMessage() {}
 
 func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7861,7 +7998,7 @@ func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupRequest.ProtoReflect.Descriptor instead.
 func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *BeginBackupRequest) GetPreviousMark() []byte {
@@ -7883,7 +8020,7 @@ type BeginBackupResponse struct {
 
 func (x *BeginBackupResponse) Reset() {
 	*x = BeginBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7895,7 +8032,7 @@ func (x *BeginBackupResponse) String() string {
 func (*BeginBackupResponse) ProtoMessage() {}
 
 func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7908,7 +8045,7 @@ func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupResponse.ProtoReflect.Descriptor instead.
 func (*BeginBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{107}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *BeginBackupResponse) GetMark() []byte {
@@ -7942,7 +8079,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7954,7 +8091,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7967,7 +8104,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{108}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RecordBackupRequest) GetClusterId() string {
@@ -7992,7 +8129,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8004,7 +8141,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8017,7 +8154,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{109}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{111}
 }
 
 type ExportVersionsRequest struct {
@@ -8042,7 +8179,7 @@ type ExportVersionsRequest struct {
 
 func (x *ExportVersionsRequest) Reset() {
 	*x = ExportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8054,7 +8191,7 @@ func (x *ExportVersionsRequest) String() string {
 func (*ExportVersionsRequest) ProtoMessage() {}
 
 func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8067,7 +8204,7 @@ func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ExportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{110}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ExportVersionsRequest) GetTenantId() string {
@@ -8130,7 +8267,7 @@ type ExportVersionsResponse struct {
 
 func (x *ExportVersionsResponse) Reset() {
 	*x = ExportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8142,7 +8279,7 @@ func (x *ExportVersionsResponse) String() string {
 func (*ExportVersionsResponse) ProtoMessage() {}
 
 func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8155,7 +8292,7 @@ func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ExportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{111}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ExportVersionsResponse) GetVersions() []*StoredVersion {
@@ -8195,7 +8332,7 @@ type ImportVersionsRequest struct {
 
 func (x *ImportVersionsRequest) Reset() {
 	*x = ImportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8207,7 +8344,7 @@ func (x *ImportVersionsRequest) String() string {
 func (*ImportVersionsRequest) ProtoMessage() {}
 
 func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8220,7 +8357,7 @@ func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ImportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{112}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ImportVersionsRequest) GetTenantId() string {
@@ -8274,7 +8411,7 @@ type ImportVersionsResponse struct {
 
 func (x *ImportVersionsResponse) Reset() {
 	*x = ImportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8286,7 +8423,7 @@ func (x *ImportVersionsResponse) String() string {
 func (*ImportVersionsResponse) ProtoMessage() {}
 
 func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8299,7 +8436,7 @@ func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ImportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{113}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ImportVersionsResponse) GetSuccess() bool {
@@ -8873,8 +9010,17 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\rkeys_repaired\x18\x05 \x01(\x03R\fkeysRepaired\x12%\n" +
 	"\x0ebytes_repaired\x18\x06 \x01(\x03R\rbytesRepaired\x12\x12\n" +
 	"\x04done\x18\a \x01(\bR\x04done\"\x12\n" +
-	"\x10GetStatusRequest\"\xf1\x04\n" +
-	"\x11GetStatusResponse\x12\x17\n" +
+	"\x10GetStatusRequest\"[\n" +
+	"\aVerdict\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\tR\x05state\x12:\n" +
+	"\bfindings\x18\x02 \x03(\v2\x1e.pairdb.coordinator.v1.FindingR\bfindings\"_\n" +
+	"\aFinding\x12\x1a\n" +
+	"\bseverity\x18\x01 \x01(\x05R\bseverity\x12\x12\n" +
+	"\x04what\x18\x02 \x01(\tR\x04what\x12\x14\n" +
+	"\x05means\x18\x03 \x01(\tR\x05means\x12\x0e\n" +
+	"\x02do\x18\x04 \x01(\tR\x02do\"\xab\x05\n" +
+	"\x11GetStatusResponse\x128\n" +
+	"\averdict\x18\x10 \x01(\v2\x1e.pairdb.coordinator.v1.VerdictR\averdict\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12 \n" +
 	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\x12\x14\n" +
@@ -8964,7 +9110,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0etransaction_id\x18\x01 \x01(\tR\rtransactionId\x12\x16\n" +
 	"\x06record\x18\x02 \x01(\tR\x06record\x12\x19\n" +
 	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\x12\x14\n" +
-	"\x05state\x18\x04 \x01(\tR\x05state\"\xcb\x02\n" +
+	"\x05state\x18\x04 \x01(\tR\x05state\"\xee\x02\n" +
 	"\x10ExplainedReplica\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
@@ -8978,7 +9124,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x05hints\x18\t \x01(\x03R\x05hints\x12!\n" +
 	"\fdirty_ranges\x18\n" +
 	" \x01(\x05R\vdirtyRanges\x12\x12\n" +
-	"\x04zone\x18\v \x01(\tR\x04zone\"X\n" +
+	"\x04zone\x18\v \x01(\tR\x04zone\x12!\n" +
+	"\fserves_reads\x18\f \x01(\bR\vservesReads\"X\n" +
 	"\x0eExplainedLevel\x12 \n" +
 	"\vconsistency\x18\x01 \x01(\tR\vconsistency\x12\x12\n" +
 	"\x04need\x18\x02 \x01(\x05R\x04need\x12\x10\n" +
@@ -9101,7 +9248,7 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 }
 
 var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(Step_Kind)(0),                          // 0: pairdb.coordinator.v1.Step.Kind
 	(PipelineOperation_Kind)(0),             // 1: pairdb.coordinator.v1.PipelineOperation.Kind
@@ -9192,33 +9339,35 @@ var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(*RepairReplicasRequest)(nil),           // 86: pairdb.coordinator.v1.RepairReplicasRequest
 	(*RepairReplicasResponse)(nil),          // 87: pairdb.coordinator.v1.RepairReplicasResponse
 	(*GetStatusRequest)(nil),                // 88: pairdb.coordinator.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),               // 89: pairdb.coordinator.v1.GetStatusResponse
-	(*StoreStatus)(nil),                     // 90: pairdb.coordinator.v1.StoreStatus
-	(*NodeStatus)(nil),                      // 91: pairdb.coordinator.v1.NodeStatus
-	(*ListCoordinatorsRequest)(nil),         // 92: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*ListCoordinatorsResponse)(nil),        // 93: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*CoordinatorInfo)(nil),                 // 94: pairdb.coordinator.v1.CoordinatorInfo
-	(*GetUpgradeStatusRequest)(nil),         // 95: pairdb.coordinator.v1.GetUpgradeStatusRequest
-	(*GetUpgradeStatusResponse)(nil),        // 96: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*ProcessBuild)(nil),                    // 97: pairdb.coordinator.v1.ProcessBuild
-	(*FinishUpgradeRequest)(nil),            // 98: pairdb.coordinator.v1.FinishUpgradeRequest
-	(*FinishUpgradeResponse)(nil),           // 99: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*ExplainRequest)(nil),                  // 100: pairdb.coordinator.v1.ExplainRequest
-	(*ExplainResponse)(nil),                 // 101: pairdb.coordinator.v1.ExplainResponse
-	(*ExplainedLock)(nil),                   // 102: pairdb.coordinator.v1.ExplainedLock
-	(*ExplainedReplica)(nil),                // 103: pairdb.coordinator.v1.ExplainedReplica
-	(*ExplainedLevel)(nil),                  // 104: pairdb.coordinator.v1.ExplainedLevel
-	(*Trace)(nil),                           // 105: pairdb.coordinator.v1.Trace
-	(*TraceStep)(nil),                       // 106: pairdb.coordinator.v1.TraceStep
-	(*StoredVersion)(nil),                   // 107: pairdb.coordinator.v1.StoredVersion
-	(*BeginBackupRequest)(nil),              // 108: pairdb.coordinator.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),             // 109: pairdb.coordinator.v1.BeginBackupResponse
-	(*RecordBackupRequest)(nil),             // 110: pairdb.coordinator.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),            // 111: pairdb.coordinator.v1.RecordBackupResponse
-	(*ExportVersionsRequest)(nil),           // 112: pairdb.coordinator.v1.ExportVersionsRequest
-	(*ExportVersionsResponse)(nil),          // 113: pairdb.coordinator.v1.ExportVersionsResponse
-	(*ImportVersionsRequest)(nil),           // 114: pairdb.coordinator.v1.ImportVersionsRequest
-	(*ImportVersionsResponse)(nil),          // 115: pairdb.coordinator.v1.ImportVersionsResponse
+	(*Verdict)(nil),                         // 89: pairdb.coordinator.v1.Verdict
+	(*Finding)(nil),                         // 90: pairdb.coordinator.v1.Finding
+	(*GetStatusResponse)(nil),               // 91: pairdb.coordinator.v1.GetStatusResponse
+	(*StoreStatus)(nil),                     // 92: pairdb.coordinator.v1.StoreStatus
+	(*NodeStatus)(nil),                      // 93: pairdb.coordinator.v1.NodeStatus
+	(*ListCoordinatorsRequest)(nil),         // 94: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*ListCoordinatorsResponse)(nil),        // 95: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*CoordinatorInfo)(nil),                 // 96: pairdb.coordinator.v1.CoordinatorInfo
+	(*GetUpgradeStatusRequest)(nil),         // 97: pairdb.coordinator.v1.GetUpgradeStatusRequest
+	(*GetUpgradeStatusResponse)(nil),        // 98: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*ProcessBuild)(nil),                    // 99: pairdb.coordinator.v1.ProcessBuild
+	(*FinishUpgradeRequest)(nil),            // 100: pairdb.coordinator.v1.FinishUpgradeRequest
+	(*FinishUpgradeResponse)(nil),           // 101: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*ExplainRequest)(nil),                  // 102: pairdb.coordinator.v1.ExplainRequest
+	(*ExplainResponse)(nil),                 // 103: pairdb.coordinator.v1.ExplainResponse
+	(*ExplainedLock)(nil),                   // 104: pairdb.coordinator.v1.ExplainedLock
+	(*ExplainedReplica)(nil),                // 105: pairdb.coordinator.v1.ExplainedReplica
+	(*ExplainedLevel)(nil),                  // 106: pairdb.coordinator.v1.ExplainedLevel
+	(*Trace)(nil),                           // 107: pairdb.coordinator.v1.Trace
+	(*TraceStep)(nil),                       // 108: pairdb.coordinator.v1.TraceStep
+	(*StoredVersion)(nil),                   // 109: pairdb.coordinator.v1.StoredVersion
+	(*BeginBackupRequest)(nil),              // 110: pairdb.coordinator.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),             // 111: pairdb.coordinator.v1.BeginBackupResponse
+	(*RecordBackupRequest)(nil),             // 112: pairdb.coordinator.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),            // 113: pairdb.coordinator.v1.RecordBackupResponse
+	(*ExportVersionsRequest)(nil),           // 114: pairdb.coordinator.v1.ExportVersionsRequest
+	(*ExportVersionsResponse)(nil),          // 115: pairdb.coordinator.v1.ExportVersionsResponse
+	(*ImportVersionsRequest)(nil),           // 116: pairdb.coordinator.v1.ImportVersionsRequest
+	(*ImportVersionsResponse)(nil),          // 117: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	2,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
@@ -9240,7 +9389,7 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	30,  // 16: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
 	26,  // 17: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
 	3,   // 18: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	105, // 19: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
+	107, // 19: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
 	32,  // 20: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
 	4,   // 21: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
 	34,  // 22: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
@@ -9260,109 +9409,111 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	66,  // 36: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
 	79,  // 37: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
 	74,  // 38: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
-	91,  // 39: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	93,  // 39: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
 	61,  // 40: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
 	63,  // 41: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
 	84,  // 42: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
 	85,  // 43: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
-	91,  // 44: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	90,  // 45: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
-	79,  // 46: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	94,  // 47: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
-	97,  // 48: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
-	103, // 49: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
-	104, // 50: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
-	102, // 51: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
-	106, // 52: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
-	107, // 53: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	107, // 54: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	6,   // 55: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
-	8,   // 56: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
-	10,  // 57: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
-	12,  // 58: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
-	14,  // 59: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
-	19,  // 60: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
-	21,  // 61: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
-	23,  // 62: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
-	27,  // 63: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
-	31,  // 64: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
-	35,  // 65: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
-	38,  // 66: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	40,  // 67: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	43,  // 68: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	46,  // 69: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	48,  // 70: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	50,  // 71: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	52,  // 72: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	54,  // 73: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	57,  // 74: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	59,  // 75: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	61,  // 76: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	63,  // 77: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	72,  // 78: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	77,  // 79: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	75,  // 80: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	65,  // 81: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	68,  // 82: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	70,  // 83: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	81,  // 84: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	80,  // 85: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	86,  // 86: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	88,  // 87: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	92,  // 88: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	95,  // 89: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	98,  // 90: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	100, // 91: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	108, // 92: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	110, // 93: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	112, // 94: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	114, // 95: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	7,   // 96: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	9,   // 97: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	11,  // 98: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	13,  // 99: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	17,  // 100: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	20,  // 101: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	22,  // 102: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	24,  // 103: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	29,  // 104: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	33,  // 105: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	36,  // 106: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	39,  // 107: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	42,  // 108: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	44,  // 109: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	47,  // 110: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	49,  // 111: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	51,  // 112: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	53,  // 113: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	55,  // 114: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	58,  // 115: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	60,  // 116: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	62,  // 117: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	64,  // 118: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	73,  // 119: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	78,  // 120: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	76,  // 121: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	66,  // 122: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	69,  // 123: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	71,  // 124: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	82,  // 125: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	83,  // 126: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	87,  // 127: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	89,  // 128: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	93,  // 129: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	96,  // 130: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	99,  // 131: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	101, // 132: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	109, // 133: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	111, // 134: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	113, // 135: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	115, // 136: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	96,  // [96:137] is the sub-list for method output_type
-	55,  // [55:96] is the sub-list for method input_type
-	55,  // [55:55] is the sub-list for extension type_name
-	55,  // [55:55] is the sub-list for extension extendee
-	0,   // [0:55] is the sub-list for field type_name
+	90,  // 44: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
+	89,  // 45: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
+	93,  // 46: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	92,  // 47: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
+	79,  // 48: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	96,  // 49: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
+	99,  // 50: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
+	105, // 51: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
+	106, // 52: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
+	104, // 53: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
+	108, // 54: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
+	109, // 55: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	109, // 56: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	6,   // 57: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
+	8,   // 58: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
+	10,  // 59: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
+	12,  // 60: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
+	14,  // 61: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
+	19,  // 62: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
+	21,  // 63: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
+	23,  // 64: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
+	27,  // 65: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
+	31,  // 66: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
+	35,  // 67: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
+	38,  // 68: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
+	40,  // 69: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	43,  // 70: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	46,  // 71: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	48,  // 72: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	50,  // 73: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	52,  // 74: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	54,  // 75: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	57,  // 76: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	59,  // 77: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	61,  // 78: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	63,  // 79: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	72,  // 80: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	77,  // 81: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	75,  // 82: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	65,  // 83: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	68,  // 84: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	70,  // 85: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	81,  // 86: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	80,  // 87: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	86,  // 88: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	88,  // 89: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	94,  // 90: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	97,  // 91: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	100, // 92: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	102, // 93: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	110, // 94: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	112, // 95: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	114, // 96: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	116, // 97: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	7,   // 98: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	9,   // 99: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	11,  // 100: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	13,  // 101: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	17,  // 102: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	20,  // 103: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	22,  // 104: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	24,  // 105: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	29,  // 106: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	33,  // 107: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	36,  // 108: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	39,  // 109: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	42,  // 110: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	44,  // 111: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	47,  // 112: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	49,  // 113: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	51,  // 114: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	53,  // 115: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	55,  // 116: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	58,  // 117: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	60,  // 118: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	62,  // 119: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	64,  // 120: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	73,  // 121: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	78,  // 122: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	76,  // 123: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	66,  // 124: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	69,  // 125: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	71,  // 126: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	82,  // 127: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	83,  // 128: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	87,  // 129: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	91,  // 130: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	95,  // 131: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	98,  // 132: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	101, // 133: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	103, // 134: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	111, // 135: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	113, // 136: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	115, // 137: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	117, // 138: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	98,  // [98:139] is the sub-list for method output_type
+	57,  // [57:98] is the sub-list for method input_type
+	57,  // [57:57] is the sub-list for extension type_name
+	57,  // [57:57] is the sub-list for extension extendee
+	0,   // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_coordinatorpb_coordinator_proto_init() }
@@ -9386,14 +9537,14 @@ func file_coordinatorpb_coordinator_proto_init() {
 	file_coordinatorpb_coordinator_proto_msgTypes[26].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[56].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[57].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[89].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[91].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   114,
+			NumMessages:   116,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

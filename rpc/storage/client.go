@@ -223,6 +223,7 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		Damaged:          ring.Union(readSpans(resp.Damaged), coord.MaxDamagedSpans),
 		Stalled:          time.Duration(resp.Stalled),
 		LostGeneration:   resp.Forfeited,
+		DiskFull:         resp.DiskFull,
 	}, nil
 }
 

@@ -168,7 +168,8 @@ func (m *memory) note(r *round) {
 		}
 	}
 	if r.scope.all {
-		m.complete, m.unrecorded = m.complete || replicated, r.unrecorded()
+		// A round without nodes confirms nothing, because the store may have been lost.
+		m.complete, m.unrecorded = m.complete || replicated && len(r.replies) > 0, r.unrecorded()
 	}
 	m.diverged = nil
 }

@@ -82,6 +82,19 @@ func (c *Catalog) ReplicationFactors(ctx context.Context) ([]int, error) {
 	return factors, err
 }
 
+// KnownFactors returns the replication factors of the remembered tenants in ascending order, without I/O.
+func (c *Catalog) KnownFactors() (factors []int) {
+	c.memory.mu.Lock()
+	defer c.memory.mu.Unlock()
+	for _, r := range c.memory.seen.tenants {
+		if r.ID != "" && !r.Deleted && !slices.Contains(factors, r.ReplicationFactor) {
+			factors = append(factors, r.ReplicationFactor)
+		}
+	}
+	slices.Sort(factors)
+	return factors
+}
+
 // CreateTenant creates a tenant in the store, and replicates the record to a majority of the nodes.
 func (c *Catalog) CreateTenant(ctx context.Context, id string, replicationFactor int, epoch uint64) (t coord.Tenant, err error) {
 	err = c.changeTenant(ctx, id, func() (err error) {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/topology"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -30,8 +32,8 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 	var all sync.WaitGroup
 	for i := range states {
 		s := &states[i]
-		// A node with a hanging disk or an unsupported cluster version is asked anyway, to notice when it has recovered.
-		if s.Unavailable != nil && !errors.As(s.Unavailable, new(coord.StalledError)) && !errors.Is(s.Unavailable, coord.ErrClusterVersion) {
+		// A node with a hanging disk, an unsupported version or another cluster is asked anyway, to notice a recovery.
+		if s.Unavailable != nil && !s.Foreign && !errors.As(s.Unavailable, new(coord.StalledError)) && !errors.Is(s.Unavailable, coord.ErrClusterVersion) {
 			continue
 		}
 		all.Go(func() {
@@ -40,12 +42,13 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 				err = ErrSilent
 			}
 			if err != nil {
-				s.Unavailable = err
+				s.Unavailable, s.Foreign = err, false
 				return
 			}
 			responded()
 			s.Unavailable = nil
-			addDescription(s, &who, v.Topology.Epoch)
+			addDescription(s, &who, &v.Topology)
+			s.Unavailable = cmp.Or(s.Unavailable, v.Peers[s.ID].Disk.Fault())
 		})
 	}
 	all.Wait()
@@ -117,7 +120,7 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 		s := coord.NodeState{StorageNode: n, Unavailable: p.Unavailable(), Latency: time.Duration(p.Mean.Load()), Backlog: backlogs[n.ID]}
 		s.ClockOffset, s.ClockKnown = c.Clock.offset(p)
 		if who := p.described.Load(); who != nil {
-			addDescription(&s, who, v.Topology.Epoch)
+			addDescription(&s, who, &v.Topology)
 		}
 		s.Rebuilding = v.Topology.Rebuilding(n.ID)
 		if s.Unavailable == nil {
@@ -128,10 +131,13 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 	return states
 }
 
-func addDescription(s *coord.NodeState, who *coord.NodeDescription, epoch uint64) {
-	s.Version, s.Supports = who.Version, who.Supports
+func addDescription(s *coord.NodeState, who *coord.NodeDescription, t *coord.Topology) {
+	s.Version, s.Supports, s.DiskFull = who.Version, who.Supports, who.DiskFull
+	if s.Foreign = s.Unavailable == nil && who.Cluster != "" && who.Cluster != t.Cluster; s.Foreign {
+		s.Unavailable = topology.ForeignNodeError(s.StorageNode, who.Cluster)
+	}
 	if s.Unavailable == nil {
-		s.Unavailable = who.Supports.CheckEpoch(epoch)
+		s.Unavailable = who.Supports.CheckEpoch(t.Epoch)
 	}
 	s.Keys, s.DiskUsedFraction, s.DamagedShare = who.Keys, who.DiskUsedFraction, ring.Share(who.Damaged)
 	if s.Unavailable == nil && who.Stalled > 0 {

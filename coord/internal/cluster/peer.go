@@ -51,10 +51,10 @@ func (p *Peer) Damaged() []ring.Span {
 	return nil
 }
 
-// degraded reports whether the node had damaged data or a stalled disk at the last Describe.
+// degraded reports whether the node had damaged data, or a stalled or full disk, at the last Describe.
 func (p *Peer) degraded() bool {
 	who := p.described.Load()
-	return who != nil && (who.Damaged != nil || who.Stalled > 0)
+	return who != nil && (who.Damaged != nil || who.Stalled > 0 || who.DiskFull)
 }
 
 // Unavailable returns why the node cannot count towards a quorum now, or nil.

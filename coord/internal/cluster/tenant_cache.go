@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,6 +151,9 @@ func (t *Tenants) load(ctx context.Context, id string) (cachedTenant, error) {
 	defer cancel()
 	changes := t.changes.Load()
 	tenant, err := t.catalog.UsableTenant(ctx, id)
+	if err != nil {
+		err = cmp.Or(t.view.Load().MetadataLost(), err)
+	}
 	if errors.Is(err, coord.ErrTenantNotFound) {
 		return cachedTenant{}, otter.ErrNotFound
 	}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +17,11 @@ import (
 func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	known, cached := t.KnownTenant(id)
 	if !cached {
-		return t.catalog.Tenant(ctx, id)
+		tenant, err := t.catalog.Tenant(ctx, id)
+		if err != nil {
+			err = cmp.Or(t.view.Load().MetadataLost(), err)
+		}
+		return tenant, err
 	}
 	bounded, cancel := context.WithTimeout(ctx, protocol.RequestStragglerWait)
 	defer cancel()
@@ -29,7 +34,11 @@ func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 
 // Tenants lists at most limit tenants whose ids are higher than after, sorted by id.
 func (t *Tenants) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
-	return t.catalog.Tenants(ctx, after, limit)
+	tenants, err := t.catalog.Tenants(ctx, after, limit)
+	if len(tenants) == 0 && after == "" {
+		err = cmp.Or(err, t.view.Load().MetadataLost()) // A backup must not take a lost store for an empty cluster.
+	}
+	return tenants, err
 }
 
 // CreateTenant creates a tenant. The error is ErrTenantExists if the id is taken, and

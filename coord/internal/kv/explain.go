@@ -37,20 +37,19 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 		HedgeAfter: cluster.HedgeAfter(peers, protocol.Needed(level, t.ReplicationFactor)),
 	}
 	best := cluster.BestMeans(peers)
-	up := 0
-	for i, p := range peers {
-		if down[i] == nil {
-			up++
-		}
+	votes := v.Votes(x.cluster.NodeStates(v, nil))
+	for _, p := range peers {
+		reads, writes := votes.Fault(p, e.Token)
 		e.Replicas = append(e.Replicas, coord.ExplainedReplica{
-			Node: *v.Topology.Node(p.Node.ID), Place: places[p], Standing: p.Standing(now, level, best, down[i]), Unavailable: down[i],
+			Node: *v.Topology.Node(p.Node.ID), Place: places[p], Standing: p.Standing(now, level, best, writes),
+			Unavailable: writes, ServesReads: reads == nil && writes != nil,
 			Latency: time.Duration(p.Mean.Load()), P95: time.Duration(p.P95.Load()),
 			Outstanding: int(p.Outstanding.Load()), Backlog: backlogs[p.Node.ID],
 		})
 	}
 	for _, l := range []coord.Level{coord.One, coord.Quorum, coord.All} {
-		need := protocol.Needed(l, t.ReplicationFactor)
-		e.Levels = append(e.Levels, coord.ExplainedLevel{Level: l, Need: need, Met: up >= need})
+		_, met := votes.Meet(t.Keyspace, e.Token, t.ReplicationFactor, l)
+		e.Levels = append(e.Levels, coord.ExplainedLevel{Level: l, Need: protocol.Needed(l, t.ReplicationFactor), Met: met})
 	}
 	return e, nil
 }

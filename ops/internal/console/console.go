@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -46,7 +46,7 @@ type Engine struct {
 
 // Status reports the state of this coordinator without I/O.
 type Status interface {
-	Status(context.Context) coord.Status
+	verdict.Engine
 	Counters() coord.Counters
 }
 
@@ -64,7 +64,6 @@ type Cluster interface {
 
 // Migrations reports the progress of topology changes.
 type Migrations interface {
-	RunningMigration() (coord.MigrationState, bool)
 	Migration(ctx context.Context, id string) (coord.MigrationState, error)
 }
 
@@ -72,14 +71,12 @@ type Migrations interface {
 type Options struct {
 	Version  string
 	Metrics  *metrics.Set
-	Health   *health.Health
+	Observer *verdict.Observer
 	Requests *Requests // Requests, if not nil, supplies the recent slow and failed requests.
 	// Rejections, if not nil, counts the requests and connections that the coordinator has rejected.
 	Rejections *rejections.Counter
 	// Collections, if not nil, knows the large collections.
 	Collections *collection.Census
-	// Stores names the product behind each dependency of the health check, such as "Redis" for "idempotency".
-	Stores map[string]string
 	// TenantLimits are the default limits of tenants.
 	TenantLimits coord.TenantLimits
 
@@ -91,8 +88,6 @@ type Options struct {
 	// If Authorize is nil, no token is needed, and keys are shown only with ShowKeys.
 	Authorize func(http.Handler) http.Handler
 	ShowKeys  bool
-	// Insecure reports that other machines may connect without TLS and tokens.
-	Insecure bool
 
 	// Redis and HTTP are the listen addresses of the two protocols, or empty for a disabled protocol.
 	Redis, HTTP string
@@ -199,7 +194,7 @@ func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, *Engine)
 	return func(w http.ResponseWriter, r *http.Request) {
 		engine := c.engine.Load()
 		if engine == nil {
-			_, reason := c.options.Health.Ready()
+			_, reason := c.options.Observer.Health.Ready()
 			writeError(w, http.StatusServiceUnavailable, reason)
 			return
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -58,9 +59,6 @@ func (e *engine) StoredSizes(_ context.Context, tenants []coord.Tenant) (coord.S
 func (e *engine) Coordinators(context.Context) ([]coord.RunningCoordinator, error) {
 	return []coord.RunningCoordinator{{Writer: coord.Writer{ID: "coordinator-2"}, Version: "1.2.4", StartedAt: time.Unix(2, 0), GRPCAddress: "10.0.0.2:50051"}}, nil
 }
-func (e *engine) RunningMigration() (coord.MigrationState, bool) {
-	return e.migration, e.migration.Status == coord.MigrationInProgress
-}
 func (e *engine) Migration(context.Context, string) (coord.MigrationState, error) {
 	return e.migration, nil
 }
@@ -94,9 +92,13 @@ func (e *engine) Watch(ctx context.Context, r coord.WatchRequest, send func(coor
 func (e *engine) Status(context.Context) coord.Status {
 	s := e.status
 	s.Nodes = slices.Clone(s.Nodes)
+	if e.migration.Status == coord.MigrationInProgress {
+		s.Migration = new(e.migration)
+	}
 	return s
 }
-func (e *engine) Counters() coord.Counters { return coord.Counters{HintsReplayed: 3, HintsGivenUp: 4} }
+func (e *engine) Outages([]coord.NodeState) []coord.Outage { return nil }
+func (e *engine) Counters() coord.Counters                 { return coord.Counters{HintsReplayed: 3, HintsGivenUp: 4} }
 func (e *engine) Explain(_ context.Context, tenant, key string, _ coord.Level) (coord.Explanation, error) {
 	if tenant != "shop" || key != "cart" {
 		return coord.Explanation{}, fmt.Errorf("%w: %q", coord.ErrTenantNotFound, tenant)
@@ -128,7 +130,7 @@ func options() Options {
 	h := health.New(nil)
 	h.Opened()
 	h.RingLoaded()
-	return Options{Version: "1.2.3", Metrics: metrics.New("", ""), Health: h, Requests: new(Requests), ShowKeys: true,
+	return Options{Version: "1.2.3", Metrics: metrics.New("", ""), Observer: &verdict.Observer{Health: h, Failed: func() uint64 { return 0 }}, Requests: new(Requests), ShowKeys: true,
 		TraceMessage: func(*coord.Trace) *pb.Trace { return aTrace }}
 }
 
@@ -437,8 +439,8 @@ func TestAuthorization(t *testing.T) {
 func TestBeforeThereIsAnEngine(t *testing.T) {
 	t.Parallel()
 	o := options()
-	o.Health = health.New(nil)
-	o.Health.Check("metadata", func(context.Context) error { return errors.New("connection refused") })
+	o.Observer.Health = health.New(nil)
+	o.Observer.Health.Check("metadata", func(context.Context) error { return errors.New("connection refused") })
 	base, c := serve(t, o, nil)
 	next := follow(t, base, "")
 	if s := next(); len(s.Stores) != 1 || s.Stores[0].Up || s.Nodes != nil || len(s.Findings) != 1 || !strings.Contains(s.Findings[0].Do, "connection refused") {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/ops/internal/verdict"
 )
 
 // maxEvents limits the remembered events.
@@ -14,25 +15,25 @@ const maxEvents = 200
 
 // event is something that has happened to the cluster.
 type event struct {
-	AtMillis int64    `json:"at"`
-	Severity severity `json:"severity"`
-	Text     string   `json:"text"`
+	AtMillis int64            `json:"at"`
+	Severity verdict.Severity `json:"severity"`
+	Text     string           `json:"text"`
 }
 
 // changes derives events, such as a node going down, from two snapshots of the state. The first snapshot may be nil.
 func changes(before, after *sample) (events []event) {
-	add := func(s severity, format string, args ...any) {
+	add := func(s verdict.Severity, format string, args ...any) {
 		events = append(events, event{after.at.UnixMilli(), s, cut(fmt.Sprintf(format, args...), maxErrorBytes)})
 	}
-	was, is := new(facts), &after.facts
+	was, is := new(verdict.Facts), &after.facts
 	if before != nil {
 		was = &before.facts
 	}
 	switch {
 	case is.Ready && !was.Ready:
-		add(good, "this coordinator is ready")
+		add(verdict.OK, "this coordinator is ready")
 	case !is.Ready && is.Reason != was.Reason && before != nil:
-		add(warning, "%s", is.Reason)
+		add(verdict.Degraded, "%s", is.Reason)
 	}
 	for _, d := range is.Dependencies {
 		at := slices.IndexFunc(was.Dependencies, func(old health.Dependency) bool { return old.Name == d.Name })
@@ -40,9 +41,9 @@ func changes(before, after *sample) (events []event) {
 			continue // A store that is not open yet during startup is no event.
 		}
 		if d.State == "up" {
-			add(good, "%s responds again", is.store(d))
+			add(verdict.OK, "%s works again", is.Store(d))
 		} else {
-			add(bad, "%s does not respond: %s", is.store(d), d.Error)
+			add(verdict.Failing, "%s %s: %s", is.Store(d), verdict.Trouble(d), d.Error)
 		}
 	}
 	if !is.Running {
@@ -54,27 +55,27 @@ func changes(before, after *sample) (events []event) {
 		down := at >= 0 && was.Status.Nodes[at].Unavailable != nil
 		switch {
 		case !down && n.Unavailable != nil:
-			add(bad, "%s is down: %v", n.ID, n.Unavailable)
+			add(verdict.Failing, "%s is down: %v", n.ID, n.Unavailable)
 		case down && n.Unavailable == nil:
-			add(good, "%s is back", n.ID)
+			add(verdict.OK, "%s is back", n.ID)
 		}
 	}
 	if by := is.Status.ClockCorrection; (by == 0) != (was.Status.ClockCorrection == 0) {
 		if by == 0 {
-			add(good, "the clock of this coordinator agrees with the others again")
+			add(verdict.OK, "the clock of this coordinator agrees with the others again")
 		} else {
-			add(warning, "the clock of this coordinator is wrong by %v", by.Abs().Round(time.Second))
+			add(verdict.Degraded, "the clock of this coordinator is wrong by %v", by.Abs().Round(time.Second))
 		}
 	}
 	if m := after.ended; m != nil {
-		how := good
+		how := verdict.OK
 		if m.Status != coord.MigrationCompleted {
-			how = warning
+			how = verdict.Degraded
 		}
-		add(how, "topology change %s: %s", m.Status, describe(&m.Migration))
+		add(how, "topology change %s: %s", m.Status, verdict.Describe(&m.Migration))
 	}
-	if m := is.Migration; m != nil && (was.Migration == nil || was.Migration.ID != m.ID) {
-		add(warning, "topology change begun: %s", describe(&m.Migration))
+	if m := is.Status.Migration; m != nil && (was.Status.Migration == nil || was.Status.Migration.ID != m.ID) {
+		add(verdict.Degraded, "topology change begun: %s", verdict.Describe(&m.Migration))
 	}
 	return events
 }

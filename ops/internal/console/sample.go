@@ -6,13 +6,14 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/ops/internal/verdict"
 )
 
 // sample is the state of the process at one moment. The counts are totals, so two samples give rates.
 type sample struct {
 	at       time.Time
-	facts    facts
-	findings []finding
+	facts    verdict.Facts
+	findings []verdict.Finding
 	counted  metrics.Snapshot
 	tenants  []metrics.TenantTotals
 	counters coord.Counters

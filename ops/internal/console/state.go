@@ -6,13 +6,14 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/rpc/collection"
 )
 
 // state is the data that the page receives every second. Rates and latencies cover the last ten seconds.
 type state struct {
 	AtMillis      int64              `json:"at"`
-	Findings      []finding          `json:"findings"` // Findings is sorted with the most severe first.
+	Findings      []verdict.Finding  `json:"findings"` // Findings is sorted with the most severe first.
 	NodeID        string             `json:"node_id"`
 	Version       string             `json:"version"`
 	StartedMillis int64              `json:"started_at"`
@@ -180,7 +181,7 @@ func describeState(s span, known catalogue, o *Options) state {
 		e.Rejections = describeRejections(o.Rejections)
 	}
 	for _, d := range f.Dependencies {
-		e.Stores = append(e.Stores, shownStore{f.store(d), d.State == "up", d.LatencyMillis})
+		e.Stores = append(e.Stores, shownStore{f.Store(d), d.State == "up", d.LatencyMillis})
 	}
 	if !f.Running {
 		return e
@@ -193,8 +194,8 @@ func describeState(s span, known catalogue, o *Options) state {
 		e.Coordinators = append(e.Coordinators, shownCoordinator{r.Writer.ID, r.Version, r.StartedAt.UnixMilli(), r.GRPCAddress, r.OpsAddress})
 	}
 	e.Tenants = s.tenants(&known, o.TenantLimits)
-	if m := f.Migration; m != nil {
-		e.Migration = &shownMigration{describe(&m.Migration), m.Keys, m.Total, m.Part}
+	if m := f.Status.Migration; m != nil {
+		e.Migration = &shownMigration{verdict.Describe(&m.Migration), m.Keys, m.Total, m.Part}
 	}
 	return e
 }

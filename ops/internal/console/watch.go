@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/ops/internal/verdict"
 )
 
 const (
@@ -125,8 +126,7 @@ func (w *watcher) add(s *sample) {
 	for len(w.samples) > 2 && s.at.Sub(w.samples[1].at) >= window {
 		w.samples = slices.Delete(w.samples, 0, 1)
 	}
-	s.facts.Failed = s.counted.Failed - min(w.samples[0].counted.Failed, s.counted.Failed)
-	s.findings = verdict(s.facts)
+	s.findings = verdict.Judge(s.facts).Findings
 	if w.drawn == nil {
 		w.drawn = s
 	} else if s.at.Sub(w.drawn.at) >= step-interval/2 {
@@ -144,24 +144,13 @@ func (s span) point() point {
 func (w *watcher) take(engine *Engine, now time.Time) *sample {
 	o := w.options
 	s := &sample{at: now, counted: o.Metrics.Snapshot(), tenants: o.Metrics.Tenants()}
-	f := &s.facts
-	f.Dependencies, f.Stores, f.Insecure = o.Health.Dependencies(), o.Stores, o.Insecure
-	f.Ready, f.Reason = o.Health.Ready()
-	f.HidesErrors = !o.showsKeys()
 	if engine == nil {
+		s.facts = o.Observer.Facts(nil, nil)
 		return s
 	}
-	f.Running, f.Status, s.counters = true, engine.Status.Status(context.Background()), engine.Status.Counters()
-	if m, ok := engine.Migrations.RunningMigration(); ok {
-		f.Migration = &m
-	}
-	for _, t := range w.known().tenants {
-		if !slices.Contains(f.Factors, t.ReplicationFactor) {
-			f.Factors = append(f.Factors, t.ReplicationFactor)
-		}
-	}
+	s.facts, s.counters = o.Observer.Facts(engine.Status, nil), engine.Status.Counters()
 	if n := len(w.samples); n > 0 {
-		s.ended = outcome(engine, w.samples[n-1].facts.Migration, f.Migration)
+		s.ended = outcome(engine, w.samples[n-1].facts.Status.Migration, s.facts.Status.Migration)
 	}
 	return s
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/ops/internal/verdict"
 )
 
 func newWatcher(o Options, e *engine) *watcher {
@@ -58,15 +59,15 @@ func TestEvents(t *testing.T) {
 	e.status.Nodes[1].Unavailable = nil
 	o, down := options(), errors.New("no route to host")
 	var store error
-	o.Health.Check("idempotency", func(context.Context) error { return store })
-	o.Stores = map[string]string{"idempotency": "Redis"}
+	o.Observer.Health.Check("idempotency", func(context.Context) error { return store })
+	o.Observer.Products = map[string]string{"idempotency": "Redis"}
 	w := newWatcher(o, e)
 	at, seen := time.Now(), 0
-	expect := func(severity severity, texts ...string) {
+	expect := func(severity verdict.Severity, texts ...string) {
 		t.Helper()
 		at = at.Add(interval)
 		// Health keeps the result of a probe for a while.
-		for began := time.Now(); o.Health.Dependencies()[0].State == "up" != (store == nil); time.Sleep(10 * time.Millisecond) {
+		for began := time.Now(); o.Observer.Health.Dependencies()[0].State == "up" != (store == nil); time.Sleep(10 * time.Millisecond) {
 			if time.Since(began) > 10*time.Second {
 				t.Fatal("the store is not probed")
 			}
@@ -83,19 +84,19 @@ func TestEvents(t *testing.T) {
 			}
 		}
 	}
-	expect(good, "this coordinator is ready")
-	expect(good)
+	expect(verdict.OK, "this coordinator is ready")
+	expect(verdict.OK)
 	e.status.Nodes[1].Unavailable, store = down, down
-	expect(bad, "Redis (idempotency store) does not respond: no route to host", "storage-2 is down: no route to host")
-	expect(bad)
+	expect(verdict.Failing, "Redis (idempotency store) does not respond: no route to host", "storage-2 is down: no route to host")
+	expect(verdict.Failing)
 	e.status.Nodes[1].Unavailable, store = nil, nil
-	expect(good, "Redis (idempotency store) responds again", "storage-2 is back")
+	expect(verdict.OK, "Redis (idempotency store) works again", "storage-2 is back")
 	e.migration = coord.MigrationState{Migration: coord.Migration{ID: "m", Kind: coord.MigrationAdd, Node: "storage-4", Status: coord.MigrationInProgress}}
-	expect(warning, "topology change begun: storage-4 joins")
+	expect(verdict.Degraded, "topology change begun: storage-4 joins")
 	e.migration.Status = coord.MigrationCompleted
-	expect(good, "topology change completed: storage-4 joins")
+	expect(verdict.OK, "topology change completed: storage-4 joins")
 	e.status.ClockCorrection = time.Hour
-	expect(warning, "the clock of this coordinator is wrong by 1h0m0s")
+	expect(verdict.Degraded, "the clock of this coordinator is wrong by 1h0m0s")
 	for i := range maxEvents { // a node that comes and goes
 		e.status.Nodes[0].Unavailable = nil
 		if i%2 == 0 {
@@ -162,7 +163,7 @@ func TestFirstViewIsSmall(t *testing.T) {
 		}
 		c.watcher.mu.Lock()
 		c.watcher.points.add(p)
-		c.watcher.events.add(event{1.7e12, bad, "storage-2 is down: " + strings.Repeat("x", 60)})
+		c.watcher.events.add(event{1.7e12, verdict.Failing, "storage-2 is down: " + strings.Repeat("x", 60)})
 		c.watcher.mu.Unlock()
 		o.Requests.Add(Request{At: time.Now(), Tenant: fmt.Sprint("tenant-", i), Operation: "read", Code: "Unavailable", Key: "key", Err: errors.New(strings.Repeat("x", 150))})
 	}

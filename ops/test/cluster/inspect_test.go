@@ -1,12 +1,17 @@
 package cluster_test
 
 import (
+	"context"
 	"fmt"
+	"math"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
 )
 
 func TestInspectionShowsStaleAndUnavailableReplicas(t *testing.T) {
@@ -73,5 +78,114 @@ func TestTraceShowsSkippedReplica(t *testing.T) {
 		}
 		held := c.Node("n1").Head("k")
 		expect(c, "version in the trace", winner.Ballot(), held.Ballot())
+	}}.run(t)
+}
+
+// Explanations and outages must predict what happens to real writes.
+func TestPredictionsAgreeWithWrites(t *testing.T) {
+	for name, test := range map[string]struct {
+		nodes int
+		fault func(c *cluster.Cluster)
+		fails bool
+	}{
+		"one down":         {3, func(c *cluster.Cluster) { c.Node("n1").Crash() }, false},
+		"two of five down": {5, func(c *cluster.Cluster) { c.Node("n1").Crash(); c.Node("n2").Crash() }, true},
+		"stalled and down": {3, func(c *cluster.Cluster) { c.Node("n1").StallDisk(); c.Node("n2").Crash() }, true},
+		"rebuilt and down": {3, func(c *cluster.Cluster) {
+			n1 := c.Node("n1")
+			c.Node("n2").Intercept(cluster.OnlyCatalog{Replica: c.Node("n2").Store()})
+			n1.LoseDisk()
+			c.AwaitStatus(c.Add(n1), coord.MigrationInProgress)
+			c.Refresh()
+			c.Node("n2").Crash()
+		}, true},
+	} {
+		t.Run(name, scenario{cluster.Config{Nodes: test.nodes}, func(c *cluster.Cluster) {
+			keys := c.Fill("k", 20, "v")
+			test.fault(c)
+			time.Sleep(30 * time.Second)
+			e, failed := c.Engine(), 0.0
+			outages := e.Outages(e.Status(c.Context()).Nodes)
+			for _, key := range keys {
+				predicted := explain(c, key)
+				for _, r := range predicted.Replicas {
+					if r.Node.ID == "n1" {
+						expect(c, "standing of n1", r.Standing, coord.Down)
+					}
+				}
+				_, err := e.KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("w"), Level: coord.Quorum})
+				expect(c, fmt.Sprintf("quorum of %s is met (%v)", key, err), predicted.Levels[1].Met, err == nil)
+				if err != nil {
+					failed += 1 / float64(len(keys))
+				}
+			}
+			expect(c, "writes fail", failed > 0, test.fails)
+			expect(c, "there is an outage", len(outages) > 0, test.fails)
+			for _, o := range outages {
+				expect(c, fmt.Sprintf("%+v is near the failed share %v", o, failed), math.Abs(o.Writes-failed) < 0.3 && o.Reads == o.Writes, true)
+			}
+		}}.run)
+	}
+}
+
+// described changes what a node says about its disk.
+type described struct {
+	coord.Replica
+	change func(*coord.NodeDescription)
+}
+
+func (d described) Describe(ctx context.Context) (coord.NodeDescription, error) {
+	who, err := d.Replica.Describe(ctx)
+	d.change(&who)
+	return who, err
+}
+
+func TestFullAndDamagedDisksLackVotes(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		c.Put("k", "v")
+		e, n1, n2 := c.Engine(), c.Node("n1"), c.Node("n2")
+		c.Node("n3").Crash()
+		n1.Intercept(described{n1.Store(), func(who *coord.NodeDescription) { who.DiskFull = true }})
+		n2.Intercept(described{n2.Store(), func(who *coord.NodeDescription) { who.Damaged = []ring.Span{{First: 1 << 62, Last: 1<<63 - 1}} }})
+		c.Eventually("the outage is known", func() error {
+			nodes, err := e.Nodes(c.Context())
+			c.Must(err)
+			if got := e.Outages(nodes); len(got) != 1 || math.Abs(got[0].Reads-0.25) > 1e-9 || math.Abs(got[0].Writes-1) > 1e-9 {
+				return fmt.Errorf("outages %+v", got)
+			}
+			return nil
+		})
+		predicted := explain(c, "k")
+		expect(c, "quorum is met", predicted.Levels[1].Met, false)
+		for _, r := range predicted.Replicas {
+			expect(c, r.Node.ID+" serves only reads", r.ServesReads, r.Node.ID == "n1")
+		}
+	}}.run(t)
+}
+
+func TestALostStoreDeniesNoTenant(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		c.Put("k", "v")
+		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
+		ctx, e := c.Context(), c.Engine()
+		time.Sleep(time.Second) // The catalog is compared while no node is registered.
+		for _, n := range c.Nodes() {
+			_, err := e.Members.RegisterNode(ctx, n.Registration())
+			c.Must(err)
+		}
+		_, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
+		expect(c, fmt.Sprintf("the first read (%v) names the way out", err), strings.Contains(fmt.Sprint(err), "coordinator recover"), true)
+		c.Until("the loss is known", func() bool { return e.Status(ctx).MetadataLost })
+		_, err = e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
+		expectError(c, "read", err, coord.ErrDiverged)
+		_, err = e.Tenants.Tenant(ctx, cluster.Tenant)
+		expectError(c, "get the tenant", err, coord.ErrDiverged)
+		_, err = e.Tenants.Tenants(ctx, "", 10)
+		expectError(c, "list tenants", err, coord.ErrDiverged)
+
+		_, err = e.Cluster.Recover(ctx, []coord.StorageNode{{Host: "n1", Port: 1}}, false)
+		c.Must(err)
+		expectValues(c, []string{"k"}, "v")
+		expect(c, "the store counts as lost", e.Status(ctx).MetadataLost, false)
 	}}.run(t)
 }

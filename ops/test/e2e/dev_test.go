@@ -38,7 +38,7 @@ func TestDevLeavesNothing(t *testing.T) {
 	if _, _, code := dev.Command("get", "greeting"); code != 3 {
 		t.Errorf("get of a deleted key: exit %d", code)
 	}
-	if out, _, code := dev.Command("status"); code != 0 || strings.Count(out, "storage-") != 3 {
+	if out, _, code := dev.Command("status"); code != 0 || strings.Count(out, "\nstorage-") != 3 {
 		t.Errorf("status: exit %d, %q", code, out)
 	}
 	if code, body := harness.HTTPGet(t, "http://"+dev.Ops+"/health/ready"); code != 200 {

@@ -1045,6 +1045,7 @@ type DescribeResponse struct {
 	Damaged              []*Span                `protobuf:"bytes,10,rep,name=damaged,proto3" json:"damaged,omitempty"`                                                          // tokens of which the node cannot read everything; at most 64
 	Stalled              int64                  `protobuf:"varint,11,opt,name=stalled,proto3" json:"stalled,omitempty"`                                                         // nanoseconds for which a commit has been waiting for a frozen disk
 	Forfeited            uint64                 `protobuf:"varint,20,opt,name=forfeited,proto3" json:"forfeited,omitempty"`                                                     // the generation that the disk had when it was found to lack writes
+	DiskFull             bool                   `protobuf:"varint,21,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`                                       // the node rejects writes for lack of space
 	Version              string                 `protobuf:"bytes,12,opt,name=version,proto3" json:"version,omitempty"`                                                          // of its software
 	OldestClusterVersion uint32                 `protobuf:"varint,13,opt,name=oldest_cluster_version,json=oldestClusterVersion,proto3" json:"oldest_cluster_version,omitempty"` // that it supports
 	NewestClusterVersion uint32                 `protobuf:"varint,14,opt,name=newest_cluster_version,json=newestClusterVersion,proto3" json:"newest_cluster_version,omitempty"`
@@ -1157,6 +1158,13 @@ func (x *DescribeResponse) GetForfeited() uint64 {
 		return x.Forfeited
 	}
 	return 0
+}
+
+func (x *DescribeResponse) GetDiskFull() bool {
+	if x != nil {
+		return x.DiskFull
+	}
+	return false
 }
 
 func (x *DescribeResponse) GetVersion() string {
@@ -3196,7 +3204,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x11\n" +
-	"\x0fDescribeRequest\"\xcf\x03\n" +
+	"\x0fDescribeRequest\"\xec\x03\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x12\n" +
@@ -3211,7 +3219,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\adamaged\x18\n" +
 	" \x03(\v2\x17.pairdb.storage.v1.SpanR\adamaged\x12\x18\n" +
 	"\astalled\x18\v \x01(\x03R\astalled\x12\x1c\n" +
-	"\tforfeited\x18\x14 \x01(\x04R\tforfeited\x12\x18\n" +
+	"\tforfeited\x18\x14 \x01(\x04R\tforfeited\x12\x1b\n" +
+	"\tdisk_full\x18\x15 \x01(\bR\bdiskFull\x12\x18\n" +
 	"\aversion\x18\f \x01(\tR\aversion\x124\n" +
 	"\x16oldest_cluster_version\x18\r \x01(\rR\x14oldestClusterVersion\x124\n" +
 	"\x16newest_cluster_version\x18\x0e \x01(\rR\x14newestClusterVersion\",\n" +

@@ -791,6 +791,18 @@ func (m *DescribeResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.DiskFull {
+		i--
+		if m.DiskFull {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xa8
+	}
 	if m.Forfeited != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Forfeited))
 		i--
@@ -3159,6 +3171,9 @@ func (m *DescribeResponse) SizeVT() (n int) {
 	}
 	if m.Forfeited != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.Forfeited))
+	}
+	if m.DiskFull {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -6006,6 +6021,26 @@ func (m *DescribeResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 21:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field DiskFull", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.DiskFull = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

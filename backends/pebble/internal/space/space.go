@@ -38,6 +38,9 @@ func NewMonitor(fs vfs.FS, dir string, minFree uint64) *Monitor {
 // Free returns the free bytes at the last measurement.
 func (m *Monitor) Free() uint64 { return m.free.Load() }
 
+// Full reports whether less than the reserve was free at the last measurement.
+func (m *Monitor) Full() bool { return m.free.Load() < m.minFree }
+
 // Measure asks the file system for the free space. After an error, the previous result stays.
 func (m *Monitor) Measure() error {
 	usage, err := m.fs.GetDiskUsage(m.dir)

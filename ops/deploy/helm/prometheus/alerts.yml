@@ -21,6 +21,15 @@ groups:
           summary: "Coordinator {{ $labels.instance }} is not ready"
           description: "GET /health/ready on its ops port gives the reason."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatornotready
+      - alert: CoordinatorFailing
+        expr: coordinator_verdict == 2
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Requests to coordinator {{ $labels.instance }} fail"
+          description: "The command coordinator status says which, why, and what helps."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorfailing
       - alert: CoordinatorRestarting
         expr: changes(process_start_time_seconds{job=~"coordinator|storage"}[15m]) > 2
         labels:
@@ -137,8 +146,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The {{ $labels.dependency }} store does not respond to {{ $labels.instance }}"
-          description: "It is the Redis or Postgres of that name in the configuration. Requests that do not need it are still served."
+          summary: "The {{ $labels.dependency }} store does not work for {{ $labels.instance }}"
+          description: "It does not respond, or refuses writes. Requests that do not need it are still served."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#dependencydown
       - alert: DependencySlow
         expr: coordinator_dependency_latency_seconds > 0.25

@@ -278,6 +278,24 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="TenantFailing", alertstate="firing"}))
         eval_time: 20m
         exp_samples: []
+  - name: CoordinatorFailing fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_verdict{instance="c1:9090", job="coordinator"}'
+        values: '0 2x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorFailing", alertstate="firing"}))
+        eval_time: 3m
+        exp_samples: [{value: 1}]
+  - name: CoordinatorFailing is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_verdict{instance="c1:9090", job="coordinator"}'
+        values: '1x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorFailing", alertstate="firing"}))
+        eval_time: 3m
+        exp_samples: []
   - name: DependencyDown fires
     interval: 1m
     input_series:

@@ -23,6 +23,9 @@ const (
 // RingLoaded were called, and until Draining is called. Only a dependency that was added with Require affects
 // readiness, because requests that do not need a failed dependency are still served.
 type Health struct {
+	// Verdict, if set before the first request, adds its result to the response of ServeReady.
+	Verdict func() any
+
 	mu         sync.Mutex
 	opened     bool
 	waiting    string
@@ -138,9 +141,10 @@ func (h *Health) ServeLive(w http.ResponseWriter, _ *http.Request) {
 
 // readiness is the response of ServeReady.
 type readiness struct {
-	Status string       `json:"status"` // Status is "ready" or "not_ready".
-	Reason string       `json:"reason,omitempty"`
-	Checks []Dependency `json:"checks"`
+	Status  string       `json:"status"` // Status is "ready" or "not_ready".
+	Reason  string       `json:"reason,omitempty"`
+	Checks  []Dependency `json:"checks"`
+	Verdict any          `json:"verdict,omitempty"`
 }
 
 // Dependency is the result of the last probe of a dependency.
@@ -155,6 +159,9 @@ type Dependency struct {
 // cases the response contains the state of each dependency.
 func (h *Health) ServeReady(w http.ResponseWriter, _ *http.Request) {
 	body := readiness{Status: "ready", Checks: h.Dependencies()}
+	if h.Verdict != nil {
+		body.Verdict = h.Verdict()
+	}
 	status := http.StatusOK
 	if ready, reason := h.Ready(); !ready {
 		status, body.Status, body.Reason = http.StatusServiceUnavailable, "not_ready", reason

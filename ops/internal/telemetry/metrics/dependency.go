@@ -18,7 +18,7 @@ func (p *Page) Health(what string, ready func() bool, dependencies func() []Depe
 			}
 		}})
 	}
-	each(what+"_dependency_up", "1 if a dependency responds, else 0.", func(d Dependency) float64 { return oneIf(d.Up) })
+	each(what+"_dependency_up", "1 if a dependency works, else 0.", func(d Dependency) float64 { return oneIf(d.Up) })
 	each(what+"_dependency_latency_seconds", "Time that a dependency took for its last response.",
 		func(d Dependency) float64 { return d.Seconds })
 }

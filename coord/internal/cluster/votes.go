@@ -1,0 +1,139 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// Votes predicts which operations succeed, by the placement and the quorum rules that the operations use.
+type Votes struct {
+	view   *View
+	states map[string]*coord.NodeState
+}
+
+// Votes returns the prediction for the given states of the view's nodes.
+func (v *View) Votes(states []coord.NodeState) Votes {
+	votes := Votes{v, make(map[string]*coord.NodeState, len(states))}
+	for i := range states {
+		votes.states[states[i].ID] = &states[i]
+	}
+	return votes
+}
+
+var (
+	errDamaged    = fmt.Errorf("%w: its tables are damaged at this key", coord.ErrCorrupt)
+	errRebuilding = errors.New("it is being rebuilt or removed, and has no vote for this key")
+)
+
+// Fault returns why a peer has no vote for a token in reads and in writes. A nil error means that the peer votes.
+func (s Votes) Fault(p *Peer, token ring.Token) (reads, writes error) {
+	if reads, writes = s.failure(p, token); reads == nil && topology.LostAt(s.view.Migration, p.Node.ID, token) {
+		return errRebuilding, errRebuilding
+	}
+	return reads, writes
+}
+
+// failure is Fault without the migration, which the placement takes into account.
+func (s Votes) failure(p *Peer, token ring.Token) (reads, writes error) {
+	state := s.states[p.Node.ID]
+	if state == nil {
+		return nil, nil // The node has joined after the states were collected.
+	}
+	reads = state.Unavailable
+	if reads == nil && slices.ContainsFunc(p.Damaged(), func(span ring.Span) bool { return span.Contains(token) }) {
+		reads = errDamaged
+	}
+	return reads, cmp.Or(reads, state.RejectsWrites())
+}
+
+// Meet reports whether reads and writes of a token can meet a level.
+func (s Votes) Meet(keyspace string, token ring.Token, rf int, level coord.Level) (reads, writes bool) {
+	var p Placement
+	s.view.Place(&p, keyspace, token, rf)
+	var readers, writers protocol.Set
+	for i, peer := range p.Peers() {
+		read, write := s.failure(peer, token)
+		if read == nil {
+			readers = readers.With(i)
+		}
+		if write == nil {
+			writers = writers.With(i)
+		}
+	}
+	sets := p.Sets(p.Peers())
+	return protocol.Meets(sets, level, readers), protocol.Meets(sets, level, writers)
+}
+
+// Outages returns the replication factors for which some keys cannot meet a level.
+func (s Votes) Outages(factors []int, level coord.Level) (outages []coord.Outage) {
+	v := s.view
+	healthy := v.Migration == nil
+	for _, n := range s.states {
+		healthy = healthy && n.Unavailable == nil && n.DamagedShare == 0 && n.RejectsWrites() == nil
+	}
+	for _, rf := range factors {
+		if healthy && rf <= v.Ring.Len() {
+			continue
+		}
+		keyspace, next := "", rf
+		if m := v.Migration; m != nil && m.Kind == coord.MigrationResize && m.From == rf {
+			keyspace, next = m.Keyspace, m.To
+		}
+		outage, first := coord.Outage{Factor: rf, Level: level}, ring.Token(0)
+		for _, last := range v.borders(rf, next) {
+			share := ring.Span{First: first, Last: last}.Share()
+			reads, writes := s.Meet(keyspace, last, rf, level)
+			if !reads {
+				outage.Reads += share
+			}
+			if !writes {
+				outage.Writes += share
+			}
+			first = last + 1
+		}
+		if outage.Writes > 0 {
+			outages = append(outages, outage)
+		}
+	}
+	return outages
+}
+
+// borders divides the ring into spans whose tokens have the same votes, and returns each span's last token in order.
+func (v *View) borders(rf, nextRF int) (lasts []ring.Token) {
+	for _, r := range ring.Ranges(v.Ring, rf, cmp.Or(v.Next, v.Ring), nextRF) {
+		lasts = append(lasts, r.Last)
+	}
+	for id, p := range v.Peers {
+		damaged := p.Damaged()
+		if v.Migration != nil {
+			damaged = slices.Concat(damaged, v.Migration.Damaged[id])
+		}
+		for _, span := range damaged {
+			lasts = append(lasts, span.First-1, span.Last)
+		}
+	}
+	slices.Sort(lasts)
+	return slices.Compact(lasts)
+}
+
+// MetadataLost returns an ErrDiverged if registered nodes hold the data of another cluster, and no node is known
+// to hold data of this cluster. That the metadata store lacks a tenant then proves nothing.
+func (v *View) MetadataLost() (err error) {
+	for _, n := range v.Topology.Nodes {
+		switch who := v.Peers[n.ID].described.Load(); {
+		case who == nil || who.Cluster == "":
+		case who.Cluster == v.Topology.Cluster:
+			return nil
+		default:
+			err = fmt.Errorf("%w, which hold another cluster; if the store was lost, an operator must run: coordinator recover", coord.ErrDiverged)
+		}
+	}
+	return err
+}

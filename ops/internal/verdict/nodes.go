@@ -1,0 +1,182 @@
+package verdict
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/human"
+)
+
+const (
+	// clockApart is the clock offset from which a storage node is reported.
+	clockApart = 2 * time.Second
+	// diskFilling is the used share of a disk above which a node is reported, as in the alert StorageDiskFilling.
+	diskFilling = 0.85
+)
+
+// judgeNodes reports the nodes that lack a vote, filling disks, and a running topology change.
+func (j *judgement) judgeNodes() {
+	nodes := j.Status.Nodes
+	if len(nodes) == 0 {
+		j.add(Degraded, "There are no storage nodes yet.", "Nothing can be stored.",
+			"Start one: `coordinator storage -id ID -listen HOST:PORT -data DIRECTORY -join COORDINATOR`. If the metadata store was lost: `coordinator recover HOST:PORT...`")
+		return
+	}
+	before := len(j.findings)
+	how, means := j.reach()
+	j.judgeDown(how, means)
+	var filling []string
+	for i := range nodes {
+		n := &nodes[i]
+		add := func(what, do string) { j.add(how, "Node "+n.ID+" "+what, means, do) }
+		switch rejects := n.RejectsWrites(); {
+		case n.Foreign && !j.Status.MetadataLost:
+			add("belongs to another cluster, so it has no vote.", "Check its address and its data directory: "+quote(n.Unavailable.Error()))
+		case isOlder(n):
+			add("has no vote, because its disk is an older copy.",
+				fmt.Sprintf("It is rebuilt by itself if enough other nodes are up. If the whole cluster was restored from copies: `coordinator node accept-older %s`", n.ID))
+		case n.Unavailable != nil:
+		case n.Rebuilding:
+			add("is being rebuilt, and has no vote for these keys until that ends.", "Follow the progress: `coordinator migration list`")
+		case n.DamagedShare > 0:
+			add(fmt.Sprintf("has corrupt tables in %.3g %% of the ring, and no vote for these keys.", 100*n.DamagedShare),
+				fmt.Sprintf("It is healed by itself if the other replicas have these keys. If they are lost for good: `coordinator node add -accept-data-loss %s %s`", n.ID, n.Address()))
+		case errors.Is(rejects, coord.ErrDiskFull):
+			add("rejects writes: disk full.", "Enlarge the disk, delete keys, or add a storage node.")
+		case rejects != nil:
+			add(fmt.Sprintf("rejects new writes: its clock is %s the others.", apart(n.ClockOffset)), checkClock)
+		}
+		if n.DiskUsedFraction > diskFilling && !n.DiskFull {
+			filling = append(filling, fmt.Sprintf("%s (%.0f %%)", n.ID, 100*n.DiskUsedFraction))
+		}
+	}
+	if m := j.Status.Migration; m != nil {
+		do := "Follow the progress: `coordinator migration list`"
+		if m.Waiting != "" {
+			do = "It waits: " + quote(m.Waiting)
+		}
+		j.add(how, fmt.Sprintf("Data is moving: %s.", Describe(&m.Migration)), means, do)
+	}
+	if how == Failing && len(j.findings) == before && !j.Status.MetadataLost {
+		j.add(how, "There are too few storage nodes for the replication factor.", means, "Add a storage node, or lower the factor: `coordinator tenant set-rf ID N`")
+	}
+	if len(filling) > 0 {
+		j.add(Degraded, fmt.Sprintf("The disk of %s is filling up.", strings.Join(filling, ", ")), "A node rejects writes when less than 1 GiB is free.", "Add a storage node, or enlarge the disk.")
+	}
+}
+
+func isOlder(n *coord.NodeState) bool { return errors.As(n.Unavailable, new(*coord.OlderDiskError)) }
+
+// judgeDown reports the nodes that do not respond in one finding.
+func (j *judgement) judgeDown(how Severity, means string) {
+	var down, reasons []string
+	var waiting int64
+	for i := range j.Status.Nodes {
+		if n := &j.Status.Nodes[i]; n.Unavailable != nil && !n.Foreign && !isOlder(n) {
+			down, waiting = append(down, n.ID), waiting+n.Backlog.Hints
+			reasons = append(reasons, fmt.Sprintf("Node %s is down: %s.", n.ID, quote(n.Unavailable.Error())))
+		}
+	}
+	if len(down) == 0 {
+		return
+	}
+	them := choose(len(down), "it", "them")
+	if waiting > 0 {
+		means += fmt.Sprintf(" %s %s for %s.", human.Count(waiting, "write"), choose(waiting, "waits", "wait"), them)
+	}
+	const mostReasons = 5
+	j.add(how, fmt.Sprintf("%d of %s %s down: %s.%s", len(down), human.Count(int64(len(j.Status.Nodes)), "storage node"), choose(len(down), "is", "are"), strings.Join(down, ", "), j.lostZones()),
+		means, fmt.Sprintf("%s Start %s again: a node catches up by itself. If it is gone for good: `coordinator node remove -force %s`",
+			strings.Join(reasons[:min(len(reasons), mostReasons)], " "), them, down[0]))
+}
+
+// reach describes the worst outage.
+func (f *Facts) reach() (Severity, string) {
+	if len(f.Outages) == 0 {
+		if slices.ContainsFunc(f.Status.Nodes, func(n coord.NodeState) bool {
+			return n.Unavailable != nil || n.DamagedShare > 0 || n.RejectsWrites() != nil
+		}) {
+			return Degraded, "All keys can be read and written, except at level all."
+		}
+		return Degraded, "All keys can be read and written."
+	}
+	o := slices.MaxFunc(f.Outages, func(a, b coord.Outage) int {
+		return cmp.Or(cmp.Compare(a.Reads, b.Reads), cmp.Compare(a.Writes, b.Writes))
+	})
+	lost := func(share float64, verb string) string {
+		rest := fmt.Sprintf("be %s at level %s by tenants with %s.", verb, o.Level, human.Count(int64(o.Factor), "replica"))
+		if share > 0.995 {
+			return "No key can " + rest
+		}
+		return fmt.Sprintf("About %.0f %% of the keys cannot %s", max(100*share, 1), rest)
+	}
+	switch o.Reads {
+	case 0:
+		return Failing, lost(o.Writes, "written") + " Reads work."
+	case o.Writes:
+		return Failing, lost(o.Reads, "read or written")
+	}
+	return Failing, lost(o.Reads, "read") + " " + lost(o.Writes, "written")
+}
+
+// lostZones names the zones in which every node is down.
+func (f *Facts) lostZones() string {
+	up := map[string]bool{}
+	for i := range f.Status.Nodes {
+		n := &f.Status.Nodes[i]
+		up[n.PlacedZone] = up[n.PlacedZone] || n.Unavailable == nil
+	}
+	delete(up, "") // Nodes without a zone do not form a zone.
+	maps.DeleteFunc(up, func(_ string, up bool) bool { return up })
+	if len(up) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" Nothing is left in %s %s.", choose(len(up), "zone", "zones"), strings.Join(slices.Sorted(maps.Keys(up)), ", "))
+}
+
+// Describe returns what a topology change does.
+func Describe(m *coord.Migration) string {
+	switch m.Kind {
+	case coord.MigrationAdd:
+		return m.Node + " joins"
+	case coord.MigrationRemove:
+		return m.Node + " leaves"
+	case coord.MigrationReplace:
+		if m.Partial {
+			return "the damaged ranges of " + m.Node + " are rebuilt"
+		}
+		return "the disk of " + m.Node + " is rebuilt"
+	case coord.MigrationZones:
+		return "replicas are spread over the zones"
+	}
+	return fmt.Sprintf("tenant %s gets %d replicas instead of %d", m.Tenant, m.To, m.From)
+}
+
+const checkClock = "Check the time synchronisation (NTP) of that machine."
+
+// judgeClocks reports the wrong clocks that fail no request.
+func (j *judgement) judgeClocks() {
+	if by := j.Status.ClockCorrection; by != 0 {
+		j.add(Degraded, fmt.Sprintf("The clock of this coordinator is %s most storage nodes.", apart(-by)),
+			"Reads and writes work, because it uses the time of the nodes.", checkClock)
+	}
+	for i := range j.Status.Nodes {
+		if n := &j.Status.Nodes[i]; n.ClockKnown && n.Unavailable == nil && n.RejectsWrites() == nil && n.ClockOffset.Abs() >= clockApart {
+			j.add(Degraded, fmt.Sprintf("Node %s has a clock that is %s the others.", n.ID, apart(n.ClockOffset)), "Reads and writes work.", checkClock)
+		}
+	}
+}
+
+// apart returns a text such as "5s ahead of".
+func apart(by time.Duration) string {
+	if by < 0 {
+		return by.Abs().Round(time.Second).String() + " behind"
+	}
+	return by.Round(time.Second).String() + " ahead of"
+}

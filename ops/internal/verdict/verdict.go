@@ -1,0 +1,176 @@
+// Package verdict decides whether the requests of a coordinator work, and says what to do if not. The console,
+// the command "status", the health page and the metric coordinator_verdict all show the result of Judge.
+package verdict
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+)
+
+// Severity says how much is wrong. The numbers appear in JSON and in the metric.
+type Severity int
+
+// Degraded means that something needs attention. Failing means that ordinary requests fail.
+const (
+	OK Severity = iota
+	Degraded
+	Failing
+)
+
+func (s Severity) String() string { return [...]string{"ok", "degraded", "failing"}[s] }
+
+// Finding is one thing that an operator should know, in plain sentences.
+type Finding struct {
+	Severity Severity `json:"severity"`
+	What     string   `json:"what"`  // What says what is wrong.
+	Means    string   `json:"means"` // Means states the consequence for reads and writes.
+	Do       string   `json:"do"`    // Do is the remedy, if any. Commands are between backquotes.
+}
+
+// Verdict is the result of Judge.
+type Verdict struct {
+	State    string    `json:"state"`    // State is the name of the highest severity.
+	Findings []Finding `json:"findings"` // Findings begins with the most severe finding, and is never empty.
+}
+
+// Severity returns the highest severity of the findings.
+func (v Verdict) Severity() Severity { return v.Findings[0].Severity }
+
+// Facts are the inputs of Judge.
+type Facts struct {
+	Ready        bool
+	Reason       string // Reason says why the process is not ready.
+	Dependencies []health.Dependency
+	Products     map[string]string // Products names the product behind each dependency, such as Redis.
+	Insecure     bool
+	Running      bool // Running is set once the engine has started. Only then are Status and Outages valid.
+	Status       coord.Status
+	Outages      []coord.Outage
+	Failed       uint64 // Failed counts the requests that failed within the last failureWindow.
+}
+
+// Store names a dependency, such as "Redis (idempotency store)".
+func (f *Facts) Store(d health.Dependency) string {
+	if product := f.Products[d.Name]; product != "" {
+		return fmt.Sprintf("%s (%s store)", product, d.Name)
+	}
+	return "the " + d.Name + " store"
+}
+
+// Trouble says how a dependency that is down fails: "refuses writes" or "does not respond".
+func Trouble(d health.Dependency) string {
+	if strings.HasPrefix(d.Error, coord.ErrWritesRefused.Error()) {
+		return "refuses writes"
+	}
+	return "does not respond"
+}
+
+// judgement collects the findings about some facts.
+type judgement struct {
+	*Facts
+	findings []Finding
+}
+
+// add adds a finding. Errors may contain any bytes, but messages and pages need valid text.
+func (j *judgement) add(s Severity, what, means, do string) {
+	j.findings = append(j.findings, Finding{s, what, strings.ToValidUTF8(means, "\uFFFD"), strings.ToValidUTF8(do, "\uFFFD")})
+}
+
+func (j *judgement) failing() bool {
+	return slices.ContainsFunc(j.findings, func(f Finding) bool { return f.Severity == Failing })
+}
+
+// Judge is a pure function of the facts. A healthy cluster has the single finding "All is well."
+func Judge(f Facts) Verdict {
+	j := judgement{Facts: &f}
+	j.judgeProcess()
+	if f.Running {
+		j.judgeCatalog()
+		j.judgeNodes()
+		j.judgeClocks()
+	}
+	if f.Insecure {
+		j.add(Degraded, "This coordinator is open to everybody.", "Anyone who can reach its ports can read and change all data.",
+			"Configure tokens and certificates (auth and server.tls), and remove insecure = true.")
+	}
+	if f.Failed > 0 && !j.failing() {
+		j.add(Degraded, fmt.Sprintf("%s failed in the last %.0f seconds.", human.Count(int64(f.Failed), "request"), failureWindow.Seconds()),
+			"Other requests work.", "The log has the reasons, and the console lists the requests under “Slow and failed requests”.")
+	}
+	if n := len(f.Status.Nodes); len(j.findings) == 0 {
+		j.add(OK, "All is well.", fmt.Sprintf("%s %s up. All keys can be read and written.", human.Count(int64(n), "storage node"), choose(n, "is", "are")), "")
+	}
+	slices.SortStableFunc(j.findings, func(a, b Finding) int { return int(b.Severity - a.Severity) })
+	return Verdict{j.findings[0].Severity.String(), j.findings}
+}
+
+const onlyKnownTenants = "Tenants and nodes cannot be changed, and tenants that this coordinator has not seen yet may be rejected."
+
+// judgeProcess reports a process that is not ready, and stores that do not work.
+func (j *judgement) judgeProcess() {
+	switch {
+	case strings.HasPrefix(j.Reason, "draining"):
+		j.add(Degraded, "This coordinator is shutting down.", "It finishes its requests and rejects new ones. Other coordinators are not affected.", "")
+		return
+	case strings.HasPrefix(j.Reason, "isolated"):
+		j.add(Failing, "This coordinator is cut off from most storage nodes.", "Its requests fail, and it is not ready. Other coordinators reach the nodes.",
+			"Check the network between this machine and the storage nodes.")
+	}
+	starting := strings.HasPrefix(j.Reason, "starting")
+	for _, d := range j.Dependencies {
+		what, check := j.Store(d)+" "+Trouble(d)+".", fmt.Sprintf("Check %s: %s", cmp.Or(j.Products[d.Name], "it"), quote(d.Error))
+		switch {
+		case d.State == "up":
+		case starting:
+			j.add(Failing, "This coordinator cannot start, because "+what, "It rejects all requests until then.", check)
+			return
+		case d.Name == "idempotency":
+			j.add(Failing, what, "Writes with an idempotency key are rejected. All other requests work.", check)
+		default:
+			j.add(Degraded, what, "Keys of known tenants can be read and written. "+onlyKnownTenants, check)
+		}
+	}
+	if starting {
+		j.add(Degraded, "This coordinator is starting.", "It rejects all requests until then.", "Wait: "+strings.TrimPrefix(j.Reason, "starting: "))
+	}
+}
+
+// judgeCatalog reports how the metadata store differs from the storage nodes.
+func (j *judgement) judgeCatalog() {
+	s := &j.Status
+	if s.MetadataLost {
+		var addresses []string
+		for i := range s.Nodes {
+			if s.Nodes[i].Foreign {
+				addresses = append(addresses, s.Nodes[i].Address())
+			}
+		}
+		j.add(Failing, "The metadata store is lost, or belongs to another cluster.", "No key can be read or written. The storage nodes keep their data.",
+			fmt.Sprintf("If the configuration names the right store, fill it from the nodes: `coordinator recover %s`", strings.Join(addresses, " ")))
+	}
+	if err := s.Catalog.Diverged; err != nil {
+		j.add(Failing, "The metadata store contradicts the storage nodes.", onlyKnownTenants, quote(err.Error()))
+	}
+	for _, keyspace := range s.Catalog.Unrecorded {
+		id := coord.TenantOfKeyspace(keyspace)
+		j.add(Degraded, fmt.Sprintf("Storage nodes hold keys of the unknown tenant %q.", id), "The keys are kept, but cannot be read.",
+			fmt.Sprintf("To use them, or to delete them afterwards: `coordinator tenant create %s`", id))
+	}
+}
+
+// quote prepares an error's text for Finding.Do, in which backquotes mark commands.
+func quote(text string) string { return strings.ReplaceAll(text, "`", "'") }
+
+// choose returns the singular form for n == 1, and otherwise the plural form.
+func choose[N int | int64](n N, one, many string) string {
+	if n == 1 {
+		return one
+	}
+	return many
+}
