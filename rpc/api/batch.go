@@ -22,8 +22,8 @@ const (
 	maxBatchReads   = 64
 )
 
-// maxBatchCurrent limits the bytes of the values in the errors of a BatchWriteResponse,
-// which must not be larger than gRPC clients accept by default.
+// maxBatchCurrent limits the total size of the current values that the failed conditional writes of a batch return,
+// because the response must not be larger than gRPC clients accept by default.
 const maxBatchCurrent = defaultResponse / 2
 
 var (
@@ -142,7 +142,7 @@ func (s *service) checkBatch(tenant, consistency string, items int) error {
 type batch struct {
 	source     entry.Source
 	began      time.Time
-	group      *entry.Group // group is nil if each operation is admitted separately.
+	group      *entry.Group // group is nil if each operation is checked against the tenant's limits separately.
 	operations []batched
 	results    chan *batched // results queues the finished operations until wait receives them.
 
@@ -158,9 +158,9 @@ type batched struct {
 	batch *batch
 }
 
-// newBatch admits the operations as a whole, or rejects every operation. If waiting would not help, because the
-// whole exceeds the quota or takes too long at the tenant's rate, each operation is admitted separately.
-// Validation is always separate, because each operation has a status.
+// newBatch checks the whole batch against the tenant's limits, and admits or rejects all operations. If waiting would
+// not help, because the batch exceeds the quota or takes too long at the tenant's rate, each operation is admitted
+// separately. Validation is always separate, because each operation has a status.
 func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, readOnly bool) *batch {
 	b := &batch{
 		source: source{ctx}, began: time.Now(),
@@ -190,8 +190,8 @@ func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, rea
 	return b
 }
 
-// makeRoom waits until fewer than most operations are in flight, and the rate limit allows the next operation.
-// After an error, the batch must not be used.
+// makeRoom waits until the number of operations in flight is below the argument most, and the rate limit allows the
+// next operation. After an error, the batch must not be used.
 func (b *batch) makeRoom(ctx context.Context, most int) error {
 	if b.group != nil {
 		most = min(most, b.group.Width())

@@ -25,11 +25,11 @@ const (
 	manyConnections = 2000
 )
 
-// lastResponses is how long a connection that exceeds the limit stays open, so that the client gets the error.
+// lastResponses is how long a connection beyond the connection limit stays open, so that the client gets the error.
 const lastResponses = time.Second
 
-// connection is the connection of a client. The first valid token decides whose connection slot and memory are
-// charged. An unauthenticated connection may stay as long as there is room, because gRPC channels connect before
+// connection is the connection of a client. The first valid token decides against whose limits the connection and its
+// memory count. An unauthenticated connection may stay as long as there is room, because gRPC channels connect before
 // the first RPC, and health checks have no token.
 type connection struct {
 	*meter.Conn
@@ -91,7 +91,7 @@ func notStarted(err error) *entry.Failure {
 
 type meterKey struct{}
 
-// meterOf returns the memory meter of an RPC, or nil for an RPC that admit has not seen.
+// meterOf returns the counter of an RPC's buffered bytes, or nil if service.admit has not attached one to ctx.
 func meterOf(ctx context.Context) *meter.Stream {
 	stream, _ := ctx.Value(meterKey{}).(*meter.Stream)
 	return stream
@@ -117,7 +117,7 @@ func hasRoom(ctx context.Context, response any) bool {
 	return stream == nil || !ok || stream.HasRoom(message.SizeVT())
 }
 
-// messageSizes is a stats.Handler that passes the size of each message to the RPC's meter.
+// messageSizes is a stats.Handler that reports the size of each message to the RPC's memory accounting (meter.Stream).
 type messageSizes struct{}
 
 func (messageSizes) HandleRPC(ctx context.Context, event stats.RPCStats) {

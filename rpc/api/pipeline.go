@@ -24,7 +24,7 @@ import (
 // noRoom replaces a read's response if too many bytes of unsent responses are queued on the stream.
 var noRoom = entry.Explain(fmt.Errorf("%w: too many bytes of unread responses on this stream", coord.ErrOverloaded), "")
 
-// errPipelinedValue is the response to a read without max_value_bytes whose value is too large.
+// errPipelinedValue fails a read whose value is too large for a response, if the client has not set max_value_bytes.
 var errPipelinedValue = tooLarge("max_value_bytes")
 
 // maxPipelineTraces is how many operations of a stream may be in flight with a
@@ -60,7 +60,7 @@ func (s *service) Pipeline(stream grpc.BidiStreamingServer[coordinatorpb.Pipelin
 	return err
 }
 
-// rejection is an error that ends a stream with the status of why.
+// rejection is an error that ends a stream. The field why determines the gRPC status.
 type rejection struct{ why *entry.Failure }
 
 func (r *rejection) Error() string { return r.why.Message }
@@ -204,7 +204,7 @@ type pipelined struct {
 	traced   bool   // traced is set if the operation records a trace for the client.
 }
 
-// start starts the operation that op describes. A non-nil rejected fails the operation instead.
+// start starts the operation that op describes. If the argument rejected is not nil, the operation fails with it.
 func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound, rejected error) {
 	p, gate := o.pipeline, o.pipeline.service.gate
 	r := copyRequest(op, in)
@@ -263,7 +263,7 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 	if misplaced != "" {
 		return fmt.Errorf("%w: %s is set, which %s does not have", coord.ErrInvalidRequest, misplaced, op.Kind)
 	}
-	// Pipelines are the hot path, so check three known messages instead of walking all fields as checkKnown does.
+	// This is the hot path, so look for unknown fields in just three messages, instead of at any depth as checkKnown does.
 	err := checkOwnFields(op.ProtoReflect())
 	if err == nil && op.Condition != nil {
 		err = checkOwnFields(op.Condition.ProtoReflect())
@@ -328,7 +328,7 @@ func (o *pipelined) Ended() {
 		found = len(o.Failure.Current.Value)
 	}
 	if o.Method == entry.ReadKey && o.Failure == nil {
-		// Concurrent updates may lose a step, which does not matter for an estimate.
+		// Concurrent reads may overwrite each other's update of the average, which does not matter for an estimate.
 		mean := p.meanValue.Load()
 		p.meanValue.Store(mean + (int64(found)-mean)/8)
 	}

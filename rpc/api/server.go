@@ -167,7 +167,7 @@ func New(opts Options) (*Server, error) {
 	return s, nil
 }
 
-// Ready reports to health checks that the gate is open.
+// Ready reports to health checks that the coordinator accepts requests.
 func (s *Server) Ready() { s.report(grpc_health_v1.HealthCheckResponse_SERVING) }
 
 // NotReady reports to health checks that clients should use another coordinator, until Ready.
@@ -214,9 +214,8 @@ func (s *Server) Serve(lis net.Listener) error {
 // Connections returns the number of open connections.
 func (s *Server) Connections() int { return s.connections.Open() }
 
-// Stop stops the server gracefully: health reports NOT_SERVING, the gate drains,
-// and then connections are closed. If ctx ends first, the requests in flight are
-// cut off, and Stop returns an error that says how many.
+// Stop stops the server gracefully: health reports NOT_SERVING, the requests in flight finish, and then connections
+// are closed. If ctx ends first, the remaining requests are cut off, and Stop returns an error that says how many.
 func (s *Server) Stop(ctx context.Context) error {
 	s.health.Shutdown()
 	err := s.service.gate.Traffic.Drain(ctx)
@@ -230,8 +229,8 @@ func (s *Server) Stop(ctx context.Context) error {
 	return nil
 }
 
-// interceptStream ends health and reflection streams when the server stops. The
-// streams of the API end when the gate drains.
+// interceptStream ends health and reflection streams when the server stops. The streams of the API end earlier,
+// when entry.Gate stops accepting requests.
 func (s *Server) interceptStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	switch {
 	case srv != any(s.service):

@@ -55,7 +55,7 @@ func checkOf(message any) func([]byte) error {
 	return nil
 }
 
-// atMost returns a check that the given repeated fields have no more than most elements in all.
+// atMost returns a check that the given repeated fields together have at most the given number of elements.
 // A malformed message passes, because the decoder rejects the message anyway.
 func atMost(most int, what string, fields ...protowire.Number) func([]byte) error {
 	return func(raw []byte) error {

@@ -56,7 +56,7 @@ func tokenOf(ctx context.Context) entry.Token {
 	return token
 }
 
-// expects reports whether the client of an RPC has sent stream.ExpectHeader.
+// expects reports whether the client waits for a confirmation that the RPC has arrived (see stream.ExpectHeader).
 func expects(ctx context.Context) bool {
 	return metadata.ValueFromIncomingContext(ctx, stream.ExpectHeader) != nil
 }
@@ -69,7 +69,7 @@ func accept(s grpc.ServerStream) error {
 	return s.SendHeader(nil)
 }
 
-// describe copies the tenant, key and administrative target of a request into c, for access checks and logs.
+// describe copies the tenant, key and administered object (such as a node) from request to c, for access checks and logs.
 func describe(c *entry.Call, request any) {
 	if r, ok := request.(interface{ GetTenantId() string }); ok {
 		c.Tenant = shorten(r.GetTenantId(), coord.MaxTenantBytes)
@@ -93,5 +93,5 @@ func describe(c *entry.Call, request any) {
 	}
 }
 
-// shorten returns the first most bytes of s.
+// shorten cuts s to at most the given number of bytes.
 func shorten(s string, most int) string { return s[:min(len(s), most)] }

@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// streaming serves an RPC with one request and a stream of responses, by running the generated handler in the gate.
+// streaming serves a server-streaming RPC inside entry.Gate.Serve, which authenticates the sender and reports the result.
 func (s *service) streaming(stream grpc.ServerStream, fullMethod string, handle grpc.StreamHandler) error {
 	ctx := stream.Context()
 	r := &streamingRequest{ServerStream: stream}
@@ -37,14 +37,14 @@ func (s *service) streaming(stream grpc.ServerStream, fullMethod string, handle 
 type streamingRequest struct {
 	grpc.ServerStream
 	entry.Call
-	ctx context.Context // ctx is the context that the gate passed to the handler.
+	ctx context.Context // ctx is the handler's context, which entry.Gate.Serve supplies.
 
 	mu     sync.Mutex
 	unsent error // unsent is the error of a failed send, which overrides the handler's error.
 	over   bool  // The flag is set once the handler has returned. A watch may still try to send.
 }
 
-// Context returns a context that also ends when the caller's token does.
+// Context returns a context that also ends when the caller's bearer token expires.
 func (r *streamingRequest) Context() context.Context { return r.ctx }
 
 // RecvMsg receives the request.

@@ -34,7 +34,7 @@ func newTrace(ctx context.Context) *coord.Trace {
 	return new(coord.Trace)
 }
 
-// sendTrace puts the steps recorded so far into the RPC's trailer, if the client has asked for a trace.
+// sendTrace puts the trace recorded so far into the RPC's trailer, if the client has asked for a trace.
 func sendTrace(ctx context.Context, t *coord.Trace) {
 	if t == nil || !wantsTrace(ctx) {
 		return
@@ -45,7 +45,7 @@ func sendTrace(ctx context.Context, t *coord.Trace) {
 	}
 }
 
-// limitTrace removes the last steps of a trace until the trace fits into maxTraceBytes.
+// limitTrace removes the last entries of a trace until the trace fits into maxTraceBytes.
 func limitTrace(m *coordinatorpb.Trace) *coordinatorpb.Trace {
 	for proto.Size(m) > maxTraceBytes && len(m.Steps) > 0 {
 		last := len(m.Steps) - 1

@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
-// BeginBackup returns the position from which the next incremental backup continues.
+// BeginBackup returns a mark of the present, so that the next incremental backup can export only what changed since.
 func (s *service) BeginBackup(ctx context.Context, req *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error) {
 	mark, start, err := s.admin.BeginBackup(ctx, req.PreviousMark)
 	if err != nil {

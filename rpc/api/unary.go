@@ -15,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 )
 
-// unary wraps a generated handler, so that each request passes through the gate as method m.
+// unary wraps a generated handler, so that entry.Gate authenticates, checks and reports each request as method m.
 func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodHandler {
 	return func(srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (response any, err error) {
 		r := &unaryRequest{source: source{ctx}, decode: decode}
@@ -37,8 +37,8 @@ func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodH
 	}
 }
 
-// accepting turns a unary handler into a stream handler, which can accept the RPC before the request
-// arrives; see stream.ExpectHeader.
+// accepting turns a unary handler into a stream handler, which can confirm the RPC's arrival before the client sends
+// the request; see stream.ExpectHeader.
 func accepting(handle grpc.MethodHandler) grpc.StreamHandler {
 	return func(srv any, s grpc.ServerStream) error {
 		response, err := handle(srv, s.Context(), func(request any) error {
@@ -89,8 +89,8 @@ func broken(err error) error {
 	return &entry.Broken{Code: entry.Code(status.Code(err)), Err: err}
 }
 
-// checkKnown rejects a request that has a field which this version does not know, at any depth.
-// Only requests that change something are checked, because the field may be a safeguard of a newer client.
+// checkKnown rejects a request that has a field which this release does not know, at any depth. Only requests that
+// change something are checked, because a newer client may use the field to restrict the change, as a condition does.
 func checkKnown(request any) error {
 	m, ok := request.(proto.Message)
 	if !ok {

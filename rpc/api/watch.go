@@ -13,7 +13,7 @@ func (s *service) WatchKeys(req *coordinatorpb.WatchKeysRequest, stream grpc.Ser
 	}, func(u *entry.WatchUpdate) error { return stream.Send(WatchMessage(u)) })
 }
 
-// WatchMessage returns the message of an update.
+// WatchMessage converts one batch of changed keys from a watch to the gRPC message.
 func WatchMessage(u *entry.WatchUpdate) *coordinatorpb.WatchKeysResponse {
 	resp := &coordinatorpb.WatchKeysResponse{Changes: make([]*coordinatorpb.KeyChange, len(u.Keys)), ResumeToken: u.Token, Resync: u.Resync}
 	for i := range u.Keys {

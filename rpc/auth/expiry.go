@@ -13,13 +13,13 @@ import (
 )
 
 const (
-	// shortLived is the longest lifetime of a token that Expiries omits. People use such
-	// tokens for a session, and programs renew them without help.
+	// shortLived is the longest lifetime of a token that Verifier.Expiries leaves out of its list of expiring tokens.
+	// People use such tokens for a session, and programs renew them without help.
 	shortLived = 24 * time.Hour
 	// A token counts as in use for inUse after the last recorded use. A use is recorded once per noteInterval.
 	inUse        = 15 * time.Minute
 	noteInterval = time.Minute
-	// maxHolders limits the length of Expiries, and maxHolderBytes limits each string in a Holder.
+	// Verifier.Expiries lists at most maxHolders token users, whose claims are each cut to maxHolderBytes.
 	maxHolders     = 100
 	maxHolderBytes = 64
 )
@@ -81,7 +81,7 @@ func (p *Principal) holder() Holder {
 	return h
 }
 
-// Expiry describes the earliest-expiring token that a holder uses.
+// Expiry describes the earliest-expiring token that one user or program (a Holder) uses.
 type Expiry struct {
 	Holder
 	Term

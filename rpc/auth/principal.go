@@ -36,7 +36,7 @@ type Principal struct {
 
 	term      Term
 	longLived bool
-	noted     atomic.Int64 // noted is the number of the last noteInterval in which a use was recorded.
+	noted     atomic.Int64 // noted is the Unix minute (see noteInterval) of the token's last recorded use.
 }
 
 // May reports whether the principal may access a tenant's data.

@@ -179,7 +179,7 @@ func (v *Verifier) verify(keys *keySet, token string) (*Principal, error) {
 	return p, nil
 }
 
-// plain returns the error of this package for an error of the parser.
+// plain converts an error of the JWT parser to one of this package's errors, which quote nothing from the token.
 func plain(err error) error {
 	for _, kind := range []struct{ theirs, ours error }{
 		{ErrMalformed, ErrMalformed},

@@ -9,24 +9,27 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// A call stops waiting for an avoided coordinator that has served nothing for repeatAfter or abandonAfter.
+// The client avoids a coordinator that fails a test read which another coordinator serves (see monitor). A call stops
+// waiting for such a coordinator once the coordinator has served nothing for one of the following times.
 const (
-	// repeatAfter applies to calls that can be repeated elsewhere.
+	// repeatAfter is how long a call that is safe to repeat waits for a silent coordinator before trying another.
 	repeatAfter = 100 * time.Millisecond
-	// abandonAfter applies to unrepeatable calls, which then fail in doubt. The sum of abandonAfter, slowAfter and
-	// probeGrace exceeds the second after which a coordinator without a quorum reports not_applied.
+	// abandonAfter is how long a call that is unsafe to repeat waits for a silent coordinator before failing with an
+	// unknown outcome. With the time to detect the silence (slowAfter and probeGrace), the wait exceeds the second
+	// after which a coordinator without a quorum reports not_applied.
 	abandonAfter = 800 * time.Millisecond
 )
 
-// errAvoided is the cancellation cause of an RPC that has stopped waiting for an avoided coordinator.
+// errAvoided cancels an RPC that has stopped waiting for a coordinator that is silent or has no quorum.
 var errAvoided = errors.New("the coordinator is silent or has no quorum, and another one responds")
 
-// avoidance records whether the monitor avoids one conn. The type also reports slow calls to the monitor,
-// and decides when a call stops waiting for an avoided conn. All methods are safe for concurrent use.
+// avoidance records whether the client avoids one connection, because its coordinator is silent or has no quorum.
+// The type also reports slow calls to the monitor, which tests the coordinators, and decides when a call stops
+// waiting for an avoided connection. All methods are safe for concurrent use.
 type avoidance struct {
 	monitor *monitor
-	// quietSince is nil unless the conn is avoided. The time is when the avoidance began, or when the conn
-	// last served a call. So calls keep waiting for a coordinator that is only busy.
+	// quietSince is nil unless the client avoids this coordinator as faulty. The time is when the avoidance began, or
+	// when the coordinator last served a call. So calls keep waiting for a coordinator that is only busy.
 	quietSince atomic.Pointer[time.Time]
 }
 
@@ -63,8 +66,8 @@ func (s *avoidance) leaves(p probe, began, now time.Time, repeatable bool) bool 
 	return waited >= abandonAfter || repeatable && waited >= repeatAfter
 }
 
-// guard returns a context for a unary RPC. The context ends with the cause errAvoided when the RPC should
-// stop waiting for the conn. The caller must call the returned function after the RPC.
+// guard returns a context for a unary RPC. The context ends with the cause errAvoided when the RPC should stop
+// waiting for a coordinator that is silent or has no quorum. The caller must call the returned function after the RPC.
 func (s *avoidance) guard(ctx context.Context, p probe, repeatable bool) (context.Context, func()) {
 	if !s.monitor.enabled.Load() {
 		return ctx, func() {}

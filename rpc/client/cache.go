@@ -179,7 +179,7 @@ func (c *Cache) update(u *WatchUpdate) {
 	}
 	c.evict()
 	c.listed = !u.Resync
-	if len(u.Changes) == 0 && !u.Resync { // An empty update confirms that no change is missing.
+	if len(u.Changes) == 0 && !u.Resync { // An update without changes confirms that the watch has missed no change.
 		c.syncedAt = time.Now().Add(-coord.WatchLag)
 	}
 }

@@ -44,7 +44,7 @@ type call struct {
 	done    chan struct{} // done receives one signal when the attempt has finished.
 }
 
-// request is an RPC that streams do not carry.
+// request is an operation that needs its own RPC, because the shared stream of batched operations cannot carry it.
 type request interface {
 	send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) error
 }
@@ -102,7 +102,7 @@ func (c *call) repeatable() bool {
 	return c.idempotencyKey != "" || version || c.unary != nil && !transaction
 }
 
-// movable reports whether the operation can be repeated elsewhere after it was sent.
+// movable reports whether the operation can safely be repeated at another coordinator after it was sent.
 func (c *call) movable() bool { return !c.mutates() || c.repeatable() }
 
 func (c *call) probe() probe { return probe{c.tenant, c.key} }

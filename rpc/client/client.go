@@ -151,7 +151,8 @@ type WriteRequest struct {
 	// ErrIdempotencyKeyConflict if the value has changed since the first Update.
 	IdempotencyKey string
 
-	// Raw has the same meaning as ReadRequest.Raw. With Raw, Type may declare that Value is a collection.
+	// Raw is for tools that copy keys in their stored form (see ReadRequest.Raw). With Raw, Type may declare that Value
+	// is a Redis hash, set, zset or list.
 	Raw  bool
 	Type string
 }
@@ -205,8 +206,8 @@ type ReadRequest struct {
 	Key    string
 	Tenant string // Tenant defaults to Options.Tenant.
 	Level  Level  // Level defaults to Options.Level.
-	// Raw is for tools that copy keys. With Raw, Key is the stored name of a key in any Redis database (see
-	// package keyname), and a collection is returned in the stored encoding (see package collection).
+	// Raw is for tools that copy keys. With Raw, Key may include the prefix that selects a Redis database (see package
+	// keyname), and a hash, set, zset or list is returned in the stored encoding (see package collection), not as JSON.
 	Raw bool
 }
 
@@ -301,7 +302,7 @@ func (c *Client) attempt(ctx context.Context, call *call, index uint32) *Error {
 }
 
 // pick chooses the connection for an operation or RPC, searching from index first. The order of preference is:
-// a working connection, a connection that the monitor avoids, a connection that is down.
+// a working connection, a connection to a coordinator that is silent or has no quorum, a connection that is down.
 func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Error) {
 	conns := *c.conns.Load()
 	if len(conns) == 0 {

@@ -23,7 +23,7 @@ type TransactRequest struct {
 	IdempotencyKey string
 }
 
-// Comparison tests a key before any step runs. IfAbsent, IfPresent, IfVersion and IfValue create comparisons.
+// Comparison tests a key before a transaction's operations run. IfAbsent, IfPresent, IfVersion and IfValue create one.
 type Comparison struct{ message *coordinatorpb.Comparison }
 
 // IfAbsent holds if the key has no value.
@@ -46,10 +46,10 @@ func IfValue(key string, value []byte) Comparison {
 	return Comparison{&coordinatorpb.Comparison{Key: key, Test: &coordinatorpb.Comparison_Value{Value: value}}}
 }
 
-// StepKind is what a Step does.
+// StepKind says what one operation of a transaction (a Step) does.
 type StepKind int32
 
-// The kinds of steps.
+// An operation of a transaction has one of the following kinds.
 const (
 	StepWrite     = StepKind(coordinatorpb.Step_KIND_WRITE)
 	StepDelete    = StepKind(coordinatorpb.Step_KIND_DELETE)
@@ -78,16 +78,16 @@ type Step struct {
 // TransactResult is the response to a transaction.
 type TransactResult struct {
 	Matched   bool         // Matched is set if all comparisons held.
-	Results   []StepResult // Results has one entry for each step that ran.
+	Results   []StepResult // Results has one entry for each operation (Step) that ran.
 	Duplicate bool         // Duplicate is set if an earlier request with the same idempotency key produced this result.
 }
 
-// StepResult is the value that a read step found. After an increment, Value is the new number as text.
+// StepResult is the value that a read in a transaction found. After an increment, Value is the new number as text.
 type StepResult struct {
 	Absent    bool
 	Value     []byte
 	Omitted   bool      // Omitted means that Value exceeded the response's limit: 4 MiB, or 64 KiB with an idempotency key.
-	Version   string    // Version is empty if an earlier step changed the key.
+	Version   string    // Version is empty if the transaction changed the key before this read.
 	ExpiresAt time.Time // ExpiresAt is zero if the value never expires.
 	Type      string    // Type is empty for a string, or else hash, set, zset or list.
 }
@@ -131,7 +131,7 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 	return result, nil
 }
 
-// fill adds the comparisons and steps to m, and returns any one key of the transaction.
+// fill adds the transaction's comparisons and operations to m, and returns any one key of the transaction.
 func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, failed *Error) {
 	for i, c := range r.Compare {
 		if c.message == nil {

@@ -59,7 +59,7 @@ func notAString(key, collection string) *Error {
 	return invalid(true, fmt.Sprintf("the value of %q is a %s, want a string; change it with the Redis protocol", key, collection))
 }
 
-// maxUpdateBackoff limits the backoff between two rounds of an update.
+// maxUpdateBackoff limits the pause before Client.Update tries again after another client has changed the key.
 const maxUpdateBackoff = 100 * time.Millisecond
 
 func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, error) {
@@ -85,7 +85,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 		}
 		req.Value, req.Delete, req.KeepTTL = value, value == nil, keepTTL && value != nil
 		req.IfAbsent, req.IfVersion = current.Absent, current.Version
-		if idempotencyKey != "" && round > 1 { // The previous round's idempotency key would replay that round's rejection.
+		if idempotencyKey != "" && round > 1 { // Reusing the idempotency key would replay the previous attempt's rejection.
 			req.IdempotencyKey = fmt.Sprintf("%x-%d", sha256.Sum256([]byte(idempotencyKey)), round)
 		}
 		result, err := c.Write(ctx, req)

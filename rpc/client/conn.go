@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// inlineBytes is the size limit of values that are sent on the stream.
+	// inlineBytes is the size limit of values on the stream that operations share. A larger value gets its own RPC.
 	inlineBytes = 256 << 10
 	// maxMessage is the size limit of an RPC's messages. Values have up to 10 MiB.
 	maxMessage = 32 << 20
@@ -42,15 +42,15 @@ type conn struct {
 	owned    bool // owned is set if closing the conn also closes cc.
 	stub     coordinatorpb.CoordinatorServiceClient
 	capacity *semaphore.Weighted
-	size     int64 // size is the total weight of capacity, in bytes.
+	size     int64 // size is the total of the semaphore capacity, in bytes.
 	cancel   context.CancelFunc
 	ctx      context.Context // ctx ends when the conn is closed.
 	ended    chan struct{}   // ended is closed when run has returned.
 	wake     chan struct{}   // wake tells run that calls are queued.
-	draining sync.WaitGroup  // draining counts the spent streams that may still bring responses.
+	draining sync.WaitGroup  // draining counts the replaced streams that may still bring responses.
 	message  outgoing        // message is the send buffer, used only by run.
 	redial   *stream.Redial
-	onEnd    func() // onEnd is called when a stream fails, reaches pipelineAge, or is ended by the coordinator.
+	onEnd    func() // onEnd is called when a stream fails, gets too old, or is ended by the coordinator.
 }
 
 // newConn returns a conn that ends with ctx.
@@ -122,7 +122,7 @@ func (cn *conn) signal() {
 	}
 }
 
-// run sends the queue on one stream after another.
+// run sends the queued calls, and opens a new stream whenever the previous stream can no longer be used.
 func (cn *conn) run() {
 	defer close(cn.ended)
 	for cn.awaitWork() {

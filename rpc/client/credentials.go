@@ -47,7 +47,7 @@ func isPipe(path string) bool {
 
 // tlsFiles is TLS credentials that read the certificate files again for each handshake.
 type tlsFiles struct {
-	credentials.TransportCredentials // The credentials from the first read serve all methods but ClientHandshake.
+	credentials.TransportCredentials // The credentials from the files' first read serve all but ClientHandshake.
 	ca, cert, key                    string
 }
 
@@ -138,5 +138,5 @@ func (t *token) GetRequestMetadata(context.Context, ...string) (map[string]strin
 	return map[string]string{"authorization": "Bearer " + *t.last.Load()}, nil
 }
 
-// RequireTransportSecurity returns false because Dial has already enforced Options.PlaintextToken.
+// RequireTransportSecurity returns false because Dial has already checked whether the token may be sent without TLS.
 func (t *token) RequireTransportSecurity() bool { return false }

@@ -98,7 +98,7 @@ type Error struct {
 	Current *Current
 	// Holder names the current holder of the lease after ErrLeaseHeld.
 	Holder string
-	// Step is the index of the step that ended a transaction with ErrOutOfBounds or ErrNotANumber, or nil.
+	// Step is the index of the operation that ended a transaction with ErrOutOfBounds or ErrNotANumber, or nil.
 	Step *int
 
 	kind   error // kind is the target of errors.Is for an error that has no Reason.
@@ -154,7 +154,7 @@ func (e *Error) Unwrap() error {
 	return e.cause
 }
 
-// GRPCStatus returns the status that an RPC for the operation alone would have.
+// GRPCStatus returns the gRPC status that the operation would have got as a separate RPC, outside a batch.
 func (e *Error) GRPCStatus() *status.Status {
 	plain := status.New(e.Code, e.Message)
 	if e.Reason == "" && e.Outcome == "" {
@@ -270,7 +270,7 @@ func lost(mutation, begun bool, message string) *Error {
 	return e
 }
 
-// avoidedError returns the error of an operation that has stopped waiting for an avoided coordinator.
+// avoidedError returns the error of an operation that gave up on a coordinator that is silent or has no quorum.
 func avoidedError(mutation, sent bool) *Error { return lost(mutation, sent, errAvoided.Error()) }
 
 // isolated reports whether the coordinator could not reach a quorum or the metadata store. Another coordinator may.

@@ -22,8 +22,8 @@ type inFlight struct {
 
 	avoidance avoidance
 
-	// encoding is held while the values of calls are encoded. Whoever takes a sent call from the table must
-	// call awaitEncoding before finishing the call, because the caller may then change the value.
+	// encoding is held while the values of calls are encoded. A goroutine that removes a sent call from inFlight must
+	// call awaitEncoding before finishing the call, because the application may then change the value.
 	encoding sync.Mutex
 
 	mu       sync.Mutex
@@ -61,7 +61,7 @@ func (f *inFlight) add(call *call) (id uint64, first bool, err *Error) {
 	return id, first, nil
 }
 
-// withdraw takes a call from the table. The result mine is false if another goroutine has taken the call.
+// withdraw removes a call from the calls in flight. The result mine is false if another goroutine did so first.
 func (f *inFlight) withdraw(id uint64) (sent, mine bool) {
 	f.mu.Lock()
 	call, sent := f.table.Take(id)
@@ -72,7 +72,7 @@ func (f *inFlight) withdraw(id uint64) (sent, mine bool) {
 	return sent, call != nil
 }
 
-// awaitEncoding waits until the values of calls that were taken are no longer used.
+// awaitEncoding waits for a message that is being encoded, which may still use the values of calls just removed.
 func (f *inFlight) awaitEncoding() {
 	f.encoding.Lock()
 	defer f.encoding.Unlock()
@@ -96,7 +96,7 @@ func (f *inFlight) abandon(p *pipeline, why func(*call) *Error) {
 	}
 }
 
-// encode encodes the oldest queued calls that fit into p, and reports whether there are any.
+// encode encodes the oldest queued calls that stream p still has room for, and reports whether there are any.
 func (f *inFlight) encode(p *pipeline, m *outgoing, to *codec.Encoded) (some bool, err error) {
 	f.encoding.Lock()
 	defer f.encoding.Unlock()
@@ -107,7 +107,7 @@ func (f *inFlight) encode(p *pipeline, m *outgoing, to *codec.Encoded) (some boo
 	return some, err
 }
 
-// gather fills m with the oldest queued calls that fit into p, and reports whether there are any.
+// gather fills m with the oldest queued calls that stream p still has room for, and reports whether there are any.
 func (f *inFlight) gather(p *pipeline, m *outgoing) bool {
 	now := time.Now()
 	p.spent = p.spent || p.aged(now)
@@ -135,7 +135,7 @@ func (f *inFlight) takeCalls(response *coordinatorpb.PipelineResponse, calls []*
 	return calls
 }
 
-// expire fails the overdue calls, and the calls that should stop waiting for an avoided coordinator.
+// expire fails the overdue calls, and the calls that should give up on a coordinator that is silent or has no quorum.
 func (f *inFlight) expire() {
 	now := time.Now()
 	f.mu.Lock()

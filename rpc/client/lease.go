@@ -15,8 +15,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// ErrLeaseLost is the kind, for errors.Is, of the cause that ends Lease.Context if the lease
-// could not be renewed. The cause says why, and wraps the *Error of a failed renewal.
+// ErrLeaseLost matches context.Cause(lease.Context()), with errors.Is, if the lease could not be renewed.
+// The cause says why, and wraps the *Error of a failed renewal.
 var ErrLeaseLost = errors.New("lease lost")
 
 // LeaseRequest is a request for a lease. A zero field takes the default in brackets.
@@ -95,7 +95,7 @@ func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Err
 		if req.OnWait != nil {
 			req.OnWait(err)
 		}
-		// The holder may release the lease early.
+		// The pause is capped at maxBackoff, because the current holder may release the lease before it expires.
 		if !backoff.Sleep(ctx, backoff.Jitter(min(cmp.Or(err.RetryDelay, maxBackoff), maxBackoff))) {
 			return leaseCall{}, timedOut(true, false, ctx.Err())
 		}
@@ -149,7 +149,7 @@ func (l *Lease) Release() error {
 	return asError(err)
 }
 
-// keep renews the lease after each third of the usable time. Times count from before a request
+// keep renews the lease after each third of TTL minus Margin (see LeaseRequest). Times count from before a request
 // is sent, so that the lease expires on the holder earlier than on the coordinator.
 func (l *Lease) keep(began time.Time) {
 	defer close(l.ended)

@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	// slowAfter is how long a call may wait before the monitor probes all coordinators.
+	// slowAfter is how long a call may wait before the client sends a test read (a probe) to all coordinators.
 	slowAfter = 300 * time.Millisecond
-	// probeGrace is how much later than the fastest coordinator another coordinator may respond to a probe.
+	// probeGrace is how much later than the fastest coordinator another coordinator may respond to a test read.
 	probeGrace = 200 * time.Millisecond
-	// probeTimeout ends a comparison in which no coordinator serves the probe.
+	// probeTimeout ends a round of test reads to all coordinators if no coordinator serves the read.
 	probeTimeout = 2 * time.Second
-	// probeRetry is the pause before a failed probe is repeated within a comparison.
+	// probeRetry is the pause before a failed test read is repeated, while other coordinators are still being tested.
 	probeRetry = 100 * time.Millisecond
-	// Comparisons are at least minProbePause apart, and at most maxProbePause while a
-	// coordinator is avoided.
+	// Rounds of test reads to all coordinators are at least minProbePause apart, and at most maxProbePause while the
+	// client avoids a coordinator that has failed the test.
 	minProbePause = 200 * time.Millisecond
 	maxProbePause = time.Second
 )
@@ -36,15 +36,15 @@ const (
 type monitor struct {
 	conns    *atomic.Pointer[[]*conn]
 	enabled  atomic.Bool // enabled is set if the connections lead to more than one address.
-	suspects chan probe  // suspects holds at most one pending request for a comparison.
+	suspects chan probe  // suspects holds at most one pending request to test all coordinators.
 }
 
-// connsChanged enables the monitor if there is a choice between coordinators.
+// connsChanged enables the detection of faulty coordinators if the connections lead to more than one address.
 func (m *monitor) connsChanged(conns []*conn) {
 	m.enabled.Store(slices.ContainsFunc(conns, func(cn *conn) bool { return cn.cc.Target() != conns[0].cc.Target() }))
 }
 
-// suspect asks the monitor to compare the coordinators with the probe p, and does not block.
+// suspect asks the monitor to send the test request p to all coordinators, and does not block.
 func (m *monitor) suspect(p probe) {
 	select {
 	case m.suspects <- p:
@@ -52,7 +52,7 @@ func (m *monitor) suspect(p probe) {
 	}
 }
 
-// run compares the coordinators on request, and repeatedly while a coordinator is avoided, until ctx ends.
+// run tests all coordinators on request, and repeatedly while the client avoids one as faulty, until ctx ends.
 func (m *monitor) run(ctx context.Context) {
 	var p probe
 	var again <-chan time.Time
@@ -73,7 +73,7 @@ func (m *monitor) run(ctx context.Context) {
 	}
 }
 
-// compare sends a probe on all conns, and reports whether any is avoided afterwards.
+// compare sends the test request p on all connections, and reports whether the client now avoids any as faulty.
 func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -88,7 +88,7 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 		probes.Go(func() {
 			results[i] = p.send(ctx, cn)
 			firstResults.Done()
-			// Keep probing: this coordinator may recover while a silent coordinator holds up the comparison.
+			// Keep probing: this coordinator may recover while the monitor still waits for another, silent coordinator.
 			for results[i] != served {
 				if cn.redial.Need(); !backoff.Sleep(ctx, probeRetry) {
 					return

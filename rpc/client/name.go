@@ -111,7 +111,7 @@ func (n *name) lookup(ctx context.Context) error {
 		if n.conns[a] != nil {
 			continue
 		}
-		// connect cannot fail, because follow has validated the settings.
+		// connect cannot fail, because Client.follow has already validated the dial options.
 		n.conns[a], _ = n.client.connect("passthrough:///"+net.JoinHostPort(a.String(), n.port), n.settings, n.changed)
 		added = append(added, n.conns[a]...)
 	}
@@ -147,7 +147,7 @@ func (c *Client) retire(conns []*conn) {
 	})
 }
 
-// firstConns waits for the first lookup of a name if there are no conns yet.
+// firstConns waits for the first DNS lookup of the coordinators' names if the client has no connections yet.
 func (c *Client) firstConns(ctx context.Context, call *call) ([]*conn, *Error) {
 	ctx, cancel := context.WithDeadline(ctx, call.due)
 	defer cancel()

@@ -22,7 +22,7 @@ const (
 	pipelineAge   = 20 * time.Second
 )
 
-// drainGrace is how long a stream may stay open after both pipelineAge and the last deadline of a call.
+// drainGrace is how long a stream may stay open after its age limit (pipelineAge) and its calls' deadlines have passed.
 const drainGrace = 5 * time.Second
 
 // pipeline is one Pipeline stream of a conn.
@@ -36,7 +36,7 @@ type pipeline struct {
 	cancel context.CancelFunc
 	opened time.Time
 
-	// Only the sending goroutine uses the next three fields, except that limit reads due under the conn's lock.
+	// Only the sending goroutine uses the next three fields, except that conn.limit reads the field due under conn.mu.
 	bytes int       // bytes is an upper bound for the bytes sent.
 	due   time.Time // due is the latest deadline of a call on this stream.
 	spent bool
@@ -47,8 +47,8 @@ type pipeline struct {
 
 func (p *pipeline) aged(now time.Time) bool { return now.Sub(p.opened) >= pipelineAge }
 
-// admit counts a call against the stream's limits, unless the stream is spent or full. Every call fits into a
-// new stream, because of inlineBytes.
+// admit counts a call against the stream's limits, or returns false if the stream is too old or too full.
+// Every call fits into a new stream, because a value above inlineBytes gets its own RPC.
 func (p *pipeline) admit(c *call) bool {
 	bytes := p.bytes + c.encodedBytes()
 	if p.spent = p.spent || bytes > pipelineBytes; p.spent {
@@ -97,8 +97,8 @@ func (cn *conn) limit(ctx context.Context, p *pipeline) {
 	backoff.Sleep(ctx, time.Until(due)+drainGrace)
 }
 
-// send sends queued calls until the stream is spent or ends. Calls that arrive while a message is
-// being sent share the next message.
+// send sends queued calls until the stream ends, or reaches its size or age limit (the result spent). Calls that
+// arrive while a message is being sent share the next message.
 func (cn *conn) send(p *pipeline) (spent bool) {
 	aged := time.NewTimer(time.Until(p.opened.Add(pipelineAge)))
 	defer aged.Stop()
@@ -112,7 +112,7 @@ func (cn *conn) send(p *pipeline) (spent bool) {
 		}
 		switch {
 		case errors.Is(err, io.EOF): // The stream has ended, and receive gets the reason.
-			return p.aged(time.Now()) // An aged stream counts as spent, so that queued calls move on and do not fail.
+			return p.aged(time.Now()) // An old stream is just replaced, so that queued calls do not fail.
 		case err != nil:
 			p.cancel()
 			return false
@@ -142,7 +142,7 @@ func (cn *conn) receive(p *pipeline) error {
 		if err := p.stream.RecvMsg(&in); err != nil {
 			return err
 		}
-		if len(response.Answers) == 0 && !first { // A later empty message announces a graceful end; see stream.ExpectHeader.
+		if len(response.Answers) == 0 && !first { // Any empty message but the first announces the stream's graceful end.
 			return io.EOF
 		}
 		calls = cn.takeCalls(response, calls[:0])
@@ -158,7 +158,7 @@ func (cn *conn) receive(p *pipeline) error {
 	}
 }
 
-// drain half-closes a spent stream, and waits for the remaining responses.
+// drain half-closes a stream that has reached its size or age limit, and waits for the remaining responses.
 func (cn *conn) drain(p *pipeline) {
 	_ = p.stream.CloseSend() // The receiving goroutine reports errors.
 	<-p.ended
@@ -168,7 +168,7 @@ func (cn *conn) drain(p *pipeline) {
 // settle fails the calls that an ended stream has left without a response.
 func (cn *conn) settle(p *pipeline) {
 	if cn.ctx.Err() != nil {
-		return // The conn is closing, and end fails the calls with ErrClosed.
+		return // The connection is closing, and inFlight.end fails the calls with ErrClosed.
 	}
 	cn.abandon(p, func(c *call) *Error {
 		// A coordinator responds to all started calls before ending a stream, so the remaining calls never started.

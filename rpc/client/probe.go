@@ -16,7 +16,7 @@ import (
 // quorum read without the value. A probe without a tenant is a gRPC health check.
 type probe struct{ tenant, key string }
 
-// probeKey is the key that is probed for calls without a key, such as listings. The key need not exist.
+// probeKey is read to test a coordinator if the slow call has no key, as in a listing. The key need not exist.
 const probeKey = "pairdb-probe"
 
 type probeResult uint8
@@ -25,7 +25,7 @@ const (
 	// stalled means that the coordinator is silent, or cannot reach a quorum or the metadata store.
 	stalled probeResult = iota
 	// rejected means that the coordinator is unreachable or takes no requests. Calls to such a
-	// coordinator fail at once, so the monitor need not avoid the coordinator.
+	// coordinator fail at once, so the client need not steer calls away from the coordinator.
 	rejected
 	served
 )
@@ -48,7 +48,7 @@ func (p probe) send(ctx context.Context, cn *conn) probeResult {
 	return served // An error such as KEY_NOT_FOUND shows that the coordinator works.
 }
 
-// read sends the probe on a new stream, because the conn's stream may be full.
+// read sends the test read on a new stream, because the connection's usual stream may be full.
 func (p probe) read(ctx context.Context, cn *conn) *Error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -31,8 +31,8 @@ const acceptTimeout = 5 * time.Second
 // prefixBytes is the size of the header that gRPC sends before each message.
 const prefixBytes = 5
 
-// expectingConn sends a request that writes keys only after the coordinator has accepted the RPC,
-// and marks an earlier error as not_applied.
+// expectingConn sends a request that writes keys only after the coordinator has confirmed that the RPC has arrived.
+// An error before that confirmation gets the outcome not_applied.
 //
 // A proxy's status cannot replace this round trip: 502 may mean a refused connection, or a connection
 // that broke after the write.
@@ -80,13 +80,14 @@ func (c expectingConn) Invoke(ctx context.Context, method string, request, respo
 	return err
 }
 
-// SendAtOnce is an option for the RPCs of Client.Conn. A write then does not wait until the
-// coordinator has accepted the RPC. SendAtOnce saves a round trip, but any error of a proxy leaves the write in doubt.
+// SendAtOnce is an option for the RPCs of Client.Conn. A write then does not wait for the coordinator to confirm that
+// the RPC has arrived. SendAtOnce saves a round trip, but any error of a proxy leaves the write in doubt.
 func SendAtOnce() grpc.CallOption { return sendAtOnce{} }
 
 type sendAtOnce struct{ grpc.EmptyCallOption }
 
-// exchange sends the request of an accepted RPC, and receives the empty acceptance message, the response and the trailers.
+// exchange sends the request of an RPC that has reached a coordinator, and receives the empty message that confirms
+// the arrival, the response and the trailers.
 func exchange(s grpc.ClientStream, request, response any) error {
 	err := s.SendMsg(request)
 	if err == nil {
@@ -104,7 +105,7 @@ func exchange(s grpc.ClientStream, request, response any) error {
 	return err
 }
 
-// expecting adds the header that asks the coordinator to accept an RPC before the request is sent.
+// expecting adds the header that asks the coordinator to confirm an RPC's arrival, like HTTP's "Expect: 100-continue".
 func expecting(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, stream.ExpectHeader, "accept")
 }

@@ -30,7 +30,7 @@ const (
 )
 
 func (b *budget) earn() {
-	if b.credit.Load() < maxCredit { // Concurrent calls may exceed maxCredit slightly.
+	if b.credit.Load() < maxCredit { // Concurrent calls may raise the retry budget slightly above maxCredit.
 		b.credit.Add(creditPerCall)
 	}
 }

@@ -40,7 +40,7 @@ func (f *failover) Invoke(ctx context.Context, method string, request, response 
 	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {
 		guarded, done := cn.avoidance.guard(ctx, p, true)
 		defer done()
-		limit := ctx // A write keeps waiting for an avoided coordinator, which may yet report not_applied.
+		limit := ctx // A write keeps waiting for a faulty coordinator, which may yet report that the write had no effect.
 		if reads {
 			limit = guarded
 		}
@@ -92,8 +92,8 @@ func (f *failover) send(ctx context.Context, p probe, rpc func(*conn) (sent, rep
 	}
 }
 
-// connect waits for the result of a connection attempt, so that an RPC can leave a silent coordinator
-// before being sent. The only error is that the monitor has begun to avoid the conn.
+// connect waits for the result of a connection attempt, so that an RPC can leave a silent coordinator before
+// being sent. connect fails only if the client has meanwhile found the coordinator silent or without a quorum.
 func (cn *conn) connect(ctx context.Context, p probe) error {
 	if !cn.avoidance.monitor.enabled.Load() {
 		return nil
@@ -119,8 +119,8 @@ func onlyReads(method string) bool {
 		slices.ContainsFunc([]string{"Read", "BatchRead", "Get", "List", "Explain", "Plan"}, func(verb string) bool { return strings.HasPrefix(name, verb) })
 }
 
-// probeOf returns the probe for the key of a request. Other requests get a health check, because
-// the caller may have no right to read keys.
+// probeOf returns the test read that shows whether a coordinator can serve a request for a key or a key listing.
+// Other requests are tested with a health check, because the caller may have no right to read keys.
 func probeOf(request any) probe {
 	switch r := request.(type) {
 	case *coordinatorpb.ListKeysRequest:

@@ -34,8 +34,8 @@ type WatchUpdate struct {
 	// Resync is set while all existing keys are being sent: at the beginning, and when changes may have been
 	// missed. When the first update without Resync arrives, any key that the resync did not list no longer exists.
 	Resync bool
-	// Reset is set in the first update of a resync. The list of existing keys starts anew with this
-	// update, even if the previous resync was not complete.
+	// Reset is set in the first update of a resync, in which the watch sends all existing keys. The list of existing
+	// keys starts anew with this update, even if the previous resync was not complete.
 	Reset bool
 	// Token continues the watch after this update, at any coordinator, for at least an hour
 	// unless very many keys change. Token is empty while Resync is set.
@@ -148,7 +148,7 @@ func (w *watchCall) receive(ctx context.Context, yield func(WatchUpdate, error) 
 			Changes: changesOf(m, w.request.IncludeValues), Token: strings.Clone(m.ResumeToken),
 			Resync: m.Resync, Reset: m.Resync && !update.Resync,
 		}
-		// Without a token, an interrupted resync begins again.
+		// An update has no resume token while all existing keys are being sent, so an interrupted listing begins again.
 		w.request.ResumeToken, w.request.FromNow = update.Token, false
 		silence.Stop() // The time spent in yield must not count as silence.
 		if !yield(update, nil) {

@@ -139,8 +139,8 @@ func (m *Member) decode(t coord.ValueType, data []byte) (rest []byte, ok bool) {
 	return rest, ok
 }
 
-// Validate returns ErrInvalid unless Build could have made data, and ErrTooManyMembers if data has
-// more than maxMembers members. A limit of 0 permits any number.
+// Validate returns ErrInvalid unless data is a correctly encoded collection of type t, and ErrTooManyMembers if data
+// has more than maxMembers members. A limit of 0 permits any number.
 func Validate(t coord.ValueType, data []byte, maxMembers int) error {
 	members, err := decode(t, data, maxMembers)
 	if err != nil {

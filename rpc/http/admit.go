@@ -20,7 +20,7 @@ import (
 // clients read the response only after sending the whole body.
 const discardTimeout = 5 * time.Second
 
-// admitter checks a request's token before the body is read, acquires a connection slot for the caller, and
+// admitter checks a request's token before the body is read, counts the connection against the caller's limit, and
 // accounts for the request's memory. The connection is closed after a request without a valid token.
 type admitter struct {
 	gate *entry.Gate
@@ -58,7 +58,7 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// unavailable returns the failure of a request for which the server has no room.
+// unavailable returns the failure of a request that exceeds the server's limit on connections or memory.
 func unavailable(err error) *entry.Failure {
 	return &entry.Failure{Code: entry.Unavailable, Message: err.Error(), RetryAfter: time.Second}
 }
@@ -90,13 +90,13 @@ type exchange struct {
 	tenant   limit.Account // tenant is charged for the response.
 	received int
 	status   int
-	gated    bool // gated is set once the request has reached the gate, which then counts any rejection.
+	gated    bool // gated is set once entry.Gate handles the request, and so counts any rejection.
 	full     bool // full is set if the body exceeded the memory limit. The handler's response is then dropped.
 }
 
 type exchangeKey struct{}
 
-// exchangeOf returns the exchange of a request, or a throwaway exchange for a request without a valid token.
+// exchangeOf returns the memory accounting of a request, or a throwaway object for a request without a valid token.
 func exchangeOf(ctx context.Context) *exchange {
 	if x, ok := ctx.Value(exchangeKey{}).(*exchange); ok {
 		return x

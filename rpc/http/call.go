@@ -39,10 +39,10 @@ func (source) Protocol() rejections.Protocol { return rejections.HTTP }
 
 func (r *Request) token() entry.Token { return web.Token(r.Authorization) }
 
-// about names the tenant, key and administrative target of a request, for access checks and logs.
+// about names the tenant, key and administered object (such as a node) of a request, for access checks and logs.
 type about struct{ tenant, key, target string }
 
-// serve runs handle through the gate, under the access rule and metrics of the equivalent RPC.
+// serve authenticates the sender and runs handle, under the access rule and metrics of the equivalent gRPC method.
 func (s *service) serve(ctx context.Context, r *Request, rpc string, a about, handle func(context.Context) error) error {
 	return s.serveCall(ctx, r, rpc, a, func(ctx context.Context, _ *entry.Call) error { return handle(ctx) })
 }
@@ -70,7 +70,7 @@ func (s *service) serveCall(ctx context.Context, r *Request, rpc string, a about
 	return nil
 }
 
-// shorten returns the first most bytes of s.
+// shorten cuts s to at most the given number of bytes.
 func shorten(s string, most int) string { return s[:min(len(s), most)] }
 
 // route describes a route for huma, with the common body limits. Huma adds the error response to the description.

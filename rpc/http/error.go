@@ -45,8 +45,8 @@ func (f *failure) write(w http.ResponseWriter) {
 	_ = json.NewEncoder(w).Encode(f) // Encode fails only if the client is gone.
 }
 
-// rejection converts an entry.Failure to an HTTP response. The earlier gateway's error codes are kept for
-// compatibility. Any other error code is the reason of the gRPC API.
+// rejection converts an entry.Failure to an HTTP response. The error codes of PairDB's former HTTP gateway are kept
+// for compatibility. Any other error code is the error reason of the gRPC API, such as QUOTA_EXCEEDED.
 func rejection(f *entry.Failure, requestID string) *failure {
 	status, code := http.StatusInternalServerError, "INTERNAL_ERROR"
 	switch f.Code {
@@ -108,7 +108,7 @@ func malformed(status int, message string, errs []error) *failure {
 	return f
 }
 
-// of adds the request id and the outcome to the failure of a request that has not reached the gate.
+// of adds the request id, and for a write the outcome not_applied, to the failure of a request that never started.
 func (f *failure) of(r *http.Request) *failure {
 	f.RequestID = entry.RequestID(r.Header.Get("X-Request-ID"))
 	if !reads(r) {

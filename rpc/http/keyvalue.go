@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// open marks a JSON body that permits unknown fields, as the earlier gateway did. See unmarshal for the exceptions.
+// open marks a JSON body that permits unknown fields, as PairDB's former HTTP gateway did. See unmarshal for exceptions.
 type open struct{}
 
 type storeInput struct {
@@ -58,7 +58,7 @@ type loadOutput struct {
 
 var errNotText = fmt.Errorf("%w: the value is not text; its bytes are at /v1/tenants/TENANT/keys/KEY", coord.ErrInvalidRequest)
 
-// keyValue adds the routes of the earlier gateway for keys.
+// keyValue adds the JSON routes for keys, which are compatible with PairDB's former HTTP gateway.
 func (s *service) keyValue(api huma.API) {
 	huma.Register(api, route("store-key-value", http.MethodPost, "/v1/key-value", "Store a text", 0), func(ctx context.Context, in *storeInput) (*storeOutput, error) {
 		r := entry.KeyRequest{

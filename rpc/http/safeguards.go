@@ -68,7 +68,8 @@ func badRequest(format string, arguments ...any) *failure {
 	return malformed(http.StatusBadRequest, invalid(format, arguments...).Error(), nil)
 }
 
-// checkHeaders rejects unsupported, empty or repeated safeguard headers, and joins the lines of list headers.
+// checkHeaders rejects a header that changes a request's meaning, such as If-Match, if the header is unsupported,
+// empty or repeated. The lines of a header that holds a list are joined.
 func checkHeaders(r *http.Request, route *huma.Operation) *failure {
 	for _, s := range safeguards {
 		lines := r.Header[s.header]
@@ -123,7 +124,7 @@ func checkQuery(r *http.Request) *failure {
 	return nil
 }
 
-// unsupportedFields are safeguards of other routes, of gRPC and of the command line, in lower case
+// unsupportedFields name conditions and options that only other routes, gRPC or the command line have, in lower case
 // and without underscores. No JSON body has such a field, so a client that sends one is mistaken.
 var unsupportedFields = []string{
 	"condition", "version", "ifversion", "ifabsent", "ifmatch", "ifnonematch", "idempotencykey",

@@ -30,8 +30,8 @@ type Options struct {
 	Version string // Version is the program's release, for the OpenAPI document.
 	// Secure adds TLS to an accepted connection. If Secure is nil, connections are plaintext.
 	Secure func(net.Conn) net.Conn
-	// Hosts are the accepted Host headers besides localhost and IP addresses; see web.Policy. Hosts
-	// matters only if the gate needs no tokens.
+	// Hosts are the accepted Host headers besides localhost and IP addresses; see web.Policy.
+	// Hosts matters only if authentication is off.
 	Hosts []string
 	// Exposed reports that other machines can connect. Health checks may then use any Host header.
 	Exposed bool
@@ -114,7 +114,7 @@ func New(opts Options) (*Server, error) {
 	}}, nil
 }
 
-// protect keeps pages of other origins away from a server that needs no tokens.
+// protect keeps web pages of other origins from sending requests to a server that runs without authentication.
 func protect(opts *Options, next http.Handler) http.Handler {
 	guard := web.Guard{
 		Policy: web.Policy{Tokens: opts.Gate.NeedsTokens(), Hosts: opts.Hosts}, Protocol: rejections.HTTP, Rejections: opts.Gate.Rejections(),

@@ -173,7 +173,7 @@ type listOutput struct {
 	}
 }
 
-// maxListed limits the bytes of the values on a page.
+// maxListed limits the total size of the values on one page of a key listing.
 const maxListed = 16 << 20
 
 var errPageTooLarge = fmt.Errorf("%w: the values of this page have more than %d bytes; ask for a smaller page_size", coord.ErrInvalidRequest, maxListed)

@@ -136,7 +136,7 @@ func (s *eventStream) send(u *entry.WatchUpdate, idle bool) error {
 	// Replace the server's write deadline, which would cover the whole stream.
 	err = s.control.SetWriteDeadline(time.Now().Add(s.timeout))
 	select {
-	case <-s.draining: // The check follows SetWriteDeadline, which may have undone the short deadline of hurry.
+	case <-s.draining: // This check comes last, because SetWriteDeadline may have undone the shutdown's short deadline.
 		return coord.ErrShuttingDown
 	default:
 	}
@@ -181,8 +181,8 @@ func (s *eventStream) end() {
 	s.ended = true
 }
 
-// encode returns the server-sent event for an update. An update without a token gets no id, so that clients
-// keep the previous id. An idle event needs an empty data line, or some clients would forget the id.
+// encode returns the server-sent event for an update. An update without a resume token gets no id, so that clients keep
+// the previous id. An event with only an id (idle) needs an empty data line, or some clients would forget the id.
 func encode(u *entry.WatchUpdate, idle bool) ([]byte, error) {
 	var event []byte
 	if u.Token != "" {

@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
-// Catalog changes and reads the node's copy of the catalog.
+// Catalog updates and then reads the storage node's copy of the topology and the tenant records.
 func (c *Client) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
 	m, err := unary(ctx, c, "catalog of", c.waits(), c.stub.Catalog, &storagepb.CatalogRequest{
 		NodeId: req.NodeID, Uuid: req.UUID, Stamp: stampMessage(req.Stamp), Topology: req.Topology,
@@ -28,7 +28,7 @@ func (c *Client) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.C
 	return resp, nil
 }
 
-// Catalog changes and reads the replica's copy of the catalog.
+// Catalog updates and then reads this node's copy of the topology and the tenant records.
 func (s *service) Catalog(ctx context.Context, m *storagepb.CatalogRequest) (*storagepb.CatalogResponse, error) {
 	resp, err := s.server.opts.Replica.Catalog(ctx, coord.CatalogRequest{
 		NodeID: m.NodeId, UUID: m.Uuid, Stamp: readStamp(m.Stamp), Topology: m.Topology,

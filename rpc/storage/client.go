@@ -28,7 +28,8 @@ type Options struct {
 	// another id or data directory is not used. Empty strings match every node.
 	NodeID string
 	UUID   string
-	// Synced is the last coord.Heartbeat.Synced that an earlier client has received from this data directory.
+	// Synced is the newest durable commit that this data directory has reported to a previous Client (see
+	// coord.Heartbeat.Synced). The node is told the number on connecting, and so can detect lost writes.
 	Synced uint64
 	// TLS secures the connections; nil means plaintext.
 	TLS credentials.TransportCredentials
@@ -88,7 +89,7 @@ func (o *Options) name() string {
 }
 
 const (
-	// connectTimeout bounds an attempt to connect, including the hello of the node.
+	// connectTimeout bounds an attempt to connect, including the first message, in which the node identifies itself.
 	connectTimeout = 2 * time.Second
 	// retryMin and retryMax bound the backoff between two attempts to connect, so that a node is used within a
 	// second after returning.
@@ -161,7 +162,7 @@ func newConn(opts *Options, dial func(context.Context, string) (net.Conn, error)
 	return conn, nil
 }
 
-// Do starts a call, as described for coord.Replica.
+// Do starts an operation on one key at the storage node. The result goes to call.Caller (see coord.Replica).
 func (c *Client) Do(call *coord.Call) {
 	if len(call.Version.Value) > largeValue {
 		c.large.do(call)
@@ -173,8 +174,8 @@ func (c *Client) Do(call *coord.Call) {
 // Unavailable returns the reason why calls with small values fail now, or nil if such calls may succeed.
 func (c *Client) Unavailable() error { return c.small.unavailable() }
 
-// Heartbeat returns the incarnation and the clocks that the node reported last. The node sends a report with each
-// response, and at least every 5 s.
+// Heartbeat returns what the node reported last, such as the id of its current run and its clocks. The node sends
+// a report with each response, and at least every 5 s.
 func (c *Client) Heartbeat() coord.Heartbeat { return c.clock.last() }
 
 // waits returns the option that lets a unary call wait for its connection, which may be in backoff.
@@ -282,7 +283,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 	return page, nil
 }
 
-// Checksums returns checksums of what the node holds in spans.
+// Checksums returns a checksum of the node's data in each requested token range.
 func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, notSent("checksums of %s: %d spans, want at most %d", c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
@@ -299,7 +300,8 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 	return checksums, nil
 }
 
-// LowWaterMarks raises the given low-water marks of the node, and returns all of the node's marks.
+// LowWaterMarks raises the timestamps that new versions in the given token ranges must exceed, and returns these
+// timestamps for all ranges of the node.
 func (c *Client) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	resp, err := unary(ctx, c, "low-water marks of", c.waits(), c.stub.Floors, &storagepb.FloorsRequest{Epoch: epoch, Generation: generation, Raise: lowWaterMarkMessages(raise)})
 	if err != nil {
@@ -334,19 +336,20 @@ func (c *Client) Changes(ctx context.Context, req coord.ChangesRequest) (coord.C
 	return page, nil
 }
 
-// RaiseGeneration raises the generation of the node's disk.
+// RaiseGeneration raises the counter on the node's disk by which an outdated copy of the disk is recognized.
 func (c *Client) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {
 	resp, err := unary(ctx, c, "raise the generation of", failFast, c.stub.Advance, &storagepb.AdvanceRequest{Known: known, Least: least})
 	return resp.GetGeneration(), err
 }
 
-// Wipe deletes everything on the node's disk if the disk is an older copy of the node's data.
+// Wipe deletes everything on the node's disk if the disk is an outdated copy: if the disk's counter (see
+// RaiseGeneration) is less than the argument below.
 func (c *Client) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
 	resp, err := unary(ctx, c, "clear the disk of", failFast, c.stub.Clear, &storagepb.ClearRequest{Below: below, Uuid: uuid})
 	return resp.GetCleared(), err
 }
 
-// DropDamaged deletes the keys of the node's damaged spans.
+// DropDamaged deletes the node's keys in the damaged token ranges within spans, so that the keys can be written again.
 func (c *Client) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	_, err := unary(ctx, c, "discard the damaged ranges of", c.waits(), c.stub.Discard, &storagepb.DiscardRequest{Epoch: epoch, Spans: spanMessages(spans)})
 	return err

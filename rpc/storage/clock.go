@@ -12,19 +12,19 @@ import (
 // nodeClock contains the clocks that a storage node reported last. The methods are safe for concurrent use.
 type nodeClock struct {
 	latest atomic.Pointer[coord.Heartbeat] // latest is nil before the first report.
-	synced atomic.Uint64                   // synced is the highest Heartbeat.Synced that was reported.
+	synced atomic.Uint64                   // synced is the newest commit that the node has reported as durable.
 
 	writing sync.Mutex
-	// started estimates the local time at which the node's own clock was 0. The estimate is too late by the transit
-	// time of the fastest message.
+	// started estimates the local time at which the node's running time (Heartbeat.Clock) was 0. The estimate is too
+	// late by the transit time of the fastest message.
 	started time.Time
 }
 
 // driftShare bounds clock drift: two clocks are assumed to drift apart by at most 1/driftShare of the elapsed time.
 const driftShare = 1000
 
-// report stores the clocks in a message that was received at now. Messages of two connections may arrive out of
-// order, so a report with an older clock of the same incarnation is ignored.
+// report stores the node's clocks from a message that was received at now. Messages of two connections may arrive out
+// of order, so a clock that is not ahead of the stored clock is ignored, unless the node has restarted.
 func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 	c.writing.Lock()
 	defer c.writing.Unlock()
@@ -45,7 +45,8 @@ func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 	c.latest.Store(&coord.Heartbeat{Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall), At: started.Add(clock), Degraded: m.Ailing})
 }
 
-// last returns the last report, with the highest Synced. Before the first report, all other fields are zero.
+// last returns the node's latest report, with the newest durable commit (Synced) of any report. Before the first
+// report, all other fields are zero.
 func (c *nodeClock) last() (h coord.Heartbeat) {
 	if last := c.latest.Load(); last != nil {
 		h = *last

@@ -172,7 +172,7 @@ func (x *exchange) start(operations []*storagepb.Operation, shared *stream.Strin
 	return aliased
 }
 
-// finished queues the reply to a task.
+// finished queues the reply to an operation that has ended.
 func (x *exchange) finished(t *task) {
 	t.err = t.call.Err
 	if tracing := x.server.opts.Tracing; tracing != nil && t.call.Trace.Span != 0 {
@@ -188,7 +188,7 @@ func (x *exchange) finished(t *task) {
 	}
 }
 
-// send sends the replies to tasks, and returns the tasks to the pool.
+// send sends the replies to finished operations, and returns the task objects to the pool for reuse.
 func (x *exchange) send(tasks []*task) error {
 	x.replies.fill(tasks)
 	now := x.server.opts.Replica.Heartbeat()
@@ -226,7 +226,7 @@ type task struct {
 	call     coord.Call
 	exchange *exchange
 	id       uint64
-	bytes    int       // bytes is the size with which Flow.Admit has counted the request.
+	bytes    int       // bytes is the request's size, as counted against the stream's memory limit.
 	began    time.Time // began is set only if the operation is traced.
 	err      error
 }

@@ -19,7 +19,7 @@ type linkLimits struct {
 	bytes     int // bytes limits the keys and values of the waiting calls.
 	inFlight  int // inFlight limits the calls that are sent and have no response yet.
 	hungAfter time.Duration
-	large     bool // large is set if the link carries large values.
+	large     bool // large is set if this stream carries the values above 256 KiB.
 }
 
 // link is one stream of operations to a storage node, on a separate connection. A call stays in the table until a
@@ -31,11 +31,11 @@ type link struct {
 	opts         *Options
 	clock        *nodeClock
 	limits       linkLimits
-	onLargeValue func(*coord.Call) // onLargeValue takes over a read whose value is too large for this link.
+	onLargeValue func(*coord.Call) // onLargeValue repeats a read on the stream for large values.
 
 	cancel context.CancelFunc
 	done   chan struct{} // done is closed when run has ended.
-	wake   chan struct{} // wake holds a token when send has something to do.
+	wake   chan struct{} // wake is signalled when the goroutine send has something to do.
 	redial *stream.Redial
 
 	full error                  // full is the error of calls beyond the limits.
@@ -50,12 +50,12 @@ type link struct {
 	outstanding int       // outstanding counts the sent operations without a response, even past the deadline.
 	waiting     time.Time // waiting is when the node's silence began, while operations are outstanding.
 	hung        bool
-	probing     bool // probing is set while a probe is in flight.
+	probing     bool // probing is set while a test read of the node is in flight.
 }
 
 type reason struct{ err error }
 
-// newLink returns a link that starts to connect at once.
+// newLink returns a stream of operations to a storage node, which starts to connect at once.
 func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue func(*coord.Call)) *link {
 	ctx, cancel := context.WithCancel(context.Background())
 	l := &link{
@@ -77,7 +77,7 @@ func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue fu
 	return l
 }
 
-// unavailable returns why calls are rejected, or nil. A link without a connection then cuts the backoff short.
+// unavailable returns why calls are rejected, or nil. If the node is not connected, the next attempt is made sooner.
 func (l *link) unavailable() error {
 	down := l.down.Load()
 	if down == nil {
@@ -101,7 +101,7 @@ func (l *link) do(call *coord.Call) {
 func (l *link) enqueue(call *coord.Call) error {
 	bytes := stream.OperationBytes + len(call.Keyspace) + len(call.Key) + len(call.Version.Value)
 	l.mu.Lock()
-	// The link may have gone down since the check in do. A call that was queued now would wait until the deadline.
+	// The node may have become unavailable since link.do checked. A call queued now would wait until its deadline.
 	if down := l.down.Load(); down != nil && call.Caller != (*prober)(l) {
 		l.mu.Unlock()
 		return down.err
@@ -129,11 +129,11 @@ func (l *link) enqueue(call *coord.Call) error {
 	return nil
 }
 
-// shareFactor limits one keyspace on the link for large values to this multiple of the space that stays free.
+// shareFactor limits the large values in flight for one keyspace to this multiple of the capacity that stays free.
 const shareFactor = 4
 
-// exceedsShare reports whether a call would leave other keyspaces too little space. The link for small values needs
-// no such rule, because the coordinator admits fewer operations than that link can hold.
+// exceedsShare reports whether a call would leave other keyspaces too little capacity for large values. Small values
+// need no such rule, because the coordinator admits fewer operations than the stream for small values can hold.
 func (l *link) exceedsShare(call *coord.Call, bytes int) bool {
 	ownCalls, ownBytes := l.table.Sum(func(other *coord.Call) bool { return other.Keyspace == call.Keyspace })
 	return ownCalls > 0 && (ownCalls >= shareFactor*(l.limits.calls-l.table.Len()) || ownBytes+bytes > shareFactor*(l.limits.bytes-l.table.Bytes()-bytes))
@@ -180,10 +180,10 @@ var (
 	errTooLate = notSent("the deadline passed before the call was sent")
 )
 
-// prober is the link in the role of the coord.Caller of probes.
+// prober is the coord.Caller that receives the results of the test reads with which a link checks its node.
 type prober link
 
-// Done ends a probe.
+// Done records that the test read of the node has ended.
 func (p *prober) Done(*coord.Call) {
 	p.mu.Lock()
 	p.probing = false
@@ -210,7 +210,7 @@ func (l *link) probe() {
 	}
 }
 
-// close ends the link permanently.
+// close ends the stream to the storage node permanently.
 func (l *link) close() {
 	l.mu.Lock()
 	l.closed = true

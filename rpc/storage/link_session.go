@@ -20,7 +20,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// run keeps the link connected until ctx ends.
+// run connects to the storage node, and reconnects after each failure, until ctx ends.
 func (l *link) run(ctx context.Context) {
 	defer close(l.done)
 	for ctx.Err() == nil {
@@ -75,7 +75,7 @@ func (l *link) session(ctx context.Context) (lasted time.Duration, err error) {
 	return time.Since(began), err
 }
 
-// useOnce returns a dialer that returns conn once and then fails, so that gRPC cannot reconnect within a session.
+// useOnce returns a dialer that returns conn once and then fails, so that gRPC cannot reconnect on its own.
 func useOnce(conn net.Conn) func(context.Context, string) (net.Conn, error) {
 	var used atomic.Bool
 	return func(context.Context, string) (net.Conn, error) {
@@ -86,7 +86,7 @@ func useOnce(conn net.Conn) func(context.Context, string) (net.Conn, error) {
 	}
 }
 
-// greet exchanges the hellos and checks that the expected node responds.
+// greet exchanges the first messages of a stream, and checks that the expected node responds.
 func (l *link) greet(s operations) error {
 	// If Send fails, Recv returns the reason.
 	_ = s.Send(&storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{Uuid: l.opts.UUID, Synced: l.clock.synced.Load()}})
@@ -118,7 +118,7 @@ func (l *link) connected() {
 // errEnded means that the node has ended the stream gracefully, after responding to every operation that was started.
 var errEnded = errors.New("the node ended the stream")
 
-// disconnected makes the link reject new calls, and fails all calls in the table.
+// disconnected rejects new calls to the node from now on, and fails all queued and unanswered calls.
 func (l *link) disconnected(cause error) {
 	l.mu.Lock()
 	sent, without := l.table.TakeAll() // The calls in "without" have had no effect.
@@ -230,7 +230,7 @@ func (l *link) receive(s operations) error {
 	}
 }
 
-// takeCalls removes the call of each reply from the table, and appends the call to calls. A late reply appends nil.
+// takeCalls removes the waiting call of each reply, and appends the call to calls, or nil if the call has timed out.
 func (l *link) takeCalls(replies []*storagepb.Reply, calls []*coord.Call) []*coord.Call {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -154,7 +154,7 @@ func spanMessage(s ring.Span) *storagepb.Span {
 	return &storagepb.Span{First: uint64(s.First), Last: uint64(s.Last)}
 }
 
-// readSpan decodes a span. A nil message stands for all tokens.
+// readSpan decodes a token range. A nil message stands for all tokens.
 func readSpan(m *storagepb.Span) ring.Span {
 	if m == nil {
 		return ring.Everything()
@@ -223,7 +223,7 @@ func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.ChecksumsRespo
 	return resp
 }
 
-// readChecksums decodes the response to a request for the given number of spans.
+// readChecksums decodes the response to a checksum request. The argument spans is how many token ranges were requested.
 func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanChecksums, error) {
 	if n := len(resp.Checksums); n > spans || n < min(spans, 1) {
 		return nil, fmt.Errorf("%w: checksums of %d spans, want 1 to %d", coord.ErrCorrupt, n, spans)

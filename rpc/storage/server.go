@@ -32,8 +32,8 @@ const scanPageBytes = 4 << 20
 
 // ServerOptions configure a Server. A field that is zero gets the default that is shown in brackets.
 type ServerOptions struct {
-	// Replica is served to coordinators, and is required. The caller closes Replica after Stop. If Replica is a
-	// coord.LostCommitChecker, each coordinator's hello is checked before that coordinator's operations start.
+	// Replica is served to coordinators, and is required. The caller closes Replica after Stop. A Replica that is a
+	// coord.LostCommitChecker checks for lost writes whenever a coordinator connects, before any of its operations start.
 	Replica coord.Replica
 	// TLS secures connections; nil means plaintext.
 	TLS credentials.TransportCredentials
@@ -85,9 +85,9 @@ type Server struct {
 	health      *health.Server
 	connections *grpcconn.Connections
 	messages    Messages
-	compared    atomic.Int64 // compared is the total that ComparedBytes returns.
+	compared    atomic.Int64 // compared is the total size of the Checksums requests and responses.
 	tasks       sync.Pool
-	scans       chan struct{} // scans holds a token for each running scan.
+	scans       chan struct{} // scans is a semaphore with one element for each running scan.
 
 	life context.Context // life ends when Stop begins, and new operations are then rejected.
 	end  context.CancelFunc
@@ -212,7 +212,8 @@ func (s *service) Strip(ctx context.Context, req *storagepb.StripRequest) (*stor
 	return &storagepb.StripResponse{More: more}, nil
 }
 
-// Floors raises the given low-water marks, and returns all of the replica's marks.
+// Floors raises the timestamps that new versions in the given token ranges must exceed, and returns these timestamps
+// for all ranges of the replica.
 func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*storagepb.FloorsResponse, error) {
 	raise, err := readLowWaterMarks(req.Raise)
 	if err != nil {
@@ -228,7 +229,7 @@ func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*st
 	return &storagepb.FloorsResponse{LowWaterMarks: lowWaterMarkMessages(marks)}, nil
 }
 
-// Advance raises the generation of the disk.
+// Advance raises the counter on the disk by which an outdated copy of the disk is recognized.
 func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*storagepb.AdvanceResponse, error) {
 	generation, err := s.server.opts.Replica.RaiseGeneration(ctx, req.Known, req.Least)
 	if err != nil {
@@ -237,7 +238,7 @@ func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*
 	return &storagepb.AdvanceResponse{Generation: generation}, nil
 }
 
-// Clear deletes everything on the disk if the disk is an older copy of the node's data.
+// Clear deletes everything on the disk if the disk's counter (see Advance) shows that the disk is an outdated copy.
 func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*storagepb.ClearResponse, error) {
 	if req.Uuid == "" || len(req.Uuid) > coord.MaxIDBytes {
 		return nil, status.Errorf(codes.InvalidArgument, "the uuid has %d bytes, want 1 to %d", len(req.Uuid), coord.MaxIDBytes)
@@ -249,7 +250,7 @@ func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*stor
 	return &storagepb.ClearResponse{Cleared: cleared}, nil
 }
 
-// Discard deletes the keys of damaged spans.
+// Discard deletes the keys of token ranges that are damaged on disk, so that the keys can be written again.
 func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*storagepb.DiscardResponse, error) {
 	if len(req.Spans) > coord.MaxDamagedSpans {
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxDamagedSpans)
@@ -326,7 +327,7 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	return resp, nil
 }
 
-// Checksums returns checksums of spans. The call counts towards MaxScans.
+// Checksums returns a checksum of each requested token range. The call counts towards MaxScans.
 func (s *service) Checksums(ctx context.Context, req *storagepb.ChecksumsRequest) (*storagepb.ChecksumsResponse, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxChecksumSpans)

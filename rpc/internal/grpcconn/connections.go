@@ -1,4 +1,4 @@
-// Package grpcconn applies package admission to the connections of a gRPC server.
+// Package grpcconn limits the open connections of a gRPC server, with the fair sharing of package admission.
 package grpcconn
 
 import (
@@ -12,12 +12,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 )
 
-// Connections puts the connections of a gRPC server into a pool. The server must use both Limit and Secure.
-// The methods are safe for concurrent use.
+// Connections limits the open connections of a gRPC server with an admission.Pool. The server must use both Limit and
+// Secure. The methods are safe for concurrent use.
 type Connections struct {
 	*admission.Pool
-	// Tokens is set if the server acquires a place in the pool only after a connection has sent a valid token.
-	// Otherwise each connection acquires a place on arrival, and is closed if the pool is full.
+	// Tokens is set if a connection counts against the connection limit only after sending a valid bearer token.
+	// Otherwise each connection counts on arrival, and is closed if the limit is reached.
 	Tokens bool
 	// Wrap replaces a connection after the TLS handshake. Wrap may be nil.
 	Wrap func(secured net.Conn, admitted *admission.Conn) net.Conn
@@ -27,7 +27,7 @@ type Connections struct {
 	accepted sync.Map
 }
 
-// Limit returns a listener that adds each accepted connection to the pool.
+// Limit returns a listener that subjects each accepted connection to the limit on open connections.
 func (c *Connections) Limit(l net.Listener) net.Listener { return &limitedListener{l, c} }
 
 type limitedListener struct {
@@ -63,7 +63,7 @@ type pooledCredentials struct {
 	connections *Connections
 }
 
-// ServerHandshake runs the handshake on the pool's wrapper of the raw connection.
+// ServerHandshake runs the handshake on the admission.Conn that wraps raw and counts it as an open connection.
 func (c *pooledCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	found, ok := c.connections.accepted.LoadAndDelete(raw)
 	if !ok {
@@ -81,7 +81,7 @@ func (c *pooledCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 	return conn, info, nil
 }
 
-// Clone copies the credentials. The copy uses the same pool.
+// Clone copies the credentials. The copy shares the limit on open connections.
 func (c *pooledCredentials) Clone() credentials.TransportCredentials {
 	return &pooledCredentials{c.TransportCredentials.Clone(), c.connections}
 }

@@ -31,7 +31,7 @@ func (p *Program) compile(req *pb.TransactRequest) (err error) {
 	return err
 }
 
-// CheckLengths checks the numbers of comparisons and steps of a request.
+// CheckLengths checks how many comparisons a transaction has, and how many operations are in each of its two branches.
 func CheckLengths(compare, then, otherwise int) error {
 	switch longest := max(compare, then, otherwise); {
 	case longest == 0:

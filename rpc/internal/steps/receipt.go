@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// These constants are the first byte of a stored response.
+// The first byte of a response that is stored under an idempotency key says whether the transaction was rejected.
 const (
 	storedResponse = iota + 1
 	storedRejection
@@ -22,7 +22,7 @@ func (p *Program) makeIdempotent(req *pb.TransactRequest) error {
 	if p.IdempotencyKey = req.IdempotencyKey; p.IdempotencyKey == "" || len(p.Writes) == 0 {
 		return nil
 	}
-	// The fingerprint needs a stable encoding. The generated code has one, unlike package proto.
+	// The request's hash needs a stable encoding. The generated code has one, unlike package proto.
 	content, err := (&pb.TransactRequest{Compare: req.Compare, Then: req.Then, Otherwise: req.Otherwise}).MarshalVT()
 	if err != nil {
 		return fmt.Errorf("fingerprint the request: %w", err)

@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// MaxElements limits the comparisons of a request, and the steps of each branch.
+// MaxElements limits the comparisons of a transaction, and the operations in each branch (Then and Otherwise).
 const MaxElements = 4096
 
 const (
@@ -21,7 +21,7 @@ const (
 	responseBytes = 4 << 20
 	// rememberedBytes limits the values in the response to a request with an idempotency key, which is stored.
 	rememberedBytes = 64 << 10
-	// resultBytes is the maximum size of a step's result, without the value of a read.
+	// resultBytes is the maximum size of the result of one operation in a transaction, without the value of a read.
 	resultBytes = 72
 )
 
@@ -81,7 +81,7 @@ func (p *Program) run(get func(string) (coord.State, bool), now time.Time) (map[
 	if p.Encode != nil {
 		room = rememberedBytes
 	}
-	omitted := map[string]bool{} // The room only shrinks, so a collection that did not fit is not converted again.
+	omitted := map[string]bool{} // A collection that did not fit into the response once is not converted to JSON again.
 	for i, s := range steps {
 		found, result := keys.Get(s.key), new(pb.StepResult)
 		response.Results = append(response.Results, result)
@@ -106,7 +106,7 @@ func (p *Program) run(get func(string) (coord.State, bool), now time.Time) (map[
 	return keys.Changes(), response, nil
 }
 
-// describe fills in the result of a read, and returns the bytes of the value. A value larger than room is omitted.
+// describe fills in the result of a read, and returns the value's size. A value of more than room bytes is omitted.
 func describe(result *pb.StepResult, found *coord.State, room int) int {
 	if result.Absent = !found.Exists; result.Absent {
 		return 0

@@ -15,7 +15,7 @@ const (
 	// for the last operation. A batch may always contain one operation of any size.
 	BatchBytes      = 256 << 10
 	BatchOperations = 1024
-	// OperationBytes is the memory that limits count for each operation, in addition to the operation's value.
+	// OperationBytes is the overhead that memory limits count for each operation, in addition to the operation's value.
 	OperationBytes = 256
 	// AliasBytes is the size above which a received value is not copied out of the receive buffer. Smaller values are
 	// copied, because a small value would keep a much larger buffer in memory.
@@ -33,19 +33,19 @@ type Flow[T any] struct {
 	maxBytes    int
 
 	mu       sync.Mutex
-	room     sync.Cond     // room is signalled when there is room, and when nothing more is admitted.
+	room     sync.Cond     // room is signalled when more operations fit, and when the stream is closed.
 	finished []finished[T] // finished holds the replies that wait to be sent.
-	items    []T           // items is the buffer for a batch that the receiver sends.
+	items    []T           // items is the buffer for the batch of replies that Release sends.
 	inFlight int
 	bytes    int  // bytes is the memory of the operations in flight.
 	sending  bool // sending is set while a goroutine is sending and will look at finished again.
-	held     bool // held is set between Hold and Release.
-	direct   bool // direct is set while the receiver is sending, so Serve must not send.
+	held     bool // held is set while replies are kept back to form a batch (see Hold).
+	direct   bool // direct is set while Release is sending replies, so Serve must not send.
 	ending   bool // ending is set while Serve waits until nothing is in flight.
 	closed   bool // closed is set once nothing more is admitted.
 	ended    bool // ended is set once nothing more is sent.
 
-	wake chan struct{} // wake holds a token when Serve has something to do.
+	wake chan struct{} // wake is signalled when Serve has something to do.
 }
 
 type finished[T any] struct {
@@ -60,8 +60,8 @@ func (f *Flow[T]) Init(maxInFlight, maxBytes int) {
 	f.room.L = &f.mu
 }
 
-// Admit waits until there is room, and then counts n more operations with the given total of bytes. The result is
-// false if the stream accepts no more operations.
+// Admit waits until the stream is below its limits, and then counts n more operations in flight, whose total size is
+// the argument bytes. The result is false if the stream accepts no more operations.
 func (f *Flow[T]) Admit(n, bytes int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -87,8 +87,8 @@ func (f *Flow[T]) Finish(item T, requestBytes, replyBytes int, reject func(T)) b
 		f.mu.Unlock()
 		return false
 	}
-	// Reads that started while there was room may together find more bytes than the limit. Replies beyond twice the
-	// limit are rejected.
+	// Reads that started below the stream's memory limit may together find values that exceed the limit.
+	// Replies beyond twice the limit are rejected.
 	if replyBytes > OperationBytes && f.inFlight > 1 && f.bytes+replyBytes > 2*f.maxBytes {
 		reject(item)
 		replyBytes = OperationBytes
@@ -111,16 +111,16 @@ func (f *Flow[T]) signal() {
 	}
 }
 
-// Hold keeps replies back until Release, so that operations which finish at
-// once share a batch. Only the receiver calls Hold and Release.
+// Hold keeps replies back until Release, so that operations which finish at once share a batch.
+// Only the goroutine that receives operations calls Hold and Release.
 func (f *Flow[T]) Hold() {
 	f.mu.Lock()
 	f.held = true
 	f.mu.Unlock()
 }
 
-// Release ends Hold. Unless Serve is sending, the receiver sends the replies
-// itself, which avoids a switch to another goroutine.
+// Release sends the replies that Hold has kept back. Unless Serve is already sending, the calling goroutine sends
+// the replies itself, which avoids a switch to another goroutine.
 func (f *Flow[T]) Release(send func([]T) error) error {
 	f.mu.Lock()
 	f.held = false
@@ -151,7 +151,7 @@ func (f *Flow[T]) Release(send func([]T) error) error {
 
 // Endings are the events that make Serve return after all operations in flight have completed.
 type Endings struct {
-	// Received receives the receiver's result, which Serve returns.
+	// Received delivers the result of the goroutine that receives operations. Serve returns that result.
 	Received <-chan error
 	// Stopping is closed when the server shuts down. Operations that still arrive get a
 	// response, and Serve returns Stopped.
@@ -161,8 +161,8 @@ type Endings struct {
 	Expired <-chan time.Time
 }
 
-// Serve sends replies until the stream breaks (ctx ends, or send fails), or
-// until one of the endings has occurred and nothing is in flight.
+// Serve sends replies until the stream breaks (ctx ends, or send fails), or until one of the channels in end has
+// fired and no operation is in flight.
 func (f *Flow[T]) Serve(ctx context.Context, end Endings, send func([]T) error) error {
 	ending, result := false, error(nil)
 	var items []T
@@ -250,8 +250,8 @@ func (f *Flow[T]) Close() {
 	f.room.Signal()
 }
 
-// End marks the stream as gone, and returns the operations whose replies were not sent. End waits for Release, so the
-// receiver starts no operation after End has returned.
+// End marks the stream as gone, and returns the operations whose replies were not sent. End waits while the
+// receiving goroutine is starting a batch (from Hold to Release), so no operation starts after End has returned.
 func (f *Flow[T]) End() []T {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 // Need reduces the current delay to the minimum.
 type Redial struct {
 	delays backoff.Backoff
-	needed chan struct{} // needed holds a token when something needs the connection.
+	needed chan struct{} // needed is signalled when something needs the connection.
 }
 
 // NewRedial returns a Redial with the given minimum and maximum delay.

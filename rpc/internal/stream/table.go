@@ -14,7 +14,7 @@ import (
 type Table[C any] struct {
 	slots  []slot[C]
 	unused []uint32 // unused holds the indexes of slots without a call.
-	queue  []uint64 // queue holds the ids to send, oldest first. Ids of taken calls are skipped.
+	queue  []uint64 // queue holds the ids to send, oldest first. Ids of removed calls are skipped.
 	bytes  int
 }
 
@@ -42,7 +42,7 @@ func (t *Table[C]) Sum(match func(*C) bool) (calls, bytes int) {
 	return calls, bytes
 }
 
-// Queued reports whether Gather may find something to send.
+// Queued reports whether calls may be waiting to be sent.
 func (t *Table[C]) Queued() bool { return len(t.queue) > 0 }
 
 // Add queues a call and returns the call's id. An urgent call goes to the front of the queue.
@@ -87,7 +87,7 @@ func (t *Table[C]) Gather(now time.Time, add func(id uint64, call *C, left time.
 	t.queue = append(t.queue[:0], t.queue[used:]...)
 }
 
-// Take removes and returns a call. The result is nil if the call was taken before.
+// Take removes and returns a call. The result is nil if the call was already removed.
 func (t *Table[C]) Take(id uint64) (call *C, sent bool) {
 	s := t.find(id)
 	if s == nil {
@@ -129,12 +129,12 @@ func (t *Table[C]) takeIf(match func(*slot[C]) bool) (sent, unsent []*C) {
 			unsent = append(unsent, t.take(uint32(at)))
 		}
 	}
-	// Taken ids are dropped here, because the queue would otherwise grow while nothing is sent.
+	// The ids of removed calls are dropped here, because the queue would otherwise grow while nothing is sent.
 	t.queue = slices.DeleteFunc(t.queue, func(id uint64) bool { return t.find(id) == nil })
 	return sent, unsent
 }
 
-// find returns the slot of a call, or nil if the call was taken.
+// find returns the table entry of a call, or nil if the call was removed.
 func (t *Table[C]) find(id uint64) *slot[C] {
 	at := uint32(id)
 	if uint64(at) >= uint64(len(t.slots)) {

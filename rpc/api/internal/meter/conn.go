@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// allowance is how many bytes a connection may hold without being charged to a Memory.
+	// allowance is how many bytes a connection may hold without being charged to a shared memory budget.
 	allowance = 64 << 10
 	// streamBytes is the fixed charge for an open stream's state and goroutine.
 	streamBytes = 12 << 10
@@ -36,19 +36,19 @@ type Conn struct {
 	out    scanner
 
 	mu      sync.Mutex
-	memory  Memory // A nil memory limits the connection to the allowance.
+	memory  Memory // A nil memory limits the connection to the 64 KiB that are not charged.
 	streams map[uint32]*Stream
 	newest  uint32 // newest is the id of the last stream that the client has opened.
 	bytes   int    // bytes is the total charge of all streams.
 	closed  bool
 }
 
-// New returns a connection with a read buffer of this size.
+// New wraps conn. The argument buffer is the size of the read buffer in bytes.
 func New(conn net.Conn, buffer int) *Conn {
 	return &Conn{Conn: conn, in: bufio.NewReaderSize(conn, buffer), unread: prefaceBytes, streams: map[uint32]*Stream{}}
 }
 
-// Use charges everything beyond the allowance to m. Use must be called at most once.
+// Use charges the connection's memory beyond the first 64 KiB to the budget m. Use must be called at most once.
 func (c *Conn) Use(m Memory) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,7 +105,8 @@ func (c *Conn) receive(f frame) (ended <-chan struct{}) {
 	case f.kind == resetFrame:
 		s.end()
 	case f.kind == dataFrame:
-		// The final frame is never rejected, because a handler that has seen Complete no longer expects a rejection.
+		// A stream's final frame is never rejected for lack of memory, because a handler that knows that the request has
+		// arrived (Stream.Complete) no longer expects a rejection.
 		last := f.last && !s.complete
 		if !last && !c.mayGrow(s.received, f.length) {
 			return s.reject()
@@ -124,7 +125,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// sent updates a stream's charge after the server has written a frame.
+// sent updates the memory that is counted for a stream, after the server has written a frame.
 func (c *Conn) sent(f frame) {
 	switch s := c.streams[f.stream]; {
 	case s == nil:
@@ -135,7 +136,7 @@ func (c *Conn) sent(f frame) {
 	}
 }
 
-// Close closes the connection and releases the charges of all streams.
+// Close closes the connection, and returns the memory counted for its streams to the budget.
 func (c *Conn) Close() error {
 	c.mu.Lock()
 	c.closed = true

@@ -7,20 +7,20 @@ type Stream struct {
 
 	// conn.mu guards the following fields.
 	received int  // received counts the bytes that have arrived and are not decoded yet.
-	unsent   int  // unsent counts encoded bytes, and is briefly negative if a write precedes Encoded.
+	unsent   int  // unsent counts bytes encoded but not yet written, and may briefly be negative.
 	complete bool // complete is set once the client has sent everything.
 	notify   func()
 	ended    chan struct{} // ended is nil until the stream is rejected, and is closed when the stream ends.
 }
 
-// Decoded releases the charge for a received message, given the size on the wire.
+// Decoded stops counting the memory of a received message. The argument is the message's size on the wire.
 func (s *Stream) Decoded(bytes int) {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	s.count(-bytes, 0)
 }
 
-// Encoded charges for an outgoing message until the message is written, given the size on the wire.
+// Encoded counts the memory of an outgoing message until the message is written. The argument is the size on the wire.
 func (s *Stream) Encoded(bytes int) {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
