@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"path/filepath"
 	"runtime"
@@ -46,6 +47,8 @@ type Config struct {
 	ReplicationFactor int // of Tenant; default 3
 	// KeyCacheBytes is the size of each node's cache of keys; default: enough for every test.
 	KeyCacheBytes int64
+	// ScrubPeriod is how often a node checks each table; default: the constant ScrubPeriod.
+	ScrubPeriod time.Duration
 	// Supports are the cluster versions of new storage nodes; default: those of this build.
 	Supports coord.ClusterVersions
 	// Latency is the delay of every message, so that none overtakes another. Default: random.
@@ -144,6 +147,7 @@ func newCluster(ctx context.Context, config Config, abort func()) *Cluster {
 	config.VirtualNodes = cmp.Or(config.VirtualNodes, 4)
 	config.Coordinators = cmp.Or(config.Coordinators, 2)
 	config.ReplicationFactor = cmp.Or(config.ReplicationFactor, 3)
+	config.ScrubPeriod = cmp.Or(config.ScrubPeriod, ScrubPeriod)
 	c := &Cluster{config: config, ctx: ctx, began: time.Now(), abort: abort}
 	c.Rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 0)})
 	c.network.rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 1)})
@@ -223,6 +227,17 @@ func (c *Cluster) Node(id string) *Node {
 		}
 	}
 	return nil
+}
+
+// StoreBytes returns the size of all files of the metadata store and the idempotency store.
+func (c *Cluster) StoreBytes() (size int64) {
+	c.Must(filepath.Walk(filepath.Dir(c.metadataPath), func(_ string, info fs.FileInfo, err error) error {
+		if err == nil {
+			size += info.Size()
+		}
+		return err
+	}))
+	return size
 }
 
 // Logf adds a line to the log that a failed run prints. It is safe for concurrent use.

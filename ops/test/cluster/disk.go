@@ -190,6 +190,16 @@ func (c *Cluster) AwaitHealthy() {
 	c.Refresh()
 }
 
+// DiskBytes returns the size of all files of the node.
+func (n *Node) DiskBytes() (size int64) {
+	for _, name := range n.filesEndingIn("") {
+		info, err := n.files.Stat(name)
+		n.cluster.Must(err)
+		size += info.Size()
+	}
+	return size
+}
+
 func (n *Node) filesEndingIn(suffix string) []string {
 	names, err := n.files.List("/")
 	n.cluster.Must(err)

@@ -60,7 +60,7 @@ func (n *Node) Start() {
 	n.cluster.Logf("%s starts", n.ID)
 	d := &disk{FS: n.files}
 	store, err := pebble.OpenNode(pebble.NodeOptions{
-		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: pebble.MinMemoryBytes, Wall: n.clock.now, ScrubPeriod: ScrubPeriod,
+		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: pebble.MinMemoryBytes, Wall: n.clock.now, ScrubPeriod: n.cluster.config.ScrubPeriod,
 		KeyCacheBytes: n.cluster.config.KeyCacheBytes, Supports: n.Supports,
 		Warn: func(message string) { n.cluster.Logf("%s: %s", n.ID, message) },
 	})
