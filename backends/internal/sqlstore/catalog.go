@@ -8,15 +8,15 @@ import (
 )
 
 // tenantRecords selects up to $2 records of existing and deleted tenants, from the id $1 on. A single statement
-// cannot miss a tenant that is deleted concurrently.
+// cannot miss a tenant that is deleted concurrently. Each table is limited first and the other table is
+// probed by key, because a join may read all earlier rows, or all tenants that were created again.
 const tenantRecords = `SELECT * FROM (
-		SELECT id, coalesce(generation, 0), replication_factor, since, created_at, updated_at,
+		SELECT id, coalesce((SELECT generation FROM tenant_generations WHERE id = tenants.id), 0), replication_factor, since, created_at, updated_at,
 			operations_per_second, bytes_per_second, concurrency, stored_bytes
-		FROM tenants LEFT JOIN tenant_generations USING (id) WHERE id >= $1 ORDER BY id LIMIT $2
-	) AS existing UNION ALL SELECT * FROM (
-		SELECT id, generation - 1, 0 AS a, 0 AS b, 0 AS c, 0 AS d, 0 AS e, 0 AS f, 0 AS g, 0 AS h FROM tenant_generations AS counted
-		WHERE id >= $1 AND NOT EXISTS (SELECT 1 FROM tenants WHERE id = counted.id) ORDER BY id LIMIT $2
-	) AS deleted ORDER BY 1 LIMIT $2`
+		FROM tenants WHERE id >= $1 ORDER BY id LIMIT $2
+	) AS existing UNION ALL SELECT id, generation - 1, 0, 0, 0, 0, 0, 0, 0, 0 FROM (
+		SELECT id, generation FROM tenant_generations WHERE id >= $1 ORDER BY id LIMIT $2
+	) AS counted WHERE (SELECT 1 FROM tenants WHERE id = counted.id) IS NULL ORDER BY 1 LIMIT $2`
 
 func scanTenantRecord(row Row) (r coord.TenantRecord, err error) {
 	err = row.Scan(&r.ID, &r.Generation, &r.ReplicationFactor, &r.Since, &r.CreatedAt, &r.UpdatedAt,

@@ -136,10 +136,13 @@ func (s *Store) Tenants(ctx context.Context, after string, limit int) (tenants [
 	return tenants, err
 }
 
-// ReplicationFactors implements coord.Metadata.
+// ReplicationFactors implements coord.Metadata. The query is a loose index scan, because DISTINCT reads every tenant.
 func (s *Store) ReplicationFactors(ctx context.Context) (factors []int, err error) {
 	err = s.read(ctx, "list replication factors", func(tx Tx) (err error) {
-		factors, err = list(tx, scanValue[int], "SELECT DISTINCT replication_factor FROM tenants ORDER BY replication_factor")
+		factors, err = list(tx, scanValue[int], `WITH RECURSIVE factors (factor) AS (
+			SELECT min(replication_factor) FROM tenants UNION ALL
+			SELECT (SELECT min(replication_factor) FROM tenants WHERE replication_factor > factor) FROM factors WHERE factor IS NOT NULL
+		) SELECT factor FROM factors WHERE factor IS NOT NULL ORDER BY factor`)
 		return err
 	})
 	return factors, err

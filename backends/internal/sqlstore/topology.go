@@ -44,8 +44,9 @@ func (s *Store) SetTopology(ctx context.Context, step coord.TopologyStep) error 
 	doing := fmt.Sprintf("set topology of version %d", step.Next.Version)
 	return s.replaceTopology(ctx, doing, step.Next.Version-1, &step.Next, func(tx Tx) error {
 		var fewest, most int
-		if _, err := tx.Get([]any{&fewest, &most},
-			"SELECT coalesce(min(replication_factor), 0), coalesce(max(replication_factor), 0) FROM tenants"); err != nil {
+		// SQLite reads every tenant if one SELECT has both aggregates.
+		if _, err := tx.Get([]any{&fewest, &most}, `SELECT coalesce((SELECT min(replication_factor) FROM tenants), 0),
+			coalesce((SELECT max(replication_factor) FROM tenants), 0)`); err != nil {
 			return err
 		}
 		if err := step.CheckReplicas(fewest, most); err != nil || step.Resize == nil {

@@ -1,0 +1,162 @@
+// Package plantest checks that the cost of an SQL store's statements does not grow with the tables.
+//
+// The check calls every method of the store's interfaces and lets the database count what the statements read,
+// so the check includes a new statement, and fails for a new method or table without sample data.
+package plantest
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/backends/internal/sqlstore"
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Database is a database under test.
+type Database struct {
+	DB sqlstore.DB
+	// Tables is a query for the names of all tables.
+	Tables string
+	// Blob is a binary literal, which replaces BLOB in sample rows.
+	Blob string
+	// Rows has the sample rows of the tables that only this kind of database fills, in the form of sampleRows.
+	Rows map[string]string
+	// Cost returns how much the database has read so far. A call may add at most Limit.
+	Cost  func() int64
+	Limit int64
+}
+
+// sampleRows has the values of a table's row number i, whose key is id. The tables without values stay small:
+// their rows stand for processes, nodes or migrations of the schema. Every tenant was deleted and created again.
+var sampleRows = map[string]string{
+	"tenants":            "id, 1 + i % 3, 1, 1, 0, 0, 0, 0, id, 0",
+	"tenant_generations": "id, 1",
+	"deleted_keyspaces":  "id",
+	"checkpoints":        "id, BLOB",
+	"hints":              "'n' || (i % 3), i, 't', id, 'c1', i, i, 1, 1, BLOB, BLOB",
+
+	"backlogs": "", "coordinators": "", "identities": "", "topology": "", "pairdb_migrations": "", "pairdb_schema": "",
+}
+
+// idDigits pads the ids, so that a scan needs many pages.
+const idDigits = "0000000000000000000000000000000000000000"
+
+func id(i int) string { return fmt.Sprint(idDigits, 10_000_000+i) }
+
+// Fill gives each table that can grow the number of rows.
+func (d Database) Fill(t *testing.T, rows int) {
+	t.Helper()
+	err := d.DB.Update(t.Context(), func(tx sqlstore.Tx) error {
+		var tables []string
+		err := tx(d.Tables, [][]any{nil}, func(_ int, r sqlstore.Row) error {
+			tables = append(tables, "")
+			return r.Scan(&tables[len(tables)-1])
+		})
+		for _, table := range tables {
+			values, known := sampleRows[table]
+			if !known {
+				values, known = d.Rows[table]
+			}
+			if !known {
+				t.Errorf("table %s has no sample rows", table)
+			}
+			if values != "" && err == nil {
+				err = tx.Exec(fmt.Sprintf(`WITH RECURSIVE numbers (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM numbers WHERE i < %d)
+					INSERT INTO %s SELECT %s FROM (SELECT i, '%s' || (10000000 + i) AS id FROM numbers) AS ids`, rows, table, strings.ReplaceAll(values, "BLOB", d.Blob), idDigits))
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Call is the name of a method and the arguments after the context.
+type Call []any
+
+// Check makes the calls, and then calls the remaining methods of the interface I that take only a context.
+// A call without arguments exempts a method that needs arguments.
+func Check[I any](t *testing.T, d Database, store I, calls ...Call) {
+	t.Helper()
+	methods, listed := reflect.TypeFor[I](), map[any]bool{"Close": true}
+	for _, call := range calls {
+		listed[call[0]] = true
+	}
+	for m := range methods.Methods() {
+		if !listed[m.Name] && m.Type.NumIn() != 1 {
+			t.Errorf("method %s has no sample call", m.Name)
+		} else if !listed[m.Name] {
+			calls = append(calls, Call{m.Name})
+		}
+	}
+	for _, call := range calls {
+		method, args := reflect.ValueOf(store).MethodByName(call[0].(string)), []reflect.Value{reflect.ValueOf(t.Context())}
+		if len(call) == 1 && method.Type().NumIn() > 1 {
+			continue
+		}
+		for i, arg := range call[1:] {
+			args = append(args, reflect.ValueOf(arg).Convert(method.Type().In(i+1)))
+		}
+		d.Measure(t, call[0].(string), func() error {
+			results := method.Call(args)
+			err, _ := results[len(results)-1].Interface().(error)
+			return err
+		})
+	}
+}
+
+// Measure fails the test if f fails, or reads more than the limit.
+func (d Database) Measure(t *testing.T, what string, f func() error) {
+	t.Helper()
+	before := d.Cost()
+	if err := f(); err != nil {
+		t.Errorf("%s: %v", what, err)
+	}
+	if cost := d.Cost() - before; cost > d.Limit {
+		t.Errorf("%s reads %d, want at most %d", what, cost, d.Limit)
+	}
+}
+
+// Run checks the metadata and hints of a database that Fill has given the number of rows. Run can be repeated.
+func Run(t *testing.T, d Database, rows int, metadata coord.Metadata, hints coord.Hints) {
+	t.Helper()
+	const page = 3
+	middle := id(rows / 2)
+	stored, err := metadata.Topology(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, restored := stored, stored
+	next.Version, restored.Version = stored.Version+1, stored.Version+2
+	Check(t, d, metadata,
+		Call{"AcquireIdentity"}, // A coordinator acquires an id only at the start.
+		Call{"Announce", coord.RunningCoordinator{Writer: coord.Writer{ID: "c1"}}, time.Minute},
+		Call{"AcquireLease", middle, "c1", time.Minute}, Call{"ReleaseLease", middle, "c1"},
+		Call{"Checkpoint", middle}, Call{"SaveCheckpoint", middle, []byte("x")}, Call{"SaveCheckpoint", middle, []byte(nil)},
+		Call{"Tenant", middle}, Call{"Tenants", middle, page}, Call{"TenantRecords", middle, page},
+		Call{"SetTenantLimits", middle, coord.LimitsChange{}},
+		Call{"CreateTenant", "new", 3, 0}, Call{"DeleteTenant", "new"},
+		Call{"DeletedKeyspaces", middle, page}, Call{"ForgetKeyspace", middle},
+		Call{"NewerTopology", 0}, Call{"SetTopology", coord.TopologyStep{Next: next}},
+		Call{"Restore", coord.Restoration{Replaces: next.Version, Topology: restored, Tenants: []coord.TenantRecord{{ID: middle}}}},
+	)
+	version := coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1"}}}
+	// The sample hints have lower tokens and no valid heads, so a page may contain only this hint.
+	hint := coord.Hint{Node: "n1", Token: 1<<64 - 1, Keyspace: "t", Key: "k", Version: version, Since: time.Now()}
+	if err := d.DB.Update(t.Context(), func(tx sqlstore.Tx) error {
+		return tx.Exec("INSERT INTO backlogs VALUES ('n1', $1, $1, $2) ON CONFLICT DO NOTHING", rows, make([]byte, 512))
+	}); err != nil {
+		t.Fatal(err)
+	}
+	Check(t, d, hints,
+		Call{"PutHints", "c1", []coord.Hint{hint}},
+		Call{"Hints", "n1", "c1", time.Now(), &coord.Position{Token: hint.Token}, page, 1 << 20},
+		Call{"DropHints", []coord.Hint{hint}},
+		Call{"ExpireHints", time.Now(), page}, Call{"ExpireHints", time.Unix(0, 0), page},
+		Call{"MarkDirty", "n1", []uint16{1}}, Call{"DirtyRanges", "n1"}, Call{"MarkClean", "n1", []uint16{1}},
+	)
+}
