@@ -103,8 +103,8 @@ metadata "postgres" {
   user     = "coordinator"
   password = "" # better: DATABASE_PASSWORD
 
-  # A direct connection to the database, for a pooler that does not keep sessions
-  # (PgBouncer in transaction mode). Locks and notifications need sessions.
+  # The server itself, or a pooler in session mode, if the address above is a
+  # pooler in transaction mode. Locks and notifications need sessions.
   # Default: the connection above.
   # session_url = "postgres://coordinator@localhost:5433/pairdb_metadata"
 

@@ -159,19 +159,24 @@ func isPoolerRejection(err error) bool {
 }
 
 // dial connects to a server, directly or through a pooler, and inspects the server.
-func (s settings) dial(ctx context.Context, config *pgx.ConnConfig) (conn *pgx.Conn, found server, err error) {
+func (s settings) dial(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, server, error) {
+	conn, found, err := s.dialAs(ctx, config, false)
+	if err == nil && !found.direct {
+		// The pooler has ignored the settings. The connection would leave named statements to the pooler's next client.
+		hangUp(conn)
+	} else if !isPoolerRejection(err) {
+		return conn, found, err
+	}
+	return s.dialAs(ctx, config, true)
+}
+
+func (s settings) dialAs(ctx context.Context, config *pgx.ConnConfig, pooled bool) (conn *pgx.Conn, found server, err error) {
 	config = config.Copy()
 	if err := renewTLS(ctx, config); err != nil {
 		return nil, server{}, err
 	}
-	direct := config.Copy()
-	s.apply(direct, false)
-	if conn, err = pgx.ConnectConfig(ctx, direct); isPoolerRejection(err) {
-		pooled := config.Copy()
-		s.apply(pooled, true)
-		conn, err = pgx.ConnectConfig(ctx, pooled)
-	}
-	if err != nil {
+	s.apply(config, pooled)
+	if conn, err = pgx.ConnectConfig(ctx, config); err != nil {
 		return nil, server{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.connect)

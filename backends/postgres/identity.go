@@ -199,10 +199,16 @@ func describeHolder(ctx context.Context, conn *pgx.Conn, nodeID string) (string,
 // has taken the id in between, even temporarily.
 func (s *session) takeBack(ctx context.Context, conn *pgx.Conn, former server) error {
 	// If only the network broke, the server may not have noticed yet, and the former
-	// connection still holds the locks.
+	// connection still holds the locks. A pooler may instead have given the server process to another client.
+	var keys []int64
+	for _, h := range s.held {
+		keys = append(keys, h.key)
+	}
 	var terminated bool
 	err := conn.QueryRow(ctx, `SELECT coalesce(bool_or(pg_terminate_backend(pid)), false)
-		FROM pg_stat_activity WHERE pid = $1 AND backend_start = $2`, int64(former.process), former.started).Scan(&terminated)
+		FROM pg_stat_activity WHERE pid = $1 AND backend_start = $2 AND pid <> pg_backend_pid() AND pid IN (
+			SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND (classid::bigint << 32 | objid::bigint) = ANY ($3))`,
+		int64(former.process), former.started, keys).Scan(&terminated)
 	if err != nil {
 		return fmt.Errorf("terminate the former connection: %w", err)
 	}

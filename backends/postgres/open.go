@@ -2,10 +2,10 @@
 // and hints (Store), and idempotency records (Idempotency).
 //
 // A Store has a pool of connections for queries, and one more connection, called the session. Advisory locks of the
-// session hold node ids, and the session listens for changes. The session must lead directly to the server: a pooler
-// such as PgBouncer in transaction mode drops locks and LISTEN at the end of each transaction, and a client cannot
-// find out a pooler's mode. Open therefore rejects any pooler for the session. If Options.SessionURL leads to the
-// server, Options.URL may lead through a pooler in any mode except PgBouncer's statement mode.
+// session hold node ids, and the session listens for changes. The session must lead to the server, or to a pooler in
+// session mode: a pooler in transaction mode takes locks and LISTEN away at the end of each transaction, so Open
+// rejects such a pooler for the session. With an Options.SessionURL, Options.URL may lead through a pooler in any
+// mode except PgBouncer's statement mode.
 //
 // Each coordinator uses up to Options.MaxConnections + 1 of the server's max_connections.
 package postgres
@@ -30,7 +30,8 @@ type Options struct {
 	// HOST:PORT,HOST:PORT, the server that accepts writes is used. Errors never contain the URL.
 	// Tables are created in the first schema of the search_path.
 	URL string
-	// SessionURL leads to the same database without a pooler, for advisory locks and LISTEN. The default is URL.
+	// SessionURL leads to the same database, directly or through a pooler in session mode. The default is URL.
+	// A SessionURL without a password gets the password of URL, if both name the same user.
 	SessionURL string
 
 	MaxConnections  int           // MaxConnections bounds the pool. The default is 10.
@@ -123,12 +124,15 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 		if sessionConfig, err = parseAddress(opts.SessionURL); err != nil {
 			return nil, fmt.Errorf("%s: session url: %w", doing, err)
 		}
+		if c := sessionConfig.ConnConfig; c.Password == "" && c.User == config.ConnConfig.User {
+			c.Password = config.ConnConfig.Password
+		}
 	}
 	session, conn, err := prepareSession(ctx, sessionConfig.ConnConfig, opts.settings())
 	if err != nil {
 		return nil, opening(ctx, doing, err)
 	}
-	pooled := false
+	pooled := !session.found.direct
 	if opts.SessionURL != "" {
 		if pooled, err = probe(ctx, config.ConnConfig, opts.settings(), session.store); err != nil {
 			hangUp(conn)

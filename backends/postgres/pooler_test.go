@@ -3,26 +3,41 @@
 package postgres
 
 import (
+	"context"
 	"errors"
+	"net/url"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore/schematest"
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Open rejects a pooler's address for the session, whether the pooler rejects unknown
-// settings or ignores them.
+const ignored = "ignore_startup_parameters = statement_timeout,lock_timeout,idle_in_transaction_session_timeout,idle_session_timeout," +
+	"default_transaction_isolation,tcp_keepalives_idle,tcp_keepalives_interval,tcp_keepalives_count,tcp_user_timeout"
+
+// Open rejects a pooler in transaction mode for the session, however the pooler treats unknown settings and
+// chooses among the server's connections.
 func TestPoolerIsRejected(t *testing.T) {
 	server := postgrestest.Shared(t)
 	address := server.Database(t)
-	ignored := "ignore_startup_parameters = statement_timeout,lock_timeout,idle_in_transaction_session_timeout,idle_session_timeout," +
-		"default_transaction_isolation,tcp_keepalives_idle,tcp_keepalives_interval,tcp_keepalives_count,tcp_user_timeout"
-	for what, settings := range map[string][]string{"strict": nil, "lenient": {ignored}, "of sessions": {"pool_mode = session"}} {
+	for what, settings := range map[string][]string{"strict": nil, "lenient": {ignored}, "round robin": {"server_round_robin = 1"}} {
 		pooled := server.Pooler(t, address, settings...)
+		var busy []*pgx.Conn // Open transactions make the pooler open two connections to the server.
+		for range 2 {
+			conn := must(pgx.Connect(t.Context(), pooled))(t)
+			must(conn.Exec(t.Context(), "BEGIN"))(t)
+			busy = append(busy, conn)
+		}
+		for _, conn := range busy {
+			must(conn.Exec(t.Context(), "COMMIT"))(t)
+			hangUp(conn)
+		}
 		s, err := Open(t.Context(), Options{URL: pooled})
 		if err == nil {
 			closed(t, s)
@@ -34,6 +49,62 @@ func TestPoolerIsRejected(t *testing.T) {
 		}
 		wantNoSecret(t, err)
 	}
+}
+
+// No connection leaves a named statement behind, with which the next coordinator's statement would collide.
+func TestSecondStartThroughLenientPooler(t *testing.T) {
+	server := postgrestest.Shared(t)
+	address := server.Database(t)
+	pooled := server.Pooler(t, address, ignored, "default_pool_size = 1")
+	for range 2 {
+		records := openedIdempotency(t, Options{URL: pooled}, IdempotencyOptions{})
+		must(records.Reserve(t.Context(), someKey, coord.Fingerprint{}, someTry, time.Minute))(t)
+		must(opened(t, Options{URL: pooled, SessionURL: address}).Topology(t.Context()))(t)
+	}
+}
+
+// The second session takes the pooler's last connection. Both sessions get their password from the URL.
+func TestPoolerInSessionMode(t *testing.T) {
+	server := postgrestest.Shared(t)
+	address := server.Database(t)
+	sessions := must(url.Parse(server.Pooler(t, address, "pool_mode = session", "default_pool_size = 2")))(t)
+	sessions.User = url.User(sessions.User.Username())
+	opts := Options{URL: server.Pooler(t, address), SessionURL: sessions.String()}
+	first, second := opened(t, opts), opened(t, opts)
+	changes := listen(t, first)
+	for i, s := range []*Store{first, second} {
+		if got, want := must(s.AcquireIdentity(t.Context(), coord.AutoNodeID))(t).Writer.ID, []string{"coordinator-1", "coordinator-2"}[i]; got != want {
+			t.Errorf("acquired %s, want %s", got, want)
+		}
+	}
+	must(second.CreateTenant(t.Context(), "shop", 3, 0))(t)
+	for c := range changes {
+		if c.Tenant == "shop" {
+			break
+		}
+	}
+}
+
+// After a reconnection, a pooler may give the session the former server process, which must not be terminated.
+func TestSessionResumesThroughPooler(t *testing.T) {
+	server := postgrestest.Shared(t)
+	s := opened(t, Options{URL: server.Pooler(t, server.Database(t), "pool_mode = session")})
+	held := must(s.AcquireIdentity(t.Context(), "c1"))(t)
+	err := s.session.do(t.Context(), &request{run: func(ctx context.Context, conn *pgx.Conn) error {
+		if _, err := conn.Exec(ctx, "DISCARD ALL"); err != nil { // The pooler resets a connection like this.
+			return err
+		}
+		return s.session.takeBack(ctx, conn, s.session.found)
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-held.Lost:
+		t.Error("the node id is lost")
+	default:
+	}
+	must(s.Topology(t.Context()))(t)
 }
 
 // With the server's own address for the session, everything works through a pooler, even

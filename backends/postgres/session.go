@@ -30,7 +30,7 @@ const (
 	maxRequests = 256
 )
 
-// session is one direct connection to the server, which holds the locks of node ids and listens for changes.
+// session is one connection to the server, which holds the locks of node ids and listens for changes.
 // One goroutine owns the connection: the goroutine waits for notifications, runs requests in between, and reconnects.
 type session struct {
 	config   *pgx.ConnConfig
@@ -89,14 +89,11 @@ func (r *request) reject(err error) {
 // prepareSession connects and creates or migrates the tables. The caller passes the connection to session.start.
 func prepareSession(ctx context.Context, config *pgx.ConnConfig, s settings) (*session, *pgx.Conn, error) {
 	s.session = true
-	conn, found, err := s.dial(ctx, config)
+	conn, found, err := s.dialSession(ctx, config)
 	if err != nil {
 		return nil, nil, err
 	}
-	err = found.wantDirect()
-	if err == nil {
-		err = s.openSchema(ctx, conn, found.namespace)
-	}
+	err = s.openSchema(ctx, conn, found.namespace)
 	var store string
 	if err == nil {
 		err = conn.QueryRow(ctx, "SELECT store FROM pairdb_schema").Scan(&store)
@@ -115,16 +112,6 @@ func prepareSession(ctx context.Context, config *pgx.ConnConfig, s settings) (*s
 		done:     make(chan struct{}),
 		watchers: make(map[*watcher]struct{}),
 	}, conn, nil
-}
-
-// wantDirect fails if the connection leads through a connection pooler.
-func (s *server) wantDirect() error {
-	if s.direct {
-		return nil
-	}
-	return fmt.Errorf("%w: the url leads to a connection pooler such as PgBouncer, not to the server itself."+
-		" A pooler may drop the locks that hold node ids, and the notifications of changes, at the end of any transaction."+
-		" Set session_url to the server's own address, and keep the pooler's as url", errUnsuitable)
 }
 
 // channel returns the channel on which the triggers of a schema announce changes.
@@ -187,7 +174,7 @@ func (s *session) serve(conn *pgx.Conn) {
 			return
 		case errors.Is(waited, context.DeadlineExceeded):
 			ctx, cancel := context.WithTimeout(s.ctx, sessionTimeout)
-			err := conn.Ping(ctx)
+			err := s.found.wantProcess(ctx, conn, true)
 			cancel()
 			if err != nil {
 				return
@@ -275,17 +262,14 @@ func (s *session) reconnect() *pgx.Conn {
 
 // resume connects once and locks the held node ids again. Former is the server of the previous connection.
 func (s *session) resume(former server) (*pgx.Conn, error) {
-	conn, found, err := s.settings.dial(s.ctx, s.config)
+	conn, found, err := s.settings.dialSession(s.ctx, s.config)
 	if err != nil {
 		return nil, err
 	}
 	s.found = found
 	ctx, cancel := context.WithTimeout(s.ctx, sessionTimeout)
 	defer cancel()
-	err = found.wantDirect()
-	if err == nil {
-		err = s.sameStore(ctx, conn)
-	}
+	err = s.sameStore(ctx, conn)
 	if err == nil {
 		_, err = conn.Exec(ctx, "LISTEN "+channel(found.namespace))
 	}

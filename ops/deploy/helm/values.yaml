@@ -28,6 +28,9 @@ stores:
   # Without them, Redis has no TLS, and Postgres only if it offers it, without verification.
   postgresCA: ""
   redisCA: ""
+  # If DATABASE_HOST is a pooler in transaction mode: the server itself, or a pooler in session mode, as
+  # postgres://USER@HOST:PORT/DATABASE. The password is DATABASE_PASSWORD. Add a new port to networkPolicy.egressPorts.
+  postgresSessionURL: ""
 
 # The contents of the block auth of the configuration. Use the keys of your identity provider.
 auth: |
