@@ -20,7 +20,7 @@ TXN     = ./ops/test/transactions
 DOCS    = ./ops/test/docs
 CLIENTS = ./ops/test/clients
 
-.PHONY: build release dev test test-ci test-soak test-docs applications soak race lint vuln freeze golden proto fuzz sim cluster faults \
+.PHONY: build release dev test test-ci test-soak test-docs applications soak race lint vuln freeze golden proto fuzz sim cluster month faults \
 	planted mutants overload hostile scale upgrade-test bench many image clean
 
 # The tags leave Go's template packages out of two dependencies. Templates look up methods by name, which stops
@@ -80,10 +80,10 @@ applications: build ## real applications on the Redis port, also the large ones;
 PRODUCT = go.mod main.go backends coord ring rpc ops/cli ops/config ops/internal ops/pairdbtest ops/process \
 	':!*_test.go' ':!*/testdata/*'
 STAMPS  = .soak/$(shell git log -1 --format=%h -- $(PRODUCT))
-SOAK    = test-soak applications sim $(addprefix cluster-,$(shell seq 1 100 500)) planted fuzz scale hostile \
+SOAK    = test-soak applications sim $(addprefix cluster-,$(shell seq 1 100 500)) month planted fuzz scale hostile \
 	$(addprefix faults-,$(shell seq 1 100 600)) race
 
-soak: ## the slowest tier, for about two hours; can be resumed; `.ci/run soak` also installs what it needs
+soak: ## the slowest tier, for about three hours; can be resumed; `.ci/run soak` also installs what it needs
 	@git diff --quiet HEAD -- $(PRODUCT) || { echo "commit the changes of the program first: the stamps belong to a commit"; exit 1; }
 	@CI=true $(MAKE) -j1 $(addprefix $(STAMPS)/,$(SOAK))
 	@cd $(STAMPS) && awk '{ print FILENAME, $$1, "s"; all += $$1 } END { print "passed, in", int(all / 60), "minutes" }' $(SOAK)
@@ -141,6 +141,9 @@ sim: ## the simulator; SEED=n replays one seed, RUNS=n sets the number of runs (
 
 cluster: ## the real engine in virtual time with random faults; RUNS=n sets the number of runs, SEED=n the first seed
 	$(TEST) $(CLUSTER) -count=1 -timeout 0 -run TestRandomFaults -cluster.runs=$(or $(RUNS),100) -cluster.seed=$(or $(SEED),1)
+
+month: ## a quiet month in virtual time, which must not grow in memory, disk or work; DAYS=n, a multiple of 4; about 80 s of CPU time a day
+	$(TEST) $(CLUSTER) -count=1 -v -timeout 0 -run TestQuietMonth -cluster.days=$(or $(DAYS),28) -cluster.day=24h
 
 faults: build ## real processes under load with random faults for FOR=1m; SEED=n chooses the sequence, FAULTS=kill,cut,... or all the kinds, RATE=n limits the operations per second, QUICK=1 fails on operations of more than 2 s
 	$(PROCESS) -tags ci ./ops/test/faults -count=1 -v -timeout 0 -run 'TestFaults$$' -faults.for=$(or $(FOR),1m) \

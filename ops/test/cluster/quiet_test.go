@@ -19,8 +19,8 @@ import (
 )
 
 var (
-	quietDays = flag.Int("cluster.days", 8, "days of TestQuietMonth, a multiple of 4")
-	quietDay  = flag.Duration("cluster.day", 20*time.Minute, "virtual length of a day of TestQuietMonth, in whole minutes")
+	quietDays = flag.Int("cluster.days", 4, "days of TestQuietMonth, a multiple of 4")
+	quietDay  = flag.Duration("cluster.day", 40*time.Minute, "virtual length of a day of TestQuietMonth, in whole minutes")
 )
 
 // usage has amounts by name.
@@ -150,7 +150,7 @@ func (q *quietCluster) liveWeek(t *testing.T) usage {
 	return week
 }
 
-// The last of four weeks may cost no more than the second. Logs and tombstones reach their lifetimes in the first week.
+// The last of four weeks may cost no more than the second. Tombstones live for a day, so the first week fills the nodes.
 // The test is not parallel, because the test measures the whole process.
 func TestQuietMonth(t *testing.T) {
 	// These amounts rise and fall with flushes and compactions, which are hours or days apart.
@@ -159,8 +159,11 @@ func TestQuietMonth(t *testing.T) {
 		"goroutines": 5, "heap bytes": 8 << 20, "bytes of the stores": 20 << 20, "bytes of tables": 1 << 20, "bytes of nodes": 4 << 20,
 		"bytes written": 1 << 20,
 	}
+	if time.Duration(*quietDays)**quietDay < 8*24*time.Hour {
+		slack["heap objects"] = 30_000 // The bounded caches of a watch need a day and a half to fill.
+	}
 	cluster.Run(t, cluster.Config{Coordinators: 1, Latency: time.Millisecond, ScrubPeriod: 7 * *quietDay, Options: func(o *engine.Options) {
-		o.HintLifetime, o.TombstoneGrace = *quietDay, 0
+		o.HintLifetime, o.TombstoneGrace = *quietDay, 0 // The default grace period follows the lifetime of hints.
 		// Idle rounds take most of the test's time, and fewer rounds show the same growth.
 		o.ReplayInterval, o.RepairInterval = time.Minute, 5*time.Minute
 	}}, func(c *cluster.Cluster) {
