@@ -3,7 +3,6 @@ package watch
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -72,6 +71,6 @@ func (t *tail) add(page *coord.ChangesPage) {
 	}
 	if extra := len(t.news) - maxTail; extra > 0 {
 		t.begin = t.news[extra-1].At
-		t.news = slices.Clone(t.news[extra:])
+		t.news = t.news[extra:] // A later append frees the dropped changes, so that a change does not cost a copy of the tail.
 	}
 }
