@@ -2,6 +2,8 @@
 //
 // The check calls every method of the store's interfaces and lets the database count what the statements read,
 // so the check includes a new statement, and fails for a new method or table without sample data.
+//
+// The command "go test -tags ci ./backends/sqlite ./backends/postgres" tests this package.
 package plantest
 
 import (

@@ -1,4 +1,6 @@
-package cluster_test
+// Package quiet_test checks that the cost of a quiet cluster does not grow with time. The test has a package, and so
+// a process, of its own, because the test measures the heap and the goroutines.
+package quiet_test
 
 import (
 	"context"
@@ -19,8 +21,8 @@ import (
 )
 
 var (
-	quietDays = flag.Int("cluster.days", 4, "days of TestQuietMonth, a multiple of 4")
-	quietDay  = flag.Duration("cluster.day", 40*time.Minute, "virtual length of a day of TestQuietMonth, in whole minutes")
+	quietDays = flag.Int("quiet.days", 4, "days of TestQuietMonth, a multiple of 4")
+	quietDay  = flag.Duration("quiet.day", 40*time.Minute, "virtual length of a day of TestQuietMonth, in whole minutes")
 )
 
 // usage has amounts by name.
@@ -79,6 +81,16 @@ func (q *quietCluster) watch(ctx context.Context, e *engine.Coordinator) {
 	}
 }
 
+const leaseTTL = 3 * time.Minute
+
+func (q *quietCluster) updateLease(f coord.UpdateFunc) coord.UpdateResult {
+	result, err := q.Engine().Transactions.Update(q.Context(), coord.UpdateRequest{
+		Tenant: cluster.Tenant, Key: "leader", Lease: true, NeedsValue: true, Update: f,
+	})
+	q.Must(err)
+	return result
+}
+
 func (q *quietCluster) liveDay() {
 	for range *quietDay / time.Minute {
 		next := time.Now().Add(time.Minute)
@@ -88,11 +100,9 @@ func (q *quietCluster) liveDay() {
 			Tenant: cluster.Tenant, Key: key, Value: make([]byte, 100), TTL: 5 * time.Minute, IdempotencyKey: key,
 		})
 		q.Must(err)
-		renewed, err := q.Engine().Transactions.Update(q.Context(), coord.UpdateRequest{
-			Tenant: cluster.Tenant, Key: "leader", Lease: true, NeedsValue: true, Update: coord.RenewLease("a", q.token, 3*time.Minute),
-		})
-		q.Must(err)
-		expect(q.Cluster, "renewal", renewed.Response.(coord.LeaseResponse), coord.LeaseResponse{Token: q.token})
+		if got := q.updateLease(coord.RenewLease("a", q.token, leaseTTL)).Response; got != (coord.LeaseResponse{Token: q.token}) {
+			q.Fatalf("the renewal of the lease responded %+v", got)
+		}
 		time.Sleep(time.Until(next))
 	}
 	var err error
@@ -151,7 +161,6 @@ func (q *quietCluster) liveWeek(t *testing.T) usage {
 }
 
 // The last of four weeks may cost no more than the second. Tombstones live for a day, so the first week fills the nodes.
-// The test is not parallel, because the test measures the whole process.
 func TestQuietMonth(t *testing.T) {
 	// These amounts rise and fall with flushes and compactions, which are hours or days apart.
 	// The heap includes the files of the nodes.
@@ -167,7 +176,8 @@ func TestQuietMonth(t *testing.T) {
 		// Idle rounds take most of the test's time, and fewer rounds show the same growth.
 		o.ReplayInterval, o.RepairInterval = time.Minute, 5*time.Minute
 	}}, func(c *cluster.Cluster) {
-		q := &quietCluster{Cluster: c, token: acquire(c, "leader", "a", 3*time.Minute)}
+		q := &quietCluster{Cluster: c}
+		q.token = q.updateLease(coord.AcquireLease("a", leaseTTL)).Change.Timestamp
 		for _, n := range c.Nodes() {
 			n.Intercept(countedNode{n.Store(), &q.calls, &q.keys})
 		}
@@ -186,7 +196,11 @@ func TestQuietMonth(t *testing.T) {
 				c.Errorf("%s: %d in the last week, %d in the second", name, last[name], early[name])
 			}
 		}
-		expect(c, "the watch saw every write", q.watched.Load() >= int64(q.minutes), true)
-		expect(c, "the last backup is incremental", q.backup.Incremental, true)
+		if seen := q.watched.Load(); seen < int64(q.minutes) {
+			c.Errorf("the watch saw %d of %d writes", seen, q.minutes)
+		}
+		if !q.backup.Incremental {
+			c.Errorf("the last backup is not incremental")
+		}
 	})
 }
