@@ -13,38 +13,39 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// These constants limit the steps of a round. The size of a reply is unknown in advance, so rounds
-// start small, and grow while the replies of a round stay within roundBytes.
+// These constants limit how many operations of one connection run concurrently, in one round. The size of a reply is
+// unknown in advance, so rounds start small, and grow while the replies of a round stay within roundBytes.
 const (
 	firstRound = 32
 	maxRound   = 1024
 	roundBytes = 4 << 20
 )
 
-// job is a parsed command and the progress of the command's steps.
+// job is a parsed Redis command and the progress of its operations on keys (command.Step), such as MGET's reads.
 type job struct {
 	command.Task
-	group   *entry.Group // group admits the steps together. A single step has no group.
-	started int          // started counts the steps that have started.
-	replies []resp.Reply // replies collects the replies of the steps for Task.Join.
+	group   *entry.Group // group checks all operations against the tenant's limits at once. A lone operation has none.
+	started int          // started counts the command's operations that have started.
+	replies []resp.Reply // replies collects the replies of the command's operations, which Task.Join combines.
 	done    bool         // done is set when Reply is final.
-	cost    int          // cost is the work of one step apart from the keys' values; see coord.CheapBytes.
+	cost    int          // cost estimates one operation's CPU work in bytes handled, without the stored values.
 	held    int          // held is how many bytes count as the client's memory until the reply is sent.
 }
 
 func newJob(t command.Task) job { return job{Task: t, done: len(t.Steps) == 0 && t.Serial == nil} }
 
-// round is a set of steps that run concurrently. No two steps of a round share a key.
-// The connection waits for all steps of a round before starting the next round.
+// round is a set of operations of one connection that run concurrently, each on different keys.
+// The connection waits for all operations of a round before starting the next round.
 type round struct {
-	limit int // limit is the maximum number of steps.
+	limit int // limit is the maximum number of concurrent operations.
 	steps []runningStep
-	keys  map[string]struct{} // keys omits the last step's Key, so that a single command needs no map.
-	left  atomic.Int64        // left counts the running steps, plus 1 while steps are being added.
+	keys  map[string]struct{} // keys are the keys in use, except the newest operation's, so one command needs no map.
+	left  atomic.Int64        // left counts the running operations, plus 1 while operations are being added.
 	ended chan struct{}
 }
 
-// runningStep links a step to the engine's operation and to the job that gets the reply.
+// runningStep is one operation in flight of a Redis command, such as one read of an MGET. The field job is the
+// command, and the field operation receives the result.
 type runningStep struct {
 	*command.Step
 	job       *job
@@ -81,8 +82,8 @@ func (r *round) reserve(key string) {
 	r.keys[key] = struct{}{}
 }
 
-// advance runs rounds until the first job is done, and returns the number of leading jobs that are done.
-// Commands on the same key run in the order of arrival.
+// advance runs the parsed commands in jobs, concurrently where keys differ, until the first command is done. The result
+// is the number of leading commands that are done. Commands on the same key run in the order of arrival.
 func (c *connection) advance(jobs []job) (done int) {
 	if j := &jobs[0]; !j.done && j.Serial != nil {
 		j.Reply, j.done = j.Serial(c), true
@@ -105,7 +106,8 @@ func (c *connection) advance(jobs []job) (done int) {
 	return done
 }
 
-// startSteps adds steps of a job to the round. The result says whether later jobs may join the round.
+// startSteps starts those operations of command j that can run alongside the operations in flight. The result says
+// whether later commands may start operations too.
 func (c *connection) startSteps(j *job) bool {
 	r, next := &c.round, &j.Steps[j.started]
 	otherKeys, alone := next.Conflicts()
@@ -141,7 +143,7 @@ func (c *connection) startSteps(j *job) bool {
 	return false
 }
 
-// admit validates and admits steps as one request.
+// admit validates the operations of one command, and checks them against the tenant's limits as one request.
 func (c *connection) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
 	group, readOnly := c.server.opts.Gate.NewGroup(), true
 	for _, s := range steps {
@@ -175,7 +177,7 @@ func (c *connection) request(key string, op command.KeyOp) entry.KeyRequest {
 	return r
 }
 
-// startNext starts the next step of a job as a part of the current round.
+// startNext starts the next operation of command j, concurrently with the connection's other operations in flight.
 func (c *connection) startNext(j *job, otherKeys []string) {
 	s := &j.Steps[j.started]
 	j.started++
@@ -186,7 +188,7 @@ func (c *connection) startNext(j *job, otherKeys []string) {
 	c.start(o, s.Key, s.Op, j.cost)
 }
 
-// start passes an operation to the gate. The gate calls round.Ended when o has the result.
+// start begins to execute op through entry.Gate, which calls round.Ended when o has the result.
 func (c *connection) start(o *entry.Operation, key string, op command.Op, cost int) {
 	switch gate := c.server.opts.Gate; op := op.(type) {
 	case *command.Read:
@@ -209,7 +211,7 @@ func (c *connection) start(o *entry.Operation, key string, op command.Op, cost i
 	}
 }
 
-// finishRound passes the results of an ended round to the jobs.
+// finishRound passes the results of the concurrent operations that have just ended to their commands.
 func (c *connection) finishRound() {
 	r, bytes, built := &c.round, 0, 0
 	for _, s := range r.steps {
@@ -228,7 +230,7 @@ func (c *connection) finishRound() {
 				reply, size = rejection(c.fail(entry.ErrNoMemory, true)), 0
 			}
 		}
-		// A command can compute a reply that is much larger than the values that the engine has charged for.
+		// A computed reply can be much larger than the stored values, which are all that the rate limit has counted.
 		if more := size - len(s.operation.Read.Value); more > limit.Large {
 			c.server.opts.Gate.Limiter().Charge(c.tenant, more)
 		}
@@ -253,7 +255,7 @@ func (c *connection) finishRound() {
 	r.steps = r.steps[:0]
 }
 
-// conclude sets the reply of a job if all steps have ended, or a step has failed.
+// conclude sets the command's reply if all of its operations have ended, or one has failed.
 func (j *job) conclude() {
 	var failure *entry.Failure
 	if j.group != nil {
@@ -270,7 +272,7 @@ func (j *job) conclude() {
 	j.end()
 }
 
-// end marks a job as done. No step of the job may be running.
+// end marks a command as done. No operation of the command may be running.
 func (j *job) end() {
 	if !j.done && j.group != nil {
 		j.group.Release()
@@ -278,7 +280,7 @@ func (j *job) end() {
 	j.done = true
 }
 
-// reply returns the reply of a step whose operation has ended.
+// reply returns the Redis reply for an operation that has ended.
 func (s runningStep) reply() resp.Reply {
 	if !s.failed() {
 		return s.Op.Reply(s.operation)
@@ -290,7 +292,7 @@ func (s runningStep) reply() resp.Reply {
 	return rejection(&failure)
 }
 
-// costly reports whether the step is a read whose reply takes much work to compute.
+// costly reports whether the operation is a read whose reply takes much work to compute.
 func (s runningStep) costly() bool {
 	op, cost := s.Op, s.job.cost
 	if script, ok := op.(*command.Script); ok {
@@ -314,7 +316,8 @@ func (s runningStep) failed() bool {
 	return s.operation.Failure != nil && s.operation.Failure != entry.KeyNotFound
 }
 
-// deliver gives the step's reply to the job. If a script needs another stage, the job starts over with that stage.
+// deliver gives the operation's reply to its command. If a script or MULTI block must run again, for example as a
+// transaction, the command starts over with that operation instead.
 func (s runningStep) deliver(reply resp.Reply) {
 	j := s.job
 	if script, ok := s.Op.(*command.Script); ok {
@@ -330,19 +333,19 @@ func (s runningStep) deliver(reply resp.Reply) {
 	}
 }
 
-// hold counts bytes as memory of the client until the job is dropped.
+// hold counts more bytes against the client's memory limit, until connection.drop frees command j.
 func (c *connection) hold(j *job, bytes int) {
 	j.held += bytes
 	c.memory.Hold(bytes)
 }
 
-// drop frees jobs whose replies were sent, or never will be.
+// drop frees the commands whose replies were sent, or never will be.
 func (c *connection) drop(jobs []job) {
 	bytes := 0
 	for i := range jobs {
 		j := &jobs[i]
 		if !j.done && len(j.Steps) > 0 {
-			if script, ok := j.Steps[0].Op.(*command.Script); ok { // A script may hold memory between two stages.
+			if script, ok := j.Steps[0].Op.(*command.Script); ok { // A script may hold memory between two attempts.
 				script.Ended(resp.Reply{}, true)
 			}
 		}

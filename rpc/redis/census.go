@@ -40,7 +40,7 @@ func (s *census) add(page *coord.KeysPage) {
 // estimate extrapolates a count in the sample to the whole ring.
 func (s *census) estimate(n int) int64 { return int64(math.Round(float64(n) / s.share)) }
 
-// censuses caches the expensive counts by tenant. The methods are safe for concurrent use.
+// censuses caches each tenant's count of keys, if counting was expensive. The methods are safe for concurrent use.
 type censuses struct {
 	mu     sync.Mutex
 	recent map[string]recentCensus

@@ -19,9 +19,9 @@ const (
 	// maxBatch and maxBatchBytes limit the commands that are parsed and have no reply yet.
 	maxBatch      = 1024
 	maxBatchBytes = 8 << 20
-	// argumentBytes is about what the step and the reply for one argument occupy.
+	// argumentBytes is about how much memory the operation and the reply for one argument of a command occupy.
 	argumentBytes = 320
-	// argumentCost is the work for one argument, apart from the argument's bytes; see coord.CheapBytes.
+	// argumentCost is the fixed CPU work for each argument of a command, expressed as a number of bytes handled.
 	argumentCost = 16
 	// smallCommand is the size in bytes up to which a command does not count as the client's memory.
 	smallCommand = 2 << 10
@@ -49,14 +49,14 @@ type connection struct {
 	selection
 	// noTenant is set after AUTH for another tenant has failed. Commands on keys are then rejected.
 	noTenant bool
-	// closed is the reason why the gate rejects commands, or nil. The reason is not cleared in the middle of a
-	// pipeline, because clients repeat a whole pipeline whose first command was rejected.
+	// closed is the reason why the coordinator takes no commands, such as a shutdown, or nil. The reason is not cleared
+	// in the middle of a pipeline, because clients repeat a whole pipeline whose first command was rejected.
 	closed error
 
 	transaction transaction
 
 	batch  []job
-	bytes  int // bytes is the memory that the batch occupies.
+	bytes  int // bytes is the memory of the parsed commands that wait in batch.
 	ending bool
 	round  round
 }
@@ -94,7 +94,7 @@ func (c *connection) serve() {
 	}
 }
 
-// receive waits for more input, and then checks that the gate is open and the client's token is still valid.
+// receive waits for more input, and then checks that the coordinator takes commands and the client's token is still valid.
 func (c *connection) receive() {
 	within := c.in.Pending()
 	if err := c.in.Fill(); err != nil {
@@ -136,7 +136,7 @@ func countRefusal(counter *rejections.Counter, r *resp.Reply) {
 	}
 }
 
-// flush runs the batch, and sends the replies in order. If the client does not read the replies,
+// flush runs the commands parsed so far, and sends the replies in order. If the client does not read the replies,
 // the remaining commands do not run, and the connection ends.
 func (c *connection) flush() {
 	if len(c.batch) == 0 {
@@ -168,11 +168,11 @@ func (c *connection) flush() {
 	}
 }
 
-// take parses a command, and adds the command to the batch.
+// take parses a command, and queues the command until connection.flush runs it.
 func (c *connection) take(args [][]byte) {
 	cmd := c.server.commands.Lookup(args[0])
 	if cmd != nil && cmd.Is(command.Session) {
-		// A session command changes the tenant or the protocol, so the earlier commands must run first.
+		// A command such as AUTH or HELLO changes the tenant or the protocol, so the earlier commands must run first.
 		if c.flush(); c.ending {
 			return
 		}
@@ -196,7 +196,7 @@ func (c *connection) take(args [][]byte) {
 		x.flushes = x.flushes || t.Serial != nil && cmd.Is(command.Write)
 		t = c.queue(t, size)
 	}
-	// The arguments are already counted with the reader's buffer. EXEC takes over the bytes of the queued commands.
+	// The arguments' memory is already counted with the read buffer. EXEC takes over the memory of the queued commands.
 	j, more := newJob(t), t.Reply.Size()+max(queued-c.transaction.bytes, 0)
 	if size += more; size > smallCommand {
 		c.hold(&j, overhead+more)
@@ -208,7 +208,7 @@ func (c *connection) take(args [][]byte) {
 	}
 }
 
-// parse makes a task of a command. If the command is not accepted, the task's reply is the error.
+// parse turns a command into the operations to run. If the command is not accepted, t.Reply is the error.
 func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t command.Task, accepted bool) {
 	switch {
 	case cmd == nil:

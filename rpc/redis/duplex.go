@@ -12,7 +12,7 @@ import (
 const (
 	// writeTimeout is how long a client may take to accept one write.
 	writeTimeout = 30 * time.Second
-	// readAheadAfter is how long a write may block before a goroutine starts to read ahead.
+	// readAheadAfter is how long a write of replies may block before a goroutine starts to buffer further commands.
 	readAheadAfter = 10 * time.Millisecond
 	readAheadChunk = 32 << 10
 	chunkOverhead  = 64
@@ -27,14 +27,14 @@ const (
 type duplex struct {
 	conn    net.Conn
 	memory  resp.Memory
-	trusted func() bool // trusted reports whether the client may use memory for reading ahead.
+	trusted func() bool // trusted reports whether the client may have commands buffered while a write blocks.
 	timer   *time.Timer // timer calls readAhead.
 
 	mu       sync.Mutex
 	arrived  sync.Cond
 	chunks   [][]byte
-	held     int   // held is the number of bytes that the chunks occupy.
-	err      error // err is the read error that follows the chunks.
+	held     int   // held is the size of the buffered input in bytes.
+	err      error // err is the read error that follows the buffered input.
 	writing  bool
 	fetching bool // fetching is set while readAhead runs.
 	closed   bool
@@ -84,7 +84,7 @@ func (d *duplex) readAhead() {
 	}()
 	var buffer []byte
 	for d.writing && d.err == nil {
-		// Leave as much memory for the replies as the chunks occupy.
+		// Leave as much memory free for the replies as the buffered commands occupy.
 		if !d.memory.HasRoom(d.held + readAheadChunk) {
 			d.timer.Reset(10 * readAheadAfter)
 			return

@@ -21,19 +21,19 @@ import (
 )
 
 const (
-	// cursorShift leaves 53 bits of a ring token, because some clients keep a cursor in a
-	// floating-point number.
+	// cursorShift shortens a ring token to a SCAN cursor of 53 bits, because some clients keep a cursor
+	// in a floating-point number.
 	cursorShift = 64 - command.CursorBits
 	// walkTimeout limits the duration of a command that visits all keys. maxWalkBytes limits the size of the reply.
 	walkTimeout  = 2 * time.Minute
 	maxWalkBytes = 64 << 20
-	// flushWidth is how many deletes of a flush are in flight at once.
+	// flushWidth is how many deletes of FLUSHDB or FLUSHALL are in flight at once.
 	flushWidth = 64
 )
 
 var errWalkBytes = fmt.Errorf("%w: the keys take more than %d bytes; use SCAN", coord.ErrInvalidRequest, maxWalkBytes)
 
-// serveCall passes a request that concerns no single key through the gate. The result is an error reply, or nil.
+// serveCall checks, runs and reports a request that concerns no single key. The result is an error reply, or nil.
 func (c *connection) serveCall(call *entry.Call, timeout time.Duration, handle func(context.Context) error) *resp.Reply {
 	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
@@ -100,7 +100,8 @@ func (c *connection) Walk(db int, prefix string, visit func(key string) (kept in
 // Compute implements command.Keyspace.
 func (c *connection) Compute(work func()) *resp.Reply { return c.compute(time.Now(), work) }
 
-// compute calls work in the tenant's turn, for a command that began at the given time. The result is an error reply, or nil.
+// compute calls work once the tenant gets its share of the CPU, for a command that began at the given time.
+// The result is an error reply, or nil.
 func (c *connection) compute(began time.Time, work func()) *resp.Reply {
 	if err := c.server.opts.Gate.Compute(c.ctx, c.tenant, began, work); err != nil {
 		return new(rejection(c.fail(err, true)))
@@ -131,7 +132,8 @@ func (c *connection) Flush(db int) resp.Reply {
 	return resp.OK()
 }
 
-// deleteKeys deletes stored keys until a delete fails. It sets changed if any delete may have taken effect.
+// deleteKeys deletes keys, given in the encoding of package keyname, until a delete fails. deleteKeys sets changed
+// if any delete may have taken effect.
 func (c *connection) deleteKeys(ctx context.Context, keys []string, changed *atomic.Bool) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(flushWidth)

@@ -70,7 +70,7 @@ func New(opts Options) (*Server, error) {
 // acceptPause is the pause after a connection could not be accepted.
 const acceptPause = 50 * time.Millisecond
 
-// Serve accepts connections until the gate drains, and then returns nil.
+// Serve accepts connections until the coordinator begins to shut down, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
 	ended := make(chan struct{})
 	defer close(ended)
@@ -120,12 +120,12 @@ func (s *Server) run(c *connection) {
 		_ = c.conn.Close()
 		s.opts.Gate.Traffic.CloseStream()
 	}()
-	_ = s.opts.Gate.Traffic.OpenStream() // A closed gate also rejects every command, with the reason.
+	_ = s.opts.Gate.Traffic.OpenStream() // The error can be ignored, because each command then fails with the same reason.
 	var cancel context.CancelFunc
 	c.ctx, cancel = context.WithCancel(context.Background())
 	defer cancel()
 	if c.caller, c.denied = s.opts.Gate.Authenticate(noToken); c.denied == nil && !c.acquire(c.caller, c.tenant) {
-		_, _ = io.WriteString(c.conn, "-"+tooManyClients+"\r\n") // The pool's timeout ends a blocked write.
+		_, _ = io.WriteString(c.conn, "-"+tooManyClients+"\r\n") // The timeout of admission.Pool ends a blocked write.
 		return
 	}
 	c.serve()
@@ -144,8 +144,8 @@ func (s *Server) interrupt() {
 	}
 }
 
-// Stop waits until the connections have ended, which happens when the gate drains. If ctx
-// ends first, Stop closes the connections.
+// Stop waits until the connections have ended, which happens once entry.Gate stops accepting requests.
+// If ctx ends first, Stop closes the connections.
 func (s *Server) Stop(ctx context.Context) error {
 	ended := make(chan struct{})
 	go func() {

@@ -10,8 +10,8 @@ import (
 // tooManyClients is the error of Redis for a connection beyond its limit.
 const tooManyClients = "ERR max number of clients reached"
 
-// acquire takes a slot in the connection pool for the caller, and charges the connection's memory to the tenant.
-// If no slot is free, the connection ends.
+// acquire counts the connection against the caller's share of the connection limit, and charges the connection's
+// memory to the tenant. If the limit is reached, the connection ends.
 func (c *connection) acquire(caller *entry.Caller, tenant string) bool {
 	if c.admitted.Acquire(caller.Holder()) != nil {
 		c.ending = true
@@ -38,7 +38,7 @@ type memory struct {
 	held    int
 }
 
-// use moves the held bytes to another account.
+// use charges the connection's memory, including the bytes already in use, to another tenant's account.
 func (m *memory) use(account limit.Account) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

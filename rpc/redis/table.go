@@ -42,7 +42,7 @@ func newTable(runner *scripts.Runner) *command.Table {
 	)...)
 }
 
-// own completes a command whose parser needs the connection. Scripts may not call such a command.
+// own returns cmd with a parser that gets the client's connection. Scripts may not call such a command.
 func own(parse func(*connection, [][]byte) command.Task, cmd command.Command) command.Command {
 	if !cmd.Is(command.NotInScripts) {
 		cmd.Flags |= command.NoScript
@@ -97,7 +97,7 @@ func (c *connection) Memory() resp.Memory { return c.memory }
 func (c *connection) Block() *scripts.Request {
 	x := &c.transaction
 	switch {
-	case x.open && x.broken: // A broken block queues nothing, so no limit would bound a shared request.
+	case x.open && x.broken: // MULTI queues nothing after a rejected command, so no limit would bound x.request.
 		return c.server.scripts.NewRequest(c)
 	case x.open && x.request == nil:
 		x.request = c.server.scripts.NewRequest(c)

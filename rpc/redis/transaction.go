@@ -17,7 +17,7 @@ import (
 const (
 	// maxTransactionBytes limits the memory of the watched keys and the commands before EXEC.
 	maxTransactionBytes = 8 << 20
-	// These constants limit the memory of a block, in which each small command may copy a large value.
+	// These constants limit the memory of a MULTI block, in which each small command may copy a large value.
 	maxBlockReplyBytes = 64 << 20
 	maxBlockMemory     = 256 << 20
 )
@@ -37,11 +37,11 @@ type transaction struct {
 	open    bool      // open is set after MULTI.
 	broken  bool      // broken is set if a command was rejected, so that EXEC must fail.
 	flushes bool      // flushes is set if FLUSHDB or FLUSHALL is queued.
-	before  selection // The selection at MULTI is saved, because a queued SELECT applies at once.
+	before  selection // The database selected at MULTI is saved, because a queued SELECT applies at once.
 	bytes   int       // bytes is how much counts as the client's memory.
 	tasks   []command.Task
-	request *scripts.Request              // request is nil until a script is queued, or EXEC finds keys.
-	watched map[string]*coord.Observation // watched maps each key to its state, or to nil until the read.
+	request *scripts.Request              // request runs the commands, and is nil until a script is queued or EXEC finds keys.
+	watched map[string]*coord.Observation // watched maps each key to the state that WATCH read, or to nil until then.
 }
 
 // grow counts more bytes for the transaction. If the bytes exceed a limit, the transaction becomes broken.
@@ -153,7 +153,7 @@ func parseExec(c *connection, _ [][]byte) command.Task {
 	return command.Task{Serial: func(command.Keyspace) resp.Reply { return c.execSerially(t, &x, after) }}
 }
 
-// blockTask returns a transaction as one atomic task.
+// blockTask combines the commands between MULTI and EXEC into one command that runs atomically.
 func (c *connection) blockTask(x *transaction) command.Task {
 	block := command.MultiKey{Reads: slices.Collect(maps.Keys(x.watched)), Run: x.run}
 	for i := range x.tasks {
@@ -179,7 +179,8 @@ func (c *connection) blockTask(x *transaction) command.Task {
 	return t
 }
 
-// run applies each command in turn, unless a watched key has changed. A refusal ends the block without effect.
+// run applies each queued command in turn, unless a watched key has changed. An error that Redis would not give
+// (resp.Refusal) ends the MULTI block without effect.
 func (x *transaction) run(keys *command.Draft) resp.Reply {
 	for key, seen := range x.watched {
 		if !seen.Holds(new(keys.Get(key))) {
@@ -206,8 +207,8 @@ func (x *transaction) run(keys *command.Draft) resp.Reply {
 	return resp.Array(replies...)
 }
 
-// execSerially runs a MULTI block. If the block succeeds, the block's last SELECT takes effect, and the
-// commands with a Task.Serial run.
+// execSerially runs a MULTI block. If the block succeeds, the block's last SELECT takes effect, and then the
+// commands that list or flush keys run, such as KEYS and FLUSHDB.
 func (c *connection) execSerially(t command.Task, x *transaction, after selection) resp.Reply {
 	jobs, tasks := []job{newJob(t)}, x.tasks
 	jobs[0].cost = x.bytes
@@ -215,7 +216,7 @@ func (c *connection) execSerially(t command.Task, x *transaction, after selectio
 	c.advance(jobs)
 	replies := jobs[0].Reply.Elements()
 	if len(replies) == 0 {
-		return jobs[0].Reply // The block has not run.
+		return jobs[0].Reply // The commands of the MULTI block have not run.
 	}
 	c.selection = after
 	for i, bytes := 0, 0; i < len(tasks); i++ {

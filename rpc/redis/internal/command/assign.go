@@ -11,10 +11,10 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// condition is NX, XX, IFEQ or IFNE. The zero condition always holds.
+// condition is the option NX, XX, IFEQ or IFNE of a command like SET. The zero condition always holds.
 type condition choice
 
-// conditionOf returns a condition that stays valid after Parse.
+// conditionOf converts an option such as NX or IFEQ, and copies its argument out of the connection's read buffer.
 func conditionOf(env Env, option choice) condition {
 	if option.argument != nil {
 		option.argument = env.Own(option.argument)
@@ -151,7 +151,7 @@ func parseMSetEX(env Env, args [][]byte) Task {
 	return allOrNone(assignEach(env, args[2:2+2*n], life), conditionOf(env, options[1]))
 }
 
-// assignEach returns a task with one step for each pair of key and value.
+// assignEach returns a command that writes each pair of key and value with a separate operation, as MSET does.
 func assignEach(env Env, pairs [][]byte, life lifetime) Task {
 	t := Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
 	for pair := range slices.Chunk(pairs, 2) {
@@ -160,7 +160,7 @@ func assignEach(env Env, pairs [][]byte, life lifetime) Task {
 	return t
 }
 
-// allOrNone runs the steps of a task atomically if a condition holds for every key. The reply is 1 if so, or else 0.
+// allOrNone runs the writes of command t atomically if a condition holds for every key. The reply is 1 if so, or else 0.
 func allOrNone(t Task, only condition) Task {
 	m := new(MultiKey)
 	m.Declare(&t)

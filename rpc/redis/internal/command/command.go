@@ -11,20 +11,20 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// Command is a row of the Table.
+// Command describes one Redis command, such as GET: the name, the arguments and the parser.
 type Command struct {
 	Name  string // Name is in lower case.
 	Arity int    // Arity is the number of arguments, including the name; -n means at least n.
 	Keys  Keys
 	Flags Flags
-	// Parser turns arguments into a task. Callers use Parse instead.
+	// Parser turns arguments into the operations to run. Callers use Parse instead, which first encodes the keys.
 	Parser Parser
 	// Differs tells users how the command differs from Redis, in whole sentences of Markdown.
 	Differs string
 }
 
-// Parser makes a task of arguments whose number is valid. The arguments that Command.Keys names are stored keys;
-// ClientKey returns the client's spelling. All other arguments are valid only during the call.
+// Parser turns a valid number of arguments into the operations to run. The arguments that are keys arrive encoded with
+// the database (see package keyname), which ClientKey undoes. All other arguments are valid only during the call.
 type Parser func(env Env, args [][]byte) Task
 
 // Flags are the properties of a command.
@@ -34,9 +34,9 @@ const (
 	ReadOnly     Flags = 1 << iota // The command reads keys, and changes none.
 	Write                          // The command may change keys.
 	NoScript                       // Scripts may not call the command, as in Redis.
-	NotInScripts                   // Only Redis lets scripts call the command.
+	NotInScripts                   // Scripts may not call the command here, although Redis allows the call.
 	BeforeAuth                     // The command is permitted before AUTH.
-	Session                        // The command changes the session, so all earlier commands run first.
+	Session                        // The command changes the connection's state, like AUTH, so earlier commands run first.
 	Immediate                      // The command runs at once within MULTI, instead of being queued.
 )
 
@@ -46,7 +46,8 @@ func (c *Command) Is(flags Flags) bool { return c.Flags&flags != 0 }
 // Accepts reports whether n arguments, including the name, are a valid number.
 func (c *Command) Accepts(n int) bool { return n == c.Arity || c.Arity < 0 && n >= -c.Arity }
 
-// Parse makes a task of the command's name and arguments. Parse replaces the keys in args with stored keys.
+// Parse turns the command's name and arguments into the operations to run. Parse replaces each key in args with the
+// name under which the key is stored, which includes the database (see package keyname).
 func (c *Command) Parse(env Env, args [][]byte) Task {
 	if !c.Accepts(len(args)) {
 		return AbortsMulti(ArityError(c.Name))
@@ -59,7 +60,7 @@ func (c *Command) Parse(env Env, args [][]byte) Task {
 
 // Env is what a parser needs from the connection or the script that has sent a command.
 type Env interface {
-	// Own returns an argument that stays valid after Parse has returned.
+	// Own returns argument, or a copy, in memory that stays valid after Command.Parse has returned.
 	Own(argument []byte) []byte
 	// Database returns the selected database. Select changes the database for the following commands.
 	Database() int
@@ -91,16 +92,16 @@ func keyOnly(op Op) Parser {
 	return func(_ Env, args [][]byte) Task { return OnKey(args[1], op) }
 }
 
-// Keep returns the result of a Func that leaves the key unchanged.
+// Keep returns the result with which a command's function (Func) leaves the key unchanged.
 func Keep(reply resp.Reply) (coord.Mutation, resp.Reply) { return coord.Mutation{}, reply }
 
-// store returns the result of a Func that sets the value. The Op determines the value's type.
-// The expiry is in nanoseconds since 1970, and 0 means never.
+// store returns the result with which a command's function (Func) sets the key's value. The caller of the function
+// sets the value's type. The expiry is in nanoseconds since 1970, and 0 means never.
 func store(value []byte, expires int64, reply resp.Reply) (coord.Mutation, resp.Reply) {
 	return coord.Mutation{Kind: coord.MutationSet, Value: value, Expires: expires}, reply
 }
 
-// drop returns the result of a Func that deletes the key.
+// drop returns the result with which a command's function (Func) deletes the key.
 func drop(reply resp.Reply) (coord.Mutation, resp.Reply) {
 	return coord.Mutation{Kind: coord.MutationDelete}, reply
 }
@@ -110,7 +111,7 @@ type Keys struct {
 	First, Last int  // First and Last delimit a range of keys. 0 means no range, and -1 the last argument.
 	Count       int  // Count is the position of an argument that says how many keys follow, or 0.
 	Paired      bool // Paired is set if a value follows each key.
-	Names       bool // Names is set if the arguments need not be keys. The parser gets such names unchanged.
+	Names       bool // Names is set if the arguments need not be keys, as in EVAL. They are then not encoded.
 }
 
 // These functions return the key positions that most commands have.
@@ -147,7 +148,8 @@ func (k Keys) each(args [][]byte, visit func(position int)) bool {
 	return true
 }
 
-// store replaces the keys in args with the stored keys of a database. If a key is too long, refusal says so.
+// store replaces each key in args with the name under which database db stores the key (see package keyname).
+// If a key is too long, the result is the error message.
 func (k Keys) store(db int, args [][]byte) (refusal string) {
 	if k.Names {
 		return ""
@@ -163,7 +165,7 @@ func (k Keys) store(db int, args [][]byte) (refusal string) {
 	return refusal
 }
 
-// ClientKey returns the client's spelling of a stored key.
+// ClientKey returns a key as the Redis client wrote it, given the encoded name under which the key is stored.
 func ClientKey(stored string) string {
 	_, key, _ := keyname.Parse(stored)
 	return key

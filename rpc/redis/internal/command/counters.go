@@ -65,7 +65,7 @@ func parseIncrByFloat(_ Env, args [][]byte) Task {
 	}})
 }
 
-// boundedIncrement is the arithmetic of INCREX. The result next is the new value, or nil if the key is unchanged.
+// boundedIncrement computes INCREX, an increment with bounds. The result next is the new value, or nil for no change.
 type boundedIncrement func(found *coord.State) (next []byte, reply resp.Reply)
 
 const (
@@ -109,8 +109,8 @@ func parseIncrEX(_ Env, args [][]byte) Task {
 	}})
 }
 
-// parseOperands parses the increment and the bounds of INCREX. An omitted operand keeps the default in into.
-// The result is the name of the first invalid operand, or empty.
+// parseOperands parses the increment and the bounds of INCREX into the variables that into points to. An omitted
+// operand leaves its variable unchanged. The result is the name of the first invalid operand, or empty.
 func parseOperands[N any](operands [3]choice, parse func([]byte) (N, bool), into ...*N) (invalid string) {
 	for i, name := range []string{"Increment", "LBOUND", "UBOUND"} {
 		if operands[i].name == "" {

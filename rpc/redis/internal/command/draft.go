@@ -10,26 +10,27 @@ import (
 // Collection is a decoded collection with at least one member.
 type Collection interface{ Encode() []byte }
 
-// Meter is the budget of a script. The methods do not return if the budget is used up.
+// Meter counts a Lua script's work and memory against its budget. The methods abort the script if the budget is used up.
 type Meter interface {
 	Spend(steps int)
 	Allocate(bytes int)
 }
 
-// Draft is the working copy of the keys during one run of a command, a block or a script. A Draft keeps collections
-// decoded, so a run decodes and encodes each collection once. The state of a changed collection has an empty Value.
+// Draft is the working copy of the keys while a command, a MULTI block or a script executes. A Draft keeps collections
+// decoded, so each collection is decoded and encoded once. The state of a changed collection has an empty Value.
 type Draft struct {
 	*coord.Draft
-	Meter Meter // Meter pays for the work on collections, and is nil outside scripts.
+	Meter Meter // Meter charges work on collections to a Lua script's budget, and is nil outside scripts.
 
 	budget             *coord.Budget
 	decoded            map[string]Collection
 	handled, allocated int
-	reread             int // reread is the bytes of the strings that Get has returned, less the bytes fetched.
+	reread             int // reread is the total size of the strings that Get has returned again after the first read.
 }
 
-// Atomically calls run with a new draft, and returns the changes and the reply. A refusal has no changes.
-// The budget works as in coord.Draft, but pays for the work on a collection instead of for each access.
+// Atomically calls run with a new working copy of the keys, and returns the changes and the reply. There are no changes
+// if the reply is a resp.Refusal, an error that Redis would not give. The budget limits the bytes handled, but
+// a collection counts by the work done on it, instead of by its size at each access.
 func Atomically(get func(string) (coord.State, bool), now time.Time, budget *coord.Budget, run func(*Draft) resp.Reply) (map[string]coord.Mutation, resp.Reply) {
 	d := &Draft{budget: budget, decoded: map[string]Collection{}}
 	d.Draft = coord.NewDraft(func(key string) (coord.State, bool) {
@@ -54,7 +55,7 @@ func Atomically(get func(string) (coord.State, bool), now time.Time, budget *coo
 	return changes, reply
 }
 
-// SingleKeyFunc returns the Func of a function that touches only one key.
+// SingleKeyFunc adapts run, which works on a working copy of keys but touches only one key, to an update of that key.
 func SingleKeyFunc(key string, run func(*Draft) resp.Reply) Func {
 	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		changes, reply := Atomically(func(string) (coord.State, bool) { return *found, true }, now, nil, run)
@@ -66,7 +67,7 @@ func isCollection(m coord.Mutation) bool {
 	return m.Kind == coord.MutationSet && m.Type != coord.TypeString
 }
 
-// accessBytes is the work of Get, apart from the value.
+// accessBytes is what each Draft.Get counts against the work budget, in addition to the size of a string value.
 const accessBytes = 64
 
 func (d *Draft) spend(bytes int) (affordable bool) {
@@ -74,7 +75,7 @@ func (d *Draft) spend(bytes int) (affordable bool) {
 	return d.budget.Spend(bytes) == nil
 }
 
-// Get returns the state of a key. Once the budget is used up, every key seems absent.
+// Get returns the state of a key. Once the request's work budget is used up, every key seems absent.
 func (d *Draft) Get(key string) coord.State {
 	found, work := d.Draft.Get(key), accessBytes
 	if found.Type == coord.TypeString {
@@ -86,7 +87,7 @@ func (d *Draft) Get(key string) coord.State {
 	return found
 }
 
-// Apply changes a key. A change that sets a collection must keep the Value from Get, as a change of the expiry does.
+// Apply changes a key. If m sets a collection, as EXPIRE does, m.Value must be the Value that Get has returned.
 func (d *Draft) Apply(key string, m coord.Mutation) {
 	if m.Kind != coord.MutationNone && !isCollection(m) {
 		delete(d.decoded, key)
@@ -107,31 +108,32 @@ func (d *Draft) Copy(from, to string) {
 	d.Apply(to, coord.Mutation{Kind: coord.MutationSet, Value: source.Value, Type: source.Type, Expires: source.Expires})
 }
 
-// Decoded returns the collection that was last given to Keep for the key's current value, or nil.
+// Decoded returns the cached decoded form of the key's current value (see Draft.Keep), or nil.
 func (d *Draft) Decoded(key string) Collection { return d.decoded[key] }
 
-// Keep sets the decoded form of a key's value. To store a changed collection, the caller also applies an empty Value.
+// Keep caches the decoded form of a key's value. To store a changed collection, the caller also calls Apply with an
+// empty Value, which is replaced by the encoding of c at the end.
 func (d *Draft) Keep(key string, c Collection) { d.decoded[key] = c }
 
-// bytesPerStep is how many bytes of a collection one step of a script decodes or encodes.
+// bytesPerStep is how many bytes of a collection are decoded or encoded for one unit of a script's work budget.
 const bytesPerStep = 16
 
-// Charge counts work on a collection that takes as long as decoding so many bytes.
+// Charge counts work on a collection against the budget. The argument is how many bytes could be decoded in that time.
 func (d *Draft) Charge(bytes int) {
 	if d.spend(bytes); d.Meter != nil {
 		d.Meter.Spend(bytes / bytesPerStep)
 	}
 }
 
-// Allocate counts memory for a collection that may stay in use until the run ends.
+// Allocate counts memory for a collection that may stay in use until the command, MULTI block or script ends.
 func (d *Draft) Allocate(bytes int) {
 	if d.allocated += bytes; d.Meter != nil {
 		d.Meter.Allocate(bytes)
 	}
 }
 
-// Handled returns the bytes of Charge, and of the strings that were read and written, as a measure of work.
+// Handled returns the work so far in bytes: the strings read and written, plus the work on collections (see Charge).
 func (d *Draft) Handled() int { return d.handled }
 
-// Allocated returns the bytes of all calls of Allocate.
+// Allocated returns how many bytes of memory have been counted for decoded collections so far.
 func (d *Draft) Allocated() int { return d.allocated }

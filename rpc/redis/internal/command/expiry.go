@@ -64,7 +64,7 @@ func expiring(name, unit string) Parser {
 	}
 }
 
-// storeUntil is like store, but deletes the key if the expiry has already passed.
+// storeUntil returns the change that sets a value with an expiry, or deletes the key if the expiry has already passed.
 func storeUntil(value []byte, expires int64, now time.Time, reply resp.Reply) (coord.Mutation, resp.Reply) {
 	if expires != 0 && expires <= now.UnixNano() {
 		return drop(reply)
@@ -79,8 +79,8 @@ func persist(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 	return store(found.Value, 0, resp.Integer(1))
 }
 
-// reportExpiry returns the Func of a command like TTL. The reply is -1 for a value that does not expire,
-// and -2 for an absent key.
+// reportExpiry returns the function that executes a command like TTL. The reply is -1 for a value that does not
+// expire, and -2 for an absent key.
 func reportExpiry(kind lifetimeKind, unit time.Duration) Func {
 	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		until := time.Duration(found.Expires)
@@ -114,7 +114,7 @@ const (
 // latestMilliseconds is the latest expiry that can be stored, in the year 2262.
 const latestMilliseconds = math.MaxInt64 / int64(time.Millisecond)
 
-// end returns coord.Mutation.Expires for a value that replaces found now.
+// end returns when a value that is written now expires, as in coord.Mutation.Expires. found is the key's old state.
 func (l lifetime) end(found *coord.State, now time.Time) int64 {
 	from := int64(0)
 	switch l.kind {
@@ -132,7 +132,7 @@ func (l lifetime) end(found *coord.State, now time.Time) int64 {
 	return max(from+max(l.milliseconds, -latestMilliseconds)*int64(time.Millisecond), 1) // 0 would mean no expiry.
 }
 
-// isPlain reports whether a write without consensus can express the lifetime.
+// isPlain reports whether the expiry is none or a simple TTL, which a write can set without a round of consensus.
 func (l lifetime) isPlain() bool {
 	return l.kind == forever || l.kind == relative && l.milliseconds <= check.MaxTTL.Milliseconds()
 }

@@ -28,7 +28,7 @@ func inspecting(run Func) Parser {
 	return keyOnly(&Read{Run: run, Other: PreserveOther})
 }
 
-// each returns one step for each key.
+// each applies op to each of the keys, as separate operations.
 func each(keys [][]byte, op Op) []Step {
 	steps := make([]Step, len(keys))
 	for i, key := range keys {

@@ -10,14 +10,15 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// Keyspace lists and deletes a tenant's keys. A listing has stored keys. A listing includes every key whose
-// client spelling begins with prefix, and may include more. The result failed is an error reply, or nil.
+// Keyspace lists and deletes a tenant's keys. Listed keys are encoded as they are stored (see package keyname), and
+// ClientKey decodes them. The argument prefix is not encoded: a listing includes every key that begins with prefix as
+// the Redis client wrote the key, and may include more. The result failed is an error reply, or nil.
 type Keyspace interface {
 	// Page returns up to limit keys of a database, and the cursor of the next page. Cursor 0 is both the start and the end.
 	Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply)
 	// Walk passes each key of a database to visit once. Walk fails after a timeout, or if visit keeps too many bytes.
 	Walk(db int, prefix string, visit func(key string) (kept int, more bool)) (failed *resp.Reply)
-	// Compute calls work in the tenant's turn.
+	// Compute calls work, which is costly, once the tenant gets its share of the CPU (see coord.Scheduler).
 	Compute(work func()) (failed *resp.Reply)
 	// Flush deletes the keys of a database, or of coord.AllDatabases.
 	Flush(db int) resp.Reply

@@ -13,7 +13,7 @@ import (
 type MultiKey struct {
 	Reads, Writes []string
 	Bytes         int                          // Bytes is the size of the values that the client has sent.
-	Run           func(keys *Draft) resp.Reply // Run must be pure, like a Func.
+	Run           func(keys *Draft) resp.Reply // Run must be pure, because Run may be called several times.
 }
 
 // Keys returns all keys, possibly repeated.
@@ -33,7 +33,7 @@ func (m *MultiKey) Transaction() *Transaction {
 	return t
 }
 
-// Task returns the cheapest atomic task: a single key needs no transaction. A command that names one key
+// Task returns the cheapest way to run m atomically: a single key needs no transaction. A command that names one key
 // more than twice still gets a transaction, because the work grows with each repetition.
 func (m *MultiKey) Task() Task {
 	all := m.Keys()
@@ -56,7 +56,7 @@ func (m *MultiKey) SingleKey(readOnly bool, run Func) Op {
 	return &Update{Run: run, InDraft: m.Run, Other: anyType, Bytes: m.Bytes}
 }
 
-// Declare adds the keys and the bytes of a task to m.
+// Declare adds to m the keys that the parsed command t reads and writes, and the size of the values that t sends.
 func (m *MultiKey) Declare(t *Task) {
 	for _, s := range t.Steps {
 		switch op := s.Op.(type) {
@@ -71,7 +71,8 @@ func (m *MultiKey) Declare(t *Task) {
 	}
 }
 
-// RunOn runs the steps of a task within a MultiKey that has declared the task.
+// RunOn runs the command on the working copy of a MULTI block or script, which must already list the command's keys
+// (see MultiKey.Declare).
 func (t *Task) RunOn(keys *Draft) resp.Reply {
 	if len(t.Steps) == 0 {
 		return t.Reply

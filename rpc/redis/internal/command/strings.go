@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// keyByKey is the Command.Differs text of the commands that have one step for each key.
+// keyByKey is the note in the documentation of commands such as MGET, which run a separate operation for each key.
 const keyByKey = "Outside `MULTI` and scripts, it runs key by key, and is not atomic."
 
 func stringCommands() []Command {

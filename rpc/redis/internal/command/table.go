@@ -111,7 +111,7 @@ func (t *Table) parseCommand(env Env, args [][]byte) Task {
 // maxDescribed limits the number of arguments of COMMAND INFO, because each argument adds much to the reply.
 const maxDescribed = 1024
 
-// Help returns the task of the subcommand HELP, which lists the other subcommands.
+// Help returns a command that replies to the subcommand HELP with a list of the other subcommands.
 func Help(command string, subcommands ...string) Task {
 	lines := []resp.Reply{resp.Status(command + " <subcommand> [<arg> ...]. Subcommands are:")}
 	for _, s := range subcommands {

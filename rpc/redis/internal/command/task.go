@@ -8,26 +8,27 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// Task is a parsed command. A task has either Steps, a Serial function, or only a Reply.
+// Task is a parsed command, ready to run. A task has either operations on keys (Steps), a function that lists or
+// flushes keys (Serial), or only a Reply.
 type Task struct {
 	Reply resp.Reply // Reply is valid at once if there is nothing to run, and otherwise after the run.
 	Fault Fault
 	Steps []Step
-	// Join combines the replies of the steps. Join may be nil if there is only one step.
+	// Join combines the replies of the operations in Steps. Join may be nil if there is only one operation.
 	Join func(replies []resp.Reply) resp.Reply
 	// Guard, if set, is called after the earlier commands on the same keys have ended. If Guard
-	// returns a reply, the steps do not run.
+	// returns a reply, the command does not run.
 	Guard func() *resp.Reply
 	// Serial runs a command that lists keys, after all earlier commands have ended.
 	// Such a command has the flag NotInScripts, except for KEYS and SCAN.
 	Serial func(Keyspace) resp.Reply
-	// Memory is how many bytes the task may allocate beyond the arguments and the values of the keys.
+	// Memory is how many bytes the command may allocate beyond the arguments and the values of the keys.
 	Memory int
-	// Retains is how many bytes the task keeps in memory apart from the arguments.
+	// Retains is how many bytes the parsed command keeps in memory apart from the arguments, such as a compiled script.
 	Retains int
 }
 
-// Fault says why a command could not be parsed. Each fault also has the effects of the lower faults.
+// Fault says why a command could not be parsed. A MultiFault also has all effects of an ArgumentFault.
 type Fault uint8
 
 const (
@@ -38,7 +39,7 @@ const (
 
 // Step is one operation of a command.
 type Step struct {
-	Key string // Key is a stored key. If Op has several keys, Key is the first.
+	Key string // Key is encoded as it is stored (see package keyname). If Op has several keys, Key is the first.
 	Op  Op
 }
 
@@ -54,22 +55,22 @@ func (s *Step) Conflicts() (keys []string, alone bool) {
 	return nil, false
 }
 
-// BadArguments returns the task of an invalid command, which only replies with an error.
+// BadArguments returns the result of parsing an invalid command: a Task that only replies with an error.
 func BadArguments(text string) Task { return Task{Reply: resp.Error(text), Fault: ArgumentFault} }
 
 // AbortsMulti is like BadArguments, but the command also makes the enclosing MULTI block fail.
 func AbortsMulti(text string) Task { return Task{Reply: resp.Error(text), Fault: MultiFault} }
 
-// Refused returns the task of a command that only PairDB refuses; see resp.Refusal.
+// Refused returns a command that only replies with an error, for a request that Redis would execute; see resp.Refusal.
 func Refused(cause resp.Cause, text string) Task { return Replied(resp.Refusal(cause, text)) }
 
-// Replied returns a task that only replies.
+// Replied returns a parsed command that has nothing to run, and only replies with r.
 func Replied(r resp.Reply) Task { return Task{Reply: r} }
 
-// OnKey returns a task with a single step.
+// OnKey returns a parsed command that consists of one operation on a key.
 func OnKey[K string | []byte](key K, op Op) Task { return Task{Steps: []Step{{string(key), op}}} }
 
-// Result combines the replies of the steps. The first error takes precedence.
+// Result combines the replies of the command's operations. The first error takes precedence.
 func (t *Task) Result(replies []resp.Reply) resp.Reply {
 	for i := range replies {
 		if replies[i].IsError() {
@@ -82,17 +83,17 @@ func (t *Task) Result(replies []resp.Reply) resp.Reply {
 	return t.Join(replies)
 }
 
-// Op is what a Step asks of the engine: a *Read, *Put, *Update, *MultiKey, *Transaction or *Script.
-// An Op never changes, so steps may share an Op.
+// Op is an operation that a Redis command asks of the store: a *Read, *Put, *Update, *MultiKey, *Transaction or *Script.
+// An Op never changes, so one Op may be applied to several keys.
 type Op interface {
-	// Reply returns the reply for the client, given the engine's operation after success or entry.KeyNotFound.
+	// Reply returns the reply for the client, given the result o of an operation that succeeded or found no key.
 	Reply(o *entry.Operation) resp.Reply
 }
 
 // KeyOp is an Op on a single key: a *Read, *Put or *Update.
 type KeyOp interface {
 	Op
-	// Request returns the request for the gate, without tenant and key.
+	// Request describes the operation as a request for package entry. The caller fills in tenant and key.
 	Request() entry.KeyRequest
 	// Apply computes the change and the reply from the key's current state.
 	Apply(found *coord.State, now time.Time) (coord.Mutation, resp.Reply)
@@ -107,7 +108,7 @@ type Read struct {
 	Type    coord.ValueType // Type is the type of value that Run expects. The zero Type is a string.
 	Other   OtherType
 	Bytes   int                     // Bytes is the size of the client's arguments, for the tenant's limits.
-	InDraft func(*Draft) resp.Reply // InDraft, if set, replaces Run within a block or a script.
+	InDraft func(*Draft) resp.Reply // InDraft, if set, replaces Run within a MULTI block or a script.
 }
 
 // Request implements KeyOp.
@@ -127,7 +128,7 @@ func (r *Read) Reply(o *entry.Operation) resp.Reply {
 // Put stores a string regardless of the key's current value, as a plain SET does. A Put needs no consensus.
 type Put struct {
 	value []byte
-	life  lifetime // life.isPlain must hold.
+	life  lifetime // life must be no expiry or a simple TTL (see lifetime.isPlain).
 }
 
 // Request implements KeyOp.
@@ -152,7 +153,7 @@ type Update struct {
 	Bytes     int                     // Bytes is the size of the client's other values, for the tenant's limits.
 	Deletes   bool                    // Deletes is set if Run only deletes the key, and does not need the current value.
 	SkipQuota bool                    // SkipQuota admits the update even if the quota is full. Run must not enlarge the value.
-	InDraft   func(*Draft) resp.Reply // InDraft, if set, replaces Run within a block or a script.
+	InDraft   func(*Draft) resp.Reply // InDraft, if set, replaces Run within a MULTI block or a script.
 }
 
 // Request implements KeyOp.
@@ -200,14 +201,14 @@ type Transaction entry.Transaction
 // Reply implements Op.
 func (*Transaction) Reply(o *entry.Operation) resp.Reply { return o.Response.(resp.Reply) }
 
-// Script is one stage of a Lua script or a MULTI block, whose keys and cost are known only at run time.
+// Script is one attempt to run a Lua script or a MULTI block, whose keys and cost are known only at run time.
 type Script struct {
-	Op             // Op runs the stage: a *Read, *Update or *Transaction.
-	Keys  []string // Keys are the keys that the stage may touch. Commands on the same keys run in order.
-	Alone bool     // Alone orders the stage with all other commands of the connection.
-	Cost  int      // Cost is the work that the size of the request does not reveal; see coord.CheapBytes.
-	// Divisible is set for a block without Lua scripts, which a client could send as a pipeline instead.
+	Op             // Op runs the attempt: a *Read, *Update or *Transaction.
+	Keys  []string // Keys are the keys that the attempt may touch. Commands on the same keys run in order.
+	Alone bool     // Alone is set if no other command of the connection may run at the same time.
+	Cost  int      // Cost is the CPU work that the request's size does not reveal, as a number of bytes handled.
+	// Divisible is set for a MULTI block without Lua scripts, which a client could send as a pipeline instead.
 	Divisible bool
-	// Ended is called after the stage has run or failed. Ended returns the next stage, or nil if reply is final.
+	// Ended is called after the attempt has run or failed. Ended returns the next attempt, or nil if reply is final.
 	Ended func(reply resp.Reply, failed bool) *Step
 }

@@ -18,7 +18,7 @@ const (
 
 const (
 	idleBuffer  = 1 << 10  // An idle connection keeps a buffer of this size.
-	largeBuffer = 32 << 10 // Buffers of at least this size count as memory. An AUTH token fits into less.
+	largeBuffer = 32 << 10 // Buffers from this size count against the memory limit. AUTH needs less.
 )
 
 // Memory limits the bytes that all clients together may occupy.
@@ -40,7 +40,7 @@ type Reader struct {
 	missing  int    // missing counts the command's incomplete arguments, and is 0 between commands.
 	spans    []span // spans locates the complete arguments.
 	args     [][]byte
-	detached bool // detached is set if a result of Own refers to buf.
+	detached bool // detached is set if buf must not be reused, because Own gave out a part.
 }
 
 // span is where an argument is, counted from the start of the command.
@@ -51,7 +51,7 @@ var errTooLarge = errors.New("the command is too large")
 // ErrNoMemory means that Memory has no room for a larger buffer.
 var ErrNoMemory = errors.New("too many bytes of commands are in memory")
 
-// NewReader returns a Reader whose large buffers count against memory until Close.
+// NewReader returns a Reader whose large buffers count against the limit in the argument memory, until Close.
 func NewReader(from io.Reader, memory Memory) *Reader { return &Reader{from: from, memory: memory} }
 
 // Pending reports whether a part of the next command has arrived, or may be waiting because the buffer is full.

@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// session is the state of the Lua table redis during one run.
+// session is the state of the Lua table redis during one execution of a script.
 type session struct {
 	host  Host
 	resp3 bool // resp3 is set if the script wants the replies of commands as in RESP3.
@@ -45,7 +45,7 @@ func require(c lua.Call, condition bool, text string) {
 	}
 }
 
-// These prices are charged for each command and each argument, regardless of size.
+// A script's budget is charged these amounts for each Redis command and each argument, regardless of size.
 const (
 	commandSteps  = 150
 	argumentSteps = 20

@@ -16,7 +16,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// Bounds that do not depend on a budget.
+// These limits apply to every script, whatever its budget of work and memory.
 const (
 	MaxSourceBytes = 1 << 20
 	MaxReplyBytes  = 32 << 20
@@ -62,7 +62,7 @@ func Compile(source []byte, budget lua.Budget) (*Script, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	s.Size = account.Used.Bytes / 6 // The other bytes were the parser's garbage.
+	s.Size = account.Used.Bytes / 6 // The rest of the memory used for compiling was the parser's garbage.
 	return s, nil
 }
 
@@ -102,7 +102,7 @@ func (s *Script) readFlags(source string) (rest string, err error) {
 	return source[len(line):], nil
 }
 
-// Meter is the budget of a run. The methods abort the run, and do not return, if the budget is used up.
+// Meter counts a script's work and memory against its budget. The methods abort the script if the budget is used up.
 type Meter interface {
 	Spend(steps int)
 	Allocate(bytes int)
@@ -110,7 +110,8 @@ type Meter interface {
 
 // Host executes the commands of a script.
 type Host interface {
-	// Call executes a command, and charges meter. Call may keep and change args. An error or a refusal ends the run.
+	// Call executes a command, and charges meter. Call may keep and change args. The script is aborted after a Go error,
+	// or after an error reply that Redis would not give (resp.Refusal).
 	Call(meter Meter, args [][]byte) (resp.Reply, error)
 	// Knows reports whether a command exists.
 	Knows(name []byte) bool

@@ -13,13 +13,13 @@ import (
 
 // call is a command that is being parsed. The methods take the positions of arguments. A call remembers only the
 // first invalid argument, so a parser must read the arguments in the order in which Redis checks, and need not stop.
-// The functions of the task must not refer to the call.
+// The functions that later execute the command must not refer to the call.
 type call struct {
 	env       command.Env
 	args      [][]byte
 	valueType coord.ValueType
 	rejection string
-	sent      []byte // sent is the buffer with the arguments that the method own has copied.
+	sent      []byte // sent holds the copies of the arguments that must outlive the parsing (see call.own).
 }
 
 // parsersOf returns a function that turns the parsers for one type of collection into command.Parser values.
@@ -48,7 +48,7 @@ func (c *call) requireArity(condition bool) bool {
 	return condition || c.require(false, command.ArityError(c.name()))
 }
 
-// postpone clears and returns the rejection, for a command that checks the keys before the arguments.
+// postpone clears and returns the error about an invalid argument, for a command that reports errors of keys first.
 func (c *call) postpone() (rejection string) {
 	rejection, c.rejection = c.rejection, ""
 	return rejection
@@ -64,7 +64,7 @@ func (c *call) is(i int, word string) bool {
 	return c.has(i) && len(c.args[i]) == len(word) && bytes.EqualFold(c.args[i], []byte(word))
 }
 
-// either reports whether argument i is the word first. Any word but first or second is a syntax error.
+// either reports whether argument i equals the parameter first. Unless it equals first or second, the syntax is invalid.
 func (c *call) either(i int, first, second string) bool {
 	c.require(c.is(i, first) || c.is(i, second), command.SyntaxError)
 	return c.is(i, first)

@@ -68,7 +68,7 @@ func zeroIfNaN(f float64) float64 {
 	return f
 }
 
-// inputs opens the keys. The commands of sorted sets also take sets.
+// inputs decodes the collections to combine. The commands of sorted sets also take sets.
 func (c *combination) inputs(vs *values) []input {
 	inputs := make([]input, len(c.keys))
 	for i, key := range c.keys {
@@ -193,7 +193,7 @@ func combineSorted(o operator, out output) func(*call) command.Task {
 	}
 }
 
-// combineOptions reads the options from a position on.
+// combineOptions reads the options of a command like ZUNION, such as WEIGHTS, starting at argument number from.
 func (c *call) combineOptions(from int, sets *combination, out output) (withScores bool, limit int64) {
 	weighted := sets.operator != difference && out != counted
 	for i := from; c.has(i) && c.rejection == ""; i++ {

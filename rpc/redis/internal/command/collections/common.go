@@ -10,7 +10,7 @@ func parseLength(c *call) command.Task {
 	return c.read(func(v *value) resp.Reply { return count(len(v.members)) })
 }
 
-// lookUp returns the parser of a command that replies with a part of one member.
+// lookUp returns the parser of a command like HGET or SISMEMBER, which looks up one member. The function p makes the reply.
 func lookUp(p part) func(*call) command.Task {
 	return func(c *call) command.Task {
 		name := c.env.Own(c.args[2])
@@ -18,7 +18,7 @@ func lookUp(p part) func(*call) command.Task {
 	}
 }
 
-// lookUpEach returns the parser of a command like HMGET, which replies with a part of each named member.
+// lookUpEach returns the parser of a command like HMGET, which replies about each named member, as p determines.
 func lookUpEach(p part) func(*call) command.Task {
 	return func(c *call) command.Task {
 		wanted := c.own(2)
@@ -32,7 +32,7 @@ func lookUpEach(p part) func(*call) command.Task {
 	}
 }
 
-// listAll returns the parser of a command that replies with parts of all members.
+// listAll returns the parser of a command like HGETALL, which replies with the names or values of all members.
 func listAll(reply func(...resp.Reply) resp.Reply, which ...part) func(*call) command.Task {
 	return func(c *call) command.Task {
 		return c.read(func(v *value) resp.Reply { return reply(parts(v.ordered(), which...)...) })
@@ -56,7 +56,7 @@ func parseRemove(c *call) command.Task {
 // keyCount returns the argument "numkeys" of SINTERCARD, LMPOP and ZMPOP.
 func (c *call) keyCount() int64 { return c.atLeast(1, 1, "ERR numkeys should be greater than 0") }
 
-// popFirst returns the parser of LMPOP or ZMPOP. The words name the ends of a collection.
+// popFirst returns the parser of LMPOP or ZMPOP. frontWord and backWord are the options for the ends, such as MIN and MAX.
 func popFirst(frontWord, backWord string, item part) func(*call) command.Task {
 	return func(c *call) command.Task {
 		n := c.keyCount()

@@ -143,7 +143,7 @@ func parseLMove(c *call) command.Task {
 	return c.move(end(c.either(3, "left", "right")), end(c.either(4, "left", "right")))
 }
 
-// move returns the task that moves an item from the first key to the second.
+// move returns a command like LMOVE, which moves a list item from the first key to the second.
 func (c *call) move(from, to end) command.Task {
 	keys := c.keys(1, 3)
 	return c.multiKey(nil, keys, func(vs *values) resp.Reply {

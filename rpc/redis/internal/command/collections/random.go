@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// maxRepeats limits a negative count, which asks for that many random members regardless of the collection's size.
+// maxRepeats limits a negative count in a command like SRANDMEMBER, which asks for that many members, with repeats.
 const maxRepeats = 100_000
 
 const randomDiffers = "A negative count is at least -100,000."
@@ -46,7 +46,7 @@ func (v *value) at(positions []int) []member {
 }
 
 // sample returns the parser of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER. If the client gives the option,
-// such as WITHSCORES, the reply also has the part second of each member.
+// such as WITHSCORES, the reply also has each member's value or score, which the function second extracts.
 func sample(option string, second part) func(*call) command.Task {
 	return func(c *call) command.Task {
 		seed := c.env.Seed()

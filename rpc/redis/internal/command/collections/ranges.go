@@ -125,7 +125,7 @@ func (by measure) parseRemove(c *call) command.Task {
 
 // query holds the arguments of ZRANGE and similar commands.
 type query struct {
-	general       bool // general is set if options may choose the measure and the direction.
+	general       bool // general is set if options such as BYSCORE and REV are allowed, as in ZRANGE.
 	by            measure
 	reverse       bool
 	withScores    bool
@@ -133,7 +133,7 @@ type query struct {
 	find          span
 }
 
-// read reads the range at a position, and the options after it.
+// read parses the range that begins at argument number at, and the options after the range.
 func (q *query) read(c *call, at int, out output) {
 	q.limit = -1
 	for i := at + 2; c.has(i); i++ {

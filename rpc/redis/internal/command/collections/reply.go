@@ -28,7 +28,7 @@ func scoreOf(m *member) resp.Reply {
 
 func existence(m *member) resp.Reply { return resp.Boolean(m != nil) }
 
-// parts returns some parts of each member, in one flat list.
+// parts returns the chosen attributes (name, value or score) of each member, in one flat list.
 func parts(members []member, which ...part) []resp.Reply {
 	items := make([]resp.Reply, 0, len(members)*len(which))
 	for i := range members {
@@ -39,7 +39,7 @@ func parts(members []member, which ...part) []resp.Reply {
 	return items
 }
 
-// listing returns the names of members, or pairs of each name and a second part.
+// listing returns the names of members. If paired is set, each name comes with the value or score that second extracts.
 func listing(members []member, paired bool, second part) resp.Reply {
 	if paired {
 		return resp.Pairs(parts(members, nameOf, second)...)

@@ -19,7 +19,7 @@ const (
 	stepsPerByte = 16
 )
 
-// scan returns the parser of HSCAN, SSCAN or ZSCAN, which reply with some parts of each member.
+// scan returns the parser of HSCAN, SSCAN or ZSCAN. The argument chooses among each member's name, value and score.
 func scan(which ...part) func(*call) command.Task {
 	return func(c *call) command.Task {
 		if _, err := strconv.ParseUint(string(c.args[2]), 10, 64); !c.require(err == nil, "ERR invalid cursor") {

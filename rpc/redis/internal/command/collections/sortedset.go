@@ -101,10 +101,10 @@ func addScores(implied addition) func(*call) command.Task {
 }
 
 func (a *addition) apply(v *value, members []member) resp.Reply {
-	changes, last := 0, (*member)(nil) // last is the latest member that the options have permitted.
+	changes, last := 0, (*member)(nil) // last is the latest member that options such as NX or GT did not skip.
 	var moved []int
 	var added []member
-	pending := map[string]int{} // pending indexes added, so that the set is reordered only once.
+	pending := map[string]int{} // pending maps each new name to its index in added, so that the set is reordered only once.
 	for _, m := range members {
 		var old *member
 		k, again := pending[string(m.Name)]

@@ -19,19 +19,19 @@ const (
 // operation is what a command does to the collection at the command's key. An operation must be pure.
 type operation func(v *value) resp.Reply
 
-// read returns the task of an operation that changes nothing.
+// read returns a runnable command that applies op to the key's collection, and changes nothing.
 func (c *call) read(op operation) command.Task {
 	key, run := c.onValue(op)
 	return command.OnKey(key, &command.Read{Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType})
 }
 
-// shrink returns the task of an operation that only removes members.
+// shrink returns a runnable command that applies op to the key's collection. The function op may only remove members.
 func (c *call) shrink(op operation) command.Task {
 	key, run := c.onValue(op)
 	return command.OnKey(key, &command.Update{Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType, SkipQuota: true})
 }
 
-// write returns the task of an operation that may store the command's arguments.
+// write returns a runnable command that applies op to the key's collection. The function op may store the arguments.
 func (c *call) write(op operation) command.Task {
 	key, run := c.onValue(op)
 	return command.OnKey(key, &command.Update{Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType, Value: c.sent})
@@ -43,18 +43,18 @@ func (c *call) onValue(op operation) (string, func(*command.Draft) resp.Reply) {
 	return key, c.onValues(func(vs *values) resp.Reply { return op(vs.open(key)) })
 }
 
-// multiKey returns the task of a pure function that works on several keys atomically.
+// multiKey returns a runnable command that applies the pure function run to several keys atomically.
 func (c *call) multiKey(reads, writes []string, run func(*values) resp.Reply) command.Task {
 	m := command.MultiKey{Reads: reads, Writes: writes, Bytes: len(c.sent), Run: c.onValues(run)}
 	return m.Task()
 }
 
-// values holds the collections of one command during one run.
+// values holds the decoded collections that one execution of a command works on.
 type values struct {
 	keys      *command.Draft
 	valueType coord.ValueType
 	byKey     map[string]*value
-	work      int        // work counts the bytes opened so far, up to maxWorkBytes.
+	work      int        // work is the total size of the collections accessed so far, up to maxWorkBytes.
 	failure   resp.Reply // failure is the first error, which replaces the reply.
 }
 

@@ -14,14 +14,14 @@ import (
 
 type member = collection.Member
 
-// value is a decoded collection during one run. A missing key has no members.
-// The bytes of names and values are shared, and must not be changed.
+// value is a collection that stays decoded while a command, MULTI block or script executes. A missing key has no
+// members. The bytes of names and values are shared, and must not be changed.
 type value struct {
 	keys      *command.Draft
 	valueType coord.ValueType
 	members   []member
 	bytes     int  // bytes is about the size of the encoded members.
-	dirty     bool // dirty is set if any command of the run has changed the members.
+	dirty     bool // dirty is set if any command has changed the members since they were decoded.
 
 	// These fields belong to the current command.
 	expires int64
@@ -29,12 +29,12 @@ type value struct {
 	changed bool // changed is set if the members must be stored.
 
 	searches int
-	// scores leads from a name to the member's Score, once position has been called often. A binary search then finds
+	// scores maps each name to the member's Score, and is built after many lookups by name. A binary search then finds
 	// the member, so a removal need not update the map. In a hash or a set, the Score is a serial number.
 	scores map[string]float64
 }
 
-// open returns the collection of a key whose state is found, or an error reply.
+// open decodes the collection in found, which is the key's current state, or returns an error reply.
 func open(keys *command.Draft, t coord.ValueType, key string, found *coord.State) (v *value, failure resp.Reply) {
 	v, decoded := keys.Decoded(key).(*value)
 	if !decoded || !found.Exists {
@@ -53,7 +53,8 @@ func open(keys *command.Draft, t coord.ValueType, key string, found *coord.State
 	return v, failure
 }
 
-// store passes the change of the current command to the draft. The command has added at most sent bytes.
+// store records the current command's change in the working copy of the keys (command.Draft). The argument sent is
+// an upper bound for the bytes that the command has added.
 func (v *value) store(key string, sent int) {
 	switch {
 	case !v.changed:
@@ -61,7 +62,7 @@ func (v *value) store(key string, sent int) {
 		v.keys.Apply(key, coord.Mutation{Kind: coord.MutationDelete})
 	default:
 		if v.bytes = min(v.bytes+sent, coord.MaxValueBytes); !v.dirty {
-			v.keys.Charge(v.bytes) // The encoding is paid in advance.
+			v.keys.Charge(v.bytes) // The final encoding counts against the work budget now.
 		}
 		v.dirty = true
 		v.keys.Allocate(max(len(v.members)-v.found, 0) * memberBytes)
@@ -73,16 +74,17 @@ func (v *value) store(key string, sent int) {
 // Encode implements command.Collection.
 func (v *value) Encode() []byte { return collection.Encode(v.valueType, v.ordered()) }
 
-// hashing is how many visits take as long as putting a member into a map.
+// hashing is the cost of putting a member into a map, as a multiple of the cost of passing over a member.
 const hashing = 32
 
-// visit pays for moving or passing n members.
+// visit charges the request's work budget for moving or passing over n members.
 func (v *value) visit(n int) { v.keys.Charge(2 * n) }
 
-// compare pays for comparing a name with n members.
+// compare charges the request's work budget for comparing a name with n members.
 func (v *value) compare(name []byte, n int) { v.visit(n * (2 + len(name)/32)) }
 
-// ordered returns the members in the order of their type. Only a set of integers is sorted as late as this.
+// ordered returns the members in the order in which they are stored and listed. A changed set of integers is sorted
+// here; all other collections are always in order.
 func (v *value) ordered() []member {
 	if v.dirty && v.valueType == coord.TypeSet && !slices.ContainsFunc(v.members, func(m member) bool { return !isInteger(m.Name) }) {
 		slices.SortFunc(v.members, compareIntegers)

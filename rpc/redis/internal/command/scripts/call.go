@@ -22,11 +22,11 @@ type call struct {
 	commands   *command.Table
 	db         int
 	maxMembers int
-	listings   *listings     // listings is nil in a MULTI block.
-	outcome    atomic.Uint32 // outcome is the last run's Outcome. A run may outlive a failed operation.
+	listings   *listings     // listings holds the results of the script's KEYS and SCAN commands, and is nil within MULTI.
+	outcome    atomic.Uint32 // outcome is how the last execution ended. An execution may outlive a failed request.
 }
 
-// newCall copies args. The first keys arguments become KEYS, and the rest ARGV.
+// newCall copies args. The parameter keys says how many leading arguments become KEYS; the rest become ARGV.
 func newCall(client Client, s *script.Script, args [][]byte, keys int, readOnly bool) *call {
 	c := &call{script: s, readOnly: readOnly, commands: client.Commands(), db: client.Database(), maxMembers: client.MaxMembers()}
 	all := make([]string, len(args))
@@ -39,25 +39,26 @@ func newCall(client Client, s *script.Script, args [][]byte, keys int, readOnly 
 
 func (c *call) hasSameScript(other *call) bool { return c.script == other.script }
 
-// errFirstKey ends a probe, which has no data, at the first command with a key.
+// errFirstKey ends a script's trial run, which has no access to data, at the first command with a key.
 var errFirstKey = errors.New("the script has reached a key")
 
-// probe runs the script without data. If err is errFirstKey, first has the keys of the command that was reached.
+// probe runs the script without data, to find the first keys that the script uses. If the script reaches a command
+// with keys, err is errFirstKey, and the result first has that command's keys.
 func (c *call) probe(now time.Time, budget lua.Budget) (first command.MultiKey, err error) {
 	h := c.newHost(now)
 	_, err = c.script.Run(&c.input, h, &lua.Account{Limit: budget})
 	return h.touched, err
 }
 
-// host executes the commands of one run, and implements script.Host and command.Env.
+// host executes the Redis commands that one execution of a script calls, and implements script.Host and command.Env.
 type host struct {
 	*call
-	keys    *command.Draft   // keys is nil in a probe, which ends at the first key.
+	keys    *command.Draft   // keys is nil in a trial run without data, which ends at the first key.
 	touched command.MultiKey // touched has the keys of the current command.
 	now     time.Time
 	db      int
 	random  rand.PCG
-	listed  bool // listed is set if the run has called KEYS or SCAN.
+	listed  bool // listed is set if the script has called the command KEYS or SCAN.
 }
 
 func (c *call) newHost(now time.Time) *host {
@@ -110,11 +111,11 @@ func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	return reply, nil
 }
 
-// keySteps is charged for each key of a command, before the command runs and again afterwards.
+// keySteps is what each key of a command costs in a script's work budget, before the command runs and again afterwards.
 const keySteps = 20
 
-// payForValues charges the budget for the strings of the current command, and returns the total size of the strings.
-// The draft charges for collections.
+// payForValues charges the script's budget for the string values of the current command's keys, and returns their
+// total size. command.Draft charges for collections.
 func (h *host) payForValues(meter script.Meter) (bytes int) {
 	for _, keys := range [][]string{h.touched.Reads, h.touched.Writes} {
 		for _, key := range keys {

@@ -20,7 +20,7 @@ type Client interface {
 	Tenant() string
 	Commands() *command.Table
 	Memory() resp.Memory
-	// Block returns the request of the open MULTI block, or nil if there is none.
+	// Block returns the Request that collects the scripts of the open MULTI block, or nil outside MULTI.
 	Block() *Request
 }
 
@@ -30,8 +30,8 @@ type Outcome uint8
 const (
 	notRun    Outcome = iota
 	Succeeded         // The reply is not an error.
-	Failed            // The script or the engine's operation has failed.
-	Exceeded          // The script has exceeded a bound.
+	Failed            // The script has failed, or reading or writing its keys has.
+	Exceeded          // The script has exceeded a limit, such as on time or memory.
 	Unknown           // The reply is NOSCRIPT.
 )
 
@@ -114,7 +114,7 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 		t = command.OnKey("", request.add(call, c.Now()))
 	}
 	if slices.IndexFunc(request.calls, call.hasSameScript) == len(request.calls)-1 {
-		t.Retains = s.Size // The task keeps the script in memory even after eviction from the cache.
+		t.Retains = s.Size // The queued command keeps the script in memory even after eviction from the cache.
 	}
 	return t
 }
@@ -149,7 +149,7 @@ func outcomeOf(err error) Outcome {
 	return Failed
 }
 
-// failure is the reply to a script that was not compiled, or was cut short. Redis has only the errors of the compiler.
+// failure returns the error reply for a script that did not compile or was aborted. Only compile errors exist in Redis too.
 func failure(err error) resp.Reply {
 	if refused, ok := errors.AsType[*resp.RefusalError](err); ok {
 		return refused.Reply

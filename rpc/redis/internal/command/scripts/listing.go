@@ -24,25 +24,25 @@ const (
 	maxListingTime = 2 * time.Minute
 )
 
-// scanMatches is how many keys one SCAN of a script gathers, if there are enough. Each page costs
-// another run, and a transaction must have room for the keys of a page.
+// scanMatches is how many keys one SCAN of a script gathers, if there are enough. Each page makes the script
+// start over, and a transaction must have room for the keys of a page.
 const scanMatches = coord.MaxTransactionKeys / 4
 
 var (
-	// errUnlisted ends a run that needs another listing.
+	// errUnlisted stops a script at a KEYS or SCAN command whose result has not been fetched yet.
 	errUnlisted = errors.New("the script has reached a listing")
 	// errListAndCreate exists because two scripts that count keys and then add a key would not see each other.
 	errListAndCreate = errors.New("a script that calls KEYS or SCAN cannot create keys, because listings are not atomic")
 )
 
-// listings are the replies to the KEYS and SCAN commands of a script. A transaction cannot list keys,
-// so a run ends without effect at a listing that has not been fetched. The connection then fetches the listing,
-// and starts another transaction.
+// listings are the replies to the KEYS and SCAN commands of a script. A transaction cannot list keys, so the script
+// stops without effect at such a command if the reply has not been fetched. The connection then fetches the reply,
+// and runs the script again in another transaction.
 type listings struct {
 	space    command.Keyspace
 	deadline time.Time // deadline applies to all fetches together.
 	fetched  []listing
-	wanted   listing // wanted is the listing that the last run lacked.
+	wanted   listing // wanted is the KEYS or SCAN command at which the script last stopped.
 	err      error   // err is the error of the last fetch, and ends the script.
 }
 
@@ -53,7 +53,7 @@ type listing struct {
 	cursor string // cursor leads to the next page of SCAN, and is empty for KEYS.
 }
 
-// list replies to KEYS or SCAN. The reply omits the keys that the run has deleted.
+// list replies to a script's KEYS or SCAN command. The reply omits the keys that the script has deleted.
 func (h *host) list(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	l, wanted := h.listings, listing{db: h.db}
 	if l == nil {
@@ -92,7 +92,8 @@ func creates(changes map[string]coord.Mutation, before func(string) (coord.State
 	return false
 }
 
-// fetchListing fetches the listing that the request's script wants. The listed keys are treated like names in KEYS.
+// fetchListing runs the KEYS or SCAN command at which the script has stopped. The listed keys are then treated as if
+// the client had passed them in the script's KEYS array.
 func (r *Request) fetchListing() error {
 	c := r.calls[0]
 	l, next := c.listings, c.listings.wanted

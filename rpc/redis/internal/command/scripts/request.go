@@ -13,22 +13,22 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// smallBudget limits a run outside a transaction. A budget covers all scripts of a request together.
-// The steps run out long before the time does, unless the machine is overloaded.
+// smallBudget limits the Lua code of a request that runs outside a transaction, for all scripts together.
+// The limit on work (Steps) is reached long before the time limit, unless the machine is overloaded.
 func smallBudget() lua.Budget {
 	return lua.Budget{Steps: 30_000, Bytes: 1 << 20, Time: 50 * time.Millisecond}
 }
 
-// fullBudget limits a run in a transaction. Other requests abort a transaction after waiting a second for a key.
+// fullBudget limits the Lua code in a transaction. Other requests abort a transaction after waiting a second for a key.
 func fullBudget() lua.Budget {
 	return lua.Budget{Steps: fullSteps, Bytes: 128 << 20, Time: time.Second}
 }
 
 const (
 	fullSteps = 20_000_000
-	// totalSteps bounds all runs of a request together.
+	// totalSteps limits the Lua work of all attempts of a request together; see lua.Budget.Steps.
 	totalSteps = 5 * fullSteps
-	// smallBlockBytes is the small budget of a MULTI block; see Request.Affords.
+	// smallBlockBytes is how many bytes a MULTI block may handle before it must start over with the larger limits.
 	smallBlockBytes = 2 << 20
 )
 
@@ -38,7 +38,7 @@ type Request struct {
 	runner *Runner
 	space  command.Keyspace
 	memory resp.Memory
-	now    time.Time // now is the time for runs that touch no key.
+	now    time.Time // now is the time that a request without keys sees.
 	calls  []*call
 	names  names
 
@@ -46,14 +46,14 @@ type Request struct {
 	// alone is set if the request lists keys, or touches keys that are not in KEYS. No other command of the
 	// connection may then run at the same time.
 	alone    bool
-	admitted bool // admitted is set once a stage has passed the tenant's limits.
-	long     bool // long is set if the small budget is not enough.
-	spent    int  // spent counts the steps of all runs.
+	admitted bool // admitted is set once an attempt has passed the tenant's limits.
+	long     bool // long is set if the request needs more than smallBudget allows.
+	spent    int  // spent is the Lua work of all attempts, in lua.Budget.Steps.
 	held     int  // held is the size of the reply that counts as the client's memory.
-	listed   int  // listed is the size of the listings that count as the client's memory.
+	listed   int  // listed is the memory of the replies to the script's KEYS and SCAN commands.
 
-	run    *run          // run is the current or last run.
-	budget *coord.Budget // budget belongs to the current transaction, and is nil in the earlier stages.
+	run    *run          // run is the current or last attempt to execute the request.
+	budget *coord.Budget // budget limits the current transaction's work, and is nil before the first transaction.
 }
 
 // NewRequest returns a request without scripts.
@@ -67,14 +67,14 @@ func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 	r.names.add(c.db, c.input.Keys)
 	var first command.MultiKey
 	var err error
-	refused := r.space.Compute(func() { first, err = c.probe(now, smallBudget()) }) // A transaction needs no probe.
+	refused := r.space.Compute(func() { first, err = c.probe(now, smallBudget()) }) // This trial run is optional: a transaction finds the keys too.
 	r.long = r.long || refused != nil || err != nil && !errors.Is(err, errFirstKey)
 	r.alone = r.alone || slices.ContainsFunc(first.Keys(), r.names.lacks)
 	first.Bytes, first.Run = c.bytes, func(keys *command.Draft) resp.Reply { return r.run.script(c, keys) }
 	return &first
 }
 
-// Task returns the cheapest atomic task for m, whose commands include the scripts of the request.
+// Task returns the cheapest way to run m atomically. The commands of m include the scripts of the request.
 func (r *Request) Task(m *command.MultiKey) command.Task {
 	r.block = m
 	keys := m.Keys()
@@ -91,8 +91,8 @@ func (r *Request) Task(m *command.MultiKey) command.Task {
 	return command.Task{Steps: []command.Step{r.transaction()}}
 }
 
-// Affords reports whether the current run may go on after the block's commands have handled so many
-// bytes. If not, the run is discarded, and a run with the full budget follows.
+// Affords reports whether a MULTI block may go on after its commands have handled the given number of bytes.
+// If not, the attempt is discarded, and the block starts over with the larger limits of fullBudget.
 func (r *Request) Affords(bytes int) bool {
 	if r.run.small && bytes > smallBlockBytes {
 		r.run.cutShort = true
@@ -101,14 +101,15 @@ func (r *Request) Affords(bytes int) bool {
 	return true
 }
 
-// unfinished is the status reply of a stage that needs a further stage. No real status has a line break.
+// unfinished is the internal status reply of an attempt after which the script or MULTI block must run again.
+// No real status has a line break.
 const unfinished = "\n"
 
 func isUnfinished(reply resp.Reply) bool {
 	return reply.Kind() == resp.KindStatus && reply.Text() == unfinished
 }
 
-// onKey returns the stage that runs the request as an operation on one key.
+// onKey returns the attempt to run the request as an operation on one key, which is cheaper than a transaction.
 func (r *Request) onKey(key string) *command.Script {
 	op := r.block.SingleKey(len(r.block.Writes) == 0 && r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		changes, reply, finished := r.attempt(func(name string) (coord.State, bool) {
@@ -132,14 +133,14 @@ func (r *Request) onKey(key string) *command.Script {
 	}}
 }
 
-// cost returns command.Script.Cost. The work of a Lua script is unknown, so a script never counts as cheap.
+// cost estimates the request's CPU work. A Lua script's work is unknown, so each script counts as above coord.CheapBytes.
 func (r *Request) cost() int { return len(r.calls) * (coord.CheapBytes + 1) }
 
 func (r *Request) readOnly() bool {
 	return !slices.ContainsFunc(r.calls, func(c *call) bool { return !c.readOnly })
 }
 
-// attempt runs the request with the small budget, and reports whether the budget and the available keys sufficed.
+// attempt runs the request within smallBudget, and reports whether that budget and the keys that get has were enough.
 func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, resp.Reply, bool) {
 	changes, reply := r.execute(get, now, smallBudget())
 	r.long = r.run.cutShort && len(r.run.missing) == 0
@@ -156,8 +157,8 @@ func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, b
 	return r.run.changes, reply
 }
 
-// transaction returns the stage that runs the request as a transaction. The transaction declares the keys that
-// an unfinished run has asked for.
+// transaction returns the operation that runs the request as a transaction. The transaction declares the keys that
+// the previous, unfinished attempt has asked for.
 func (r *Request) transaction() command.Step {
 	t := &command.Transaction{Bytes: r.block.Bytes, Continues: r.admitted}
 	t.Reads, t.Writes, t.Run = r.block.Reads, r.block.Writes, r.transact
@@ -165,7 +166,7 @@ func (r *Request) transaction() command.Step {
 	t.Expected = func(key string) bool { return !r.names.lacks(key) }
 	if r.run != nil {
 		r.alone = r.alone || slices.ContainsFunc(r.run.missing, r.names.lacks)
-		// Keys outside KEYS stay undeclared, so that the transaction's limit on such keys applies.
+		// Keys that are not in the script's KEYS array are not declared, so the limit on undeclared keys applies.
 		t.Reads = slices.Concat(t.Reads, slices.DeleteFunc(r.run.missing, r.names.lacks))
 		for _, key := range t.Reads {
 			if _, changed := r.run.changes[key]; changed {
@@ -181,7 +182,7 @@ func (r *Request) transaction() command.Step {
 				r.end(failed)
 				return nil
 			}
-			if alone { // Otherwise earlier commands may still be waiting, and the listing would miss their keys.
+			if alone { // Otherwise earlier commands may still be waiting, and KEYS or SCAN would miss their keys.
 				r.calls[0].listings.err = r.fetchListing()
 			}
 			r.alone, r.admitted = true, true

@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// names is the set of names in the KEYS arrays of a request, as stored keys.
+// names is the set of names in the KEYS arrays of a request's scripts, encoded like keys (see package keyname).
 type names struct {
 	stored []string
 	set    map[string]struct{} // set indexes stored, and is nil while there are few names.
@@ -43,7 +43,7 @@ func (n *names) lacks(key string) bool {
 	return !found
 }
 
-// besides returns all names, or nil if key is the only name.
+// besides returns all names in the scripts' KEYS arrays, or nil if key is the only name.
 func (n *names) besides(key string) []string {
 	if len(n.stored) == 1 && n.stored[0] == key {
 		return nil
@@ -51,24 +51,25 @@ func (n *names) besides(key string) []string {
 	return n.stored
 }
 
-// run is one run of all commands of a request.
+// run is one attempt to execute a script or a whole MULTI block.
 type run struct {
 	names   *names
 	get     func(string) (coord.State, bool)
 	account lua.Account
-	small   bool // small is set if the run has the small budget.
+	small   bool // small is set if the attempt is limited by smallBudget instead of fullBudget.
 
-	asked    int      // asked counts the keys that the run has asked for.
-	missing  []string // missing lists the keys that get did not have. Any missing key voids the run.
-	cutShort bool     // cutShort is set if a script or the block did not run to the end.
+	asked    int      // asked counts the keys that this attempt has asked for.
+	missing  []string // missing lists the keys that were not fetched yet. Any such key voids the attempt.
+	cutShort bool     // cutShort is set if a script or the MULTI block did not run to the end.
 	changes  map[string]coord.Mutation
 }
 
 // maxGuessedKeys limits speculative reads, so that keys which a script may never touch do not fill the transaction.
 const maxGuessedKeys = coord.MaxTransactionKeys - 2*coord.MaxUndeclaredKeys
 
-// fetch returns a key's state. After a key that get does not have, the run goes on as if the key were absent, so that
-// one run discovers all keys of a loop over KEYS. Later keys outside KEYS may stem from wrong values, and are ignored.
+// fetch returns a key's state. If the key has not been read from the replicas yet, the attempt is void, but goes on as
+// if the key were absent, so that one attempt discovers all keys of a loop over the script's KEYS array. Later keys
+// outside that array may stem from wrong values, and are ignored.
 func (r *run) fetch(key string) (coord.State, bool) {
 	if len(r.missing) > 0 && (r.names.lacks(key) || r.asked >= maxGuessedKeys && len(r.missing) >= coord.MaxUndeclaredKeys/2) {
 		return coord.State{}, false
@@ -81,8 +82,9 @@ func (r *run) fetch(key string) (coord.State, bool) {
 	return found, ok
 }
 
-// guess prefetches further names in KEYS if the run seems to have failed in a loop over KEYS. For example, a loop
-// that adds up values fails at the first key that seems absent. The number of keys grows fourfold with each run.
+// guess prefetches further names in the script's KEYS array if the script seems to have failed in a loop over the
+// array. For example, a loop that adds up values fails at the first key that is not fetched yet, and so seems absent.
+// The number of keys grows fourfold with each attempt.
 func (r *run) guess() {
 	const loop = 4
 	if len(r.missing) != 1 || r.asked < loop {
@@ -96,7 +98,7 @@ func (r *run) guess() {
 	}
 }
 
-// script runs a script on keys. A script that is cut short voids the whole run.
+// script runs a script on the working copy of the keys. An aborted script voids the attempt of the whole request.
 func (r *run) script(c *call, keys *command.Draft) resp.Reply {
 	h := c.newHost(keys.Now)
 	h.keys = keys

@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// jsonSettings configure one instance of cjson. Unlike in Redis, a change ends with the run.
+// jsonSettings configure one instance of cjson. Unlike in Redis, a change lasts only until the script ends.
 type jsonSettings struct {
 	ready bool // ready is set once the other fields have been initialized.
 
@@ -20,7 +20,7 @@ type jsonSettings struct {
 // arrayMark is the field of a metatable that makes a table an array, even if it is empty.
 const arrayMark = "__is_cjson_array"
 
-// jsonLibrary is Lua CJSON 2.1.0. Find returns the settings of the instance.
+// jsonLibrary is Lua CJSON 2.1.0. The function find returns the settings of this instance of the library.
 func jsonLibrary(find func(*lua.Machine) *jsonSettings) fields {
 	all := functions{"new": newJSONLibrary}
 	add := func(name string, arguments int, f func(c lua.Call, s *jsonSettings) []lua.Value) {
@@ -82,7 +82,7 @@ func setNumber(c lua.Call, n int, setting *int, lowest, highest int) lua.Value {
 	return float64(v)
 }
 
-// setSwitch is setNumber for a switch, which is always the first argument.
+// setSwitch changes an on/off setting of cjson if the first argument is present, and returns the setting's value.
 func setSwitch(c lua.Call, setting *lua.Value, mayBeNull bool) lua.Value {
 	switch v := c.Arg(1); v {
 	case nil:

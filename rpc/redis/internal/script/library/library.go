@@ -27,7 +27,7 @@ func (f functions) with(others fields) fields {
 	return all
 }
 
-// Environment returns all libraries, and further global variables, which must be frozen.
+// Environment returns all libraries, and further global variables, which must be immutable (see lua.Frozen).
 func Environment(more map[string]lua.Value) *lua.Environment {
 	globals, text := basics(), lua.Frozen(stringLibrary().with(nil))
 	maps.Copy(globals, more)

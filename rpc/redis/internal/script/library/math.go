@@ -54,7 +54,7 @@ func fmod(c lua.Call) []lua.Value {
 	b, a := c.Number(2), c.Number(1)
 	_, high := math.Frexp(a)
 	_, low := math.Frexp(b)
-	c.Spend(2 * max(high-low, 0)) // A long division takes a round for each bit.
+	c.Spend(2 * max(high-low, 0)) // The cost is that of a long division, which loops once for each bit.
 	return c.Return(math.Mod(a, b))
 }
 
@@ -78,10 +78,10 @@ func extreme(better func(a, b float64) bool) func(lua.Call) []lua.Value {
 	}
 }
 
-// generator is the source of math.random in one run.
+// generator is the source of math.random during one execution of a script.
 type generator struct{ rand.PCG }
 
-// Seed determines the numbers that math.random returns in a run.
+// Seed determines the numbers that math.random returns during one execution of a script.
 func Seed(m *lua.Machine, seed uint64) { lua.Private[generator](m).Seed(seed, 0) }
 
 func randomSeed(c lua.Call) []lua.Value {

@@ -79,8 +79,8 @@ func (p *packer) fixed(first byte, width int, bits uint64) {
 	}
 }
 
-// header writes a number that is not negative. A number below limit is packed into the type byte short. A larger
-// number follows the type byte long, or the next type byte that is wide enough.
+// header writes a MessagePack type byte and a number n >= 0. If n is below limit, n is added to the parameter short,
+// in one byte. Otherwise n follows the type byte in the parameter long, or the next type byte that is wide enough.
 func (p *packer) header(n int, short byte, limit int, long byte, width int) {
 	if n < limit {
 		p.out.AddByte(short | byte(n))

@@ -6,8 +6,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
-// matcher matches a pattern by backtracking (Lua 5.1 Reference Manual, section 5.4.1). Backtracking can take
-// exponential time, so every comparison costs a step.
+// matcher matches a pattern by backtracking (Lua 5.1 Reference Manual, section 5.4.1).
+// Backtracking can take exponential time, so every comparison counts against the script's work budget.
 type matcher struct {
 	c                lua.Call
 	subject, pattern string

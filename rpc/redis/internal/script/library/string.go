@@ -104,7 +104,7 @@ func find(c lua.Call) []lua.Value {
 	return m.appendCaptures(c.Return(float64(start+1), float64(end)))
 }
 
-// findPlain is strings.Index, but pays only for the bytes searched, so that a loop over a long string pays once.
+// findPlain is strings.Index, but charges the script's budget only for the bytes searched, not for the whole string.
 func findPlain(c lua.Call, s, part string) int {
 	for from, window := 0, 256+len(part); from <= len(s); from += window {
 		c.Spend(window / 8)

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// Budget is what a run may use.
+// Budget is how much work, memory and time one execution of a script may use.
 type Budget struct {
 	// Steps measure work. A step is about one node of the syntax tree.
 	Steps int
 	// Bytes count every allocation that can outlive an expression. Garbage is not refunded.
 	Bytes int
-	// Time ends a run whose steps are unusually slow. 0 means no limit.
+	// Time ends a script that is unusually slow for the work counted in Steps. 0 means no limit.
 	Time time.Duration
 }
 
@@ -21,9 +21,9 @@ const (
 	MaxNesting   = 1000 // MaxNesting limits the depth of the syntax tree.
 )
 
-// These constants are the prices that a run pays from the budget.
+// These constants say how much work (steps) and memory (bytes) the parts of a script count against its Budget.
 const (
-	// BytesPerStep is how many bytes one step copies, hashes or compares.
+	// BytesPerStep is how many bytes are copied, hashed or compared for one unit of work (see Budget.Steps).
 	BytesPerStep = 64
 
 	valueBytes  = 32  // A value needs a slot, and may point to a number or a string header.
@@ -34,11 +34,11 @@ const (
 	tokenSteps  = 100
 	errorSteps  = 100
 
-	// ration is how many steps pass between two checks of the clock.
+	// ration is how many units of work (see Budget.Steps) pass between two checks of the clock.
 	ration = 2048
 )
 
-// BoundError ends a run that exceeds the budget or a fixed bound.
+// BoundError ends a script that exceeds its Budget or a fixed limit, such as the call depth.
 type BoundError struct {
 	Limit int
 	Unit  string // Unit is what Limit counts, such as "steps".
@@ -48,17 +48,17 @@ func (e *BoundError) Error() string {
 	return fmt.Sprintf("the script exceeds its bound of %d %s", e.Limit, e.Unit)
 }
 
-// Account is a budget, and the amount that runs have used so far.
+// Account is a limit on work, memory and time, and the amount that scripts have used so far.
 type Account struct{ Limit, Used Budget }
 
-// meter charges a Machine's work to an Account. Used.Steps includes the fuel, which is paid in advance.
+// meter charges a Machine's work to an Account. Used.Steps includes the steps reserved but not yet spent (fuel).
 type meter struct {
 	Account
-	fuel  int // fuel is the number of steps until the next check of the limits.
+	fuel  int // fuel is the work that is left until the next check of the limits.
 	began time.Time
 }
 
-// Spend charges steps to the budget, and aborts the run if the budget is used up.
+// Spend charges units of work to the script's budget, and aborts the script if the budget is used up.
 func (m *meter) Spend(steps int) {
 	if m.fuel -= steps; m.fuel < 0 {
 		m.refuel()
@@ -75,7 +75,7 @@ func (m *meter) refuel() {
 	m.Used.Steps = used + m.fuel
 }
 
-// CheckTime ends the run if the time is up. Spend checks regularly; call CheckTime after work without a firm price.
+// CheckTime aborts the script if the time is up. Spend checks regularly; call CheckTime after work of unknown cost.
 func (m *meter) CheckTime() {
 	if m.Limit.Time > 0 && m.total().Time > m.Limit.Time {
 		Abort(&BoundError{int(m.Limit.Time.Milliseconds()), "milliseconds"})
@@ -87,7 +87,7 @@ func (m *meter) total() Budget {
 	return Budget{min(m.Used.Steps-m.fuel, m.Limit.Steps), m.Used.Bytes, m.Used.Time + time.Since(m.began)}
 }
 
-// Allocate charges bytes of memory to the budget, and the steps for filling the memory.
+// Allocate charges the script's budget for the given amount of memory, and for the work of filling the memory.
 func (m *meter) Allocate(bytes int) {
 	if bytes < 0 || bytes > m.Limit.Bytes-m.Used.Bytes {
 		Abort(&BoundError{m.Limit.Bytes, "bytes of memory"})
@@ -106,7 +106,7 @@ func grow[T any](m *meter, s []T, n, size int) []T {
 	return append(make([]T, 0, capacity), s...)
 }
 
-// Buffer builds a string, and charges the run's budget for the growth.
+// Buffer builds a string, and charges the script's memory budget for the growth.
 type Buffer struct {
 	meter *meter
 	data  []byte

@@ -42,7 +42,7 @@ func (m *Machine) Compile(name, source string) *Function {
 	return &Function{code: c.code}
 }
 
-// payForParser charges for each token in advance, because the parser cannot be interrupted and has no stack limit.
+// payForParser charges the budget for each token in advance, because the parser cannot be interrupted and has no stack limit.
 func (m *Machine) payForParser(source string) {
 	const bufferBytes = 16 << 10
 	m.Allocate(bufferBytes + 12*len(source))
@@ -59,7 +59,7 @@ func (m *Machine) payForParser(source string) {
 
 // compiler compiles one function.
 type compiler struct {
-	m        *Machine // m pays for the compilation. Compiled code must not refer to m.
+	m        *Machine // m's budget is charged for the compilation. Compiled code must not refer to m.
 	outer    *compiler
 	code     *code
 	locals   []*local // locals are the variables in scope, indexed by slot.
@@ -68,7 +68,7 @@ type compiler struct {
 	level    int  // level is the depth of the current node within the function.
 	above    int  // The function itself lies this deep in the whole syntax tree.
 	usesDots bool // usesDots is set if the function has the expression `...`.
-	steps    int  // steps counts the nodes compiled during the current call of priced.
+	steps    int  // steps is the run-time cost of the nodes compiled so far (see priced).
 }
 
 // local is a local variable.
@@ -124,7 +124,8 @@ func (c *compiler) enter() {
 
 func (c *compiler) leave() { c.level-- }
 
-// priced returns the steps of the nodes that f compiles. The enclosing statement does not pay for these steps.
+// priced calls f, which compiles some code, and returns what running that code costs in Budget.Steps. The cost is not
+// added to the enclosing statement.
 func (c *compiler) priced(f func()) int {
 	before := c.steps
 	c.steps = 0

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Coroutine is a Lua thread. A goroutine runs the thread from the first resume until the thread or the run ends.
+// Coroutine is a Lua thread. A goroutine runs the thread from the first resume until the thread or the script ends.
 type Coroutine struct {
 	status   string
 	function *Function
@@ -25,7 +25,7 @@ var errStopped = errors.New("the run has ended")
 // Status returns what coroutine.status returns.
 func (c *Coroutine) Status() string { return c.status }
 
-// Coroutines creates the coroutines of one run, and switches the machine between the coroutines.
+// Coroutines creates the coroutines of one execution of a script, and switches the machine between the coroutines.
 type Coroutines struct {
 	m       *Machine
 	started []*Coroutine // started lists the coroutines whose goroutines Run must stop.

@@ -23,13 +23,13 @@ type code struct {
 // Native wraps a Go function as a Lua function. The function f may return a subslice of Call.Args.
 func Native(f func(c Call) []Value) *Function { return &Function{native: f} }
 
-// NewNative is like Native, but charges the run for a closure that holds a few words of state.
+// NewNative wraps a Go closure as a Lua function, and charges the script's budget for a few words of captured state.
 func (m *Machine) NewNative(f func(c Call) []Value) *Function {
 	m.Allocate(4 * objectBytes)
 	return Native(f)
 }
 
-// nativeLevels is how many levels of the Go stack a native function may use without calling Descend.
+// nativeLevels is how many levels of the Go stack a function written in Go may use without charging them (see Descend).
 const nativeLevels = 3
 
 // Call calls a value. The results are valid until the machine is used again.
@@ -98,7 +98,8 @@ func (m *Machine) call(at int, s *site) (results []Value) {
 	return results
 }
 
-// Descend pays for levels of the Go stack. A recursive Go function calls Descend(1) on entry and Descend(-1) on exit.
+// Descend charges the script's memory budget for levels of the Go stack. A recursive Go function calls Descend(1) on
+// entry and Descend(-1) on exit.
 func (m *Machine) Descend(levels int) {
 	if m.levels += levels; m.levels > m.deepest {
 		m.Allocate((m.levels - m.deepest) * levelBytes)

@@ -1,6 +1,6 @@
 package lua
 
-// Globals holds the global variables that one run adds to the shared Environment.
+// Globals holds the global variables that one execution of a script adds to the shared Environment.
 type Globals struct {
 	m         *Machine
 	variables *Table
@@ -9,7 +9,7 @@ type Globals struct {
 
 const unknownGlobal = "Script attempted to access nonexistent global variable '%s'"
 
-// Define adds a global variable for this run.
+// Define adds a global variable for this execution of the script only.
 func (g *Globals) Define(name, v Value) {
 	if g.variables == nil {
 		g.variables = g.m.NewTable()

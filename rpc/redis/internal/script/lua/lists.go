@@ -31,7 +31,7 @@ func (c *compiler) multiple(e ast.Expr) multiple {
 
 type list struct {
 	fixed []expression
-	rest  multiple // rest is the last expression if isOpen holds, or else nil.
+	rest  multiple // rest is the last expression if it is a call or `...`, or else nil.
 }
 
 func (c *compiler) list(expressions []ast.Expr) *list {
@@ -55,7 +55,7 @@ func (l *list) push(m *Machine) {
 	}
 }
 
-// evaluate returns the values of the list, and has the signature of a multiple.
+// evaluate returns the values of a list of expressions, which are valid until the machine is used again.
 func (l *list) evaluate(m *Machine) []Value {
 	at := len(m.stack)
 	l.push(m)

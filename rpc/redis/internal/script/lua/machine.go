@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Environment holds the frozen tables that all runs share.
+// Environment holds the read-only Lua tables, such as the libraries, that all scripts share.
 type Environment struct {
 	Globals         *Table
 	StringMetatable *Table
@@ -31,7 +31,7 @@ type thread struct {
 	frame
 	callers   []frame
 	stack     []Value // stack holds local variables, arguments and intermediate values.
-	deepest   int     // deepest is how many levels of the Go stack have been paid for.
+	deepest   int     // deepest is how many levels of the Go stack have been charged to the memory budget.
 	coroutine *Coroutine
 }
 
@@ -56,12 +56,12 @@ type Error struct {
 
 func (e *Error) Error() string { return fmt.Sprint(e.Value) }
 
-// ErrDefect is the error of a run in which Go code has panicked.
+// ErrDefect is the error of a script during which Go code has panicked.
 var ErrDefect = errors.New("internal error of the Lua interpreter")
 
 type abortion struct{ err error }
 
-// Abort ends the current run with an error that no script can catch.
+// Abort ends the running script with an error that Lua code cannot catch.
 func Abort(err error) { panic(abortion{err}) }
 
 // Run calls f with a new machine, and charges the account for the run. The error is an *Error, a
@@ -160,7 +160,7 @@ func (m *Machine) fail(level int, format string, args []any) {
 	m.Raise(m.Where(level) + fmt.Sprintf(format, args...))
 }
 
-// Private returns the state that a library keeps during one run. There is one value for each type T,
+// Private returns the state that a library keeps during one execution of a script. There is one value for each type T,
 // which starts as the zero value.
 func Private[T any](m *Machine) *T {
 	for _, state := range m.private {

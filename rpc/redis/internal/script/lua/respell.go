@@ -9,7 +9,7 @@ import (
 
 // respell rewrites the valid Lua 5.1 that the parser rejects: form feeds and vertical tabs, short comments that
 // begin with --[=, hexadecimal numbers with an exponent, and the name goto. The line numbers stay the same.
-// If the source has that name, alias is the replacement, which no other name or string can equal.
+// If the source uses goto as a name, the result alias is its replacement, which no other name or string can equal.
 func (m *Machine) respell(source string) (respelled, alias string) {
 	var out strings.Builder
 	for rest := source; rest != ""; {
@@ -70,7 +70,7 @@ func longBracket(s string) string {
 	return ""
 }
 
-// restoreGoto replaces alias in every name and string of a syntax tree.
+// restoreGoto puts the word goto back wherever respell has replaced it by alias, in the names and strings of a syntax tree.
 func restoreGoto(tree any, alias string) {
 	for todo := []reflect.Value{reflect.ValueOf(tree)}; len(todo) > 0; {
 		v := todo[len(todo)-1]

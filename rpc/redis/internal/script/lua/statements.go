@@ -26,7 +26,7 @@ func (c *compiler) block(statements []ast.Stmt) statement {
 
 func (c *compiler) closeScope(locals int) { c.locals = c.locals[:locals] }
 
-// sequence compiles statements. At run time, each statement first pays the steps of all its expressions.
+// sequence compiles statements. At run time, each statement first charges the work budget for all its expressions.
 func (c *compiler) sequence(statements []ast.Stmt) statement {
 	c.enter()
 	defer c.leave()
@@ -284,7 +284,7 @@ func (c *compiler) numericLoop(s *ast.NumberForStmt) statement {
 	return func(m *Machine) flow {
 		a, b, c := first(m), last(m), stride(m)
 		i, limit, step := number(m, a, "initial value"), number(m, b, "limit"), number(m, c, "step")
-		// The C implementation begins one step early, which rounds fractions.
+		// Lua's C implementation subtracts the step and adds it again before the first iteration, which rounds fractions.
 		for i = i - step + step; step > 0 && i <= limit || !(step > 0) && limit <= i; i += step {
 			m.Spend(2)
 			variable.declare(m, i)
