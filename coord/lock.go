@@ -65,8 +65,8 @@ type LockStatus struct {
 	Err   error
 }
 
-// Internal keys belong to leases and transactions. Clients cannot name internal keys, and listings, watches,
-// backups and quotas omit internal keys.
+// Internal keys belong to leases and transactions. Clients cannot name internal keys, and listings, watches
+// and backups omit internal keys.
 const (
 	leasePrefix   = "\x01lease\x02"
 	recordPrefix  = "\x01txn\x02"
@@ -86,6 +86,10 @@ func IsRecordKey(key string) bool { return strings.HasPrefix(key, recordPrefix) 
 
 // ReceiptKey returns the key that holds the response of a transaction with an idempotency key.
 func ReceiptKey(idempotencyKey string) string { return receiptPrefix + idempotencyKey }
+
+// ReceiptType marks the receipts that a quota has admitted. Version 0.1.0 ignores the type of a receipt, and writes
+// receipts as strings without any limit. Such receipts must not use up the quota after an upgrade.
+const ReceiptType = TypeList
 
 // RecordLifetime is how long an unchanged transaction record is kept.
 const RecordLifetime = time.Hour

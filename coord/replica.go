@@ -150,10 +150,10 @@ type NodeReporter interface {
 	Heartbeat() Heartbeat
 	// Describe asks the node for the node's identity and disk usage.
 	Describe(context.Context) (NodeDescription, error)
-	// Sizes returns the bytes of keys and values in each of at most MaxSizes keyspaces, without tombstones and
-	// internal keys. A value stops counting within seconds after expiring by the node's wall clock.
+	// Sizes returns what the node keeps in each of at most MaxSizes keyspaces.
+	// A value stops counting as live within seconds after expiring by the node's wall clock.
 	// Sizes fails with ErrReplicaUnavailable while a node that has just started is still counting.
-	Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
+	Sizes(ctx context.Context, keyspaces []string) ([]Usage, error)
 }
 
 // Scanner is the role of a storage node that reads many keys at once.

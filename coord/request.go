@@ -52,6 +52,9 @@ type WriteRequest struct {
 	Level Level
 	// A non-empty IdempotencyKey makes the request take effect at most once, even across coordinators.
 	IdempotencyKey string
+	// A non-nil Rejection is the write's error, unless an earlier attempt has decided the version. Rejection needs an
+	// IdempotencyKey, and is not stored.
+	Rejection error
 	// Deadline is when the request fails with ErrDeadlineExceeded. The engine's own timeout and the context's
 	// deadline apply too, and are the only limits if Deadline is zero.
 	Deadline time.Time

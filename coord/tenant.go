@@ -38,12 +38,32 @@ type LimitsChange struct {
 	OperationsPerSecond, BytesPerSecond, Concurrency, StoredBytes *int64
 }
 
+// HeadBytes estimates what a storage node keeps for a key besides the name and the value.
+const HeadBytes = 64
+
+// Usage is what a tenant keeps on disk, in bytes. Each key that is not live includes HeadBytes.
+type Usage struct {
+	Live              int64 // Live counts the names and values of the keys that clients can read.
+	LeasesAndReceipts int64
+	Tombstones        int64 // Tombstones counts the names of deleted and expired keys, and of absent keys that were locked.
+	// Transient counts expired values that have not been dropped yet, transaction records, and receipts without
+	// ReceiptType. No limit applies to Transient.
+	Transient int64
+}
+
+// Add adds n times v to u.
+func (u *Usage) Add(v Usage, n int64) {
+	u.Live += n * v.Live
+	u.LeasesAndReceipts += n * v.LeasesAndReceipts
+	u.Tombstones += n * v.Tombstones
+	u.Transient += n * v.Transient
+}
+
 // StoredSizes is how much tenants store.
 type StoredSizes struct {
-	// Bytes are the sizes of the keys and values of each tenant, counted once
-	// whatever the replication factor, without tombstones, expired values and leases.
-	Bytes []int64
-	// Above means that Bytes may be too high, because a topology change has left keys on former replicas.
+	// Usage has an entry for each tenant, counted once whatever the replication factor.
+	Usage []Usage
+	// Above means that Usage may be too high, because a topology change has left keys on former replicas.
 	Above bool
 }
 

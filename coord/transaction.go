@@ -35,6 +35,9 @@ type TransactionRequest struct {
 	// An undeclared key costs further round trips.
 	Reads, Writes []string
 	Run           TransactionFunc
+	// LockLate locks a key only after a run has changed the key. That costs further round trips, but leaves no
+	// tombstones for the absent keys that stay unchanged.
+	LockLate bool
 	// A non-nil Expected reports which undeclared keys do not count towards MaxUndeclaredKeys.
 	Expected func(key string) bool
 	// A non-nil Collected receives the total size of the values that the engine holds for Run, after each value.

@@ -106,6 +106,7 @@ type UpdateRequest struct {
 	// IdempotencyKey makes the operation take effect at most once, as in WriteRequest. Every repetition gets the
 	// first response, even a response that reports a failed condition. A request with an IdempotencyKey also needs
 	// Fingerprint, a hash of the operation and the arguments, and Encode and Decode, which convert the response.
+	// If the key stays unchanged and Encode returns nil, the response is not stored, and a repetition runs again.
 	IdempotencyKey string
 	Fingerprint    Fingerprint
 	Encode         func(response any) []byte // Encode returns fewer than MaxResponseBytes.

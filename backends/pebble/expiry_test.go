@@ -32,7 +32,7 @@ func openWallNode(t *testing.T) *wallNode {
 func (w *wallNode) wantSize(want int) {
 	w.t.Helper()
 	time.Sleep(2 * countExpiredEvery)
-	if got, err := w.Sizes(w.t.Context(), []string{"t"}); err != nil || got[0] != int64(want) {
+	if got, err := w.Sizes(w.t.Context(), []string{"t"}); err != nil || got[0].Live != int64(want) {
 		w.t.Fatalf("at %d: size %v, error %v; want %d", w.wall.Load(), got, err, want)
 	}
 }

@@ -124,7 +124,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 				t.Errorf("damage at byte %d: the node counts %d keys, and has %d", at, got, left)
 			}
 			time.Sleep(2 * period)
-			if sizes, err := n.Sizes(t.Context(), []string{"t"}); err != nil || sizes[0] != live {
+			if sizes, err := n.Sizes(t.Context(), []string{"t"}); err != nil || sizes[0].Live != live {
 				t.Errorf("damage at byte %d: after the expiry, the size is %v, error %v, want %d", at, sizes, err, live)
 			}
 			check(nil, n.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))

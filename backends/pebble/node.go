@@ -278,7 +278,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 }
 
 // Sizes implements coord.Replica. The sizes are exact, except for values that have just expired.
-func (n *Node) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
+func (n *Node) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, error) {
 	if err := cmp.Or(ctx.Err(), n.Unavailable()); err != nil {
 		return nil, fmt.Errorf("%w: sizes of keyspaces on node %s: %w", coord.ErrReplicaUnavailable, n.opts.ID, err)
 	}

@@ -355,7 +355,7 @@ func sizes(c *replicaCase) {
 	large := version(at, "c1", "")
 	large.Value = noise(1 << 20)
 	c.apply("other", "large", large)
-	want := []int64{int64(len("rewritten" + "v")), 0, int64(len("large")) + 1<<20}
+	want := []coord.Usage{{Live: int64(len("rewritten" + "v")), Tombstones: int64(coord.HeadBytes + len("deleted"))}, {}, {Live: int64(len("large")) + 1<<20}}
 	for _, when := range []string{"after writes", "after a restart"} {
 		for {
 			got, err := c.r.Sizes(context.Background(), []string{"t", "none", "other"})

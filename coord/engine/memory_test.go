@@ -66,8 +66,8 @@ func (*memory) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMa
 func (*memory) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	return make([]coord.SpanChecksums, len(req.Spans)), nil
 }
-func (*memory) Sizes(_ context.Context, keyspaces []string) ([]int64, error) {
-	return make([]int64, len(keyspaces)), nil
+func (*memory) Sizes(_ context.Context, keyspaces []string) ([]coord.Usage, error) {
+	return make([]coord.Usage, len(keyspaces)), nil
 }
 func (*memory) Close() error { return nil }
 

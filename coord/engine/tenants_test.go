@@ -146,7 +146,7 @@ func TestStoredSizes(t *testing.T) {
 				if err != nil && !errors.Is(err, coord.ErrNoQuorum) {
 					t.Fatal(err)
 				}
-				return err == nil && !got.Above && slices.Equal(got.Bytes, want)
+				return err == nil && !got.Above && slices.EqualFunc(got.Usage, want, func(u coord.Usage, live int64) bool { return u.Live == live })
 			})
 		}
 		wantSizes("both tenants have the size of their key and value", 8, 8)

@@ -130,7 +130,8 @@ func (g *tenantCommands) getLimits(ctx context.Context, cmd *cli.Command) error 
 		if err := table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())); err != nil || a.StoredBytes == nil {
 			return err
 		}
-		_, err := fmt.Fprintf(w, "\n%s stores %d bytes (%s)\n", a.GetTenantId(), a.GetStoredBytes(), human.Size(a.GetStoredBytes()))
+		_, err := fmt.Fprintf(w, "\n%s stores %d bytes (%s), and also keeps %d bytes of leases and receipts, %d of tombstones, and %d of transient data\n",
+			a.GetTenantId(), a.GetStoredBytes(), human.Size(a.GetStoredBytes()), a.GetLeaseAndReceiptBytes(), a.GetTombstoneBytes(), a.GetTransientBytes())
 		return err
 	})
 }

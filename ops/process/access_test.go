@@ -161,6 +161,10 @@ func (e *countingEngine) SetTenantLimits(context.Context, string, coord.LimitsCh
 func (e *countingEngine) KnownTenant(string) (coord.Tenant, bool) {
 	return coord.Tenant{}, false
 }
+
+func (*countingEngine) Cached(context.Context, string, uint64) (*coord.Tenant, error) {
+	return nil, nil
+}
 func (e *countingEngine) DeleteTenant(context.Context, string) error { return e.note() }
 func (e *countingEngine) AddNode(context.Context, coord.StorageNode) (coord.Migration, error) {
 	return coord.Migration{}, e.note()

@@ -111,8 +111,8 @@ func (c *capped) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPa
 	return coord.ChangesPage{}, coord.ErrReplicaUnavailable
 }
 
-func (c *capped) Sizes(_ context.Context, keyspaces []string) ([]int64, error) {
-	return make([]int64, len(keyspaces)), nil
+func (c *capped) Sizes(_ context.Context, keyspaces []string) ([]coord.Usage, error) {
+	return make([]coord.Usage, len(keyspaces)), nil
 }
 func (c *capped) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
 	return coord.ScanPage{}, nil

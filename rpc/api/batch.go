@@ -159,7 +159,7 @@ type batched struct {
 }
 
 // newBatch checks the whole batch against the tenant's limits, and admits or rejects all operations. If waiting would
-// not help, because the batch exceeds the quota or takes too long at the tenant's rate, each operation is admitted
+// not help, because the batch takes too long at the tenant's rate, each operation is admitted
 // separately. Validation is always separate, because each operation has a status.
 func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, readOnly bool) *batch {
 	b := &batch{
@@ -174,7 +174,7 @@ func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, rea
 	if err == nil {
 		b.group = group
 	}
-	if err == nil || errors.Is(err, limit.ErrTooLong) || errors.Is(err, limit.ErrQuota) {
+	if err == nil || errors.Is(err, limit.ErrTooLong) {
 		return b
 	}
 	for i := range requests {

@@ -90,7 +90,12 @@ func TestQuotaExceeded(t *testing.T) {
 		write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
 			return coord.WriteResult{Level: coord.Quorum}, nil
 		},
-		read:   func(context.Context, coord.ReadRequest) (coord.ReadResult, error) { return coord.ReadResult{}, nil },
+		read: func(_ context.Context, r coord.ReadRequest) (coord.ReadResult, error) {
+			if r.Key != "stored" {
+				return coord.ReadResult{}, coord.ErrKeyNotFound
+			}
+			return coord.ReadResult{}, nil
+		},
 		limits: func(string) (coord.TenantLimits, bool) { return coord.TenantLimits{}, true },
 	}
 	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{StoredBytes: 100}})
@@ -112,7 +117,7 @@ func TestQuotaExceeded(t *testing.T) {
 	if _, err := client.DeleteKeyValue(ctx, &pb.DeleteKeyValueRequest{TenantId: "t", Key: "k"}); err != nil {
 		t.Errorf("delete: %v", err)
 	}
-	if _, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "t", Key: "k"}); err != nil {
+	if _, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "t", Key: "stored"}); err != nil {
 		t.Errorf("read: %v", err)
 	}
 }

@@ -132,9 +132,9 @@ func (s *script) Coordinators(context.Context) ([]coord.RunningCoordinator, erro
 }
 
 func (s *script) StoredSizes(_ context.Context, tenants []coord.Tenant) (coord.StoredSizes, error) {
-	sizes := coord.StoredSizes{Bytes: make([]int64, len(tenants))}
+	sizes := coord.StoredSizes{Usage: make([]coord.Usage, len(tenants))}
 	for i := range tenants {
-		sizes.Bytes[i] = s.stored
+		sizes.Usage[i].Live = s.stored
 	}
 	return sizes, nil
 }

@@ -56,11 +56,14 @@ func statusError(f *entry.Failure) error {
 
 func newStatusError(f *entry.Failure) error {
 	info := &errdetails.ErrorInfo{Domain: errorDomain, Reason: f.Reason}
-	step := ""
+	step, duplicate := "", ""
+	if f.Duplicate {
+		duplicate = "true"
+	}
 	if f.Step != nil {
 		step = strconv.Itoa(*f.Step)
 	}
-	for name, text := range map[string]string{"outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder, "step": step} {
+	for name, text := range map[string]string{"outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder, "step": step, "is_duplicate": duplicate} {
 		if text != "" {
 			if info.Metadata == nil {
 				info.Metadata = make(map[string]string, 2)
@@ -101,6 +104,7 @@ func newOperationStatus(f *entry.Failure) *coordinatorpb.OperationStatus {
 		Message:      f.Message,
 		Outcome:      f.Outcome,
 		RetryDelayMs: f.RetryAfter.Milliseconds(),
+		IsDuplicate:  f.Duplicate,
 		RequestId:    f.RequestID,
 		Current:      currentMessage(f.Current),
 	}

@@ -82,7 +82,8 @@ func (s *service) GetTenantLimits(ctx context.Context, req *coordinatorpb.GetTen
 		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits), InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
 	}
 	if stored, err := s.admin.Engine().Cluster.StoredSizes(ctx, []coord.Tenant{t}); err == nil {
-		resp.StoredBytes = &stored.Bytes[0]
+		u := stored.Usage[0]
+		resp.StoredBytes, resp.LeaseAndReceiptBytes, resp.TombstoneBytes, resp.TransientBytes = &u.Live, u.LeasesAndReceipts, u.Tombstones, u.Transient
 	}
 	return resp, nil
 }

@@ -100,6 +100,9 @@ type Error struct {
 	Holder string
 	// Step is the index of the operation that ended a transaction with ErrOutOfBounds or ErrNotANumber, or nil.
 	Step *int
+	// Duplicate is set if the error is the stored response of an earlier request with the same idempotency key.
+	// Current then describes the key at the time of that request.
+	Duplicate bool
 
 	kind   error // kind is the target of errors.Is for an error that has no Reason.
 	cause  error // cause is the error of the context that ended the operation.
@@ -173,6 +176,9 @@ func (e *Error) GRPCStatus() *status.Status {
 	if e.Step != nil {
 		info.Metadata["step"] = strconv.Itoa(*e.Step)
 	}
+	if e.Duplicate {
+		info.Metadata["is_duplicate"] = "true"
+	}
 	details := []protoadapt.MessageV1{info}
 	if e.RetryDelay > 0 {
 		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(e.RetryDelay)})
@@ -205,6 +211,7 @@ func operationError(s *coordinatorpb.OperationStatus) *Error {
 		RetryDelay: time.Duration(s.RetryDelayMs) * time.Millisecond,
 		RequestID:  strings.Clone(s.RequestId),
 		Current:    currentOf(s.Current),
+		Duplicate:  s.IsDuplicate,
 	}
 }
 
@@ -217,7 +224,7 @@ func callError(err error, mutation bool) *Error {
 		case *errdetails.ErrorInfo:
 			if d.Domain == errorDomain {
 				e.Reason, e.Outcome, e.RequestID = d.Reason, outcomeOf(d.Metadata["outcome"]), d.Metadata["request_id"]
-				e.Holder = d.Metadata["holder"]
+				e.Holder, e.Duplicate = d.Metadata["holder"], d.Metadata["is_duplicate"] == "true"
 				if step, err := strconv.Atoi(d.Metadata["step"]); err == nil {
 					e.Step = &step
 				}

@@ -2127,6 +2127,7 @@ type OperationStatus struct {
 	RetryDelayMs  int64                  `protobuf:"varint,5,opt,name=retry_delay_ms,json=retryDelayMs,proto3" json:"retry_delay_ms,omitempty"` // how long to wait before the next attempt; 0: not specified
 	RequestId     string                 `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`             // of an internal error; the coordinator's log has the details under this id
 	Current       *CurrentValue          `protobuf:"bytes,7,opt,name=current,proto3" json:"current,omitempty"`                                  // of CONDITION_NOT_MET, OUT_OF_BOUNDS and NOT_A_NUMBER
+	IsDuplicate   bool                   `protobuf:"varint,8,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"`      // The error is the stored response of an earlier request with the same idempotency key.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2208,6 +2209,13 @@ func (x *OperationStatus) GetCurrent() *CurrentValue {
 		return x.Current
 	}
 	return nil
+}
+
+func (x *OperationStatus) GetIsDuplicate() bool {
+	if x != nil {
+		return x.IsDuplicate
+	}
+	return false
 }
 
 // PipelineRequest contains operations that are sent together. They are independent of
@@ -4373,9 +4381,14 @@ type GetTenantLimitsResponse struct {
 	InForce  *TenantLimits          `protobuf:"bytes,4,opt,name=in_force,json=inForce,proto3" json:"in_force,omitempty"` // on the coordinator that responds
 	// The size of its keys and values, counted once whatever the replication factor.
 	// Absent if too few storage nodes respond.
-	StoredBytes   *int64 `protobuf:"varint,5,opt,name=stored_bytes,json=storedBytes,proto3,oneof" json:"stored_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StoredBytes *int64 `protobuf:"varint,5,opt,name=stored_bytes,json=storedBytes,proto3,oneof" json:"stored_bytes,omitempty"`
+	// The next three sizes are what the tenant keeps on disk besides stored_bytes, and are
+	// counted in the same way. Storage nodes of version 0.1.0 do not report them.
+	LeaseAndReceiptBytes int64 `protobuf:"varint,6,opt,name=lease_and_receipt_bytes,json=leaseAndReceiptBytes,proto3" json:"lease_and_receipt_bytes,omitempty"`
+	TombstoneBytes       int64 `protobuf:"varint,7,opt,name=tombstone_bytes,json=tombstoneBytes,proto3" json:"tombstone_bytes,omitempty"` // The names of deleted and expired keys stay for the grace period.
+	TransientBytes       int64 `protobuf:"varint,8,opt,name=transient_bytes,json=transientBytes,proto3" json:"transient_bytes,omitempty"` // Expired values, transaction records and receipts of 0.1.0 count in no limit.
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *GetTenantLimitsResponse) Reset() {
@@ -4439,6 +4452,27 @@ func (x *GetTenantLimitsResponse) GetInForce() *TenantLimits {
 func (x *GetTenantLimitsResponse) GetStoredBytes() int64 {
 	if x != nil && x.StoredBytes != nil {
 		return *x.StoredBytes
+	}
+	return 0
+}
+
+func (x *GetTenantLimitsResponse) GetLeaseAndReceiptBytes() int64 {
+	if x != nil {
+		return x.LeaseAndReceiptBytes
+	}
+	return 0
+}
+
+func (x *GetTenantLimitsResponse) GetTombstoneBytes() int64 {
+	if x != nil {
+		return x.TombstoneBytes
+	}
+	return 0
+}
+
+func (x *GetTenantLimitsResponse) GetTransientBytes() int64 {
+	if x != nil {
+		return x.TransientBytes
 	}
 	return 0
 }
@@ -8655,7 +8689,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12#\n" +
 	"\rfencing_token\x18\x03 \x01(\x03R\ffencingToken\x12\x17\n" +
-	"\aleft_ms\x18\x04 \x01(\x03R\x06leftMs\"\xf5\x01\n" +
+	"\aleft_ms\x18\x04 \x01(\x03R\x06leftMs\"\x98\x02\n" +
 	"\x0fOperationStatus\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
@@ -8664,7 +8698,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0eretry_delay_ms\x18\x05 \x01(\x03R\fretryDelayMs\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x06 \x01(\tR\trequestId\x12=\n" +
-	"\acurrent\x18\a \x01(\v2#.pairdb.coordinator.v1.CurrentValueR\acurrent\"[\n" +
+	"\acurrent\x18\a \x01(\v2#.pairdb.coordinator.v1.CurrentValueR\acurrent\x12!\n" +
+	"\fis_duplicate\x18\b \x01(\bR\visDuplicate\"[\n" +
 	"\x0fPipelineRequest\x12H\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2(.pairdb.coordinator.v1.PipelineOperationR\n" +
@@ -8846,13 +8881,16 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\vconcurrency\x18\x03 \x01(\x03R\vconcurrency\x12!\n" +
 	"\fstored_bytes\x18\x04 \x01(\x03R\vstoredBytes\"5\n" +
 	"\x16GetTenantLimitsRequest\x12\x1b\n" +
-	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\x80\x02\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\x89\x03\n" +
 	"\x17GetTenantLimitsResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x125\n" +
 	"\x03set\x18\x03 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\x03set\x12>\n" +
 	"\bin_force\x18\x04 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\ainForce\x12&\n" +
-	"\fstored_bytes\x18\x05 \x01(\x03H\x00R\vstoredBytes\x88\x01\x01B\x0f\n" +
+	"\fstored_bytes\x18\x05 \x01(\x03H\x00R\vstoredBytes\x88\x01\x01\x125\n" +
+	"\x17lease_and_receipt_bytes\x18\x06 \x01(\x03R\x14leaseAndReceiptBytes\x12'\n" +
+	"\x0ftombstone_bytes\x18\a \x01(\x03R\x0etombstoneBytes\x12'\n" +
+	"\x0ftransient_bytes\x18\b \x01(\x03R\x0etransientBytesB\x0f\n" +
 	"\r_stored_bytes\"\xbc\x02\n" +
 	"\x16SetTenantLimitsRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x127\n" +

@@ -1838,6 +1838,16 @@ func (m *OperationStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.IsDuplicate {
+		i--
+		if m.IsDuplicate {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x40
+	}
 	if m.Current != nil {
 		size, err := m.Current.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -3895,6 +3905,21 @@ func (m *GetTenantLimitsResponse) MarshalToSizedBufferVT(dAtA []byte) (int, erro
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.TransientBytes != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.TransientBytes))
+		i--
+		dAtA[i] = 0x40
+	}
+	if m.TombstoneBytes != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.TombstoneBytes))
+		i--
+		dAtA[i] = 0x38
+	}
+	if m.LeaseAndReceiptBytes != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.LeaseAndReceiptBytes))
+		i--
+		dAtA[i] = 0x30
 	}
 	if m.StoredBytes != nil {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.StoredBytes))
@@ -8469,6 +8494,9 @@ func (m *OperationStatus) SizeVT() (n int) {
 		l = m.Current.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	if m.IsDuplicate {
+		n += 2
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -9281,6 +9309,15 @@ func (m *GetTenantLimitsResponse) SizeVT() (n int) {
 	}
 	if m.StoredBytes != nil {
 		n += 1 + protohelpers.SizeOfVarint(uint64(*m.StoredBytes))
+	}
+	if m.LeaseAndReceiptBytes != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.LeaseAndReceiptBytes))
+	}
+	if m.TombstoneBytes != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.TombstoneBytes))
+	}
+	if m.TransientBytes != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.TransientBytes))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -15778,6 +15815,26 @@ func (m *OperationStatus) UnmarshalVTUnsafe(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field IsDuplicate", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.IsDuplicate = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -21190,6 +21247,63 @@ func (m *GetTenantLimitsResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.StoredBytes = &v
+		case 6:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field LeaseAndReceiptBytes", wireType)
+			}
+			m.LeaseAndReceiptBytes = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.LeaseAndReceiptBytes |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 7:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field TombstoneBytes", wireType)
+			}
+			m.TombstoneBytes = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.TombstoneBytes |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field TransientBytes", wireType)
+			}
+			m.TransientBytes = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.TransientBytes |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

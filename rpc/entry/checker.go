@@ -108,38 +108,10 @@ func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update
 		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
 	}
 	request := coord.UpdateRequest{
-		Tenant: write.Tenant, Key: write.Key, Update: c.WithinLimits(r.Tenant, r.Key, r.stores(), update),
+		Tenant: write.Tenant, Key: write.Key, Update: c.WithinLimits(r.Tenant, r.Key, update),
 		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
 	}
 	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds, r.TTL)...)
-}
-
-// WithinLimits wraps update, so that the value size limit and the tenant's quota apply to the computed value.
-// A violation leaves the key unchanged and becomes the response. A change that needs no more space always passes.
-// The quota has already counted admitted bytes for the request.
-func (c *Checker) WithinLimits(tenant, key string, admitted int, update coord.UpdateFunc) coord.UpdateFunc {
-	return func(found coord.State, now time.Time) (coord.Mutation, any) {
-		next, response := update(found, now)
-		c.observe(tenant, key, &found, &next)
-		more := len(next.Value) - len(found.Value)
-		if !found.Exists {
-			more += len(key)
-		}
-		if next.Kind != coord.MutationSet || more <= 0 {
-			return next, response
-		}
-		if len(next.Value) > c.opts.MaxValue {
-			text := fmt.Sprintf("the value would have %d bytes, want at most %d", len(next.Value), c.opts.MaxValue)
-			return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
-		}
-		if more > admitted {
-			if err := c.limiter.Store(tenant, more-admitted); err != nil {
-				return coord.Mutation{}, err
-			}
-			admitted = more // The engine may run the function again.
-		}
-		return next, response
-	}
 }
 
 // observe passes a computed change to the census of large collections. The change may still fail.

@@ -25,6 +25,8 @@ type Failure struct {
 	Current *Current
 	Holder  string // Holder names who holds the requested lease.
 	Step    *int   // Step is the index of the step that ended a transaction, or nil.
+	// Duplicate is set if the failure is the stored response of an earlier request with the same idempotency key.
+	Duplicate bool
 	// Broken is the protocol's own error from a *Broken. If Broken is set, Code is the only other field that is set.
 	Broken error
 }
@@ -121,7 +123,7 @@ func Explain(err error, requestID string) *Failure {
 
 // failure returns the Failure for err. The Failure has an outcome if the request changes keys or a limit rejected the request.
 func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure {
-	f := &Failure{Code: v.code, Reason: v.reason, Message: v.message(err, requestID)}
+	f := &Failure{Code: v.code, Reason: v.reason, Message: v.message(err, requestID), Duplicate: errors.Is(err, errDuplicate)}
 	if changesKeys || v.code == ResourceExhausted {
 		f.Outcome = v.outcome(err).String()
 	}

@@ -25,6 +25,8 @@ type instant struct {
 
 func (e *instant) KnownTenant(string) (coord.Tenant, bool) { return coord.Tenant{}, false }
 
+func (*instant) Cached(context.Context, string, uint64) (*coord.Tenant, error) { return nil, nil }
+
 func (e *instant) StartRead(ctx context.Context, _ coord.ReadRequest, w coord.Waiter) {
 	w.Found(coord.ReadResult{Value: e.value}, e.err)
 }

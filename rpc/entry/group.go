@@ -47,7 +47,6 @@ func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	if err == nil && !readOnly && !r.Delete {
 		err = check.Value(r.Value, p.gate.opts.MaxValue)
 		p.demand.Bytes += len(r.Value)
-		p.demand.Stores += r.stores()
 	}
 	if err != nil && p.invalid == nil {
 		p.invalid = fmt.Errorf("operation %d: %w", p.demand.Operations, err)

@@ -22,6 +22,18 @@ type storedResponse struct {
 // storedErrors lists the errors that a stored response can name. Stored records fix the order.
 var storedErrors = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds, coord.ErrInvalidRequest}
 
+// errDuplicate marks a rejection that comes from an idempotency record or a receipt.
+var errDuplicate = errors.New("a duplicate: this is the stored response of an earlier request with the same idempotency key")
+
+// responseError returns the response of a client's function if the response is an error, and otherwise nil.
+func responseError(response any, duplicate bool) error {
+	err, _ := response.(error)
+	if err != nil && duplicate {
+		return fmt.Errorf("%w; %w", err, errDuplicate)
+	}
+	return err
+}
+
 // makeIdempotent makes a conditional operation take effect at most once. The request's fingerprint is a hash of arguments.
 func makeIdempotent(update *coord.UpdateRequest, idempotencyKey string, arguments ...any) error {
 	if idempotencyKey == "" {
@@ -38,6 +50,7 @@ func makeIdempotent(update *coord.UpdateRequest, idempotencyKey string, argument
 }
 
 // EncodeResponse encodes the response of an UpdateFunc of this package. A *StepError may wrap the response.
+// The result is nil for the rejection by a limit, which must not be stored.
 func EncodeResponse(response any) []byte {
 	var stored storedResponse
 	if step, ok := response.(*StepError); ok {
@@ -48,6 +61,8 @@ func EncodeResponse(response any) []byte {
 		stored.Number = &a
 	case *rejectedError:
 		stored.Rejected, stored.Text, stored.Current = slices.Index(storedErrors, a.kind), a.text, a.current
+	case error:
+		return nil
 	}
 	b, err := json.Marshal(&stored)
 	if err != nil {

@@ -32,8 +32,6 @@ func (c *Checker) increment(r *KeyRequest, by *Increment, began time.Time) (coor
 	if err := by.check(r); err != nil {
 		return coord.UpdateRequest{}, err
 	}
-	// The quota is charged in advance, because an idempotency record would make a later rejection permanent.
-	r.resultBytes = longestNumber
 	update, err := c.updateRequest(r, &write, increment(*by, write.TTL), by)
 	update.NeedsValue = true
 	return update, err

@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // These constants bound how long a lease lasts without a renewal.
@@ -56,6 +57,9 @@ func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error)
 	default:
 		update = coord.AcquireLease(r.Holder, ttl)
 	}
+	if r.Token == 0 {
+		g.limiter.Prepare(r.Tenant, limit.Need{limit.Records: int64(2*coord.HeadBytes + len(r.Name) + len(r.Holder))})
+	}
 	token, err := g.updateLease(ctx, r, update, r.Token > 0)
 	return Lease{token, ttl}, err
 }
@@ -90,8 +94,9 @@ func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.Up
 	defer b.release()
 	b.Method = WriteKey
 	request := coord.UpdateRequest{
-		Tenant: r.Tenant, Key: r.Name, Lease: true, Update: leaseUpdate(update), NeedsValue: true,
-		Level: coord.Quorum, Deadline: b.Began.Add(g.opts.WriteTimeout),
+		Tenant: r.Tenant, Key: r.Name, Lease: true, NeedsValue: true,
+		Update: g.Checker.WithinLimits(r.Tenant, coord.LeaseKey(r.Name), leaseUpdate(update)),
+		Level:  coord.Quorum, Deadline: b.Began.Add(g.opts.WriteTimeout),
 	}
 	g.startUpdate(ctx, &b.Operation, &KeyRequest{Tenant: r.Tenant, Key: r.Name, SkipQuota: true, renewsLease: renewal}, request, "", b, err)
 	err = b.wait()

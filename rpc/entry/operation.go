@@ -63,6 +63,10 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 	write, err := g.Checker.write(r, o.Began)
 	if g.start(ctx, o, r, write.Level, &write.Deadline, parent, w, err) {
 		write.Trace = o.Trace
+		if g.limiter.HasQuota(&o.pass, r.Tenant) && !g.limiter.Reserve(r.Tenant, mostGrowth(r.Key, len(r.Value), r.Delete)) {
+			(&replacement{o, write}).start()
+			return
+		}
 		g.engine().StartWrite(o.context(), write, o)
 	}
 }
@@ -100,10 +104,8 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 		o.pass = o.Group.enter(*deadline)
 	case r.renewsLease:
 		o.pass, err = g.limiter.EnterRenewal(r.Tenant, *deadline)
-	case o.Method.readOnly:
-		o.pass, err = g.limiter.Enter(r.Tenant, len(r.Value)+r.OtherBytes, 0, *deadline)
 	default:
-		o.pass, err = g.limiter.Enter(r.Tenant, len(r.Value)+r.OtherBytes, r.stores(), *deadline)
+		o.pass, err = g.limiter.Enter(r.Tenant, len(r.Value)+r.OtherBytes, *deadline)
 	}
 	if err != nil {
 		o.end(err)

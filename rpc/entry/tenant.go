@@ -43,9 +43,9 @@ func (g *Gate) storedSizes(ctx context.Context, ids []string) (coord.StoredSizes
 	if err != nil {
 		return coord.StoredSizes{}, err
 	}
-	sizes := coord.StoredSizes{Bytes: slices.Repeat([]int64{-1}, len(ids)), Above: found.Above}
+	sizes := coord.StoredSizes{Usage: slices.Repeat([]coord.Usage{{Live: -1}}, len(ids)), Above: found.Above}
 	for n, i := range at {
-		sizes.Bytes[i] = found.Bytes[n]
+		sizes.Usage[i] = found.Usage[n]
 	}
 	return sizes, nil
 }

@@ -94,6 +94,9 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 	memory := limit.Reservation{Account: g.limiter.AccountOf(pass)}
 	defer memory.Release()
 	req.Run = t.budgeted(ctx, &req, &memory)
+	if meter.hasQuota = g.limiter.HasQuota(&pass, t.Tenant); meter.hasQuota {
+		req.LockLate = !meter.reserveLocks()
+	}
 	result, err := g.engine().Transactions.Transact(ctx, req)
 	memory.Release()
 	failure = err
@@ -101,7 +104,7 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 		return coord.TransactionResult{}, ErrNoMemory
 	}
 	if err == nil {
-		err, _ = result.Response.(error)
+		err = responseError(result.Response, result.Duplicate)
 	}
 	return result, err
 }
@@ -131,7 +134,8 @@ type meter struct {
 	gate     *Gate
 	grant    *limit.Grant
 	found    int // found is the total size of the values that the function has read.
-	admitted int // admitted is how many bytes the quota has counted in earlier runs.
+	hasQuota bool
+	quota    payment
 }
 
 func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
@@ -150,27 +154,19 @@ func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[st
 		m.found += len(found.Value)
 		return found, ok
 	}, now)
-	more := 0
 	for key, change := range changes {
 		before, _ := checked(key)
 		m.gate.Checker.observe(m.Tenant, key, &before, &change)
 		if len(change.Value) > max(m.gate.opts.MaxValue, len(before.Value)) {
 			return nil, nil, check.Value(change.Value, m.gate.opts.MaxValue)
 		}
-		if before.Exists {
-			more -= len(key) + len(before.Value)
-		}
-		if change.Kind == coord.MutationSet {
-			more += len(key) + len(change.Value)
-		}
 	}
 	if invalid != nil {
 		return nil, nil, invalid
 	}
 	err = cmp.Or(err, m.grant.Extend(m.Tenant, len(keys)))
-	if err == nil && more > m.admitted {
-		err = m.gate.limiter.Store(m.Tenant, more-m.admitted)
-		m.admitted = more
+	if err == nil && m.hasQuota {
+		changes, err = m.chargeQuota(get, changes, response)
 	}
 	return changes, response, err
 }

@@ -62,7 +62,6 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 	if r.Delete {
 		o.Method = DeleteKey
 	}
-	r.SkipQuota = true
 	write, err := g.Checker.write(r, o.Began)
 	var request coord.UpdateRequest
 	if err == nil {
@@ -74,7 +73,13 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 
 // startUpdate starts a conditional operation, or rejects the operation if validation failed with err.
 func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error) {
-	if g.start(ctx, o, r, update.Level, &update.Deadline, parent, w, err) && (!update.NeedsValue || update.Lease || o.awaitSlot(r)) {
+	if !g.start(ctx, o, r, update.Level, &update.Deadline, parent, w, err) {
+		return
+	}
+	if g.limiter.HasQuota(&o.pass, r.Tenant) {
+		g.prepareQuota(r, &update)
+	}
+	if !update.NeedsValue || update.Lease || o.awaitSlot(r) {
 		update.Trace, update.Prepaid = o.Trace, len(r.Value)+r.OtherBytes
 		g.engine().Transactions.StartUpdate(o.context(), update, o.updated)
 	}
@@ -83,7 +88,7 @@ func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 // updated takes the engine's response to a conditional operation.
 func (o *Operation) updated(r coord.UpdateResult, err error) {
 	if err == nil {
-		err, _ = r.Response.(error)
+		err = responseError(r.Response, r.Duplicate)
 	}
 	o.Response = r.Response
 	o.Number, _ = r.Response.(int64)

@@ -17,12 +17,13 @@ import (
 
 // failure is the response to a request that failed.
 type failure struct {
-	Status    string `json:"status" enum:"error"`
-	ErrorCode string `json:"error_code" example:"KEY_NOT_FOUND"`
-	Message   string `json:"message"`
-	RequestID string `json:"request_id"`
-	Outcome   string `json:"outcome,omitempty" enum:"not_applied,in_doubt" doc:"of a failed write"`
-	Step      *int   `json:"step,omitempty" doc:"index of the step that has ended a transaction"`
+	Status      string `json:"status" enum:"error"`
+	ErrorCode   string `json:"error_code" example:"KEY_NOT_FOUND"`
+	Message     string `json:"message"`
+	RequestID   string `json:"request_id"`
+	Outcome     string `json:"outcome,omitempty" enum:"not_applied,in_doubt" doc:"of a failed write"`
+	Step        *int   `json:"step,omitempty" doc:"index of the step that has ended a transaction"`
+	IsDuplicate bool   `json:"is_duplicate,omitempty" doc:"the error is the stored response of an earlier request with the same idempotency key"`
 
 	status  int
 	headers http.Header
@@ -84,7 +85,8 @@ func rejection(f *entry.Failure, requestID string) *failure {
 		headers.Set("WWW-Authenticate", "Bearer")
 	}
 	return &failure{
-		Status: "error", ErrorCode: code, Message: f.Message, RequestID: requestID, Outcome: f.Outcome, Step: f.Step, status: status, headers: headers,
+		Status: "error", ErrorCode: code, Message: f.Message, RequestID: requestID, Outcome: f.Outcome, Step: f.Step,
+		IsDuplicate: f.Duplicate, status: status, headers: headers,
 	}
 }
 

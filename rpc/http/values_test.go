@@ -22,6 +22,8 @@ type keeping struct {
 
 func (*keeping) KnownTenant(string) (coord.Tenant, bool) { return coord.Tenant{}, false }
 
+func (*keeping) Cached(context.Context, string, uint64) (*coord.Tenant, error) { return nil, nil }
+
 func (k *keeping) StartWrite(_ context.Context, r coord.WriteRequest, w coord.Waiter) {
 	k.values = append(k.values, r.Value)
 	w.Written(coord.WriteResult{}, nil)

@@ -12,7 +12,6 @@ import (
 type Demand struct {
 	Operations int // Operations is at least 1.
 	Bytes      int // Bytes is the total size of the written values.
-	Stores     int // Stores is the most bytes that the request adds to the tenant's data.
 	Debt       int // Debt is how many bytes the tenant may owe to the byte rate, because the request has already begun.
 }
 
@@ -44,7 +43,7 @@ func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, err
 		l.limited.Add(1)
 		return nil, err
 	}
-	pass, err := l.enter(id, d.Bytes, d.Stores, d.Debt, now.Add(timeout))
+	pass, err := l.enter(id, d.Bytes, d.Debt, now.Add(timeout))
 	if err != nil {
 		return nil, err
 	}

@@ -132,6 +132,8 @@ type tenant struct {
 	waiting  atomic.Int64 // waiting is the size of the tenant's Account.
 	used     atomic.Int64 // used is the time of the last operation.
 	rated    atomic.Bool  // rated is set if BytesPerSecond limits the tenant.
+	hasQuota atomic.Bool  // hasQuota is set if StoredBytes limits the tenant.
+	uncached atomic.Bool  // uncached is set if Options.Of did not know the tenant at the last lookup.
 	free     atomic.Int64 // free is the time until which the tenant is known to have no limits.
 	reloadAt atomic.Int64 // reloadAt is the earliest time of the next reload.
 
@@ -178,14 +180,14 @@ func (l *Limiter) Tenants() int64 { return l.count.Load() }
 // Rejected returns how many operations were rejected because of a tenant's limits, and because of the load.
 func (l *Limiter) Rejected() (limits, load uint64) { return l.limited.Load(), l.shed.Load() }
 
-// Enter accepts an operation, or fails with a *Rejection. The operation sends a value of the size bytes, and adds at
-// most stores bytes to the tenant's data. Before a rejection, Enter may wait for reloadWait. The caller must call Leave.
-func (l *Limiter) Enter(id string, bytes, stores int, deadline time.Time) (Pass, error) {
-	return l.enter(id, bytes, stores, 0, deadline)
+// Enter accepts an operation, or fails with a *Rejection. The operation sends a value of the size bytes.
+// Before a rejection, Enter may wait for reloadWait. The caller must call Leave.
+func (l *Limiter) Enter(id string, bytes int, deadline time.Time) (Pass, error) {
+	return l.enter(id, bytes, 0, deadline)
 }
 
 // enter is Enter for an operation that tolerates a debt of so many bytes in the tenant's byte rate.
-func (l *Limiter) enter(id string, bytes, stores, debt int, deadline time.Time) (Pass, error) {
+func (l *Limiter) enter(id string, bytes, debt int, deadline time.Time) (Pass, error) {
 	now := l.now()
 	t := l.tenant(id, now)
 	if err := l.checkLoad(t, int64(bytes)); err != nil {
@@ -194,7 +196,7 @@ func (l *Limiter) enter(id string, bytes, stores, debt int, deadline time.Time) 
 	}
 	if now < t.free.Load() {
 		l.begin(t)
-	} else if err := l.confirmed(t, id, func() error { return l.checkLimits(t, id, bytes, debt, int64(stores), now) }); err != nil {
+	} else if err := l.confirmed(t, id, func() error { return l.checkLimits(t, id, bytes, debt, now) }); err != nil {
 		l.limited.Add(1)
 		return Pass{}, err
 	}
@@ -302,7 +304,7 @@ func (l *Limiter) evictIdle(now int64) {
 }
 
 // checkLimits charges an operation to the tenant's limits and counts the operation as in flight, or returns a *Rejection.
-func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, stores, now int64) error {
+func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, now int64) error {
 	at := l.origin.Add(time.Duration(now))
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -312,12 +314,6 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, stores, now
 	if most := t.limits.Concurrency; most != coord.NoLimit && t.inFlight.Load() >= most {
 		return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant has %d operations in flight, its limit", ErrRate, most), defaultRetry}
 	}
-	if stores > 0 && t.limits.StoredBytes != coord.NoLimit {
-		l.measureSoon(t, now)
-		if err := t.quota.check(t.limits.StoredBytes, stores); err != nil {
-			return err
-		}
-	}
 	// A value may exceed one second's rate. The value passes if the tenant has no deficit, and later operations must wait.
 	if err := t.checkBytes(int64(debt), at); err != nil {
 		return err
@@ -326,9 +322,6 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, stores, now
 		return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant's limit is %d operations per second", ErrRate, t.limits.OperationsPerSecond), untilOne(t.operations, at)}
 	}
 	l.spendBytes(t, bytes, at)
-	if t.limits.StoredBytes != coord.NoLimit {
-		t.quota.written += stores
-	}
 	l.begin(t)
 	return nil
 }
@@ -355,7 +348,7 @@ func (l *Limiter) reload(t *tenant, id string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if errors.Is(err, coord.ErrTenantNotFound) {
-		t.own, t.quota.stored = coord.TenantLimits{}, 0
+		t.own, t.quota.stored = coord.TenantLimits{}, Need{}
 	}
 	l.lookUp(t, id, now)
 	return true
@@ -368,11 +361,13 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	if own, known := l.opts.Of(id); known && t != l.overflow {
 		t.own, wait = own, refresh
 	}
+	t.uncached.Store(wait == refreshSoon)
 	before := t.limits
 	t.limits, t.lookedUp = l.InForce(t.own), now-int64(refresh-wait)
 	if t == l.overflow || l.opts.Stored == nil {
 		t.limits.StoredBytes = coord.NoLimit // A quota needs a measurement per tenant.
 	}
+	t.hasQuota.Store(t.limits.StoredBytes != coord.NoLimit)
 	if t.limits.OperationsPerSecond != before.OperationsPerSecond {
 		t.operations = newRate(t.limits.OperationsPerSecond)
 	}

@@ -38,7 +38,7 @@ func TestRates(t *testing.T) {
 
 func enter(t *testing.T, l *Limiter, tenant string, bytes int) (Pass, *Rejection) {
 	t.Helper()
-	p, err := l.Enter(tenant, bytes, 0, soon())
+	p, err := l.Enter(tenant, bytes, soon())
 	if err == nil {
 		return p, nil
 	}
@@ -125,7 +125,7 @@ func TestLimitsChange(t *testing.T) {
 		l := New(Options{Of: func(string) (coord.TenantLimits, bool) { return limits, known }})
 		burst := func() (admitted int) {
 			for range 50 {
-				if p, err := l.Enter("a", 0, 0, soon()); err == nil {
+				if p, err := l.Enter("a", 0, soon()); err == nil {
 					admitted++
 					l.Leave(p, 0, nil)
 				}
@@ -241,7 +241,7 @@ func TestAccountsLeaveRoom(t *testing.T) {
 func TestTenantsAreBounded(t *testing.T) {
 	l := New(Options{MaxTenants: 100, Tenant: coord.TenantLimits{OperationsPerSecond: 1000}})
 	for i := range 10_000 {
-		p, err := l.Enter(fmt.Sprint("tenant-", i), 0, 0, soon())
+		p, err := l.Enter(fmt.Sprint("tenant-", i), 0, soon())
 		l.Leave(p, 0, nil)
 		if err != nil && !errors.Is(err, ErrRate) {
 			t.Fatal(err)
@@ -311,7 +311,7 @@ func TestQueuesAreAllowed(t *testing.T) {
 		for range 2000 { // each waits for 2 s
 			clients.Go(func() {
 				for range 10 {
-					pass, err := l.Enter("t", 0, 0, time.Now().Add(10*time.Second))
+					pass, err := l.Enter("t", 0, time.Now().Add(10*time.Second))
 					if err != nil {
 						t.Error(err)
 						return
@@ -331,7 +331,7 @@ func TestConcurrently(t *testing.T) {
 	for g := range 16 {
 		wait.Go(func() {
 			for i := range 5000 {
-				p, err := l.Enter(fmt.Sprint((g+i)%20), 10, 0, soon())
+				p, err := l.Enter(fmt.Sprint((g+i)%20), 10, soon())
 				if err == nil {
 					l.Leave(p, 10, nil)
 				}
@@ -351,7 +351,7 @@ func BenchmarkEnterLeave(b *testing.B) {
 			b.ReportAllocs()
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
-					p, err := l.Enter("tenant", 100, 0, soon())
+					p, err := l.Enter("tenant", 100, soon())
 					if err != nil {
 						b.Fatal(err)
 					}

@@ -57,7 +57,7 @@ func offer(l *Limiter, b *backend, tenant string, perSecond int, d time.Duration
 	good, shed := 0, 0
 	random := rand.New(rand.NewPCG(1, 2))
 	for start := time.Now(); time.Since(start) < d; {
-		pass, err := l.Enter(tenant, 0, 0, soon())
+		pass, err := l.Enter(tenant, 0, soon())
 		if err != nil {
 			shed++
 		} else {
@@ -179,7 +179,7 @@ func TestWaitingForAQuorumIsNoOverload(t *testing.T) {
 				for range concurrent {
 					all.Go(func() {
 						for start := time.Now(); time.Since(start) < 20*time.Second; {
-							pass, err := l.Enter("t", 0, 0, soon())
+							pass, err := l.Enter("t", 0, soon())
 							if err != nil {
 								mu.Lock()
 								rejected++
@@ -215,7 +215,7 @@ func TestQuickFailuresHideNoQueue(t *testing.T) {
 					return
 				case <-time.After(2 * time.Millisecond):
 				}
-				if pass, err := l.Enter("other", 0, 0, soon()); err == nil {
+				if pass, err := l.Enter("other", 0, soon()); err == nil {
 					l.Leave(pass, 0, coord.ErrTenantNotFound)
 				}
 			}

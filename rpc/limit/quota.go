@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -22,61 +23,186 @@ const (
 // as growth, so without slack a tenant that often replaces values could not use the whole quota.
 const quotaSlack = 10
 
+// A quota bounds four resources, which are the indexes of a Need.
+const (
+	// Data is the size of the live keys and values, and may reach the quota.
+	Data = iota
+	// Records is the size of leases and receipts, and may reach the allowance.
+	Records
+	// Names is the size of tombstones, leases and receipts, and may reach namesFactor times the allowance. A key needs
+	// Names when the key is created, because the later deletion must not fail.
+	Names
+	// Locks is the size of tombstones. Up to the allowance, a transaction may lock keys that may be absent.
+	Locks
+	resources
+)
+
+// The allowance equals the quota, but is at least minAllowance. A tombstone stays for about a day, so a cache or a
+// queue needs many times the size of the live data for names.
+const (
+	minAllowance = 128 << 10
+	namesFactor  = 32
+)
+
+// Need is how many bytes a request adds to each resource. A negative size announces that the request frees space.
+type Need [resources]int64
+
 // quota tracks how many bytes a tenant stores.
 type quota struct {
-	known   bool
-	stored  int64 // stored is the result of the last measurement.
-	written int64 // written is what this coordinator has admitted since the last measurement.
+	known    bool
+	stored   Need // stored is the result of the last measurement.
+	admitted Need // admitted is the sum of all needs that this coordinator has accepted.
+	covered  Need // covered is the value of admitted when the last measurement began.
+
+	freshUntil int64         // freshUntil is when a request that does not fit may cause the next measurement.
+	measured   chan struct{} // measured is closed when the last measurement that a request has caused ends.
 }
 
-// check rejects a write that does not fit.
-func (q *quota) check(most, stores int64) error {
-	if q.stored+stores <= most && q.stored+q.written+stores <= most+most/quotaSlack {
-		return nil
+// bounds returns how large each resource may become under a quota.
+func bounds(quota int64) Need {
+	quota = min(quota, math.MaxInt64/2/namesFactor)
+	allowance := max(quota, minAllowance)
+	return Need{Data: quota, Records: allowance, Names: namesFactor * allowance, Locks: allowance}
+}
+
+// estimate returns the last measurement of a resource, plus what has been admitted since.
+func (q *quota) estimate(resource int) int64 {
+	return q.stored[resource] + q.admitted[resource] - q.covered[resource]
+}
+
+// lacks returns the first resource that has no room for a need, or -1.
+func (q *quota) lacks(quota int64, need Need) int {
+	for r, most := range bounds(quota) {
+		if need[r] > 0 && (q.stored[r]+need[r] > most || q.estimate(r)+need[r] > most+most/quotaSlack) {
+			return r
+		}
 	}
-	return &Rejection{Kind: ErrQuota, Text: fmt.Sprintf("%v: the tenant may store %d bytes and stores about %d; delete keys or raise the limit", ErrQuota, most, q.stored+q.written)}
+	return -1
 }
 
-// Store charges the quota with bytes that Enter has not counted, or fails with a *Rejection. Store does not wait.
-func (l *Limiter) Store(id string, bytes int) error {
+// rejection explains that a resource is full.
+func (q *quota) rejection(quota int64, resource int) error {
+	what, advice := "leases and receipts of transactions", "release leases, wait for receipts to expire,"
+	switch resource {
+	case Data:
+		what, advice = "keys and values", "delete keys"
+	case Names:
+		what, advice = "tombstones, leases and receipts", "wait for tombstones to be collected"
+	}
+	return &Rejection{Kind: ErrQuota, Text: fmt.Sprintf("%v: the tenant may store %d bytes of %s and stores about %d; %s or raise the limit",
+		ErrQuota, bounds(quota)[resource], what, q.estimate(resource), advice)}
+}
+
+// record stores a measurement. The argument before is q.admitted at the start of the measurement.
+func (q *quota) record(u coord.Usage, before Need, above bool) {
+	for r := range before {
+		if before[r] < q.covered[r] {
+			return // A later measurement has ended first.
+		}
+	}
+	for r, size := range (Need{Data: u.Live, Records: u.LeasesAndReceipts, Names: u.Tombstones + u.LeasesAndReceipts, Locks: u.Tombstones}) {
+		if above && q.known {
+			size = min(size, q.stored[r]+before[r]-q.covered[r])
+		}
+		q.stored[r] = size
+	}
+	q.covered, q.known = before, true
+}
+
+// HasQuota reports whether the tenant of an accepted operation has a storage quota. HasQuota may wait for reloadWait
+// if the tenant is not cached, because an oversized first value could be replaced for ever.
+func (l *Limiter) HasQuota(p *Pass, id string) bool {
+	if p.tenant.uncached.Load() {
+		l.reload(p.tenant, id)
+	}
+	return p.tenant.hasQuota.Load()
+}
+
+// Store charges the quota with a need, or fails with a *Rejection. Store does not wait.
+func (l *Limiter) Store(id string, need Need) error {
 	now := l.now()
 	t := l.tenant(id, now)
-	if bytes == 0 || now < t.free.Load() {
+	if need == (Need{}) || now < t.free.Load() {
 		return nil
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if full := l.charge(t, id, need, now); full >= 0 {
+		l.limited.Add(1)
+		return t.quota.rejection(t.limits.StoredBytes, full)
+	}
+	return nil
+}
+
+// Reserve is Prepare followed by Store, for a need that is only an upper bound. The result reports whether the need
+// was charged. A need that does not fit is no rejection yet.
+func (l *Limiter) Reserve(id string, need Need) bool {
+	l.Prepare(id, need)
+	now := l.now()
+	t := l.tenant(id, now)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return l.charge(t, id, need, now) < 0
+}
+
+// charge counts a need and returns -1, or returns the resource that is full. The caller holds t.mu.
+func (l *Limiter) charge(t *tenant, id string, need Need, now int64) int {
 	if now-t.lookedUp > int64(refresh) {
 		l.lookUp(t, id, now)
 	}
 	if t.limits.StoredBytes == coord.NoLimit {
-		return nil
+		return -1
 	}
 	t.used.Store(now)
 	l.measureSoon(t, now)
-	if err := t.quota.check(t.limits.StoredBytes, int64(bytes)); err != nil {
-		l.limited.Add(1)
-		return err
+	if full := t.quota.lacks(t.limits.StoredBytes, need); full >= 0 {
+		return full
 	}
-	t.quota.written += int64(bytes)
-	return nil
+	if slices.Min(need[:]) < 0 {
+		t.quota.freshUntil = 0
+	}
+	for r := range need {
+		t.quota.admitted[r] += max(need[r], 0)
+	}
+	return -1
+}
+
+// Prepare keeps outdated knowledge from deciding about a need. If the tenant has not been measured or the need does
+// not fit, Prepare reloads the limits and measures the tenant, unless that was done lately and nothing was freed
+// since. Prepare waits for at most twice reloadWait.
+func (l *Limiter) Prepare(id string, need Need) {
+	now := l.now()
+	t := l.tenant(id, now)
+	q := &t.quota
+	t.mu.Lock()
+	if most := t.limits.StoredBytes; most == coord.NoLimit || q.known && q.lacks(most, need) < 0 {
+		t.mu.Unlock()
+		return
+	}
+	due := now >= q.freshUntil
+	if due {
+		q.freshUntil, q.measured = now+int64(quotaSoon), make(chan struct{})
+	}
+	measured := q.measured
+	t.mu.Unlock()
+	if !due {
+		<-measured
+		return
+	}
+	defer close(measured)
+	l.reload(t, id)
+	ctx, cancel := context.WithTimeout(context.Background(), reloadWait)
+	defer cancel()
+	l.measure(ctx, []string{id}, []*tenant{t})
 }
 
 // Refresh reloads a tenant's limits, and may wait briefly. A request that calls Store without Enter calls Refresh first.
 func (l *Limiter) Refresh(id string) { l.reload(l.tenant(id, l.now()), id) }
 
-// measured records a measurement. The argument before is q.written at the start of the measurement.
-func (q *quota) measured(stored, before int64, above bool) {
-	if above && q.known {
-		stored = min(stored, q.stored+before)
-	}
-	q.stored, q.written, q.known = stored, q.written-before, true
-}
-
 // measureSoon starts a measurement in the background when due. The caller holds t.mu.
 func (l *Limiter) measureSoon(t *tenant, now int64) {
 	interval := quotaInterval
-	if most := t.limits.StoredBytes; !t.quota.known || t.quota.stored+t.quota.written > most-most/quotaSlack {
+	if most := t.limits.StoredBytes; !t.quota.known || t.quota.estimate(Data) > most-most/quotaSlack {
 		interval = quotaSoon
 	}
 	if now-l.measured.Load() < int64(interval) || !l.measuring.CompareAndSwap(false, true) {
@@ -85,46 +211,47 @@ func (l *Limiter) measureSoon(t *tenant, now int64) {
 	l.measured.Store(now)
 	go func() {
 		defer l.measuring.Store(false)
-		l.measure()
+		l.measureAll()
 	}()
 }
 
-// measure asks for the sizes of all tenants with a quota.
-func (l *Limiter) measure() {
+// measureAll asks for the sizes of all tenants with a quota.
+func (l *Limiter) measureAll() {
 	ctx, cancel := context.WithTimeout(context.Background(), quotaTimeout)
 	defer cancel()
 	var ids []string
 	var tenants []*tenant
 	l.tenants.Range(func(id, value any) bool {
-		t := value.(*tenant)
-		t.mu.Lock()
-		limited := t.limits.StoredBytes != coord.NoLimit
-		t.mu.Unlock()
-		if limited {
+		if t := value.(*tenant); t.hasQuota.Load() {
 			ids, tenants = append(ids, id.(string)), append(tenants, t)
 		}
 		return true
 	})
-	for len(ids) > 0 {
+	for len(ids) > 0 && ctx.Err() == nil {
 		n := min(len(ids), coord.MaxSizes)
-		before := make([]int64, n)
-		for i, t := range tenants[:n] {
+		l.measure(ctx, ids[:n], tenants[:n])
+		ids, tenants = ids[n:], tenants[n:]
+	}
+}
+
+// measure asks for the sizes of at most coord.MaxSizes tenants.
+func (l *Limiter) measure(ctx context.Context, ids []string, tenants []*tenant) {
+	before := make([]Need, len(tenants))
+	for i, t := range tenants {
+		t.mu.Lock()
+		before[i] = t.quota.admitted
+		t.mu.Unlock()
+	}
+	sizes, err := l.opts.Stored(ctx, ids)
+	if err != nil {
+		return // The limiter keeps estimating from the last sizes and the writes.
+	}
+	for i, t := range tenants {
+		if sizes.Usage[i].Live >= 0 {
 			t.mu.Lock()
-			before[i] = t.quota.written
+			t.quota.record(sizes.Usage[i], before[i], sizes.Above)
 			t.mu.Unlock()
 		}
-		sizes, err := l.opts.Stored(ctx, ids[:n])
-		if err != nil {
-			return // The limiter keeps estimating from the last sizes and the writes.
-		}
-		for i, t := range tenants[:n] {
-			if sizes.Bytes[i] >= 0 {
-				t.mu.Lock()
-				t.quota.measured(sizes.Bytes[i], before[i], sizes.Above)
-				t.mu.Unlock()
-			}
-		}
-		ids, tenants = ids[n:], tenants[n:]
 	}
 }
 
@@ -142,7 +269,7 @@ func (l *Limiter) Quotas(n int) []QuotaUse {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		if t.quota.known && t.limits.StoredBytes != coord.NoLimit {
-			all = append(all, QuotaUse{id.(string), t.quota.stored, t.limits.StoredBytes})
+			all = append(all, QuotaUse{id.(string), t.quota.stored[Data], t.limits.StoredBytes})
 		}
 		return true
 	})

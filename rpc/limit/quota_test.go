@@ -25,9 +25,9 @@ func (s *stored) measure(_ context.Context, tenants []string) (coord.StoredSizes
 	if s.down.Load() {
 		return coord.StoredSizes{}, coord.ErrNoQuorum
 	}
-	sizes := coord.StoredSizes{Bytes: make([]int64, len(tenants)), Above: s.above.Load()}
-	for i := range sizes.Bytes {
-		sizes.Bytes[i] = s.bytes.Load()
+	sizes := coord.StoredSizes{Usage: make([]coord.Usage, len(tenants)), Above: s.above.Load()}
+	for i := range sizes.Usage {
+		sizes.Usage[i].Live = s.bytes.Load()
 	}
 	return sizes, nil
 }
@@ -35,9 +35,8 @@ func (s *stored) measure(_ context.Context, tenants []string) (coord.StoredSizes
 // writes enters a write, and returns whether it was accepted.
 func writes(t *testing.T, l *Limiter, bytes int) bool {
 	t.Helper()
-	p, err := l.Enter("t", bytes, bytes, soon())
+	err := l.Store("t", Need{Data: int64(bytes)})
 	if err == nil {
-		l.Leave(p, 0, nil)
 		return true
 	}
 	if r := (*Rejection)(nil); !errors.Is(err, ErrQuota) || !errors.As(err, &r) || r.After != 0 {
@@ -75,10 +74,8 @@ func TestQuota(t *testing.T) {
 			t.Errorf("quotas: %+v", q)
 		}
 		// Reads and deletes store nothing.
-		if p, err := l.Enter("t", 0, 0, soon()); err != nil {
+		if err := l.Store("t", Need{Data: -1}); err != nil {
 			t.Errorf("a delete: %v", err)
-		} else {
-			l.Leave(p, 0, nil)
 		}
 		// A tenant that has deleted keys can write again soon.
 		s.bytes.Store(100)
@@ -147,7 +144,7 @@ func TestRejectionsReloadATenantRarely(t *testing.T) {
 			Reload: func(context.Context, string) error { reloads++; return nil },
 		})
 		for range 1000 {
-			pass, err := l.Enter("t", 0, 0, time.Now().Add(time.Second))
+			pass, err := l.Enter("t", 0, time.Now().Add(time.Second))
 			l.Leave(pass, 0, err)
 			time.Sleep(time.Millisecond)
 		}

@@ -19,7 +19,7 @@ func (l *Limiter) EnterRenewal(id string, deadline time.Time) (Pass, error) {
 	now := l.now()
 	t := l.tenant(id, now)
 	if l.inFlight.Load() >= l.window.allowed.Load() || !l.takeRenewal(t, id, now) {
-		return l.Enter(id, 0, 0, deadline)
+		return l.Enter(id, 0, deadline)
 	}
 	l.begin(t)
 	t.used.Store(now)

@@ -30,7 +30,7 @@ func TestRenewalsHaveABoundedAllowance(t *testing.T) {
 	for operations, allowance := range map[int]int{5: 100, 3000: 300} {
 		virtualtime.Test(t, func(t *testing.T) {
 			l := New(Options{Tenant: coord.TenantLimits{OperationsPerSecond: int64(operations)}})
-			work := func() (Pass, error) { return l.Enter("a", 0, 0, soon()) }
+			work := func() (Pass, error) { return l.Enter("a", 0, soon()) }
 			renew := func() (Pass, error) { return l.EnterRenewal("a", soon()) }
 			if n := untilRejected(t, l, work); n != operations {
 				t.Errorf("%d operations, want %d: they must not use the allowance", n, operations)
@@ -53,7 +53,7 @@ func TestRenewalsOfABusyTenant(t *testing.T) {
 				const capacity = 64
 				l := New(Options{MaxInFlight: capacity, Tenant: limits})
 				for err := error(nil); err == nil; {
-					_, err = l.Enter("a", 100, 0, soon())
+					_, err = l.Enter("a", 100, soon())
 				}
 				if _, err := l.EnterRenewal("a", soon()); err != nil {
 					t.Fatal(err)

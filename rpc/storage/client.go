@@ -229,7 +229,7 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 }
 
 // Sizes returns how many bytes the node stores in keyspaces.
-func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
+func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, error) {
 	resp, err := unary(ctx, c, "sizes of keyspaces on", c.waits(), c.stub.Sizes, &storagepb.SizesRequest{Keyspaces: keyspaces})
 	if err != nil {
 		return nil, err
@@ -237,7 +237,15 @@ func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]int64, error)
 	if len(resp.Bytes) != len(keyspaces) {
 		return nil, fmt.Errorf("%w: %s sent %d sizes for %d keyspaces", coord.ErrReplicaUnavailable, c.opts.name(), len(resp.Bytes), len(keyspaces))
 	}
-	return resp.Bytes, nil
+	sizes := make([]coord.Usage, len(keyspaces))
+	for i := range sizes {
+		if i < len(resp.Overheads) {
+			o := resp.Overheads[i]
+			sizes[i] = coord.Usage{LeasesAndReceipts: o.LeasesAndReceipts, Tombstones: o.Tombstones, Transient: o.Transient}
+		}
+		sizes[i].Live = resp.Bytes[i]
+	}
+	return sizes, nil
 }
 
 // DropExpiredValues drops the bytes of expired values.

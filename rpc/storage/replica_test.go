@@ -162,13 +162,13 @@ func (r *memoryReplica) Changes(context.Context, coord.ChangesRequest) (coord.Ch
 	return coord.ChangesPage{}, errors.ErrUnsupported
 }
 
-func (r *memoryReplica) Sizes(_ context.Context, keyspaces []string) ([]int64, error) {
+func (r *memoryReplica) Sizes(_ context.Context, keyspaces []string) ([]coord.Usage, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	sizes := make([]int64, len(keyspaces))
+	sizes := make([]coord.Usage, len(keyspaces))
 	for at, v := range r.held {
 		if i := slices.Index(keyspaces, at.Keyspace); i >= 0 && v.Exists() && !v.Tombstone {
-			sizes[i] += int64(len(at.Key) + len(v.Value))
+			sizes[i].Live += int64(len(at.Key) + len(v.Value))
 		}
 	}
 	return sizes, nil

@@ -200,7 +200,12 @@ func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*stor
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
-	return &storagepb.SizesResponse{Bytes: sizes}, nil
+	resp := new(storagepb.SizesResponse)
+	for _, u := range sizes {
+		resp.Bytes = append(resp.Bytes, u.Live)
+		resp.Overheads = append(resp.Overheads, &storagepb.Overhead{LeasesAndReceipts: u.LeasesAndReceipts, Tombstones: u.Tombstones, Transient: u.Transient})
+	}
+	return resp, nil
 }
 
 // Strip drops the bytes of expired values.

@@ -20,7 +20,7 @@ func (r idleReplica) Unavailable() error { return r.down }
 func (idleReplica) Describe(context.Context) (coord.NodeDescription, error) {
 	return coord.NodeDescription{}, nil
 }
-func (idleReplica) Sizes(context.Context, []string) ([]int64, error) { return nil, nil }
+func (idleReplica) Sizes(context.Context, []string) ([]coord.Usage, error) { return nil, nil }
 func (idleReplica) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
 	return coord.ScanPage{}, nil
 }

@@ -22,18 +22,18 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 	}
 	v := c.view.Load()
 	failed := &coord.QuorumError{Phase: "measure tenants", Level: coord.Quorum, Need: (len(v.Members) + 1) / 2}
-	responses, errs := AskEnough(ctx, v.Members, AtLeast(failed.Need), protocol.RequestStragglerWait, func(ctx context.Context, p *Peer) ([]int64, error) {
+	responses, errs := AskEnough(ctx, v.Members, AtLeast(failed.Need), protocol.RequestStragglerWait, func(ctx context.Context, p *Peer) ([]coord.Usage, error) {
 		return p.Replica.Sizes(ctx, keyspaces)
 	})
-	sizes := coord.StoredSizes{Bytes: make([]int64, len(tenants)), Above: v.Migration != nil || topology.NeedsCleanup(&v.Topology)}
+	sizes := coord.StoredSizes{Usage: make([]coord.Usage, len(tenants)), Above: v.Migration != nil || topology.NeedsCleanup(&v.Topology)}
 	for n, err := range errs {
 		if err != nil {
 			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: v.Members[n].Node.ID, Err: err})
 			continue
 		}
 		failed.Have++
-		for i, bytes := range responses[n] {
-			sizes.Bytes[i] += bytes
+		for i, usage := range responses[n] {
+			sizes.Usage[i].Add(usage, 1)
 		}
 	}
 	if failed.Have < failed.Need || failed.Have == 0 {
@@ -41,7 +41,10 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 	}
 	for i := range tenants {
 		copies := float64(tenants[i].ReplicationFactor) * float64(failed.Have) / float64(len(v.Members))
-		sizes.Bytes[i] = int64(math.Round(float64(sizes.Bytes[i]) / copies))
+		u := &sizes.Usage[i]
+		for _, size := range []*int64{&u.Live, &u.LeasesAndReceipts, &u.Tombstones, &u.Transient} {
+			*size = int64(math.Round(float64(*size) / copies))
+		}
 	}
 	return sizes, nil
 }

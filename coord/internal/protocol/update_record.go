@@ -59,6 +59,10 @@ func (e *Update) followRecord(fx *Effects) {
 			decided = coord.Head{Timestamp: c.ballot.Timestamp, Writer: c.ballot.Writer, Clock: c.ballot.Clock}
 		}
 		response := e.requests[0].Request.Encode(e.results[0].Response)
+		if response == nil && changed == responseUnchanged {
+			c.stage, fx.Store = proposerEnded, StepRelease
+			return
+		}
 		k.record = coord.IdempotencyRecord{Attempt: k.attempt, Version: decided, Response: append([]byte{changed}, response...)}
 		k.busy, fx.Store = true, StepAssignVersion
 	case c.stage == proposerEnded && c.err == nil && k.record.State != coord.RecordDone:

@@ -58,7 +58,7 @@ type Write struct {
 	proposer *proposer // proposer is nil unless a Paxos promise has forced the write to run Paxos too.
 
 	result coord.WriteResult
-	err    error
+	err    error // The field err holds coord.WriteRequest.Rejection until the idempotency record is known.
 }
 
 type writeStage uint8
@@ -100,7 +100,7 @@ func (w *Write) Prepare(env Environment, deadline Instant, req *coord.WriteReque
 	w.hlc, w.hedges, w.deadline = env.hlc, env.hedges, deadline
 	w.value, w.delete, w.ttl = req.Value, req.Delete, req.TTL
 	if req.IdempotencyKey != "" {
-		w.idempotent, w.fingerprint, w.attempt = true, fingerprintOf(*req), attempt
+		w.idempotent, w.fingerprint, w.attempt, w.err = true, fingerprintOf(*req), attempt, req.Rejection
 	}
 }
 

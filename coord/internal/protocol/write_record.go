@@ -67,7 +67,10 @@ func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects)
 	case record.Fingerprint != w.fingerprint:
 		w.fail(w.unsent(), coord.ErrIdempotencyConflict, fx)
 	case record.State == coord.RecordReserved && record.Attempt == w.attempt:
-		w.owns = true
+		if w.owns = true; w.err != nil {
+			w.fail(w.unsent(), w.err, fx)
+			return
+		}
 		w.stage = writeGathering
 		w.askClocks(now, fx)
 		w.proceed(now, fx)
@@ -77,7 +80,7 @@ func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects)
 		w.backoff = min(2*w.backoff, recordPollMax)
 	default:
 		w.version = coord.Version{Head: record.Version, Value: w.value}
-		w.duplicate = true
+		w.duplicate, w.err = true, nil
 		w.intent = coord.IntentPropose
 		w.assignSent = true
 		w.noted, w.doneAt = record.State, record.Level

@@ -15,7 +15,7 @@ import (
 func (t *transaction) declare() error {
 	t.byName = make(map[string]*key, len(t.Writes)+len(t.Reads))
 	for _, name := range t.Writes {
-		if err := t.add(name, true); err != nil {
+		if err := t.add(name, !t.LockLate); err != nil {
 			return err
 		}
 	}
@@ -24,8 +24,8 @@ func (t *transaction) declare() error {
 			return err
 		}
 	}
-	if t.locks && t.IdempotencyKey != "" {
-		t.receipt = &key{name: coord.ReceiptKey(t.IdempotencyKey), writable: true}
+	if len(t.Writes) > 0 && t.IdempotencyKey != "" {
+		t.receipt = &key{name: coord.ReceiptKey(t.IdempotencyKey), writable: !t.LockLate}
 		t.keys = append(t.keys, t.receipt)
 	}
 	return nil
@@ -46,10 +46,17 @@ func (t *transaction) add(name string, writable bool) error {
 		k = &key{name: name}
 		t.keys, t.byName[name] = append(t.keys, k), k
 	}
-	if writable && !k.writable {
-		k.writable, k.collected, t.locks = true, false, true
+	if writable {
+		t.makeWritable(k)
 	}
 	return nil
+}
+
+// makeWritable makes the next collect phase lock a key.
+func (t *transaction) makeWritable(k *key) {
+	if !k.writable {
+		k.writable, k.collected, t.locks = true, false, true
+	}
 }
 
 // discover adds a key that the transaction's function has read or changed, and enforces the limit of undeclared keys.
@@ -108,6 +115,7 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 		return nil, result, fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)", coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)
 	}
 	if t.receipt != nil {
+		t.makeWritable(t.receipt)
 		changes[t.receipt.name], err = t.remember(result.Response, now)
 	}
 	return changes, result, err
@@ -139,7 +147,7 @@ func (t *transaction) remember(response any, now time.Time) (coord.Mutation, err
 		return coord.Mutation{}, fmt.Errorf("%w: its response has %d bytes, want at most %d with an idempotency key", coord.ErrTransactionLimit, len(encoded), coord.MaxReceiptBytes)
 	}
 	value := append(bytes.Clone(t.Fingerprint[:]), encoded...)
-	return coord.Mutation{Kind: coord.MutationSet, Value: value, Expires: now.Add(t.m.options.IdempotencyTTL).UnixNano()}, nil
+	return coord.Mutation{Kind: coord.MutationSet, Value: value, Type: coord.ReceiptType, Expires: now.Add(t.m.options.IdempotencyTTL).UnixNano()}, nil
 }
 
 // recall decodes the response that an earlier request with the same idempotency key has stored.

@@ -54,7 +54,7 @@ type engine struct {
 
 func (e *engine) Tenants(context.Context, string, int) ([]coord.Tenant, error) { return e.tenants, nil }
 func (e *engine) StoredSizes(_ context.Context, tenants []coord.Tenant) (coord.StoredSizes, error) {
-	return coord.StoredSizes{Bytes: slices.Repeat([]int64{4096}, len(tenants))}, nil
+	return coord.StoredSizes{Usage: slices.Repeat([]coord.Usage{{Live: 4096, Tombstones: 5}}, len(tenants))}, nil
 }
 func (e *engine) Coordinators(context.Context) ([]coord.RunningCoordinator, error) {
 	return []coord.RunningCoordinator{{Writer: coord.Writer{ID: "coordinator-2"}, Version: "1.2.4", StartedAt: time.Unix(2, 0), GRPCAddress: "10.0.0.2:50051"}}, nil
@@ -258,7 +258,7 @@ func TestStreamReportsTheState(t *testing.T) {
 	if c := s.Coordinators; len(c) != 1 || c[0] != (shownCoordinator{ID: "coordinator-2", Version: "1.2.4", StartedMillis: 2000, GRPC: "10.0.0.2:50051"}) {
 		t.Errorf("coordinators %+v", c)
 	}
-	if shop := s.Tenants[0]; len(s.Tenants) != 1 || shop.ID != "shop" || shop.Factor != 3 || shop.Reads == 0 || shop.Stored != 4096 || shop.Limits != (shownLimits{Operations: 100}) {
+	if shop := s.Tenants[0]; len(s.Tenants) != 1 || shop.ID != "shop" || shop.Factor != 3 || shop.Reads == 0 || shop.Stored != 4096 || shop.Overhead != 5 || shop.Limits != (shownLimits{Operations: 100}) {
 		t.Errorf("tenants %+v", s.Tenants)
 	}
 }

@@ -71,10 +71,11 @@ type shownNode struct {
 
 // shownTenant is a row of the tenant table. The replication factor is 0 for a tenant known only from the metrics.
 type shownTenant struct {
-	ID     string      `json:"id"`
-	Factor int         `json:"replication_factor"`
-	Stored int64       `json:"stored"` // Stored counts the bytes of keys and values, or is -1 if unknown.
-	Limits shownLimits `json:"limits"`
+	ID       string      `json:"id"`
+	Factor   int         `json:"replication_factor"`
+	Stored   int64       `json:"stored"`   // Stored counts the bytes of keys and values, or is -1 if unknown.
+	Overhead int64       `json:"overhead"` // Overhead counts all other bytes that the tenant keeps on disk.
+	Limits   shownLimits `json:"limits"`
 	tenantRate
 }
 
@@ -240,12 +241,13 @@ func (s span) tenants(known *catalogue, fallback coord.TenantLimits) []shownTena
 	rates := s.tenantRates()
 	var all []shownTenant
 	for i := range known.tenants {
-		t, stored := &known.tenants[i], int64(-1)
+		t, stored := &known.tenants[i], coord.Usage{Live: -1}
 		if known.stored != nil {
 			stored = known.stored[i]
 		}
 		l := t.Limits.Or(fallback)
-		all = append(all, shownTenant{t.ID, t.ReplicationFactor, stored, shownLimits{max(l.OperationsPerSecond, 0), max(l.BytesPerSecond, 0), max(l.Concurrency, 0), max(l.StoredBytes, 0)}, rates[t.ID]})
+		all = append(all, shownTenant{t.ID, t.ReplicationFactor, stored.Live, stored.LeasesAndReceipts + stored.Tombstones + stored.Transient,
+			shownLimits{max(l.OperationsPerSecond, 0), max(l.BytesPerSecond, 0), max(l.Concurrency, 0), max(l.StoredBytes, 0)}, rates[t.ID]})
 		delete(rates, t.ID)
 	}
 	for id, rate := range rates {

@@ -45,7 +45,7 @@ type watcher struct {
 // catalogue holds the tenants and coordinators from the last successful reading of the metadata store.
 type catalogue struct {
 	tenants      []coord.Tenant // tenants holds the first maxTenants tenants.
-	stored       []int64        // stored[i] is the bytes of tenants[i]. The slice is nil if too few nodes respond.
+	stored       []coord.Usage  // stored[i] belongs to tenants[i]. The slice is nil if too few nodes respond.
 	coordinators []coord.RunningCoordinator
 }
 
@@ -77,7 +77,7 @@ func (w *watcher) readCatalogue(closed <-chan struct{}) {
 			if tenants, err := engine.Tenants(ctx, "", maxTenants); err == nil {
 				next.tenants, next.stored = tenants, nil
 				if sizes, err := engine.Cluster.StoredSizes(ctx, tenants); err == nil {
-					next.stored = sizes.Bytes
+					next.stored = sizes.Usage
 				}
 			}
 			if running, err := engine.Cluster.Coordinators(ctx); err == nil {

@@ -59,8 +59,8 @@ func (n *node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	return ask(n, func() (coord.NodeDescription, error) { return n.replica.Describe(ctx) })
 }
 
-func (n *node) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
-	return ask(n, func() ([]int64, error) { return n.replica.Sizes(ctx, keyspaces) })
+func (n *node) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, error) {
+	return ask(n, func() ([]coord.Usage, error) { return n.replica.Sizes(ctx, keyspaces) })
 }
 
 func (n *node) DropExpiredValues(ctx context.Context, before int64) (bool, error) {

@@ -23,6 +23,8 @@ type Problem struct {
 	Message string `json:"error"`   // Message is one line, and may include advice.
 	Reason  string `json:"reason"`  // Reason is the API's error reason, or empty for a local error.
 	Outcome string `json:"outcome"` // Outcome is not_applied or in_doubt, or empty if irrelevant.
+	// Duplicate is set if the error is the stored response of an earlier request with the same idempotency key.
+	Duplicate bool `json:"is_duplicate,omitempty"`
 }
 
 // Describe converts an error into a Problem, and adds advice for connection failures.
@@ -38,6 +40,7 @@ func (e *Endpoint) Describe(err error) Problem {
 	// Keep the text that wraps the status, but remove gRPC's prefix "rpc error: code =".
 	p := Problem{Message: human.OneLine(strings.Replace(err.Error(), rpcErr.Error(), client.Cause(s.Message()), 1))}
 	p.Reason, p.Outcome = Details(s)
+	p.Duplicate = errorInfo(s).GetMetadata()["is_duplicate"] == "true"
 	if version := currentVersion(s); version != "" {
 		p.Message += "; its version is " + version
 	}
@@ -92,12 +95,17 @@ func (p Problem) String() string {
 
 // Details returns the error reason and the write outcome that the coordinator attached to a status, if any.
 func Details(s *status.Status) (reason, outcome string) {
+	info := errorInfo(s)
+	return info.GetReason(), info.GetMetadata()["outcome"]
+}
+
+func errorInfo(s *status.Status) *errdetails.ErrorInfo {
 	for _, d := range s.Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
-			return info.GetReason(), info.GetMetadata()["outcome"]
+			return info
 		}
 	}
-	return "", ""
+	return nil
 }
 
 // currentVersion returns the key's current version, which the status of a failed conditional write carries, or "".

@@ -155,7 +155,7 @@ func storedSize(c *cluster.Cluster) int64 {
 	c.Must(err)
 	sizes, err := c.Engine().Cluster.StoredSizes(c.Context(), []coord.Tenant{tenant})
 	c.Must(err)
-	return sizes.Bytes[0]
+	return sizes.Usage[0].Live
 }
 
 var agesSurviveRestarts = scenario{cluster.Config{}, func(c *cluster.Cluster) {

@@ -52,7 +52,7 @@ func TestTenantSizesAndLimits(t *testing.T) {
 		c.Node("n3").Crash()
 		sizes, err := e.Cluster.StoredSizes(ctx, tenants)
 		c.Must(err)
-		expect(c, "bytes of keys and values", fmt.Sprint(sizes.Bytes), "[100]")
+		expect(c, "bytes of keys and values", fmt.Sprint(len(sizes.Usage), sizes.Usage[0].Live), "1 100")
 
 		_, err = e.Tenants.SetTenantLimits(ctx, cluster.Tenant, coord.LimitsChange{Concurrency: new(int64(7))})
 		c.Must(err)

@@ -168,8 +168,8 @@ func (l *link) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	})
 }
 
-func (l *link) Sizes(ctx context.Context, keyspaces []string) ([]int64, error) {
-	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) ([]int64, error) {
+func (l *link) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) ([]coord.Usage, error) {
 		return r.Sizes(ctx, keyspaces)
 	})
 }

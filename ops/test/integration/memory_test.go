@@ -35,6 +35,8 @@ func (e *memory) parts() (*entry.Engine, *realengine.Coordinator) { return fakee
 
 func (e *memory) KnownTenant(string) (coord.Tenant, bool) { return coord.Tenant{}, false }
 
+func (*memory) Cached(context.Context, string, uint64) (*coord.Tenant, error) { return nil, nil }
+
 func (e *memory) Write(_ context.Context, r coord.WriteRequest) (coord.WriteResult, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

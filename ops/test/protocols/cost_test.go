@@ -91,7 +91,7 @@ func (s *scale) total() cost {
 	for _, n := range s.Nodes() {
 		sizes, err := n.Store().Sizes(s.Context(), []string{tenant.Keyspace})
 		must(s.t, err)
-		c.kept += sizes[0]
+		c.kept += sizes[0].Live + sizes[0].LeasesAndReceipts + sizes[0].Tombstones + sizes[0].Transient
 	}
 	return c
 }

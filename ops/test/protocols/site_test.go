@@ -223,7 +223,7 @@ func (s *site) limit(change coord.LimitsChange) {
 // exhaust uses up the tenant's rate. Virtual time passes only while all wait, so the next request finds none left.
 func (s *site) exhaust() {
 	for l := s.gate.Limiter(); ; {
-		pass, err := l.Enter(cluster.Tenant, 0, 0, time.Now().Add(time.Second))
+		pass, err := l.Enter(cluster.Tenant, 0, time.Now().Add(time.Second))
 		if err != nil {
 			return
 		}

@@ -117,7 +117,7 @@ var featureScenarios = []scenario{
 		w.Must(err)
 		sizes, err := w.a.Engine().Cluster.StoredSizes(w.Context(), []coord.Tenant{tenant})
 		w.Must(err)
-		expect(w, "stored bytes", sizes.Bytes[0], int64(len("x10y10")))
+		expect(w, "stored bytes", sizes.Usage[0].Live, int64(len("x10y10")))
 		expect(w, "both are measured", w.a.stats().RecordBytes > 0 && w.a.stats().ReceiptBytes > 0, true)
 	}},
 	{"an explanation shows a lock and its record", nil, func(w *world) {

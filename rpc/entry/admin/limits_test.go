@@ -38,7 +38,7 @@ func (e *fullTenant) Cached(context.Context, string, uint64) (*coord.Tenant, err
 }
 
 func (e *fullTenant) StoredSizes(context.Context, []coord.Tenant) (coord.StoredSizes, error) {
-	return coord.StoredSizes{Bytes: []int64{100}}, nil
+	return coord.StoredSizes{Usage: []coord.Usage{{Live: 100}}}, nil
 }
 
 func (e *fullTenant) Update(_ context.Context, r coord.UpdateRequest) (result coord.UpdateResult, _ error) {

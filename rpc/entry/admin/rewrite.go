@@ -95,7 +95,7 @@ func (s *Service) rewrite(ctx context.Context, tenant string, v *coord.KeyVersio
 	var did rewriting
 	done := make(chan error, 1)
 	s.Engine().StartUpdate(ctx, coord.UpdateRequest{
-		Tenant: tenant, Key: v.Key, Update: s.gate.Checker.WithinLimits(tenant, v.Key, 0, decide), NeedsValue: true, Level: coord.Quorum,
+		Tenant: tenant, Key: v.Key, Update: s.gate.Checker.WithinLimits(tenant, v.Key, decide), NeedsValue: true, Level: coord.Quorum,
 	}, func(result coord.UpdateResult, err error) {
 		if rejected, ok := result.Response.(error); ok && err == nil {
 			// Other keys of the request may have been written.

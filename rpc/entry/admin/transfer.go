@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // A coordinator runs this many imports and exports at once. Further imports wait, and further exports are rejected.
@@ -110,17 +111,19 @@ func (s *Service) Import(ctx context.Context, tenant string, versions []coord.Ke
 		return coord.ImportResult{}, err
 	}
 	defer end()
-	bytes, stores, now := 0, 0, time.Now()
+	bytes, need, now := 0, limit.Need{}, time.Now()
 	for i := range versions {
 		bytes += len(versions[i].Version.Value)
 		if v := &versions[i]; v.Version.Live(now) {
-			stores += len(v.Key) + len(v.Version.Value)
+			need[limit.Data] += int64(len(v.Key) + len(v.Version.Value))
+		} else {
+			need[limit.Names] += int64(coord.HeadBytes + len(v.Key))
 		}
 	}
 	if err := s.gate.Limiter().Prepay(tenant, bytes); err != nil {
 		return coord.ImportResult{}, err
 	}
-	if err := s.gate.Limiter().Store(tenant, stores); err != nil {
+	if err := s.gate.Limiter().Store(tenant, need); err != nil {
 		return coord.ImportResult{}, err
 	}
 	return s.Engine().Backups.Import(ctx, tenant, versions)

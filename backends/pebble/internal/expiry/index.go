@@ -8,7 +8,7 @@
 // The value of an entry is the LiveBytes of the record, as a varint. A record and the entry change in one commit.
 //
 // Two positions move through the index. The horizon follows the node's wall clock, also backwards, and values
-// before the horizon do not count in the sizes of keyspaces. A wrong clock therefore loses nothing.
+// before the horizon do not count as live in the sizes of keyspaces. A wrong clock therefore loses nothing.
 // Dropping a value cannot be undone, so Drain follows later, and only as far as a coordinator says.
 package expiry
 
@@ -75,6 +75,31 @@ func LiveBytes(key string, h *coord.Head, value int) int64 {
 	return int64(len(key) + value)
 }
 
+// Usage returns what a version with a value of the given size adds to the keyspace. The argument expired says
+// whether the version is before the horizon. The horizon does not affect internal keys.
+func Usage(key string, h *coord.Head, value int, expired bool) coord.Usage {
+	head := int64(coord.HeadBytes + len(key))
+	switch live := LiveBytes(key, h, value); {
+	case live > 0:
+		return valueUsage(key, live, expired)
+	case !h.Exists():
+		return coord.Usage{}
+	case h.Tombstone || h.Stripped:
+		return coord.Usage{Tombstones: head}
+	case coord.IsLeaseKey(key) || h.Type == coord.ReceiptType:
+		return coord.Usage{LeasesAndReceipts: head + int64(value)}
+	}
+	return coord.Usage{Transient: head + int64(value)}
+}
+
+// valueUsage is Usage for a client's value with the given LiveBytes.
+func valueUsage(key string, live int64, expired bool) coord.Usage {
+	if expired {
+		return coord.Usage{Tombstones: int64(coord.HeadBytes + len(key)), Transient: live - int64(len(key))}
+	}
+	return coord.Usage{Live: live}
+}
+
 // Index is the expiry index of one node. Last may be called from any goroutine. Only the node's one writing
 // goroutine may call the other methods.
 type Index struct {
@@ -124,8 +149,8 @@ func (x *Index) Update(b *layout.Batch, key *coord.Position, before, after *coor
 }
 
 // Move advances, or sets back, the boundary between expired and live values, by a limited number of entries. Move
-// returns the position reached, and by how many bytes the live size of each keyspace changes.
-func (x *Index) Move(from, to Position) (reached Position, growth map[string]int64, err error) {
+// returns the position reached, and how the usage of each keyspace changes.
+func (x *Index) Move(from, to Position) (reached Position, growth map[string]coord.Usage, err error) {
 	lower, upper, sign := from, to, int64(-1)
 	first, next := (*pebble.Iterator).First, (*pebble.Iterator).Next
 	if to.Compare(from) < 0 { // The clock was set back, so the values count again.
@@ -137,16 +162,18 @@ func (x *Index) Move(from, to Position) (reached Position, growth map[string]int
 		return from, nil, layout.Explain(err)
 	}
 	defer it.Close()
-	growth = map[string]int64{}
+	growth = map[string]coord.Usage{}
 	for valid, passed := first(it), 1; valid; valid, passed = next(it), passed+1 {
 		p, err := decode(it.Key())
 		if err != nil {
 			return from, nil, err
 		}
 		// The entry at the new boundary counts as live. So a move forward excludes that entry, and a move back includes it.
-		if passed <= MovedAtOnce || sign > 0 {
-			size, _ := binary.Varint(it.Value())
-			growth[p.Key.Keyspace] += sign * size
+		if live, _ := binary.Varint(it.Value()); live > 0 && (passed <= MovedAtOnce || sign > 0) {
+			sum := growth[p.Key.Keyspace]
+			sum.Add(valueUsage(p.Key.Key, live, false), sign)
+			sum.Add(valueUsage(p.Key.Key, live, true), -sign)
+			growth[p.Key.Keyspace] = sum
 		}
 		if passed > MovedAtOnce {
 			return p, growth, nil

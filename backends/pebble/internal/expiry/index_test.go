@@ -47,7 +47,7 @@ func TestHorizonMovesBothWays(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			horizon, live = reached, live+growth["t"]
+			horizon, live = reached, live+growth["t"].Live
 		}
 		if steps != c.steps || live != c.live*entryBytes {
 			t.Errorf("at %d: %d live bytes after %d steps, want %d after %d", c.to, live, steps, c.live*entryBytes, c.steps)

@@ -29,9 +29,9 @@ type Tree struct {
 	spare     []leafEntry // spare is preallocated room, from which each empty leaf takes its first entry.
 	entries   int
 	keyspaces map[string]*treeKeyspace
-	bytes     int64             // bytes is the sum of KeyBytes over all keys.
-	sizes     map[string]*int64 // sizes holds the sum of expiry.LiveBytes for each keyspace, unless the sum is 0.
-	horizon   expiry.Position   // Values that expire before the horizon count as expired, and are left out of the map sizes.
+	bytes     int64                   // bytes is the sum of KeyBytes over all keys.
+	sizes     map[string]*coord.Usage // sizes holds the sum of expiry.Usage for each keyspace, unless the sum is 0.
+	horizon   expiry.Position         // Values that expire before the horizon do not count as live.
 
 	since    time.Duration // The field since is the node's running time at the last commit in the snapshot that the tree is built from.
 	snapshot *Tree         // snapshot is a second tree, which adds up a database snapshot during a rebuild.
@@ -64,28 +64,22 @@ func New(bits uint8, maxEntries int) *Tree {
 func (t *Tree) clear() {
 	t.leaves = make([][]leafEntry, 1<<t.bits)
 	t.keyspaces = make(map[string]*treeKeyspace)
-	t.sizes = make(map[string]*int64)
+	t.sizes = make(map[string]*coord.Usage)
 	t.spare, t.entries, t.bytes, t.counted = nil, 0, 0, false
 }
 
-// keyOverhead estimates the stored bytes of a key without the name and the value.
-const keyOverhead = 64
-
 // KeyBytes estimates the disk space of a key whose value has the given size.
 func KeyBytes(key *coord.Position, value int) int64 {
-	return int64(keyOverhead + len(key.Keyspace) + len(key.Key) + value)
+	return int64(coord.HeadBytes + len(key.Keyspace) + len(key.Key) + value)
 }
 
-// countedBytes returns what a version adds to the size of the keyspace: 0 once expired. The caller holds t.mu.
-func (t *Tree) countedBytes(key *coord.Position, h *coord.Head, value int) int64 {
-	if h.Expires != 0 && (expiry.Position{At: h.Expires, Key: *key}).Compare(t.horizon) < 0 {
-		return 0
-	}
-	return expiry.LiveBytes(key.Key, h, value)
+// usage returns what a version adds to the size of the keyspace. The caller holds t.mu.
+func (t *Tree) usage(key *coord.Position, h *coord.Head, value int) coord.Usage {
+	return expiry.Usage(key.Key, h, value, h.Expires != 0 && (expiry.Position{At: h.Expires, Key: *key}).Compare(t.horizon) < 0)
 }
 
 // MoveHorizon sets the point before which values count as expired, and adds the given bytes to the keyspaces' sizes.
-func (t *Tree) MoveHorizon(to expiry.Position, by map[string]int64) {
+func (t *Tree) MoveHorizon(to expiry.Position, by map[string]coord.Usage) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.horizon = to
@@ -102,16 +96,16 @@ func (t *Tree) Horizon() expiry.Position {
 }
 
 // resize adds bytes to the size of a keyspace. The caller holds t.mu.
-func (t *Tree) resize(name string, by int64) {
-	if by == 0 {
+func (t *Tree) resize(name string, by coord.Usage) {
+	if by == (coord.Usage{}) {
 		return
 	}
 	size := t.sizes[name]
 	if size == nil {
-		size = new(int64)
+		size = new(coord.Usage)
 		t.sizes[strings.Clone(name)] = size
 	}
-	if *size += by; *size == 0 {
+	if size.Add(by, 1); *size == (coord.Usage{}) {
 		delete(t.sizes, name)
 	}
 }
@@ -248,7 +242,9 @@ func (t *Tree) apply(c *Change) {
 		t.bytes += KeyBytes(c.Key, c.SizeAfter)
 	}
 	t.add(c.Key.Token, c.Key.Keyspace, keys, sum)
-	t.resize(c.Key.Keyspace, t.countedBytes(c.Key, c.After, c.SizeAfter)-t.countedBytes(c.Key, c.Before, c.SizeBefore))
+	growth := t.usage(c.Key, c.After, c.SizeAfter)
+	growth.Add(t.usage(c.Key, c.Before, c.SizeBefore), -1)
+	t.resize(c.Key.Keyspace, growth)
 }
 
 // Begin starts to rebuild the tree from a database snapshot, given the node's running time at the snapshot's last commit.
@@ -306,14 +302,14 @@ func (t *Tree) Size() (bytes int64, known bool) {
 func (t *Tree) LiveKeyspaces() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.Collect(maps.Keys(t.sizes))
+	return slices.DeleteFunc(slices.Collect(maps.Keys(t.sizes)), func(name string) bool { return t.sizes[name].Live == 0 })
 }
 
-// Sizes returns the bytes of live data in each keyspace, or false while the tree is being built.
-func (t *Tree) Sizes(keyspaces []string) (sizes []int64, known bool) {
+// Sizes returns what each keyspace holds, or false while the tree is being built.
+func (t *Tree) Sizes(keyspaces []string) (sizes []coord.Usage, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	sizes = make([]int64, len(keyspaces))
+	sizes = make([]coord.Usage, len(keyspaces))
 	for i, name := range keyspaces {
 		if size := t.sizes[name]; size != nil {
 			sizes[i] = *size

@@ -117,7 +117,7 @@ func TestTreeAgainstNaive(t *testing.T) {
 				want[p.Keyspace] += int64(len(p.Key) + 10)
 			}
 			names := slices.Collect(maps.Keys(want))
-			if got, known := live.Sizes(names); !known || !slices.EqualFunc(names, got, func(name string, size int64) bool { return size == want[name] }) {
+			if got, known := live.Sizes(names); !known || !slices.EqualFunc(names, got, func(name string, size coord.Usage) bool { return size.Live == want[name] }) {
 				t.Errorf("the keyspaces %q have the sizes %d, want %v", names, got, want)
 			}
 			if got, known := live.Size(); got != bytes || !known {

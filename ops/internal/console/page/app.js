@@ -114,7 +114,7 @@ function showTenants(tenants) {
   const table = $('tenants');
   showTenantNames(tenants.map((t) => t.id));
   tenants.sort((a, b) => (b.reads + b.writes) - (a.reads + a.writes) || a.id.localeCompare(b.id));
-  table.tBodies[0].replaceChildren(...tenants.slice(0, rest).map((t) => row(table, [t.id, t.stored < 0 ? '–' : bytes(t.stored), t.replication_factor || '–', number(t.reads), number(t.writes),
+  table.tBodies[0].replaceChildren(...tenants.slice(0, rest).map((t) => row(table, [t.id, ...[t.stored, t.overhead].map((size) => t.stored < 0 ? '–' : bytes(size)), t.replication_factor || '–', number(t.reads), number(t.writes),
     [number(t.failed), t.failed ? 'bad' : ''], [number(t.rejected), t.rejected ? 'warn' : ''], t.replication_factor ? limits(t.limits) : '–'])));
   if (!tenants.length) table.tBodies[0].append(line(table, 'none yet; create one with: coordinator tenant create NAME', 'dim'));
   if (tenants.length > rest) table.tBodies[0].append(line(table, `and ${tenants.length - rest} more`, 'dim'));

@@ -46,7 +46,7 @@ func (p *Page) transactions(read func() coord.TransactionStats) {
 		func() uint64 { return read().Aborts })
 	p.Counter("coordinator_transaction_waits_total", "Reads, conditional operations and transactions that have waited for another transaction.",
 		func() uint64 { return read().Waits })
-	p.add(family{written, "counter", "Size of the commits in records, and of the receipts for idempotency keys. Neither counts in a quota.", func(w *writer) {
+	p.add(family{written, "counter", "Size of the commits in records, and of the receipts for idempotency keys.", func(w *writer) {
 		s := read()
 		w.count(written, `kind="record"`, s.RecordBytes)
 		w.count(written, `kind="receipt"`, s.ReceiptBytes)

@@ -1,0 +1,154 @@
+package entry
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// growth returns what a change of a key adds to a tenant. A change that needs no more space has no positive need.
+func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Need) {
+	lease := coord.IsLeaseKey(key)
+	if next.Kind == coord.MutationNone || lease && found.Exists && next.Kind == coord.MutationSet {
+		return need // A renewal may lengthen a lease by a few bytes, but must not fail.
+	}
+	size, name := limit.Data, len(key)
+	if lease {
+		size, name = limit.Records, coord.HeadBytes+len(key)
+	}
+	if found.Exists {
+		need[size] -= int64(name + len(found.Value))
+	} else {
+		need[limit.Names] = int64(coord.HeadBytes + len(key))
+	}
+	if next.Kind == coord.MutationSet {
+		need[size] += int64(name + len(next.Value))
+	}
+	return need
+}
+
+// mostGrowth returns what a write of so many bytes, or a delete, adds to a tenant at most.
+func mostGrowth(key string, bytes int, deletes bool) limit.Need {
+	need := limit.Need{limit.Data: int64(len(key) + bytes), limit.Names: int64(coord.HeadBytes + len(key))}
+	if deletes {
+		need[limit.Data] = -int64(len(key))
+	}
+	return need
+}
+
+// payment is what the quota has counted for one request, whose function the engine may run several times.
+type payment struct{ paid limit.Need }
+
+// raise charges the part of a need that earlier runs have not paid.
+func (p *payment) raise(l *limit.Limiter, tenant string, need limit.Need) error {
+	paid := p.paid
+	for r := range need {
+		if need[r] > 0 {
+			need[r] = max(need[r]-paid[r], 0)
+			paid[r] += need[r]
+		}
+	}
+	err := l.Store(tenant, need)
+	if err == nil {
+		p.paid = paid
+	}
+	return err
+}
+
+// WithinLimits wraps update, so that the value size limit and the tenant's quota apply to the computed value.
+// A violation leaves the key unchanged and becomes the response. A change that needs no more space always passes.
+func (c *Checker) WithinLimits(tenant, key string, update coord.UpdateFunc) coord.UpdateFunc {
+	var quota payment
+	return func(found coord.State, now time.Time) (coord.Mutation, any) {
+		next, response := update(found, now)
+		c.observe(tenant, key, &found, &next)
+		if len(next.Value) > max(c.opts.MaxValue, len(found.Value)) && !coord.IsLeaseKey(key) {
+			text := fmt.Sprintf("the value would have %d bytes, want at most %d", len(next.Value), c.opts.MaxValue)
+			return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
+		}
+		need := growth(key, &found, &next)
+		if found.Exists && found.Value == nil && len(next.Value) <= coord.ShortValueBytes {
+			need[limit.Data] = min(need[limit.Data], 0) // The engine omits only a longer value.
+		}
+		if err := quota.raise(c.limiter, tenant, need); err != nil {
+			return coord.Mutation{}, err
+		}
+		return next, response
+	}
+}
+
+// prepareQuota lets WithinLimits decide about an admitted update by current sizes. The tenant must have a quota.
+func (g *Gate) prepareQuota(r *KeyRequest, update *coord.UpdateRequest) {
+	update.NeedsValue = update.NeedsValue || len(r.Value) > coord.ShortValueBytes
+	if !r.SkipQuota && !r.Delete {
+		g.limiter.Prepare(r.Tenant, mostGrowth(r.Key, len(r.Value)+r.OtherBytes, false))
+	}
+}
+
+// replacement is a plain write or delete that would exceed the quota if the key were absent. The current value
+// decides. The write stays a plain write, because a retry must find the idempotency record of an earlier attempt.
+type replacement struct {
+	*Operation
+	write coord.WriteRequest
+}
+
+// start reads the current value.
+func (r *replacement) start() {
+	w := &r.write
+	r.gate.engine().Transactions.StartRead(r.context(), coord.ReadRequest{Tenant: w.Tenant, Key: w.Key, Level: w.Level, Deadline: w.Deadline}, r)
+}
+
+// Found takes the current value. The write needs a goroutine, because the engine may hold locks during a callback.
+func (r *replacement) Found(current coord.ReadResult, err error) {
+	if err == nil || errors.Is(err, coord.ErrKeyNotFound) {
+		next := coord.Mutation{Kind: coord.MutationSet, Value: r.write.Value}
+		if r.write.Delete {
+			next.Kind = coord.MutationDelete
+		}
+		err = r.gate.limiter.Store(r.write.Tenant, growth(r.write.Key, &coord.State{Exists: err == nil, Value: current.Value}, &next))
+	}
+	if err != nil && r.write.IdempotencyKey == "" {
+		r.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
+		return
+	}
+	r.write.Rejection = err
+	go r.gate.engine().StartWrite(r.context(), r.write, r.Operation)
+}
+
+// reserveLocks reports whether the quota has room for the tombstones that locks on the declared keys may leave.
+// reserveLocks also prepares the quota for the transaction's runs, which must not wait for a measurement.
+func (m *meter) reserveLocks() bool {
+	if len(m.Writes) == 0 {
+		return true
+	}
+	names := int64(coord.HeadBytes + len(m.IdempotencyKey))
+	for _, key := range m.Writes {
+		names += int64(coord.HeadBytes + len(key))
+	}
+	m.gate.limiter.Prepare(m.Tenant, limit.Need{limit.Data: names + int64(m.Bytes), limit.Records: names, limit.Names: names})
+	return m.gate.limiter.Reserve(m.Tenant, limit.Need{limit.Locks: names})
+}
+
+// chargeQuota charges the changes and the receipt of a run, and returns the changes that the engine must make.
+// The receipt of a transaction that deletes a key and adds no data is always admitted.
+func (m *meter) chargeQuota(get func(string) (coord.State, bool), changes map[string]coord.Mutation, response any) (map[string]coord.Mutation, error) {
+	var need limit.Need
+	needed, deletes := make(map[string]coord.Mutation, len(changes)), false
+	for key, change := range changes {
+		before, _ := get(key)
+		if change.Kind == coord.MutationDelete && !before.Exists {
+			continue
+		}
+		needed[key], deletes = change, deletes || change.Kind == coord.MutationDelete
+		for r, bytes := range growth(key, &before, &change) {
+			need[r] += bytes
+		}
+	}
+	if m.IdempotencyKey != "" && len(m.Writes) > 0 && (!deletes || need[limit.Data] > 0) {
+		need[limit.Records] = int64(coord.HeadBytes + len(coord.ReceiptKey(m.IdempotencyKey)) + len(m.Fingerprint) + len(m.Encode(response)))
+	}
+	return needed, m.quota.raise(m.gate.limiter, m.Tenant, need)
+}
