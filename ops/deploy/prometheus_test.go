@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -43,6 +44,9 @@ func pages() string {
 	rejected := new(rejections.Counter)
 	rejected.AddUnknownCommand("hset", true)
 	s.Rejections(rejected)
+	large, list := new(collection.Census), collection.Encode(coord.TypeList, make([]collection.Member, collection.LargeMembers))
+	large.Observe("shop", "queue", new(coord.State), &coord.Mutation{Kind: coord.MutationSet, Type: coord.TypeList, Value: list})
+	s.LargeCollections(large)
 	for _, name := range processMetrics {
 		s.Gauge(name, "Shown.", func() float64 { return 0 })
 	}
