@@ -138,7 +138,7 @@ maintenance { bytes_per_second = 4000 }
 		t.Fatal(err)
 	}
 	ctx = browse(t, "http://"+ops+"/", 390, 844, "light")
-	waitFor(t, ctx, `['storage-2 is back', 'Postgres (metadata store) responds again', 'storage-4 joins'].every((text) => document.getElementById('events').textContent.includes(text))`)
+	waitFor(t, ctx, `['storage-2 is back', 'Postgres (metadata store) works again', 'storage-4 joins'].every((text) => document.getElementById('events').textContent.includes(text))`)
 	// The arrow keys show the values of the points, which are closer together in a longer period.
 	apart := func(seconds int) float64 {
 		var at [2]float64
