@@ -18,12 +18,13 @@ const (
 
 // Charge counts bytes in a tenant's byte rate, even if the tenant is in debt. Charge does not wait.
 func (l *Limiter) Charge(id string, bytes int) {
-	if !l.rated.Load() {
-		return
-	}
-	if t := l.tenant(id, l.now()); t.rated.Load() {
+	now := l.now()
+	if t := l.tenant(id, now); t.rated.Load() || t.uncached.Load() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
+		if t.uncached.Load() { // The engine has cached the tenant since the request was admitted.
+			l.lookUp(t, id, now)
+		}
 		l.spendBytes(t, bytes, time.Now())
 	}
 }

@@ -94,7 +94,6 @@ type Limiter struct {
 	measuring atomic.Bool  // measuring is set while the stored sizes are being measured.
 	measured  atomic.Int64 // measured is when the last measurement began.
 
-	rated   atomic.Bool   // rated is set once any tenant has had a byte rate.
 	charged atomic.Uint64 // charged is the sum of the bytes that byte rates have counted.
 
 	shed, limited atomic.Uint64 // shed counts the rejections for load, and limited the rejections for a tenant's limits.
@@ -375,7 +374,6 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 		t.bytes = newRate(t.limits.BytesPerSecond)
 		if t.bytes != nil {
 			t.slots = make(chan struct{}, minSlots+min(t.limits.BytesPerSecond/Large, int64(l.opts.MaxInFlight)))
-			l.rated.Store(true)
 		}
 		t.rated.Store(t.bytes != nil)
 	}

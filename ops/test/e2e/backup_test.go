@@ -383,3 +383,37 @@ func TestBackupAndDumpOfTheLastNode(t *testing.T) {
 		t.Errorf("dump after the restore: %s", got)
 	}
 }
+
+// The byte rate in a backup would need hours for the keys of the backup, and so must not apply to the restore.
+func TestRestoreSetsTheByteRateLast(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, "")
+	file := filepath.Join(t.TempDir(), "slow.backup")
+	run := func(args ...string) string {
+		t.Helper()
+		stdout, stderr, code := c.Command(args...)
+		if code != 0 {
+			t.Fatalf("%v: exit %d, %s", args, code, stderr)
+		}
+		return stdout
+	}
+	run("tenant", "create", "slow")
+	client := c.Dial()
+	for _, key := range []string{"a", "b", "c"} {
+		if _, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "slow", Key: key, Value: make([]byte, 2<<20)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	run("tenant", "set-limits", "slow", "-bytes", "777")
+	run("backup", "-out", file)
+	run("tenant", "set-limits", "slow", "-bytes", "default")
+	run("put", "-tenant", "slow", "d", "v")
+	restoreFile(t, c.Process, file)
+	if limits := run("tenant", "limits", "slow"); !strings.Contains(limits, "777") {
+		t.Errorf("limits after the restore:\n%s", limits)
+	}
+	// A rate that is already in force rejects some imports, and the restore repeats them.
+	run("tenant", "set-limits", "slow", "-bytes", "2000000")
+	run("put", "-tenant", "slow", "d", "v")
+	restoreFile(t, c.Process, file)
+}

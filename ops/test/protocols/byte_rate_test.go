@@ -87,6 +87,15 @@ func TestConcurrentRequestsStayNearTheByteRate(t *testing.T) {
 	})
 }
 
+func TestFirstRequestAfterANewByteRateIsCharged(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant, coord.LimitsChange{BytesPerSecond: new(int64(slowRate))})
+		must(t, err)
+		c.expect("SETRANGE k 999999 x -> 1000000")
+		c.expectReply([]string{"GET", "other"}, "RATE_LIMIT_EXCEEDED")
+	})
+}
+
 func TestWhatGoesOnInDebt(t *testing.T) {
 	t.Parallel()
 	withScale(t, slowRate, func(s *scale) {
