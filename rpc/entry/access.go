@@ -115,7 +115,7 @@ func (g *Gate) SignIn(ctx context.Context, c *Caller, tenant string) error {
 	return nil // Each operation reports other errors again.
 }
 
-// allow fails if the caller's token does not permit a request for m with this tenant and target.
+// allow fails if the caller's token does not permit method m for this tenant and administered object, such as a node.
 func (c *Caller) allow(m *Method, tenant, target string) error {
 	if c == nil {
 		return nil
@@ -148,7 +148,7 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 	return c.mayReach(tenant)
 }
 
-// callerKey is the key of the *Caller in the context of a request with accessJoin.
+// callerKey is the context key of the *Caller in a request to add a storage node.
 type callerKey struct{}
 
 // IsAdmin reports whether the caller of AddStorageNode has the role admin, or needs no token.
@@ -175,8 +175,8 @@ func (c *Caller) MayTrace() error {
 func (g *Gate) NeedsTokens() bool { return g.opts.Auth != nil }
 
 // ServeOperator calls handle if the token has the role admin, or if no token is needed. The context of handle ends
-// when the token becomes invalid. ServeOperator also works while the gate is closed, when operators need the console
-// most. The result is the Failure for the client, or nil.
+// when the token becomes invalid. ServeOperator also works while the coordinator rejects other requests, as during
+// startup, when operators need the web console most. The result is the Failure for the client, or nil.
 func (g *Gate) ServeOperator(ctx context.Context, token Token, handle func(context.Context)) *Failure {
 	caller, err := g.Authenticate(token)
 	if err == nil && !caller.admin() {

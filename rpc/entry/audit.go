@@ -23,8 +23,8 @@ func (a *Admin) Outcome() string {
 	return "ok"
 }
 
-// The audit log records a limited number of forbidden requests, empty flushes and imports per second.
-// Otherwise any token, or a single restore, could fill the disk.
+// The audit log records a limited number per second of forbidden requests, imports, and Redis FLUSHDB or FLUSHALL
+// commands that deleted nothing. Otherwise any token, or a single restore, could fill the disk.
 const (
 	forbiddenPerSecond = 10
 	importsPerSecond   = 1
@@ -43,8 +43,8 @@ func (a *audit) open(report func(*Admin)) {
 	a.imports = rate.NewLimiter(importsPerSecond, importsPerSecond)
 }
 
-// record reports a flush or an administrative request that tried to change something or was forbidden.
-// A request without a valid token appears only in the request log.
+// record reports a deletion of all keys (FlushKeys), or an administrative request that tried to change something or
+// was forbidden. A request without a valid token appears only in the request log.
 func (a *audit) record(c *Call) {
 	if a.report == nil || c.Code == Unauthenticated {
 		return

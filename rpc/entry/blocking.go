@@ -68,8 +68,8 @@ func (b *blocked) wait() error {
 	return b.Err
 }
 
-// release recycles an operation that has ended. After a panic, the engine may still use the operation,
-// so release only frees the operation's place in the limiter.
+// release recycles an operation that has ended. After a panic, the engine may still use the operation, so
+// release only stops counting the operation as in flight.
 func (b *blocked) release() {
 	if !b.ended {
 		b.leave(context.Canceled)

@@ -26,7 +26,7 @@ type Call struct {
 	Target string // Target is what the audit log names: a tenant, TENANT:DATABASE, a node or a migration.
 	Plan   bool   // Plan marks a dry run of a method that normally changes something.
 
-	NoEffect bool // NoEffect marks a flush that deleted nothing.
+	NoEffect bool // NoEffect marks a request to delete all keys that found none.
 	Code     Code
 	Reason   string        // Reason names the error for clients, and is empty after a success.
 	Err      error         // Err is the full error, which clients must not see.
@@ -38,7 +38,7 @@ type Call struct {
 	id string
 }
 
-// Source describes where a request came from. The gate calls a Source only for logs and for counts of rejections.
+// Source describes where a request came from. The methods are called only for logs and for counts of rejections.
 type Source interface {
 	// ID returns the request id, as the function RequestID chooses the id.
 	ID() string
@@ -184,7 +184,7 @@ func (g *Gate) report(c *Call) {
 func (c *Call) rejection() rejections.Reason {
 	switch c.Code {
 	case Unauthenticated, PermissionDenied, InvalidArgument, ResourceExhausted:
-		return cmp.Or(rejections.Reason(c.Reason), rejections.InvalidRequest) // A Broken error has no reason.
+		return cmp.Or(rejections.Reason(c.Reason), rejections.InvalidRequest) // A transport error (*Broken) has no reason.
 	case NotFound, Unavailable:
 		if c.Reason == "TENANT_NOT_FOUND" || c.Reason == "SHUTTING_DOWN" || c.Reason == "STARTING" {
 			return rejections.Reason(c.Reason)
@@ -221,8 +221,8 @@ type Tracing interface {
 	Request(ctx context.Context, tenant, key string, level coord.Level) *coord.Trace
 	// Failed adds the reason of an error to the span in ctx.
 	Failed(ctx context.Context, reason string)
-	// Operation starts a span for one operation of a batch or stream. The parent span is the W3C traceparent
-	// in parent, or else the span in ctx. Both results are nil if the operation is not sampled. Otherwise the
-	// gate calls end with the operation's result.
+	// Operation starts a span for one operation of a batch or stream. The parent span is the W3C traceparent in
+	// parent, or else the span in ctx. Both results are nil if the operation is not sampled. Otherwise the caller
+	// calls end with the operation's result.
 	Operation(ctx context.Context, parent, method, tenant, key string, level coord.Level) (t *coord.Trace, end func(code Code, reason string))
 }

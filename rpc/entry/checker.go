@@ -66,7 +66,8 @@ func (c *Checker) Address(r *KeyRequest) (coord.Level, error) {
 	return check.Level(r.Consistency, c.opts.DefaultLevel)
 }
 
-// deadline returns when a request must end. A client's own timeout, lower, can shorten the timeout; 0 has no effect.
+// deadline returns when a request must end. The argument lower is the client's own timeout, which counts only if it
+// is shorter than timeout and not 0.
 func deadline(began time.Time, timeout, lower time.Duration) time.Time {
 	if lower > 0 {
 		timeout = min(timeout, lower)

@@ -41,7 +41,8 @@ const (
 	ConditionUnknown               // The client sent a condition that the protocol does not know.
 )
 
-// conditional reports whether a write or delete needs an UpdateFunc, because of a condition, an expiry or a type.
+// conditional reports whether a write or delete must run as an atomic read-modify-write (coord.UpdateFunc), because
+// of a condition, an expiry or a type.
 func (r *KeyRequest) conditional() bool {
 	return r.Condition.Kind != ConditionNone || r.Condition.OneOf != nil || r.Condition.NoneOf != nil || r.KeepTTL || r.ExpiresAt != 0 || r.Type != ""
 }

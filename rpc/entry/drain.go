@@ -18,7 +18,7 @@ type Traffic struct {
 	draining atomic.Bool
 	serving  context.Context // serving ends when draining begins.
 	drain    context.CancelFunc
-	idle     chan struct{} // idle receives a token when a count reaches zero during draining.
+	idle     chan struct{} // idle is signalled when a count reaches zero during draining.
 }
 
 func newTraffic(starting func() string) *Traffic {
@@ -27,7 +27,7 @@ func newTraffic(starting func() string) *Traffic {
 	return t
 }
 
-// Enter counts n requests as in flight, and returns the error of Closed. The caller must call Leave even after an error.
+// Enter counts n requests as in flight, and fails during startup and shutdown. The caller must call Leave even then.
 func (t *Traffic) Enter(n int) error {
 	t.requests.Add(int64(n))
 	return t.Closed()
@@ -40,7 +40,7 @@ func (t *Traffic) Leave(n int) {
 	}
 }
 
-// OpenStream counts a connection or stream that carries many requests, and returns the error of Closed.
+// OpenStream counts a connection or stream that carries many requests, and fails during startup and shutdown.
 // The caller must call CloseStream even after an error, because Drain waits for the stream.
 func (t *Traffic) OpenStream() error {
 	t.streams.Add(1)
@@ -70,11 +70,11 @@ func (t *Traffic) InFlight() int { return int(t.requests.Load()) }
 // Streams returns how many streams are open.
 func (t *Traffic) Streams() int { return int(t.streams.Load()) }
 
-// Draining returns a channel that is closed when the gate begins to drain.
+// Draining returns a channel that is closed when the coordinator begins to shut down and rejects new requests.
 func (t *Traffic) Draining() <-chan struct{} { return t.serving.Done() }
 
-// Closed returns an error before Gate.Open, and coord.ErrShuttingDown once draining has begun. A request with a
-// long response must call Closed from time to time, because Drain does not wait for such requests.
+// Closed returns an error while the coordinator is starting, and coord.ErrShuttingDown once draining has begun.
+// A request with a long response must call Closed from time to time, because Drain does not wait for such requests.
 func (t *Traffic) Closed() error {
 	switch {
 	case t.draining.Load():

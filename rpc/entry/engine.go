@@ -23,8 +23,8 @@ type Engine struct {
 	Watch func(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
 	// StoredSizes asks the storage nodes how much tenants store.
 	StoredSizes func(context.Context, []coord.Tenant) (coord.StoredSizes, error)
-	// ChargeTo registers the function that receives the bytes which the engine fetches and proposes for a tenant's
-	// requests, except for plain writes and prepaid bytes. ChargeTo may be nil.
+	// ChargeTo registers a function that counts bytes against a tenant's rate limit. The engine reports the values that
+	// it reads and writes, except for plain writes and bytes that were counted in advance. ChargeTo may be nil.
 	ChargeTo func(charge func(tenant string, bytes int))
 	// Now returns the time by which keys expire. Now never waits.
 	Now func() time.Time

@@ -63,7 +63,8 @@ type verdict struct {
 
 var keyNotFound = verdict{coord.ErrKeyNotFound, NotFound, "KEY_NOT_FOUND", ""}
 
-// The first row of verdicts that matches an error decides. So a store's failure outranks the resulting timeout.
+// The first row that matches an error decides how the error is reported. So the failure of a store, such as the
+// metadata store, outranks the resulting timeout.
 var verdicts = [...]verdict{
 	keyNotFound,
 	{errUnauthenticated, Unauthenticated, "UNAUTHENTICATED", ""},
@@ -101,7 +102,7 @@ var verdicts = [...]verdict{
 	{context.Canceled, Canceled, "DEADLINE_EXCEEDED", ""}, // The client has gone away.
 }
 
-// judge looks err up in verdicts. An error that matches no row is an internal error.
+// judge returns the status code and reason for err. An error that the table verdicts lacks is an internal error.
 func judge(err error) verdict {
 	// The reason CONTENTION promises that the write had no effect, so a write in doubt needs another reason.
 	if failed := (*coord.WriteError)(nil); errors.As(err, &failed) && failed.Outcome == coord.InDoubt && errors.Is(err, coord.ErrContention) {

@@ -27,9 +27,9 @@ const (
 
 // Options configure a Gate. A zero field takes the default in brackets.
 type Options struct {
-	// Engine executes the requests. Without an Engine, the gate rejects all requests until Open.
+	// Engine executes the requests. Without an Engine, all requests are rejected until Gate.Open supplies one.
 	Engine *Engine
-	// Starting tells clients why requests are rejected before Open. Starting is required if Engine is nil.
+	// Starting tells clients why requests are rejected while there is no engine yet. Starting is required if Engine is nil.
 	Starting func() string
 
 	// Auth verifies the token of every request. If Auth is nil, requests need no token.
@@ -58,11 +58,12 @@ type Options struct {
 	// Observe receives each ended request, and each ended operation of a batch or stream. Observe runs on any
 	// goroutine, delays the response, and must not keep the Call. Observe may be nil.
 	Observe func(*Call)
-	// Audit receives each administrative request that tried to change something or was forbidden. The rules for Observe apply.
+	// Audit receives each administrative request that tried to change something or was forbidden. Audit may be nil,
+	// runs on any goroutine, delays the response, and must not keep its argument.
 	Audit func(*Admin)
 	// Rejections counts the rejected requests and connections [a new counter].
 	Rejections *rejections.Counter
-	// Collections learns the sizes of the collections that requests write [a new census].
+	// Collections tracks the largest Redis collections that requests write [a new collection.Census].
 	Collections *collection.Census
 	// Warn logs rejected connections and large collections, with pairs of names and values. Warn may be nil.
 	Warn func(message string, pairs ...any)
@@ -146,7 +147,7 @@ func (g *Gate) Open(e *Engine) {
 	g.Traffic.opened.Store(true)
 }
 
-// IsOpen reports whether the gate has an engine.
+// IsOpen reports whether an engine has been supplied, so that requests can be executed.
 func (g *Gate) IsOpen() bool { return g.opened.Load() != nil }
 
 func (g *Gate) engine() *Engine { return g.opened.Load() }
@@ -162,10 +163,10 @@ func (g *Gate) Now() time.Time {
 // Limiter returns the limiter that admits operations.
 func (g *Gate) Limiter() *limit.Limiter { return g.limiter }
 
-// Collections returns the census of large collections.
+// Collections returns the record of the largest Redis collections that were written recently.
 func (g *Gate) Collections() *collection.Census { return g.opts.Collections }
 
-// Rejections returns the counter of rejections. A protocol counts only the rejections that the gate never sees.
+// Rejections returns the counter of rejections. A protocol adds only the rejections that happen before calling the Gate.
 func (g *Gate) Rejections() *rejections.Counter { return g.opts.Rejections }
 
 // MaxTimeout returns the longest time that a single request may take.

@@ -14,8 +14,8 @@ import (
 // MaxBatchItems limits the operations in a batch and the versions in an import.
 const MaxBatchItems = 1000
 
-// maxRequestDebt is how many bytes an admitted request may get ahead of the tenant's byte rate, before the request's
-// further reads and updates fail.
+// maxRequestDebt is by how many bytes an admitted request may overdraw the tenant's limit of bytes per second, before
+// the request's further reads and updates fail.
 const maxRequestDebt = coord.MaxCollectedBytes
 
 // Group is one request that consists of operations on several keys. A Group is validated and admitted as a whole,
@@ -40,7 +40,7 @@ type Group struct {
 // NewGroup returns a group without operations.
 func (g *Gate) NewGroup() *Group { return &Group{gate: g} }
 
-// Add validates an operation, and adds the operation to the demand that Admit asks for.
+// Add validates an operation, and adds the operation to the totals that Admit checks against the tenant's limits.
 func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	p.demand.Operations++
 	err := check.Key(r.Key, r.Raw)
@@ -65,8 +65,8 @@ func (p *Group) Admit(ctx context.Context, caller *Caller, tenant string) (err e
 	return err
 }
 
-// admitAll admits all operations of a request with several keys. The last operation must be due within the timeout,
-// and before the deadline of ctx.
+// admitAll admits all operations of a request with several keys. The tenant's rate limit must let the last operation
+// start within the timeout, and before the deadline of ctx.
 func (g *Gate) admitAll(ctx context.Context, tenant string, d limit.Demand, timeout time.Duration) (*limit.Grant, error) {
 	_ = g.learnTenant(ctx, tenant) // The engine reports a missing tenant.
 	return g.limiter.Admit(tenant, d, time.Until(earlier(ctx, time.Now().Add(timeout))).Round(time.Millisecond))
@@ -78,7 +78,7 @@ func (p *Group) Width() int { return p.grant.Width() }
 // Due returns when the next operation may start.
 func (p *Group) Due() time.Time { return p.grant.Due(p.started) }
 
-// Release gives the group's admission back to the limiter.
+// Release stops counting the group's operations as in flight.
 func (p *Group) Release() { p.grant.Release() }
 
 // enter admits the next operation.

@@ -22,7 +22,7 @@ type storedResponse struct {
 // storedErrors lists the errors that a stored response can name. Stored records fix the order.
 var storedErrors = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds, coord.ErrInvalidRequest}
 
-// errDuplicate marks a rejection that comes from an idempotency record or a receipt.
+// errDuplicate marks a rejection that is the stored response of an earlier request with the same idempotency key.
 var errDuplicate = errors.New("a duplicate: this is the stored response of an earlier request with the same idempotency key")
 
 // responseError returns the response of a client's function if the response is an error, and otherwise nil.

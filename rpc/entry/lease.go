@@ -34,7 +34,8 @@ type Lease struct {
 	TTL   time.Duration
 }
 
-// AcquireLease acquires or renews a lease. A request with a token only renews, and may use the allowance for renewals.
+// AcquireLease acquires or renews a lease. A request with a fencing token only renews, and may bypass the tenant's
+// rate limits (see limit.Limiter.EnterRenewal).
 func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error) {
 	ttl := time.Duration(r.TTLms) * time.Millisecond
 	switch {

@@ -11,15 +11,15 @@ const (
 // Method is a kind of request. Metrics, logs, traces and the audit log use the same Name for all protocols.
 type Method struct {
 	Name      string
-	Operation string // Operation says what the method does to keys. OperationAdmin means nothing.
+	Operation string // Operation says what the method does to keys, or is OperationAdmin for other methods.
 
 	access    access
 	readOnly  bool // readOnly selects ReadTimeout, and keeps permitted requests out of the audit log.
 	deadlines bool // deadlines means that each operation has a deadline, so the context needs no timeout.
-	long      bool // A long request has no timeout, and ends when the gate drains.
+	long      bool // A long request has no timeout, and ends when the coordinator shuts down.
 }
 
-// The methods of single keys.
+// These methods are the kinds of requests for single keys.
 var (
 	WriteKey  = &Method{Name: "WriteKeyValue", Operation: OperationWrite, access: accessTenant, deadlines: true}
 	DeleteKey = &Method{Name: "DeleteKeyValue", Operation: OperationDelete, access: accessTenant, deadlines: true}
@@ -97,7 +97,7 @@ func (m *Method) PerOperation() bool { return m.access == accessEachTenant }
 // ReadOnly reports whether requests for m change nothing.
 func (m *Method) ReadOnly() bool { return m.readOnly }
 
-// changesKeys reports whether a failed request for m has an outcome to report.
+// changesKeys reports whether m writes keys, so that a failure must say whether the request may have taken effect.
 func (m *Method) changesKeys() bool {
 	return m.Operation == OperationWrite || m.Operation == OperationDelete
 }

@@ -38,8 +38,8 @@ type Operation struct {
 	left     atomic.Bool
 	deadline time.Time
 	maxValue int
-	raw      bool // raw is KeyRequest.Raw.
-	held     int  // held is how many bytes of the read value the tenant's account counts.
+	raw      bool // raw is set if a collection is returned as stored, not as JSON.
+	held     int  // held is how many bytes of the read value count against the tenant's memory.
 	endSpan  func(Code, string)
 	waiter   Waiter
 }
@@ -71,8 +71,8 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 	}
 }
 
-// StartRead starts a read like StartWrite, but may first wait for a slot (see limit.Limiter.AwaitSlot). The
-// client accepts values of at most maxValue bytes; 0 means no limit.
+// StartRead starts a read like StartWrite, but may first block if the tenant has a limit of bytes per second and many
+// reads in flight (see limit.Limiter.AwaitSlot). The client accepts values of at most maxValue bytes; 0 means no limit.
 func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxValue int, parent string, w Waiter) {
 	o.Method, o.maxValue, o.raw = ReadKey, maxValue, r.Raw
 	read, err := g.Checker.read(r, o.Began)
@@ -113,8 +113,8 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 	return err == nil
 }
 
-// awaitSlot waits until an admitted operation may fetch a value, and has a result like start. Only a tenant with a
-// byte rate waits, which slows down the caller's connection.
+// awaitSlot waits until an admitted operation may fetch a value. If the result is false, the operation has ended with
+// a rejection. Only a tenant with a limit of bytes per second waits, which slows down the caller's connection.
 func (o *Operation) awaitSlot(r *KeyRequest) bool {
 	allowed := len(r.Value) + r.OtherBytes
 	if o.Group != nil {
@@ -181,7 +181,8 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 	o.keep(&r, err)
 }
 
-// showAside converts a long collection in the tenant's turn, because all tenants share the goroutine that calls Found.
+// showAside converts a large collection to JSON within the tenant's share of the CPU. showAside needs its own
+// goroutine, because all tenants share the goroutine that calls Found.
 func (o *Operation) showAside(r coord.ReadResult) {
 	var err error
 	if refused := o.gate.limiter.Compute(o.context(), o.Tenant, o.deadline, len(r.Value), func() { r, err = showRead(r) }); refused != nil {
@@ -209,7 +210,7 @@ func (o *Operation) keep(r *coord.ReadResult, err error) {
 	o.end(err)
 }
 
-// leave returns the operation's pass to the limiter, at most once.
+// leave tells the limiter, at most once, that the operation is no longer in flight.
 func (o *Operation) leave(err error) {
 	if !o.left.Swap(true) {
 		o.gate.limiter.Leave(o.pass, 0, err)

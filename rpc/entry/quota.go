@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// growth returns what a change of a key adds to a tenant. A change that needs no more space has no positive need.
+// growth returns how many bytes a change of a key adds to each part of a tenant's quota, negative for freed space.
 func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Need) {
 	lease := coord.IsLeaseKey(key)
 	if next.Kind == coord.MutationNone || lease && found.Exists && next.Kind == coord.MutationSet {
@@ -30,7 +30,7 @@ func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Ne
 	return need
 }
 
-// mostGrowth returns what a write of so many bytes, or a delete, adds to a tenant at most.
+// mostGrowth returns how much a write or delete adds to a tenant's storage at most. The argument bytes is the value's size.
 func mostGrowth(key string, bytes int, deletes bool) limit.Need {
 	need := limit.Need{limit.Data: int64(len(key) + bytes), limit.Names: int64(coord.HeadBytes + len(key))}
 	if deletes {
@@ -42,7 +42,7 @@ func mostGrowth(key string, bytes int, deletes bool) limit.Need {
 // payment is what the quota has counted for one request, whose function the engine may run several times.
 type payment struct{ paid limit.Need }
 
-// raise charges the part of a need that earlier runs have not paid.
+// raise charges the quota with the part of need that earlier calls for the same request have not charged.
 func (p *payment) raise(l *limit.Limiter, tenant string, need limit.Need) error {
 	paid := p.paid
 	for r := range need {
@@ -71,7 +71,7 @@ func (c *Checker) WithinLimits(tenant, key string, update coord.UpdateFunc) coor
 		}
 		need := growth(key, &found, &next)
 		if found.Exists && found.Value == nil && len(next.Value) <= coord.ShortValueBytes {
-			need[limit.Data] = min(need[limit.Data], 0) // The engine omits only a longer value.
+			need[limit.Data] = min(need[limit.Data], 0) // The old value was not fetched, so it is longer than the new value.
 		}
 		if err := quota.raise(c.limiter, tenant, need); err != nil {
 			return coord.Mutation{}, err
@@ -80,7 +80,8 @@ func (c *Checker) WithinLimits(tenant, key string, update coord.UpdateFunc) coor
 	}
 }
 
-// prepareQuota lets WithinLimits decide about an admitted update by current sizes. The tenant must have a quota.
+// prepareQuota makes sure that an update's quota check will see current sizes of the old value and of the tenant's
+// data. The tenant must have a quota.
 func (g *Gate) prepareQuota(r *KeyRequest, update *coord.UpdateRequest) {
 	update.NeedsValue = update.NeedsValue || len(r.Value) > coord.ShortValueBytes
 	if !r.SkipQuota && !r.Delete {
@@ -95,7 +96,7 @@ type replacement struct {
 	write coord.WriteRequest
 }
 
-// start reads the current value.
+// start reads the key's current value, to find out how much the write really adds to the tenant's storage.
 func (r *replacement) start() {
 	w := &r.write
 	r.gate.engine().Transactions.StartRead(r.context(), coord.ReadRequest{Tenant: w.Tenant, Key: w.Key, Level: w.Level, Deadline: w.Deadline}, r)
@@ -118,8 +119,8 @@ func (r *replacement) Found(current coord.ReadResult, err error) {
 	go r.gate.engine().StartWrite(r.context(), r.write, r.Operation)
 }
 
-// reserveLocks reports whether the quota has room for the tombstones that locks on the declared keys may leave.
-// reserveLocks also prepares the quota for the transaction's runs, which must not wait for a measurement.
+// reserveLocks reports whether the quota has room for the tombstones that locking the keys to write may leave.
+// reserveLocks also refreshes the tenant's stored size if needed, because the transaction's function must not wait.
 func (m *meter) reserveLocks() bool {
 	if len(m.Writes) == 0 {
 		return true
@@ -132,8 +133,8 @@ func (m *meter) reserveLocks() bool {
 	return m.gate.limiter.Reserve(m.Tenant, limit.Need{limit.Locks: names})
 }
 
-// chargeQuota charges the changes and the receipt of a run, and returns the changes that the engine must make.
-// The receipt of a transaction that deletes a key and adds no data is always admitted.
+// chargeQuota charges the quota for a transaction's changes and idempotency record, and returns the changes that the
+// engine must make. The record of a transaction that deletes a key and adds no data is always admitted.
 func (m *meter) chargeQuota(get func(string) (coord.State, bool), changes map[string]coord.Mutation, response any) (map[string]coord.Mutation, error) {
 	var need limit.Need
 	needed, deletes := make(map[string]coord.Mutation, len(changes)), false

@@ -12,21 +12,22 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// Transaction is a client's unchecked transaction. The gate sets the deadline.
+// Transaction is a client's transaction before validation. Gate.StartTransaction sets the deadline.
 type Transaction struct {
 	coord.TransactionRequest
 	Bytes int  // Bytes is the total size of the values that the client sent.
-	Raw   bool // Raw permits keys of any database, like KeyRequest.Raw.
-	Cost  int  // Cost is the work of Run apart from the keys' values; see coord.CheapBytes.
-	// Budget limits each run. The gate fills in Budget, and Run must pass a pointer to Budget to coord.NewDraft.
+	Raw   bool // Raw permits the keys of any Redis database, not only of database 0.
+	Cost  int  // Cost estimates the CPU work of Run in bytes handled, without the keys' values.
+	// Budget limits the work of each call of Run. The Gate fills in Budget, and Run must pass &Budget to coord.NewDraft.
 	Budget coord.Budget
-	// Continues marks a further stage of an admitted request, which the bytes of the earlier stages must not stop.
+	// Continues marks a further attempt of a request that was already admitted, such as a script. The bytes that the
+	// earlier attempts have used must not make the rate limit reject this attempt.
 	Continues bool
 
 	result coord.TransactionResult
 }
 
-// StepError is the response of a transaction that had no effect because one step failed.
+// StepError is the response of a transaction that had no effect because one of its operations failed.
 type StepError struct {
 	Index int
 	Err   error
@@ -35,8 +36,8 @@ type StepError struct {
 func (e *StepError) Error() string { return fmt.Sprintf("step %d: %v", e.Index, e.Err) }
 func (e *StepError) Unwrap() error { return e.Err }
 
-// Step validates a write, a delete or an increment in a transaction, and returns the step's function. The argument
-// by is nil except for an increment. The function responds with an error, the new number, or nil.
+// Step validates a write, a delete or an increment in a transaction, and returns the function that applies it.
+// The argument by is nil except for an increment. The function responds with an error, the new number, or nil.
 func (c *Checker) Step(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
 	write, err := c.write(r, time.Time{})
 	if err != nil {

@@ -32,8 +32,8 @@ func (r *rejectedError) Unwrap() error { return r.kind }
 // Current is the value that did not permit a conditional operation.
 type Current struct {
 	Absent  bool
-	Value   []byte // Value has the form that Show returns.
-	Type    string `json:",omitempty"` // Type is the result of TypeName.
+	Value   []byte // Value is as clients receive it: a collection is JSON.
+	Type    string `json:",omitempty"` // Type is empty for a string, or else hash, set, zset or list.
 	Omitted bool   // Omitted means that the key has a value, which Value does not contain.
 	Version string // Version is empty if the key has no value.
 }
@@ -41,7 +41,7 @@ type Current struct {
 // maxCurrent limits the bytes of Current.Value. gRPC sends the value as metadata, of which some clients accept only 8 KiB.
 const maxCurrent = coord.ShortValueBytes
 
-// currentOf describes what an UpdateFunc has found.
+// currentOf describes the key's current value, for the error of a conditional operation that the value did not permit.
 func currentOf(found *coord.State) *Current {
 	if !found.Exists {
 		return &Current{Absent: true}

@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/collection"
 )
 
-// Clients receive a collection as JSON (see collection.ToJSON), unless the request is raw.
+// Clients receive a collection as JSON (see collection.ToJSON), unless KeyRequest.Raw asks for the stored encoding.
 
 // TypeName returns the name of a type in responses. The name of the string type is empty.
 func TypeName(t coord.ValueType) string {
@@ -17,8 +17,8 @@ func TypeName(t coord.ValueType) string {
 	return t.String()
 }
 
-// Show converts a stored value to the form that clients receive. Show omits a damaged value, and a value
-// with more than most bytes in either form. A read of the key reports the cause.
+// Show converts a stored value to the form that clients receive, which is JSON for a collection. Show omits a damaged
+// value, and a value whose size in either form exceeds the argument most. A read of the key reports the cause.
 func Show(t coord.ValueType, value []byte, most int) (shown []byte, omitted bool) {
 	if len(value) > most {
 		return nil, true
@@ -42,7 +42,7 @@ func showRead(found coord.ReadResult) (_ coord.ReadResult, err error) {
 	return found, nil
 }
 
-// showPage applies Show to a page's values. Values that would grow much are dropped, so that the page fits into a message.
+// showPage converts a page's collections to JSON. Values that would grow much are dropped, so that the page fits a message.
 func showPage(page *coord.KeysPage) {
 	shown := page.Values[:0]
 	for _, v := range page.Values {

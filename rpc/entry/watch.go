@@ -34,14 +34,14 @@ type WatchRequest struct {
 type WatchUpdate struct {
 	Keys   []KeyState
 	Token  string // Token resumes the watch after this update, and is empty while Resync is set.
-	Resync bool   // Resync means the same as in coord.WatchUpdate.
+	Resync bool   // Resync is set while all existing keys are sent: at first, and after missed changes.
 }
 
 // KeyState is the newest committed state of a key.
 type KeyState struct {
 	Key       string
-	Value     []byte // Value has the form that Show returns.
-	Type      string // Type is the result of TypeName.
+	Value     []byte // Value is as clients receive it: a collection is JSON.
+	Type      string // Type is empty for a string, or else hash, set, zset or list.
 	Omitted   bool   // Omitted means that the value is too large for an update.
 	Version   string
 	Deleted   bool
@@ -49,8 +49,8 @@ type KeyState struct {
 	Expires   time.Time // The zero time means that the value does not expire.
 }
 
-// Watch passes the state of each changed key to send, until ctx ends, the gate begins to drain, or the client is
-// too slow. With a slow client, Watch may return while send is still running.
+// Watch passes the state of each changed key to send, until ctx ends, the coordinator begins to shut down, or the
+// client is too slow. With a slow client, Watch may return while send is still running.
 func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpdate) error) error {
 	if _, err := checkListing(req.Tenant, req.Prefix, ""); err != nil {
 		return err

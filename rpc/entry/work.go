@@ -8,13 +8,14 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// Compute calls work in the tenant's turn, for a request that began at the given time. A protocol must pass all work
-// above coord.CheapBytes to Compute, except for the functions of updates and transactions. After an error, work has not run.
+// Compute calls work once the tenant gets its share of the CPU, for a request that began at the given time. A protocol
+// must pass all work that handles more than coord.CheapBytes to Compute, except for the functions of updates and
+// transactions. After an error, work has not run.
 func (g *Gate) Compute(ctx context.Context, tenant string, began time.Time, work func()) error {
 	return g.limiter.Compute(ctx, tenant, earlier(ctx, began.Add(g.opts.ReadTimeout)), 0, work)
 }
 
-// budgeted returns the function of req, limited by t.Budget. The values of the transaction count in memory.
+// budgeted wraps req.Run, so that t.Budget limits its work, and the transaction's values count as the tenant's memory.
 func (t *Transaction) budgeted(ctx context.Context, req *coord.TransactionRequest, memory *limit.Reservation) coord.TransactionFunc {
 	run, deadline, collected := req.Run, req.Deadline, 0
 	req.Collected = func(bytes int) error {
@@ -44,7 +45,7 @@ func (t *Transaction) budgeted(ctx context.Context, req *coord.TransactionReques
 		for _, change := range changes {
 			bytes += len(change.Value)
 		}
-		if err == nil && bytes-collected <= coord.MaxChangedBytes { // The engine rejects larger changes for good.
+		if err == nil && bytes-collected <= coord.MaxChangedBytes { // The engine rejects larger changes anyway, so a retry would not help.
 			err = memory.Grow(bytes)
 		}
 		return changes, response, err

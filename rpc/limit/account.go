@@ -1,6 +1,7 @@
 package limit
 
-// A value above Large bytes gets a smaller share of the memory, so that large values leave room for small values.
+// A value counts as large above this size in bytes. A tenant's large values get a smaller share of the memory than its
+// small values, so that there is always room for small values.
 const Large = 64 << 10
 
 // For small values and for values being written, a tenant may hold smallFactor times the memory that is still free.
@@ -17,17 +18,17 @@ type Account struct {
 	tenant  *tenant
 }
 
-// Account returns the account of a tenant.
+// Account returns the counter of a tenant's memory.
 func (l *Limiter) Account(id string) Account { return Account{l, l.tenant(id, l.now())} }
 
-// AccountOf returns the account of the tenant of an operation that was accepted.
+// AccountOf returns the counter of memory for the tenant of an accepted operation.
 func (l *Limiter) AccountOf(p Pass) Account { return Account{l, p.tenant} }
 
-// HasRoom reports whether the tenant may hold another value of this size. Any value fits if no account holds memory.
+// HasRoom reports whether the tenant may hold another value of this size. Any value fits if no tenant holds memory.
 func (a Account) HasRoom(bytes int) bool { return bytes == 0 || a.MayGrow(0, bytes) }
 
-// MayKeep is HasRoom for a value that an operation has already read. After a Large value did not fit, the tenant
-// may start only fewReads operations at once until there is room, because a read's size is unknown in advance.
+// MayKeep reports whether the tenant has the memory for a value that was already read. After a Large value did not fit,
+// the tenant may start only fewReads operations at once until there is room, because a read's size is unknown in advance.
 func (a Account) MayKeep(bytes int) bool {
 	room := a.HasRoom(bytes)
 	if !room && bytes > Large {
@@ -36,10 +37,10 @@ func (a Account) MayKeep(bytes int) bool {
 	return room
 }
 
-// fewReads is how many operations a tenant may have in flight while the tenant's read values do not fit.
+// fewReads is how many operations a tenant may have in flight while the values that it reads exceed its memory share.
 const fewReads = 8
 
-// wastesReads reports whether the value of another read would probably not fit either; see MayKeep.
+// wastesReads reports whether another read would probably be wasted, because recent values exceeded the tenant's memory.
 func (a Account) wastesReads() bool {
 	dropped := a.tenant.dropped.Load()
 	if dropped == 0 {
@@ -52,7 +53,8 @@ func (a Account) wastesReads() bool {
 	return a.tenant.inFlight.Load() >= fewReads
 }
 
-// MayGrow reports whether the tenant may hold more bytes of a value whose first held bytes are already counted.
+// MayGrow reports whether the tenant has the memory for a value to grow. The argument held is the value's size that is
+// already counted, and the argument more is the growth.
 func (a Account) MayGrow(held, more int) bool {
 	all := a.limiter.waiting.Load()
 	if all <= int64(held) {
@@ -65,10 +67,11 @@ func (a Account) MayGrow(held, more int) bool {
 	return fits(own, int64(more), free)
 }
 
-// fits reports whether a tenant that holds own bytes may take more bytes of the free memory.
+// fits reports whether a tenant may take more memory. In bytes, own is what the tenant holds, more is what the tenant
+// asks for, and free is what no tenant holds.
 func fits(own, more, free int64) bool { return more <= free && own+more <= smallFactor*free }
 
-// Hold adds bytes to the account, whether or not there is room. A negative number releases bytes.
+// Hold counts the given number of bytes as the tenant's memory, even without room. A negative number releases memory.
 func (a Account) Hold(bytes int) {
 	if bytes != 0 {
 		a.tenant.waiting.Add(int64(bytes))
@@ -88,7 +91,7 @@ type Reservation struct {
 	overdrawn bool
 }
 
-// Grow raises the reservation to a total of bytes, or fails with ErrNoMemory.
+// Grow raises the request's reserved memory to the given total, or fails with ErrNoMemory.
 func (r *Reservation) Grow(bytes int) error {
 	if bytes <= r.held {
 		return nil

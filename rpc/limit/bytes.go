@@ -8,15 +8,15 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// The size of a stored value is known only once the value has been fetched, so the byte rate is charged afterwards.
-// Slots bound the resulting debt: a tenant with a byte rate may run minSlots operations of unknown size at once, and
-// one more for each Large bytes per second. A further operation waits for at most maxSlotWait.
+// The size of a stored value is known only once the value has been fetched, so the limit of bytes per second is charged
+// afterwards, and can be overdrawn. To bound the overdraft, a tenant with that limit may run minSlots operations of
+// unknown size at once, and one more for each 64 KiB (Large) per second. A further operation waits at most maxSlotWait.
 const (
 	minSlots    = 8
 	maxSlotWait = time.Second
 )
 
-// Charge counts bytes in a tenant's byte rate, even if the tenant is in debt. Charge does not wait.
+// Charge counts bytes against a tenant's limit of bytes per second, even if the limit is overdrawn. Charge does not wait.
 func (l *Limiter) Charge(id string, bytes int) {
 	now := l.now()
 	if t := l.tenant(id, now); t.rated.Load() || t.uncached.Load() {
@@ -29,7 +29,8 @@ func (l *Limiter) Charge(id string, bytes int) {
 	}
 }
 
-// Prepay is Charge for a request that does not call Enter, and fails with a *Rejection if the tenant is in debt.
+// Prepay counts bytes against a tenant's limit of bytes per second, for a request that does not call Enter.
+// Prepay fails with a *Rejection if the limit is already overdrawn.
 func (l *Limiter) Prepay(id string, bytes int) error {
 	l.Refresh(id)
 	t := l.tenant(id, l.now())
@@ -43,10 +44,10 @@ func (l *Limiter) Prepay(id string, bytes int) error {
 	return nil
 }
 
-// Charged reslots how many bytes the byte rates of all tenants have counted.
+// Charged returns how many bytes have been counted against all tenants' limits of bytes per second.
 func (l *Limiter) Charged() uint64 { return l.charged.Load() }
 
-// spendBytes takes bytes from the tenant's byte rate, if any. The caller holds t.mu.
+// spendBytes counts bytes against the tenant's limit of bytes per second, if any. The caller holds t.mu.
 func (l *Limiter) spendBytes(t *tenant, bytes int, now time.Time) {
 	if t.bytes != nil && bytes > 0 {
 		spend(t.bytes, bytes, now)
@@ -54,7 +55,8 @@ func (l *Limiter) spendBytes(t *tenant, bytes int, now time.Time) {
 	}
 }
 
-// debt reslots how long the byte rate needs to repay the bytes that the tenant owes beyond allowed. The caller holds t.mu.
+// debt returns how long it takes until the tenant's limit of bytes per second is overdrawn by no more than the
+// argument allowed. The caller holds t.mu.
 func (t *tenant) debt(allowed int64, now time.Time) time.Duration {
 	if t.bytes == nil {
 		return 0
@@ -63,10 +65,11 @@ func (t *tenant) debt(allowed int64, now time.Time) time.Duration {
 	return time.Duration(min(max(seconds, 0), maxDebt.Seconds()) * float64(time.Second))
 }
 
-// maxDebt keeps the duration of a debt from overflowing.
+// maxDebt caps the computed wait of a tenant that has overdrawn its rate limit, so that the duration cannot overflow.
 const maxDebt = 365 * 24 * time.Hour
 
-// checkBytes rejects a tenant that owes more than allowed bytes. The caller holds t.mu.
+// checkBytes rejects a tenant that has overdrawn its limit of bytes per second by more than the argument allowed.
+// The caller holds t.mu.
 func (t *tenant) checkBytes(allowed int64, now time.Time) error {
 	if wait := t.debt(allowed, now); wait > 0 {
 		text := fmt.Sprintf("%v: the tenant's limit is %d bytes of values per second", ErrRate, t.limits.BytesPerSecond)
@@ -75,8 +78,8 @@ func (t *tenant) checkBytes(allowed int64, now time.Time) error {
 	return nil
 }
 
-// Repay waits until the byte rate has repaid the tenant's present debt, or until ctx ends. A stream calls Repay between
-// two messages. Later debts do not prolong the wait, so the tenant's requests cannot starve the stream.
+// Repay waits until the tenant's limit of bytes per second has made up for the present overdraft, or until ctx ends.
+// A stream calls Repay between two messages. Later overdrafts do not prolong the wait, so the stream cannot starve.
 func (l *Limiter) Repay(ctx context.Context, id string) {
 	now := l.now()
 	t := l.tenant(id, now)
@@ -91,9 +94,9 @@ func (l *Limiter) Repay(ctx context.Context, id string) {
 	}
 }
 
-// AwaitSlot blocks until an accepted operation may fetch values of unknown size. AwaitSlot fails with a *Rejection
-// if no slot becomes free in time, or if the tenant by then owes more than allowed bytes and one second of the rate.
-// Leave ends the slot, and must be called after a rejection too.
+// AwaitSlot limits how many operations of a tenant with a limit of bytes per second fetch values at once, and blocks
+// until this operation may. AwaitSlot fails with a *Rejection if the wait is too long, or if the limit is then overdrawn
+// by more than the argument allowed plus one second's worth. The caller must call Leave after a rejection too.
 func (l *Limiter) AwaitSlot(p *Pass, allowed int) (err error) {
 	t := p.tenant
 	if !t.rated.Load() {

@@ -12,11 +12,11 @@ import (
 type Demand struct {
 	Operations int // Operations is at least 1.
 	Bytes      int // Bytes is the total size of the written values.
-	Debt       int // Debt is how many bytes the tenant may owe to the byte rate, because the request has already begun.
+	Debt       int // Debt is by how many bytes a request that has already begun may overdraw the rate limit.
 }
 
-// Grant admits all operations of one request, so that no limit rejects a part of the request. In return, the
-// holder obeys Width and Due. A Grant is safe for concurrent use.
+// Grant admits all operations of one request, so that no limit rejects a part of the request. In return, the request
+// runs at most Width operations at once, each no earlier than Due. A Grant is safe for concurrent use.
 type Grant struct {
 	limiter *Limiter
 	pass    Pass // pass holds the request's bytes, and counts as one operation in flight.
@@ -47,7 +47,7 @@ func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, err
 	if err != nil {
 		return nil, err
 	}
-	// Half of the free places remain for other requests.
+	// The request takes at most half of the coordinator's free capacity for concurrent operations.
 	free := (l.window.allowed.Load() - l.inFlight.Load()) / 2
 	g := &Grant{limiter: l, pass: pass, began: now, paid: d.Operations, timeout: timeout, width: max(min(int64(d.Operations), maxWidth, free), 1)}
 	t := pass.tenant
@@ -141,10 +141,10 @@ func (g *Grant) Enter(deadline time.Time) Pass {
 	return Pass{tenant: g.pass.tenant, began: l.now(), due: int64(deadline.Sub(l.origin)), granted: true}
 }
 
-// errUntimed keeps the duration of a whole request out of the window, which measures operations.
+// errUntimed keeps the duration of a whole request out of the overload detection, which measures single operations.
 var errUntimed = errors.New("not an operation")
 
-// Release ends the grant. All operations of the grant must have left.
+// Release stops counting the request as in flight. Limiter.Leave must have been called for all of its operations.
 func (g *Grant) Release() {
 	g.pass.tenant.inFlight.Add(1 - g.width)
 	g.limiter.inFlight.Add(1 - g.width)

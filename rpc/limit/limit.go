@@ -45,14 +45,15 @@ const DefaultMaxInFlight, DefaultMaxBytes = 10_000, 512 << 20
 type Options struct {
 	// MaxInFlight is how many operations may be in flight at once [10,000]. The limiter accepts fewer during long queues.
 	MaxInFlight int
-	// MaxBytes limits the memory for values [512 MiB]. Half is for values being written, and half for all Accounts.
+	// MaxBytes limits the memory for values [512 MiB]. Half is for values being written, and half for incoming
+	// requests and unsent responses (see Account).
 	MaxBytes int64
 	// Tenant holds the limits that apply where a tenant's record sets no limit. A field of 0 means no limit.
 	Tenant coord.TenantLimits
 	// Of returns a tenant's own limits from a cache, and must not wait. If Of is nil, no tenant has own limits.
 	Of func(tenant string) (coord.TenantLimits, bool)
-	// Reload refreshes the cache behind Of if the cached tenant is missing or outdated. The limiter calls
-	// Reload before a tenant's limit rejects a request. Reload may be nil.
+	// Reload refreshes the cache that the function Of reads, if the tenant's entry is missing or outdated. The
+	// limiter calls Reload before a tenant's limit rejects a request. Reload may be nil.
 	Reload func(ctx context.Context, tenant string) error
 	// Stored measures how many bytes tenants store, with -1 for unknown. If Stored is nil, quotas are not enforced.
 	Stored func(ctx context.Context, tenants []string) (coord.StoredSizes, error)
@@ -60,7 +61,7 @@ type Options struct {
 	MaxTenants int
 }
 
-// The limiter calls Options.Of for a tenant again after refresh, or after refreshSoon if the tenant was not cached.
+// The limiter reads a tenant's cached limits again after the time refresh, or after refreshSoon if none were cached.
 const (
 	refresh     = 250 * time.Millisecond
 	refreshSoon = 10 * time.Millisecond
@@ -79,17 +80,17 @@ type Limiter struct {
 
 	tenants  sync.Map // tenants maps an id to a *tenant.
 	count    atomic.Int64
-	evicted  atomic.Int64 // evicted is the time of the last eviction.
+	evicted  atomic.Int64 // evicted is when the state of idle tenants was last dropped.
 	overflow *tenant      // overflow is the state that all tenants beyond MaxTenants share.
 
 	inFlight atomic.Int64
 	bytes    atomic.Int64 // bytes is the size of all values being written.
-	waiting  atomic.Int64 // waiting is the sum of all Accounts.
+	waiting  atomic.Int64 // waiting is the memory of all tenants' requests and unsent responses.
 	busy     atomic.Int64 // busy counts the tenants with operations in flight.
 	window   window
 
-	turns     chan struct{} // turns holds a token for each turn in progress.
-	overdrawn atomic.Bool   // overdrawn is set while a Reservation exceeds a tenant's share.
+	turns     chan struct{} // turns is a semaphore that limits how much costly CPU work runs at once.
+	overdrawn atomic.Bool   // overdrawn is set while one request may exceed its tenant's memory share.
 
 	measuring atomic.Bool  // measuring is set while the stored sizes are being measured.
 	measured  atomic.Int64 // measured is when the last measurement began.
@@ -118,7 +119,7 @@ var unlimited = coord.TenantLimits{
 	OperationsPerSecond: coord.NoLimit, BytesPerSecond: coord.NoLimit, Concurrency: coord.NoLimit, StoredBytes: coord.NoLimit,
 }
 
-// InForce fills the gaps in a tenant's own limits from Options.Tenant. A field without any limit is coord.NoLimit.
+// InForce returns a tenant's effective limits: its own, or else the defaults in Options.Tenant, or else coord.NoLimit.
 func (l *Limiter) InForce(own coord.TenantLimits) coord.TenantLimits {
 	return own.Or(l.opts.Tenant).Or(unlimited)
 }
@@ -126,9 +127,9 @@ func (l *Limiter) InForce(own coord.TenantLimits) coord.TenantLimits {
 // tenant holds the counters and the limits of one tenant.
 type tenant struct {
 	inFlight atomic.Int64
-	dropped  atomic.Int64 // dropped is the size of a read value that did not fit into the Account, or 0.
+	dropped  atomic.Int64 // dropped is the size of a read value that exceeded the tenant's memory, or 0.
 	writing  atomic.Int64 // writing is the size of the tenant's values being written.
-	waiting  atomic.Int64 // waiting is the size of the tenant's Account.
+	waiting  atomic.Int64 // waiting is the memory of the tenant's requests and unsent responses.
 	used     atomic.Int64 // used is the time of the last operation.
 	rated    atomic.Bool  // rated is set if BytesPerSecond limits the tenant.
 	hasQuota atomic.Bool  // hasQuota is set if StoredBytes limits the tenant.
@@ -136,15 +137,15 @@ type tenant struct {
 	free     atomic.Int64 // free is the time until which the tenant is known to have no limits.
 	reloadAt atomic.Int64 // reloadAt is the earliest time of the next reload.
 
-	turns chan struct{} // turns holds a token for each turn that the tenant has, or awaits from the coordinator.
+	turns chan struct{} // turns is a semaphore for the tenant's costly CPU work, running or next in line.
 
 	mu         sync.Mutex // mu guards the fields below.
 	own        coord.TenantLimits
-	limits     coord.TenantLimits // limits is the result of InForce for own.
+	limits     coord.TenantLimits // limits are the tenant's own limits, completed with the defaults.
 	lookedUp   int64
 	operations *rate.Limiter // operations is nil without a limit.
 	bytes      *rate.Limiter // bytes is nil without a limit.
-	slots      chan struct{} // slots holds a token for each operation that has a slot (see AwaitSlot).
+	slots      chan struct{} // slots is a semaphore for the operations that fetch values (see AwaitSlot).
 	renewals   *rate.Limiter // renewals is nil before the first renewal of a lease.
 	quota      quota
 }
@@ -159,8 +160,8 @@ type Pass struct {
 	bytes  int64
 	began  int64
 	due    int64
-	slots  chan struct{} // slots is nil unless the operation has a slot.
-	// granted marks an operation of a Grant. The Grant counts as in flight instead of the operation.
+	slots  chan struct{} // slots is the semaphore that AwaitSlot has acquired, or nil.
+	// granted marks one operation of a request with several keys (a Grant), which counts as in flight instead.
 	granted bool
 }
 
@@ -179,13 +180,13 @@ func (l *Limiter) Tenants() int64 { return l.count.Load() }
 // Rejected returns how many operations were rejected because of a tenant's limits, and because of the load.
 func (l *Limiter) Rejected() (limits, load uint64) { return l.limited.Load(), l.shed.Load() }
 
-// Enter accepts an operation, or fails with a *Rejection. The operation sends a value of the size bytes.
+// Enter accepts an operation, or fails with a *Rejection. The argument bytes is the size of the value to write.
 // Before a rejection, Enter may wait for reloadWait. The caller must call Leave.
 func (l *Limiter) Enter(id string, bytes int, deadline time.Time) (Pass, error) {
 	return l.enter(id, bytes, 0, deadline)
 }
 
-// enter is Enter for an operation that tolerates a debt of so many bytes in the tenant's byte rate.
+// enter is like Enter, but accepts that the tenant's limit of bytes per second is overdrawn by up to the argument debt.
 func (l *Limiter) enter(id string, bytes, debt int, deadline time.Time) (Pass, error) {
 	now := l.now()
 	t := l.tenant(id, now)
@@ -217,7 +218,7 @@ func (l *Limiter) begin(t *tenant) {
 	}
 }
 
-// Leave ends an operation. The bytes that were not charged yet, found, count against the tenant's next operations.
+// Leave ends an operation. The argument found is how many further bytes to count against the tenant's rate limit.
 func (l *Limiter) Leave(p Pass, found int, failure error) {
 	t := p.tenant
 	if t == nil {
@@ -247,11 +248,11 @@ func (l *Limiter) Leave(p Pass, found int, failure error) {
 	}
 }
 
-// An operation that is cancelled sooner than tookAWhile is no sign of a queue.
+// A failure sooner than tookAWhile after an operation's start is no sign of overload, even if it is a timeout.
 const tookAWhile = 50 * time.Millisecond
 
-// used returns the share of the timeout that an operation has used, from 0 to whole. The result is -1 if the duration
-// says nothing about the queue: after a rejection, a missing quorum, or an early cancellation.
+// used returns the share of the timeout that an operation has used, in 1024ths (see whole). The result is -1 if the
+// duration says nothing about overload: after a rejection, a missing quorum, or an early cancellation.
 func (p *Pass) used(now int64, failure error) int64 {
 	took := now - p.began
 	switch {
@@ -282,10 +283,12 @@ func (l *Limiter) tenant(id string, now int64) *tenant {
 	return t.(*tenant)
 }
 
-// idle is how long a tenant must be inactive before eviction. By then, the rates have recovered unless there is a deficit.
+// idle is how long a tenant must be inactive before its state is dropped. By then, the tenant's token buckets are
+// full again, unless they were overdrawn.
 const idle = 2 * time.Second
 
-// evictionInterval is the minimum time between evictions, so that invented tenants cannot cause one eviction per request.
+// evictionInterval is the minimum time between two sweeps for idle tenants, so that made-up tenant ids cannot cause a
+// sweep per request.
 const evictionInterval = int64(idle / 10)
 
 // evictIdle drops the state of idle tenants.

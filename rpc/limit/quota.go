@@ -19,58 +19,59 @@ const (
 	quotaTimeout  = 2 * time.Second
 )
 
-// Between two measurements, one coordinator may exceed a quota by 1/quotaSlack. The limiter counts every written byte
-// as growth, so without slack a tenant that often replaces values could not use the whole quota.
+// Between two measurements of a tenant's stored size, one coordinator may exceed the quota by 1/quotaSlack. The limiter
+// counts every written byte as growth, so without slack a tenant that often replaces values could not use the whole quota.
 const quotaSlack = 10
 
-// A quota bounds four resources, which are the indexes of a Need.
+// A storage quota bounds four kinds of data (resources) separately. These constants are the indexes of a Need.
 const (
 	// Data is the size of the live keys and values, and may reach the quota.
 	Data = iota
-	// Records is the size of leases and receipts, and may reach the allowance.
+	// Records is the size of leases and of transactions' idempotency records, and may reach max(quota, minAllowance).
 	Records
-	// Names is the size of tombstones, leases and receipts, and may reach namesFactor times the allowance. A key needs
-	// Names when the key is created, because the later deletion must not fail.
+	// Names is the size of tombstones, leases and transactions' idempotency records, and may reach namesFactor times
+	// max(quota, minAllowance). A new key is charged for its tombstone at once, because the later deletion must not fail.
 	Names
-	// Locks is the size of tombstones. Up to the allowance, a transaction may lock keys that may be absent.
+	// Locks is the size of tombstones, which locking an absent key leaves. A transaction may lock keys that may be
+	// absent while this size is below max(quota, minAllowance).
 	Locks
 	resources
 )
 
-// The allowance equals the quota, but is at least minAllowance. A tombstone stays for about a day, so a cache or a
-// queue needs many times the size of the live data for names.
+// Besides the live data, a tenant may store other records up to the size of the quota, but at least minAllowance.
+// Tombstones get namesFactor times as much, because they stay for about a day, and a cache or a queue leaves many.
 const (
 	minAllowance = 128 << 10
 	namesFactor  = 32
 )
 
-// Need is how many bytes a request adds to each resource. A negative size announces that the request frees space.
+// Need is how many bytes a request adds to each part of a quota, such as Data. A negative size means freed space.
 type Need [resources]int64
 
 // quota tracks how many bytes a tenant stores.
 type quota struct {
 	known    bool
-	stored   Need // stored is the result of the last measurement.
-	admitted Need // admitted is the sum of all needs that this coordinator has accepted.
-	covered  Need // covered is the value of admitted when the last measurement began.
+	stored   Need // stored is what the storage nodes last reported for the tenant.
+	admitted Need // admitted is the total growth that this coordinator has accepted.
+	covered  Need // covered is the part of admitted that stored already includes.
 
-	freshUntil int64         // freshUntil is when a request that does not fit may cause the next measurement.
-	measured   chan struct{} // measured is closed when the last measurement that a request has caused ends.
+	freshUntil int64         // freshUntil is when a request over the quota may next make the nodes report sizes.
+	measured   chan struct{} // measured is closed when the last size query that a request has caused ends.
 }
 
-// bounds returns how large each resource may become under a quota.
+// bounds returns how many bytes each kind of data, such as live values or tombstones, may take under a quota.
 func bounds(quota int64) Need {
 	quota = min(quota, math.MaxInt64/2/namesFactor)
 	allowance := max(quota, minAllowance)
 	return Need{Data: quota, Records: allowance, Names: namesFactor * allowance, Locks: allowance}
 }
 
-// estimate returns the last measurement of a resource, plus what has been admitted since.
+// estimate returns the stored size of one kind of data: the last measurement, plus what has been admitted since.
 func (q *quota) estimate(resource int) int64 {
 	return q.stored[resource] + q.admitted[resource] - q.covered[resource]
 }
 
-// lacks returns the first resource that has no room for a need, or -1.
+// lacks returns the first part of the quota, such as Data, that has no room for the given growth, or -1.
 func (q *quota) lacks(quota int64, need Need) int {
 	for r, most := range bounds(quota) {
 		if need[r] > 0 && (q.stored[r]+need[r] > most || q.estimate(r)+need[r] > most+most/quotaSlack) {
@@ -80,7 +81,7 @@ func (q *quota) lacks(quota int64, need Need) int {
 	return -1
 }
 
-// rejection explains that a resource is full.
+// rejection returns the error that tells a client which part of the quota is full.
 func (q *quota) rejection(quota int64, resource int) error {
 	what, advice := "leases and receipts of transactions", "release leases, wait for receipts to expire,"
 	switch resource {
@@ -93,7 +94,7 @@ func (q *quota) rejection(quota int64, resource int) error {
 		ErrQuota, bounds(quota)[resource], what, q.estimate(resource), advice)}
 }
 
-// record stores a measurement. The argument before is q.admitted at the start of the measurement.
+// record stores the sizes that the nodes have reported. The argument before is q.admitted from before they were asked.
 func (q *quota) record(u coord.Usage, before Need, above bool) {
 	for r := range before {
 		if before[r] < q.covered[r] {
@@ -109,8 +110,8 @@ func (q *quota) record(u coord.Usage, before Need, above bool) {
 	q.covered, q.known = before, true
 }
 
-// HasQuota reports whether the tenant of an accepted operation has a storage quota. HasQuota may wait for reloadWait
-// if the tenant is not cached, because an oversized first value could be replaced for ever.
+// HasQuota reports whether the tenant of an accepted operation has a storage quota. HasQuota may wait briefly to load
+// an uncached tenant: a first value above the quota would otherwise pass, and could then be overwritten for ever.
 func (l *Limiter) HasQuota(p *Pass, id string) bool {
 	if p.tenant.uncached.Load() {
 		l.reload(p.tenant, id)
@@ -118,7 +119,7 @@ func (l *Limiter) HasQuota(p *Pass, id string) bool {
 	return p.tenant.hasQuota.Load()
 }
 
-// Store charges the quota with a need, or fails with a *Rejection. Store does not wait.
+// Store charges a tenant's quota with the given growth, or fails with a *Rejection. Store does not wait.
 func (l *Limiter) Store(id string, need Need) error {
 	now := l.now()
 	t := l.tenant(id, now)
@@ -134,8 +135,8 @@ func (l *Limiter) Store(id string, need Need) error {
 	return nil
 }
 
-// Reserve is Prepare followed by Store, for a need that is only an upper bound. The result reports whether the need
-// was charged. A need that does not fit is no rejection yet.
+// Reserve charges a tenant's quota with an upper bound for a request's growth, and reports whether the growth fits.
+// Reserve may wait for current sizes, as Prepare does. A failure does not count as a rejection.
 func (l *Limiter) Reserve(id string, need Need) bool {
 	l.Prepare(id, need)
 	now := l.now()
@@ -145,7 +146,7 @@ func (l *Limiter) Reserve(id string, need Need) bool {
 	return l.charge(t, id, need, now) < 0
 }
 
-// charge counts a need and returns -1, or returns the resource that is full. The caller holds t.mu.
+// charge adds growth to the quota and returns -1, or returns the part of the quota that is full. The caller holds t.mu.
 func (l *Limiter) charge(t *tenant, id string, need Need, now int64) int {
 	if now-t.lookedUp > int64(refresh) {
 		l.lookUp(t, id, now)
@@ -167,9 +168,9 @@ func (l *Limiter) charge(t *tenant, id string, need Need, now int64) int {
 	return -1
 }
 
-// Prepare keeps outdated knowledge from deciding about a need. If the tenant has not been measured or the need does
-// not fit, Prepare reloads the limits and measures the tenant, unless that was done lately and nothing was freed
-// since. Prepare waits for at most twice reloadWait.
+// Prepare keeps a quota check from using outdated sizes. If the tenant's size is unknown or the given growth does
+// not fit, Prepare reloads the limits and asks the storage nodes for the size, unless that was done lately and nothing
+// was freed since. Prepare waits for at most twice reloadWait.
 func (l *Limiter) Prepare(id string, need Need) {
 	now := l.now()
 	t := l.tenant(id, now)
@@ -199,7 +200,7 @@ func (l *Limiter) Prepare(id string, need Need) {
 // Refresh reloads a tenant's limits, and may wait briefly. A request that calls Store without Enter calls Refresh first.
 func (l *Limiter) Refresh(id string) { l.reload(l.tenant(id, l.now()), id) }
 
-// measureSoon starts a measurement in the background when due. The caller holds t.mu.
+// measureSoon asks the storage nodes for the tenants' sizes in the background, when due. The caller holds t.mu.
 func (l *Limiter) measureSoon(t *tenant, now int64) {
 	interval := quotaInterval
 	if most := t.limits.StoredBytes; !t.quota.known || t.quota.estimate(Data) > most-most/quotaSlack {

@@ -6,15 +6,15 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// A tenant's allowance for lease renewals is a tenth of the tenant's operations per second, and at least minRenewals.
+// A tenant may renew leases outside its rate limits, at a tenth of its operations per second, and at least at minRenewals.
 const (
 	minRenewals  = 100
 	renewalShare = 10
 )
 
 // EnterRenewal is Enter for an operation that can only extend a held lease. A holder must not lose a lease because
-// the tenant's other clients are busy. So a renewal within the allowance bypasses the tenant's rates, and fails only
-// if the coordinator admits nothing at all. A renewal beyond the allowance goes through Enter.
+// the tenant's other clients are busy. So renewals have a separate rate (see minRenewals), within which they bypass the
+// tenant's rates, and fail only if the coordinator admits nothing at all. Further renewals go through Enter.
 func (l *Limiter) EnterRenewal(id string, deadline time.Time) (Pass, error) {
 	now := l.now()
 	t := l.tenant(id, now)
@@ -26,7 +26,7 @@ func (l *Limiter) EnterRenewal(id string, deadline time.Time) (Pass, error) {
 	return Pass{tenant: t, began: now, due: int64(deadline.Sub(l.origin))}, nil
 }
 
-// takeRenewal counts a renewal against the allowance, and reports whether the renewal fits.
+// takeRenewal counts a lease renewal against the tenant's separate rate for renewals, and reports whether it fits.
 func (l *Limiter) takeRenewal(t *tenant, id string, now int64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

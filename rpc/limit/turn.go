@@ -43,7 +43,7 @@ func take(ctx context.Context, turns chan<- struct{}) bool {
 	}
 }
 
-// EndTurn ends a turn that AwaitTurn has begun.
+// EndTurn ends the costly CPU work that AwaitTurn has permitted, so that other work can run.
 func (a Account) EndTurn() {
 	<-a.limiter.turns
 	<-a.tenant.turns

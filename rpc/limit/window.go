@@ -10,14 +10,15 @@ import (
 // Jacobson, "Controlling Queue Delay", 2012): if even the quickest operation of an interval uses too much of the
 // timeout, the queue is persistent, and the window shrinks.
 const (
-	// interval is the time between two adjustments.
+	// interval is the time between two adjustments of the limit on operations in flight.
 	interval = 100 * time.Millisecond
-	// whole stands for an operation's full timeout. The window shrinks if the quickest operation uses more than most.
+	// Durations are measured as shares of an operation's timeout, and the constant whole is the full timeout. The limit on
+	// operations in flight shrinks if even the quickest operation uses a larger share than the constant most.
 	whole = 1 << 10
 	most  = whole / 4
 	// minAllowed is how many operations may always be in flight.
 	minAllowed = 256
-	// minSample is how many operations an interval needs for a decision.
+	// minSample is how many operations must end in an interval before the limit on operations in flight is adjusted.
 	minSample = 8
 )
 
@@ -27,13 +28,13 @@ type window struct {
 	allowed atomic.Int64
 	ends    atomic.Int64 // ends is when the current interval ends.
 
-	// The following counters cover the current interval.
+	// The following counters cover the time since the last adjustment of the limit.
 	least atomic.Int64 // least is the smallest share of the timeout that an operation has used.
 	done  atomic.Int64 // done counts the operations that ended in time.
 	late  atomic.Int64 // late counts the operations that reached the deadline.
 	peak  atomic.Int64 // peak is the highest number of operations in flight.
 
-	mu sync.Mutex // mu is held during an adjustment.
+	mu sync.Mutex // mu is held while the limit is adjusted.
 }
 
 func (w *window) open(max int64) {
@@ -50,7 +51,7 @@ func (w *window) note(used, inFlight, now int64) {
 		w.late.Add(1)
 	}
 	if used < w.least.Load() {
-		w.least.Store(used) // Losing a race with another note is harmless.
+		w.least.Store(used) // Losing a race with a concurrent call is harmless.
 	}
 	if inFlight > w.peak.Load() {
 		w.peak.Store(inFlight)
@@ -75,7 +76,7 @@ func (w *window) adjust() {
 	allowed := w.allowed.Load()
 	switch {
 	case least > most:
-		// The window shrinks from the actual number in flight in proportion to the delay, and by at least an eighth.
+		// The limit shrinks from the actual number in flight in proportion to the delay, and by at least an eighth.
 		now := min(allowed, peak)
 		allowed = max(min(now*most/least, now*7/8), minAllowed)
 	case peak >= allowed*3/4:
@@ -86,14 +87,14 @@ func (w *window) adjust() {
 	w.allowed.Store(min(allowed, w.max))
 }
 
-// 1/reserve of the window is reserved for tenants with less than an equal share in flight.
+// An eighth (1/reserve) of the limit on operations in flight is kept for tenants that use less than an equal share.
 const reserve = 8
 
 // checkLoad rejects an operation that would overload the coordinator. Near the limit, the busiest tenants are rejected first.
 func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	allowed := l.window.allowed.Load()
 	inFlight := l.inFlight.Load()
-	// One tenant's operations may overfill a shrunken window for long. Tenants far below an equal share still pass.
+	// After the limit has shrunk, one tenant may stay above it for long. Tenants far below an equal share still pass.
 	if inFlight >= allowed && (inFlight >= int64(l.opts.MaxInFlight) || t.inFlight.Load() >= allowed/(l.busy.Load()+1)/reserve) {
 		return errTooMuch
 	}
@@ -105,7 +106,7 @@ func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	if bytes == 0 && (Account{l, t}).wastesReads() {
 		return errTooLarge
 	}
-	// A single value of any size is accepted. Beyond the first value, a tenant must leave room, as in an Account.
+	// A single value of any size is accepted. Beyond the first value, a tenant must leave memory free for other tenants.
 	if held := l.bytes.Load(); bytes > 0 && held > 0 && !fits(t.writing.Load(), bytes, l.opts.MaxBytes/2-held) {
 		return errTooLarge
 	}

@@ -48,13 +48,14 @@ type Tenants interface {
 type Members interface {
 	AddNode(context.Context, coord.StorageNode) (coord.Migration, error)
 	RemoveNode(ctx context.Context, id string, how coord.Removal) (coord.Migration, error)
-	// AcceptOlder lets nodes with an older copy of a disk vote again, and returns the nodes that had no vote.
+	// AcceptOlder lets nodes that run on an outdated copy of their disk, such as a restored snapshot, count towards
+	// quorums again. The result lists the given nodes that really had such a copy.
 	AcceptOlder(ctx context.Context, ids []string) ([]string, error)
-	// AcceptLostDisks lets the waiting rebuild of a node use the replicas that are left.
+	// AcceptLostDisks lets the refill of a node's lost disk proceed from the remaining replicas, which may lack writes.
 	AcceptLostDisks(ctx context.Context, id string) (coord.Migration, error)
-	// ApplyZones starts to spread replicas over the recorded zones.
+	// ApplyZones starts to move replicas, so that they are spread over the availability zones set for the nodes.
 	ApplyZones(context.Context) (coord.Migration, error)
-	// Plan returns what a change of the members or zones would move.
+	// Plan is a dry run: it returns which data a change of the storage nodes or zones would move.
 	Plan(context.Context, coord.PlanRequest) (coord.Plan, error)
 	SetReplicationFactor(ctx context.Context, id string, replicationFactor int) (before coord.Tenant, _ coord.Migration, _ error)
 }
@@ -70,7 +71,7 @@ type Migrations interface {
 type Cluster interface {
 	// Coordinators returns the running coordinators, ordered by node id.
 	Coordinators(context.Context) ([]coord.RunningCoordinator, error)
-	// Recover fills an empty or older metadata store from storage nodes.
+	// Recover restores an empty or outdated metadata store from the storage nodes' copies. With plan, nothing changes.
 	Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error)
 	// StoredSizes asks the storage nodes how much tenants store.
 	StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error)
@@ -90,9 +91,10 @@ type Status interface {
 
 // Backups exports and imports the versions of keys.
 type Backups interface {
-	// BeginBackup takes the mark for the next backup, and checks the previous mark, which may be nil.
+	// BeginBackup notes the storage nodes' state as the base of the next incremental backup, and checks whether this
+	// backup can be incremental from the base previous, which may be nil.
 	BeginBackup(ctx context.Context, previous *coord.BackupMark) (coord.BackupStart, error)
-	// Record records that a verified backup of a cluster began age ago.
+	// Record stores that a backup of the cluster has been verified. The argument age is how long ago the backup began.
 	Record(ctx context.Context, cluster string, age time.Duration) error
 	// Export passes all versions of a tenant to send, page by page.
 	Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error
@@ -114,10 +116,10 @@ type Service struct {
 	Engine func() *Engine
 
 	gate             *entry.Gate
-	imports, exports chan struct{} // Each channel holds one token per transfer in progress.
+	imports, exports chan struct{} // Each channel is a semaphore with one element per import or export in progress.
 }
 
-// New returns a Service. The Service calls engine only for requests that the open gate has let pass.
+// New returns a Service. The Service calls the function engine only for requests that gate has accepted.
 func New(gate *entry.Gate, engine func() *Engine) *Service {
 	return &Service{Engine: engine, gate: gate, imports: make(chan struct{}, maxImports), exports: make(chan struct{}, maxExports)}
 }

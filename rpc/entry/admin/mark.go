@@ -8,11 +8,11 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// markText is the JSON form of a coord.BackupMark. Clients must treat the JSON as opaque.
+// markText is the JSON form of a coord.BackupMark, the base of an incremental backup. Clients must treat it as opaque.
 type markText struct {
 	At    int64                `json:"at"` // The time is in Unix milliseconds.
 	Epoch uint64               `json:"epoch"`
-	Nodes map[string][2]uint64 `json:"nodes"` // Nodes maps the UUID of each disk to the node's incarnation and clock.
+	Nodes map[string][2]uint64 `json:"nodes"` // Nodes maps each disk's UUID to the node's run id and running time.
 }
 
 func encodeMark(m *coord.BackupMark) ([]byte, error) {
@@ -23,7 +23,7 @@ func encodeMark(m *coord.BackupMark) ([]byte, error) {
 	return json.Marshal(&t)
 }
 
-// decodeMark returns nil for an empty mark.
+// decodeMark parses the base of an incremental backup, and returns nil for empty text.
 func decodeMark(text []byte) (*coord.BackupMark, error) {
 	if len(text) == 0 {
 		return nil, nil

@@ -18,7 +18,7 @@ type NodeToAdd struct {
 	Port         int32
 	VirtualNodes int32 // 0 stands for ring.DefaultVirtualNodes.
 	Zone         string
-	// AcceptDataLoss lets the rebuild of the node's disk use the replicas that are left.
+	// AcceptDataLoss lets the node's lost disk be refilled from the remaining replicas, even if they may lack writes.
 	AcceptDataLoss bool
 }
 
@@ -63,8 +63,8 @@ func (s *Service) AddNode(ctx context.Context, n NodeToAdd) (migration, message 
 	return begun.ID, message, nil
 }
 
-// onlyJoins rejects what the role storage may not request: accepting data loss, or moving a member that still responds.
-// Every storage node knows the UUIDs of all nodes, so a UUID does not prove that a member has moved.
+// onlyJoins rejects what a storage node's token may not request: accepting data loss, or changing the address of a node
+// that still responds. Every storage node knows the UUIDs of all nodes, so a UUID does not prove that a node has moved.
 func (s *Service) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss bool) error {
 	if acceptLoss {
 		return fmt.Errorf("%w, which accept_data_loss needs", entry.ErrNoAdmin)
@@ -132,7 +132,8 @@ func (n *NodeToRemove) check() (coord.Removal, error) {
 // maxNamedNodes is the maximum number of nodes in one request.
 const maxNamedNodes = 1000
 
-// AcceptOlder lets storage nodes with an older copy of a disk vote again, and returns the nodes that had no vote.
+// AcceptOlder lets storage nodes that run on an outdated copy of their disk, such as a restored snapshot, count
+// towards quorums again. The result lists the given nodes that really had such a copy.
 func (s *Service) AcceptOlder(ctx context.Context, ids []string) ([]string, error) {
 	if len(ids) == 0 || len(ids) > maxNamedNodes {
 		return nil, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(ids), maxNamedNodes)
@@ -145,7 +146,8 @@ func (s *Service) AcceptOlder(ctx context.Context, ids []string) ([]string, erro
 	return s.Engine().Members.AcceptOlder(ctx, ids)
 }
 
-// Recover fills an empty or older metadata store from the nodes at the given hosts and ports. With plan, nothing changes.
+// Recover restores an empty or outdated metadata store from the copies on the storage nodes at the given hosts and
+// ports. If the argument plan is set, the call is a dry run.
 func (s *Service) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	if len(nodes) == 0 || len(nodes) > maxNamedNodes {
 		return coord.Recovery{}, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(nodes), maxNamedNodes)
@@ -158,14 +160,14 @@ func (s *Service) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	return s.Engine().Cluster.Recover(ctx, nodes, plan)
 }
 
-// ChangeToPlan is a change of the storage nodes. Exactly one field must be set.
+// ChangeToPlan is a change of the storage nodes for a dry run (Service.Plan). Exactly one field must be set.
 type ChangeToPlan struct {
 	Add    *NodeToAdd
 	Remove *NodeToRemove
-	Zones  bool // Zones plans Members.ApplyZones.
+	Zones  bool // Zones asks what spreading the replicas over the nodes' zones would move.
 }
 
-// Plan returns what a change would move.
+// Plan is a dry run: it returns which data a change of the storage nodes would move.
 func (s *Service) Plan(ctx context.Context, change ChangeToPlan) (coord.Plan, error) {
 	plan := coord.PlanRequest{Zones: change.Zones}
 	given := 0

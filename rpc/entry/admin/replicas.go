@@ -24,8 +24,8 @@ func (s *Service) Explain(ctx context.Context, tenant, key, consistency string) 
 	return e, lock, nil
 }
 
-// Repair compares and repairs the replicas of the keys with ring tokens from first to last. An empty tenant means all
-// tenants, and two tokens of 0 mean all keys. The repair ends when the gate begins to drain.
+// Repair compares and repairs the replicas of the keys with ring tokens from first to last. An empty tenant means
+// all tenants, and two tokens of 0 mean all keys. The repair ends when the coordinator begins to shut down.
 func (s *Service) Repair(ctx context.Context, tenant string, first, last uint64, progress func(coord.RepairProgress)) error {
 	if tenant != "" {
 		if err := check.Tenant(tenant); err != nil {

@@ -11,24 +11,24 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// rewritesAtOnce is how many keys of a Rewrite are changed at the same time.
+// rewritesAtOnce is how many keys Service.Rewrite restores from a backup at the same time.
 const rewritesAtOnce = 32
 
-// Rewritten counts the versions of a Rewrite.
+// Rewritten says what Service.Rewrite has done with the versions from a backup.
 type Rewritten struct {
-	Changed []string // Changed lists the keys that were written, or that a plan would write.
+	Changed []string // Changed lists the keys that were written, or that a dry run would write.
 	Kept    int64    // Kept counts the keys that were left alone.
-	Differ  int64    // Differ counts the kept keys that have another value or expiry than the backup.
+	Differ  int64    // Differ counts the unchanged keys whose value or expiry differs from the backup.
 	Skipped int64    // Skipped counts the versions that are deletions or have expired.
 }
 
-// RewriteOptions limit what a Rewrite does.
+// RewriteOptions limit what Service.Rewrite does when restoring values from a backup.
 type RewriteOptions struct {
-	Plan       bool // Plan only counts, and changes nothing.
+	Plan       bool // Plan asks for a dry run, which only counts.
 	OnlyAbsent bool // OnlyAbsent writes only keys that do not exist.
 }
 
-// rewriting is what a Rewrite does with one version.
+// rewriting is what Service.Rewrite does with one version from a backup.
 type rewriting uint8
 
 const (
@@ -38,8 +38,8 @@ const (
 	rewriteChange
 )
 
-// Rewrite writes the values from a backup as new versions, which replace even newer values. Only keys with another
-// value or expiry change. After an error, some keys may have been written.
+// Rewrite writes the values from a backup as new versions, which replace even values written after the backup. Only
+// keys whose value or expiry differs from the backup change. After an error, some keys may have been written.
 func (s *Service) Rewrite(ctx context.Context, tenant string, versions []coord.KeyVersion, opts RewriteOptions) (Rewritten, error) {
 	end, err := s.beginImport(ctx, tenant, versions)
 	if err != nil {

@@ -25,8 +25,8 @@ const (
 // exportBytes is the size limit of one part of an export. A part with a single version may be larger.
 const exportBytes = 1 << 20
 
-// BeginBackup returns the encoded mark for the next backup. If previous is an earlier mark, start says whether
-// an export since the earlier mark would contain every change.
+// BeginBackup returns an encoded mark of the present, as the base of the next incremental backup. If previous is the
+// mark of an earlier backup, start says whether an incremental export since then would contain every change.
 func (s *Service) BeginBackup(ctx context.Context, previous []byte) (mark []byte, start coord.BackupStart, err error) {
 	earlier, err := decodeMark(previous)
 	if err != nil {
@@ -39,7 +39,7 @@ func (s *Service) BeginBackup(ctx context.Context, previous []byte) (mark []byte
 	return mark, start, err
 }
 
-// RecordBackup records a verified backup of a cluster, which began age ago.
+// RecordBackup stores that a backup of the cluster has been verified. The argument age is how long ago the backup began.
 func (s *Service) RecordBackup(ctx context.Context, cluster string, age time.Duration) error {
 	if err := check.Text("cluster_id", cluster, 1, coord.MaxIDBytes); err != nil {
 		return err
@@ -51,13 +51,13 @@ func (s *Service) RecordBackup(ctx context.Context, cluster string, age time.Dur
 type ExportRequest struct {
 	Tenant            string
 	Token             string // Token continues an earlier export, and overrides Keyspace.
-	Since             []byte // The mark of an earlier backup limits the export to later changes.
+	Since             []byte // An earlier result of BeginBackup limits the export to later changes.
 	Cluster, Keyspace string // Nonempty values must match the cluster's id and the tenant's keyspace.
 	AcceptLoss        bool
 }
 
 // Export passes a tenant's versions to send in parts. The token next continues after a part, and is empty after
-// the last part. The argument missing is coord.ExportPage.Missing.
+// the last part. The argument missing lists the nodes that have failed so far, if r.AcceptLoss tolerates failures.
 func (s *Service) Export(ctx context.Context, r ExportRequest, send func(part []coord.KeyVersion, next string, missing []string) error) error {
 	if err := cmp.Or(check.Tenant(r.Tenant), check.Text("cluster_id", r.Cluster, 0, coord.MaxIDBytes)); err != nil {
 		return err
@@ -161,7 +161,7 @@ func checkVersion(v *coord.KeyVersion, maxValue int) error {
 		return fmt.Errorf("a version whose value was dropped has a value of %d bytes, want none", len(v.Version.Value))
 	}
 	if v.Version.Type != coord.TypeString && !v.Version.Stripped {
-		return collection.Validate(v.Version.Type, v.Version.Value, 0) // A restore ignores the current member limit.
+		return collection.Validate(v.Version.Type, v.Version.Value, 0) // A restore ignores the current limit on a collection's members.
 	}
 	return nil
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
-// Conn is a connection in a pool. The pool may close a Conn at any time. A Conn is safe for concurrent use.
+// Conn is a client connection that counts against a listener's limit (see Pool). The Pool may close a Conn at any
+// time. A Conn is safe for concurrent use.
 type Conn struct {
 	net.Conn
 	pool *Pool
@@ -19,8 +20,8 @@ type Conn struct {
 	// pool.mu guards the following fields.
 	group     *group // group is nil after the connection has left the pool.
 	element   *list.Element
-	since     time.Time // The connection joined the group at this time.
-	placed    bool      // placed means that the connection has a place, so group belongs to a holder.
+	since     time.Time // The connection has counted for its current tenant or host since this time.
+	placed    bool      // placed is set while the connection is authenticated and counts against the limit.
 	streaming bool
 	timeout   *time.Timer // timeout closes an unauthenticated connection, and may be nil.
 }
@@ -28,8 +29,8 @@ type Conn struct {
 // Host returns the client's address without the port.
 func (c *Conn) Host() string { return c.host }
 
-// Acquire gives the connection a place, or moves the connection's place to another holder. After ErrConnections,
-// the protocol must tell the client and close the connection.
+// Acquire counts the connection against the connection limit, on behalf of holder, usually a tenant. A later call may
+// name another holder. After ErrConnections, the protocol must tell the client and close the connection.
 func (c *Conn) Acquire(holder string) error {
 	loser, ok := c.acquire(holder)
 	if loser != nil {
@@ -42,7 +43,7 @@ func (c *Conn) Acquire(holder string) error {
 	return nil
 }
 
-// acquire does the work of Acquire under the pool's lock. The result loser is the connection that lost a place, or nil.
+// acquire does the work of Acquire under the pool's lock. The result loser is a connection to close to make room, or nil.
 func (c *Conn) acquire(holder string) (loser *Conn, ok bool) {
 	p := c.pool
 	p.mu.Lock()
@@ -66,7 +67,7 @@ func (c *Conn) acquire(holder string) (loser *Conn, ok bool) {
 	return loser, true
 }
 
-// Yield gives up the connection's place. The connection counts as unauthenticated again.
+// Yield stops counting the connection for its tenant. The connection counts as unauthenticated again.
 func (c *Conn) Yield() {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
@@ -76,8 +77,9 @@ func (c *Conn) Yield() {
 	}
 }
 
-// BeginStream marks a placed connection as used by a long response, until EndStream. Streams may use three quarters
-// of the places. One holder's streams may use four times the unused part of that share. Beyond, the error is ErrStreams.
+// BeginStream marks an authenticated connection as used by a long response, such as a watch, until EndStream. Such
+// streams may use three quarters of the connection limit. One tenant's streams may use four times the unused part of
+// that share. Beyond, the error is ErrStreams.
 func (c *Conn) BeginStream() error {
 	p := c.pool
 	p.mu.Lock()
@@ -93,14 +95,14 @@ func (c *Conn) BeginStream() error {
 	return nil
 }
 
-// EndStream removes the mark of BeginStream.
+// EndStream records that the long response announced by BeginStream has ended.
 func (c *Conn) EndStream() {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
 	c.setStreaming(false)
 }
 
-// Close closes the connection and frees the connection's place.
+// Close closes the connection, which then no longer counts against the connection limit.
 func (c *Conn) Close() error {
 	c.pool.mu.Lock()
 	c.leave()
@@ -116,7 +118,7 @@ func (c *Conn) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-// evict closes a connection that has left the pool.
+// evict closes a connection that the pool has dropped, and reports the reason.
 func (c *Conn) evict(reason rejections.Reason) {
 	c.pool.report(c, reason)
 	_ = c.Conn.Close() // The client may already have closed the connection.

@@ -1,9 +1,9 @@
 // Package admission decides which connections a listener keeps, in the same way for all protocols.
 //
-// A new connection is unauthenticated. The connection takes one of the listener's places when the protocol knows
-// the holder, which is the tenant of the token. Unauthenticated connections never block a place: such connections
-// use free places and a few spare places, and are closed to make room for newer connections. One holder may take
-// all places. That holder then loses a place for each connection of a smaller holder, until both have equally many.
+// A listener has a fixed number of places for connections. A new connection is unauthenticated, and takes a place when
+// the protocol knows the holder, which is the tenant of the token. Unauthenticated connections never block a place:
+// they use free places and a few spare places, and are closed to make room for newer connections. One holder may take
+// all places. That holder then loses a place for each connection of a holder with fewer, until both have equally many.
 //
 // For example, with 100 places that tenant A has taken, tenant B still gets up to 50.
 package admission
@@ -34,12 +34,12 @@ const (
 	logEvery = 10 * time.Second
 )
 
-// Anonymous is the holder of all connections that need no token. No tenant has this id.
+// Anonymous is the name under which all connections that need no token are counted. No tenant has this id.
 const Anonymous = ":"
 
 // Options configure a Pool.
 type Options struct {
-	Places int // Places limits the connections with a holder, and must be at least 1.
+	Places int // Places limits the authenticated connections, and must be at least 1.
 	// Timeout is how long a connection may stay unauthenticated. 0 means until the pool needs the room.
 	Timeout time.Duration
 
@@ -55,7 +55,7 @@ type Pool struct {
 	warning rate.Sometimes
 
 	mu              sync.Mutex
-	holders         groups // holders groups the placed connections by holder.
+	holders         groups // holders groups the authenticated connections by owner, usually a tenant.
 	unauthenticated groups // unauthenticated groups the other connections by the client's host.
 	streams         int
 }
@@ -97,11 +97,12 @@ func (p *Pool) CloseAll() {
 	}
 }
 
-// capacity returns the number of places, including the spare places for unauthenticated connections.
+// capacity returns how many connections may be open, including some extra room for unauthenticated connections.
 func (p *Pool) capacity() int { return p.opts.Places + max(p.opts.Places/8, 4) }
 
 // Add adds an unauthenticated connection. A full pool first closes the oldest unauthenticated connection of the host
-// with the most, after up to minStay. The listener must not accept meanwhile, or a burst could take all file descriptors.
+// that has the most such connections, and may wait up to minStay to do so. The listener must not accept meanwhile, or a
+// burst could take all file descriptors.
 func (p *Pool) Add(conn net.Conn) *Conn {
 	c := &Conn{Conn: conn, pool: p, host: hostOf(conn.RemoteAddr())}
 	p.mu.Lock()
@@ -156,14 +157,14 @@ func (p *Pool) report(c *Conn, reason rejections.Reason) {
 	}
 }
 
-// group lists the connections of one holder or host, oldest first.
+// group lists the connections of one owner, such as a tenant, or of one client host, oldest first.
 type group struct {
 	list.List
 	name    string
 	streams int
 }
 
-// groups is a set of nonempty groups.
+// groups holds connections, grouped by owner or by client host. No group is empty.
 type groups struct {
 	named map[string]*group
 	size  int // size counts the connections in all groups.

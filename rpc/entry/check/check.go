@@ -43,7 +43,7 @@ func Tenant(id string) error {
 	return nil
 }
 
-// Key accepts the stored name of a key in database 0, or in any database if raw is set (see package keyname).
+// Key validates a key. The encoded keys of Redis databases other than 0 (see package keyname) pass only if raw is set.
 func Key(key string, raw bool) error {
 	if strings.IndexByte(key, keyname.MarkByte) < 0 {
 		return Text("key", key, 1, coord.MaxKeyBytes)
@@ -174,7 +174,7 @@ func checkName(field, s string, most int) error {
 	return nil
 }
 
-// Text accepts valid UTF-8 without NUL, with a length from least to most bytes.
+// Text accepts valid UTF-8 without NUL. The parameters least and most bound the length in bytes.
 func Text(field, s string, least, most int) error {
 	if len(s) < least || len(s) > most {
 		if s == "" {

@@ -23,7 +23,7 @@ const (
 	tokenKey       = 'K' // The payload is a ring token and a key. The listing continues after the key.
 	tokenBeforeKey = 'B' // The payload is a ring token. The listing continues before the tenant's keys with that token.
 	tokenBehindKey = 'E' // The payload is a ring token. The listing continues after the tenant's keys with that token.
-	tokenExport    = 'V' // The payload is the keyspace's length, the keyspace, and a token of kind K, B or E.
+	tokenExport    = 'V' // The payload is the keyspace's length, the keyspace, and a page token of a key listing.
 )
 
 const (

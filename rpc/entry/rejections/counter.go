@@ -12,7 +12,7 @@ import (
 // Protocol names a listener of a coordinator.
 type Protocol string
 
-// The listeners.
+// A coordinator has the following listeners.
 const (
 	GRPC  Protocol = "grpc"
 	Redis Protocol = "redis"
@@ -23,7 +23,7 @@ const (
 // Reason is the cause of a rejection: a constant below, or the reason of an API error. A Reason never contains client text.
 type Reason string
 
-// These reasons reject a request or connection before the gate.
+// These reasons reject a request or connection before the request reaches the common checks of package entry.
 const (
 	ConnectionLimit       Reason = "CONNECTION_LIMIT"       // The listener had max_connections open.
 	AuthenticationTimeout Reason = "AUTHENTICATION_TIMEOUT" // A connection sent no valid token in time.

@@ -55,7 +55,8 @@ func (g Guard) Protect(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		// Browsers do not mark requests for images and scripts at plain HTTP addresses other than loopback.
+		// Browsers omit the headers that reveal a cross-origin request for images and scripts at plain HTTP addresses
+		// other than loopback.
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		if err := g.check(r, origins); err != nil {
 			if g.Rejections != nil {
