@@ -7,16 +7,19 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// tenantRecords selects up to $2 records of existing and deleted tenants, from the id $1 on. A single statement
+// tenantRecords selects up to limit records of existing and deleted tenants, from the id $1 on. A single statement
 // cannot miss a tenant that is deleted concurrently. Each table is limited first and the other table is
 // probed by key, because a join may read all earlier rows, or all tenants that were created again.
-const tenantRecords = `SELECT * FROM (
+// The limit is a literal, because a generic plan of Postgres would expect a large part of the table.
+func tenantRecords(limit int) string {
+	return fmt.Sprintf(`SELECT * FROM (
 		SELECT id, coalesce((SELECT generation FROM tenant_generations WHERE id = tenants.id), 0), replication_factor, since, created_at, updated_at,
 			operations_per_second, bytes_per_second, concurrency, stored_bytes
-		FROM tenants WHERE id >= $1 ORDER BY id LIMIT $2
+		FROM tenants WHERE id >= $1 ORDER BY id LIMIT %[1]d
 	) AS existing UNION ALL SELECT id, generation - 1, 0, 0, 0, 0, 0, 0, 0, 0 FROM (
-		SELECT id, generation FROM tenant_generations WHERE id >= $1 ORDER BY id LIMIT $2
-	) AS counted WHERE (SELECT 1 FROM tenants WHERE id = counted.id) IS NULL ORDER BY 1 LIMIT $2`
+		SELECT id, generation FROM tenant_generations WHERE id >= $1 ORDER BY id LIMIT %[1]d
+	) AS counted WHERE (SELECT 1 FROM tenants WHERE id = counted.id) IS NULL ORDER BY 1 LIMIT %[1]d`, limit)
+}
 
 func scanTenantRecord(row Row) (r coord.TenantRecord, err error) {
 	err = row.Scan(&r.ID, &r.Generation, &r.ReplicationFactor, &r.Since, &r.CreatedAt, &r.UpdatedAt,
@@ -28,7 +31,7 @@ func scanTenantRecord(row Row) (r coord.TenantRecord, err error) {
 // TenantRecords implements coord.Metadata.
 func (s *Store) TenantRecords(ctx context.Context, from string, limit int) (records []coord.TenantRecord, err error) {
 	err = s.read(ctx, "list tenant records", func(tx Tx) (err error) {
-		records, err = list(tx, scanTenantRecord, tenantRecords, from, max(limit, 0))
+		records, err = list(tx, scanTenantRecord, tenantRecords(max(limit, 0)), from)
 		return err
 	})
 	return records, err
@@ -39,10 +42,10 @@ func (s *Store) Restore(ctx context.Context, r coord.Restoration) error {
 	return s.replaceTopology(ctx, "restore the catalog", r.Replaces, &r.Topology, func(tx Tx) error {
 		ids := make([][]any, len(r.Tenants))
 		for i, record := range r.Tenants {
-			ids[i] = []any{record.ID, 1}
+			ids[i] = []any{record.ID}
 		}
 		stored := make(map[string]coord.TenantRecord, len(ids))
-		if err := tx(tenantRecords, ids, func(_ int, row Row) error {
+		if err := tx(tenantRecords(1), ids, func(_ int, row Row) error {
 			record, err := scanTenantRecord(row)
 			stored[record.ID] = record
 			return err
