@@ -91,7 +91,7 @@ func TestTransactionsHaveABudget(t *testing.T) {
 		if r := transactOverHTTP(s, append(slices.Repeat([]string{readStep("h")}, 4000), write)...); r.outcome != "not_applied" || !strings.Contains(r.message, fmt.Sprint(coord.MaxWorkBytes)) {
 			t.Errorf("steps: %v", r)
 		}
-		if got := c.block(append(slices.Repeat([][]string{{"TYPE", "h"}}, 2000), []string{"INCR", "n"})...); !strings.Contains(got, fmt.Sprint(coord.MaxWorkBytes)) {
+		if got := c.block(append(slices.Repeat([][]string{{"HSCAN", "h", "0", "MATCH", "x"}}, 2000), []string{"INCR", "n"})...); !strings.Contains(got, fmt.Sprint(coord.MaxWorkBytes)) {
 			t.Errorf("a block: %.200s", got)
 		}
 		for timeout, want := range map[time.Duration]error{time.Second: coord.ErrDeadlineExceeded, time.Minute: coord.ErrTransactionLimit} {
