@@ -32,6 +32,10 @@ func (s *scripted) Watch(ctx context.Context, r coord.WatchRequest, send func(co
 	return s.watch(ctx, r, send)
 }
 
+func (*scripted) KnownTenant(id string) (coord.Tenant, bool) { return coord.Tenant{ID: id}, true }
+
+func (*scripted) Cached(context.Context, string, uint64) (*coord.Tenant, error) { return nil, nil }
+
 // watched is a server with a scripted watch.
 type watched struct {
 	t    *testing.T
