@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// probeInterval is the pause after a write that has succeeded, and probeRetry the pause after a failure.
+	// probeInterval is the pause after a successful test write to a store, and probeRetry the pause after a failed one.
 	probeInterval = 5 * time.Second
 	probeRetry    = time.Second
-	// probeTimeout is how long the write of a probe may take.
+	// probeTimeout is how long a test write, which checks that a store accepts writes, may take.
 	probeTimeout = 4 * time.Second
 )
 
@@ -27,7 +27,7 @@ type writeProbe struct {
 	failure error     // failure is the result of the last write.
 }
 
-// run repeats write until ctx ends.
+// run repeats the given test write to a store until ctx ends, and remembers the last result.
 func (p *writeProbe) run(ctx context.Context, write func(context.Context) error) {
 	for pause := probeRetry; backoff.Sleep(ctx, pause); {
 		p.mu.Lock()
@@ -58,7 +58,7 @@ func (p *writeProbe) err() error {
 	return nil
 }
 
-// writeCheckpoint returns a write that saves a checkpoint and removes the checkpoint again.
+// writeCheckpoint returns a test write for the metadata store, which saves a checkpoint and removes it again.
 func writeCheckpoint(store coord.Checkpoints, nodeID string) func(context.Context) error {
 	name := "probe/" + nodeID
 	return func(ctx context.Context) error {
@@ -69,11 +69,11 @@ func writeCheckpoint(store coord.Checkpoints, nodeID string) func(context.Contex
 	}
 }
 
-// writeRecords returns a write that takes the steps of a request in each shard of a store, and removes the records.
-// All writes use the same records and attempt, so a write also removes what an interrupted write has left.
+// writeRecords returns a test write for an idempotency store, which reserves, fills and removes one record in each
+// shard. Every run uses the same records and attempt id, and so also removes what an interrupted run has left.
 // The records belong to no tenant.
 func writeRecords(store coord.Idempotency, nodeID string) func(context.Context) error {
-	const candidates = 256 // So many keys hit each of a few dozen shards.
+	const candidates = 256 // This many keys are enough to hit each of a store's few dozen shards.
 	keys := map[int]coord.IdempotentRequest{}
 	for i := range candidates {
 		key, shard := coord.IdempotentRequest{Key: "probe/" + nodeID, IdempotencyKey: strconv.Itoa(i)}, 0

@@ -66,7 +66,7 @@ type Stores struct {
 	Identity coord.Identity
 
 	metadataWrites, idempotencyWrites writeProbe
-	stopProbes                        context.CancelFunc // stopProbes is nil until the probes have started.
+	stopProbes                        context.CancelFunc // stopProbes ends the periodic test writes to the stores, and is nil until they have started.
 	probes                            sync.WaitGroup
 
 	mu   sync.Mutex // mu guards open and stopProbes.
@@ -141,8 +141,8 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	return nil
 }
 
-// startProbes starts to write to the stores. A store in memory refuses nothing. Badger's Ping checks the free space,
-// and a write would turn each copy of an idle directory into an older copy.
+// startProbes starts periodic test writes to the stores, except for stores in memory, which refuse nothing, and Badger.
+// Badger's Ping checks the free space instead, because a write would make every copy of an idle directory outdated.
 func (s *Stores) startProbes(o *Options) {
 	ctx, stop := context.WithCancel(context.Background())
 	s.stopProbes = stop
@@ -155,8 +155,8 @@ func (s *Stores) startProbes(o *Options) {
 	}
 }
 
-// Migrate adapts the idempotency store to a cluster version. The metadata store needs no such call, because the
-// transaction that raises the version also migrates the metadata tables.
+// Migrate applies the idempotency store's schema changes for a cluster version (the cluster's agreed format level).
+// The metadata store needs no such call, because the transaction that raises the version also migrates its tables.
 func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) error {
 	if store, ok := s.Idempotency.(*postgres.Idempotency); ok {
 		return store.Migrate(ctx, version)

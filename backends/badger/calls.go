@@ -14,7 +14,7 @@ import (
 
 const (
 	maxWaitingCalls = 4096
-	// maxCallBatch bounds the calls in a transaction. Badger limits a transaction to a fraction of the memtable.
+	// maxCallBatch is how many calls may share a Badger transaction, which must fit into a fraction of the memtable.
 	maxCallBatch   = 256
 	diskCheckEvery = time.Second
 )
@@ -24,7 +24,7 @@ var (
 	errTooManyCalls      = errors.New("too many calls are waiting")
 )
 
-// recordCall is a call that waits for the store's goroutine.
+// recordCall is a queued change of one idempotency record, which the goroutine that owns the database will apply.
 type recordCall struct {
 	ctx    context.Context
 	key    recordKey
@@ -34,7 +34,7 @@ type recordCall struct {
 	done   chan struct{} // done is closed when the call is committed or has failed.
 }
 
-// do lets the store's goroutine change a record, and returns the changed record.
+// do queues a change of an idempotency record for the goroutine that owns the database, and returns the changed record.
 func (c *Idempotency) do(ctx context.Context, doing string, key *coord.IdempotentRequest, change func(*storedRecord, time.Time)) (coord.IdempotencyRecord, error) {
 	call := &recordCall{ctx: ctx, key: idempotency.Hash(key), change: change, done: make(chan struct{})}
 	err := ctx.Err()

@@ -31,7 +31,7 @@ func (d deferred) get(key recordKey) (storedRecord, bool) {
 	return r, ok
 }
 
-// put keeps a record in memory if the record is reserved or done. Any other record must be committed, and yields false.
+// put keeps the record of a reserved or finished request in memory. Any other record needs a commit, and yields false.
 func (d deferred) put(key recordKey, r storedRecord) bool {
 	d.remove(key)
 	switch {
@@ -50,7 +50,7 @@ func (d deferred) remove(key recordKey) {
 	delete(d.completed, key)
 }
 
-// expire forgets the reservations of abandoned attempts.
+// expire forgets the expired reservations of idempotency keys, which abandoned requests have left.
 func (d deferred) expire(now time.Time) {
 	maps.DeleteFunc(d.reserved, func(_ recordKey, r storedRecord) bool { return !now.Before(r.ends) })
 }

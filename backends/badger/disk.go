@@ -18,7 +18,7 @@ type diskGuard struct {
 	minFree uint64
 
 	free  atomic.Uint64
-	spent atomic.Int64 // spent counts the bytes written since the last poll.
+	spent atomic.Int64 // spent counts the bytes written since the free space was last measured.
 }
 
 // poll measures the free space. After an error, the previous measurement stays.
@@ -32,7 +32,7 @@ func (g *diskGuard) poll() error {
 	return nil
 }
 
-// want fails if the last poll found less than the given free space.
+// want fails if the last measurement found less than the given number of free bytes on the disk.
 func (g *diskGuard) want(bytes uint64) error {
 	if free := g.free.Load(); free < bytes {
 		return fmt.Errorf("disk full: %d MiB are free, and %d MiB are needed", free>>20, bytes>>20)
@@ -40,9 +40,9 @@ func (g *diskGuard) want(bytes uint64) error {
 	return nil
 }
 
-// spend counts bytes that are about to be written, and polls again once the count exceeds an eighth of minFree.
+// spend counts bytes that are about to be written, and measures the free space again after each eighth of minFree.
 func (g *diskGuard) spend(bytes int) {
 	if g.spent.Add(int64(bytes)) > int64(g.minFree/8) {
-		_ = g.poll() // The periodic poll reports errors.
+		_ = g.poll() // The periodic measurement of the free space reports errors.
 	}
 }

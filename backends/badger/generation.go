@@ -101,7 +101,8 @@ func (c *Idempotency) save(ctx context.Context, generation uint64) error {
 	return c.opts.Checkpoints.SaveCheckpoint(ctx, c.directory.checkpoint(), strconv.AppendUint(nil, generation, 10))
 }
 
-// raiseIfChanged raises directory.Generation if records have changed, and updates the metadata store in the background.
+// raiseIfChanged increments the counter that exposes outdated copies of the directory (Generation) if records have
+// changed, and saves the new value in the metadata store in the background.
 func (c *Idempotency) raiseIfChanged() {
 	if c.opts.Checkpoints == nil || !c.changed || c.broken || c.disk.want(closingBytes) != nil {
 		return

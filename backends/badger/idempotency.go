@@ -25,10 +25,10 @@ type Idempotency struct {
 	failed func() error // failed lets tests make commits fail.
 
 	deferred deferred
-	maxBatch int // maxBatch bounds the calls in a transaction.
+	maxBatch int // maxBatch is how many queued calls may share one Badger transaction.
 
 	directory directory
-	changed   bool           // changed is set if a record has changed since directory.Generation last rose.
+	changed   bool           // changed is set if a record has changed since the counter that exposes outdated copies last rose.
 	saving    sync.WaitGroup // saving tracks the goroutines that save directory.Generation in the metadata store.
 
 	mu     sync.RWMutex // mu is read-locked to send on the channel calls, and locked by Close.

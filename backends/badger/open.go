@@ -37,7 +37,7 @@ type IdempotencyOptions struct {
 
 const (
 	idempotencyMemTable = 16 << 20
-	// inMemoryDivisor shrinks the memtable and the batches of in-memory stores, of which a process may have many.
+	// inMemoryDivisor divides the memtable size and the calls per transaction of in-memory stores, which may be many.
 	inMemoryDivisor = 8
 	inMemoryBytes   = 1 << 30
 	// closingBytes is the free space that Badger needs to flush the memtable when closing.

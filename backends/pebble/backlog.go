@@ -12,7 +12,7 @@ import (
 // backlog holds the calls that a node has accepted and not finished yet.
 type backlog struct {
 	writes, reads *queue
-	inFlight      []*inFlight   // inFlight has the calls in progress of the committer goroutine and of each reader goroutine.
+	inFlight      []*inFlight   // inFlight has the calls in progress of the node's one writing goroutine and of each reader goroutine.
 	scans         chan struct{} // scans is the semaphore that limits concurrent scans.
 }
 
@@ -44,7 +44,7 @@ type task struct {
 // Done implements coord.Caller.
 func (t *task) Done(c *coord.Call) { t.done <- c.Err }
 
-// post asks the committer goroutine to run a function, and does not wait. The function is dropped if the queue is full.
+// post asks the node's writing goroutine to run a function, and does not wait. A full queue drops the function.
 func (b *backlog) post(do func() error) {
 	b.writes.submit(&coord.Call{Kind: callTask, Caller: &task{do, make(chan error, 1)}})
 }

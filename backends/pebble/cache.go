@@ -24,7 +24,7 @@ type held struct {
 type entry struct {
 	key coord.Position
 	held
-	changed time.Duration // changed is the node's running time when the key last changed, or a later time.
+	changed time.Duration // changed is the node's total uptime, across restarts, when the key last changed, or a later time.
 }
 
 // cache keeps the metadata and the small values of committed keys in memory. The metadata is encoded as:
@@ -51,8 +51,8 @@ func (s *scratch) record(e *entry) resident.Record {
 	return resident.Record{Head: headcodec.AppendHead(head, &e.head), Value: e.value}
 }
 
-// get fills in e from the cache, and copies the value if the value's size is within the limit (wanted). On a miss of
-// the metadata or of such a value, the caller may read the database, and pass the stamp to the method fill.
+// get fills in e from the cache, and copies the value unless larger than the size limit (wanted). After a miss, the
+// caller may read the database and call fill, which uses the returned stamp to detect a commit in between.
 func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
 	stamp = c.Get(new(scratch).key(&e.key), func(r resident.Record) {
 		if e.held, found = (held{known: true}), true; len(r.Head) == 0 {

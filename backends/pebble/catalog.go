@@ -127,8 +127,8 @@ func checkCatalogRequest(req *coord.CatalogRequest, who *coord.NodeDescription) 
 // mergeCatalog stores the offered topology and tenant records where they are newer than the node's own, in one commit.
 // mergeCatalog runs on the committer goroutine.
 func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord) error {
-	// This commit must not cause a rise of the disk's generation (see package diskstate). Each rise is recorded in the
-	// topology, which is then stored here, so the generation of an idle node would rise for ever.
+	// This commit must not count as a change, which would raise the counter that exposes outdated disks (see diskstate).
+	// Each rise is recorded in the topology, which is then stored here, so an idle node's counter would rise for ever.
 	defer n.db.changed.Store(n.db.changed.Load())
 	c, b := &n.catalog, n.db.newBatch()
 	defer b.Close()

@@ -28,9 +28,9 @@ type committer struct {
 	byKey         map[coord.Position]int // byKey maps each key that the batch changes to an index in the slice changes.
 	waiting       []*coord.Call          // waiting lists the calls that the next commit finishes.
 	responses     []response             // responses has one element for each waiting call.
-	promise       int64                  // promise is the upper bound of all Paxos promises that the batch must store, or 0.
-	lowWaterMarks []coord.LowWaterMark   // lowWaterMarks are the minimum timestamps that the batch stores for Paxos promises.
-	now           moment                 // now is the time stamp of the batch.
+	promise       int64                  // promise is a timestamp that the batch must store as the upper bound of all promised Paxos ballots, or 0.
+	lowWaterMarks []coord.LowWaterMark   // lowWaterMarks make Paxos promises durable, as timestamps that a range's new versions must exceed.
+	now           moment                 // now is the time that the batch's records get as their time of storing.
 
 	key, record []byte // key and record are reusable buffers.
 	treeChanges []hashtree.Change
@@ -47,13 +47,13 @@ type change struct {
 	value         []byte // value is the new value, in the memory of an unfinished call.
 	lowWater      int64  // lowWater is the highest timestamp of a dropped tombstone or expired version, or 0.
 	reported      bool   // reported is set if watchers must be told of the change, through the change log.
-	stored        moment // stored is the old time stamp, kept if only an expired value is removed. Zero means the batch's.
+	stored        moment // stored keeps the record's time of storing if only an expired value is removed. Zero means now.
 }
 
 // response is what a call receives once the batch is durable.
 type response struct {
 	change    int    // change is the index in committer.changes, for a call that writes or removes a key.
-	found     *entry // found is the state of the key that a Paxos prepare sees, after all earlier calls.
+	found     *entry // found is the key's version that a Paxos prepare returns, including earlier writes in the same batch.
 	value     []byte // value is the value that belongs to the field found, and is valid if the field valued is set.
 	valued    bool
 	undecided int64 // undecided bounds the timestamps of earlier Paxos rounds still in flight; see coord.Call.Undecided.
@@ -153,7 +153,7 @@ func (c *committer) process(calls []*coord.Call) {
 	}
 }
 
-// tick gives the next batch a time stamp above all earlier time stamps.
+// tick sets the time of storing for the next batch's records, which is later than that of every earlier batch.
 func (c *committer) tick() { c.now.clock = max(c.node.clock.now(), c.now.clock+1) }
 
 // decide finishes a call that changes nothing, and adds any other call to the batch.

@@ -163,7 +163,7 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 }
 
 // forget deletes the records, indexes and change logs that depend on a damaged range of Pebble keys, so that the
-// database is consistent with and without the range. Paxos promises and low-water marks stay.
+// database is consistent with and without the range. Paxos promises and the minimum timestamps for new versions stay.
 func (n *Node) forget(keys pebble.KeyRange) error {
 	n.content.Lock()
 	defer n.content.Unlock()
@@ -176,7 +176,7 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 		first[0], end[0] = layout.Value, end[0]-layout.Record+layout.Value
 		b.Keep(b.DeleteRange(first, end, nil))
 	}
-	// The expiry index is rebuilt, because stale entries of deleted records would reduce the sizes of keyspaces.
+	// The index of expiry times is rebuilt, or entries of deleted records would later be subtracted from tenants' sizes.
 	expiries := touches(keys, layout.Expiry) || tokensOf(keys) != nil && n.expiries.Last() >= 0
 	if expiries {
 		b.RemoveAll(layout.Expiry)
@@ -241,10 +241,10 @@ func (n *Node) correctKeyCount() error {
 	return n.db.commit(b)
 }
 
-// reindexPage is how many entries one commit of reindex writes.
+// reindexPage limits the work of one commit while the node rebuilds damaged indexes, in entries.
 const reindexPage = 4096
 
-// reindex restores the next page of entries in the keyspace and expiry indexes, on the committer goroutine.
+// reindex rebuilds the next part of the indexes by keyspace and by expiry time, on the node's writing goroutine.
 func (n *Node) reindex() error {
 	if err := n.space.Check(); err != nil {
 		return err

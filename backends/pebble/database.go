@@ -126,7 +126,7 @@ type database struct {
 	*pebble.DB
 	files   *files
 	lock    *pebble.Lock
-	changed atomic.Bool  // changed is set if data may have been committed since diskstate.State.Generation last rose.
+	changed atomic.Bool  // changed is set if data may have been committed since the counter that exposes outdated disks rose.
 	closing sync.RWMutex // closing keeps Close from running while the metrics are read.
 }
 

@@ -16,7 +16,7 @@ import (
 // after the calls of lower epochs and before the calls of the new epoch.
 type epochState struct {
 	current  atomic.Uint64 // current is durable and never falls.
-	promised atomic.Int64  // promised is above all ballots that were promised before the current epoch.
+	promised atomic.Int64  // promised is a timestamp above all Paxos ballots that this node promised before the current epoch.
 }
 
 func (s *epochState) load(r pebble.Reader, supports coord.ClusterVersions) error {

@@ -57,7 +57,7 @@ func (n *Node) DropExpiredValues(ctx context.Context, before int64) (more bool, 
 	return <-left, nil
 }
 
-// strip removes the next expired values before the position end, in one commit. The versions' metadata stays.
+// strip removes some expired values, up to a position in the expiry index, in one commit. The versions' metadata stays.
 func (c *committer) strip(end expiry.Position) (more bool, err error) {
 	if more, err = c.node.expiries.Drain(end, c.stageStrip); len(c.changes) > 0 {
 		c.tick()

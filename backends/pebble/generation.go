@@ -72,7 +72,8 @@ func (n *Node) Wipe(ctx context.Context, below uint64, uuid string) (bool, error
 	return wiped, nil
 }
 
-// wipe deletes all keys, indexes, change logs and low-water marks. Epoch, Paxos promises, topology and tenants stay.
+// wipe deletes all keys, indexes, change logs, and the minimum timestamps for new versions (lowWaterMarks).
+// The epoch, Paxos promises, the topology and the tenant records stay.
 func (n *Node) wipe(below uint64, uuid string) (bool, error) {
 	n.content.Lock()
 	defer n.content.Unlock()

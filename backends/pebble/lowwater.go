@@ -20,7 +20,8 @@ type lowWaterMarks [1 << coord.RangeBits]atomic.Int64
 
 func (f *lowWaterMarks) of(t ring.Token) int64 { return f[coord.RangeOf(t)].Load() }
 
-// raise lifts a token range's mark to at least the timestamp, in memory and in a batch, on the committer goroutine.
+// raise lifts the timestamp that new versions in a token range must exceed, in memory and in a batch. The timestamp
+// never falls. raise runs on the node's writing goroutine.
 func (f *lowWaterMarks) raise(at uint16, timestamp int64, b *layout.Batch) {
 	if timestamp > f[at].Load() {
 		f[at].Store(timestamp)

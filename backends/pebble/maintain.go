@@ -62,15 +62,15 @@ type nodeClock struct {
 
 func (c *nodeClock) now() time.Duration { return c.ranBefore + c.sinceOpen() }
 
-// heldSince returns the node's running time at which a record was stored, from which the record's age counts.
+// heldSince returns the node's total uptime, across restarts, at which a record was stored. The age counts from there.
 func (c *nodeClock) heldSince(stored moment) time.Duration {
 	if stored.incarnation == c.incarnation {
 		return stored.clock
 	}
-	return min(stored.clock, c.ranBefore) // A crash may have set the clock back.
+	return min(stored.clock, c.ranBefore) // A crash may have lost the last seconds of the node's recorded uptime.
 }
 
-// saveEvery is how often the running time is stored. A crash loses at most this much running time.
+// saveEvery is how often the node stores its total uptime. A crash loses at most this much of the count.
 const saveEvery = 5 * time.Second
 
 // saveProgress stores the running time and the count of deleted bytes, unless the disk is full or the node
@@ -83,7 +83,7 @@ func (n *Node) saveProgress() error {
 	defer b.Close()
 	b.PutNumber(layout.RunningKey, uint64(n.clock.now()))
 	b.PutNumber(layout.DeletedKey, uint64(n.space.Deleted.Load()))
-	// Losing these two numbers loses no data, so this commit must not make the disk's generation rise (see diskstate).
+	// Losing these two numbers loses no data, so this commit must not raise the counter that exposes outdated disks.
 	defer n.db.changed.Store(n.db.changed.Load())
 	return n.db.commit(b)
 }

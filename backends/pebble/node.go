@@ -139,7 +139,7 @@ func (n *Node) loadState() error {
 		}
 		return value
 	}
-	// The number of this run follows the wall clock, so that a node restored from an old copy repeats no number.
+	// The number that identifies this start of the node follows the wall clock, so a restored disk repeats no number.
 	incarnation := max(number(layout.IncarnationKey)+1, uint64(max(n.opts.Wall().UnixMilli(), 0)))
 	n.clock = nodeClock{incarnation, time.Duration(number(layout.RunningKey)), n.opts.Clock}
 	n.records.count.Store(int64(number(layout.KeyCountKey)))
@@ -345,7 +345,7 @@ func (n *Node) Stats() coord.NodeStats {
 	for _, level := range m.Levels {
 		s.Tables = append(s.Tables, level.TablesCount)
 		s.TableBytes += level.TablesSize
-		s.TableBytesWritten += level.TableBytesFlushed + level.TableBytesCompacted // Pebble's total would include the log.
+		s.TableBytesWritten += level.TableBytesFlushed + level.TableBytesCompacted // Pebble's total would include the write-ahead log.
 	}
 	cached := n.records.cache.Stats()
 	s.KeyCacheBytes, s.KeyCacheComplete, s.KeyCacheHits, s.KeyCacheMisses = cached.Bytes, cached.Complete, n.records.cache.hits.Load(), n.records.cache.misses.Load()

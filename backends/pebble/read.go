@@ -30,7 +30,7 @@ type records struct {
 	committed  atomic.Int64 // committed is the node's running time at the last durable commit.
 
 	unindexed   atomic.Bool // unindexed is set while the keyspace index or the expiry index lacks entries.
-	reindexFrom []byte      // reindexFrom is the Pebble key of the record at which Node.reindex continues.
+	reindexFrom []byte      // reindexFrom is the Pebble key of the record at which the rebuilding of damaged indexes continues.
 }
 
 // keyOf returns a copy of the key of a call, which stays valid after the call is finished.
@@ -124,7 +124,7 @@ func (s *records) awaitDurable(stored moment) error {
 	return nil
 }
 
-// own copies the version of a write for keeping after the call. With Call.Owned, the call's memory is reused instead.
+// own returns a copy of a write's version that outlives the call. If Call.Owned is set, the call's memory is reused.
 func (s *records) own(call *coord.Call) held {
 	v := &call.Version
 	h := held{head: v.Head, size: len(v.Value), known: len(v.Value) <= inlineBytes}

@@ -56,7 +56,7 @@ func recordsOf(span ring.Span, after *coord.Position) (first, end []byte) {
 func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []byte, each visitor) error {
 	last := "" // Neighbouring records often have the same tenant, and then share this string.
 	state := it.SeekGEWithLimit(first, end)
-	// Pebble treats the limit as a hint, so the loop compares each key with the end.
+	// Pebble may return keys beyond the limit of a seek, so the loop compares each key with the end of the range.
 	for visits := 1; state == pebble.IterValid && bytes.Compare(it.Key(), end) < 0; visits++ {
 		token, tenant, key, err := layout.SplitKey(it.Key())
 		if err != nil {

@@ -82,7 +82,8 @@ func (g *groupCommit) run() {
 	}
 }
 
-// take returns the oldest row changes whose callers still wait. If there is none, take frees one of maxCommits slots.
+// take returns the oldest row changes whose callers still wait. If there is none, the calling goroutine stops counting
+// towards the limit of transactions in flight (maxCommits).
 func (g *groupCommit) take() []*step {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -117,7 +117,7 @@ func (s *session) take(ctx context.Context, conn *pgx.Conn, nodeID string, aband
 		return nil, err
 	}
 	if err := abandoned(); err != nil {
-		// The caller has given up. Raising the incarnation now would needlessly evict a holder that is only reconnecting.
+		// The caller has given up. Counting a new start under this node id would evict a process that is only reconnecting.
 		s.giveBack(ctx, conn, h)
 		return nil, err
 	}

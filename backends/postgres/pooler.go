@@ -56,7 +56,8 @@ func (s settings) wantSessionMode(ctx context.Context, conn *pgx.Conn, found ser
 	return err
 }
 
-// wantProcess fails with errTransactionMode unless conn reaches the server process s exactly if same is set.
+// wantProcess checks whether conn reaches the Postgres server process s. If the answer differs from the argument same,
+// the pooler switches processes between clients, and the error is errTransactionMode.
 func (s *server) wantProcess(ctx context.Context, conn *pgx.Conn, same bool) error {
 	var process uint32
 	if err := conn.QueryRow(ctx, "SELECT pg_backend_pid()::bigint").Scan(&process); err != nil {

@@ -129,7 +129,7 @@ func (s *session) start(conn *pgx.Conn) {
 	go s.run(conn)
 }
 
-// close ends the session and releases the session's node ids.
+// close closes the connection that holds the advisory locks, and so releases this process's node ids.
 func (s *session) close() {
 	s.stop()
 	<-s.done
@@ -161,7 +161,7 @@ func (s *session) serve(conn *pgx.Conn) {
 	for s.ctx.Err() == nil && !conn.IsClosed() {
 		ctx, wake := context.WithTimeout(s.ctx, keepalive)
 		s.mu.Lock()
-		s.wake = wake // Any later request ends the wait.
+		s.wake = wake // A request that arrives from now on interrupts the wait for a notification.
 		s.mu.Unlock()
 		s.runRequests(conn)
 		notification, err := conn.WaitForNotification(ctx)

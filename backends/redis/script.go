@@ -51,7 +51,8 @@ redis.call('SETRANGE', KEYS[1], 1, string.sub(v, 2, 2))
 end
 return v`, true)
 
-	// completeScript marks a request as done, given the versionPrefix and the new stage byte. SETRANGE keeps the expiry.
+	// completeScript marks a request's idempotency record as done. The arguments identify the write's version (see
+	// versionPrefix) and give the record's new state byte. SETRANGE keeps the expiry.
 	completeScript = newScript("complete", `
 local v = redis.call('GET', KEYS[1])
 if v and string.byte(v, 1) == 1 and string.byte(v, 2) > 1 and string.byte(v, 2) < string.byte(ARGV[2])
@@ -69,7 +70,7 @@ redis.call('DEL', KEYS[1])
 end
 return 1`, false)
 
-	// retractScript deletes a record that already has a version, given the attempt's id and the versionPrefix.
+	// retractScript deletes an idempotency record if the record has the given attempt id and version (see versionPrefix).
 	retractScript = newScript("retract", `
 local v = redis.call('GET', KEYS[1])
 if v and string.byte(v, 1) == 1 and string.byte(v, 2) == 2 and string.sub(v, 19, 34) == ARGV[1]

@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// saveInterval is the least time between two periodic saves.
+// saveInterval is the least time between two periodic saves of the sampled idempotency records to the metadata store.
 const saveInterval = 10 * time.Second
 
 // checkpoint saves the newest sampled idempotency records in the metadata store, so that the next process can check

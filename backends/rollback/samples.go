@@ -81,7 +81,7 @@ func (all *samples) completed(key coord.IdempotentRequest, version *coord.Head) 
 	}
 }
 
-// add makes s the sample of the time slot in which s was confirmed, unless the slot has a later sample.
+// add remembers the idempotency record s for later checks, unless a later record of the same slotLength is remembered.
 func (all *samples) add(s sample) {
 	at := all.slotOf(s)
 	all.mu.Lock()
@@ -91,7 +91,7 @@ func (all *samples) add(s sample) {
 	}
 }
 
-// remove forgets the sample s, unless a later sample has replaced s.
+// remove stops checking the idempotency record s for loss. A later record that has replaced s stays.
 func (all *samples) remove(s sample) {
 	at := all.slotOf(s)
 	all.mu.Lock()
@@ -101,7 +101,7 @@ func (all *samples) remove(s sample) {
 	}
 }
 
-// byShard drops what has expired, and returns the samples of each shard, oldest first.
+// byShard drops expired records, and returns those to check for loss, by shard of the store and oldest first.
 func (all *samples) byShard() map[int][]sample {
 	now := time.Now()
 	all.mu.Lock()
@@ -118,7 +118,7 @@ func (all *samples) byShard() map[int][]sample {
 	return shards
 }
 
-// newest returns the newest sample of each shard, oldest first.
+// newest returns, for each shard of the store, the newest idempotency record that is checked for loss, oldest first.
 func (all *samples) newest() (newest []sample) {
 	for _, shard := range all.byShard() {
 		newest = append(newest, shard[len(shard)-1])

@@ -108,7 +108,7 @@ func describeLock(l *pb.ExplainedLock) string {
 		l.GetTransactionId(), time.UnixMilli(l.GetSinceMs()).UTC().Format(time.RFC3339), l.GetRecord(), state)
 }
 
-// readPlan describes what a read would do. The response lists the replicas in the order in which a read asks.
+// readPlan describes which replicas a read of the key would ask. The response lists them in the order of asking.
 func readPlan(a *pb.ExplainResponse) string {
 	asked := firstNodes(a, need(a), true)
 	if asked == "" {
@@ -148,7 +148,7 @@ func askedLevel(a *pb.ExplainResponse) *pb.ExplainedLevel {
 	return nil
 }
 
-// firstNodes lists the first n replicas that vote in a read or a write, or returns "" if too few replicas vote.
+// firstNodes lists the first n replicas that can count towards a read's or a write's quorum, or "" if there are too few.
 func firstNodes(a *pb.ExplainResponse, n int, read bool) string {
 	var names []string
 	for _, r := range a.GetReplicas() {
@@ -157,7 +157,7 @@ func firstNodes(a *pb.ExplainResponse, n int, read bool) string {
 		}
 	}
 	if askedLevel(a).GetMet() {
-		n = len(names) // Fewer replicas may be enough during a rebuild.
+		n = len(names) // The coordinator says that the level is met, which may need fewer replicas while a node is rebuilt.
 	}
 	switch {
 	case len(names) < n || n == 0:

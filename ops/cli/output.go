@@ -45,7 +45,7 @@ func (t *terminal) message(m proto.Message, text func(io.Writer) error, more ...
 	return err
 }
 
-// screen returns standard output. A terminal is wrapped in the type colours, unless NO_COLOR or TERM forbids colours.
+// screen returns standard output, marked as able to show colours if it is a terminal and NO_COLOR and TERM allow.
 func (t *terminal) screen() io.Writer {
 	if t.isTerminal(t.stdout) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" {
 		return colours{t.stdout}

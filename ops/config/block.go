@@ -54,7 +54,7 @@ func (b *block) attr(name string) *hcl.Attribute {
 func (b *block) blocks(kind string, label ...string) (found []*block) {
 	b.schema.Blocks = append(b.schema.Blocks, hcl.BlockHeaderSchema{Type: kind, LabelNames: label})
 	for _, raw := range b.body.Blocks {
-		if raw.Type != kind || len(raw.Labels) != len(label) { // The method close reports wrong labels.
+		if raw.Type != kind || len(raw.Labels) != len(label) { // A block with the wrong number of labels is reported later, by block.close.
 			continue
 		}
 		nested := &block{decoder: b.decoder, path: b.qualify(kind), body: raw.Body, at: raw.DefRange()}

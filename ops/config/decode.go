@@ -103,7 +103,7 @@ func (b *block) serverTLS(dst **certs.Files) {
 	})
 }
 
-// pair reports cert_file without key_file, and key_file without cert_file.
+// pair reports a mistake if a block has only one of the attributes cert_file and key_file.
 func (b *block) pair() {
 	cert, key := b.attr("cert_file"), b.attr("key_file")
 	switch {

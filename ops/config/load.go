@@ -25,7 +25,7 @@ type Source struct {
 	// Dev selects defaults for a process without external dependencies: embedded
 	// storage nodes, SQLite and Badger in the data directory.
 	Dev bool
-	// Test, with Dev, selects free ports and a quiet log.
+	// Test, if Dev is set too, selects free ports and a quiet log, for the tests of applications.
 	Test bool
 }
 

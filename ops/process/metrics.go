@@ -25,7 +25,7 @@ func measureHTTP(page *metrics.Set, s *http.Server) {
 	page.Gauge("coordinator_http_connections", "Open connections of HTTP clients.", func() float64 { return float64(s.Connections()) })
 }
 
-// measureLimits adds the admission of client requests to the metrics.
+// measureLimits adds metrics for rate limits, load shedding and storage quotas.
 func measureLimits(page *metrics.Set, l *limit.Limiter) {
 	page.Counter("coordinator_rate_limited_total", "Operations rejected because their tenant reached its limits.", func() uint64 { rate, _ := l.Rejected(); return rate })
 	page.Counter("coordinator_charged_bytes_total", "Bytes that were counted in the byte rates of tenants that have one.", l.Charged)

@@ -28,7 +28,7 @@ const (
 type storageNode struct {
 	*process
 	opts       config.StorageProcess
-	storeBytes int64 // storeBytes is the store's share of the memory budget.
+	storeBytes int64 // storeBytes is the part of the process's memory budget that the Pebble database gets.
 }
 
 // RunStorage runs a storage node until ctx ends, or until the store fails in a way that only a restart repairs.

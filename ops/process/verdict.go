@@ -10,13 +10,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// judge gives the verdict on the coordinator's current engine, and is safe for concurrent use.
+// judge diagnoses the cluster's health as this coordinator sees it, and is safe for concurrent use.
 type judge struct {
 	verdict.Observer
 	engine atomic.Pointer[engine.Coordinator] // engine is nil until an engine has started.
 }
 
-// verdict returns the verdict from the last known states of the storage nodes.
+// verdict diagnoses the cluster's health from the last known states of the storage nodes.
 func (j *judge) verdict() verdict.Verdict {
 	if e := j.engine.Load(); e != nil {
 		return verdict.Judge(j.Facts(e, nil))
@@ -24,7 +24,7 @@ func (j *judge) verdict() verdict.Verdict {
 	return verdict.Judge(j.Facts(nil, nil))
 }
 
-// status returns the verdict and the state of the stores for clients. The engine must have started.
+// status returns a diagnosis of the cluster's health and the stores' state, for clients. The engine must have started.
 func (j *judge) status(nodes []coord.NodeState) (_ *coordinatorpb.Verdict, stores []*coordinatorpb.StoreStatus) {
 	f := j.Facts(j.engine.Load(), nodes)
 	for _, d := range f.Dependencies {

@@ -51,8 +51,8 @@ func (l backlogTable) total() (hints, size int64) {
 	return hints, size
 }
 
-// updateBacklogs calls f in a transaction and stores what f changes in the nodes' hint totals and lost ranges.
-// Such transactions run one after the other, even across coordinators.
+// updateBacklogs calls f in a transaction, and stores what f changes in each node's hint totals and in the token ranges
+// whose hints were lost. Such transactions run one after the other, even across coordinators.
 func (s *Store) updateBacklogs(ctx context.Context, doing string, f func(Tx, backlogTable) error) error {
 	return s.update(ctx, doing, func(tx Tx) error {
 		if s.dialect.LockHints != "" {

@@ -56,8 +56,8 @@ func (s *Store) Restore(ctx context.Context, r coord.Restoration) error {
 	})
 }
 
-// maxRestoredDeletions limits, per tenant id, the deleted tenants whose keys Restore queues for purging again.
-// The cleanup after a topology change still drops the keys from earlier deletions.
+// maxRestoredDeletions bounds the work of Restore for a tenant id that was deleted many times: only the keys of that
+// many latest deletions are queued for purging. The cleanup after a topology change drops the keys of earlier ones.
 const maxRestoredDeletions = 100
 
 func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord.TenantRecord) error {

@@ -75,7 +75,7 @@ func (s *Schema) Migrate(tx Tx, version coord.ClusterVersion) error {
 	return nil
 }
 
-// allowed returns how many migrations a cluster version allows.
+// allowed returns how many schema migrations may be applied at a cluster version (the cluster's agreed format level).
 func (s *Schema) allowed(version coord.ClusterVersion) (n int) {
 	for n < len(s.Migrations) && s.Migrations[n].ClusterVersion <= version {
 		n++

@@ -22,7 +22,7 @@ const (
 // side and keeps one block of each file in memory.
 type Chain struct {
 	files []*cursor
-	open  []*cursor // open lists the files that have versions of the current tenant.
+	open  []*cursor // open lists the backup files that have keys of the tenant being read.
 }
 
 // NewChain opens backup files, which must be valid: a full backup, and then its incremental backups in order.

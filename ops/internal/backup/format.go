@@ -40,7 +40,7 @@ const (
 	blockHeader = 4 + 4 + 8 + 1
 	// maxPayload limits the size of a block. A block contains one export message, which has at most 11 MiB.
 	maxPayload   = 16 << 20
-	usualPayload = 2 << 20 // Only blocks with large values exceed usualPayload.
+	usualPayload = 2 << 20 // usualPayload is a block size in bytes that only blocks with large values exceed.
 	maxToken     = 8 << 10
 	maxHead      = 64 << 10
 )

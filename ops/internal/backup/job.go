@@ -21,7 +21,7 @@ import (
 // Options select the contents of a backup.
 type Options struct {
 	Tenant string // Tenant limits the backup to one tenant. An empty Tenant selects all tenants.
-	Since  string // Since, if set, makes the backup incremental, and is the previous backup's path or "-" for Stdin.
+	Since  string // The field Since, if set, makes the backup incremental: the previous backup's path, or "-" for Stdin.
 	Stdin  io.Reader
 	// AcceptDataLoss reads from whichever replicas respond. Since must be empty.
 	AcceptDataLoss bool
@@ -243,7 +243,8 @@ func syncDirectory(path string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// begin resumes the interrupted backup in f if possible. Otherwise begin empties f, zeroes *resumed and starts afresh.
+// begin resumes the interrupted backup in f if possible. Otherwise begin empties f, resets the given Progress, and
+// starts a new backup.
 func (b *backupJob) begin(ctx context.Context, f *os.File, resumed *Progress) error {
 	since := ""
 	if b.previous != nil {

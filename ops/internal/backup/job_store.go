@@ -156,7 +156,7 @@ type unreported struct{}
 func (unreported) Show(fmt.Stringer) func() { return func() {} }
 func (unreported) Printf(string, ...any)    {}
 
-// date sets the time of a backup. The time is later than all listed backups, even if the clock went back.
+// date sets a backup's time in its manifest: later than all earlier backups in the store, even if the clock went back.
 func (s *storeJob) date(m *Manifest, before listing) {
 	m.Time = time.Now().UTC().Truncate(time.Millisecond)
 	if last := before.last((*Entry).readable); last != nil && !last.Time.Before(m.Time) {

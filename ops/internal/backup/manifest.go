@@ -45,7 +45,7 @@ type Manifest struct {
 	Size       int64    `json:"size"`                 // Size is the data object's size in bytes.
 	SHA256     string   `json:"sha256"`               // SHA256 is the data object's hexadecimal digest.
 
-	Base *Base `json:"base,omitempty"` // Base serves the next incremental backup. Base may be large, so List omits Base.
+	Base *Base `json:"base,omitempty"` // Base is what the next incremental backup needs of this one. Base may be large, so List omits it.
 }
 
 // Base is what the next incremental backup needs to know of a backup.
@@ -56,7 +56,7 @@ type Base struct {
 	Tenants   []*Tenant `json:"tenants"` // Tenants omits tenants that were deleted during the backup.
 }
 
-// storedManifest wraps a manifest with a checksum, because damage to Base.Mark could make the next backup miss keys.
+// storedManifest adds a checksum to a manifest, because a damaged starting point could make the next backup miss keys.
 type storedManifest struct {
 	Format   int             `json:"format"`
 	Checksum string          `json:"checksum"` // Checksum is the hexadecimal SHA-256 of Backup without white space.

@@ -26,8 +26,8 @@ type RestoreOptions struct {
 	Tenant   string    // Tenant selects one tenant. An empty Tenant selects all tenants.
 	Prefixes []string  // Prefixes select keys. Without prefixes, all keys are restored.
 	AsNew    bool      // AsNew writes the values as new versions, which replace later changes.
-	Deleted  bool      // Deleted limits AsNew to keys that the cluster no longer has.
-	Plan     bool      // Plan selects a dry run, which lists what AsNew would change.
+	Deleted  bool      // Deleted, together with AsNew, restores only the keys that the cluster no longer has.
+	Plan     bool      // Plan selects a dry run, which lists the keys that a restore with AsNew would overwrite or create.
 	Create   bool      // Create creates missing tenants instead of failing.
 	Stdin    io.Reader // Stdin is read for the path "-".
 
@@ -81,13 +81,13 @@ type restoreJob struct {
 	conn       *remote.Conn
 	reporter   progress.Reporter
 	files      []*backupFile // files is sorted oldest first.
-	versions   int64         // versions is the number to restore, or an upper bound with several files.
+	versions   int64         // versions is how many versions will be restored, or an upper bound if there are several files.
 	restored   int           // restored counts the tenants that were restored.
 	written    atomic.Int64
 	kept       atomic.Int64
 	newer      atomic.Int64 // newer counts the keys that the cluster has in a newer version than the backup.
 	skipped    atomic.Int64
-	listed     atomic.Int64 // listed counts the keys that a dry run would write, even beyond listedChanges.
+	listed     atomic.Int64 // listed counts all keys that a dry run would write, including those omitted from the report.
 
 	mu      sync.Mutex
 	changes []Change // changes holds the first listedChanges keys that a dry run would write.
@@ -115,7 +115,7 @@ type RestoreResult struct {
 	Versions int64  `json:"versions"`
 	Written  int64  `json:"written"`
 	Kept     int64  `json:"kept"`              // Kept counts keys that the cluster had in the backup's version or a newer one.
-	Newer    int64  `json:"newer"`             // Newer is the part of Kept with a newer version or, with -deleted, another value.
+	Newer    int64  `json:"newer"`             // Newer counts the kept keys that are newer in the cluster or, with -deleted, have another value.
 	Skipped  int64  `json:"skipped,omitempty"` // Skipped counts the deletions and expired values that -as-new ignores.
 	Bytes    int64  `json:"bytes"`
 
@@ -292,7 +292,7 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 		if err := r.stillThere(ctx, tenant); err != nil {
 			return err
 		}
-		// The limits follow the keys, because the byte rate would slow down the restore.
+		// The tenant's limits are restored after the keys, because a limit on bytes per second would slow down the restore.
 		if err := r.limits(ctx, id, limits); err != nil {
 			return fmt.Errorf("restore the limits of tenant %q: %w", id, err)
 		}

@@ -36,7 +36,8 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 }
 
 // tenant returns the cluster's tenant with t's id. A missing tenant is created if the options allow, except in a dry
-// run, which returns nil for a missing tenant. limits remain to be restored, and are zero if -as-new finds an existing tenant.
+// run, which returns nil for a missing tenant. The result limits holds the rate limits and quota that the caller must
+// still restore, and is zero if RestoreOptions.AsNew is set and the tenant existed.
 func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantResponse, limits Limits, err error) {
 	id := t.ID
 	get := func(ctx context.Context) (err error) {
@@ -148,7 +149,7 @@ func (r *restoreJob) importVersions(ctx context.Context, tenant string, versions
 			return err
 		})
 		reason, _ := remote.Details(status.Convert(err))
-		return reason == "RATE_LIMIT_EXCEEDED", err // The tenant's byte rate slows a restore down, but never ends the restore.
+		return reason == "RATE_LIMIT_EXCEEDED", err // Hitting the tenant's rate limit is retried without end, so it only slows the restore down.
 	})
 	return done, err
 }

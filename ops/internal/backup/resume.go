@@ -10,8 +10,8 @@ import (
 // Progress describes how far an interrupted backup has written its file.
 type Progress struct {
 	Contents *Contents // Contents is nil if the file has no Contents block.
-	// Done is the number of complete tenants. Begun is the following incomplete tenant, or nil. Token says
-	// where the export of Begun continues, unless Read reports that the file has all versions of Begun.
+	// Done is the number of tenants that the file has completely. Begun is the next, incomplete tenant, or nil. Token is
+	// where that tenant's export resumes, unless the field Read is set: then the file has all of the tenant's versions.
 	Done  int
 	Begun *Tenant
 	Token string

@@ -40,7 +40,7 @@ func (b *Writer) write(p []byte) error {
 // Contents writes the first block.
 func (b *Writer) Contents(c *Contents) error { return b.object(KindContents, c) }
 
-// Tenant starts a tenant.
+// Tenant writes the block with a tenant's settings, which precedes the tenant's keys in the backup file.
 func (b *Writer) Tenant(t *Tenant) error {
 	b.tenant = TenantEnd{ID: t.ID}
 	return b.object(KindTenant, t)

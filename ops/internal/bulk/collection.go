@@ -71,7 +71,7 @@ func (b *builder) add(element []byte) {
 	}
 }
 
-// pass gives the collection to a sink as the value of e, or reports the collection as skipped or damaged.
+// pass hands the assembled collection to the import (Sink) as the value of e, or reports it as skipped or damaged.
 func (b *builder) pass(e Entry, to Sink) error {
 	switch {
 	case b.open:

@@ -108,7 +108,7 @@ func (p *PairDB) readFile(ctx context.Context, path string, read readFunc, add f
 	return read(ctx, f, add)
 }
 
-// Each passes the newest value of each key to the sink.
+// Each passes the newest value of each key in the old cluster's files to the running import.
 func (p *PairDB) Each(ctx context.Context) error {
 	return p.parts.each(func(versions []version) error {
 		if err := ctx.Err(); err != nil {

@@ -72,7 +72,7 @@ func (f *rdbFile) decimal() []byte {
 	return text
 }
 
-// packed is the unread rest of a ziplist, listpack or intset. Reading beyond the end fails the builder.
+// packed is the unread rest of a Redis ziplist, listpack or intset. Reading past the end marks the collection as damaged.
 type packed struct {
 	rest []byte
 	*builder

@@ -65,7 +65,7 @@ func (f *rdbFile) layout(kind byte) (l rdbLayout, known bool) {
 	return l, l.name != ""
 }
 
-// skipAs skips the elements of a layout.
+// skipAs skips a value in the RDB file, given the letters that describe the value's fields (see rdbLayout).
 func (f *rdbFile) skipAs(elements string) {
 	for i := 0; i < len(elements) && f.err == nil; i++ {
 		switch elements[i] {

@@ -167,7 +167,7 @@ func newRedisServer(options driver.Options, to RedisSink) *redisServer {
 type redisState struct {
 	unknown bool
 	cluster bool
-	behind  error  // behind, if not nil, says why a Redis replica may lack some of the primary's data.
+	behind  error  // The field behind, if not nil, says why a Redis replica may lack some of the primary's data.
 	history string // history is a replica's replication id, which changes when the data is replaced.
 }
 

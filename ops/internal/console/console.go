@@ -75,7 +75,7 @@ type Options struct {
 	Requests *Requests // Requests, if not nil, supplies the recent slow and failed requests.
 	// Rejections, if not nil, counts the requests and connections that the coordinator has rejected.
 	Rejections *rejections.Counter
-	// Collections, if not nil, knows the large collections.
+	// Collections, if not nil, lists the largest hashes, sets, sorted sets and lists that were written recently.
 	Collections *collection.Census
 	// TenantLimits are the default limits of tenants.
 	TenantLimits coord.TenantLimits
@@ -108,7 +108,7 @@ type Console struct {
 	closed  chan struct{}
 }
 
-// Attach sets the engine. Before that, the page shows only whether the process is ready.
+// Attach gives the console the running coordinator to read from. Until then, the page shows only the readiness.
 func (c *Console) Attach(e *Engine) { c.engine.Store(e) }
 
 //go:embed page

@@ -14,7 +14,7 @@ func (r *recent[T]) add(item T) {
 	r.seen++
 }
 
-// since returns the retained items, oldest first, without the given number of items that were added first.
+// since returns the buffered items, oldest first, that the caller lacks, given how many items the caller has seen.
 func (r *recent[T]) since(seen int) []T {
 	var items []T
 	for n := max(seen, r.seen-len(r.items), 0); n < r.seen; n++ {

@@ -98,7 +98,8 @@ func (r *Requests) Add(q Request) {
 	}
 }
 
-// since returns the number of requests ever added. If that differs from the argument, all rows follow, latest first.
+// since returns how many slow or failed requests were ever added and, unless the caller has seen that many already,
+// all remembered groups of requests, latest first.
 func (r *Requests) since(seen uint64) (all uint64, groups []requestGroup) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -97,7 +97,7 @@ type shownLimits struct {
 type shownMigration struct {
 	What string  `json:"what"`
 	Keys int64   `json:"keys"` // Keys counts the keys examined so far.
-	Of   int64   `json:"of"`   // The total number of keys is an estimate.
+	Of   int64   `json:"of"`   // The field Of is the estimated number of keys that the migration must examine.
 	Part float64 `json:"part"` // Part is the progress, from 0 to 1.
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// interval is the time between two samples, and between two events of a stream.
+	// interval is the time between two snapshots of the process's state, and between two updates sent to a browser.
 	interval = time.Second
 	// window is the time for which current rates and latencies are computed.
 	window = 10 * time.Second
@@ -36,7 +36,7 @@ type watcher struct {
 	samples []*sample // samples holds the snapshots of the last ten seconds, oldest first.
 	points  recent[point]
 	events  recent[event]
-	drawn   *sample // drawn is the sample at which the latest chart point ends.
+	drawn   *sample // drawn is the snapshot of the process's state at which the charts' latest point ends.
 
 	catalogued sync.Mutex
 	catalogue  catalogue

@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// Engine returns a copy of e that drops write responses after LoseResponses, and whose watches end with Close.
+// Engine returns a copy of e that can lose the responses of writes (see LoseResponses). Injector.Close ends its watches.
 func (f *Injector) Engine(e *entry.Engine) *entry.Engine {
 	wrapper, faulty := &engine{e.Transactions, e, f}, *e
 	faulty.StartWrite, faulty.Transactions, faulty.Watch = wrapper.StartWrite, wrapper, wrapper.Watch
@@ -23,7 +23,7 @@ type engine struct {
 	faults *Injector
 }
 
-// lose returns the error that replaces a write's response, or nil if the count from LoseResponses is used up.
+// lose returns the error that replaces a write's response, or nil once the requested number of responses has been lost.
 func (f *Injector) lose() error {
 	for {
 		left := f.losses.Load()

@@ -90,7 +90,7 @@ func (f *Injector) LoseResponses(count int) error {
 	return nil
 }
 
-// Advance moves Wall and Clock forward.
+// Advance moves the cluster's wall clock and the storage nodes' monotonic clock forward.
 func (f *Injector) Advance(by time.Duration) error {
 	f.advancing.Lock()
 	defer f.advancing.Unlock()

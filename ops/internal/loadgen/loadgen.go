@@ -110,7 +110,7 @@ func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value
 	}
 	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := conn.WriteKeyValue(ctx, request, client.SendAtOnce()) // Like a plain gRPC client, send without an extra round trip.
+	_, err := conn.WriteKeyValue(ctx, request, client.SendAtOnce()) // The write is sent like a plain gRPC client's, without an extra round trip.
 	return err
 }
 

@@ -61,7 +61,7 @@ func (s *series) add(worker int, err error, took time.Duration) {
 	_ = p.latency.RecordValue(min(max(took.Microseconds(), 1), maxLatency.Microseconds()))
 }
 
-// start passes each interval's summary to the callback, until the returned function stop, which returns all, is called.
+// start passes a summary of each interval to the callback. The returned function stops that, and returns the summaries.
 func (s *series) start(began time.Time, report func(Interval)) (stop func() []Interval) {
 	if s.interval == 0 {
 		return func() []Interval { return nil }

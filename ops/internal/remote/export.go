@@ -61,7 +61,7 @@ func (n *MissingNodes) Add(m *pb.ExportVersionsResponse) {
 	*n = slices.Compact(*n)
 }
 
-// Warning returns the text DataLoss, followed by the ids of the missing nodes.
+// Warning returns the warning that data was read without a quorum, followed by the ids of the nodes not read.
 func (n MissingNodes) Warning() string {
 	if len(n) == 0 {
 		return DataLoss

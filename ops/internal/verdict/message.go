@@ -11,7 +11,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Message converts a verdict to the message that clients get.
+// Message converts the diagnosis of the cluster's health to the protobuf message that clients get.
 func (v Verdict) Message() *pb.Verdict {
 	m := &pb.Verdict{State: v.State}
 	for _, f := range v.Findings {
@@ -20,7 +20,7 @@ func (v Verdict) Message() *pb.Verdict {
 	return m
 }
 
-// FactsOf returns the facts in the status of a coordinator of release 0.1.0, which sends no verdict.
+// FactsOf extracts the inputs of Judge from a status response, because a coordinator of release 0.1.0 sends no diagnosis.
 func FactsOf(s *pb.GetStatusResponse) Facts {
 	f := Facts{Ready: true, Running: true, Products: map[string]string{}}
 	f.Status.ClockCorrection = time.Duration(s.GetClockCorrectionMs()) * time.Millisecond
@@ -57,7 +57,8 @@ func FactsOf(s *pb.GetStatusResponse) Facts {
 	return f
 }
 
-// estimateOutages assumes tenants with the usual replication factor, and no topology change.
+// estimateOutages returns the share of keys that lack a quorum while the given nodes are absent. The estimate assumes
+// coord.UsualReplicationFactor, and no topology change.
 func estimateOutages(r *ring.Ring, absent map[string]bool) []coord.Outage {
 	o, nodes := coord.Outage{Factor: min(coord.UsualReplicationFactor, r.Len()), Level: coord.Quorum}, r.Nodes()
 	for _, keys := range ring.Ranges(r, o.Factor, r, o.Factor) {

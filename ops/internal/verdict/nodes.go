@@ -20,7 +20,7 @@ const (
 	diskFilling = 0.85
 )
 
-// judgeNodes reports the nodes that lack a vote, filling disks, and a running topology change.
+// judgeNodes reports storage nodes that cannot count towards quorums, filling disks, and a running topology change.
 func (j *judgement) judgeNodes() {
 	nodes := j.Status.Nodes
 	if len(nodes) == 0 {
@@ -73,7 +73,7 @@ func (j *judgement) judgeNodes() {
 
 func isOlder(n *coord.NodeState) bool { return errors.As(n.Unavailable, new(*coord.OlderDiskError)) }
 
-// judgeDown reports the nodes that do not respond in one finding.
+// judgeDown adds a single Finding that lists all storage nodes that do not respond.
 func (j *judgement) judgeDown(how Severity, means string) {
 	var down, reasons []string
 	var waiting int64
@@ -96,7 +96,7 @@ func (j *judgement) judgeDown(how Severity, means string) {
 			strings.Join(reasons[:min(len(reasons), mostReasons)], " "), them, down[0]))
 }
 
-// reach describes the worst outage.
+// reach returns a severity, and a sentence on what share of the keys cannot be read or written in the worst case.
 func (f *Facts) reach() (Severity, string) {
 	if len(f.Outages) == 0 {
 		if slices.ContainsFunc(f.Status.Nodes, func(n coord.NodeState) bool {
@@ -160,7 +160,7 @@ func Describe(m *coord.Migration) string {
 
 const checkClock = "Check the time synchronisation (NTP) of that machine."
 
-// judgeClocks reports the wrong clocks that fail no request.
+// judgeClocks reports clocks of this coordinator or of storage nodes that are off, but do not make requests fail.
 func (j *judgement) judgeClocks() {
 	if by := j.Status.ClockCorrection; by != 0 {
 		j.add(Degraded, fmt.Sprintf("The clock of this coordinator is %s most storage nodes.", apart(-by)),

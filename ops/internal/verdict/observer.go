@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 )
 
-// failureWindow is how long a failed request is reported.
+// failureWindow is how long a failed request keeps appearing in the diagnosis of the cluster's health.
 const failureWindow = 10 * time.Second
 
 // Engine reports the state of a coordinator's engine without I/O.
@@ -18,15 +18,15 @@ type Engine interface {
 	Outages([]coord.NodeState) []coord.Outage
 }
 
-// Observer collects the facts about this process, and is safe for concurrent use.
+// Observer collects this process's inputs for a diagnosis of the cluster's health, and is safe for concurrent use.
 type Observer struct {
 	Health   *health.Health
-	Products map[string]string // Products is Facts.Products.
+	Products map[string]string // Products names the product behind each dependency, such as Redis.
 	Insecure bool              // Insecure is set if other machines may connect without TLS and tokens.
 	Failed   func() uint64     // Failed returns how many requests have failed since the start.
 
 	mu     sync.Mutex
-	totals []total // totals covers the last failureWindow, oldest first, with at most one entry per second.
+	totals []total // totals holds the failure counts seen within failureWindow, oldest first, at most one per second.
 }
 
 type total struct {
@@ -34,8 +34,8 @@ type total struct {
 	failed uint64
 }
 
-// Facts returns the current facts, and blocks for a second if a dependency does not respond. The engine is nil
-// before the start. A caller that has just asked the storage nodes passes the states in nodes, and other callers nil.
+// Facts returns the current inputs of Judge, and blocks for a second if a dependency does not respond. The engine is nil
+// before the start. A caller that has just asked the storage nodes passes their states in nodes, and other callers nil.
 func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 	f := Facts{Dependencies: o.Health.Dependencies(), Products: o.Products, Insecure: o.Insecure, Failed: o.recentFailures()}
 	f.Ready, f.Reason = o.Health.Ready()
@@ -48,7 +48,8 @@ func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 	return f
 }
 
-// recentFailures counts the failures since the oldest call within the window. The console calls every second.
+// recentFailures counts the requests that have failed since this method's oldest call within the last failureWindow.
+// The console causes a call every second.
 func (o *Observer) recentFailures() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()

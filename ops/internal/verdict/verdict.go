@@ -33,7 +33,7 @@ type Finding struct {
 	Do       string   `json:"do"`    // Do is the remedy, if any. Commands are between backquotes.
 }
 
-// Verdict is the result of Judge.
+// Verdict is a diagnosis of the cluster's health: what is wrong, how badly, and what to do.
 type Verdict struct {
 	State    string    `json:"state"`    // State is the name of the highest severity.
 	Findings []Finding `json:"findings"` // Findings begins with the most severe finding, and is never empty.
@@ -42,7 +42,7 @@ type Verdict struct {
 // Severity returns the highest severity of the findings.
 func (v Verdict) Severity() Severity { return v.Findings[0].Severity }
 
-// Facts are the inputs of Judge.
+// Facts are the observations of the process and the cluster from which Judge diagnoses the cluster's health.
 type Facts struct {
 	Ready        bool
 	Reason       string // Reason says why the process is not ready.
@@ -55,7 +55,7 @@ type Facts struct {
 	Failed       uint64 // Failed counts the requests that failed within the last failureWindow.
 }
 
-// Store names a dependency, such as "Redis (idempotency store)".
+// Store returns the display name of a store that the process depends on, such as "Redis (idempotency store)".
 func (f *Facts) Store(d health.Dependency) string {
 	if product := f.Products[d.Name]; product != "" {
 		return fmt.Sprintf("%s (%s store)", product, d.Name)
@@ -71,13 +71,13 @@ func Trouble(d health.Dependency) string {
 	return "does not respond"
 }
 
-// judgement collects the findings about some facts.
+// judgement is a diagnosis in progress: the observed state of the cluster, and the problems found so far.
 type judgement struct {
 	*Facts
 	findings []Finding
 }
 
-// add adds a finding. Errors may contain any bytes, but messages and pages need valid text.
+// add records a problem for operators. Invalid UTF-8 from error texts is replaced, because protobuf and HTML need text.
 func (j *judgement) add(s Severity, what, means, do string) {
 	j.findings = append(j.findings, Finding{s, what, strings.ToValidUTF8(means, "\uFFFD"), strings.ToValidUTF8(do, "\uFFFD")})
 }
@@ -86,7 +86,7 @@ func (j *judgement) failing() bool {
 	return slices.ContainsFunc(j.findings, func(f Finding) bool { return f.Severity == Failing })
 }
 
-// Judge is a pure function of the facts. A healthy cluster has the single finding "All is well."
+// Judge diagnoses the cluster's health from observations, without I/O. A healthy cluster yields only "All is well."
 func Judge(f Facts) Verdict {
 	j := judgement{Facts: &f}
 	j.judgeProcess()

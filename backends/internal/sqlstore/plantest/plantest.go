@@ -43,12 +43,12 @@ var sampleRows = map[string]string{
 	"backlogs": "", "coordinators": "", "identities": "", "topology": "", "pairdb_migrations": "", "pairdb_schema": "",
 }
 
-// idDigits pads the ids, so that a scan needs many pages.
+// idDigits pads the ids of sample rows, so that a scan of a whole table reads many database pages.
 const idDigits = "0000000000000000000000000000000000000000"
 
 func id(i int) string { return fmt.Sprint(idDigits, 10_000_000+i) }
 
-// Fill gives each table that can grow the number of rows.
+// Fill inserts the given number of sample rows into each table that can grow.
 func (d Database) Fill(t *testing.T, rows int) {
 	t.Helper()
 	err := d.DB.Update(t.Context(), func(tx sqlstore.Tx) error {
@@ -111,7 +111,7 @@ func Check[I any](t *testing.T, d Database, store I, calls ...Call) {
 	}
 }
 
-// Measure fails the test if f fails, or reads more than the limit.
+// Measure fails the test if f fails, or makes the database read more than Database.Limit.
 func (d Database) Measure(t *testing.T, what string, f func() error) {
 	t.Helper()
 	before := d.Cost()
@@ -147,7 +147,7 @@ func Run(t *testing.T, d Database, rows int, metadata coord.Metadata, hints coor
 		Call{"Restore", coord.Restoration{Replaces: next.Version, Topology: restored, Tenants: []coord.TenantRecord{{ID: middle}}}},
 	)
 	version := coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1"}}}
-	// The sample hints have lower tokens and no valid heads, so a page may contain only this hint.
+	// The sample rows have lower tokens and cannot be decoded, so the test must read back only this hint.
 	hint := coord.Hint{Node: "n1", Token: 1<<64 - 1, Keyspace: "t", Key: "k", Version: version, Since: time.Now()}
 	if err := d.DB.Update(t.Context(), func(tx sqlstore.Tx) error {
 		return tx.Exec("INSERT INTO backlogs VALUES ('n1', $1, $1, $2) ON CONFLICT DO NOTHING", rows, make([]byte, 512))

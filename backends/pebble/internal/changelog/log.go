@@ -38,11 +38,11 @@ type watchedKeyspace struct {
 	since   uint64
 	written uint64        // written is the sequence number of the newest change, committed or not.
 	durable uint64        // durable is the sequence number of the newest committed change.
-	asked   time.Time     // asked is the time of the last call of Ask.
+	asked   time.Time     // asked is when a watcher last asked for this keyspace's changes.
 	changed chan struct{} // changed is closed at the next change, and is nil if nobody waits.
 }
 
-// period is a time slice of the change logs that Trim removes as a whole. The field last numbers the final change.
+// period is a time slice of the change logs, removed as a whole. The field last is its final change's sequence number.
 type period struct {
 	began time.Duration
 	last  uint64
@@ -51,7 +51,7 @@ type period struct {
 
 const (
 	changePeriod = time.Minute
-	// changePeriods is the number of slices into which the size limit is divided. Trim removes whole slices.
+	// changePeriods is the number of time slices into which the change logs' size limit is divided. Trim drops whole slices.
 	changePeriods = 16
 )
 
@@ -165,7 +165,7 @@ func (k *watchedKeyspace) notify() {
 	}
 }
 
-// WakeAll closes the channels that Ask has returned.
+// WakeAll wakes all watchers that wait for a change, by closing the channels that Ask has returned.
 func (l *Log) WakeAll() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

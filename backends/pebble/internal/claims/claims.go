@@ -19,7 +19,7 @@ const (
 
 // Table holds the earliest waiting transaction of each key. The zero Table is empty. Table is safe for concurrent use.
 type Table struct {
-	size atomic.Int64 // size is len(byKey), and saves the lock while the table is empty.
+	size atomic.Int64 // size is len(byKey), and lets callers skip the mutex while the table is empty.
 
 	mu     sync.Mutex
 	byKey  map[coord.Position]held

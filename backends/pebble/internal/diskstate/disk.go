@@ -30,10 +30,10 @@ import (
 type State struct {
 	UUID           string // UUID changes when the directory is wiped.
 	Generation     uint64
-	LostGeneration uint64 // LostGeneration is the value that Generation had when commits were found missing, or 0.
+	LostGeneration uint64 // LostGeneration is the value of the counter Generation when the disk was found to lack commits, or 0.
 	Synced         uint64 // Synced is the sequence number of the newest commit that was synced to disk.
 
-	// The remaining fields are not stored. No commit on this disk has a number between the fields resumed and first.
+	// The remaining fields are not stored. Commit numbers jump at a start: none lies between the fields resumed and first.
 	resumed uint64 // resumed is the value of Synced when the node started, or when a loss of commits was last accepted.
 	first   uint64 // first is the lowest commit number that the node assigns since its last start.
 	missed  uint64 // missed is the highest commit number that a coordinator has seen acknowledged, but that this disk lacks.
@@ -157,7 +157,7 @@ func (d *Disk) Check(expected uint64) error {
 	return coord.CheckGeneration(s.Generation, max(expected, s.LostGeneration))
 }
 
-// Write adds a state to a batch, and makes the commit wait for the disk.
+// Write adds the disk's State to a Pebble batch, and makes the batch's commit wait for the disk.
 func (d *Disk) Write(b *layout.Batch, s State) {
 	b.Sync = true
 	b.PutJSON([]byte(layout.IdentityKey), identity{dataFormat, d.nodeID, s.UUID})
@@ -166,7 +166,7 @@ func (d *Disk) Write(b *layout.Batch, s State) {
 	b.PutNumber(layout.SyncedKey, s.Synced)
 }
 
-// Set makes a state current.
+// Set replaces the State in memory, without storing anything.
 func (d *Disk) Set(s State) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -75,8 +75,8 @@ func LiveBytes(key string, h *coord.Head, value int) int64 {
 	return int64(len(key) + value)
 }
 
-// Usage returns what a version with a value of the given size adds to the keyspace. The argument expired says
-// whether the version is before the horizon. The horizon does not affect internal keys.
+// Usage returns what a version with a value of the given size adds to the size of its keyspace. The argument expired
+// says whether the node already counts the value as expired, and is ignored for internal keys such as leases.
 func Usage(key string, h *coord.Head, value int, expired bool) coord.Usage {
 	head := int64(coord.HeadBytes + len(key))
 	switch live := LiveBytes(key, h, value); {
@@ -92,7 +92,7 @@ func Usage(key string, h *coord.Head, value int, expired bool) coord.Usage {
 	return coord.Usage{Transient: head + int64(value)}
 }
 
-// valueUsage is Usage for a client's value with the given LiveBytes.
+// valueUsage returns what a client's value adds to the size of its keyspace, given the result of LiveBytes (live).
 func valueUsage(key string, live int64, expired bool) coord.Usage {
 	if expired {
 		return coord.Usage{Tombstones: int64(coord.HeadBytes + len(key)), Transient: live - int64(len(key))}
@@ -104,7 +104,7 @@ func valueUsage(key string, live int64, expired bool) coord.Usage {
 // goroutine may call the other methods.
 type Index struct {
 	db     *pebble.DB
-	first  Position // first is where Drain continues, so that no iterator passes deleted entries again.
+	first  Position // first is the entry at which dropping expired values (Drain) continues, to skip the deleted entries.
 	last   atomic.Int64
 	buffer []byte
 }

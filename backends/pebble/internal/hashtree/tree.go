@@ -31,9 +31,9 @@ type Tree struct {
 	keyspaces map[string]*treeKeyspace
 	bytes     int64                   // bytes is the sum of KeyBytes over all keys.
 	sizes     map[string]*coord.Usage // sizes holds the sum of expiry.Usage for each keyspace, unless the sum is 0.
-	horizon   expiry.Position         // Values that expire before the horizon do not count as live.
+	horizon   expiry.Position         // Values that expire before this position in the expiry index do not count as live bytes.
 
-	since    time.Duration // The field since is the node's running time at the last commit in the snapshot that the tree is built from.
+	since    time.Duration // The field since is the node's uptime at the last commit in the snapshot that the tree is built from.
 	snapshot *Tree         // snapshot is a second tree, which adds up a database snapshot during a rebuild.
 	counted  bool          // counted is set once the tree covers all keys of the database.
 }
@@ -53,7 +53,7 @@ type leafEntry struct {
 // EntryBytes is the memory that one keyspace takes in one leaf.
 const EntryBytes = 24
 
-// New returns a tree with 2^bits leaves. The tree reports no sizes or checksums before Complete or Empty.
+// New returns a hash tree with 2^bits leaves, which reports no sizes or checksums until Complete or Empty is called.
 func New(bits uint8, maxEntries int) *Tree {
 	t := &Tree{maxEntries: maxEntries, bits: bits}
 	t.clear()
@@ -223,7 +223,7 @@ func (t *Tree) Apply(changes []Change, at time.Duration) {
 	}
 }
 
-// Count adds a record to a tree that Begin has returned. Count is not safe for concurrent use.
+// Count adds a stored key to the temporary tree of a rebuild (see Begin). Count is not safe for concurrent use.
 func (t *Tree) Count(key *coord.Position, head *coord.Head, size int) {
 	t.apply(&Change{Key: key, Before: &coord.Head{}, After: head, SizeAfter: size})
 }

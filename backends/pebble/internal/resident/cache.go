@@ -48,7 +48,7 @@ func (c *Cache) lock(key []byte) (*shard, uint32) {
 	return s, uint32(hash)
 }
 
-// Stamp counts the commits of a shard, so that Fill can detect a commit since Get.
+// Stamp counts the writes to a cache shard, so that Fill can reject a database read that a write has overtaken.
 type Stamp uint64
 
 // Get passes the record of a key to the callback, if the cache knows the key. The record is valid only during the
@@ -65,7 +65,8 @@ func (c *Cache) Get(key []byte, read func(Record)) Stamp {
 	return s.stamp
 }
 
-// Fill adds a record that was read from the database after a miss, unless the stamp from Get shows a commit since.
+// Fill caches a record that was read from the database after a miss, unless the key's shard has had a Commit since the
+// miss. The argument stamp is the result of the Get that missed.
 func (c *Cache) Fill(key []byte, r Record, stamp Stamp) {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()

@@ -10,10 +10,10 @@ type cell []byte
 const (
 	cellHeader = 9
 	maxCell    = 1<<16 - cellUnit
-	// The size of a cell is a multiple of cellUnit. The padding often lets a newer record of the key reuse the cell.
+	// Each cached record (cell) is padded to a multiple of cellUnit bytes, so that the key's next record often fits too.
 	cellUnit = 8
 
-	flagUsed     = 1 // The cell was read since the shard's memory was last compacted.
+	flagUsed     = 1 // The cached record was read since the shard's memory was last compacted.
 	flagReplaced = 2 // The key's record has moved to a larger cell, so this cell is garbage.
 )
 

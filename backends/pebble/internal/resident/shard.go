@@ -137,8 +137,8 @@ func (u usage) surplus(most int, allHeads bool) (drop usage) {
 	return drop
 }
 
-// repack compacts the shard's memory, and makes room for a new record of the given size. A full shard evicts an eighth
-// of the limit, so that the work is amortised over many records.
+// repack compacts the shard's memory, and makes room for a new record of the given size. A full shard evicts until an
+// eighth of its limit is free, so that the work is amortised over many records.
 func (s *shard) repack(more int) {
 	var held usage
 	keys := 0

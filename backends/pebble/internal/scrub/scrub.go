@@ -160,8 +160,8 @@ func (s *Scrubber) Excise(db *pebble.DB, keys pebble.KeyRange, replacement *pebb
 	return err
 }
 
-// checkEnds fails if a table is damaged at an end of the range. Pebble would mistake the failed read
-// for the end of the table, and drop the intact rest.
+// checkEnds fails if an SSTable is damaged at an end of the key range to be cut out. Pebble would mistake the failed
+// read for the end of the table, and drop the intact rest.
 func (s *Scrubber) checkEnds(db *pebble.DB, keys pebble.KeyRange) error {
 	tables, err := list(db)
 	if err != nil {

@@ -99,7 +99,7 @@ func (s *Scrubber) check(ctx context.Context, t table) (pebble.KeyRange, error) 
 	})
 	keys := t.keys
 	if failure != nil {
-		_ = s.read(t, func(_ *sstable.Reader, it sstable.Iterator) (err error) { // The backward walk fails at the same block or a later block.
+		_ = s.read(t, func(_ *sstable.Reader, it sstable.Iterator) (err error) { // Reading backwards is expected to fail too, at the damaged block or a later one.
 			last, err = walk(ctx, it, t, false)
 			return err
 		})

@@ -27,7 +27,7 @@ type Monitor struct {
 
 	free, used atomic.Uint64
 	written    atomic.Int64 // written counts the bytes since the last call of Measure.
-	recent     atomic.Int64 // recent counts the bytes written since the last call of Reclaimable.
+	recent     atomic.Int64 // recent counts the bytes written since Reclaimable last checked whether the node is idle.
 }
 
 // NewMonitor returns a monitor that keeps minFree bytes of the disk free. The caller must call Measure first.
@@ -38,7 +38,7 @@ func NewMonitor(fs vfs.FS, dir string, minFree uint64) *Monitor {
 // Free returns the free bytes at the last measurement.
 func (m *Monitor) Free() uint64 { return m.free.Load() }
 
-// Full reports whether less than the reserve was free at the last measurement.
+// Full reports whether less than minFree bytes of the disk were free at the last measurement.
 func (m *Monitor) Full() bool { return m.free.Load() < m.minFree }
 
 // Measure asks the file system for the free space. After an error, the previous result stays.
@@ -68,9 +68,9 @@ func (m *Monitor) Write(bytes int64) {
 // on each call, so that writes are accepted as soon as there is room.
 func (m *Monitor) Check() error { return m.shortage(m.minFree) }
 
-// Admit is like Check for an apply, drop or prepare, and is the one place that decides who may use the
-// reserve, which is the last minFree bytes.
-// held is the key's version on this node. If held is nil, Admit rejects only a call that no version would let pass.
+// Admit returns coord.ErrDiskFull if the disk is too full for a write, a removal or a Paxos prepare. Only Admit decides
+// who may use the reserve, which is the last minFree bytes. The argument held is the key's version on this node.
+// If held is nil, Admit rejects only a call that would be rejected whatever the key's version.
 //
 // The reserve is given out in steps, so that a flood of one kind of call leaves room for the kinds below:
 //
@@ -93,14 +93,14 @@ func (m *Monitor) Admit(call *coord.Call, held *coord.Head) error {
 	return m.shortage(min(m.minFree, keep+smallBytes+uint64(len(v.Value))))
 }
 
-// smallBytes is the free space that even the smallest write leaves.
+// smallBytes is the disk space that must stay free after even the smallest write.
 const smallBytes = ballastBytes / 4
 
 // CheckSmall is like Check for a small write, which needs only a few MiB of free space instead of minFree.
 func (m *Monitor) CheckSmall() error { return m.shortage(smallBytes) }
 
 func (m *Monitor) shortage(minFree uint64) error {
-	if m.free.Load() < max(minFree, m.minFree) { // Writes to the reserve must not rely on an old measurement.
+	if m.free.Load() < max(minFree, m.minFree) { // A write to an almost full disk must not rely on an old measurement.
 		_ = m.Measure() // The periodic measurement reports errors.
 	}
 	if free := m.free.Load(); free < minFree {
@@ -121,7 +121,7 @@ func (m *Monitor) UsedFraction() float64 {
 	return used / (used + free)
 }
 
-// ballastBytes is the size of the Ballast file: enough for a commit with the largest value and the node's own state.
+// ballastBytes is the size of the placeholder file that is deleted on a full disk: enough for the largest commit.
 const ballastBytes = 16 << 20
 
 // Ballast is a file that only takes up space. If another program fills the disk, the node removes the file

@@ -23,7 +23,7 @@ const (
 // RingLoaded were called, and until Draining is called. Only a dependency that was added with Require affects
 // readiness, because requests that do not need a failed dependency are still served.
 type Health struct {
-	// Verdict, if set before the first request, adds its result to the response of ServeReady.
+	// Verdict, if set before the first request, returns a diagnosis of the cluster, which the readiness response includes.
 	Verdict func() any
 
 	mu         sync.Mutex
@@ -201,7 +201,7 @@ type check struct {
 	mu      sync.Mutex
 	latest  Dependency
 	at      time.Time     // The field at is when the last probe ended. Probes before Health.Opened leave the time zero.
-	failed  bool          // failed is set if the last probe after Opened failed.
+	failed  bool          // failed is set if the dependency's last probe failed. Probes before the stores are open do not count.
 	running chan struct{} // running is closed when the current probe ends, and is nil between probes.
 	since   time.Time     // The field since is when the current probe began.
 }

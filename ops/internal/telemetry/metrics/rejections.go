@@ -24,7 +24,7 @@ func (p *Page) Rejections(c *rejections.Counter) {
 	})
 }
 
-// LargeCollections adds the sizes of the collections that a census knows.
+// LargeCollections adds a gauge with the member counts of the largest collections that were written recently.
 func (p *Page) LargeCollections(c *collection.Census) {
 	const name = "coordinator_large_collection_members"
 	p.add(family{name, "gauge", "Members of the largest collections with at least 4096 members that were written within the last hour.", func(w *writer) {

@@ -34,9 +34,9 @@ type Tenant struct {
 	rejected      metrics.Counter // rejected counts requests that exceeded a limit.
 	micros        metrics.Counter // micros is the total duration of the requests.
 
-	counted uint64    // counted is the total of requests when the busiest tenants were last chosen.
-	recent  uint64    // recent is the number of requests between the last two choices of the busiest tenants.
-	busyAt  time.Time // busyAt is the last time that the periodic check found new requests.
+	counted uint64    // counted is the tenant's request count when the tenants that get their own metrics were last chosen.
+	recent  uint64    // recent counts the tenant's requests between the last two choices of which tenants get own metrics.
+	busyAt  time.Time // busyAt is when a periodic check last found that the tenant had new requests.
 }
 
 func (t *Tenant) requests() uint64 { return t.read.Get() + t.written.Get() }
