@@ -31,7 +31,7 @@ var (
 	errBatchedValue = tooLarge("max_response_bytes")
 )
 
-// BatchWrite starts the writes as fast as the limits allow, and waits for all results.
+// BatchWrite starts the writes as fast as the tenant's limits allow, and waits for all results.
 func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteRequest) (*coordinatorpb.BatchWriteResponse, error) {
 	if err := s.checkBatch(req.TenantId, req.Consistency, len(req.Items)); err != nil {
 		return nil, err
@@ -214,7 +214,7 @@ func (b *batch) makeRoom(ctx context.Context, most int) error {
 	}
 }
 
-// next returns the next operation to start.
+// next returns the batch's next operation to start.
 func (b *batch) next() *batched {
 	o := &b.operations[b.started]
 	o.batch, o.Source, o.Began, o.Group = b, b.source, b.began, b.group

@@ -56,7 +56,8 @@ func (s *service) newConnection(secured net.Conn, admitted *admission.Conn) net.
 	return &connection{Conn: meter.New(secured, buffer), admitted: admitted}
 }
 
-// admit accepts or rejects an RPC. gRPC calls admit with the RPC's headers, before reading the connection further.
+// admit accepts or rejects an RPC under the limits on connections and memory. gRPC calls admit with the RPC's headers,
+// before reading the connection further.
 func (s *service) admit(ctx context.Context, _ *tap.Info) (context.Context, error) {
 	p, _ := peer.FromContext(ctx)
 	c := p.LocalAddr.(localAddr).conn

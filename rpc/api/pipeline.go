@@ -128,8 +128,8 @@ func (p *pipeline) receive() error {
 		if request.Fault != nil {
 			return p.reject(fmt.Errorf("%w: %w", entry.ErrMalformed, request.Fault))
 		}
-		// When the token has expired, the stream ends gracefully. The client sends
-		// this message again, on a stream with a new token.
+		// When the caller's bearer token has expired, the stream ends gracefully. The client sends this message again,
+		// on a stream with a new token.
 		if p.caller.StillValid() != nil {
 			return nil
 		}
@@ -179,7 +179,7 @@ func (p *pipeline) send(operations []*pipelined) error {
 	return err
 }
 
-// endTrace frees the operation's trace slot, if the operation has a slot.
+// endTrace stops counting the operation against the stream's limit on traced operations (maxPipelineTraces).
 func (p *pipeline) endTrace(o *pipelined) {
 	if o.traced {
 		o.traced = false
@@ -187,7 +187,7 @@ func (p *pipeline) endTrace(o *pipelined) {
 	}
 }
 
-// release is called when the response to an operation was sent, or never will be.
+// release frees an operation whose response was sent, or never will be.
 func (p *pipeline) release(o *pipelined) {
 	p.endTrace(o)
 	o.Release()
@@ -309,7 +309,7 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 	if r.Value == nil {
 		r.Value = all[names:len(all):len(all)]
 	}
-	text := unsafe.String(unsafe.SliceData(all), names) // The bytes never change, because the engine does not modify values.
+	text := unsafe.String(unsafe.SliceData(all), names) // The bytes never change, because written values are never modified.
 	r.Tenant, text = text[:len(op.TenantId)], text[len(op.TenantId):]
 	r.Key, r.IdempotencyKey = text[:len(op.Key)], text[len(op.Key):]
 	return r
@@ -321,7 +321,7 @@ func (o *pipelined) ID() string { return o.pipeline.requestID() + "/" + strconv.
 // Peer returns the address of the client.
 func (o *pipelined) Peer() string { return source{o.pipeline.stream.Context()}.Peer() }
 
-// Ended hands the response to the stream.
+// Ended queues the finished operation's response for sending on the stream.
 func (o *pipelined) Ended() {
 	p, found := o.pipeline, len(o.Read.Value)
 	if o.Failure != nil && o.Failure.Current != nil {
@@ -397,7 +397,7 @@ func (a *response) fill(o *pipelined) {
 	}
 }
 
-// clear drops what would otherwise stay in memory.
+// clear drops the response's value, status and trace, which the reused buffer would otherwise keep in memory.
 func (a *response) clear() { a.Value, a.Status, a.Trace = nil, nil, nil }
 
 // Protocol implements entry.Source.

@@ -37,13 +37,13 @@ const reusedGoroutines = 256
 // request when the server stops.
 const stopGrace = time.Second
 
-// Options configure a Server. A zero field takes the default in brackets.
+// Options configure a Server.
 type Options struct {
 	Gate *entry.Gate // Gate is required.
 	// Admin serves the administrative requests. Without Admin, such requests fail as internal errors.
 	Admin   *admin.Service
-	Version string // Version is the program's release, for GetStatus
-	// Judge, if not nil, returns the verdict and the state of the stores for GetStatus.
+	Version string // Version is the program's release, which GetStatus reports.
+	// Judge, if not nil, returns for GetStatus a summary of the cluster's health, and the state of each backing store.
 	Judge func([]coord.NodeState) (*coordinatorpb.Verdict, []*coordinatorpb.StoreStatus)
 
 	// TLS secures connections. If TLS is nil, connections are plaintext.
@@ -51,22 +51,22 @@ type Options struct {
 	// Spans, if not nil, adds a trace span to the context of each RPC.
 	Spans stats.Handler
 
-	// MaxConnections is how many connections may be open at once [1000]; see package admission.
+	// MaxConnections is how many authenticated connections may be open at once (default 1000). A few more may wait to
+	// authenticate; see package admission.
 	MaxConnections int
-	// MaxConcurrentStreams is how many RPCs one connection may have in flight [1024].
+	// MaxConcurrentStreams is how many RPCs one connection may have in flight (default 1024).
 	MaxConcurrentStreams int
-	// A connection is closed gracefully after MaxConnectionAge [1 h], so that clients spread over the
-	// coordinators again, or after being idle for MaxConnectionIdle [15 min].
+	// A connection is closed gracefully after MaxConnectionAge (default 1 h), so that clients spread over the
+	// coordinators again, or after being idle for MaxConnectionIdle (default 15 min).
 	MaxConnectionAge  time.Duration
 	MaxConnectionIdle time.Duration
 
-	// MaxPipelineOperations and MaxPipelineBytes limit the operations in flight
-	// on one Pipeline stream, and the bytes of the values [4096, 32 MiB]. At a
-	// limit, the server stops reading from the stream.
+	// MaxPipelineOperations (default 4096) and MaxPipelineBytes (default 32 MiB) limit the operations in flight on one
+	// Pipeline stream, and the bytes of their values. At a limit, the server stops reading from the stream.
 	MaxPipelineOperations int
 	MaxPipelineBytes      int
-	// MaxPipelineAge is when a Pipeline stream ends gracefully, so that the
-	// connection can be closed [MaxConnectionAge / 4].
+	// MaxPipelineAge is the age at which a Pipeline stream ends gracefully, so that the connection can be closed
+	// (default MaxConnectionAge / 4).
 	MaxPipelineAge time.Duration
 }
 
@@ -244,7 +244,7 @@ func (s *Server) interceptStream(srv any, stream grpc.ServerStream, info *grpc.S
 	return s.service.streaming(stream, info.FullMethod, handler)
 }
 
-// endingStream is a stream with another context.
+// endingStream is a health or reflection stream whose context also ends when the server stops.
 type endingStream struct {
 	grpc.ServerStream
 	ctx context.Context

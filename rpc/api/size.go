@@ -22,7 +22,7 @@ const (
 	// defaultResponse is the size of the largest message that gRPC clients accept
 	// unless they are configured otherwise.
 	defaultResponse = 4 << 20
-	// responseOverhead is room for everything in a response but one value.
+	// responseOverhead is how many bytes of a response's size limit are set aside for everything except one value.
 	responseOverhead = 256 << 10
 )
 

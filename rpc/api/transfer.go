@@ -14,7 +14,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
-// BeginBackup returns a mark of the present, so that the next incremental backup can export only what changed since.
+// BeginBackup returns an opaque record of the storage nodes' present state, so that the next incremental backup can
+// export only the later changes.
 func (s *service) BeginBackup(ctx context.Context, req *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error) {
 	mark, start, err := s.admin.BeginBackup(ctx, req.PreviousMark)
 	if err != nil {
@@ -23,7 +24,7 @@ func (s *service) BeginBackup(ctx context.Context, req *coordinatorpb.BeginBacku
 	return &coordinatorpb.BeginBackupResponse{Mark: mark, FullReason: start.Full, ClusterId: start.Cluster}, nil
 }
 
-// RecordBackup records a verified backup.
+// RecordBackup stores that a backup of the cluster has been verified.
 func (s *service) RecordBackup(ctx context.Context, req *coordinatorpb.RecordBackupRequest) (*coordinatorpb.RecordBackupResponse, error) {
 	if err := s.admin.RecordBackup(ctx, req.ClusterId, time.Duration(req.AgeSeconds)*time.Second); err != nil {
 		return nil, err
@@ -31,7 +32,7 @@ func (s *service) RecordBackup(ctx context.Context, req *coordinatorpb.RecordBac
 	return &coordinatorpb.RecordBackupResponse{}, nil
 }
 
-// ExportVersions sends all versions of a tenant. The engine reads only as fast as the client receives.
+// ExportVersions sends all versions of a tenant's keys. The replicas are read only as fast as the client receives.
 func (s *service) ExportVersions(req *coordinatorpb.ExportVersionsRequest, stream grpc.ServerStreamingServer[coordinatorpb.ExportVersionsResponse]) error {
 	limit := responseLimit(req.MaxResponseBytes)
 	export := admin.ExportRequest{

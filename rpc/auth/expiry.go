@@ -16,10 +16,10 @@ const (
 	// shortLived is the longest lifetime of a token that Verifier.Expiries leaves out of its list of expiring tokens.
 	// People use such tokens for a session, and programs renew them without help.
 	shortLived = 24 * time.Hour
-	// A token counts as in use for inUse after the last recorded use. A use is recorded once per noteInterval.
+	// A token counts as in use for the duration inUse after its last recorded use. A use is recorded once per noteInterval.
 	inUse        = 15 * time.Minute
 	noteInterval = time.Minute
-	// Verifier.Expiries lists at most maxHolders token users, whose claims are each cut to maxHolderBytes.
+	// Verifier.Expiries lists at most maxHolders users of tokens. Each listed claim is cut to maxHolderBytes.
 	maxHolders     = 100
 	maxHolderBytes = 64
 )

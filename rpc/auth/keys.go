@@ -51,7 +51,7 @@ type verificationKey struct {
 	key       any // key is a []byte, *rsa.PublicKey, *ecdsa.PublicKey or ed25519.PublicKey.
 }
 
-// find returns the key with an id. The empty id stands for the only key of a set.
+// find returns the key with the given id. If the set has exactly one key, the empty id also finds that key.
 func (s *keySet) find(id string) (verificationKey, bool) {
 	if k, ok := s.keys[id]; ok {
 		return k, true

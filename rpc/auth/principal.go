@@ -30,8 +30,8 @@ type Principal struct {
 	storage bool
 	nodes   []string  // nodes are the ids in NodeClaim.
 	anyNode bool      // anyNode is set if the token has no NodeClaim.
-	from    time.Time // The token is valid from this time: nbf minus the leeway, or zero without nbf.
-	until   time.Time // The token is valid until this time: exp plus the leeway.
+	from    time.Time // The token is valid from this time: nbf minus the allowed clock skew, or zero.
+	until   time.Time // The token is valid until this time: exp plus the allowed clock skew.
 	keys    *keySet
 
 	term      Term

@@ -31,15 +31,15 @@ const MaxTokenBytes = 8 << 10
 // maxCached is how many valid tokens are cached, so that a signature is not verified for every request.
 const maxCached = 10_000
 
-// Options say which tokens are valid. A zero field takes the default in brackets.
+// Options say which tokens are valid.
 type Options struct {
 	Issuer, Audience string // A token must match Issuer and Audience. An empty field is not checked.
 	Leeway           time.Duration
-	TenantClaim      string // TenantClaim names the claim that lists the tenants [tenant_id].
-	RolesClaim       string // RolesClaim names the claim that lists the roles [roles].
+	TenantClaim      string // TenantClaim names the claim that lists the tenants (default "tenant_id").
+	RolesClaim       string // RolesClaim names the claim that lists the roles (default "roles").
 	Keys             []Key
 	JWKSFile         string
-	Now              func() time.Time // Now is the clock [time.Now].
+	Now              func() time.Time // Now is the clock (default time.Now).
 }
 
 // DefaultTenantClaim and DefaultRolesClaim are the claims that are read unless Options names other claims.

@@ -15,8 +15,8 @@ const (
 	// repeatAfter is how long a call that is safe to repeat waits for a silent coordinator before trying another.
 	repeatAfter = 100 * time.Millisecond
 	// abandonAfter is how long a call that is unsafe to repeat waits for a silent coordinator before failing with an
-	// unknown outcome. With the time to detect the silence (slowAfter and probeGrace), the wait exceeds the second
-	// after which a coordinator without a quorum reports not_applied.
+	// unknown outcome. Together with the time to detect the silence (slowAfter and probeGrace), the wait exceeds one
+	// second. A coordinator without a quorum needs that long to report that a write had no effect.
 	abandonAfter = 800 * time.Millisecond
 )
 
@@ -43,7 +43,7 @@ func (s *avoidance) setAvoided(avoided bool) {
 	}
 }
 
-// observe records how a call has ended.
+// observe records how a call has ended, as evidence of whether the coordinator works.
 func (s *avoidance) observe(p probe, err *Error) {
 	switch quiet := s.quietSince.Load(); {
 	case quiet != nil && (err == nil || err == errNotFound):
@@ -53,7 +53,8 @@ func (s *avoidance) observe(p probe, err *Error) {
 	}
 }
 
-// leaves reports whether a call should stop waiting for this conn. Each call in flight is checked periodically.
+// leaves reports whether a call should stop waiting for this coordinator, because the coordinator seems faulty.
+// Each call in flight is checked periodically.
 func (s *avoidance) leaves(p probe, began, now time.Time, repeatable bool) bool {
 	quiet := s.quietSince.Load()
 	if quiet == nil {

@@ -17,17 +17,17 @@ import (
 // cachedWeight is the overhead in bytes that a Cache counts for each entry, besides the key and the value.
 const cachedWeight = 256
 
-// CacheOptions configure a Cache. A zero field takes the default in brackets.
+// CacheOptions configure a Cache.
 type CacheOptions struct {
 	Prefix string // Prefix selects the keys to cache.
-	// MaxAge is how old cached values may be [30 s]. Changes usually arrive within milliseconds. But the
-	// watch confirms only every 15 s that no change is missing, and that confirmation lags by ten seconds.
+	// MaxAge is how old cached values may be (default 30 s). A watch usually delivers changes within milliseconds.
+	// But the watch confirms only every 15 s that no change is missing, and that confirmation lags by ten seconds.
 	// So a Cache with a MaxAge below 25 s often has to read from the cluster.
 	MaxAge time.Duration
-	// MaxBytes limits the memory of keys and values [64 MiB]. The least recently used keys are evicted.
+	// MaxBytes limits the memory of keys and values (default 64 MiB). The least recently used keys are evicted.
 	// A value that needs more than a quarter of MaxBytes is never cached.
 	MaxBytes int
-	Tenant   string // Tenant owns the keys [Options.Tenant].
+	Tenant   string // Tenant owns the keys (default Options.Tenant).
 }
 
 // Cache keeps the keys with a prefix in memory, and watches the keys for changes. A Cache is safe for concurrent use.
@@ -132,8 +132,8 @@ func (c *Cache) lookup(key string) (value []byte, read *cached) {
 	return nil, read
 }
 
-// learn stores the result of a read, unless the key has changed since the read began. The watch may still
-// report an earlier change.
+// learn caches the result of a read from the cluster, unless the key has changed since the read began. The cache's
+// watch may still report a change that is older than the result.
 func (c *Cache) learn(read *cached) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -197,7 +197,7 @@ func (c *Cache) reset() {
 	c.evicted = false
 }
 
-// change stores what the watch has reported.
+// change updates the cache with a change of a key that the cache's watch has reported.
 func (c *Cache) change(k *Change) {
 	delete(c.reads, k.Key)
 	e := &cached{key: k.Key, value: k.Value, expires: k.ExpiresAt, version: changeOf(k.Version)}

@@ -257,7 +257,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	var caches []*Cache
 	if call.mutates() && call.unary == nil {
 		caches = *c.caches.Load()
-		call.full = call.full || len(caches) > 0 // The caches need the written version.
+		call.full = call.full || len(caches) > 0 // The client's Caches need the version that the write returns.
 	}
 	var doubt *Error // doubt is the error of the first attempt whose outcome is unknown.
 	first := c.next.Add(1)

@@ -42,7 +42,7 @@ type conn struct {
 	owned    bool // owned is set if closing the conn also closes cc.
 	stub     coordinatorpb.CoordinatorServiceClient
 	capacity *semaphore.Weighted
-	size     int64 // size is the total of the semaphore capacity, in bytes.
+	size     int64 // size is the capacity of the semaphore that limits the bytes in flight.
 	cancel   context.CancelFunc
 	ctx      context.Context // ctx ends when the conn is closed.
 	ended    chan struct{}   // ended is closed when run has returned.

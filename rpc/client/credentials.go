@@ -47,7 +47,7 @@ func isPipe(path string) bool {
 
 // tlsFiles is TLS credentials that read the certificate files again for each handshake.
 type tlsFiles struct {
-	credentials.TransportCredentials // The credentials from the files' first read serve all but ClientHandshake.
+	credentials.TransportCredentials // These credentials, read at startup, serve every method except ClientHandshake.
 	ca, cert, key                    string
 }
 
@@ -87,7 +87,7 @@ func (f *tlsFiles) Clone() credentials.TransportCredentials {
 	return &clone
 }
 
-// token sends a token with every RPC.
+// token is gRPC credentials that send a bearer token with every RPC.
 type token struct {
 	path string // path is the token's file, or empty if the token never changes.
 	last atomic.Pointer[string]

@@ -47,7 +47,7 @@ var (
 	ErrClosed = errors.New("client closed")
 )
 
-// kinds maps the reasons of the coordinator to kinds of errors.
+// kinds maps the coordinator's error reasons, such as "KEY_NOT_FOUND", to this package's sentinel errors.
 var kinds = map[string]error{
 	"INVALID_REQUEST":          ErrInvalidRequest,
 	"KEY_NOT_FOUND":            ErrKeyNotFound,
@@ -98,7 +98,7 @@ type Error struct {
 	Current *Current
 	// Holder names the current holder of the lease after ErrLeaseHeld.
 	Holder string
-	// Step is the index of the operation that ended a transaction with ErrOutOfBounds or ErrNotANumber, or nil.
+	// Step is the index of the operation that ended a transaction with ErrOutOfBounds or ErrNotANumber. Otherwise Step is nil.
 	Step *int
 	// Duplicate is set if the error is the stored response of an earlier request with the same idempotency key.
 	// Current then describes the key at the time of that request.
@@ -280,7 +280,7 @@ func lost(mutation, begun bool, message string) *Error {
 // avoidedError returns the error of an operation that gave up on a coordinator that is silent or has no quorum.
 func avoidedError(mutation, sent bool) *Error { return lost(mutation, sent, errAvoided.Error()) }
 
-// isolated reports whether the coordinator could not reach a quorum or the metadata store. Another coordinator may.
+// isolated reports whether the coordinator could not reach a quorum or the metadata store. Another coordinator might.
 func (e *Error) isolated() bool {
 	return e.Reason == "QUORUM_NOT_REACHED" || e.Reason == "METADATA_UNAVAILABLE"
 }

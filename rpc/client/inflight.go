@@ -28,7 +28,7 @@ type inFlight struct {
 
 	mu       sync.Mutex
 	table    stream.Table[call]
-	sending  bool // sending is set if the sender will check the queue again without a wake-up.
+	sending  bool // sending is set if the sending goroutine will check the queue again without a wake-up.
 	expiring bool // expiring is set while timer is armed.
 	closed   bool
 	timer    *time.Timer
@@ -40,7 +40,7 @@ func (f *inFlight) init(m *monitor) {
 	f.timer.Stop()
 }
 
-// add queues a call. The result first is true if the caller must wake the sender.
+// add queues a call. The result named first is true if the caller must wake the goroutine that sends the calls.
 func (f *inFlight) add(call *call) (id uint64, first bool, err *Error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -19,16 +19,15 @@ import (
 // The cause says why, and wraps the *Error of a failed renewal.
 var ErrLeaseLost = errors.New("lease lost")
 
-// LeaseRequest is a request for a lease. A zero field takes the default in brackets.
+// LeaseRequest is a request for a lease.
 type LeaseRequest struct {
 	Name string
-	// TTL is how long the lease stays taken after the holder dies [15 s]. TTL is rounded to milliseconds.
+	// TTL is how long the lease stays taken after the holder dies (default 15 s). TTL is rounded to milliseconds.
 	TTL time.Duration
-	// Margin makes a lease that cannot be renewed count as lost this much earlier, so that the holder has
-	// time to stop [0]. Margin must be less than TTL.
+	// Margin makes a lease that cannot be renewed count as lost this long before it expires, so that the holder has
+	// time to stop (default 0). Margin must be less than TTL.
 	Margin time.Duration
-	// Holder identifies the holder [a random name]. Two clients that use the same
-	// name have the lease together.
+	// Holder identifies the holder (default: a random name). Two clients that use the same name have the lease together.
 	Holder string
 	// Wait makes the request wait while another holder has the lease, and while
 	// coordinators are unreachable, overloaded or without a quorum. Only the context
@@ -39,7 +38,7 @@ type LeaseRequest struct {
 	// UntilRelease keeps the lease after the context of the request has ended. Set UntilRelease if
 	// that context begins a shutdown that the lease must still protect.
 	UntilRelease bool
-	Tenant       string // Tenant owns the lease [Options.Tenant].
+	Tenant       string // Tenant owns the lease (default Options.Tenant).
 }
 
 // Lease is a lease that this process holds. The lease is renewed in the background until Context ends.

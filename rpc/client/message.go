@@ -53,7 +53,7 @@ func (c *call) encodedBytes() int {
 		len(c.traceparent) + len(c.valueType) + c.condition.SizeVT()
 }
 
-// clear drops values that would otherwise stay in memory.
+// clear drops the sent values, which the reused message would otherwise keep in memory.
 func (m *outgoing) clear() {
 	for _, op := range m.message.Operations {
 		op.Value = nil

@@ -50,7 +50,7 @@ func (c *Client) follow(t target, settings []grpc.DialOption) error {
 	if err != nil {
 		return err
 	}
-	_ = trial.Close() // The trial client only validates the settings, and has not connected.
+	_ = trial.Close() // This gRPC client was created only to validate the settings, and has not connected.
 	n := &name{
 		client: c, host: host, port: port, resolver: resolverAt(t.dns.Host), settings: settings,
 		conns:    map[netip.Addr][]*conn{},

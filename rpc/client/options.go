@@ -10,21 +10,21 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Options configure a Client. A zero field takes the default in brackets.
+// Options configure a Client.
 type Options struct {
-	// Tenant is the default tenant of operations ["default"]. Level is the default consistency
-	// level [the coordinator's default].
+	// Tenant is the tenant of operations that name none (default "default").
+	// Level is the consistency level of operations that name none (default: the coordinator's default).
 	Tenant string
 	Level  Level
-	// Timeout limits an operation, including retries, unless the context ends earlier [15 s].
+	// Timeout limits an operation, including retries, unless the context ends earlier (default 15 s).
 	Timeout time.Duration
-	// MaxAttempts limits how often an operation is tried [no limit]. The value 1 disables retries.
+	// MaxAttempts limits how often an operation is tried (default: no limit). The value 1 disables retries.
 	MaxAttempts int
 	// IdempotentWrites creates a missing idempotency key for each write, delete and increment, so that a retry
 	// is safe when the outcome is unknown. Each such operation then also writes to the idempotency store.
 	IdempotentWrites bool
-	// MaxBytes limits the memory of the operations in flight on one connection [8 MiB].
-	// Each operation counts as key, value and 4 KiB. Further operations wait.
+	// MaxBytes limits the memory of the operations in flight on one connection (default 8 MiB). Each operation
+	// counts as its key, its value and 4 KiB. Further operations wait.
 	MaxBytes int
 
 	// The fields below are only for Dial.
@@ -47,8 +47,8 @@ type Options struct {
 	// Without TLS, CA and Cert, connections are plaintext.
 	TLS *tls.Config
 
-	// Connections is how many connections to open to each coordinator [2 if Dial gets
-	// one HOST:PORT, otherwise 1].
+	// Connections is how many connections to open to each coordinator (default 2 if Dial gets one HOST:PORT,
+	// otherwise 1).
 	Connections int
 	// DialOptions are applied after the client's own gRPC options.
 	DialOptions []grpc.DialOption

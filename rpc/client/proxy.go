@@ -44,7 +44,7 @@ func (c expectingConn) Invoke(ctx context.Context, method string, request, respo
 	}
 	ctx, cancel := context.WithCancel(expecting(ctx))
 	defer cancel()
-	// Set the peer by hand. Callers treat an RPC without a peer as unsent, and gRPC sets the peer only when a stream ends.
+	// Fill in the grpc.Peer options now. Callers treat an RPC without a peer as unsent, and gRPC sets the peer only at the end.
 	var peers []*peer.Peer
 	options = slices.DeleteFunc(slices.Clone(options), func(o grpc.CallOption) bool {
 		p, ok := o.(grpc.PeerCallOption)

@@ -72,11 +72,11 @@ func (c *call) failure(last, doubt *Error, attempts int) *Error {
 	e := *last
 	switch {
 	case doubt == nil:
-	case last.Current == nil: // The earlier attempt may still take effect.
+	case last.Current == nil: // The earlier attempt, whose outcome is unknown, may still take effect.
 		e.Outcome = InDoubt
 	case c.idempotencyKey == "":
-		// The value that failed the last attempt's condition may have been written by the earlier attempt.
-		// Only an idempotency key makes a rejection hold for all attempts.
+		// An earlier attempt with an unknown outcome may have written the very value that failed the last attempt's
+		// condition. Only an idempotency key makes a rejection hold for all attempts.
 		e = *doubt
 	}
 	e.Attempts = attempts

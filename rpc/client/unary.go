@@ -15,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// invoke sends a call as a unary RPC. Large values, and requests that the stream does not carry, take this path.
+// invoke sends a call as a unary RPC. Large values, and requests that the shared Pipeline stream cannot carry, use invoke.
 func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	ctx, cancel := context.WithDeadline(ctx, c.due)
 	defer cancel()
@@ -64,7 +64,7 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 		if c.full {
 			c.found.Clock = clockOf(r.VectorClock, new(stream.Strings))
 		}
-	default: // The call is a write, because deletes and increments always fit into the stream.
+	default: // The call is a write, because deletes and increments always use the shared Pipeline stream.
 		r, err := cn.stub.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
 			TenantId: c.tenant, Key: c.key, Value: c.value, Consistency: string(c.level), IdempotencyKey: c.idempotencyKey,
 			TtlSeconds: seconds(c.ttl), Condition: c.condition, KeepTtl: c.keepTTL, ExpiresAtMs: c.expiresAt, Raw: c.raw, Type: c.valueType,

@@ -51,7 +51,7 @@ type Change struct {
 	Deleted   bool
 	Version   string    // Version is empty if the key was never written, or was deleted long ago.
 	UpdatedAt time.Time // UpdatedAt has millisecond precision, and is zero if Version is empty.
-	ExpiresAt time.Time // ExpiresAt is zero if the value never expires. No change is reported at that time.
+	ExpiresAt time.Time // ExpiresAt is zero if the value never expires. A watch does not report the expiry itself.
 }
 
 // Watch returns the newest state of each key that changes, usually within a second. Each change is

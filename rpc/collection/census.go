@@ -15,9 +15,10 @@ import (
 const LargeMembers = 4096
 
 const (
-	// These constants bound the entries of a Census, so that one tenant cannot hide the other tenants.
+	// A Census lists at most maxLarge collections, and maxLargeOfTenant per tenant, so that no tenant hides the others.
 	maxLarge, maxLargeOfTenant = 64, 8
-	// largeLifetime ends the entry of a key that has expired, or was deleted in a way that the Census does not see.
+	// largeLifetime is how long a collection stays listed after its last write, because a Census misses expiries and
+	// some deletions.
 	largeLifetime = time.Hour
 	warnInterval  = time.Minute
 )
@@ -25,7 +26,7 @@ const (
 // Large is a collection with at least LargeMembers members.
 type Large struct {
 	Tenant  string `json:"tenant"`
-	Key     string `json:"key"` // Key is a stored key.
+	Key     string `json:"key"` // Key includes the prefix of its Redis database (see package keyname).
 	Members int    `json:"members"`
 
 	written, logged time.Time
@@ -39,8 +40,8 @@ type Census struct {
 	warned time.Time
 }
 
-// Observe notes a change of a key whose state is found. The result asks the caller to log the collection, which
-// happens at most once a minute, and once an hour for the same key. A change of a string takes no lock.
+// Observe records the member count of a key that changes from the state found to next. The result warn asks the caller
+// to log the collection as large: at most once a minute, and once an hour per key. A change of a string takes no lock.
 func (c *Census) Observe(tenant, key string, found *coord.State, next *coord.Mutation) (members int, warn bool) {
 	if next.Kind == coord.MutationNone || found.Type == coord.TypeString && next.Type == coord.TypeString {
 		return 0, false

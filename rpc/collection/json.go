@@ -87,7 +87,7 @@ func appendScore(out []byte, score float64) []byte {
 // FromJSON is the inverse of ToJSON. FromJSON also accepts any hash or sorted set as an array of [name, value] pairs,
 // and the members of a sorted set in any order. All errors wrap ErrInvalid.
 func FromJSON(t coord.ValueType, text []byte) ([]byte, error) {
-	if !utf8.Valid(text) { // The decoder would replace such bytes silently.
+	if !utf8.Valid(text) { // The JSON decoder would silently replace invalid UTF-8.
 		return nil, fmt.Errorf("%w: the JSON of the %s is not UTF-8", ErrInvalid, t)
 	}
 	p := parser{tokens: json.NewDecoder(bytes.NewReader(text))}

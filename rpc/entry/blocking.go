@@ -60,8 +60,8 @@ func (g *Gate) block(ctx context.Context) *blocked {
 // Ended implements Waiter.
 func (b *blocked) Ended() { b.done <- struct{}{} }
 
-// wait returns the operation's error. Only the engine watches the context, because only the engine knows
-// the outcome of a cancelled write.
+// wait waits until the operation has ended, and returns its error. wait does not return early when the context ends,
+// because only the Engine, which runs the write, knows whether a cancelled write took effect.
 func (b *blocked) wait() error {
 	<-b.done
 	b.ended = true

@@ -108,7 +108,7 @@ func (g *Gate) Fail(c *Call, err error) *Failure {
 // A cancellation within earlyCancel of the deadline counts as a timeout, because the client's timer started earlier.
 const earlyCancel = 100 * time.Millisecond
 
-// left reports whether the client cancelled the request or disconnected. Unlike a timeout, leaving is no service failure.
+// left reports whether the client cancelled the request or disconnected. Unlike a timeout, neither is the server's fault.
 func left(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
 	return errors.Is(ctx.Err(), context.Canceled) && (!ok || time.Until(deadline) > earlyCancel)

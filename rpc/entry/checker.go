@@ -10,7 +10,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// Checker validates client requests and translates valid requests for the engine. A Checker is safe for concurrent use.
+// Checker validates client requests, and converts them to the request types of package coord. A Checker is safe for
+// concurrent use.
 type Checker struct {
 	opts    *Options
 	limiter *limit.Limiter
@@ -19,7 +20,7 @@ type Checker struct {
 // MaxValue returns the size limit of a value in bytes.
 func (c *Checker) MaxValue() int { return c.opts.MaxValue }
 
-// write validates a write or delete, and returns the engine's request. The timeout counts from began.
+// write validates a write or delete, and converts it to a coord.WriteRequest. The timeout counts from the time began.
 func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, error) {
 	level, err := c.Address(r)
 	if err != nil {
@@ -115,7 +116,7 @@ func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update
 	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds, r.TTL)...)
 }
 
-// observe passes a computed change to the census of large collections. The change may still fail.
+// observe records a key's computed change, which may still fail, in the list of large Redis collections, and may log it.
 func (c *Checker) observe(tenant, key string, found *coord.State, next *coord.Mutation) {
 	if members, warn := c.opts.Collections.Observe(tenant, key, found, next); warn && c.opts.Warn != nil {
 		c.opts.Warn("a collection is large, and every command on it is slow", "tenant", tenant, "key", key, "members", members, "max_members", c.opts.MaxMembers)

@@ -47,7 +47,7 @@ func (r *KeyRequest) conditional() bool {
 	return r.Condition.Kind != ConditionNone || r.Condition.OneOf != nil || r.Condition.NoneOf != nil || r.KeepTTL || r.ExpiresAt != 0 || r.Type != ""
 }
 
-// conditional validates a conditional write or delete, and returns the engine's request.
+// conditional validates a conditional write or delete, and converts it to an atomic read-modify-write request.
 func (c *Checker) conditional(r *KeyRequest, began time.Time) (coord.UpdateRequest, error) {
 	write, err := c.write(r, began)
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 // Traffic counts the requests and streams in flight, so that a process can stop without cutting requests off.
 type Traffic struct {
 	opened   atomic.Bool
-	starting func() string // starting is Options.Starting.
+	starting func() string // starting returns why the coordinator is not ready yet (see Options.Starting).
 	requests atomic.Int64
-	streams  atomic.Int64 // A stream carries many requests.
+	streams  atomic.Int64 // streams counts the open connections and streams that each carry many requests.
 	draining atomic.Bool
-	serving  context.Context // serving ends when draining begins.
+	serving  context.Context // serving ends when the coordinator begins to shut down.
 	drain    context.CancelFunc
-	idle     chan struct{} // idle is signalled when a count reaches zero during draining.
+	idle     chan struct{} // idle is signalled when no requests or no streams are left during a shutdown.
 }
 
 func newTraffic(starting func() string) *Traffic {
@@ -104,8 +104,8 @@ func (t *Traffic) Drain(ctx context.Context) error {
 	return nil
 }
 
-// UntilDrain calls run with a context that also ends when draining begins. If run fails after that point,
-// UntilDrain returns coord.ErrShuttingDown.
+// UntilDrain calls run with a context that also ends when the coordinator begins to shut down. If run fails after
+// that point, UntilDrain returns coord.ErrShuttingDown.
 func (t *Traffic) UntilDrain(ctx context.Context, run func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -26,13 +26,13 @@ type Engine struct {
 	// ChargeTo registers a function that counts bytes against a tenant's rate limit. The engine reports the values that
 	// it reads and writes, except for plain writes and bytes that were counted in advance. ChargeTo may be nil.
 	ChargeTo func(charge func(tenant string, bytes int))
-	// Now returns the time by which keys expire. Now never waits.
+	// Now returns the current time on the clock that decides whether keys have expired. Now never waits.
 	Now func() time.Time
 }
 
 // Transactions runs transactions, and the operations that must respect the locks of transactions.
 type Transactions interface {
-	// StartRead responds with coord.ErrKeyNotFound if the key is absent.
+	// StartRead starts to read a key. The response is coord.ErrKeyNotFound if the key is absent.
 	StartRead(context.Context, coord.ReadRequest, coord.Waiter)
 	// StartUpdate starts a conditional operation. The response arrives once the change is committed,
 	// or once the value that did not permit a change is committed.
@@ -40,7 +40,7 @@ type Transactions interface {
 	Transact(context.Context, coord.TransactionRequest) (coord.TransactionResult, error)
 }
 
-// Tenants is the engine's cache of tenants, from which the limiter learns each tenant's limits.
+// Tenants is the coordinator's cache of tenant records, from which the rate limiter learns each tenant's limits.
 type Tenants interface {
 	// KnownTenant returns a cached tenant, even an outdated copy. KnownTenant never waits.
 	KnownTenant(id string) (t coord.Tenant, known bool)

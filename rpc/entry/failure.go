@@ -24,10 +24,11 @@ type Failure struct {
 	// Current is the value that did not permit a conditional operation, or nil.
 	Current *Current
 	Holder  string // Holder names who holds the requested lease.
-	Step    *int   // Step is the index of the step that ended a transaction, or nil.
+	Step    *int   // Step is the index of the operation that made a transaction fail, or nil.
 	// Duplicate is set if the failure is the stored response of an earlier request with the same idempotency key.
 	Duplicate bool
-	// Broken is the protocol's own error from a *Broken. If Broken is set, Code is the only other field that is set.
+	// Broken is the transport's error if the request could not be received or answered. Code is then the only other
+	// field that is set.
 	Broken error
 }
 
@@ -47,7 +48,7 @@ var KeyNotFound = keyNotFound.failure(coord.ErrKeyNotFound, false, "")
 // ErrMalformed marks a request that the protocol cannot decode.
 var ErrMalformed = errors.New("malformed request")
 
-// errStarting rejects requests before there is an engine.
+// errStarting rejects requests while the coordinator is starting, until Gate.Open is called.
 var errStarting = errors.New("the coordinator cannot serve requests yet")
 
 // overloadRetry is the default wait that a client is asked for if the coordinator or a key is overloaded.
@@ -191,8 +192,8 @@ func replicaFault(err error) error {
 	return nil
 }
 
-// outcome returns whether a failed write or delete may have taken effect. An error of the engine states the outcome.
-// A rejection before the engine had no effect. Any other error leaves the write in doubt.
+// outcome returns whether a failed write or delete may have taken effect. A *coord.WriteError states the outcome.
+// A request that was rejected before it was started had no effect. Any other error leaves the write in doubt.
 func (v verdict) outcome(err error) coord.Outcome {
 	var failed *coord.WriteError
 	if errors.As(err, &failed) {

@@ -25,32 +25,32 @@ const (
 	DefaultMaxConnections = 1000
 )
 
-// Options configure a Gate. A zero field takes the default in brackets.
+// Options configure a Gate.
 type Options struct {
 	// Engine executes the requests. Without an Engine, all requests are rejected until Gate.Open supplies one.
 	Engine *Engine
-	// Starting tells clients why requests are rejected while there is no engine yet. Starting is required if Engine is nil.
+	// Starting tells clients why requests are rejected until Gate.Open is called. Starting is required if Engine is nil.
 	Starting func() string
 
 	// Auth verifies the token of every request. If Auth is nil, requests need no token.
 	Auth *auth.Verifier
-	// DefaultLevel is the consistency level of requests that name no level [the engine's default].
+	// DefaultLevel is the consistency level of requests that name no level. If DefaultLevel is zero, the Engine chooses.
 	DefaultLevel coord.Level
-	// MaxMembers limits the members of a collection that a request writes as a whole [no limit].
+	// MaxMembers limits the members of a Redis collection that a request writes as a whole (default: no limit).
 	MaxMembers int
-	// MaxValue is the size limit of a value in bytes [coord.MaxValueBytes, which is also the maximum].
+	// MaxValue is the size limit of a value in bytes (default coord.MaxValueBytes, which is also the maximum).
 	MaxValue int
-	// ReadTimeout and WriteTimeout bound the time that a request takes [10 s each].
+	// ReadTimeout and WriteTimeout bound the time that a request takes (default 10 s each).
 	ReadTimeout  time.Duration
 	WriteTimeout time.Duration
 
-	// MaxInFlight limits how many operations are in flight at once [10,000].
+	// MaxInFlight limits how many operations are in flight at once (default 10,000).
 	MaxInFlight int
-	// MaxHeldBytes limits the memory for the values of operations in flight and of unsent responses [512 MiB].
+	// MaxHeldBytes limits the memory for the values of operations in flight and of unsent responses (default 512 MiB).
 	MaxHeldBytes int64
 	// TenantLimits apply where a tenant's record sets no limit. A field of 0 means no limit.
 	TenantLimits coord.TenantLimits
-	// MaxTenants is how many tenants have separate limits at once [10,000]. Further tenants share one set of limits.
+	// MaxTenants is how many tenants have separate limits at once (default 10,000). Further tenants share one set.
 	MaxTenants int
 
 	// Tracing records requests as spans, and may be nil.
@@ -61,9 +61,9 @@ type Options struct {
 	// Audit receives each administrative request that tried to change something or was forbidden. Audit may be nil,
 	// runs on any goroutine, delays the response, and must not keep its argument.
 	Audit func(*Admin)
-	// Rejections counts the rejected requests and connections [a new counter].
+	// Rejections counts the rejected requests and connections (default: a new counter).
 	Rejections *rejections.Counter
-	// Collections tracks the largest Redis collections that requests write [a new collection.Census].
+	// Collections tracks the largest Redis collections that requests write (default: a new collection.Census).
 	Collections *collection.Census
 	// Warn logs rejected connections and large collections, with pairs of names and values. Warn may be nil.
 	Warn func(message string, pairs ...any)
@@ -137,7 +137,7 @@ func New(opts Options) (*Gate, error) {
 	return g, nil
 }
 
-// Open lets requests pass to an engine. A later call replaces the engine, and resets the limiter's state of all tenants.
+// Open makes the Gate accept requests, which e executes. A later call replaces e, and resets all tenants' rate limits.
 func (g *Gate) Open(e *Engine) {
 	if e.ChargeTo != nil {
 		e.ChargeTo(g.limiter.Charge)
@@ -147,12 +147,12 @@ func (g *Gate) Open(e *Engine) {
 	g.Traffic.opened.Store(true)
 }
 
-// IsOpen reports whether an engine has been supplied, so that requests can be executed.
+// IsOpen reports whether the Gate has been given an Engine, which executes the requests (see Open).
 func (g *Gate) IsOpen() bool { return g.opened.Load() != nil }
 
 func (g *Gate) engine() *Engine { return g.opened.Load() }
 
-// Now returns the time by which keys expire. Before Open, Now returns the time of the machine.
+// Now returns the time on the clock that decides whether keys have expired. Before Open, Now uses the system clock.
 func (g *Gate) Now() time.Time {
 	if !g.IsOpen() {
 		return time.Now()

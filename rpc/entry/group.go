@@ -56,7 +56,8 @@ func (p *Group) Add(r *KeyRequest, readOnly bool) {
 // Invalid returns the error of the first invalid operation, or nil.
 func (p *Group) Invalid() error { return p.invalid }
 
-// Admit asks the limiter for all operations at once, within Gate.MaxTimeout. After an error, the group must not be used.
+// Admit checks all operations against the tenant's limits at once. The rate limit must let them start within
+// Gate.MaxTimeout. After an error, the group must not be used.
 func (p *Group) Admit(ctx context.Context, caller *Caller, tenant string) (err error) {
 	if err := caller.May(tenant); err != nil {
 		return err
@@ -68,20 +69,20 @@ func (p *Group) Admit(ctx context.Context, caller *Caller, tenant string) (err e
 // admitAll admits all operations of a request with several keys. The tenant's rate limit must let the last operation
 // start within the timeout, and before the deadline of ctx.
 func (g *Gate) admitAll(ctx context.Context, tenant string, d limit.Demand, timeout time.Duration) (*limit.Grant, error) {
-	_ = g.learnTenant(ctx, tenant) // The engine reports a missing tenant.
+	_ = g.learnTenant(ctx, tenant) // The operations themselves report a missing tenant later.
 	return g.limiter.Admit(tenant, d, time.Until(earlier(ctx, time.Now().Add(timeout))).Round(time.Millisecond))
 }
 
 // Width returns how many operations may be in flight at once.
 func (p *Group) Width() int { return p.grant.Width() }
 
-// Due returns when the next operation may start.
+// Due returns when the tenant's rate limit lets the group's next operation start.
 func (p *Group) Due() time.Time { return p.grant.Due(p.started) }
 
 // Release stops counting the group's operations as in flight.
 func (p *Group) Release() { p.grant.Release() }
 
-// enter admits the next operation.
+// enter counts the group's next operation as started. Admit has already checked the tenant's limits.
 func (p *Group) enter(deadline time.Time) limit.Pass {
 	p.started++
 	return p.grant.Enter(deadline)

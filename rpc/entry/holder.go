@@ -9,7 +9,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// ErrNoMemory rejects a request whose sender already holds a full share of the memory.
+// ErrNoMemory rejects a request that would take its tenant over the tenant's share of the memory for requests and
+// unread responses (see limit.Account).
 var ErrNoMemory = limit.ErrNoMemory
 
 // AuthenticationTimeout is how long a connection may take to send a valid token.

@@ -13,19 +13,19 @@ import (
 // storedResponse is the form in which an idempotency record stores the response of an UpdateFunc.
 type storedResponse struct {
 	Number   *int64   `json:"number,omitempty"`  // Number is the result of an increment.
-	Rejected int      `json:"refused,omitempty"` // Rejected indexes storedErrors. Stored records fix the JSON name.
+	Rejected int      `json:"refused,omitempty"` // Rejected indexes storedErrors. The JSON name must match existing records.
 	Text     string   `json:"text,omitempty"`
 	Current  *Current `json:"current,omitempty"`
 	Step     *int     `json:"step,omitempty"`
 }
 
-// storedErrors lists the errors that a stored response can name. Stored records fix the order.
+// storedErrors lists the errors that an idempotency record can name. Records store an index, so the order must not change.
 var storedErrors = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds, coord.ErrInvalidRequest}
 
 // errDuplicate marks a rejection that is the stored response of an earlier request with the same idempotency key.
 var errDuplicate = errors.New("a duplicate: this is the stored response of an earlier request with the same idempotency key")
 
-// responseError returns the response of a client's function if the response is an error, and otherwise nil.
+// responseError returns the response of an update's or transaction's function if the response is an error, or else nil.
 func responseError(response any, duplicate bool) error {
 	err, _ := response.(error)
 	if err != nil && duplicate {

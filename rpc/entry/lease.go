@@ -24,7 +24,7 @@ type LeaseRequest struct {
 	Tenant string
 	Name   string
 	Holder string // An empty Holder stands for a new random name.
-	TTLms  int64  // 0 stands for defaultLease.
+	TTLms  int64  // TTLms is the lease's lifetime in milliseconds. 0 stands for defaultLease.
 	Token  int64  // Token is the fencing token of the lease to release or renew.
 }
 

@@ -31,7 +31,7 @@ type Operation struct {
 	Omitted  bool         // Omitted means that the value is larger than the client accepts.
 	Trace    *coord.Trace // Trace is nil if nothing was recorded.
 
-	// blocking is the context of a caller that waits for the operation inside Serve, or nil.
+	// blocking is the context of a caller that waits for the result, as Gate.Write does. Otherwise blocking is nil.
 	blocking context.Context
 	gate     *Gate
 	pass     limit.Pass
@@ -82,8 +82,9 @@ func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxVa
 	}
 }
 
-// start traces and admits an operation whose check returned err. The result reports whether the engine may begin.
-// Otherwise the operation has ended. start lowers the deadline to the deadline of a blocking caller.
+// start checks an operation against the caller's rights and the tenant's limits, and sets up tracing. The argument err
+// is the result of validation. If start returns false, the operation has already failed. If a caller waits for the
+// result, start lowers the deadline to that of the caller's context.
 func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coord.Level, deadline *time.Time, parent string, w Waiter, err error) bool {
 	if err == nil {
 		err = o.Caller.mayReach(r.Tenant)
@@ -128,7 +129,7 @@ func (o *Operation) awaitSlot(r *KeyRequest) bool {
 	return err == nil
 }
 
-// sample replaces o.Trace if the tracing samples the operation. A blocking caller already has a span in ctx.
+// sample replaces o.Trace if the operation is chosen for tracing. If a caller waits for the result, ctx already has a span.
 func (o *Operation) sample(ctx context.Context, parent string, level coord.Level) {
 	var sampled *coord.Trace
 	switch tracing := o.gate.opts.Tracing; {
@@ -141,7 +142,7 @@ func (o *Operation) sample(ctx context.Context, parent string, level coord.Level
 	o.Trace = cmp.Or(sampled, o.Trace)
 }
 
-// context returns the context for the engine. Only a blocking caller can cancel an operation.
+// context returns the context in which the operation runs. Only a caller that waits for the result can cancel it.
 func (o *Operation) context() context.Context {
 	if o.blocking != nil {
 		return o.blocking
@@ -161,14 +162,14 @@ func clip(s string, most int) string { return strings.Clone(s[:min(len(s), most)
 
 var _ coord.Waiter = (*Operation)(nil)
 
-// Written takes the engine's response to a write or delete.
+// Written receives the result of a write or delete, and ends the operation.
 func (o *Operation) Written(r coord.WriteResult, err error) {
 	o.leave(err)
 	o.Write = r
 	o.end(err)
 }
 
-// Found takes the engine's response to a read.
+// Found receives the result of a read, and ends the operation.
 func (o *Operation) Found(r coord.ReadResult, err error) {
 	o.leave(err)
 	if r.Type != coord.TypeString && !o.raw && (o.maxValue == 0 || len(r.Value) <= o.maxValue) {

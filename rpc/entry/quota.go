@@ -39,7 +39,7 @@ func mostGrowth(key string, bytes int, deletes bool) limit.Need {
 	return need
 }
 
-// payment is what the quota has counted for one request, whose function the engine may run several times.
+// payment is how much of the storage quota one request has been charged. The request's function may run several times.
 type payment struct{ paid limit.Need }
 
 // raise charges the quota with the part of need that earlier calls for the same request have not charged.
@@ -89,8 +89,9 @@ func (g *Gate) prepareQuota(r *KeyRequest, update *coord.UpdateRequest) {
 	}
 }
 
-// replacement is a plain write or delete that would exceed the quota if the key were absent. The current value
-// decides. The write stays a plain write, because a retry must find the idempotency record of an earlier attempt.
+// replacement is an unconditional write or delete that fits the storage quota only if the key already has a value, which
+// is therefore read first. The write does not become a conditional update, because a retry must find the idempotency
+// record of an earlier attempt.
 type replacement struct {
 	*Operation
 	write coord.WriteRequest
@@ -102,7 +103,8 @@ func (r *replacement) start() {
 	r.gate.engine().Transactions.StartRead(r.context(), coord.ReadRequest{Tenant: w.Tenant, Key: w.Key, Level: w.Level, Deadline: w.Deadline}, r)
 }
 
-// Found takes the current value. The write needs a goroutine, because the engine may hold locks during a callback.
+// Found receives the key's current value, checks the storage quota, and starts the write in a new goroutine, because
+// the caller of Found may hold locks.
 func (r *replacement) Found(current coord.ReadResult, err error) {
 	if err == nil || errors.Is(err, coord.ErrKeyNotFound) {
 		next := coord.Mutation{Kind: coord.MutationSet, Value: r.write.Value}

@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// learnTenant tells the limiter the limits of a tenant that is not cached.
+// learnTenant loads a tenant that is not cached, and passes the tenant's limits to the rate limiter.
 func (g *Gate) learnTenant(ctx context.Context, id string) error {
 	if _, known := g.engine().Tenants.KnownTenant(id); known {
 		return nil

@@ -85,8 +85,8 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 	}
 	defer grant.Release()
 	pass, meter := grant.Enter(req.Deadline), meter{gate: g, Transaction: t, grant: grant}
-	failure := context.Canceled // The limiter ignores the duration of a transaction that is rejected or panics.
-	// The engine has charged only for the first read of each key.
+	failure := context.Canceled // Overload detection ignores the duration of a transaction that is rejected or panics.
+	// Only the first read of each key has been charged to the tenant's limit of bytes per second, so charge the repeats.
 	defer func() { g.limiter.Leave(pass, t.Budget.Reread, failure) }()
 	if err := g.limiter.AwaitSlot(&pass, t.Bytes+demand.Debt); err != nil {
 		return coord.TransactionResult{}, err
@@ -142,7 +142,7 @@ type meter struct {
 func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
 	m.found = 0
 	keys := map[string]struct{}{}
-	var invalid error // The function may name keys that the request has not declared.
+	var invalid error // The transaction's function may use further keys, which were not validated with the request.
 	checked := func(key string) (coord.State, bool) {
 		if invalid = cmp.Or(invalid, check.Key(key, m.Raw)); invalid != nil {
 			return coord.State{}, false

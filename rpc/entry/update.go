@@ -21,9 +21,9 @@ var (
 type rejectedError struct {
 	kind    error
 	text    string
-	current *Current      // current is nil for a lease.
+	current *Current      // current describes the key's value, and is nil if a request for a lease was rejected.
 	holder  string        // holder names who holds the requested lease.
-	after   time.Duration // The lease expires this much later, unless renewed.
+	after   time.Duration // The requested lease has this much time left, unless its holder renews it.
 }
 
 func (r *rejectedError) Error() string { return r.kind.Error() + ": " + r.text }
@@ -47,7 +47,7 @@ func currentOf(found *coord.State) *Current {
 		return &Current{Absent: true}
 	}
 	c := &Current{Version: found.Change.String(), Type: TypeName(found.Type), Omitted: true}
-	// The engine fetches a large value only if the request sets NeedsValue.
+	// A large value is missing here, unless the request has set coord.UpdateRequest.NeedsValue.
 	if found.Value != nil {
 		c.Value, c.Omitted = Show(found.Type, found.Value, maxCurrent)
 		c.Value = bytes.Clone(c.Value)
@@ -85,7 +85,7 @@ func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 	}
 }
 
-// updated takes the engine's response to a conditional operation.
+// updated receives the result of a conditional operation, and ends the operation.
 func (o *Operation) updated(r coord.UpdateResult, err error) {
 	if err == nil {
 		err = responseError(r.Response, r.Duplicate)

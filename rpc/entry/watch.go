@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// An update omits a value above maxWatchedValue bytes, so that the update fits the default message limit of clients.
+	// A watch omits a value above maxWatchedValue bytes, so that each message fits the default size limit of gRPC clients.
 	maxWatchedValue = 2 << 20
-	// maxWatchedBytes limits the keys and values of an update, after collections have been converted to JSON.
+	// maxWatchedBytes limits the keys and values in one message of a watch, after collections have been converted to JSON.
 	maxWatchedBytes = maxWatchedValue + 1<<20
-	// watchSendTimeout is how long a client may take to receive an update.
+	// watchSendTimeout is how long a client may take to receive one message of a watch.
 	watchSendTimeout = time.Minute
 	maxWatchToken    = 64 << 10
 )
@@ -42,7 +42,7 @@ type KeyState struct {
 	Key       string
 	Value     []byte // Value is as clients receive it: a collection is JSON.
 	Type      string // Type is empty for a string, or else hash, set, zset or list.
-	Omitted   bool   // Omitted means that the value is too large for an update.
+	Omitted   bool   // Omitted means that the value is too large for a watch message.
 	Version   string
 	Deleted   bool
 	UpdatedAt time.Time
@@ -68,7 +68,7 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 	forward := func(u coord.WatchUpdate) error {
 		account, bytes := g.limiter.Account(req.Tenant), sizeOf(&u, true)
 		if bytes > limit.Large && !account.HasRoom(bytes) {
-			return ErrNoMemory // The client resumes later.
+			return ErrNoMemory // The client can resume the watch later.
 		}
 		account.Hold(bytes)
 		defer account.Hold(-bytes)

@@ -45,7 +45,7 @@ func (t *Transaction) budgeted(ctx context.Context, req *coord.TransactionReques
 		for _, change := range changes {
 			bytes += len(change.Value)
 		}
-		if err == nil && bytes-collected <= coord.MaxChangedBytes { // The engine rejects larger changes anyway, so a retry would not help.
+		if err == nil && bytes-collected <= coord.MaxChangedBytes { // Larger changes are rejected later anyway, and not as a temporary error.
 			err = memory.Grow(bytes)
 		}
 		return changes, response, err

@@ -22,7 +22,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
-// Options configure a Server. A zero field takes the default in brackets.
+// Options configure a Server.
 type Options struct {
 	Gate *entry.Gate // Gate is required.
 	// Admin serves the administrative requests. Without Admin, such requests fail as internal errors.
@@ -37,9 +37,9 @@ type Options struct {
 	Exposed bool
 	// Live and Ready serve health checks.
 	Live, Ready http.HandlerFunc
-	// MaxConnections is how many connections may be open at once [1000]; see package admission.
+	// MaxConnections is how many authenticated connections may be open at once (default 1000); see package admission.
 	MaxConnections int
-	// EventTimeout is how long a client may take to receive a watch event before being disconnected [1 minute].
+	// EventTimeout is how long a client may take to receive a watch event before being disconnected (default 1 minute).
 	EventTimeout time.Duration
 }
 

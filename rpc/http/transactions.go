@@ -106,7 +106,7 @@ func (s *service) transact(ctx context.Context, in *transactInput) (*transactOut
 }
 
 func (in *transactInput) request() (*pb.TransactRequest, error) {
-	// Count the elements first, because many empty elements take far more memory as decoded messages.
+	// Count the comparisons and operations before decoding, because empty ones take far more memory once decoded.
 	var lists struct{ Compare, Then, Otherwise []struct{} }
 	if json.Unmarshal(in.RawBody, &lists) != nil {
 		return nil, invalid("the body is not a JSON object with lists of objects in compare, then and otherwise")

@@ -130,7 +130,7 @@ func (s *service) put(ctx context.Context, in *putInput) (*Version, error) {
 		if err := in.verify(in.RawBody); err != nil {
 			return err
 		}
-		// Huma reuses the buffer after the response, when a slow replica may still need the value.
+		// Copy the value, because huma reuses the body's buffer after the response, when a slow replica may still need it.
 		r.Value = bytes.Clone(in.RawBody)
 		result, err := s.gate.Write(ctx, r)
 		out.set(result.Change.String())

@@ -4,7 +4,7 @@ package limit
 // small values, so that there is always room for small values.
 const Large = 64 << 10
 
-// For small values and for values being written, a tenant may hold smallFactor times the memory that is still free.
+// For values up to 64 KiB and for values being written, a tenant may hold smallFactor times the memory that is still free.
 const smallFactor = 4
 
 // Account counts the memory that one tenant holds for incoming requests and unsent responses. An Account is safe
@@ -79,7 +79,8 @@ func (a Account) Hold(bytes int) {
 	}
 }
 
-// ErrNoMemory rejects a request whose sender already holds a full share of the memory.
+// ErrNoMemory rejects a request that would take its tenant over the tenant's share of the memory for requests and
+// unread responses (see Account).
 var ErrNoMemory error = &Rejection{ErrOverloaded, ErrOverloaded.Error() + ": too many bytes of requests and unread responses are in memory", defaultRetry}
 
 // Reservation counts the values that one running request has fetched or computed. A Reservation never waits, so

@@ -22,7 +22,7 @@ func (l *Limiter) Charge(id string, bytes int) {
 	if t := l.tenant(id, now); t.rated.Load() || t.uncached.Load() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if t.uncached.Load() { // The engine has cached the tenant since the request was admitted.
+		if t.uncached.Load() { // The tenant's limits were unknown when the request was admitted, but may be cached by now.
 			l.lookUp(t, id, now)
 		}
 		l.spendBytes(t, bytes, time.Now())

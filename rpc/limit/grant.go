@@ -10,7 +10,7 @@ import (
 
 // Demand is what a request with several keys needs in all.
 type Demand struct {
-	Operations int // Operations is at least 1.
+	Operations int // Operations is the number of the request's operations, at least 1.
 	Bytes      int // Bytes is the total size of the written values.
 	Debt       int // Debt is by how many bytes a request that has already begun may overdraw the rate limit.
 }
@@ -21,7 +21,7 @@ type Grant struct {
 	limiter *Limiter
 	pass    Pass // pass holds the request's bytes, and counts as one operation in flight.
 	width   int64
-	paid    int // paid is how many operations the tenant's rate has counted.
+	paid    int // paid is how many of the request's operations have been charged to the tenant's rate limit.
 	timeout time.Duration
 	began   time.Time
 	tokens  float64 // tokens is how many operations may start immediately.
@@ -66,8 +66,8 @@ func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, err
 	return g, nil
 }
 
-// Learn sets a tenant's own limits before Options.Of knows the tenant. Otherwise the tenant's first request
-// would be admitted with any number of operations.
+// Learn sets the limits from a tenant's record before the tenant cache (Options.Of) has them. Otherwise the tenant's
+// first request would be admitted with any number of operations.
 func (l *Limiter) Learn(id string, own coord.TenantLimits) {
 	if t := l.tenant(id, l.now()); t != l.overflow {
 		t.mu.Lock()
@@ -92,7 +92,7 @@ func (l *Limiter) checkDuration(id string, operations int, timeout time.Duration
 	t := l.tenant(id, now)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	l.lookUp(t, id, now) // outdated limits would let many operations pass
+	l.lookUp(t, id, now) // Outdated limits would let too many operations pass.
 	if t.operations == nil {
 		return nil
 	}
@@ -126,7 +126,7 @@ func (g *Grant) Extend(id string, operations int) error {
 // Width returns how many operations may be in flight at once.
 func (g *Grant) Width() int { return int(g.width) }
 
-// Due returns when the operation with an index may start. Indexes begin at 0.
+// Due returns when the tenant's rate limit lets the request's operation with the given index start. Indexes begin at 0.
 func (g *Grant) Due(index int) time.Time {
 	missing := float64(index+1) - g.tokens
 	if g.rate == 0 || missing <= 0 {
@@ -135,7 +135,7 @@ func (g *Grant) Due(index int) time.Time {
 	return g.began.Add(time.Duration(missing / g.rate * float64(time.Second)))
 }
 
-// Enter starts one operation of the grant. The caller must pass the result to Limiter.Leave.
+// Enter starts one operation of the admitted request. The caller must pass the result to Limiter.Leave.
 func (g *Grant) Enter(deadline time.Time) Pass {
 	l := g.limiter
 	return Pass{tenant: g.pass.tenant, began: l.now(), due: int64(deadline.Sub(l.origin)), granted: true}

@@ -41,11 +41,11 @@ func (r *Rejection) Unwrap() error { return r.Kind }
 // DefaultMaxInFlight and DefaultMaxBytes are the defaults of Options.
 const DefaultMaxInFlight, DefaultMaxBytes = 10_000, 512 << 20
 
-// Options configure a Limiter. A zero field takes the default in brackets.
+// Options configure a Limiter.
 type Options struct {
-	// MaxInFlight is how many operations may be in flight at once [10,000]. The limiter accepts fewer during long queues.
+	// MaxInFlight is how many operations may be in flight at once (default 10,000). Fewer are accepted under overload.
 	MaxInFlight int
-	// MaxBytes limits the memory for values [512 MiB]. Half is for values being written, and half for incoming
+	// MaxBytes limits the memory for values (default 512 MiB). Half is for values being written, and half for incoming
 	// requests and unsent responses (see Account).
 	MaxBytes int64
 	// Tenant holds the limits that apply where a tenant's record sets no limit. A field of 0 means no limit.
@@ -57,11 +57,11 @@ type Options struct {
 	Reload func(ctx context.Context, tenant string) error
 	// Stored measures how many bytes tenants store, with -1 for unknown. If Stored is nil, quotas are not enforced.
 	Stored func(ctx context.Context, tenants []string) (coord.StoredSizes, error)
-	// MaxTenants is how many tenants have separate limits at once [10,000]. Further tenants share one set of limits.
+	// MaxTenants is how many tenants have separate limits at once (default 10,000). Further tenants share one set.
 	MaxTenants int
 }
 
-// The limiter reads a tenant's cached limits again after the time refresh, or after refreshSoon if none were cached.
+// The limiter rereads a tenant's limits from the cache every refresh, or after refreshSoon if the cache had none.
 const (
 	refresh     = 250 * time.Millisecond
 	refreshSoon = 10 * time.Millisecond
@@ -92,10 +92,10 @@ type Limiter struct {
 	turns     chan struct{} // turns is a semaphore that limits how much costly CPU work runs at once.
 	overdrawn atomic.Bool   // overdrawn is set while one request may exceed its tenant's memory share.
 
-	measuring atomic.Bool  // measuring is set while the stored sizes are being measured.
-	measured  atomic.Int64 // measured is when the last measurement began.
+	measuring atomic.Bool  // measuring is set while the storage nodes are being asked how much tenants store.
+	measured  atomic.Int64 // measured is when the storage nodes were last asked how much tenants store.
 
-	charged atomic.Uint64 // charged is the sum of the bytes that byte rates have counted.
+	charged atomic.Uint64 // charged is the total of the bytes counted against tenants' rate limits.
 
 	shed, limited atomic.Uint64 // shed counts the rejections for load, and limited the rejections for a tenant's limits.
 }
@@ -135,7 +135,7 @@ type tenant struct {
 	hasQuota atomic.Bool  // hasQuota is set if StoredBytes limits the tenant.
 	uncached atomic.Bool  // uncached is set if Options.Of did not know the tenant at the last lookup.
 	free     atomic.Int64 // free is the time until which the tenant is known to have no limits.
-	reloadAt atomic.Int64 // reloadAt is the earliest time of the next reload.
+	reloadAt atomic.Int64 // reloadAt is the earliest time at which the tenant's limits may be reloaded.
 
 	turns chan struct{} // turns is a semaphore for the tenant's costly CPU work, running or next in line.
 
@@ -143,10 +143,10 @@ type tenant struct {
 	own        coord.TenantLimits
 	limits     coord.TenantLimits // limits are the tenant's own limits, completed with the defaults.
 	lookedUp   int64
-	operations *rate.Limiter // operations is nil without a limit.
-	bytes      *rate.Limiter // bytes is nil without a limit.
+	operations *rate.Limiter // operations limits the operations per second, and is nil without a limit.
+	bytes      *rate.Limiter // bytes limits the bytes per second, and is nil without a limit.
 	slots      chan struct{} // slots is a semaphore for the operations that fetch values (see AwaitSlot).
-	renewals   *rate.Limiter // renewals is nil before the first renewal of a lease.
+	renewals   *rate.Limiter // renewals limits the rate of lease renewals, and is nil before the first one.
 	quota      quota
 }
 
@@ -161,7 +161,7 @@ type Pass struct {
 	began  int64
 	due    int64
 	slots  chan struct{} // slots is the semaphore that AwaitSlot has acquired, or nil.
-	// granted marks one operation of a request with several keys (a Grant), which counts as in flight instead.
+	// granted marks one operation of a request with several keys. The request (Grant) counts as in flight, not this Pass.
 	granted bool
 }
 
@@ -328,8 +328,8 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, now int64) 
 	return nil
 }
 
-// confirmed runs a check of a tenant's limits, and repeats a failed check with reloaded limits. A rejected
-// request never reaches the engine, so nothing else would refresh the limits that caused the rejection.
+// confirmed runs a check of a tenant's limits, and repeats a failed check with reloaded limits. A rejected request
+// never gets as far as the tenant cache, so nothing else would refresh the limits that caused the rejection.
 func (l *Limiter) confirmed(t *tenant, id string, check func() error) error {
 	err := check()
 	if err != nil && l.reload(t, id) {
@@ -358,7 +358,7 @@ func (l *Limiter) reload(t *tenant, id string) bool {
 
 // lookUp updates the limits in force for a tenant.
 func (l *Limiter) lookUp(t *tenant, id string, now int64) {
-	// A tenant that is not cached keeps the previous limits. The engine or reload caches the tenant again.
+	// A tenant that has dropped out of the tenant cache keeps its previous limits, until a request loads the tenant again.
 	wait := refreshSoon
 	if own, known := l.opts.Of(id); known && t != l.overflow {
 		t.own, wait = own, refresh
@@ -367,7 +367,7 @@ func (l *Limiter) lookUp(t *tenant, id string, now int64) {
 	before := t.limits
 	t.limits, t.lookedUp = l.InForce(t.own), now-int64(refresh-wait)
 	if t == l.overflow || l.opts.Stored == nil {
-		t.limits.StoredBytes = coord.NoLimit // A quota needs a measurement per tenant.
+		t.limits.StoredBytes = coord.NoLimit // Tenants that share one set of limits get no quota, which needs each tenant's size.
 	}
 	t.hasQuota.Store(t.limits.StoredBytes != coord.NoLimit)
 	if t.limits.OperationsPerSecond != before.OperationsPerSecond {

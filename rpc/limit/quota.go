@@ -53,7 +53,7 @@ type quota struct {
 	known    bool
 	stored   Need // stored is what the storage nodes last reported for the tenant.
 	admitted Need // admitted is the total growth that this coordinator has accepted.
-	covered  Need // covered is the part of admitted that stored already includes.
+	covered  Need // covered is how much of the accepted growth the nodes' last report includes.
 
 	freshUntil int64         // freshUntil is when a request over the quota may next make the nodes report sizes.
 	measured   chan struct{} // measured is closed when the last size query that a request has caused ends.
@@ -98,7 +98,7 @@ func (q *quota) rejection(quota int64, resource int) error {
 func (q *quota) record(u coord.Usage, before Need, above bool) {
 	for r := range before {
 		if before[r] < q.covered[r] {
-			return // A later measurement has ended first.
+			return // The result of a newer size query has already been stored.
 		}
 	}
 	for r, size := range (Need{Data: u.Live, Records: u.LeasesAndReceipts, Names: u.Tombstones + u.LeasesAndReceipts, Locks: u.Tombstones}) {
@@ -245,7 +245,7 @@ func (l *Limiter) measure(ctx context.Context, ids []string, tenants []*tenant) 
 	}
 	sizes, err := l.opts.Stored(ctx, ids)
 	if err != nil {
-		return // The limiter keeps estimating from the last sizes and the writes.
+		return // Quota checks keep estimating from the last reported sizes and the writes since.
 	}
 	for i, t := range tenants {
 		if sizes.Usage[i].Live >= 0 {

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Operations may queue, but must end in time. The window adapts the number in flight like CoDel (Nichols and
-// Jacobson, "Controlling Queue Delay", 2012): if even the quickest operation of an interval uses too much of the
-// timeout, the queue is persistent, and the window shrinks.
+// Operations may queue, but must end in time. The limit on operations in flight adapts like CoDel (Nichols and
+// Jacobson, "Controlling Queue Delay", 2012): if even the quickest operation of an interval uses too much of its
+// timeout, the queue is persistent, and the limit shrinks.
 const (
 	// interval is the time between two adjustments of the limit on operations in flight.
 	interval = 100 * time.Millisecond
@@ -26,7 +26,7 @@ const (
 type window struct {
 	max     int64
 	allowed atomic.Int64
-	ends    atomic.Int64 // ends is when the current interval ends.
+	ends    atomic.Int64 // ends is when the limit on operations in flight is next adjusted.
 
 	// The following counters cover the time since the last adjustment of the limit.
 	least atomic.Int64 // least is the smallest share of the timeout that an operation has used.
@@ -34,7 +34,7 @@ type window struct {
 	late  atomic.Int64 // late counts the operations that reached the deadline.
 	peak  atomic.Int64 // peak is the highest number of operations in flight.
 
-	mu sync.Mutex // mu is held while the limit is adjusted.
+	mu sync.Mutex // mu is held while the limit on operations in flight is adjusted.
 }
 
 func (w *window) open(max int64) {
@@ -94,7 +94,8 @@ const reserve = 8
 func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	allowed := l.window.allowed.Load()
 	inFlight := l.inFlight.Load()
-	// After the limit has shrunk, one tenant may stay above it for long. Tenants far below an equal share still pass.
+	// After the limit on operations in flight has shrunk, one tenant may exceed it for long. Tenants far below an equal
+	// share still pass.
 	if inFlight >= allowed && (inFlight >= int64(l.opts.MaxInFlight) || t.inFlight.Load() >= allowed/(l.busy.Load()+1)/reserve) {
 		return errTooMuch
 	}

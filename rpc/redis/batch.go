@@ -29,7 +29,7 @@ type job struct {
 	replies []resp.Reply // replies collects the replies of the command's operations, which Task.Join combines.
 	done    bool         // done is set when Reply is final.
 	cost    int          // cost estimates one operation's CPU work in bytes handled, without the stored values.
-	held    int          // held is how many bytes count as the client's memory until the reply is sent.
+	held    int          // held is how many bytes count against the client's memory limit until the reply is sent.
 }
 
 func newJob(t command.Task) job { return job{Task: t, done: len(t.Steps) == 0 && t.Serial == nil} }
@@ -230,7 +230,7 @@ func (c *connection) finishRound() {
 				reply, size = rejection(c.fail(entry.ErrNoMemory, true)), 0
 			}
 		}
-		// A computed reply can be much larger than the stored values, which are all that the rate limit has counted.
+		// A computed reply can be much larger than the stored values, and only those have been charged to the rate limit.
 		if more := size - len(s.operation.Read.Value); more > limit.Large {
 			c.server.opts.Gate.Limiter().Charge(c.tenant, more)
 		}

@@ -15,7 +15,7 @@ import (
 const (
 	censusPages    = 10
 	censusTimeout  = time.Second
-	censusLifetime = 10 * time.Second // A count that failed or needed several pages is cached this long.
+	censusLifetime = 10 * time.Second // A count of keys that failed or needed several pages is cached this long.
 	maxCensuses    = 4096
 )
 

@@ -23,7 +23,7 @@ const (
 	argumentBytes = 320
 	// argumentCost is the fixed CPU work for each argument of a command, expressed as a number of bytes handled.
 	argumentCost = 16
-	// smallCommand is the size in bytes up to which a command does not count as the client's memory.
+	// smallCommand is the size in bytes up to which a command does not count against the client's memory limit.
 	smallCommand = 2 << 10
 	// idleBatch is how many commands an idle connection keeps space for.
 	idleBatch = 32

@@ -20,15 +20,15 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/command/scripts"
 )
 
-// Options configure a Server. A zero field takes the default in brackets.
+// Options configure a Server.
 type Options struct {
 	Gate    *entry.Gate // Gate is required.
 	Version string      // Version is the software version that INFO reports.
 	// Secure adds TLS to an accepted connection. If Secure is nil, connections are plaintext.
 	Secure func(net.Conn) net.Conn
-	// MaxConnections is how many connections may be open at once [1000]; see package admission.
+	// MaxConnections is how many authenticated connections may be open at once (default 1000); see package admission.
 	MaxConnections int
-	// MaxMembers is how many members a hash, a set, a sorted set or a list may have [65,536].
+	// MaxMembers is how many members a hash, a set, a sorted set or a list may have (default 65,536).
 	MaxMembers int
 	// NoScripts turns off EVAL, EVALSHA and SCRIPT.
 	NoScripts bool

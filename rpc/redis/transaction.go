@@ -38,7 +38,7 @@ type transaction struct {
 	broken  bool      // broken is set if a command was rejected, so that EXEC must fail.
 	flushes bool      // flushes is set if FLUSHDB or FLUSHALL is queued.
 	before  selection // The database selected at MULTI is saved, because a queued SELECT applies at once.
-	bytes   int       // bytes is how much counts as the client's memory.
+	bytes   int       // bytes is how much of the client's memory limit the transaction uses.
 	tasks   []command.Task
 	request *scripts.Request              // request runs the commands, and is nil until a script is queued or EXEC finds keys.
 	watched map[string]*coord.Observation // watched maps each key to the state that WATCH read, or to nil until then.

@@ -21,7 +21,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// Options configure a Client. A field that is zero gets the default that is shown in brackets.
+// Options configure a Client.
 type Options struct {
 	Address string // Address is HOST:PORT, and is required.
 	// NodeID and UUID identify the node that is expected at Address. A node with
@@ -34,28 +34,28 @@ type Options struct {
 	// TLS secures the connections; nil means plaintext.
 	TLS credentials.TransportCredentials
 
-	// MaxCalls and MaxBytes bound the calls that wait for a response, and the bytes of the calls' keys and values
-	// [16,384, 64 MiB]. Further calls are rejected at once.
+	// MaxCalls (default 16,384) and MaxBytes (default 64 MiB) bound the calls that wait for a response, and the bytes
+	// of the calls' keys and values. Further calls are rejected at once.
 	MaxCalls int
 	MaxBytes int
-	// MaxLargeCalls and MaxLargeBytes bound the waiting calls with values above 256 KiB [64, 64 MiB]. One keyspace may
-	// use four fifths of both limits. At most MaxLargeInFlight large calls are sent without a response [4], and
-	// further large calls wait in the client.
+	// MaxLargeCalls (default 64) and MaxLargeBytes (default 64 MiB) bound the waiting calls with values above 256 KiB.
+	// One keyspace may use four fifths of both limits. At most MaxLargeInFlight (default 4) such calls are sent without
+	// a response, and further ones wait in the client.
 	MaxLargeCalls    int
 	MaxLargeBytes    int
 	MaxLargeInFlight int
 
-	// HungAfter is how long a node may stay silent while calls are outstanding [1 s]. After that time, calls are
-	// rejected until the node responds again.
+	// HungAfter is how long a node may stay silent while calls are outstanding (default 1 s). After that time, calls
+	// are rejected until the node responds again.
 	HungAfter time.Duration
 
-	// Messages counts the batches that are sent [a new counter]. Clients may share a counter.
+	// Messages counts the batches that are sent (default: a new counter). Clients may share a counter.
 	Messages *Messages
 
 	// StatsHandler observes all gRPC calls except the streams of operations. StatsHandler may be nil.
 	StatsHandler stats.Handler
 
-	// Dial opens a connection to an address [TCP].
+	// Dial opens a connection to an address (default: a TCP connection).
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
 

@@ -234,7 +234,7 @@ type task struct {
 // Done takes the response of the replica.
 func (t *task) Done(*coord.Call) { t.exchange.finished(t) }
 
-// reject replaces the response by an error.
+// reject replaces the operation's response by errNoRoom, because too many bytes wait to be sent.
 func (t *task) reject() {
 	t.err = errNoRoom
 	t.call.Held = coord.Version{}

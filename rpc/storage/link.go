@@ -22,7 +22,7 @@ type linkLimits struct {
 	large     bool // large is set if this stream carries the values above 256 KiB.
 }
 
-// link is one stream of operations to a storage node, on a separate connection. A call stays in the table until a
+// link is one stream of operations to a storage node, on a separate connection. A call stays pending until a
 // reply, the call's deadline, or the end of the stream finishes the call.
 //
 // A link has two goroutines: run connects and then receives replies, and send sends the queued calls. A timer runs
@@ -190,7 +190,7 @@ func (p *prober) Done(*coord.Call) {
 	p.mu.Unlock()
 }
 
-// ping probes the node if no call is in flight.
+// ping sends a test read to the storage node if no call is in flight.
 func (l *link) ping() {
 	l.mu.Lock()
 	idle := l.outstanding == 0 && !l.probing

@@ -27,10 +27,10 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// scanPageBytes bounds the response to a scan. A longer page is cut short.
+// scanPageBytes bounds the response to a scan. A larger page ends early, but always keeps at least one item.
 const scanPageBytes = 4 << 20
 
-// ServerOptions configure a Server. A field that is zero gets the default that is shown in brackets.
+// ServerOptions configure a Server.
 type ServerOptions struct {
 	// Replica is served to coordinators, and is required. The caller closes Replica after Stop. A Replica that is a
 	// coord.LostCommitChecker checks for lost writes whenever a coordinator connects, before any of its operations start.
@@ -41,13 +41,13 @@ type ServerOptions struct {
 	// Tracing records spans for the calls that coordinators trace. A nil Tracing records nothing.
 	Tracing Tracing
 
-	// MaxConnections bounds the open connections [256]. Further connections are closed on arrival.
+	// MaxConnections bounds the open connections (default 256). Further connections are closed on arrival.
 	MaxConnections int
-	// MaxOperations and MaxBytes bound what one stream may have in flight: operations, and bytes of values that were
-	// received or wait to be sent [8192, 32 MiB]. At either limit, the server stops reading the stream.
+	// MaxOperations (default 8192) and MaxBytes (default 32 MiB) bound what one stream may have in flight: operations,
+	// and bytes of values that were received or wait to be sent. At either limit, the server stops reading the stream.
 	MaxOperations int
 	MaxBytes      int
-	// MaxScans bounds the scans that run at the same time [4]. Further scans wait.
+	// MaxScans bounds the scans that run at the same time (default 4). Further scans wait.
 	MaxScans int
 }
 
@@ -266,7 +266,7 @@ func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*
 	return new(storagepb.DiscardResponse), nil
 }
 
-// Scan lists a page of keys, which is cut if the message would be too large.
+// Scan lists a page of keys. The page ends early if it would exceed scanPageBytes, but keeps at least one item.
 func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storagepb.ScanResponse, error) {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, want 1 to %d", req.Limit, coord.MaxScanPage)

@@ -15,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// Engine holds the parts of the engine that execute administrative requests.
+// Engine holds the components behind the API that execute administrative requests.
 // All errors wrap the sentinel errors of package coord.
 type Engine struct {
 	Tenants    Tenants
@@ -25,7 +25,7 @@ type Engine struct {
 	Status     Status
 	Backups    Backups
 	Reads      Reads
-	// StartUpdate is entry.Transactions.StartUpdate.
+	// StartUpdate starts an atomic read-modify-write of one key; see entry.Transactions.StartUpdate.
 	StartUpdate func(context.Context, coord.UpdateRequest, func(coord.UpdateResult, error))
 	// Explain returns what an operation on a key would do, without running the operation.
 	Explain func(ctx context.Context, tenant, key string, level coord.Level) (coord.Explanation, error)
@@ -35,7 +35,7 @@ type Engine struct {
 
 // Tenants reads and changes the tenants in the metadata store.
 type Tenants interface {
-	// Tenant returns a cached copy only while the store does not respond.
+	// Tenant reads a tenant from the metadata store, and falls back to a cached copy while the store does not respond.
 	Tenant(ctx context.Context, id string) (coord.Tenant, error)
 	// Tenants returns at most limit tenants with ids greater than after, ordered by id.
 	Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error)
@@ -71,7 +71,8 @@ type Migrations interface {
 type Cluster interface {
 	// Coordinators returns the running coordinators, ordered by node id.
 	Coordinators(context.Context) ([]coord.RunningCoordinator, error)
-	// Recover restores an empty or outdated metadata store from the storage nodes' copies. With plan, nothing changes.
+	// Recover restores an empty or outdated metadata store from the storage nodes' copies. If the argument plan is set,
+	// the call is a dry run.
 	Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error)
 	// StoredSizes asks the storage nodes how much tenants store.
 	StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error)
@@ -83,9 +84,9 @@ type Status interface {
 	Status(context.Context) coord.Status
 	// Nodes returns the registered storage nodes, ordered by id.
 	Nodes(context.Context) ([]coord.NodeState, error)
-	// Upgrade returns the cluster version, and the build of every process.
+	// Upgrade returns the state of a rolling upgrade: the cluster-wide version, and the build of every process.
 	Upgrade(context.Context) (coord.Upgrade, error)
-	// FinishUpgrade raises the cluster version, unless the version is already the newest.
+	// FinishUpgrade ends a rolling upgrade by raising the cluster-wide version, unless that version is already the newest.
 	FinishUpgrade(context.Context) (u coord.Upgrade, raised bool, err error)
 }
 
@@ -102,17 +103,17 @@ type Backups interface {
 	Import(ctx context.Context, tenant string, versions []coord.KeyVersion) (coord.ImportResult, error)
 }
 
-// Reads reads single keys outside the limits of the tenant.
+// Reads reads single keys for administrators, without counting against the tenant's limits.
 type Reads interface {
 	// Read fails with coord.ErrKeyNotFound if the key is absent.
 	Read(context.Context, coord.ReadRequest) (coord.ReadResult, error)
-	// LockOf returns the lock of a key, or nil.
+	// LockOf returns the lock that a transaction holds on a key, or nil.
 	LockOf(ctx context.Context, tenant, key string) (*coord.LockStatus, error)
 }
 
 // Service validates and executes administrative requests. A Service is safe for concurrent use.
 type Service struct {
-	// Engine returns the current engine. A reset in dev mode replaces the engine.
+	// Engine returns the components that execute the requests. A reset of all data in dev mode replaces them.
 	Engine func() *Engine
 
 	gate             *entry.Gate

@@ -12,7 +12,7 @@ import (
 type markText struct {
 	At    int64                `json:"at"` // The time is in Unix milliseconds.
 	Epoch uint64               `json:"epoch"`
-	Nodes map[string][2]uint64 `json:"nodes"` // Nodes maps each disk's UUID to the node's run id and running time.
+	Nodes map[string][2]uint64 `json:"nodes"` // Nodes maps each disk's UUID to the id and uptime of its node's process.
 }
 
 func encodeMark(m *coord.BackupMark) ([]byte, error) {

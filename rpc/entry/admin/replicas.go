@@ -10,7 +10,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
-// Explain returns what an operation on a key would do, and the key's lock if a replica reports a lock.
+// Explain returns what an operation on a key would do. If a replica reports that a transaction has locked the key,
+// Explain also returns the lock.
 func (s *Service) Explain(ctx context.Context, tenant, key, consistency string) (coord.Explanation, *coord.LockStatus, error) {
 	level, err := s.gate.Checker.Address(&entry.KeyRequest{Tenant: tenant, Key: key, Consistency: consistency})
 	if err != nil {
@@ -20,7 +21,7 @@ func (s *Service) Explain(ctx context.Context, tenant, key, consistency string) 
 	if err != nil {
 		return coord.Explanation{}, nil, err
 	}
-	lock, _ := s.Engine().Reads.LockOf(ctx, tenant, key) // The explanation already shows failing replicas.
+	lock, _ := s.Engine().Reads.LockOf(ctx, tenant, key) // The error is ignored, because the explanation shows failing replicas.
 	return e, lock, nil
 }
 

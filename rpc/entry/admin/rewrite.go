@@ -46,7 +46,7 @@ func (s *Service) Rewrite(ctx context.Context, tenant string, versions []coord.K
 		return Rewritten{}, err
 	}
 	defer end()
-	if err := s.gate.Limiter().Prepay(tenant, 0); err != nil { // The engine charges for each update.
+	if err := s.gate.Limiter().Prepay(tenant, 0); err != nil { // The bytes are charged later, with each key's update.
 		return Rewritten{}, err
 	}
 	did := make([]rewriting, len(versions))
@@ -98,7 +98,7 @@ func (s *Service) rewrite(ctx context.Context, tenant string, v *coord.KeyVersio
 		Tenant: tenant, Key: v.Key, Update: s.gate.Checker.WithinLimits(tenant, v.Key, decide), NeedsValue: true, Level: coord.Quorum,
 	}, func(result coord.UpdateResult, err error) {
 		if rejected, ok := result.Response.(error); ok && err == nil {
-			// Other keys of the request may have been written.
+			// The outcome is in doubt, because other keys of the request may have been written.
 			err = &coord.WriteError{Outcome: coord.InDoubt, Err: rejected}
 		}
 		did, _ = result.Response.(rewriting)

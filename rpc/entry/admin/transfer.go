@@ -22,11 +22,11 @@ const (
 	maxExports = 4
 )
 
-// exportBytes is the size limit of one part of an export. A part with a single version may be larger.
+// exportBytes is the size limit of one message of an export. A message with a single version may be larger.
 const exportBytes = 1 << 20
 
-// BeginBackup returns an encoded mark of the present, as the base of the next incremental backup. If previous is the
-// mark of an earlier backup, start says whether an incremental export since then would contain every change.
+// BeginBackup returns mark, an encoded record of the storage nodes' present state, as the base of the next incremental
+// backup. If previous is an earlier such record, start says whether an export since then would contain every change.
 func (s *Service) BeginBackup(ctx context.Context, previous []byte) (mark []byte, start coord.BackupStart, err error) {
 	earlier, err := decodeMark(previous)
 	if err != nil {
@@ -50,7 +50,7 @@ func (s *Service) RecordBackup(ctx context.Context, cluster string, age time.Dur
 // ExportRequest is a client's unchecked coord.ExportRequest.
 type ExportRequest struct {
 	Tenant            string
-	Token             string // Token continues an earlier export, and overrides Keyspace.
+	Token             string // Token is a page token that continues an earlier export, and overrides Keyspace.
 	Since             []byte // An earlier result of BeginBackup limits the export to later changes.
 	Cluster, Keyspace string // Nonempty values must match the cluster's id and the tenant's keyspace.
 	AcceptLoss        bool

@@ -137,7 +137,7 @@ func (c *Conn) expire() {
 	}
 }
 
-// addUnauthenticated, leave and setStreaming need the pool's lock.
+// The caller of addUnauthenticated, leave and setStreaming must hold pool.mu.
 func (c *Conn) addUnauthenticated() {
 	c.since = time.Now()
 	c.pool.unauthenticated.add(c.host, c)

@@ -31,8 +31,8 @@ func (in *Inbound) Free() {
 	}
 }
 
-// Detach makes Free leave the buffer to the garbage collector. A receiver that keeps a reference to the buffer must
-// call Detach.
+// Detach keeps Free from returning the message's buffer to gRPC for reuse. A receiver that keeps a reference into the
+// buffer must call Detach.
 func (in *Inbound) Detach() { in.buffer = nil }
 
 // Tolerant receives a Message or an *Inbound. If the message cannot be decoded, receiving succeeds and Fault is set.

@@ -38,12 +38,12 @@ type Flow[T any] struct {
 	items    []T           // items is the buffer for the batch of replies that Release sends.
 	inFlight int
 	bytes    int  // bytes is the memory of the operations in flight.
-	sending  bool // sending is set while a goroutine is sending and will look at finished again.
+	sending  bool // sending is set while a goroutine is sending, and will check for further replies afterwards.
 	held     bool // held is set while replies are kept back to form a batch (see Hold).
 	direct   bool // direct is set while Release is sending replies, so Serve must not send.
 	ending   bool // ending is set while Serve waits until nothing is in flight.
-	closed   bool // closed is set once nothing more is admitted.
-	ended    bool // ended is set once nothing more is sent.
+	closed   bool // closed is set once the stream accepts no more operations.
+	ended    bool // ended is set once the stream sends no more replies.
 
 	wake chan struct{} // wake is signalled when Serve has something to do.
 }
@@ -157,7 +157,7 @@ type Endings struct {
 	// response, and Serve returns Stopped.
 	Stopping <-chan struct{}
 	Stopped  error
-	// A time on Expired ends the stream: nothing more is admitted, and Serve returns nil. Expired may be nil.
+	// When the timer channel Expired fires, the stream accepts no more operations, and Serve returns nil. Expired may be nil.
 	Expired <-chan time.Time
 }
 

@@ -39,7 +39,7 @@ type Conn struct {
 	memory  Memory // A nil memory limits the connection to the 64 KiB that are not charged.
 	streams map[uint32]*Stream
 	newest  uint32 // newest is the id of the last stream that the client has opened.
-	bytes   int    // bytes is the total charge of all streams.
+	bytes   int    // bytes is the memory that is counted for all streams of the connection.
 	closed  bool
 }
 
@@ -56,7 +56,7 @@ func (c *Conn) Use(m Memory) {
 	m.Hold(max(c.bytes-allowance, 0))
 }
 
-// Open begins to count the stream whose headers were just read, or returns nil if memory is exhausted.
+// Open begins to count the memory of the stream whose headers were just read, or returns nil if memory is exhausted.
 func (c *Conn) Open() *Stream {
 	c.mu.Lock()
 	defer c.mu.Unlock()

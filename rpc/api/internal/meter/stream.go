@@ -27,7 +27,7 @@ func (s *Stream) Encoded(bytes int) {
 	s.count(0, bytes)
 }
 
-// HasRoom reports whether the stream may send a message of this size.
+// HasRoom reports whether the memory limit lets the stream buffer an outgoing message of the given size.
 func (s *Stream) HasRoom(bytes int) bool {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()

@@ -52,7 +52,7 @@ type assignment struct {
 	returnsOld bool
 }
 
-// op returns a Put if the assignment does not depend on the current value, and otherwise an Update.
+// op returns an unconditional write (Put) if the SET does not depend on the current value, or else an atomic Update.
 func (a assignment) op() Op {
 	switch {
 	case a.returnsOld || a.only.comparesValue():

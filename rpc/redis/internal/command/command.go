@@ -111,7 +111,7 @@ type Keys struct {
 	First, Last int  // First and Last delimit a range of keys. 0 means no range, and -1 the last argument.
 	Count       int  // Count is the position of an argument that says how many keys follow, or 0.
 	Paired      bool // Paired is set if a value follows each key.
-	Names       bool // Names is set if the arguments need not be keys, as in EVAL. They are then not encoded.
+	Names       bool // Names is set if the arguments need not be keys, as in EVAL, and so get no database prefix.
 }
 
 // These functions return the key positions that most commands have.

@@ -118,7 +118,8 @@ func (d *Draft) Keep(key string, c Collection) { d.decoded[key] = c }
 // bytesPerStep is how many bytes of a collection are decoded or encoded for one unit of a script's work budget.
 const bytesPerStep = 16
 
-// Charge counts work on a collection against the budget. The argument is how many bytes could be decoded in that time.
+// Charge counts work on a collection against the request's work budget. The work is expressed as the number of bytes
+// that could be decoded in the same time.
 func (d *Draft) Charge(bytes int) {
 	if d.spend(bytes); d.Meter != nil {
 		d.Meter.Spend(bytes / bytesPerStep)

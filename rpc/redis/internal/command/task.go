@@ -99,7 +99,7 @@ type KeyOp interface {
 	Apply(found *coord.State, now time.Time) (coord.Mutation, resp.Reply)
 }
 
-// Func is what a command does to one key. A Func must be pure, because the engine may call a Func several times.
+// Func is what a command does to one key. A Func must be pure, because a conflict may make it run several times.
 type Func func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply)
 
 // Read computes a reply from the result of a plain read, as GET does.
@@ -195,7 +195,7 @@ func (run Func) apply(want coord.ValueType, other OtherType, found *coord.State,
 	return change, reply
 }
 
-// Transaction is a transaction of the engine whose response is a resp.Reply. The connection sets the tenant.
+// Transaction is a transaction on several keys whose response is a resp.Reply. The connection sets the tenant.
 type Transaction entry.Transaction
 
 // Reply implements Op.

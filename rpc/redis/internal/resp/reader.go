@@ -11,7 +11,7 @@ import (
 
 // These limits apply to one command.
 const (
-	maxArguments    = 1<<17 + 16 // One ZADD can fill the largest collection.
+	maxArguments    = 1<<17 + 16 // maxArguments lets one ZADD send the most members that a sorted set may have.
 	maxCommandBytes = 2*coord.MaxValueBytes + 1<<20
 	maxLineBytes    = 64 << 10 // maxLineBytes limits an inline command, which is plain text.
 )
@@ -40,7 +40,7 @@ type Reader struct {
 	missing  int    // missing counts the command's incomplete arguments, and is 0 between commands.
 	spans    []span // spans locates the complete arguments.
 	args     [][]byte
-	detached bool // detached is set if buf must not be reused, because Own gave out a part.
+	detached bool // detached is set if buf must not be reused, because Own has returned a slice of buf.
 }
 
 // span is where an argument is, counted from the start of the command.
@@ -176,7 +176,7 @@ func (r *Reader) move(size int) error {
 		r.hold(cap(r.buf))
 		return ErrNoMemory
 	}
-	r.hold(size) // Count first, because other connections go on during a large allocation.
+	r.hold(size) // Count the memory before allocating it, because other connections check the limit meanwhile.
 	next := make([]byte, len(r.buf)-r.start, size)
 	copy(next, r.buf[r.start:])
 	r.args = nil // The arguments refer to the old buffer.

@@ -50,7 +50,8 @@ func OK() Reply { return Status("OK") }
 // Status returns a simple string. The text must not contain a line break.
 func Status(text string) Reply { return Reply{kind: KindStatus, text: text} }
 
-// Error returns an error reply that Redis has too; see Refusal. The first word of text is the error code. Line breaks are sent as spaces.
+// Error returns an error reply that Redis would also give; other errors use Refusal. The first word of text is the
+// error code. Line breaks are sent as spaces.
 func Error(text string) Reply { return Reply{kind: KindError, text: text} }
 
 // Integer returns an integer.

@@ -70,12 +70,12 @@ type replier struct {
 	bytes int
 }
 
-// count adds bytes to the size of the reply, and charges the budget.
+// count adds the given number of bytes to the size of the reply, and charges the script's memory budget.
 func (r *replier) count(bytes int) {
 	if r.bytes += resp.ItemBytes + bytes; r.bytes > MaxReplyBytes {
 		lua.Abort(&lua.BoundError{Limit: MaxReplyBytes, Unit: "bytes in its reply"})
 	}
-	r.Allocate(3*resp.ItemBytes + bytes) // Arrays grow by copying.
+	r.Allocate(3*resp.ItemBytes + bytes) // The factor 3 covers the copies that a growing array leaves behind.
 }
 
 func (r *replier) reply(v lua.Value, depth int) resp.Reply {

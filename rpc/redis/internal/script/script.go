@@ -62,7 +62,7 @@ func Compile(source []byte, budget lua.Budget) (*Script, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	s.Size = account.Used.Bytes / 6 // The rest of the memory used for compiling was the parser's garbage.
+	s.Size = account.Used.Bytes / 6 // The compiled code is about a sixth of what compiling allocates. The rest is garbage.
 	return s, nil
 }
 

@@ -35,7 +35,7 @@ const (
 	sum aggregate = iota
 	least
 	greatest
-	occurrences // The score is the sum of the weights.
+	occurrences // A member's score is the sum of the weights of the inputs that contain the member.
 )
 
 type input struct {

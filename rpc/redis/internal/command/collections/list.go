@@ -82,7 +82,7 @@ func parseLInsert(c *call) command.Task {
 	})
 }
 
-// item returns the item at an index, or nil. A negative index counts from the end.
+// item returns the list item at an index, or nil. A negative index counts from the end.
 func (v *value) item(index int64) *member {
 	if index < 0 {
 		index += int64(len(v.members))

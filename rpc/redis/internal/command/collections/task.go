@@ -54,7 +54,7 @@ type values struct {
 	keys      *command.Draft
 	valueType coord.ValueType
 	byKey     map[string]*value
-	work      int        // work is the total size of the collections accessed so far, up to maxWorkBytes.
+	work      int        // work is the total size of the collections accessed so far, limited by maxWorkBytes.
 	failure   resp.Reply // failure is the first error, which replaces the reply.
 }
 

@@ -23,7 +23,7 @@ type value struct {
 	bytes     int  // bytes is about the size of the encoded members.
 	dirty     bool // dirty is set if any command has changed the members since they were decoded.
 
-	// These fields belong to the current command.
+	// The following fields describe only the command that is executing now.
 	expires int64
 	found   int  // found is how many members the key had before the command.
 	changed bool // changed is set if the members must be stored.
@@ -62,7 +62,7 @@ func (v *value) store(key string, sent int) {
 		v.keys.Apply(key, coord.Mutation{Kind: coord.MutationDelete})
 	default:
 		if v.bytes = min(v.bytes+sent, coord.MaxValueBytes); !v.dirty {
-			v.keys.Charge(v.bytes) // The final encoding counts against the work budget now.
+			v.keys.Charge(v.bytes) // The cost of encoding the collection at the end is charged to the work budget in advance.
 		}
 		v.dirty = true
 		v.keys.Allocate(max(len(v.members)-v.found, 0) * memberBytes)

@@ -6,11 +6,11 @@
 //
 //  1. The script runs without data up to the first key. A script without keys skips the next stage.
 //  2. The script runs as an atomic update of that key, or on the result of a read if the script may not write.
-//     A script ends here if no other key is touched, and the small budget is enough.
+//     A script ends here if no other key is touched, and the work fits into smallBudget.
 //  3. The script runs as the function of a transaction, which discovers the further keys.
 //
 // For example, a rate limiter that calls INCR and EXPIRE ends in stage 2, and costs one round of Paxos.
-// Every run takes a turn of the tenant. Stage 2 holds up a round of Paxos, so only stage 3 has the full budget.
+// Every run waits for the tenant's share of the CPU. Stage 2 holds up a round of Paxos, so only stage 3 gets fullBudget.
 // A script that calls KEYS or SCAN repeats stage 3 for each such listing.
 // A MULTI block takes the same stages as a whole, even if the block has no scripts.
 //

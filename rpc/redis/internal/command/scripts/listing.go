@@ -40,10 +40,10 @@ var (
 // and runs the script again in another transaction.
 type listings struct {
 	space    command.Keyspace
-	deadline time.Time // deadline applies to all fetches together.
+	deadline time.Time // deadline applies to all KEYS and SCAN commands of the script together.
 	fetched  []listing
 	wanted   listing // wanted is the KEYS or SCAN command at which the script last stopped.
-	err      error   // err is the error of the last fetch, and ends the script.
+	err      error   // err is the error of the last KEYS or SCAN command, and ends the script.
 }
 
 type listing struct {

@@ -38,18 +38,18 @@ type Request struct {
 	runner *Runner
 	space  command.Keyspace
 	memory resp.Memory
-	now    time.Time // now is the time that a request without keys sees.
+	now    time.Time // now is the time that scripts see if they run without any key.
 	calls  []*call
 	names  names
 
-	block *command.MultiKey // block runs all commands, and lists the keys known so far.
+	block *command.MultiKey // block runs the request's commands and scripts, and lists the keys known so far.
 	// alone is set if the request lists keys, or touches keys that are not in KEYS. No other command of the
 	// connection may then run at the same time.
 	alone    bool
 	admitted bool // admitted is set once an attempt has passed the tenant's limits.
 	long     bool // long is set if the request needs more than smallBudget allows.
 	spent    int  // spent is the Lua work of all attempts, in lua.Budget.Steps.
-	held     int  // held is the size of the reply that counts as the client's memory.
+	held     int  // held is how many bytes of the reply count against the client's memory limit.
 	listed   int  // listed is the memory of the replies to the script's KEYS and SCAN commands.
 
 	run    *run          // run is the current or last attempt to execute the request.
@@ -140,7 +140,8 @@ func (r *Request) readOnly() bool {
 	return !slices.ContainsFunc(r.calls, func(c *call) bool { return !c.readOnly })
 }
 
-// attempt runs the request within smallBudget, and reports whether that budget and the keys that get has were enough.
+// attempt runs the script or MULTI block once, within smallBudget. The last result is false if the run exceeded that
+// budget, or needed a key that the function get does not have.
 func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, resp.Reply, bool) {
 	changes, reply := r.execute(get, now, smallBudget())
 	r.long = r.run.cutShort && len(r.run.missing) == 0
@@ -166,7 +167,7 @@ func (r *Request) transaction() command.Step {
 	t.Expected = func(key string) bool { return !r.names.lacks(key) }
 	if r.run != nil {
 		r.alone = r.alone || slices.ContainsFunc(r.run.missing, r.names.lacks)
-		// Keys that are not in the script's KEYS array are not declared, so the limit on undeclared keys applies.
+		// Only keys in the script's KEYS array are declared to the transaction. Others count against coord.MaxUndeclaredKeys.
 		t.Reads = slices.Concat(t.Reads, slices.DeleteFunc(r.run.missing, r.names.lacks))
 		for _, key := range t.Reads {
 			if _, changed := r.run.changes[key]; changed {

@@ -14,7 +14,7 @@ import (
 // names is the set of names in the KEYS arrays of a request's scripts, encoded like keys (see package keyname).
 type names struct {
 	stored []string
-	set    map[string]struct{} // set indexes stored, and is nil while there are few names.
+	set    map[string]struct{} // set holds the same names for fast lookup, and is nil while there are few names.
 }
 
 func (n *names) add(db int, keys []string) {
@@ -59,7 +59,7 @@ type run struct {
 	small   bool // small is set if the attempt is limited by smallBudget instead of fullBudget.
 
 	asked    int      // asked counts the keys that this attempt has asked for.
-	missing  []string // missing lists the keys that were not fetched yet. Any such key voids the attempt.
+	missing  []string // missing lists the needed keys that were not read yet. If there are any, the run is repeated.
 	cutShort bool     // cutShort is set if a script or the MULTI block did not run to the end.
 	changes  map[string]coord.Mutation
 }

@@ -102,7 +102,7 @@ func toUnsigned(f float64) uint64 {
 	return uint64(lua.Truncate(f))
 }
 
-// pad fills the width. Zeros go between the prefix and the body.
+// pad pads prefix and body to the directive's field width. Padding zeros go between the prefix and the body.
 func (d *directive) pad(prefix, body string, numeric bool) string {
 	missing := max(d.width-len(prefix)-len(body), 0)
 	switch {

@@ -24,7 +24,7 @@ const (
 	tokenEnd       = "T_END"
 )
 
-// jsonDecoder differs from encoding/json by keeping invalid UTF-8, accepting C's numbers, and charging the budget.
+// jsonDecoder differs from encoding/json: it keeps invalid UTF-8, accepts C's numbers, and charges the script's budget.
 type jsonDecoder struct {
 	lua.Call
 	*jsonSettings

@@ -36,7 +36,7 @@ func (m *matcher) cutAnchor() (anchored bool) {
 	return anchored
 }
 
-// search returns the first match at or after a place, or noMatch.
+// search returns the first match of the pattern that starts at or after the index from, or noMatch.
 func (m *matcher) search(from int, anchored bool) (start, end int) {
 	for start = from; start <= len(m.subject) && (start == from || !anchored); start++ {
 		m.captures = m.captures[:0]
@@ -47,7 +47,7 @@ func (m *matcher) search(from int, anchored bool) (start, end int) {
 	return noMatch, noMatch
 }
 
-// try calls match, and charges the budget for the recursion.
+// try calls match, and charges the script's budget for the recursion.
 func (m *matcher) try(s, p int) int {
 	m.c.Descend(1)
 	end := m.match(s, p)
@@ -153,7 +153,7 @@ func (m *matcher) close(s, p int) int {
 	return end
 }
 
-// again matches the text of an earlier capture.
+// again matches a back-reference such as %1: the text of capture i must appear at index s of the subject.
 func (m *matcher) again(s, i int) int {
 	if i < 0 || i >= len(m.captures) || m.captures[i].end == unfinished {
 		m.c.Fail("invalid capture index")

@@ -15,7 +15,7 @@ type Budget struct {
 	Time time.Duration
 }
 
-// These bounds apply regardless of the budget.
+// These limits apply to every script, regardless of its Budget.
 const (
 	MaxCallDepth = 5000
 	MaxNesting   = 1000 // MaxNesting limits the depth of the syntax tree.

@@ -42,7 +42,8 @@ func (m *Machine) Compile(name, source string) *Function {
 	return &Function{code: c.code}
 }
 
-// payForParser charges the budget for each token in advance, because the parser cannot be interrupted and has no stack limit.
+// payForParser charges the script's budget for each token of the source before parsing, because the parser cannot be
+// interrupted and has no stack limit.
 func (m *Machine) payForParser(source string) {
 	const bufferBytes = 16 << 10
 	m.Allocate(bufferBytes + 12*len(source))

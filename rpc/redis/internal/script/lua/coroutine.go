@@ -25,7 +25,7 @@ var errStopped = errors.New("the run has ended")
 // Status returns what coroutine.status returns.
 func (c *Coroutine) Status() string { return c.status }
 
-// Coroutines creates the coroutines of one execution of a script, and switches the machine between the coroutines.
+// Coroutines creates the coroutines of one execution of a script, and switches the Lua interpreter (Machine) between them.
 type Coroutines struct {
 	m       *Machine
 	started []*Coroutine // started lists the coroutines whose goroutines Run must stop.

@@ -32,7 +32,7 @@ func (m *Machine) NewNative(f func(c Call) []Value) *Function {
 // nativeLevels is how many levels of the Go stack a function written in Go may use without charging them (see Descend).
 const nativeLevels = 3
 
-// Call calls a value. The results are valid until the machine is used again.
+// Call calls the Lua value f. The results are valid until the interpreter m is used again.
 func (m *Machine) Call(f Value, args ...Value) []Value {
 	at := len(m.stack)
 	m.push(f)

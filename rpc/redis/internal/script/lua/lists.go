@@ -2,7 +2,7 @@ package lua
 
 import "github.com/yuin/gopher-lua/ast"
 
-// multiple is a compiled expression with any number of values, which are valid until the machine is used again.
+// multiple is a compiled expression with any number of values, which are valid until the interpreter m is used again.
 type multiple func(m *Machine) []Value
 
 // isOpen reports whether an expression expands to several values at the end of a list, as a call or `...` does.
@@ -55,7 +55,7 @@ func (l *list) push(m *Machine) {
 	}
 }
 
-// evaluate returns the values of a list of expressions, which are valid until the machine is used again.
+// evaluate returns the values of a list of expressions, which are valid until the interpreter m is used again.
 func (l *list) evaluate(m *Machine) []Value {
 	at := len(m.stack)
 	l.push(m)

@@ -13,7 +13,7 @@ type Environment struct {
 	StringMetatable *Table
 }
 
-// Machine is the state of one run of a script. A Machine is not safe for concurrent use.
+// Machine is the Lua interpreter's state for one run of a script. A Machine is not safe for concurrent use.
 type Machine struct {
 	meter
 	thread
@@ -64,8 +64,8 @@ type abortion struct{ err error }
 // Abort ends the running script with an error that Lua code cannot catch.
 func Abort(err error) { panic(abortion{err}) }
 
-// Run calls f with a new machine, and charges the account for the run. The error is an *Error, a
-// *BoundError, an error passed to Abort, or wraps ErrDefect.
+// Run calls f with a new Lua interpreter (Machine), and adds the work, memory and time used to account. The error is
+// an *Error, a *BoundError, an error passed to Abort, or wraps ErrDefect.
 func Run(env *Environment, account *Account, f func(m *Machine)) (err error) {
 	m := &Machine{env: env, meter: meter{Account: *account, began: time.Now()}}
 	m.stack, m.callers = make([]Value, 0, 24), make([]frame, 0, 3)

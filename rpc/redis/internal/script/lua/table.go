@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// Table is a Lua table. Access goes through the methods of Machine, which charge the budget.
+// Table is a Lua table. Access goes through the methods of Machine, which charge the script's budget.
 type Table struct {
-	list    []Value       // list holds the keys from 1. The key len(list)+1 is never in entries.
+	list    []Value       // list holds the values of the keys 1, 2, 3 and so on. The key len(list)+1 is never in entries.
 	entries []entry       // entries holds the other keys. A removed key stays with a nil value, for Next.
 	index   map[Value]int // index maps keys to positions in entries, and is nil while there are few.
 	meta    *Table
@@ -150,7 +150,7 @@ func (m *Machine) extend(t *Table, v Value) {
 	}
 }
 
-// Len returns a border of the table, like the operator #.
+// Len returns the table's length as the operator # does: an index whose value is not nil and is followed by nil, or 0.
 func (m *Machine) Len(t *Table) int {
 	low, high := 0, len(t.list)
 	if high == 0 || t.list[high-1] != nil {
