@@ -29,7 +29,7 @@ type BackupMark struct {
 	// At is a reading of the cluster's clock.
 	At    time.Time
 	Epoch uint64
-	// Nodes maps each member's disk UUID to the member's last write. Members that did not respond are missing.
+	// Nodes maps each member's disk UUID to the time of its last write. Members that did not respond are missing.
 	Nodes map[string]Moment
 }
 

@@ -8,34 +8,35 @@ import (
 
 // The work of a client's function is measured in the bytes of the arguments and values that the function handles.
 const (
-	// CheapBytes is the work that a function may do without waiting for a turn (see Scheduler).
+	// CheapBytes is how many bytes a client's function may process without waiting for a CPU core (see Scheduler).
 	CheapBytes = 16 << 10
-	// MaxWorkBytes and MaxWorkTime limit one run of a TransactionFunc. The time covers work that bytes underrate.
+	// One run of a TransactionFunc may process MaxWorkBytes and, as some work is slow per byte, take MaxWorkTime.
 	MaxWorkBytes = 1 << 30
 	MaxWorkTime  = 2 * time.Second
 )
 
 // Scheduler shares the cores among the costly work of tenants. A Scheduler is safe for concurrent use.
 type Scheduler interface {
-	// Compute waits for the tenant's turn, and calls work. Meanwhile, held bytes count as the tenant's memory.
-	// After an error, work has not run.
+	// Compute waits until the tenant gets a CPU core, and calls work. The argument held is a number of bytes, which
+	// counts as the tenant's memory meanwhile. After an error, work has not run.
 	Compute(ctx context.Context, tenant string, deadline time.Time, held int, work func()) error
 }
 
-// Budget limits one run of a TransactionFunc. The first error is final. A nil Budget permits everything.
+// Budget limits the bytes and the time that one run of a TransactionFunc may use. Once Spend has failed, every later
+// Spend fails too. A nil Budget permits everything.
 type Budget struct {
 	Deadline time.Time
-	// AwaitTurn is called once, before the work exceeds CheapBytes.
+	// AwaitTurn waits for a CPU core, and is called once, before the function has processed more than CheapBytes.
 	AwaitTurn func() error
-	// Reread sums up the sizes of the values that steps have read after an earlier step had read the same key.
+	// Reread sums up the sizes of the values that Draft.Get has returned for keys which were read or changed before.
 	Reread int
 
 	spent int
-	began time.Time // began is when the turn began.
+	began time.Time // began is when AwaitTurn returned, and so when the function got a CPU core.
 	err   error
 }
 
-// Spend counts work that is about to be done, and fails if the function must end instead.
+// Spend counts bytes that a TransactionFunc is about to process, and fails if the function must end instead.
 func (b *Budget) Spend(bytes int) error {
 	if b == nil {
 		return nil

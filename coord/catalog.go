@@ -50,12 +50,12 @@ func (r TenantRecord) Deletions() uint64 {
 	return r.Generation
 }
 
-// Covers reports whether a keyspace of the record's id belongs to the record's tenant or to an earlier tenant.
+// Covers reports whether a keyspace belongs to the record's tenant, or to a deleted earlier tenant with the same id.
 func (r TenantRecord) Covers(keyspace string) bool {
 	return r.ID != "" && generationOfKeyspace(keyspace) <= r.Generation
 }
 
-// Deletes reports whether the record proves that a keyspace of the id was deleted.
+// Deletes reports whether the record proves that the tenant of a keyspace, which has the record's id, was deleted.
 func (r TenantRecord) Deletes(keyspace string) bool {
 	return generationOfKeyspace(keyspace) < r.Deletions()
 }
@@ -134,22 +134,22 @@ type CatalogResponse struct {
 	// Topology is the node's encoded topology, or nil if the request's Stamp is the same or later.
 	Topology []byte
 	Tenants  []TenantRecord // Tenants are sorted by id.
-	Checksum uint64         // Checksum covers all records of the node, not only Tenants.
-	// Unrecorded names up to 100 keyspaces that have keys on the node, but that none of the node's tenant records explains.
+	Checksum uint64         // Checksum covers all of the node's tenant records, not only those in Tenants.
+	// Unrecorded names up to 100 keyspaces that have keys on the node, but no record of their tenant or its deletion.
 	Unrecorded []string
 }
 
 // Restoration writes a topology and tenant records back to a metadata store that has lost them.
 type Restoration struct {
-	Replaces uint64   // Replaces is the topology version that the store must have.
+	Replaces uint64   // Replaces is the topology version that the metadata store must still have.
 	Topology Topology // Topology has a higher version than Replaces.
-	// Tenants replace the stored records that are older (see TenantRecord.After).
+	// Tenants replace those of the metadata store's tenant records that are older (see TenantRecord.After).
 	Tenants []TenantRecord
 }
 
 // CatalogStats is the result of the comparisons of the metadata store with the storage nodes.
 type CatalogStats struct {
-	Restorations uint64   // Restorations counts how often this coordinator has written lost data back to the store.
+	Restorations uint64   // Restorations counts this coordinator's repairs of the metadata store from the nodes.
 	Diverged     error    // Diverged is why the store contradicts the nodes, or nil. Tenants and topology cannot change then.
 	Unrecorded   []string // Unrecorded are the sorted keyspaces that have keys, but no tenant and no recorded deletion.
 }

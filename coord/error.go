@@ -166,7 +166,7 @@ var ErrCorrupt = errors.New("corrupt record")
 
 // PreemptedError is how a replica rejects a Paxos ballot that is too low.
 type PreemptedError struct {
-	// Above is the timestamp that the next ballot must exceed.
+	// Above is the timestamp that the next Paxos ballot must exceed.
 	Above int64
 	// Busy means that another operation is about to propose a version. The
 	// rejection then says nothing about the ballot.

@@ -30,7 +30,7 @@ type ExplainedReplica struct {
 	Place       int // Place is the replica's position in the ring's preference list, from 1.
 	Standing    Standing
 	Unavailable error // Unavailable is the reason if Standing is Down.
-	ServesReads bool  // ServesReads is set if the replica is Down only for writes.
+	ServesReads bool  // ServesReads is set if the replica rejects writes, but can still be read.
 	Latency     time.Duration
 	P95         time.Duration // P95 and Latency describe recent reads, and are 0 if there were none.
 	Outstanding int           // Outstanding counts the calls that await the replica's response.

@@ -16,7 +16,7 @@ type Hint struct {
 	Version  Version
 	// Committed is set if a quorum has accepted the version. Otherwise a Paxos promise may make the replica reject it.
 	Committed bool
-	// Since is when the write began, which starts the hint's lifetime.
+	// Since is when the missed write began. The hint's lifetime counts from then.
 	Since time.Time
 }
 

@@ -58,7 +58,7 @@ func (w Writer) hash() uint32 {
 	return h
 }
 
-// plain returns the newest unconditional write up to h, and the conditional changes after that write.
+// plain returns the ballot of the key's newest unconditional write as of version h, and the conditional changes since.
 func (h *Head) plain() (Ballot, []UpdateID) {
 	if h.History == nil {
 		return h.Ballot(), nil
@@ -130,7 +130,7 @@ func (h *Head) Fate(attempt *Head) Fate {
 	case plain != base:
 		return FateUnknown
 	case len(own) > 1 && !slices.Contains(updates, own[1]), len(own) == 1 && len(updates) == MaxUpdates:
-		return FateUnknown // The history no longer reaches back to the attempt's predecessor.
+		return FateUnknown // The history has dropped the entry of the change that the attempt was based on.
 	}
 	return FateLost
 }

@@ -39,13 +39,13 @@ const (
 type IdempotencyRecord struct {
 	State       RecordState
 	Fingerprint Fingerprint
-	Attempt     AttemptID // Attempt is the attempt that reserved the record and assigns the version.
+	Attempt     AttemptID // Attempt is the try of the request that reserved this record, and chooses Version.
 	Version     Head      // Version is set from RecordAssigned on.
 	Response    []byte    // Response is the result of a conditional operation, set from RecordAssigned on.
 	Level       Level     // Level is set in RecordDone.
 }
 
-// MaxResponseBytes limits IdempotencyRecord.Response.
+// MaxResponseBytes limits the response that is stored for an idempotency key (IdempotencyRecord.Response).
 const MaxResponseBytes = 8 << 10
 
 // Idempotency stores idempotency records for all coordinators. Each method is one atomic step on one record.
@@ -63,7 +63,7 @@ type Idempotency interface {
 	// Complete records that the assigned version (same timestamp and writer) has met level, and keeps the TTL.
 	// Complete does nothing if no record has the version, or if the record has a higher level.
 	Complete(ctx context.Context, key IdempotentRequest, version Head, level Level) error
-	// Release ends the reservation of attempt early, if the reservation exists.
+	// Release removes the idempotency record that attempt has only reserved (RecordReserved), if the record exists.
 	Release(ctx context.Context, key IdempotentRequest, attempt AttemptID) error
 	// Retract removes the record to which attempt has assigned a version that can never take effect.
 	// Retract does nothing if the record is missing or RecordDone.

@@ -16,7 +16,7 @@ func (id TransactionID) String() string { return hex.EncodeToString(id[:]) }
 type Lock struct {
 	ID     TransactionID
 	Record string // Record names the transaction record, which decides whether the transaction has committed.
-	Since  Since  // The transaction's start time decides which request goes first.
+	Since  Since  // The transaction began at this time. Of two competing requests, the earlier goes first.
 }
 
 // MaxRecordNameBytes limits Lock.Record.
@@ -87,8 +87,9 @@ func IsRecordKey(key string) bool { return strings.HasPrefix(key, recordPrefix) 
 // ReceiptKey returns the key that holds the response of a transaction with an idempotency key.
 func ReceiptKey(idempotencyKey string) string { return receiptPrefix + idempotencyKey }
 
-// ReceiptType marks the receipts that a quota has admitted. Version 0.1.0 ignores the type of a receipt, and writes
-// receipts as strings without any limit. Such receipts must not use up the quota after an upgrade.
+// ReceiptType is the value type of the stored transaction responses (see ReceiptKey) that count towards a tenant's
+// storage quota. Release 0.1.0 ignores the type, and stores responses as strings without any limit. Those responses
+// must not use up the quota after an upgrade.
 const ReceiptType = TypeList
 
 // RecordLifetime is how long an unchanged transaction record is kept.

@@ -55,7 +55,7 @@ type Migration struct {
 	Node     string          `json:"node,omitempty"`     // Node is the id of the node that is added, replaced or removed.
 	Tenant   string          `json:"tenant,omitempty"`   // Tenant is the id of the tenant whose replication factor changes.
 	Keyspace string          `json:"keyspace,omitempty"` // Keyspace tells Tenant from a later tenant with the same id.
-	From     int             `json:"from,omitempty"`     // A MigrationResize changes the replication factor From into To.
+	From     int             `json:"from,omitempty"`     // A MigrationResize changes the tenant's replication factor From into To.
 	To       int             `json:"to,omitempty"`
 	// Zones maps node ids to the new zones while a MigrationZones is in progress.
 	Zones map[string]string `json:"zones,omitempty"`
@@ -73,9 +73,9 @@ type Migration struct {
 	AlsoLost []string `json:"also_lost,omitempty"`
 	// Damaged maps node ids to spans that a rebuild in progress treats as lost, on disks that are otherwise intact.
 	Damaged map[string][]ring.Span `json:"damaged,omitempty"`
-	// Partial limits a replacement to the spans in Damaged. The node keeps the rest of the disk.
+	// Partial limits the rebuild of a node's disk to the corrupt token spans in Damaged. The node keeps the rest.
 	Partial bool `json:"partial,omitempty"`
-	// Discarding is set while nodes may delete the spans in Damaged. Refilling the spans begins in a later epoch.
+	// Discarding is set while nodes may delete their corrupt token spans (Damaged), which are refilled in a later epoch.
 	Discarding bool `json:"discarding,omitempty"`
 	// Joint is the epoch from which operations need both the old and the new replicas, or 0 before the migration begins.
 	Joint uint64 `json:"joint,omitempty"`
@@ -94,7 +94,7 @@ type MigrationProgress struct {
 	Bytes int64 `json:"bytes"` // Bytes is the size of the copied values.
 	// Part is the finished share of the tokens that move, from 0 to 1.
 	Part float64 `json:"part"`
-	// MarksMoved is set once the new replicas know the old ones' highest collected timestamps (see Call.LowWaterMark).
+	// MarksMoved is set once the new replicas have stored the timestamps that new versions must exceed (LowWaterMark).
 	MarksMoved bool `json:"marks_moved,omitempty"`
 	// After is the position after which the migration continues to copy keys.
 	After *Position `json:"after,omitempty"`

@@ -54,7 +54,7 @@ const (
 type Call struct {
 	Kind     CallKind
 	Intent   Intent  // Intent applies to CallApply and CallPrepare.
-	Reserve  Reserve // Reserve applies to CallApply.
+	Reserve  Reserve // Reserve says why a CallApply may use the space that a full disk keeps free.
 	Keyspace string
 	Key      string
 	Token    ring.Token // Token is the hash of the tenant's id and Key.
@@ -65,7 +65,7 @@ type Call struct {
 	// Version is what CallApply stores, or the head that CallDrop removes. For CallPrepare and CallRelease, the
 	// timestamp and writer of Version are the ballot. The replica must not change the slices of Version.
 	Version Version
-	// Hold is how long the replica rejects other ballots as busy after CallPrepare, or how long Priority lasts.
+	// Hold is how long the replica rejects other ballots as busy after CallPrepare, or remembers a read's Priority.
 	Hold     time.Duration
 	Priority Priority // Priority lets a CallHead or CallRead ask later requests to leave the key alone.
 	Repeats  bool     // Repeats marks a CallPrepare whose proposer will at most propose the current version again.
@@ -240,7 +240,7 @@ const MessageLifetime = time.Minute
 type NodeDescription struct {
 	ID               string
 	UUID             string // UUID identifies the data directory, so a replaced disk has a new UUID.
-	Version          string // Version is the software release.
+	Version          string // Version is the node's software release.
 	Supports         ClusterVersions
 	Keys             int64 // Keys is an estimate that includes tombstones.
 	Bytes            int64 // Bytes is the estimated size of all keys and values.
@@ -320,7 +320,7 @@ type ScanPage struct {
 	// At is the moment of the node's last write before the scan began. Every later call sees all versions that the
 	// node had stored by that moment.
 	At Moment
-	// OldestUnlisted is the highest ScanItem.Dead among the keys that a scan with DeadFor has skipped.
+	// OldestUnlisted is the age of the oldest tombstone or expired value that was too young for ScanRequest.DeadFor.
 	OldestUnlisted time.Duration
 }
 

@@ -52,8 +52,8 @@ type WriteRequest struct {
 	Level Level
 	// A non-empty IdempotencyKey makes the request take effect at most once, even across coordinators.
 	IdempotencyKey string
-	// A non-nil Rejection is the write's error, unless an earlier attempt has decided the version. Rejection needs an
-	// IdempotencyKey, and is not stored.
+	// A non-nil Rejection fails the write with this error, unless an earlier request with the same IdempotencyKey has
+	// already chosen its version. Rejection needs an IdempotencyKey, and is not stored.
 	Rejection error
 	// Deadline is when the request fails with ErrDeadlineExceeded. The engine's own timeout and the context's
 	// deadline apply too, and are the only limits if Deadline is zero.
@@ -91,8 +91,8 @@ type ReadResult struct {
 	Expires   int64    // Expires is in nanoseconds since 1970. 0 means no expiry.
 	UpdatedAt time.Time
 	Now       time.Time // Now is the coordinator's time against which the read checked expiry.
-	// Remembered is set for an absent key: until this time, by the monotonic clock of this process, any later write of
-	// the key leaves a trace, because no tombstone that is written after the read is collected earlier.
+	// Remembered is set for an absent key. Until this time, by this process's monotonic clock, a second read can tell
+	// whether the key was written and deleted in between, because the tombstone cannot have been garbage-collected yet.
 	Remembered time.Time
 	// Lock is a transaction's lock on the key, and Priority the oldest waiting request's claim. The engine has already
 	// waited for locks if necessary.

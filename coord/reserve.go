@@ -5,12 +5,12 @@ package coord
 type Reserve uint8
 
 const (
-	// ReserveNone marks new data, and copies that no client waits for.
+	// ReserveNone marks writes that a full disk rejects: new data, and copies that no client waits for.
 	ReserveNone Reserve = iota
-	// ReserveForDeletion marks a lock, an unlock, or a change that adds no data (see Mutation.Adds). Any lock may
-	// belong to a deletion, because a transaction's function runs only after the keys are locked.
+	// ReserveForDeletion lets a full disk accept a lock, an unlock, or a change that adds no data (see Mutation.Adds).
+	// Any lock may belong to a deletion, because a transaction's function runs only after the keys are locked.
 	ReserveForDeletion
-	// ReserveForRead marks an existing version that a quorum must hold before the key can be read.
+	// ReserveForRead lets a full disk accept an existing version that a quorum must hold before the key can be read.
 	ReserveForRead
 )
 

@@ -75,10 +75,10 @@ func (n *NodeState) RejectsWrites() error {
 	return nil
 }
 
-// UsualReplicationFactor is assumed for a prediction while no tenant is known.
+// UsualReplicationFactor is assumed when predicting which keys lack a quorum (see Outage) while no tenant is known.
 const UsualReplicationFactor = 3
 
-// Outage describes the keys of the tenants with one replication factor that have too few votes for a level.
+// Outage describes the keys, among tenants with one replication factor, that have too few usable replicas for a level.
 type Outage struct {
 	Factor int
 	Level  Level
@@ -114,7 +114,7 @@ type Status struct {
 	TargetVersion ClusterVersion
 	// ClockCorrection is added to this coordinator's wall clock, to agree with most storage nodes.
 	ClockCorrection time.Duration
-	LastBackup      int64 // LastBackup is Counters.LastBackup.
+	LastBackup      int64 // LastBackup is when the last verified backup of all tenants began, in Unix seconds, or 0.
 }
 
 // RepairRequest asks for a comparison of replicas.
@@ -125,7 +125,7 @@ type RepairRequest struct {
 
 // RepairProgress is the progress of a repair.
 type RepairProgress struct {
-	Spans, Compared, Differed int64 // The three fields count spans, and Spans is the total.
+	Spans, Compared, Differed int64 // Spans is the total of token spans. The others count the spans compared and found to differ.
 	Keys, Bytes               int64 // Keys and Bytes count the repaired data.
 	// Skipped counts the spans that could not be compared completely, because a replica did not respond.
 	Skipped int64

@@ -41,13 +41,13 @@ type LimitsChange struct {
 // HeadBytes estimates what a storage node keeps for a key besides the name and the value.
 const HeadBytes = 64
 
-// Usage is what a tenant keeps on disk, in bytes. Each key that is not live includes HeadBytes.
+// Usage is what a tenant keeps on disk, in bytes. A key that clients cannot read also counts HeadBytes of metadata.
 type Usage struct {
 	Live              int64 // Live counts the names and values of the keys that clients can read.
 	LeasesAndReceipts int64
 	Tombstones        int64 // Tombstones counts the names of deleted and expired keys, and of absent keys that were locked.
-	// Transient counts expired values that have not been dropped yet, transaction records, and receipts without
-	// ReceiptType. No limit applies to Transient.
+	// Transient counts expired values that have not been dropped yet, transaction records, and the transaction responses
+	// that release 0.1.0 has stored (see ReceiptType). No limit applies to Transient.
 	Transient int64
 }
 

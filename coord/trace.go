@@ -68,14 +68,14 @@ func (k TraceKind) String() string {
 
 // TraceStep is one step of an operation.
 type TraceStep struct {
-	At   time.Duration // The time counts from the start of the operation.
+	At   time.Duration // The step happened this long after the start of the operation.
 	Kind TraceKind
-	Node string // Node is set for a skip, send, reply or hint.
+	Node string // Node is the replica's id for TraceSkip, TraceSend, TraceReply and TraceHint.
 	// What names the phase. A replica call has clocks, send, read, fetch or repair. An idempotency record has
 	// reserve, assign, complete, release or retract. A transaction has open, collect, check, wait or commit.
 	What  string
 	Hedge bool          // Hedge marks a send that was added because another replica is slow.
-	Took  time.Duration // Took is set for a reply or a transaction.
+	Took  time.Duration // Took is the duration of the replica call (TraceReply) or phase (TraceTransaction).
 	Held  Head          // Held is the replica's version in a successful reply.
 	Err   error         // Err may be set for TraceSkip, TraceReply and TraceRecorded.
 	Span  uint64        // Span is the span id of a send or reply, if the trace has a Context.
@@ -96,7 +96,7 @@ func (t *Trace) Steps() (steps []TraceStep, left int, winner Head) {
 			continue
 		}
 		if s.Relation = s.Held.Clock.Compare(t.winner.Clock); s.Relation == After {
-			// Pruning may have removed an entry from the winner's clock.
+			// The replica's vector clock may only seem later, because the winner's clock may have dropped an old entry.
 			s.Relation = Concurrent
 		}
 	}

@@ -35,8 +35,8 @@ type TransactionRequest struct {
 	// An undeclared key costs further round trips.
 	Reads, Writes []string
 	Run           TransactionFunc
-	// LockLate locks a key only after a run has changed the key. That costs further round trips, but leaves no
-	// tombstones for the absent keys that stay unchanged.
+	// LockLate locks a key only after a call of Run has changed the key. That costs further round trips, but spares
+	// absent keys that stay unchanged the tombstone that a lock leaves behind.
 	LockLate bool
 	// A non-nil Expected reports which undeclared keys do not count towards MaxUndeclaredKeys.
 	Expected func(key string) bool
@@ -49,7 +49,7 @@ type TransactionRequest struct {
 	Fingerprint    Fingerprint
 	Encode         func(response any) []byte
 	Decode         func([]byte) (response any, err error)
-	Prepaid        int // Prepaid is the same as in UpdateRequest, and applies to the transaction's record.
+	Prepaid        int // Prepaid is how many bytes of the changes were already charged to the tenant's rate limit.
 	// Deadline and Trace are the same as in WriteRequest.
 	Deadline time.Time
 	Trace    *Trace
@@ -84,7 +84,7 @@ type Draft struct {
 	budget *Budget
 }
 
-// stepBytes is the work of a step, apart from the value.
+// stepBytes is what each Draft.Get costs of the Budget, in addition to the size of the value.
 const stepBytes = 64
 
 type draftKey struct {

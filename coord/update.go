@@ -11,7 +11,7 @@ type State struct {
 	Change  ChangeID // Change is also set for a deleted or expired key.
 	// Age is how long a replica has held the value, by Heartbeat.Clock.
 	Age time.Duration
-	// Remembered is the time until which a later write of an absent key leaves a trace (see ReadResult), or zero.
+	// Remembered is, for an absent key, until when no tombstone written after this read is garbage-collected, or zero.
 	Remembered time.Time
 	// Lock and Priority matter only to transactions (see UpdateRequest.Locking).
 	Lock     *Lock
@@ -90,7 +90,7 @@ type UpdateRequest struct {
 	// NeedsValue is set if Update depends on State.Value. Otherwise a value of more
 	// than ShortValueBytes may be missing.
 	NeedsValue bool
-	// Prepaid is how many bytes of the new value the tenant's byte rate has already counted.
+	// Prepaid is how many bytes of the new value were already charged to the tenant's limit of bytes per second.
 	Prepaid int
 	// A nil Scheduler promises that Update is cheap for any value. Otherwise Update runs through Scheduler unless the
 	// value is short and Cost is small, and an error of Scheduler becomes the response. Cost is the work of Update

@@ -16,7 +16,7 @@ const ChangeMemory = time.Hour
 type ChangesRequest struct {
 	Keyspace   string
 	Generation uint64 // Generation is checked like Call.Generation.
-	// After is a position in the log. 0 asks only for the position of the log's end.
+	// After is the position in the change log after which to read. 0 asks only for the position of the log's end.
 	After uint64
 	Limit int           // Limit is the maximum number of changes, from 1 to MaxScanPage.
 	Wait  time.Duration // Wait is how long the replica waits for the first change.
@@ -37,7 +37,7 @@ type ChangesPage struct {
 type KeyChange struct {
 	Key     string
 	Version Ballot
-	// At is the position of the change in the log.
+	// At is the position of the change in the replica's change log.
 	At uint64
 }
 

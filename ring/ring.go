@@ -135,8 +135,8 @@ func (r *Ring) Replicas(dst []uint32, token Token, rf int) []uint32 {
 	return r.choose(dst, chosen, start, want, false)
 }
 
-// choose appends nodes, clockwise from a virtual node, until dst[chosen:] has
-// the wanted length. If apart is set, choose skips nodes whose zone is already chosen.
+// choose appends nodes, clockwise from a virtual node, until dst[chosen:] has want entries. If apart is set, choose
+// skips each node whose zone already occurs there.
 func (r *Ring) choose(dst []uint32, chosen, vnode, want int, apart bool) []uint32 {
 	for left := len(r.vnodes); left > 0 && len(dst)-chosen < want; left-- {
 		if vnode == len(r.vnodes) {

@@ -15,7 +15,7 @@ const (
 	// A replica remembers a key's promise for at least promiseMemory, unless there are more than maxPromises.
 	promiseMemory = 10 * time.Second
 	maxPromises   = 1 << 16
-	// promiseLead is how far the upper bound of all promises on disk is set ahead, so that the bound is seldom written.
+	// The upper bound of all Paxos promises is stored promiseLead above the highest promise, so it is seldom rewritten.
 	promiseLead = time.Second
 )
 
@@ -51,7 +51,7 @@ type promise struct {
 	busyUntil time.Duration
 	marked    bool // marked is set if the ballot is so far in the future that it is stored as a coord.LowWaterMark.
 	// undecided is the highest timestamp that was promised for a change and not released: such a change may still be
-	// in flight. Releasing this promise's ballot resets undecided to the field before.
+	// in flight. before is the value that undecided returns to if this promise's ballot is released.
 	undecided, before int64
 	superseded        bool // superseded is set if the replica holds, or is syncing, a version at or above undecided.
 }
@@ -83,7 +83,7 @@ func (p *Promises) Of(key *coord.Position) coord.Ballot {
 	return p.general()
 }
 
-// general returns the ballot that counts as promised for every key that has no promise in memory.
+// general returns the ballot that counts as promised for every key that has no Paxos promise of its own in memory.
 func (p *Promises) general() coord.Ballot {
 	if rest := p.rest.Load(); rest != 0 {
 		return coord.Ballot{Timestamp: rest, Writer: lastWriter}
@@ -91,9 +91,9 @@ func (p *Promises) general() coord.Ballot {
 	return coord.Ballot{}
 }
 
-// Report returns Call.LowWaterMark and Call.Undecided for a key. The argument held is the replica's version, and mark
-// is the stored coord.LowWaterMark of the key's range. The result omits a promise far ahead of the clock, unless mark
-// is far ahead too, because the other replicas may form a quorum without this replica.
+// Report returns Call.LowWaterMark and Call.Undecided for a key. held is the replica's version, and mark is the stored
+// timestamp that new versions in the key's range must exceed. The result omits a promise far ahead of the clock,
+// unless mark is far ahead too, because the other replicas may form a quorum without this replica.
 func (p *Promises) Report(key *coord.Position, held *coord.Head, mark int64) (lowWaterMark, undecided int64) {
 	// The range's low-water mark (mark) includes ballots that the range's former replicas have promised.
 	promised, undecided := p.rest.Load(), max(mark, p.started)
@@ -199,7 +199,7 @@ func (p *Promises) amend(key *coord.Position, b coord.Ballot, change func(*promi
 	}
 }
 
-// keep records a promise, and forgets the oldest promises when due. The caller holds mu.
+// keep records a promise, and evicts old promises from memory (see promiseMemory). The caller holds mu.
 func (p *Promises) keep(key *coord.Position, made promise, now time.Duration) (cover Cover) {
 	switch timestamp := made.ballot.Timestamp; {
 	case p.farAhead(timestamp):

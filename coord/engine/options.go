@@ -26,7 +26,7 @@ type Options struct {
 	// Connect opens a storage node without waiting for a response. The Coordinator closes the replica.
 	Connect func(coord.StorageNode) (coord.Replica, error)
 
-	// Zone is where this process runs. Healthy replicas in the zone are asked first. Without a Zone, all are equally near.
+	// Zone is this process's availability zone, whose healthy replicas are asked first. An empty Zone prefers none.
 	Zone string
 
 	// Version, GRPCAddress and OpsAddress describe this process to the other coordinators.

@@ -18,7 +18,7 @@ import (
 const (
 	// A page of an export ends once its values add up to exportBytes.
 	exportBytes = 1 << 20
-	// exportPage is the maximum number of keys in a page. busyExportPage is the maximum while clients are busy.
+	// A page of an export has at most exportPage keys, or busyExportPage while many client requests are in flight.
 	exportPage     = 1000
 	busyExportPage = 250
 	// A window is the number of keys that are read or written concurrently. All values of a window are in memory,
@@ -73,7 +73,7 @@ type export struct {
 	throttle *rate.Limiter
 	limit    int      // limit is the number of keys to list at a time.
 	window   int      // window is the number of keys to read concurrently.
-	partial  bool     // partial is set once a node fails to respond or is missing from the Since mark.
+	partial  bool     // partial is set once a node fails to respond, or had not responded to the previous backup.
 	salvage  *salvage // salvage is nil unless the export accepts data loss.
 }
 

@@ -68,8 +68,8 @@ func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, r
 	})
 }
 
-// restore uses quorum operations to write the versions that offer could not place. If a key is locked by a
-// transaction, restore waits for the end of the lock, and returns the key's version to be tried again.
+// restore uses quorum operations to import the versions that direct writes (see offer) did not get to all replicas.
+// If a transaction has locked a key, restore waits for the end of the lock, and returns the version to be tried again.
 func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster.Offer, result *coord.ImportResult) (again []cluster.Offer, err error) {
 	v, tenant, err := s.cluster.Tenants.Await(ctx, tenantID, time.Time{})
 	if err != nil {
@@ -85,7 +85,7 @@ func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster
 	var locked []coord.KeyVersion
 	for i, key := range keys {
 		t := key.Transfer
-		// The import itself may have raised the version's ballot above a Paxos promise, so "newer" also needs another ChangeID.
+		// The import may have proposed the same change again under a higher ballot, so "newer" also needs another ChangeID.
 		switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
 		case t.Version.Lock != nil && t.Version.Origin() < t.Restored.Origin():
 			again, locked = append(again, offers[i]), append(locked, coord.KeyVersion{Key: key.Name, Version: t.Version})

@@ -13,7 +13,7 @@ import (
 const (
 	// lastCheckpoint names the metadata store's entry with the time of the last backup, in decimal Unix seconds.
 	lastCheckpoint = "last-backup"
-	// lastInterval is how often a coordinator reads lastCheckpoint.
+	// lastInterval is how often a coordinator reads the time of the last backup from the metadata store.
 	lastInterval = 15 * time.Second
 )
 
@@ -56,7 +56,7 @@ func (s *Service) refresh(ctx context.Context) error {
 	known := s.last.Load()
 	last, err := s.readLast(ctx)
 	if err == nil {
-		s.last.CompareAndSwap(known, last) // A concurrent Record takes precedence.
+		s.last.CompareAndSwap(known, last) // A time that a concurrent call of Service.Record has stored takes precedence.
 	}
 	return err
 }
@@ -66,5 +66,5 @@ func (s *Service) readLast(ctx context.Context) (int64, error) {
 	if last, invalid := strconv.ParseInt(string(saved), 10, 64); invalid == nil {
 		return last, err
 	}
-	return 0, err // A damaged record counts as no backup, until the next backup replaces the record.
+	return 0, err // An unreadable time counts as no backup, until the next backup overwrites it.
 }

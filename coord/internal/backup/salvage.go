@@ -117,7 +117,7 @@ func (s *salvage) scanAroundDamage(ctx context.Context, p *cluster.Peer, req coo
 	if req.After != nil {
 		req.Span.First = req.After.Token
 	}
-	for _, bits := range []int{4, 8, 12} { // The span covers at most 2^-bits of the ring.
+	for _, bits := range []int{4, 8, 12} { // The scan is narrowed to at most 2^-bits of the ring.
 		req.Span.Last = req.Span.First | ^ring.Token(0)>>bits
 		if page, err = s.scan(ctx, p, req); !errors.Is(err, coord.ErrCorrupt) {
 			break

@@ -37,7 +37,7 @@ type Catalog struct {
 	memory  memory
 
 	wake         chan struct{} // wake makes Run check the store against the nodes now, and has capacity 1.
-	escalation   chan struct{} // escalation is a lock that escalate holds, and has capacity 1.
+	escalation   chan struct{} // escalation is a lock (capacity 1) that allows one Catalog.escalate at a time.
 	restorations atomic.Uint64
 	outage       atomic.Bool // outage is set if the last AcquireLease has failed.
 }
@@ -133,7 +133,7 @@ type memory struct {
 	mu         sync.Mutex
 	seen       state
 	offered    coord.TopologyStamp // offered identifies the last topology that was sent to the storage nodes.
-	replicated map[string]bool     // replicated[id] means that seen and a majority of nodes have the tenant's latest record.
+	replicated map[string]bool     // replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record.
 	complete   bool                // complete is set once all tenant records were compared with a majority of the nodes.
 	diverged   error
 	unrecorded []string
@@ -168,7 +168,7 @@ func (m *memory) note(r *round) {
 		}
 	}
 	if r.scope.all {
-		// A round without nodes confirms nothing, because the store may have been lost.
+		// A comparison that reached no node confirms nothing: the metadata store may have lost its list of nodes.
 		m.complete, m.unrecorded = m.complete || replicated && len(r.replies) > 0, r.unrecorded()
 	}
 	m.diverged = nil

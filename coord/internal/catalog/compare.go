@@ -22,8 +22,8 @@ const (
 // comparison collects the newest topology and tenant records that this coordinator or any storage node knows.
 type comparison struct {
 	known     state
-	reached   []reply             // reached contains the storage nodes' replies in the last exchange.
-	consulted coord.TopologyStamp // consulted identifies the last topology whose nodes consult has asked.
+	reached   []reply             // reached has the storage nodes' latest replies, with their topologies and tenant records.
+	consulted coord.TopologyStamp // consulted identifies the last topology whose nodes were asked for a newer one.
 }
 
 // compare exchanges the topology and the tenant records in s with the storage nodes, and restores the metadata store
@@ -48,7 +48,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 		case lost && !s.all:
 			err = c.escalate(ctx, p, k, restorations)
 			k = comparison{known: c.memory.recall(s)}
-		case foreign && len(k.known.tenants) == 0: // The former cluster had no tenants, so nothing is lost.
+		case foreign && len(k.known.tenants) == 0: // The cluster that this coordinator knew before had no tenants, so nothing is lost.
 			k.known.topology = stored.topology
 		case foreign && len(stored.tenants) > 0:
 			return nil, c.memory.diverge(fmt.Errorf("%w: it holds cluster %s, but this coordinator has served cluster %s;"+
@@ -57,7 +57,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			err = c.consult(ctx, p, &k, &stored)
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
-		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp(): // Only tenants have changed since the last exchange.
+		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp(): // The topology is as in the previous pass, so only tenants have changed.
 			c.memory.note(last)
 			return last, nil
 		default:
@@ -114,7 +114,7 @@ func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored
 	k.consulted = k.known.topology.Stamp()
 	r, err := c.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
 	if err == nil {
-		k.absorb(r) // Two rings with the same epoch are dealt with after the store is restored.
+		k.absorb(r) // A conflict of two rings with one epoch is resolved after the metadata store is restored.
 	}
 	return err
 }
@@ -133,7 +133,7 @@ func (k *comparison) absorb(r *round) (epoch uint64, disputed bool) {
 	if newest.Epoch == r.stored.topology.Epoch && (conflict || epoch > newest.Epoch) {
 		return epoch, true
 	}
-	k.known.topology = *newest // The next exchange goes to the members of this topology.
+	k.known.topology = *newest // The members of this topology are asked next.
 	return 0, false
 }
 
@@ -190,13 +190,13 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 	}
 	next := topology.Restored(t, max(stored.topology.Version, k.known.topology.Version))
 	for _, r := range k.reached {
-		// A node with a new address has told only the store, so the address that has just worked is kept.
+		// A node that has moved tells only the metadata store its new address, so the address that just worked is kept.
 		if n := next.Node(r.NodeID); n != nil && n.UUID == r.UUID {
 			n.Host, n.Port = r.node.Host, r.node.Port
 		}
 	}
 	for _, m := range next.Migrations {
-		// The topology may show a new replication factor that the tenant's record still lacks, so the record is derived.
+		// The topology may show a new replication factor that the tenant's record lacks, so the record is updated to match.
 		k.known.learn(stored.tenants[m.Tenant])
 		record := k.known.tenants[m.Tenant]
 		if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted && record.Since <= m.Joint &&

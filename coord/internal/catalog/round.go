@@ -17,9 +17,9 @@ type timeouts struct {
 }
 
 var (
-	// The brief timeouts are for requests that can continue without a majority.
+	// The brief timeouts are for requests that can continue even if no majority of the storage nodes responds.
 	brief = timeouts{500 * time.Millisecond, 20 * time.Millisecond}
-	// The decisive timeouts are for changes, which fail without a majority.
+	// The decisive timeouts are for changes of tenants or the topology, which need a majority of the storage nodes.
 	decisive = timeouts{3 * time.Second, 100 * time.Millisecond}
 	thorough = timeouts{5 * time.Second, time.Second}
 )
@@ -118,7 +118,7 @@ func (r *round) shortfall(have, need int) error {
 	return failed
 }
 
-// unrecorded returns the sorted keyspaces on the nodes that the store has no record of.
+// unrecorded returns the sorted keyspaces that have keys on the nodes, but no tenant record in the metadata store.
 func (r *round) unrecorded() (keyspaces []string) {
 	for _, reply := range r.replies {
 		for _, keyspace := range reply.Unrecorded {

@@ -28,7 +28,7 @@ func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, er
 		}
 		have, need := r.count(&r.stored.topology, false, succeeded)
 		if have < need {
-			c.Compare() // Run keeps trying until a majority responds.
+			c.Compare() // Catalog.Run keeps comparing the tenant records with the nodes until a majority responds.
 		}
 		if have < need && (have == 0 || err != nil) {
 			return coord.Tenant{}, r.shortfall(have, need)

@@ -70,11 +70,11 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	if err != nil {
 		return err
 	}
-	// The change is based on an outdated topology if compare has just restored the metadata store.
+	// The change is based on an outdated topology if the metadata store has just been restored from the nodes.
 	if now := r.stored.topology; now.Version != step.Next.Version-1 {
 		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
 	} else if s.all {
-		// The migrations of both topologies may name lost nodes, which do not count towards the majority.
+		// The old and the new topology's migrations may name nodes that lost their data, and that no majority includes.
 		now.Migrations = append(step.Next.Migrations[:len(step.Next.Migrations):len(step.Next.Migrations)], now.Migrations...)
 		if err := r.majority(&now, true); err != nil {
 			return err

@@ -116,14 +116,14 @@ type timedOutWait struct {
 // A wait that timed out is remembered for lagMemory times the length of the wait.
 const lagMemory = 10
 
-// Note records a wait that timed out, unless an equal or longer wait is remembered.
+// Note records how long a node was waited for in vain, unless an equal or longer wait is remembered.
 func (l *Lag) Note(waited time.Duration) {
 	if l.Waited() < waited {
 		l.last.Store(&timedOutWait{waited, time.Now().Add(lagMemory * waited)})
 	}
 }
 
-// Waited returns the length of the wait that is remembered, or 0.
+// Waited returns how long a recent wait for the node lasted before timing out, or 0 if there was none.
 func (l *Lag) Waited() time.Duration {
 	if w := l.last.Load(); w != nil && time.Now().Before(w.forgotten) {
 		return w.waited

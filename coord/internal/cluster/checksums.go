@@ -111,5 +111,5 @@ func byKeyspace(s coord.KeyspaceChecksum, keyspace string) int {
 	return strings.Compare(s.Keyspace, keyspace)
 }
 
-// ChecksumBatch is the number of ranges whose checksums are fetched at a time.
+// ChecksumBatch is the number of token ranges whose checksums are fetched at a time.
 const ChecksumBatch = 256

@@ -50,7 +50,7 @@ type Cluster struct {
 	options  Options
 	catalog  *catalog.Catalog
 	restored chan struct{} // restored signals that the metadata store was restored, and has capacity 1.
-	failed   chan error    // failed has capacity 1.
+	failed   chan error    // failed carries the error for which the process must exit, and has capacity 1.
 
 	view     atomic.Pointer[View]
 	applying sync.Mutex // applying is held while applyTopology replaces the current View.

@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// coverage caches the last result of View.gap, for one replication factor and one set of missing nodes.
+// coverage caches the last result of View.Gap: whether a scan that lacks some nodes can miss a write.
 type coverage struct {
 	rf      int
 	missing string

@@ -16,8 +16,8 @@ import (
 // describeTimeout is the timeout of a request for a node's description.
 const describeTimeout = 2 * time.Second
 
-// describeGrace is how long Nodes waits for further descriptions after the first. The wait is longer than for
-// other requests, because a node that responds later is reported as down.
+// describeGrace is how long Nodes waits for the other storage nodes once the first has reported its state.
+// The wait is longer than for other requests, because a node that responds later is reported as down.
 const describeGrace = 750 * time.Millisecond
 
 // Nodes asks each registered node for the node's current state, and returns the states ordered by id.
@@ -32,7 +32,7 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 	var all sync.WaitGroup
 	for i := range states {
 		s := &states[i]
-		// A node with a hanging disk, an unsupported version or another cluster is asked anyway, to notice a recovery.
+		// A node whose disk hangs, or whose cluster or cluster version is wrong, is still asked, to notice a recovery.
 		if s.Unavailable != nil && !s.Foreign && !errors.As(s.Unavailable, new(coord.StalledError)) && !errors.Is(s.Unavailable, coord.ErrClusterVersion) {
 			continue
 		}
@@ -85,7 +85,7 @@ const awaitNodes = time.Second
 func (c *Cluster) Identify(ctx context.Context, n coord.StorageNode) (coord.NodeDescription, error) {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	n.UUID = "" // An empty UUID accepts any data directory.
+	n.UUID = "" // An empty UUID lets the node respond whichever data directory it has.
 	replica, err := c.options.Connect(n)
 	if err != nil {
 		return coord.NodeDescription{}, fmt.Errorf("connect to node %q at %s: %w", n.ID, n.Address(), err)

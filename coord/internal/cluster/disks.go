@@ -33,9 +33,9 @@ import (
 type Disk struct {
 	known    atomic.Uint64                        // known is the highest generation (see Disk) seen for this disk.
 	Older    atomic.Pointer[coord.OlderDiskError] // Older is set while the node runs on an outdated copy of its disk.
-	compared atomic.Uint64                        // compared is the node's incarnation when its disk was last checked, or 0.
-	raisedIn atomic.Uint64                        // raisedIn is the node's incarnation at the last RaiseGenerations.
-	raisedAt atomic.Int64                         // raisedAt is the protocol.Instant of the last RaiseGenerations.
+	compared atomic.Uint64                        // compared is the node's incarnation at the last check for an outdated disk copy, or 0.
+	raisedIn atomic.Uint64                        // raisedIn is the node's incarnation when the disk's counter (see Disk) was last raised.
+	raisedAt atomic.Int64                         // raisedAt is when (as a protocol.Instant) the disk's counter (see Disk) was last raised.
 }
 
 // Generation returns the highest known value of the disk's counter, by which outdated copies are recognised.
@@ -137,8 +137,8 @@ func (c *Cluster) compareDisks(ctx context.Context, peers []*Peer) {
 	all.Wait()
 }
 
-// RaiseDueGenerations calls RaiseGenerations if an available peer has restarted since the last such call for the
-// peer, or if that call was at least raiseEvery ago.
+// RaiseDueGenerations raises the counters by which outdated disk copies are recognised (see RaiseGenerations), if an
+// available peer has restarted since its counter was last raised, or if that was at least raiseEvery ago.
 func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error {
 	now := c.Clock.Now()
 	notFor := func(age time.Duration) func(*Peer) bool {
@@ -149,7 +149,7 @@ func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error 
 	if !slices.ContainsFunc(peers, notFor(raiseEvery)) {
 		return nil
 	}
-	// Peers whose turn would come soon are included, because each RaiseGenerations rewrites the topology.
+	// Peers whose disk counter is due soon are included, because each RaiseGenerations rewrites the topology.
 	soon := notFor(raiseEvery / 2)
 	return c.RaiseGenerations(ctx, slices.DeleteFunc(peers, func(p *Peer) bool { return !soon(p) }))
 }
@@ -161,8 +161,8 @@ func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
 		return nil
 	}
 	now := c.Clock.Now()
-	// Another coordinator may just have raised the counters. Without the refresh, this raise could let an outdated
-	// copy of a disk catch up with the recorded counter.
+	// Another coordinator may just have raised the disks' counters. Without reading the topology again, this raise
+	// could let an outdated copy of a disk catch up with the recorded counter.
 	if err := c.refreshWithin(ctx, BackgroundTimeout); err != nil {
 		return err
 	}

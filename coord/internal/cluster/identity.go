@@ -38,7 +38,7 @@ func versionWriter(w coord.Writer) coord.Writer {
 	return w
 }
 
-// identityRetry is the pause between attempts to acquire the id again.
+// identityRetry is the pause between attempts to acquire the coordinator's node id again.
 const (
 	identityRetry   = 500 * time.Millisecond
 	identityTimeout = 2 * time.Second
@@ -93,7 +93,7 @@ func (k *Identity) run(ctx context.Context, fail func(error)) {
 func (k *Identity) renew(ctx context.Context) error {
 	was := k.Writer().ID
 	id := was
-	_ = k.Release() // An error does not matter: the lock is lost, or is acquired again below.
+	_ = k.Release() // An error does not matter: the node id is already lost, or is acquired again below.
 	for {
 		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
 		identity, err := k.catalog.AcquireIdentity(bounded, id)

@@ -69,7 +69,7 @@ func (f *InFlight) Drain(ctx context.Context) error {
 const (
 	// Clients count as busy while at least busyOperations operations are in flight.
 	busyOperations = 8
-	// While clients are busy, bulk work pauses for yieldFactor times the time worked, but at most for maxYield.
+	// While many client operations run, bulk work pauses for yieldFactor times the time worked, at most for maxYield.
 	yieldFactor = 2
 	maxYield    = 200 * time.Millisecond
 )

@@ -13,7 +13,7 @@ type Offer struct {
 	coord.Position
 	Version coord.Version
 	Intent  coord.Intent
-	To      []*Peer // The offer goes to these peers. An offer without receivers is not sent.
+	To      []*Peer // The field To lists the replicas that receive the version. With none, nothing is sent.
 
 	Accepted bool // Send sets Accepted if all receivers hold exactly this version now.
 	Stored   bool // Send sets Stored if some receiver has newly stored the version.

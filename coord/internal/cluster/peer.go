@@ -24,9 +24,9 @@ type Peer struct {
 	P95         atomic.Int64 // P95 estimates the 95th percentile of response times, in nanoseconds.
 	Behind      atomic.Bool  // A node is Behind, and may lack writes, while its hints await replay.
 
-	// A node with a hanging disk may serve scans but no writes, or the reverse, so timeouts are tracked separately.
-	queries Lag // queries remembers timeouts of AskEnough.
-	Repairs Lag // Repairs remembers timeouts of Offerer.Send, and of reads that wait for all replicas.
+	// A node whose disk hangs may serve scans but no writes, or the reverse, so each has its own record of timeouts.
+	queries Lag // queries remembers timeouts of scans and other requests to several nodes (AskEnough).
+	Repairs Lag // Repairs remembers timeouts of bulk writes (Offerer.Send), and of reads that wait for all replicas.
 
 	described atomic.Pointer[coord.NodeDescription] // described is the last result of Describe, or nil.
 	Disk      Disk
@@ -106,7 +106,7 @@ func (p *Peer) Responded(now protocol.Instant, took time.Duration, learn bool, e
 		p.Mean.Store(sample)
 		p.P95.Store(2 * sample)
 	} else {
-		// The first response of a new connection is slow, so the next few responses weigh more.
+		// The first response on a new connection is slow, so the next few responses weigh more in the mean latency.
 		n := min(p.samples.Add(1)+1, settledAfter)
 		p.Mean.Store(mean + (sample-mean)/n)
 	}

@@ -16,9 +16,9 @@ type Placement struct {
 	Pending      [coord.MaxReplicationFactor]*Peer
 	currentCount int
 	PendingCount int                              // PendingCount is 0 if the key does not move.
-	survives     [coord.MaxReplicationFactor]bool // If lost is set, survives[i] tells whether current[i] still has its data.
+	survives     [coord.MaxReplicationFactor]bool // survives[i] tells whether current[i] still has its data, and is valid only with lost.
 	lost         bool                             // lost is set if a current replica has lost the key's data.
-	acceptLoss   bool                             // acceptLoss makes one response from the current replicas enough.
+	acceptLoss   bool                             // acceptLoss is an operator's consent that one of the current replicas is a quorum.
 	union        [protocol.MaxTargets]*Peer
 	unions       int
 	indexes      [coord.MaxReplicationFactor]uint32

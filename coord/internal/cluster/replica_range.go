@@ -11,7 +11,7 @@ type ReplicaRange struct {
 	Replicas []*Peer
 }
 
-// ReplicaRanges divides a span into parts whose keys share the same replicas, for the replication factor most.
+// ReplicaRanges divides a span into parts whose keys share the same replicas. most is the replication factor.
 func (v *View) ReplicaRanges(span ring.Span, most int) (all []ReplicaRange) {
 	if len(v.Members) == 0 || most == 0 {
 		return nil

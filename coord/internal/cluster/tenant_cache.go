@@ -64,7 +64,7 @@ func newTenants(store *catalog.Catalog, view *atomic.Pointer[View], refreshView 
 	}
 	t.cache = otter.Must(&otter.Options[string, cachedTenant]{
 		MaximumSize: o.TenantCacheSize,
-		// Otter's automatic refresh is disabled, because an outdated tenant must be reloaded before use, not after.
+		// The cache library's automatic refresh is disabled: an outdated tenant must be reloaded before use, not after.
 		RefreshCalculator: otter.RefreshWriting[string, cachedTenant](1 << 62),
 		Logger:            &otter.NoopLogger{},
 		OnDeletion: func(e otter.DeletionEvent[string, cachedTenant]) {

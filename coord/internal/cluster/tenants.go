@@ -36,7 +36,7 @@ func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 func (t *Tenants) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
 	tenants, err := t.catalog.Tenants(ctx, after, limit)
 	if len(tenants) == 0 && after == "" {
-		err = cmp.Or(err, t.view.Load().MetadataLost()) // A backup must not take a lost store for an empty cluster.
+		err = cmp.Or(err, t.view.Load().MetadataLost()) // A backup must not mistake a metadata store that lost its data for no tenants.
 	}
 	return tenants, err
 }

@@ -18,7 +18,7 @@ type Votes struct {
 	states map[string]*coord.NodeState
 }
 
-// Votes returns the prediction for the given states of the view's nodes.
+// Votes returns a predictor of which reads and writes reach their quorums while the nodes have the given states.
 func (v *View) Votes(states []coord.NodeState) Votes {
 	votes := Votes{v, make(map[string]*coord.NodeState, len(states))}
 	for i := range states {
@@ -40,7 +40,8 @@ func (s Votes) Fault(p *Peer, token ring.Token) (reads, writes error) {
 	return reads, writes
 }
 
-// failure is Fault without the migration, which the placement takes into account.
+// failure returns why a peer cannot serve reads and writes of a token. Unlike Fault, failure ignores that the peer's
+// data may be being rebuilt, which Placement takes into account.
 func (s Votes) failure(p *Peer, token ring.Token) (reads, writes error) {
 	state := s.states[p.Node.ID]
 	if state == nil {
@@ -105,7 +106,7 @@ func (s Votes) Outages(factors []int, level coord.Level) (outages []coord.Outage
 	return outages
 }
 
-// borders divides the ring into spans whose tokens have the same votes, and returns each span's last token in order.
+// borders divides the ring into spans whose tokens have the same usable replicas, and returns each span's last token.
 func (v *View) borders(rf, nextRF int) (lasts []ring.Token) {
 	for _, r := range ring.Ranges(v.Ring, rf, cmp.Or(v.Next, v.Ring), nextRF) {
 		lasts = append(lasts, r.Last)

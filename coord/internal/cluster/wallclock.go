@@ -51,7 +51,7 @@ type Clock struct {
 
 	due    atomic.Int64 // due is the protocol.Instant of the next comparison with the nodes' clocks.
 	agreed atomic.Bool  // agreed is set if the local clock matched the nodes' clocks at the last comparison.
-	// low and high are the medians of the nodes' clocks (see Middle) at the last comparison, extrapolated to origin.
+	// low and high are the lower and upper median of the nodes' wall clocks as last read, extrapolated back to c.origin.
 	low, high atomic.Int64
 }
 
@@ -130,7 +130,7 @@ func (c *Clock) compare(now protocol.Instant) {
 	c.low.Store(low)
 	c.high.Store(high)
 	c.agreed.Store(c.correct(own, now) == own.UnixNano())
-	if low == math.MinInt64 { // Too few nodes are reachable, so the next reading compares again.
+	if low == math.MinInt64 { // Too few nodes are reachable, so their clocks are compared again at the next use.
 		c.due.Store(int64(now))
 	}
 }

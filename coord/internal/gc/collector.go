@@ -53,7 +53,7 @@ func New(c *cluster.Cluster, metadata Metadata, updater Updater, sweeper Sweeper
 	return &Collector{options: options, cluster: c, metadata: metadata, updater: updater, sweeper: sweeper}
 }
 
-// Run collects until ctx ends. One coordinator is enough, but several may safely collect at once.
+// Run collects garbage until ctx ends. One coordinator is enough, but several may safely collect at once.
 func (k *Collector) Run(ctx context.Context) {
 	var others sync.WaitGroup
 	others.Go(func() { k.purgeAll(ctx) })
@@ -73,7 +73,7 @@ type Stats struct {
 func (k *Collector) Stats() Stats {
 	s := Stats{Collected: k.collected.Load()}
 	if death := k.oldestDeath.Load(); death != nil {
-		s.OldestDead = time.Since(*death) // The age keeps rising if no collection finishes.
+		s.OldestDead = time.Since(*death) // The age keeps rising if no garbage collection finishes.
 	}
 	return s
 }

@@ -41,8 +41,8 @@ func (k *Collector) purgeOnce(ctx context.Context) error {
 
 // purged is the stored progress of the removal of one deleted tenant's keys.
 type purged struct {
-	Since time.Time `json:"since"`          // The purge began at this time.
-	Empty time.Time `json:"empty,omitzero"` // Empty is when all nodes were last found empty.
+	Since time.Time `json:"since"`          // The removal of the deleted tenant's keys began at this time.
+	Empty time.Time `json:"empty,omitzero"` // Empty is when all nodes were last found without the tenant's keys.
 }
 
 // purge removes the keys of a keyspace from all nodes. The purge is complete once every node was found empty after
@@ -84,7 +84,7 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	bounded, cancel2 := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel2()
 	if whole && final {
-		// A snapshot of a disk would still have the keys. After this call, a node that starts on one is recognised.
+		// A disk snapshot would still have the removed keys. This call ensures that a node started on one is noticed.
 		if err := k.cluster.RaiseGenerations(ctx, slices.Collect(maps.Values(v.Peers))); err != nil {
 			return err
 		}

@@ -21,7 +21,7 @@ type Handoff struct {
 	options Options
 	cluster *cluster.Cluster
 	store   coord.Hints
-	wake    chan struct{} // wake signals the first pending hint, or too many, and has capacity 1.
+	wake    chan struct{} // wake (capacity 1) signals that the first hint awaits storing, or that too many do.
 
 	mu      sync.Mutex
 	pending map[hintKey]coord.Hint
@@ -30,7 +30,7 @@ type Handoff struct {
 	waits   map[string]*coord.HintBacklog                 // waits sums up the hints in h.pending and h.taken, by node id.
 	storing []coord.Hint                                  // storing is the batch of hints that is being written to the store.
 	dirty   map[string]*[1 << coord.RangeBits / 64]uint64 // dirty has, for each node id, a bitmap of ranges with dropped hints, not yet stored.
-	stored  []coord.HintBacklog                           // stored is the store's backlog at the last refresh.
+	stored  []coord.HintBacklog                           // stored is each node's backlog of hints, as last read from the hint store.
 
 	replaying sync.Map // replaying has the ids of the nodes with a replay in progress as keys.
 	replays   sync.WaitGroup
@@ -47,15 +47,15 @@ const (
 	// From manyPendingHints or manyPendingHintBytes on, hints are stored without delay.
 	manyPendingHints     = maxPendingHints / 2
 	manyPendingHintBytes = maxPendingHintBytes / 2
-	// hintGroup and hintGroupBytes limit one write to the store.
+	// One write to the hint store has at most hintGroup hints and hintGroupBytes bytes.
 	hintGroup      = 4000
 	expireFor      = time.Second
 	hintGroupBytes = 16 << 20
 	// expireGroup limits how many hints are removed at a time.
 	expireGroup = 1000
 
-	// The pause between flushes is storeRest times the duration of the last flush, but at least storeEvery and
-	// at most storeLatest.
+	// The pause between two flushes of hints to the store is storeRest times the duration of the last flush,
+	// but at least storeEvery and at most storeLatest.
 	storeEvery  = time.Second
 	storeLatest = 5 * time.Second
 	storeRest   = 9
@@ -121,7 +121,7 @@ func (h *Handoff) Add(hint coord.Hint) {
 	}
 }
 
-// waiting reports whether there is anything to store. The caller holds mu.
+// waiting reports whether hints, or ranges with dropped hints, are still only in memory. The caller holds mu.
 func (h *Handoff) waiting() bool { return len(h.pending) > 0 || len(h.dirty) > 0 }
 
 // crowded reports whether so many hints are in memory that a flush must not wait. The caller holds mu.
@@ -129,14 +129,14 @@ func (h *Handoff) crowded() bool {
 	return len(h.pending)+len(h.taken) >= manyPendingHints || h.bytes >= manyPendingHintBytes
 }
 
-// state returns the results of h.waiting and h.crowded, and locks h.mu to do so.
+// state reports whether hints await storing, and whether too many do (see crowded). state locks h.mu.
 func (h *Handoff) state() (waiting, crowded bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.waiting(), h.crowded()
 }
 
-// restAfter returns the pause before the next flush, given how long the previous flush took.
+// restAfter returns the pause before hints are next written to the store, given how long the previous write took.
 func restAfter(took time.Duration) time.Duration {
 	return min(max(storeRest*took, storeEvery), storeLatest)
 }
@@ -165,7 +165,7 @@ func (h *Handoff) admit(hint coord.Hint) {
 	countHint(h.waits[hint.Node], &hint)
 }
 
-// discount subtracts a hint from h.bytes and h.waits. The caller holds mu.
+// discount subtracts a hint from the totals of the hints in memory (h.bytes and h.waits). The caller holds mu.
 func (h *Handoff) discount(hint *coord.Hint) {
 	h.bytes -= hint.Size()
 	d := h.waits[hint.Node]
@@ -191,8 +191,8 @@ func (h *Handoff) Run(ctx context.Context) {
 	defer h.replays.Wait()
 	tick := time.NewTicker(h.options.ReplayInterval)
 	defer tick.Stop()
-	var due <-chan time.Time // due is not nil while a flush is scheduled.
-	resting := time.Now()    // resting is the earliest time of the next flush, unless memory is short.
+	var due <-chan time.Time // due is not nil while a flush of hints to the store is scheduled.
+	resting := time.Now()    // resting is the earliest time of the next flush of hints, unless memory is short.
 	failing, retry := false, backoff.Backoff{First: hintRetryMin, Limit: hintRetryMax}
 	for {
 		select {
@@ -206,7 +206,7 @@ func (h *Handoff) Run(ctx context.Context) {
 			continue
 		case <-h.wake:
 			_, crowded := h.state()
-			if !crowded || failing { // A failing store gets a pause even if memory is short.
+			if !crowded || failing { // A failing hint store gets a pause even if hints are filling the memory.
 				if due == nil {
 					due = time.After(time.Until(resting))
 				}

@@ -48,10 +48,10 @@ type Detector struct {
 	changed  func(isolated bool)
 	isolated atomic.Bool
 
-	question []byte    // question is the token of the last query by another coordinator that respond has answered.
-	asking   bool      // asking is set from the first read of d.report until a majority of nodes responds again.
-	report   []byte    // report is the token last read by which a coordinator says that it reaches a majority.
-	reported time.Time // reported is when d.report last changed.
+	question []byte    // question is the random id of the last query "who reaches the nodes?" that was answered.
+	asking   bool      // asking is set while this coordinator reaches no majority and awaits the others' answers.
+	report   []byte    // report is the random id of the last answer read, "I reach a majority of the nodes".
+	reported time.Time // reported is when another coordinator's answer (d.report) last changed.
 }
 
 // New returns a Detector that calls changed, which may be nil, whenever the result of Isolated changes.

@@ -8,7 +8,8 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// takeFunctions notes the requests of an update whose functions may be costly. The caller holds mu.
+// takeFunctions checks whether the requests' UpdateFuncs are so costly that they must wait for a CPU core (see
+// moveAside), now or once a long value arrives. The caller holds mu.
 func (o *operation) takeFunctions(requests []*protocol.UpdateRequest) {
 	cost := 0
 	for _, t := range requests {
@@ -21,9 +22,9 @@ func (o *operation) takeFunctions(requests []*protocol.UpdateRequest) {
 	}
 }
 
-// moveAside makes the functions of an update wait for the tenant's turn. The functions then hold mu for long, so
-// every later reply gets a goroutine, and the goroutines that finish the calls of all tenants never wait.
-// The caller holds mu.
+// moveAside makes the update's UpdateFuncs wait for a CPU core (coord.Scheduler). The functions then hold mu for
+// long, so every later reply gets its own goroutine, and does not block the goroutines that deliver the replies of
+// all tenants. The caller holds mu.
 func (o *operation) moveAside() {
 	for _, t := range o.inline {
 		if t.Request.Scheduler != nil {
@@ -34,7 +35,7 @@ func (o *operation) moveAside() {
 	o.aside.Store(true)
 }
 
-// scheduled returns a function that runs the function of r through r.Scheduler.
+// scheduled returns an UpdateFunc that runs r.Update once r.Scheduler has granted the tenant a CPU core.
 func scheduled(r coord.UpdateRequest) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (change coord.Mutation, response any) {
 		work := func() { change, response = r.Update(found, now) }

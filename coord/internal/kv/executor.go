@@ -34,7 +34,7 @@ type Executor struct {
 	pool    sync.Pool // pool holds *operation values.
 	futures sync.Pool
 
-	charge         atomic.Pointer[func(tenant string, bytes int)] // charge is nil before ChargeTo.
+	charge         atomic.Pointer[func(tenant string, bytes int)] // charge bills a tenant for bytes, and is nil before ChargeTo.
 	reservesSlowly atomic.Bool                                    // reservesSlowly is set while the idempotency store is slow (see operation.standAside).
 }
 

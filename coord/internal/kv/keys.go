@@ -83,7 +83,7 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 		if scan.After == nil || l.room == 0 || l.skipped == skipped || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}
-		// The next scan asks for twice the keys that would fill the page, if deleted or filtered keys stay as frequent.
+		// The next scan asks for twice the keys that would fill the page at the share of skipped keys seen so far.
 		listed := len(l.page.Keys) + len(l.page.Leases)
 		scan.Limit = min(2*l.room*(1+l.skipped/(listed+1)), maxSkipScan)
 	}
@@ -119,7 +119,7 @@ type listing struct {
 	bytes   int // bytes is the size of the listed values.
 }
 
-// maxListedBytes limits the values in a page of keys. A scan asks for half as many bytes, as it may get twice as many.
+// maxListedBytes limits the values in a page of keys. Nodes are asked for half as much, as they may send double.
 const maxListedBytes = 512 << 10
 
 // add adds the live entries of a scan, as far as there is room. The result is the position after which the listing

@@ -7,16 +7,16 @@ import "github.com/pairdb/coordinator/coord"
 // count, and neither do plain writes, whose size the caller knows. charge runs on any goroutine, and must not block.
 func (x *Executor) ChargeTo(charge func(tenant string, bytes int)) { x.charge.Store(&charge) }
 
-// meter tracks what an operation has been charged. The zero meter charges nothing.
+// meter tracks the bytes of values that an operation has billed to its tenant (see ChargeTo). A zero meter bills none.
 type meter struct {
-	// requests is how many requests share the operation. Each request pays for a fetched value, because the function
-	// of each request works on the value.
+	// requests is how many client requests share the operation. The tenant is billed for a fetched value once per
+	// request, because each request's UpdateFunc works on the value.
 	requests          int
-	prepaid           int // prepaid is what remains of the requests' UpdateRequest.Prepaid.
+	prepaid           int // prepaid is how many more proposed bytes were billed in advance (UpdateRequest.Prepaid).
 	fetched, proposed coord.Ballot
 }
 
-// chargeFetch charges for a version that a replica has returned. The caller holds mu.
+// chargeFetch bills the tenant for the bytes of a value that a replica has returned. The caller holds mu.
 func (o *operation) chargeFetch(v *coord.Version) {
 	if m := &o.meter; len(v.Value) > 0 && v.Ballot() != m.fetched {
 		m.fetched = v.Ballot()
@@ -24,7 +24,7 @@ func (o *operation) chargeFetch(v *coord.Version) {
 	}
 }
 
-// chargeProposal charges for a version that is proposed to a replica. The caller holds mu.
+// chargeProposal bills the tenant for the bytes of a value that is proposed to a replica. The caller holds mu.
 func (o *operation) chargeProposal(v *coord.Version) {
 	if m := &o.meter; m.requests > 0 && v.Ballot() != m.proposed {
 		paid := min(len(v.Value), m.prepaid)

@@ -34,7 +34,7 @@ func (o *operation) doubtRing() {
 	}
 }
 
-// checkRings looks for a newer ring whenever an operation has called doubtRing, until ctx ends.
+// checkRings asks for a newer ring whenever an operation is stuck on unreachable replicas (doubtRing), until ctx ends.
 func (x *Executor) checkRings(ctx context.Context) {
 	for {
 		select {
@@ -101,8 +101,8 @@ func (o *operation) abort(err error) {
 type rings struct {
 	mu      sync.Mutex
 	waiting []ringWait
-	wake    chan struct{} // wake holds a token when Run has something to do.
-	doubted chan struct{} // doubted holds a token when checkRings has something to do.
+	wake    chan struct{} // wake signals to Executor.Run that the waiting operations need attention.
+	doubted chan struct{} // doubted signals that an operation is stuck on unreachable replicas (see doubtRing).
 }
 
 type ringWait struct {
@@ -118,7 +118,7 @@ func (r *rings) await(w ringWait) {
 	r.notify()
 }
 
-// notify makes Run look at the waiting operations again.
+// notify makes Executor.Run look again at the operations that wait for a newer ring.
 func (r *rings) notify() {
 	select {
 	case r.wake <- struct{}{}:

@@ -45,8 +45,8 @@ type operation struct {
 	trace    *coord.Trace            // trace is nil if the operation is not traced.
 	waiter   coord.Waiter            // waiter receives the response. The field is nil afterwards, and for an update.
 
-	inline []*protocol.UpdateRequest // inline holds the requests of an update that may still move aside.
-	aside  atomic.Bool               // aside is set by moveAside.
+	inline []*protocol.UpdateRequest // inline holds an update's requests while their functions run without coord.Scheduler.
+	aside  atomic.Bool               // aside is set once the update's functions wait for a CPU core (see moveAside).
 
 	route route
 	meter meter
@@ -248,7 +248,7 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 			o.x.noteRepair(o.tenantID, o.key, out.peer.Node.ID)
 		}
 	}
-	// A function gets a long value only after a fetch, or from the update's own earlier proposal.
+	// An UpdateFunc becomes costly on a long value, which only a fetch or the update's own earlier proposal supplies.
 	if o.inline != nil && (out.Kind == coord.CallRead || len(out.Version.Value) > coord.ShortValueBytes) {
 		o.moveAside()
 	}
@@ -271,7 +271,7 @@ func (o *operation) setTimer() {
 		at = min(at, o.limit)
 	}
 	if at >= o.wakeAt {
-		return // The timer is early enough, and waking too early is harmless.
+		return // The timer already fires no later than needed, and waking too early is harmless.
 	}
 	o.wakeAt = at
 	wait := time.Duration(at - o.x.cluster.Clock.Now())
@@ -282,7 +282,7 @@ func (o *operation) setTimer() {
 	}
 }
 
-// leave removes the caller's reference. mu is held before, and released after.
+// leave drops the caller's reference to the pooled operation. mu is held before, and released after.
 func (o *operation) leave() {
 	o.refs--
 	o.dispatch()

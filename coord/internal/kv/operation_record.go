@@ -40,7 +40,7 @@ func (o *operation) store(step protocol.StoreStep) {
 	case protocol.StepReserve, protocol.StepAssignVersion, protocol.StepRetract:
 		machine.Recorded(step, record, err, o.x.cluster.Clock.Now(), &o.fx)
 	default:
-		// A failure to complete or release a record only costs a later request some work.
+		// A failure to complete or release an idempotency record only costs a retry of the request some work.
 		o.x.cluster.Report(context.Background(), "update an idempotency record", err)
 	}
 	o.refs--
@@ -69,7 +69,7 @@ func (o *operation) standAside(reserve func() error) error {
 	}
 	x, wait := o.x, reserveWait
 	if x.reservesSlowly.Load() {
-		wait = 0 // Otherwise each queued update would hold up the key for reserveWait in turn.
+		wait = 0 // A wait would make each queued update block the key for reserveWait while the store is slow.
 	}
 	left := make(chan *protocol.UpdateRequest, 1)
 	timer := time.AfterFunc(wait, func() {
@@ -102,7 +102,7 @@ func (o *operation) passTurn() *protocol.UpdateRequest {
 	return queued
 }
 
-// awaitTurn waits in the key's queue. The wait is bounded, because each earlier update has a deadline.
+// awaitTurn waits until the updates queued earlier for the key have ended. Each of them has a deadline.
 func (o *operation) awaitTurn(place *protocol.UpdateRequest) error {
 	first, err := o.x.queue.Join(place)
 	if err != nil {

@@ -37,7 +37,7 @@ func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 	}
 	o.leave()
 	if errors.Is(err, coord.ErrKeyNotFound) {
-		// Only half of the tombstone grace is counted, because the storage nodes' clocks may run faster than this clock.
+		// Only half of the time for which tombstones are kept is relied on, as the nodes' clocks may run faster than ours.
 		result.Remembered = time.Now().Add(x.options.TombstoneGrace/2 - x.options.ReadTimeout)
 	}
 	x.noteFailure("read", err)

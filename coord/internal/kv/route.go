@@ -47,7 +47,7 @@ func (r *route) place(plan *protocol.ReplicaPlan, v *cluster.View, rf int, kind 
 	}
 }
 
-// nextAttempt prepares a restart with a newer ring. Earlier calls may be in flight, and keep their memory.
+// nextAttempt prepares the operation's restart with a newer ring. Calls in flight keep their memory.
 func (r *route) nextAttempt() { r.attempt, r.calls = r.attempt+1, nil }
 
 func (r *route) newCall() *outCall {

@@ -23,7 +23,7 @@ func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 		t.Leave(err)
 		return
 	}
-	// The timer and ctx may end the request at once. Both wait for early.ready, so that t.Callback can stop both.
+	// The timer or ctx may fire before both are set up, so both wait for early.ready. t.Callback can then stop both.
 	var early struct {
 		ready sync.WaitGroup
 		timer *time.Timer

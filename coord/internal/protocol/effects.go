@@ -26,7 +26,7 @@ func (p Phase) String() string {
 	return [...]string{"none", "clocks", "send", "read", "fetch", "repair", "prepare", "found", "propose", "release"}[p]
 }
 
-// Send is a call to a replica that a state machine asks its caller to make. Effects.FillCall provides the content.
+// Send is a call to a replica that an operation's state machine asks its caller to make (see Effects.FillCall).
 type Send struct {
 	kind   coord.CallKind
 	intent coord.Intent

@@ -23,7 +23,7 @@ func newHedgeBudget(hedges int) *hedgeBudget {
 	return b
 }
 
-// earn counts one operation towards the allowance of hedged calls.
+// earn credits one operation to the budget that limits hedged calls to a share of all operations.
 func (b *hedgeBudget) earn() {
 	if b.credit.Load() < hedgeBurst {
 		b.credit.Add(1)
@@ -60,7 +60,7 @@ func nextHedge(now Instant, hedgeAfter time.Duration) Instant {
 	return now.Add(max(hedgeAfter, SilentAfter))
 }
 
-// countdown is the instant at which a wait ends, or 0 while nothing waits.
+// countdown is a timer in a state machine: the instant at which a wait ends, or 0 if no wait has begun.
 type countdown Instant
 
 // lasts starts a wait of length d unless a wait has begun, and reports whether the wait goes on.

@@ -118,7 +118,7 @@ func (s *HLC) tick(wall, above int64) int64 {
 	}
 }
 
-// signal reports on Stuck that replicas reject the timestamps of this incarnation.
+// signal reports on s.Stuck that this HLC has run so far ahead of the wall clock that replicas reject its timestamps.
 func (s *HLC) signal() {
 	select {
 	case s.Stuck <- struct{}{}:
@@ -135,7 +135,7 @@ func (s *HLC) Reincarnate(w coord.Writer) {
 	s.writer = w
 	s.last.Store(0)
 	select {
-	case <-s.Stuck: // A pending signal was for the previous incarnation.
+	case <-s.Stuck: // A pending signal that the HLC is too far ahead concerns the previous incarnation.
 	default:
 	}
 	for i := range s.shards {
@@ -184,5 +184,5 @@ func (s *hlcShard) age() {
 	clear(s.recent)
 }
 
-// Latest returns the highest timestamp issued so far, except those that followed a key's version far into the future.
+// Latest returns the highest timestamp issued so far, except those issued only to exceed a version far in the future.
 func (s *HLC) Latest() int64 { return s.last.Load() }

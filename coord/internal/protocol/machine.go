@@ -36,7 +36,7 @@ type Machine interface {
 
 // Recorder is the state machine of an operation that may use an idempotency record.
 type Recorder interface {
-	// RecordArguments returns the arguments for the requested Effects.Store, which do not change until that is done.
+	// RecordArguments returns the arguments of the idempotency store call in Effects.Store, fixed until the call ends.
 	RecordArguments() RecordArguments
 	// Recorded processes the result of reserving the idempotency record, assigning its version, or retracting it.
 	Recorded(step StoreStep, record coord.IdempotencyRecord, err error, now Instant, fx *Effects)
@@ -58,7 +58,7 @@ type Response struct {
 	Age          time.Duration
 	LowWaterMark int64
 	Undecided    int64
-	Priority     coord.Priority // Priority is coord.Call.OldestPriority.
+	Priority     coord.Priority // Priority is the claim on the key of the oldest request that waits for the key.
 	Err          error
 	Sent         coord.Ballot // Sent is the ballot of the version that the call carried.
 }
@@ -71,7 +71,7 @@ func ResponseTo(call *coord.Call) Response {
 // NewerEpoch returns the replica's epoch if err says that a call had a lower epoch, and otherwise 0.
 func NewerEpoch(err error) uint64 {
 	if err == nil {
-		return 0 // The early return avoids an allocation.
+		return 0 // The early return avoids the allocation for errors.As.
 	}
 	stale := (*coord.StaleRingError)(nil)
 	if !errors.As(err, &stale) {

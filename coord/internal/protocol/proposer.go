@@ -32,14 +32,14 @@ type proposer struct {
 	deadline  Instant
 	roundTrip time.Duration // roundTrip is the longest time that a replica usually needs for a response.
 	resumeAt  Instant       // resumeAt is when a backoff ends, or when a Paxos round stops waiting for responses.
-	silence   time.Duration // silence is how long a round waits for responses before another round begins.
+	silence   time.Duration // silence is how long a Paxos round waits for responses before another round begins.
 	hedged    bool
 
-	ballot coord.Head   // ballot is the round's ballot, with the next vector clock counter of the writer.
-	intent coord.Intent // intent is sent with the round's prepare calls.
-	above  int64        // The next ballot must exceed the timestamp in above.
+	ballot coord.Head   // ballot is the Paxos round's ballot, with this coordinator's next vector clock counter.
+	intent coord.Intent // intent tells replicas whether to check the ballot against their clocks.
+	above  int64        // The next Paxos ballot must exceed this timestamp.
 	lead   time.Duration
-	lost   int // lost counts the rounds that other proposers have won.
+	lost   int // lost counts the Paxos rounds that competing proposers have won.
 
 	prepares       quorumCall
 	waiting        Set                    // waiting are the replicas that have promised, and wait for the proposal.
@@ -47,14 +47,14 @@ type proposer struct {
 	found          coord.Version          // found is the highest version that replicas have returned in this Paxos round.
 	valued         bool                   // valued is set if c.found.Value is known.
 	age            time.Duration          // age is the longest time for which a replica has held c.found.
-	undecided      int64                  // undecided is the highest coord.Call.Undecided in this round.
-	oldestPriority coord.Priority         // oldestPriority is the oldest waiting request's claim on the key in this round.
+	undecided      int64                  // undecided is the highest timestamp of a change that replicas say may be in flight.
+	oldestPriority coord.Priority         // oldestPriority is the claim on the key (coord.Priority) of the oldest waiting request.
 	began          time.Time              // began is when the round began, by the wall clock.
 	fetches        quorumCall
 	proposals      quorumCall
 	version        coord.Version // version is what this round has proposed.
 	earlier        coord.Version // earlier is the last version that an earlier round has proposed.
-	rejected       Set           // rejected are the replicas that did not accept the proposal c.earlier.
+	rejected       Set           // rejected are the replicas that did not accept an earlier round's proposal (c.earlier).
 	hinted         Set           // hinted are the replicas that a hint was created for.
 
 	// seen is a version that a replica held before the first Paxos round. The version counts as one more response to
@@ -64,10 +64,10 @@ type proposer struct {
 	// determines the version's place among the changes of the key (see coord.Head.Origin).
 	restores bool
 	repeats  bool // repeats is set if the operation at most proposes the key's current version again.
-	// judged is the time against which a read checks expiry. The wall clock may have been set back since.
+	// judged is the time at which a read has checked the value's expiry. The wall clock may have been set back since.
 	judged time.Time
 
-	// attempts are the changes that were sent and whose effect is unknown.
+	// attempts are the changes that earlier Paxos rounds have proposed, and that may or may not have taken effect.
 	attempts []coord.Head
 	applied  int  // applied is the index in c.attempts of the change that took effect, or -1.
 	changes  bool // changes is set if the round proposes a change, rather than the current version again.
@@ -77,8 +77,8 @@ type proposer struct {
 	hold    bool
 	next    coord.Version // next is the version to propose once the idempotency record has it, or zero for no change.
 	cleared bool          // cleared is set if the idempotency record contains what the update will propose or respond.
-	stale   bool          // stale is set if the ring has changed since c.next was chosen.
-	ending  bool          // ending is set if the round makes sure that the changes in c.attempts never take effect.
+	stale   bool          // stale is set if the ring has changed since the version to propose (c.next) was chosen.
+	ending  bool          // ending is set if the Paxos round only ensures that earlier proposals never take effect.
 
 	outcome coord.Outcome
 	err     error
@@ -116,8 +116,8 @@ const (
 )
 
 const (
-	// firstLead is how far the next ballot's timestamp jumps ahead after the first rejection. Without a lead, plain
-	// writes could overtake the proposer again and again. The lead doubles up to maxLead.
+	// firstLead is how far a proposer sets its next ballot's timestamp ahead after the first rejection. Otherwise
+	// unconditional writes could overtake the proposer again and again. The lead doubles up to maxLead.
 	firstLead = 2 * time.Millisecond
 	maxLead   = 100 * time.Millisecond
 	// maxBackoff limits the pause between Paxos rounds to 2^maxBackoff usual round trips.
@@ -137,7 +137,7 @@ const (
 // begin starts the first Paxos round.
 func (c *proposer) begin(now Instant, fx *Effects) {
 	c.applied, c.next, c.ending = -1, coord.Version{}, false
-	// Slow replicas must not keep the operation from trying at all.
+	// The round-trip estimate is capped, or slow replicas would leave no time for several Paxos rounds.
 	c.roundTrip = max(min(c.roundTrip, time.Duration(c.deadline-now)/minRounds), time.Millisecond)
 	c.silence = firstSilence * c.roundTrip
 	c.round(now, fx)
@@ -151,7 +151,7 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	case p == PhasePrepare && c.stage == proposerPreparing:
 		if err != nil {
 			c.prepares.fail(i, err)
-			if c.prepares.contested() { // Giving up a prepare is cheaper than waiting for a silent replica.
+			if c.prepares.contested() { // A replica has refused the ballot, so a new round beats waiting for silent ones.
 				c.resumeAt = min(c.resumeAt, now.Add(2*c.roundTrip))
 			}
 			c.prepare(now, fx)

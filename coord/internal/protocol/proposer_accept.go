@@ -63,7 +63,7 @@ func (c *proposer) proceed(now Instant, fx *Effects) {
 	}
 }
 
-// result returns the version that the key has after the operation.
+// result returns the version that the key has after the Paxos rounds.
 func (c *proposer) result() *coord.Version {
 	if c.version.Exists() {
 		return &c.version
@@ -82,7 +82,7 @@ func (c *proposer) hint(fx *Effects) {
 	}
 }
 
-// missed returns the replicas that may lack the result. The set is empty if the result's value is unknown.
+// missed returns the replicas that may lack the key's final version, or none if that version's value is unknown.
 func (c *proposer) missed() (missed Set) {
 	switch {
 	case c.version.Exists():

@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// round starts a round with a new ballot.
+// round starts a Paxos round with a new ballot.
 func (c *proposer) round(now Instant, fx *Effects) {
 	if now.Add(2*c.roundTrip) > c.deadline {
 		c.expire()
@@ -66,7 +66,7 @@ func (c *proposer) meet(i int, held *coord.Version, valued bool, age time.Durati
 	}
 }
 
-// committed reports whether a quorum, or more if the consistency level asks for more, holds exactly c.found.
+// committed reports whether a quorum, or more if the level asks for more, holds exactly the highest version found.
 func (c *proposer) committed() bool {
 	if !c.found.Exists() {
 		return true
@@ -106,7 +106,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	}
 	c.ending = c.hold && c.applied < 0 && len(c.attempts) > 0
 	if len(c.attempts) == 0 {
-		c.cleared = false // Whatever the idempotency record says was to be proposed was never sent.
+		c.cleared = false // The version that the idempotency record names was never sent, so the record must be rewritten.
 	}
 	lock, relocks := c.found.Lock, false
 	if c.applied < 0 && !c.ending {

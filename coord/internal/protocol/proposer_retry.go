@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// lose ends a round in which too few replicas agree.
+// lose ends a Paxos round in which too few replicas have promised or accepted.
 func (c *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
 	preempted, busy, above := q.preempted()
 	if preempted {
@@ -42,7 +42,7 @@ func (c *proposer) backOff(now Instant, fx *Effects) {
 	c.resumeAt = now.Add(time.Duration(spread) % longest)
 }
 
-// release gives up the round's promises, so that other proposers can prepare the key at once.
+// release tells the replicas to give up this Paxos round's ballot, so that other proposers can prepare the key at once.
 func (c *proposer) release(fx *Effects) {
 	for ; c.waiting != 0; c.waiting = c.waiting.without(c.waiting.first()) {
 		fx.call(coord.CallRelease, 0, phaseRelease, c.waiting.first())
@@ -114,7 +114,7 @@ func (c *proposer) hedge(now Instant, fx *Effects) {
 	}
 }
 
-// expire ends the operation because there is no time for another round.
+// expire ends the operation because there is no time for another Paxos round.
 func (c *proposer) expire() {
 	for _, q := range []*quorumCall{&c.prepares, &c.proposals} {
 		if preempted, _, _ := q.preempted(); !preempted && q.asked != 0 && q.tally.verdict() != won {

@@ -18,7 +18,7 @@ type quorumCall struct {
 	expired bool // expired is set after the deadline. Replicas without a response then count as failed.
 }
 
-// open prepares q to collect the given votes. Replicas that are known to be unavailable count as failed.
+// open prepares q to collect the quorums that need describes. Replicas that are known to be unavailable count as failed.
 func (q *quorumCall) open(targets []Target, need groups) {
 	*q = quorumCall{tally: tally{groups: need}}
 	for i := range targets {

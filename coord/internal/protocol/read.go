@@ -25,9 +25,9 @@ type Read struct {
 	deadline Instant
 	hedgeAt  Instant
 	hedges   *hedgeBudget
-	overdue  bool // overdue exempts the next hedge from hedgeBudget, because a replica has stopped responding.
-	// giveUp limits how long a stage without a quorum waits for silent replicas. linger limits how long a stage
-	// with a quorum waits for the remaining replicas.
+	overdue  bool // overdue lets the next hedged call ignore the limit on hedges, as a replica is silent.
+	// giveUp limits how long a phase of the read waits for silent replicas while a quorum is lacking. linger limits how
+	// long a phase that has its quorum waits for the remaining replicas.
 	giveUp, linger countdown
 	stragglers     Set // stragglers are the replicas that the read has stopped waiting for after having a quorum.
 	// awaitRepair delays the response until all stale replicas that were found are repaired, instead of a majority.
@@ -42,14 +42,14 @@ type Read struct {
 	valued Set                    // valued are the replicas that were asked for the value, and have not failed.
 	best   coord.Version          // best is the highest version found. best.Value is valid only if r.value is set.
 	value  bool                   // value is set if best.Value is known, or if there are no bytes to fetch.
-	// passedOver is set if a replica reported a higher version than r.best too late to be considered.
+	// passedOver is set if a replica reported a higher version after the read had settled on the one to return (r.best).
 	passedOver     bool
-	undecided      int64          // undecided is the highest coord.Call.Undecided that replicas have returned.
-	oldestPriority coord.Priority // oldestPriority is the oldest waiting request's claim on the key.
+	undecided      int64          // undecided is the highest timestamp of a change that replicas say may be in flight.
+	oldestPriority coord.Priority // oldestPriority is the claim on the key (coord.Priority) of the oldest waiting request.
 
 	fetches   quorumCall // fetches tracks the replicas that were asked for the highest version's value.
 	repairs   quorumCall // repairs tracks the replicas that the highest version was written back to.
-	sentLower Set        // sentLower are the replicas that were repaired with a lower version than r.best.
+	sentLower Set        // sentLower are the replicas that were repaired before a still higher version was found.
 	conflict  conflict
 	pending   int          // pending counts the calls in flight, except those of Paxos rounds.
 	rereads   int          // rereads counts the restarts after a Paxos promise had blocked the write-back.
@@ -112,7 +112,7 @@ func (r *Read) Start(now Instant, fx *Effects) {
 	if r.mode == ModeCopy {
 		old, next := &r.sets[0], &r.sets[1]
 		r.asks.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
-		// The old replicas vote on the write-back, because an old replica may have promised a higher ballot.
+		// The replicas from before the migration vote on the write-back too, as one may have promised a higher ballot.
 		r.repairs.open(r.Targets, groups{{old.members, old.fence}, {next.members, next.quorum}})
 	}
 	r.began, r.hedgeAt = now, now.Add(r.hedgeAfter)
@@ -190,7 +190,7 @@ func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	if p >= PhasePrepare {
 		r.proposer.reply(p, i, a, now, fx)
 		r.conclude(fx)
-		if r.proposer.stage == proposerEnded { // Replicas that missed the result may have hints only for an older version.
+		if r.proposer.stage == proposerEnded { // Hints made before the Paxos rounds may carry an older version than their result.
 			r.proposer.hint(fx)
 		}
 		return
@@ -230,7 +230,7 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 		r.meet(i, held)
 		r.settleOnce(now, fx)
 	case readFetching:
-		// The response may still contain the value, even if a hedge or a fetch was faster.
+		// This late response may still supply the value, even if another replica has reported the version first.
 		if r.valued.has(i) && held.Compare(&r.best.Head) >= 0 {
 			r.meet(i, held)
 			r.settle(now, fx)
@@ -303,7 +303,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		return
 	}
 	if (r.restores() || r.headOnly && !r.mayBeExtended()) && r.stale() == 0 {
-		// Enough replicas hold r.best or a higher version, and the value is not needed.
+		// Enough replicas hold the highest version found (r.best) or a higher version, and the value is not needed.
 		r.respond(fx)
 		return
 	}
@@ -331,7 +331,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 	r.writeBack(now, fx)
 }
 
-// enter begins a stage, and resets the timers.
+// enter moves the read's state machine to a stage, and resets the timers for hedges and waits.
 func (r *Read) enter(stage readStage, now Instant) {
 	r.stage, r.giveUp, r.linger = stage, 0, 0
 	r.hedgeAt = nextHedge(now, r.hedgeAfter)

@@ -96,8 +96,8 @@ func (r *Read) insist(fx *Effects) {
 const (
 	// maxRereads is how often a read begins again after a Paxos promise has blocked its write-back, before it runs Paxos.
 	maxRereads = 3
-	// rereadReserve keeps time for Paxos: a read begins again only if this many attempts like the last attempt fit
-	// into the remaining time.
+	// rereadReserve keeps time for Paxos: a read whose write-back was rejected begins again only if this many
+	// attempts, each as long as the last, fit into the remaining time.
 	rereadReserve = 16
 )
 

@@ -6,7 +6,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// hedge asks one more replica, so that the stage can end without the slow replicas.
+// hedge asks one more replica, so that the read's current phase can end without the slow replicas.
 func (r *Read) hedge(now Instant, fx *Effects) {
 	r.hedgeAt = Never
 	if r.stage == readAsking && r.restores() {
@@ -30,7 +30,7 @@ func (r *Read) hedge(now Instant, fx *Effects) {
 		return
 	}
 	if !r.overdue && !r.hedges.take() {
-		// No hedges are left in hedgeBudget. But once the replica has been silent for SilentAfter, the hedge is free.
+		// The limit on hedged calls is reached, but no longer applies once the replica has been silent for SilentAfter.
 		r.overdue, r.hedgeAt = true, now.Add(SilentAfter)
 		return
 	}
@@ -97,8 +97,8 @@ func (r *Read) stopWaiting(now Instant, fx *Effects) {
 	}
 }
 
-// lingers reports whether a stage that has a quorum still waits for the outstanding replicas. The outstanding
-// calls take effect even if the stage stops waiting.
+// lingers reports whether a phase of the read that has its quorum still waits for the outstanding replicas.
+// The outstanding calls take effect even if the read stops waiting.
 func (r *Read) lingers(outstanding Set, now Instant) bool {
 	if r.mode == ModeCopy && r.stage == readAsking && r.sets[0].lossy {
 		return outstanding != 0

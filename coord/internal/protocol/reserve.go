@@ -2,7 +2,7 @@ package protocol
 
 import "github.com/pairdb/coordinator/coord"
 
-// reserveFor returns why a write-back or a proposal of machine m may use the reserve of a full replica.
+// reserveFor returns why a version that operation m sends may use the disk space that a full replica keeps free.
 func reserveFor(m Machine, p Phase) coord.Reserve {
 	switch m := m.(type) {
 	case *Update:
@@ -21,7 +21,8 @@ func reserveFor(m Machine, p Phase) coord.Reserve {
 	return coord.ReserveNone
 }
 
-// reserve returns why the round's proposal may use the reserve. adds is set if a change would store new data.
+// reserve returns why a Paxos proposal may use the disk space that a full replica keeps free.
+// adds is set if a change would store new data.
 func (c *proposer) reserve(adds bool) coord.Reserve {
 	switch {
 	case c.changes && adds:
@@ -32,8 +33,9 @@ func (c *proposer) reserve(adds bool) coord.Reserve {
 	return coord.ReserveForRead
 }
 
-// lastResort reports whether the quorum call is lost if the calls in flight fail and the silent replicas stay silent.
-// A write-back uses the reserve only then. Otherwise reads would copy every new value to a single full replica.
+// lastResort reports whether q misses its quorum if the calls in flight fail and the silent replicas stay silent.
+// Only then may a read's write-back use the disk space that a full replica keeps free. Otherwise reads would copy
+// every new value to a single full replica.
 func (q *quorumCall) lastResort(silent Set) bool {
 	t := q.tally
 	t.no |= (q.asked | silent) &^ t.yes

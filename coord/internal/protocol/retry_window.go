@@ -24,7 +24,7 @@ type retryWindow struct {
 	pause  time.Duration
 }
 
-// lasts reports whether the operation may go on waiting, and schedules the next poll. Otherwise the operation must fail.
+// lasts reports whether the operation may still wait for unreachable replicas, and if so schedules the next check.
 func (p *retryWindow) lasts(now Instant) bool {
 	if p.ends == 0 {
 		p.ends = min(now.Add(RetryLimit), p.due.Add(-responseMargin))

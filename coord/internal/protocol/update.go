@@ -8,9 +8,9 @@ type Update struct {
 	ReplicaPlan
 	proposer   proposer
 	requests   []*UpdateRequest
-	results    []coord.UpdateResult   // results[i] is the result of requests[i] in the last round.
-	sent       [][]coord.UpdateResult // sent[i] holds the results that belong to proposer.attempts[i].
-	adds       bool                   // adds is set if a function of the last round stores new data.
+	results    []coord.UpdateResult   // results[i] is the result of requests[i] in the last Paxos round.
+	sent       [][]coord.UpdateResult // sent[i] holds the requests' results if the proposal proposer.attempts[i] takes effect.
+	adds       bool                   // adds is set if an UpdateFunc of the last Paxos round stores data that a full disk rejects.
 	done       bool
 	idempotent *idempotentUpdate // idempotent is nil without an idempotency key.
 }

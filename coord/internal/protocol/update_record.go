@@ -14,7 +14,7 @@ import (
 type idempotentUpdate struct {
 	fingerprint coord.Fingerprint
 	attempt     coord.AttemptID
-	retryAt     Instant // retryAt is when to look again at a record that another attempt holds.
+	retryAt     Instant // retryAt is when to reread the idempotency record, which another try of the request holds.
 	backoff     time.Duration
 	record      coord.IdempotencyRecord // record holds the version or rejection that this attempt has chosen or taken over.
 	busy        bool                    // busy is set while a call on the idempotency record is in progress.
@@ -31,7 +31,7 @@ func (e *Update) RecordArguments() RecordArguments {
 	k := e.idempotent
 	a := RecordArguments{Fingerprint: k.fingerprint, Attempt: k.attempt, Version: k.record.Version, Response: k.record.Response, Level: max(e.level, coord.Quorum)}
 	if k.record.State != 0 {
-		a.Attempt = k.record.Attempt // A retraction names the attempt that has made the record.
+		a.Attempt = k.record.Attempt // Removing the idempotency record requires the id of the attempt that made the record.
 	}
 	return a
 }
@@ -48,7 +48,7 @@ func (e *Update) followRecord(fx *Effects) {
 		fx.Store = StepRelease
 	case c.stage == proposerDecided && e.results[0].Blocked:
 		// An update that found a transaction's lock has no response to store. What earlier attempts sent can no longer
-		// take effect, and their record is retracted.
+		// take effect, and their idempotency record is removed.
 		c.stage, fx.Store = proposerEnded, StepRelease
 	case c.stage == proposerDecided:
 		changed := byte(responseUnchanged)
@@ -86,7 +86,7 @@ func (e *Update) Recorded(step StoreStep, record coord.IdempotencyRecord, err er
 		c.proceed(now, fx)
 	case step == StepReserve:
 		e.reserved(record, now, fx)
-	default: // The record was retracted, or the reservation had ended.
+	default: // The idempotency record was removed, or its reservation had expired.
 		k.record = coord.IdempotencyRecord{}
 		c.stage = proposerIdle
 		fx.Store = StepReserve

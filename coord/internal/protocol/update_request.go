@@ -31,7 +31,7 @@ func (t *UpdateRequest) blockedBy(found *coord.State) bool {
 	return !t.Request.Locking && (found.Lock != nil || found.Priority.HoldsBack(t.Request.Since))
 }
 
-// take reports whether the request's function may run. A request that has had a response must not take effect later.
+// take reports whether the request's UpdateFunc may run, which it must not once the client has had a response.
 func (t *UpdateRequest) take() bool {
 	return t.state.CompareAndSwap(requestWaits, requestTaken) || t.state.Load() == requestTaken
 }

@@ -26,17 +26,17 @@ type Write struct {
 	deadline Instant
 	hedgeAt  Instant // hedgeAt is when one more replica is asked for its version.
 	hedges   *hedgeBudget
-	overdue  bool // overdue exempts the next hedge from hedgeBudget, because a replica has stopped responding.
+	overdue  bool // overdue lets the next hedged call ignore the limit on hedges, as a replica is silent.
 
 	clocks         quorumCall
 	clocksOK       bool
 	seen           coord.Head // seen is the highest version that a replica has returned.
-	lowWaterMark   int64      // lowWaterMark is the highest coord.Call.LowWaterMark that replicas have returned.
+	lowWaterMark   int64      // lowWaterMark is the highest timestamp that replicas say a new version must exceed.
 	joined         coord.Clock
 	conflict       conflict       // conflict is a pair of concurrent versions that the write has seen, for events.
-	oldestPriority coord.Priority // oldestPriority is the oldest waiting request's claim since the last check.
-	since          coord.Since    // This is when the write first met a transaction's claim on the key.
-	yielded        bool           // yielded is set if the write has let an older transaction go first at the last check.
+	oldestPriority coord.Priority // oldestPriority is the oldest waiting request's claim on the key (see Write.yields).
+	since          coord.Since    // The write first had to wait at this time for a transaction that wants the key.
+	yielded        bool           // yielded is set if the write is delayed for a transaction that began earlier (see yields).
 
 	owns    bool // owns is set if the idempotency record belongs to this attempt, or no record is needed.
 	retryAt Instant
@@ -50,7 +50,7 @@ type Write struct {
 	sends      quorumCall
 	// sentBefore is set if the version was also sent to the replicas of an older ring, with an unknown result.
 	sentBefore bool
-	verdictAt  Instant   // verdictAt is when a failed write stops waiting for the last rejections, or 0.
+	verdictAt  Instant   // verdictAt is when a failed write stops waiting to learn if all replicas rejected it, or 0.
 	giveUp     countdown // giveUp limits the wait for other replicas after one rejected the write for a Paxos promise.
 	hinted     Set       // hinted are the replicas that a hint was created for.
 	duplicate  bool
@@ -58,7 +58,7 @@ type Write struct {
 	proposer *proposer // proposer is nil unless a Paxos promise has forced the write to run Paxos too.
 
 	result coord.WriteResult
-	err    error // The field err holds coord.WriteRequest.Rejection until the idempotency record is known.
+	err    error // The field err holds the request's Rejection until the idempotency record has been read.
 }
 
 type writeStage uint8
@@ -136,7 +136,7 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 		w.sentBefore = true
 	}
 	if w.stage == writeContending {
-		// The failed sends are indexes into the former ring's replicas, and so must not become hints.
+		// The set of failed replicas holds indexes into the former ring's replicas, and so must not lead to hints.
 		w.hinted = w.sends.tally.no
 		w.proposer.restart(now, fx)
 		w.settle(fx)

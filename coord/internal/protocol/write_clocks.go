@@ -106,7 +106,7 @@ func (w *Write) issue(seen int64) {
 	case w.ttl == 0:
 	case intent == coord.IntentWrite:
 		h.Expires = h.Timestamp + int64(w.ttl)
-	default: // The version's timestamp is far in the future, so the lifetime counts from the wall clock.
+	default: // The version's timestamp is far in the future, so the TTL counts from the wall clock.
 		if h.Expires = w.hlc.wall().Add(w.ttl).UnixNano(); h.Expires <= h.Timestamp {
 			h.History = h.Repeated()
 		}

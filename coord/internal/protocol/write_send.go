@@ -98,7 +98,7 @@ func (w *Write) hint(fx *Effects) {
 	fx.version, fx.committed = w.missing()
 }
 
-// missing returns the version that hints are for, and whether that version is committed.
+// missing returns the version to put into hints for the replicas that missed the write, and whether it is committed.
 func (w *Write) missing() (v *coord.Version, committed bool) {
 	if w.proposer != nil && w.err == nil {
 		return w.proposer.result(), true

@@ -61,7 +61,7 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 			break
 		}
 	}
-	// A snapshot of the disk would still have the keys. After this call, a node that starts on one is recognised.
+	// A disk snapshot would still have the removed keys. This call ensures that a node started on one is noticed.
 	if err := r.cluster.RaiseGenerations(ctx, []*cluster.Peer{p}); err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ const (
 	healEvery = time.Second
 	// healRetry is the pause after the rebuild of a node's corrupt data could not begin.
 	healRetry = 15 * time.Second
-	// discardTimeout limits the deletion of damaged spans, for which a node must flush memtables.
+	// discardTimeout limits how long a node may take to delete its corrupt token spans, which includes flushing memtables.
 	discardTimeout = 15 * time.Second
 )
 

@@ -26,15 +26,15 @@ type markResponse struct {
 	marks []coord.LowWaterMark
 }
 
-// markRaise contains the least values that a new replica must store for its coord.LowWaterMark of each range.
+// markRaise tells a new replica which timestamp new versions in each range must at least exceed (coord.LowWaterMark).
 type markRaise struct {
 	peer  *cluster.Peer
 	marks []coord.LowWaterMark // marks is sorted by range.
 }
 
-// movedMarks returns the low-water marks (highest collected timestamps) that the new replicas of the moving spans must
-// store, computed from the responses of all nodes. Even a node that has responded with a higher mark must store the
-// moved mark, because the higher value may have been only a Paxos promise for another key.
+// movedMarks returns the low-water marks (timestamps that new versions must exceed) that the new replicas of the moving
+// spans must store, computed from the responses of all nodes. Even a node that has responded with a higher mark must
+// store the moved mark, because the higher value may have been only a Paxos promise for another key.
 func movedMarks(moves []rangeMove, m *coord.Migration, responses []markResponse) (raises []markRaise) {
 	held := make(map[*cluster.Peer]*markTable, len(responses))
 	for _, a := range responses {
@@ -89,8 +89,8 @@ func tableOf(marks []coord.LowWaterMark) *markTable {
 	return t
 }
 
-// marksRaised returns an error unless a quorum of the span's new replicas has stored the old replicas' highest
-// collected timestamps (coord.LowWaterMark). factors are the replication factors before the change.
+// marksRaised returns an error unless a quorum of the span's new replicas has stored the old replicas' low-water marks
+// (timestamps that new versions must exceed). factors are the replication factors before the change.
 func (s *rangeMove) marksRaised(m *coord.Migration, factors []int, raised func(*cluster.Peer) bool) error {
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.To}
@@ -110,7 +110,7 @@ func (s *rangeMove) marksRaised(m *coord.Migration, factors []int, raised func(*
 	return nil
 }
 
-// everyone returns all nodes that may hold data of the spans.
+// everyone returns all nodes that may hold data of the token spans that a migration moves.
 func everyone(moves []rangeMove, m *coord.Migration) (all []*cluster.Peer) {
 	for i := range moves {
 		for _, p := range moves[i].asked(m) {
@@ -122,7 +122,7 @@ func everyone(moves []rangeMove, m *coord.Migration) (all []*cluster.Peer) {
 	return all
 }
 
-// moveMarks copies each range's highest collected timestamp (coord.LowWaterMark) from the old to the new replicas.
+// moveMarks copies the low-water marks (timestamps that new versions must exceed) from the old to the new replicas.
 func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
 	if cp.MarksMoved {
 		return nil
@@ -164,15 +164,15 @@ func respondedBy(responses []markResponse) func(*cluster.Peer) bool {
 	}
 }
 
-// raisedBy returns a function that reports whether a peer has stored its entry of raises, or has no entry.
+// raisedBy returns a function that reports whether a peer has stored the low-water marks that raises has for it, if any.
 func raisedBy(raises []markRaise, responded func(*cluster.Peer) bool) func(*cluster.Peer) bool {
 	return func(p *cluster.Peer) bool {
 		return responded(p) || !slices.ContainsFunc(raises, func(r markRaise) bool { return r.peer == p })
 	}
 }
 
-// raiseMarks raises the highest collected timestamps (coord.LowWaterMark) of nodes, and returns each node's marks.
-// A markRaise without marks only reads. failure joins the errors of the nodes that did not respond.
+// raiseMarks raises the nodes' low-water marks (timestamps that new versions must exceed), and returns each node's
+// marks. A markRaise without marks only reads. failure joins the errors of the nodes that did not respond.
 func raiseMarks(ctx context.Context, epoch uint64, raises []markRaise, enough cluster.Enough) (responses []markResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()

@@ -174,7 +174,7 @@ func (r *Rebalancer) begin(ctx context.Context, id string) error {
 		} else {
 			step.Next, err = topology.Begin(t, id, r.cluster.Clock.Wall().UTC())
 			if next.Kind == coord.MigrationRemove && !next.Force {
-				step.MostReplicas = t.Members() - 1 // The store checks this limit against concurrently created tenants too.
+				step.MostReplicas = t.Members() - 1 // The metadata store checks that no tenant, even a new one, needs more nodes.
 			}
 		}
 		return step, err

@@ -62,7 +62,7 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 					return coord.TopologyStep{}, fmt.Errorf("%w: the data directory of node %q holds %d keys, but the node was never a member;"+
 						" if the metadata store went back in time, run: coordinator recover %s", coord.ErrNodeInUse, n.ID, who.Keys, n.Address())
 				}
-				// A former member needs a cleanup, because the keys on the disk may have been deleted since the node left.
+				// A former member must first drop the keys on its disk, which clients may have deleted since the node left.
 				n.CleanupEpoch = max(t.Epoch, 1)
 			}
 			step, begun, err = r.join(ctx, t, n, direct)
@@ -132,8 +132,8 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 	return rebuild, err
 }
 
-// admit changes the topology for a joining node. The first call of decide has direct set, and may make the node a
-// member at once. If no majority responds, a second call must queue a migration instead, so that joining never waits.
+// admit changes the topology for a joining node. decide is first called with direct set, and may then make the node a
+// member at once. If no majority of the nodes responds, decide is called without direct, and must queue a migration.
 func (r *Rebalancer) admit(ctx context.Context, decide func(t *coord.Topology, direct bool) (coord.TopologyStep, error)) (err error) {
 	for _, direct := range []bool{true, false} {
 		err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) { return decide(t, direct) })

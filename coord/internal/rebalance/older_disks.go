@@ -23,7 +23,7 @@ func (r *Rebalancer) watchDisks(ctx context.Context) {
 func (r *Rebalancer) tendDisks(ctx context.Context) error {
 	v := r.cluster.View()
 	err := r.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Values(v.Peers)))
-	if v.Migration == nil { // An error of RaiseDueGenerations does not prevent the rebuild of outdated disks.
+	if v.Migration == nil { // Outdated disk copies are rebuilt even if raising the disks' counters has failed.
 		err = errors.Join(err, r.replaceOlder(ctx, v))
 	}
 	switch {
@@ -175,5 +175,5 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 	})
 }
 
-// olderReport is the shortest pause between two errors that tendDisks reports.
+// olderReport is the shortest pause between two error reports of the task that looks for outdated disk copies.
 const olderReport = time.Minute

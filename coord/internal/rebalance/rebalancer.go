@@ -35,7 +35,7 @@ type Rebalancer struct {
 
 	wake     chan struct{} // wake makes Rebalancer.migrate look for work now, and has capacity 1.
 	polled   time.Time     // polled is when Rebalancer.migrate last read the topology from the metadata store.
-	reported time.Time     // reported is when tendDisks last returned an error.
+	reported time.Time     // reported is when the task that looks for outdated disk copies last returned an error.
 
 	keys   atomic.Int64 // keys counts the copied keys.
 	bytes  atomic.Int64

@@ -184,7 +184,7 @@ const scanValueBytes = 1 << 20
 // A direct write is cheaper, with a small value and a single round.
 const offersPerRead = 4
 
-// inWindows calls copyKeys for batches of scale*cp.window keys, as fast as the nodes and the throttle allow.
+// inWindows calls copyKeys for batches of scale*cp.window keys, as fast as the nodes and Options.CopyRate allow.
 func (cp *streaming) inWindows(ctx context.Context, s *rangeMove, keys, scale int, copyKeys func(from, to int) (copied int, bytes int64, err error)) error {
 	for from := 0; from < keys; {
 		to, started := min(from+scale*cp.window, keys), cp.r.cluster.Clock.Now()

@@ -60,7 +60,7 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 	return nil
 }
 
-// narrow splits a differing range recursively until the differing parts are small enough to reconcile.
+// narrow recursively splits a token range whose replicas differ, until the parts can be compared key by key.
 func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant, keys int64) error {
 	if keys <= leafKeys || s.Last-s.First < splitInto {
 		// The checksums are compared again, because the difference may have been a write in flight.

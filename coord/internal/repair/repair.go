@@ -70,7 +70,7 @@ func (r *Repairer) Run(ctx context.Context) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case errors.Is(err, coord.ErrMigrationConflict): // The next round uses the new topology.
+		case errors.Is(err, coord.ErrMigrationConflict): // The topology has changed, and the next round of anti-entropy uses the new one.
 		case err != nil:
 			r.cluster.Report(ctx, "compare replicas", err)
 		default:

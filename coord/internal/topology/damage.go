@@ -41,7 +41,7 @@ func BeginHealing(t *coord.Topology, m coord.Migration, damaged []ring.Span, now
 	if err != nil {
 		return coord.Topology{}, err
 	}
-	queued.Version = t.Version // Queue and Begin together count as one version.
+	queued.Version = t.Version // The calls of Queue and Begin together raise the topology version only once.
 	return Begin(&queued, m.ID, now)
 }
 

@@ -46,7 +46,7 @@ func WithReplacement(t *coord.Topology, joining coord.StorageNode) coord.Topolog
 	if m.Joining.UUID != joining.UUID {
 		m.Older = 0 // The new disk is empty, and need not be wiped.
 		if m.Partial {
-			m.Partial, m.AcceptLoss = false, false // Any consent to data loss covered only the damaged spans.
+			m.Partial, m.AcceptLoss = false, false // Any consent to data loss covered only the old disk's corrupt token spans.
 		}
 	}
 	if m.Joining = &joining; Lost(next.Current(), joining.ID) {

@@ -218,7 +218,7 @@ func endMigration(t *coord.Topology, status coord.MigrationStatus, now time.Time
 	next.Epoch++
 	m.Status, m.EndedAt = status, now
 	ended := *m
-	m.Zones = nil // The nodes' own records contain the zones.
+	m.Zones = nil // An ended migration need not keep the zones, which each StorageNode has.
 	m.Damaged = nil
 	return next, ended, nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// maxBadRecords is how many transaction records (see record) one transaction tries before it gives up.
+// maxBadRecords is how many transaction records may fail, for example by timing out, before the transaction gives up.
 const maxBadRecords = 3
 
 // open begins an attempt by taking a transaction record from the pool. The record usually is marked as open already.
@@ -38,7 +38,8 @@ func (t *transaction) recordDeadline() time.Time {
 	return time.Now().Add(time.Until(t.Deadline) / 2)
 }
 
-// distrustRecord ends an attempt whose transaction record has failed with err. The result is nil if another may work.
+// distrustRecord ends an attempt whose transaction record has failed with err. The result is nil if the transaction
+// may try again with another record.
 func (t *transaction) distrustRecord(err error) error {
 	t.record.failure = err
 	t.release(nil)

@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/keyname"
 )
 
-// declare adds the keys that the request names.
+// declare adds the request's Reads and Writes to the transaction's keys.
 func (t *transaction) declare() error {
 	t.byName = make(map[string]*key, len(t.Writes)+len(t.Reads))
 	for _, name := range t.Writes {
@@ -36,7 +36,7 @@ func (t *transaction) add(name string, writable bool) error {
 	k := t.byName[name]
 	switch {
 	case k != nil:
-	case name == "" || len(name) > keyname.MaxBytes: // A key that the function computes has not been validated yet.
+	case name == "" || len(name) > keyname.MaxBytes: // A key that the TransactionFunc has computed was never validated.
 		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), keyname.MaxBytes)
 	case coord.IsInternalKey(name):
 		return fmt.Errorf("%w: a key begins like those of leases and transactions", coord.ErrInvalidRequest)
@@ -52,7 +52,7 @@ func (t *transaction) add(name string, writable bool) error {
 	return nil
 }
 
-// makeWritable makes the next collect phase lock a key.
+// makeWritable marks a key as one that the transaction may change, so that transaction.collect locks the key.
 func (t *transaction) makeWritable(k *key) {
 	if !k.writable {
 		k.writable, k.collected, t.locks = true, false, true
@@ -109,7 +109,7 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 		} else if err := t.discover(name, true); err != nil {
 			return nil, result, err
 		}
-		size += len(change.Value) + max(len(name)-coord.MaxKeyBytes, 0) // Escapes that lengthen a key count towards the limit.
+		size += len(change.Value) + max(len(name)-coord.MaxKeyBytes, 0) // The bytes by which escaping makes a key too long count as changed bytes.
 	}
 	if size > coord.MaxChangedBytes {
 		return nil, result, fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)", coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)
@@ -121,8 +121,8 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 	return changes, result, err
 }
 
-// adds reports whether changes store new data. The receipt counts only if the receipt is long, and longer than what
-// the changes remove.
+// adds reports whether changes store new data, which full disks reject. The response that is stored for an idempotency
+// key (t.receipt) counts only if it exceeds what the changes remove by more than coord.ShortValueBytes.
 func (t *transaction) adds(changes map[string]coord.Mutation) bool {
 	growth := 0
 	for _, k := range t.keys {

@@ -30,12 +30,12 @@ type record struct {
 	tenant, name, key string
 
 	id       coord.TransactionID // id identifies the current or next transaction attempt that uses the record.
-	open     bool                // open is set if the stored record, in version r.change, shows r.id as in progress.
+	open     bool                // open is set if the stored transaction record (version r.change) shows r.id in progress.
 	change   coord.ChangeID
-	lock     *coord.Lock         // lock is what the current attempt sets on keys.
-	finished coord.TransactionID // finished is the last commit whose changes were all applied.
-	failure  error               // failure is why the record is set aside: no quorum, or an unapplied commit.
-	rests    time.Time           // rests is when the record was set aside after a failure.
+	lock     *coord.Lock         // lock is the lock that the transaction now using this record sets on its keys.
+	finished coord.TransactionID // finished is the last transaction that committed here and had all changes applied.
+	failure  error               // failure is why this transaction record is out of use: no quorum, or an unapplied commit.
+	rests    time.Time           // rests is when this transaction record was taken out of use after a failure.
 }
 
 // renew gives the transaction record a new random transaction id, for the next attempt.

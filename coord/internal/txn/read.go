@@ -78,7 +78,7 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 			}
 			return coord.ReadResult{}, failure
 		}
-		// Expiry is judged as of the first read, because a later lock's transaction may be renewing the value.
+		// Expiry is checked as of the first read, because a transaction that locked the key since may be extending the TTL.
 		now := m.options.Wall()
 		options.At = first.Now
 		found, err = m.store.Read(ctx, req, options)

@@ -25,11 +25,11 @@ type transaction struct {
 	receipt    *key // receipt is the internal key that stores the response, or nil without an idempotency key.
 	locks      bool // locks is set if some key is writable.
 
-	record     *record // record is where the current attempt commits. It is nil between attempts or without writes.
+	record     *record // record is the internal key that the attempt commits in, or nil between attempts or without writes.
 	badRecords int     // badRecords counts the transaction records that could not be used.
 	heldUp     bool    // heldUp is set once other requests have delayed the transaction.
 	waited     bool    // waited is set once the transaction has waited for another request's lock or claim.
-	// collectTook and checkTook are how long the last calls of t.collect and t.check took.
+	// collectTook and checkTook are how long it last took to lock and read the keys, and to verify them.
 	collectTook, checkTook time.Duration
 }
 
@@ -39,8 +39,8 @@ type key struct {
 	writable  bool
 	state     coord.State
 	collected bool        // collected is set if k.state was read and is not known to be stale, and a writable key is locked.
-	tried     bool        // tried is set if this attempt has tried to lock the key.
-	locked    bool        // locked is set if the key had this attempt's lock at the last read.
+	tried     bool        // tried is set if the transaction's current attempt has tried to lock the key.
+	locked    bool        // locked is set if the key had this transaction attempt's lock at the last read.
 	obstacle  coord.Since // obstacle is the start time of the oldest request that blocks the key, or 0.
 }
 

@@ -25,7 +25,8 @@ type verdict struct {
 	changes map[string]coord.Mutation // changes is nil unless the transaction has committed.
 }
 
-// join returns the shared state (verdict) of the transaction whose lock w has found, and releases earlier, if not nil.
+// join returns what the pollers of locked keys jointly know about the outcome of lock's transaction. w is the poller
+// that has found lock. earlier is w's previous result of join, or nil, and is released.
 func (ws *waits) join(earlier *verdict, w *wait, lock *coord.Lock) *verdict {
 	if earlier != nil && earlier.lock.ID == lock.ID {
 		return earlier

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// maxWaits limits the blocked keys that are polled. One tenant may use only as many slots as stay free for others.
+	// maxWaits limits how many locked keys are polled for waiting requests. No tenant gets more than remain free.
 	maxWaits = 1 << 15
 	// maxFailures is the number of failures in a row after which polling of a locked key stops, unless a request waits.
 	maxFailures = 3
@@ -39,19 +39,19 @@ type waits struct {
 type wait struct {
 	address
 	m       *Manager
-	wake    chan struct{} // wake receives a token when the first request begins to wait.
+	wake    chan struct{} // wake is signalled when the first request begins to wait for the key.
 	waiters map[*waiter]struct{}
 
 	followed coord.TransactionID // Polling goes on until this transaction's lock on the key is gone.
 	found    time.Time           // found is when the lock of transaction w.followed was found.
-	news     bool                // news is set if w.followed has changed since the current read of the key began.
-	failure  error               // failure is the error of the last attempt to end a transaction.
+	news     bool                // news is set if a lock of another transaction was reported during the current poll.
+	failure  error               // failure is the error of the last attempt to remove the key's lock.
 }
 
 // waiter is a request that waits for a key.
 type waiter struct {
-	lock  coord.TransactionID // lock is the lock that the request has met, or zero if another's claim blocks it.
-	since coord.Since         // A conditional operation has its start time in since. A read has 0.
+	lock  coord.TransactionID // lock is the transaction whose lock blocks the request, or zero for a coord.Priority.
+	since coord.Since         // The field since is when a waiting conditional operation began, or 0 for a read.
 	began time.Time
 	free  chan struct{} // free is closed when the request may try again.
 }
@@ -67,7 +67,7 @@ func (w *waiter) heldUpBy(head *coord.ReadResult) bool {
 func (m *Manager) Follow(tenant, key string, lock coord.TransactionID) {
 	m.waits.mu.Lock()
 	defer m.waits.mu.Unlock()
-	_, _ = m.waitFor(address{tenant, key}, lock) // Errors do not matter: the next request for the key polls it anyway.
+	_, _ = m.waitFor(address{tenant, key}, lock) // Errors do not matter: the next request that meets the lock starts the polling.
 }
 
 // waitFor returns the poller of a blocked key, and starts one if necessary. lock may be zero. The caller holds waits.mu.
@@ -156,7 +156,7 @@ func (w *wait) run() {
 	}
 }
 
-// unattended reports whether no request waits.
+// unattended reports whether no request waits for the key any more.
 func (w *wait) unattended() bool {
 	w.m.waits.mu.Lock()
 	defer w.m.waits.mu.Unlock()

@@ -16,12 +16,12 @@ const (
 	tailWait = coord.WatchLag / 2
 	// maxTail limits how many of a node's newest changes are kept in memory for the watches of a keyspace.
 	maxTail = 4 * cluster.ChangesPage
-	// maxReads and maxReadBytes limit the finished reads that are kept for other watches.
+	// maxReads and maxReadBytes limit the results of key reads that are cached for other watches of the keyspace.
 	maxReads     = 1024
 	maxReadBytes = 4 << 20
 	// readPause is the shortest wait for the other replicas to store a reported version, before the key is read.
 	readPause = 2 * time.Millisecond
-	// maxReading limits the reads in progress.
+	// maxReading limits how many changed keys the watches of a keyspace read at once.
 	maxReading = 256
 )
 
@@ -37,9 +37,9 @@ type feed struct {
 	mu       sync.Mutex
 	version  uint64 // version identifies the topology whose nodes' change logs are read.
 	watches  map[*watch]struct{}
-	tails    map[uint64]*tail    // tails is indexed by diskKey.
-	reads    map[string]*keyRead // reads is indexed by key.
-	finished []*keyRead          // finished contains the finished reads, oldest first.
+	tails    map[uint64]*tail    // tails has each node's newest changes, by the hash of the node's disk UUID (diskKey).
+	reads    map[string]*keyRead // reads has the running or cached read of each changed key.
+	finished []*keyRead          // finished contains the cached reads of changed keys, oldest first.
 	bytes    int                 // bytes is the total size of the values in f.finished.
 	reading  int
 }
@@ -90,7 +90,7 @@ func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer) {
 func (f *feed) read(ctx context.Context, id, after uint64, othersSuffice bool) (coord.ChangesPage, error) {
 	f.mu.Lock()
 	t := f.tails[id]
-	if t == nil || t.begin == 0 || after > t.end { // A watch that resumes from another coordinator may be ahead of t.
+	if t == nil || t.begin == 0 || after > t.end { // A watch that resumes from another coordinator may be ahead of the cached log.
 		f.mu.Unlock()
 		return coord.ChangesPage{}, nil
 	}

@@ -14,12 +14,12 @@ import (
 // The result of a quorum read is committed, and never older than an earlier result.
 type follower struct {
 	epoch   uint64                   // epoch belongs to the ring whose nodes' change logs are read.
-	logs    map[uint64]*followedLog  // logs is indexed by diskKey.
-	alone   bool                     // alone is set if one replica is a quorum.
-	pending map[string]pendingKey    // pending contains the keys that must be read.
+	logs    map[uint64]*followedLog  // logs has the position in each node's change log, by diskKey of the node's disk.
+	alone   bool                     // alone is set if one replica is a quorum, so a version may be in only one node's log.
+	pending map[string]pendingKey    // pending contains the changed keys that the watch has yet to read.
 	sent    [2]map[string]coord.Head // sent remembers recently sent versions; sent[0] is the newer map.
 	locked  map[string]*lockedKey    // locked contains the keys that were locked at the last read.
-	settled []byte                   // settled is the resume token from the last time when f.pending was empty.
+	settled []byte                   // settled is the resume token from the last time when no changed key awaited a read.
 	token   []byte                   // token is the resume token for the client, or nil if there is none yet.
 }
 
@@ -27,19 +27,19 @@ type follower struct {
 // which no log reports until the lock is resolved. So a watch that resumes must read the key again.
 type lockedKey struct {
 	id              coord.TransactionID
-	token           []byte // token resumes before the key's change, or is nil if only a listing found the key.
+	token           []byte // token is a resume token from before the key's change, or nil if no log reported the key.
 	found, followed time.Time
 }
 
 // pendingKey is what the nodes' change logs have reported about a key that a watch must read.
 type pendingKey struct {
-	least    coord.Ballot // least is the lowest version that the read must find.
+	least    coord.Ballot // least is the lowest version that a read of the key must find to include the change.
 	reports  int          // reports counts the nodes whose change logs contain the version in least.
 	reported time.Time    // reported is when a node last reported a version that the client has not been sent.
 }
 
 type followedLog struct {
-	at uint64 // The log was read up to this position.
+	at uint64 // The watch has read the node's change log up to this position.
 	// leaving is set while a migration removes the node. done is set once the log of a leaving node has been read up
 	// to the migration's epoch. Later versions are also on nodes that stay.
 	leaving, done bool
@@ -47,8 +47,8 @@ type followedLog struct {
 	joining bool
 }
 
-// maxSent limits each of the two maps in follower.sent. The maps only save duplicate reads, which arise because
-// each change is in the logs of several nodes.
+// maxSent limits each of the two maps of versions recently sent to the client (follower.sent). The maps only save
+// duplicate reads, which arise because each change is in the change logs of several nodes.
 const maxSent = 512
 
 // diskRole is what a storage node's disk does while the ring changes.
@@ -63,7 +63,7 @@ const (
 // followedRing is what a watch must know about a ring to read the change logs of the ring's nodes.
 type followedRing struct {
 	epoch  uint64
-	disks  map[uint64]diskRole // disks is indexed by diskKey.
+	disks  map[uint64]diskRole // disks tells whether each node stays, joins or leaves, by diskKey of the node's disk.
 	quorum int                 // quorum is the least number of replicas that store a committed version.
 }
 
@@ -79,7 +79,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	for id, l := range f.logs {
 		role, known := r.disks[id]
 		if l.joining && role != diskJoins && f.alone {
-			return false // The node alone may have committed a version before the log was followed.
+			return false // This node alone may have committed a version before the watch began to read its log.
 		}
 		l.joining = role == diskJoins
 		if !known && !l.done {
@@ -99,7 +99,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		end, responded := ends[id]
 		switch {
 		case responded && !begins && role != diskJoins:
-			return false // The log's earlier changes may be missing from the unread parts of the other logs.
+			return false // The new node's earlier changes may be in no other change log that is still to be read.
 		case responded:
 			f.logs[id] = &followedLog{at: end.Next, leaving: role == diskLeaves, joining: role == diskJoins}
 		case role != diskJoins:

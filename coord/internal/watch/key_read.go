@@ -14,9 +14,9 @@ type keyRead struct {
 	feed    *feed
 	key     string
 	began   time.Time
-	least   coord.Ballot // least is the lowest version that the read must find.
-	wanted  time.Time    // wanted is when the field least was last raised.
-	tries   int          // tries counts the reads that have finished since the field least was last raised.
+	least   coord.Ballot // least is the lowest version that the read must find to include the reported change.
+	wanted  time.Time    // wanted is when a watch last asked for a higher version of the key (see least).
+	tries   int          // tries counts the reads of the key since a watch last asked for a higher version.
 	running bool
 	protocol.Transfer
 	err error
@@ -69,7 +69,7 @@ func (f *feed) newest(key string, pending pendingKey, committed bool, since time
 	return coord.Version{}, false
 }
 
-// start begins to read the key. If the first read was not enough, further reads ask all replicas.
+// start begins to read a changed key. If the first read missed the reported version, further reads ask all replicas.
 func (l *keyRead) start() {
 	f, mode := l.feed, protocol.ModeRead
 	if l.tries > 0 {
@@ -109,7 +109,7 @@ func (l *keyRead) Found(_ coord.ReadResult, err error) {
 	}
 }
 
-// forget removes a read from f.finished. The caller holds mu.
+// forget removes the result of a key's read from the cache that watches share. The caller holds mu.
 func (f *feed) forget(l *keyRead) {
 	if i := slices.Index(f.finished, l); i >= 0 {
 		f.finished = slices.Delete(f.finished, i, i+1)

@@ -28,7 +28,7 @@ func (f *follower) appendToken(dst []byte, keyspace string) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, diskKey(keyspace))
 	dst = binary.AppendUvarint(dst, f.epoch)
 	logs := f.logs
-	if f.alone { // If one replica is a quorum, a joining node's log cannot be resumed (see follower.follow).
+	if f.alone { // A joining node's change log cannot be resumed when one replica is a quorum (see follower.follow).
 		logs = maps.Clone(logs)
 		maps.DeleteFunc(logs, func(_ uint64, l *followedLog) bool { return l.joining })
 	}

@@ -16,7 +16,7 @@ type tail struct {
 	feed        *feed
 	peer        *cluster.Peer
 	stop        context.CancelFunc
-	begin       uint64 // t.news contains the changes after position begin, which is 0 until the node responds.
+	begin       uint64 // begin is the log position after which t.news starts, or 0 until the node responds.
 	end         uint64
 	epoch       uint64 // epoch is the node's epoch when the log was last read to the end.
 	respondedAt time.Time
@@ -71,6 +71,6 @@ func (t *tail) add(page *coord.ChangesPage) {
 	}
 	if extra := len(t.news) - maxTail; extra > 0 {
 		t.begin = t.news[extra-1].At
-		t.news = t.news[extra:] // A later append frees the dropped changes, so that a change does not cost a copy of the tail.
+		t.news = t.news[extra:] // Reslicing avoids a copy for each change. A later append frees the dropped changes.
 	}
 }

@@ -22,9 +22,9 @@ const (
 	watchRetry = 50 * time.Millisecond
 	// watchComplete is how soon a watch tries again to reach a node's change log or to resolve a transaction's lock.
 	watchComplete = time.Second
-	// maxPending limits the keys that a watch has yet to read. Further changes stay in the logs.
+	// maxPending limits the changed keys that a watch has yet to read. Further changes stay in the nodes' change logs.
 	maxPending = 4096
-	// updateBytes is the size of keys and values at which an update is full and is sent.
+	// updateBytes is the size of keys and values at which a message to the watching client is full and is sent.
 	updateBytes = 1 << 20
 )
 
@@ -35,7 +35,7 @@ type watch struct {
 	req      coord.WatchRequest
 	send     func(coord.WatchUpdate) error
 	keyspace string
-	began    time.Time // Other watches' reads from before this time are too old for this watch.
+	began    time.Time // began is the time before which other watches' cached reads are too old for this watch.
 	feed     *feed
 	wake     chan struct{} // wake signals new log entries or finished reads, and has capacity 1.
 
@@ -47,10 +47,10 @@ type watch struct {
 	unread     int // unread counts the nodes' change logs whose last read failed.
 
 	listing  bool            // listing is set while the existing keys are being sent.
-	after    *coord.Position // The listing continues after this position.
-	listed   bool            // listed is set once the listing has returned the last key.
-	inResync bool            // inResync is set until the client has been told that the listing has ended.
-	due      bool            // due is set if an empty update must be sent once the watch has caught up.
+	after    *coord.Position // The sending of all existing keys continues after this position.
+	listed   bool            // listed is set once the listing of all existing keys has reached the last key.
+	inResync bool            // inResync is set until the client has been told that all existing keys were sent.
+	due      bool            // due is set if the client must get a message, even without keys, once the watch catches up.
 }
 
 // Watch sends the newest state of each key that changes, until ctx ends, send fails, or the tenant
@@ -291,7 +291,7 @@ func (w *watch) list(ctx context.Context) error {
 	return nil
 }
 
-// update sends the keys that were read since the last update.
+// update sends the client the changed keys that were read since the last message.
 func (w *watch) update() error {
 	f := w.follower
 	var keys []coord.KeyVersion
