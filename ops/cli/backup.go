@@ -256,7 +256,7 @@ func (g *backupCommands) checkBackups(ctx context.Context, paths []string) error
 	}
 	for i, file := range files {
 		err := g.out.object(file, func(w io.Writer) error {
-			if i > 0 && len(files[i-1].Tenants) > 0 { // The previous result has ended with a table.
+			if i > 0 && len(files[i-1].Tenants) > 0 { // An empty line separates this file's summary from the previous file's table of tenants.
 				fmt.Fprintln(w)
 			}
 			return printCheck(w, file)

@@ -126,10 +126,10 @@ func (g *benchCommand) check() error {
 	return nil
 }
 
-// minInterval is the shortest time between two reports.
+// minInterval is the shortest time between two progress lines of a benchmark.
 const minInterval = 10 * time.Millisecond
 
-// printInterval prints one line of progress. Write errors are ignored here, because the final report fails, too.
+// printInterval prints one line of a benchmark's progress. A broken w is reported later, when the result is printed.
 func printInterval(w io.Writer, l loadgen.Interval) {
 	fmt.Fprintf(w, "# %6.1fs %9.0f ops/s  p50 %-9v p99 %-9v max %-9v errors %d\n", l.Seconds, l.OpsPerSecond,
 		time.Duration(l.P50Micros)*time.Microsecond, time.Duration(l.P99Micros)*time.Microsecond, time.Duration(l.MaxMicros)*time.Microsecond, l.Errors)

@@ -95,7 +95,7 @@ func printVerdict(w io.Writer, v *pb.Verdict) error {
 		if i == 0 {
 			what = strings.ToUpper(v.GetState()) + ": " + what
 		}
-		// A command stays in one line, so that the command can be copied.
+		// The remedy has shell commands in backquotes. Their spaces become non-breaking, so that a command can be copied whole.
 		do := strings.Split(human.OneLine(f.GetDo()), "`")
 		for i := 1; i < len(do); i += 2 {
 			do[i] = strings.ReplaceAll(do[i], " ", glue)

@@ -83,7 +83,7 @@ func atMostQuorum(level string) error {
 
 // check reports invalid flags before anything is sent.
 func (c *connection) check() error {
-	if c.endpoint.Addr == "" { // The command does not call a coordinator.
+	if c.endpoint.Addr == "" { // A command without the flag -addr calls no coordinator, and needs no connection flags.
 		return nil
 	}
 	for addr := range strings.SplitSeq(c.endpoint.Addr, ",") {

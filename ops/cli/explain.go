@@ -157,7 +157,7 @@ func firstNodes(a *pb.ExplainResponse, n int, read bool) string {
 		}
 	}
 	if askedLevel(a).GetMet() {
-		n = len(names) // The coordinator says that the level is met, which may need fewer replicas while a node is rebuilt.
+		n = len(names) // The replicas found meet the consistency level, which may need fewer than n while a node is rebuilt.
 	}
 	switch {
 	case len(names) < n || n == 0:

@@ -58,7 +58,7 @@ $COORDINATOR_ADDR does not apply.`,
 	}
 }
 
-// maxHealthBytes limits how much of a response is read.
+// maxHealthBytes limits how much of a health endpoint's response is read.
 const maxHealthBytes = 1 << 20
 
 // defaultOps is the default address of the HTTP server for health checks and metrics.

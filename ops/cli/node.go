@@ -59,7 +59,7 @@ func (g *nodeCommands) addCommand() *cli.Command {
 			}
 			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AddStorageNode, &g.add)
 			if reason, _ := remote.Details(status.Convert(err)); reason == "QUORUM_NOT_REACHED" {
-				if strings.Contains(err.Error(), "compare the catalog") { // Only this text shows that existing members, not the new node, are silent.
+				if strings.Contains(err.Error(), "compare the catalog") { // This error text means that too few existing storage nodes respond; the new node is not at fault.
 					return fmt.Errorf("too few members respond; start them, or give up one that is lost for good (coordinator node remove -force -accept-data-loss ID): %w", err)
 				}
 				return fmt.Errorf("the coordinator finds no storage node at %s; start it first (coordinator storage): %w", args(cmd)[1], err)

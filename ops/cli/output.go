@@ -53,7 +53,7 @@ func (t *terminal) screen() io.Writer {
 	return t.stdout
 }
 
-// object is like message, for a value that is not a protobuf message.
+// object prints v, which is not a protobuf message, as JSON if -json is set, and otherwise through the callback text.
 func (t *terminal) object(v any, text func(io.Writer) error) error {
 	if !t.json {
 		return text(t.screen())

@@ -85,7 +85,7 @@ func (g *nodeCommands) scaleDown(ctx context.Context, name string, count int) (r
 	}
 }
 
-// checkScaledDown fails unless scaleDown would have nothing to do.
+// checkScaledDown fails unless the removal of all storage nodes NAME-N with N >= count is complete.
 func (g *nodeCommands) checkScaledDown(ctx context.Context, name string, count int) (removed []string, err error) {
 	busy, err := g.migrating(ctx, "", func(id string) bool { return number(id, name) >= count })
 	if err != nil {

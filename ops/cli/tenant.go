@@ -180,7 +180,7 @@ coordinators apply a change within a second.`,
 	}
 }
 
-// The API's values for the limits "none" and "default".
+// The API encodes a tenant's limit of "none" (unlimited) or "default" (as configured) as these numbers.
 const (
 	noLimit      = -1
 	defaultLimit = 0

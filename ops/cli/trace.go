@@ -23,7 +23,7 @@ func (c *connection) traceFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "trace", Destination: &c.trace, Usage: "draw the steps of the request in the cluster, on standard error; needs the admin role if tokens are required"}
 }
 
-// callTraced is like call. With -trace, callTraced also draws the trace of the call, even if the call has failed.
+// callTraced dials the coordinator and makes one call. With -trace, the call's trace is drawn, even after a failure.
 func callTraced[Q, A any](
 	ctx context.Context, c *connection,
 	method func(pb.CoordinatorServiceClient, context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q,
@@ -53,7 +53,7 @@ func drawTrailer(w io.Writer, trailer metadata.MD) error {
 	return drawTrace(w, &t)
 }
 
-// chartWidth is the width of the time axis, in columns.
+// chartWidth is the width of the time axis in the chart of a request's trace, in columns.
 const chartWidth = 24
 
 // drawTrace draws a request's trace as a chart with one line per call or event, and time from left to right.

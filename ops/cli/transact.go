@@ -15,7 +15,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// maxTransactionFile has room for the largest transaction in base64.
+// maxTransactionFile limits a transaction's JSON file, in bytes. The largest transaction fits, in base64.
 const maxTransactionFile = 2 * coord.MaxValueBytes
 
 func (g *keyCommands) transactCommand() *cli.Command {

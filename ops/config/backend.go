@@ -32,7 +32,7 @@ type postgresAddress struct {
 	database string
 	user     string
 	password secret.Value
-	tls      *certs.Files // tls is the file's tls block, and does not reflect parameters of url.
+	tls      *certs.Files // tls is the tls block of the configuration file, and ignores TLS parameters in url.
 }
 
 // complete returns the Postgres URL with the overriding fields applied, and with the parameters for TLS.

@@ -27,7 +27,7 @@ type block struct {
 	at      hcl.Range // The field at is the position of the block's header in the file.
 	label   string
 	labelAt hcl.Range
-	schema  hcl.BodySchema // schema holds the names that were looked up so far.
+	schema  hcl.BodySchema // schema holds the names of the attributes and nested blocks that the decoding code has asked for.
 }
 
 // qualify returns the full name of an attribute or a nested block.

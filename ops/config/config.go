@@ -75,7 +75,7 @@ type Metadata struct {
 type Idempotency struct {
 	Redis    *redis.Options
 	RedisTLS *certs.Files               // Connections to Redis are plain text if RedisTLS is nil.
-	Badger   *badger.IdempotencyOptions // An empty directory means idempotency in the data directory.
+	Badger   *badger.IdempotencyOptions // An empty directory selects the folder "idempotency" in the data directory.
 	Postgres *Postgres                  // An empty URL means the database of the metadata store.
 }
 

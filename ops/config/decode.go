@@ -46,7 +46,7 @@ func (b *block) file(c *Config) postgresAddress {
 		b.integer(&c.VirtualNodes, "virtual_nodes", 1, ring.MaxVirtualNodes)
 		b.duration(&c.Engine.TopologyInterval, "update_interval", 100*time.Millisecond, maxTimeout)
 	})
-	storageNodes(c, nodes) // This call comes after the block hash_ring, which sets the default of virtual_nodes.
+	storageNodes(c, nodes) // The nodes are decoded after the block hash_ring, which sets their default virtual_nodes.
 	b.consistency(&c.Engine)
 	b.single("cache", func(b *block) {
 		b.duration(&c.Engine.TenantTTL, "tenant_config_ttl", minTimeout, 24*time.Hour)

@@ -61,7 +61,7 @@ func (s *StorageProcess) Check() error {
 	if s.PProf && s.OpsListen == "" {
 		return errors.New("-pprof needs -ops-listen")
 	}
-	// The default of Advertise is known only after listening, and is checked then.
+	// An empty Advertise gets a placeholder here, because the real default is known and checked only after listening.
 	return s.Join.Check(cmp.Or(s.Advertise, "localhost:1"))
 }
 

@@ -122,7 +122,7 @@ func (d *decoder) tracingEnvironment(c *Config, get func(string) string) {
 		return
 	}
 	if get(TracingHeadersVariable) != "" {
-		c.Tracing.Headers = nil // The exporter reads the variable itself.
+		c.Tracing.Headers = nil // The environment's headers replace the file's. OpenTelemetry's exporter reads the variable itself.
 	}
 	if value := get(TracingEndpointVariable); value != "" {
 		if err := c.Tracing.SetEndpoint(value); err != nil {

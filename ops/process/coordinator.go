@@ -79,7 +79,7 @@ func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, 
 	}
 	starting := ctx
 	if c.inMemory {
-		starting = context.WithoutCancel(ctx) // A start in memory never blocks, and needs no interruption.
+		starting = context.WithoutCancel(ctx) // A coordinator whose stores are in memory starts without blocking, so ctx need not interrupt it.
 	}
 	switch err := c.start(starting); {
 	case errors.Is(err, errInterrupted):
@@ -261,7 +261,7 @@ func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server
 	}
 	measureServer(c.metrics, server)
 	c.serve(func() error { return server.Serve(l) })
-	c.onCloseWithin(c.cfg.ShutdownTimeout, "gRPC server", c.graceful(server.Stop)) // A failed start skips the normal shutdown.
+	c.onCloseWithin(c.cfg.ShutdownTimeout, "gRPC server", c.graceful(server.Stop)) // This cleanup stops the server if the start fails, when the normal shutdown does not run.
 	return server, nil
 }
 

@@ -22,9 +22,9 @@ const (
 // and the health checks. The remainder is for outgoing connections and logs.
 type descriptors struct {
 	limit     int
-	clients   int // clients counts incoming connections. A storage node's clients are coordinators.
-	operators int // operators counts connections for health checks, metrics and the console.
-	tables    int // tables counts the open table files of all storage nodes in the process.
+	clients   int // clients is the budget for incoming connections. A storage node's clients are coordinators.
+	operators int // operators is the budget for connections for health checks, metrics and the console.
+	tables    int // tables is the budget for the open SSTable files of all storage nodes in the process.
 }
 
 func divide(limit int) descriptors {

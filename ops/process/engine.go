@@ -131,7 +131,7 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 	}
 	for _, n := range embedded {
 		_, err := k.engine.Members.AddNode(ctx, n)
-		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // The metadata store contradicts the nodes, and no operator can run "recover" for embedded nodes.
+		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // The metadata store contradicts the embedded nodes, so its topology is rebuilt from the nodes automatically.
 			if _, failed := k.engine.Cluster.Recover(ctx, embedded, false); failed == nil {
 				_, err = k.engine.Members.AddNode(ctx, n)
 			}
@@ -147,7 +147,7 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 	}
 	for _, n := range c.cfg.StorageNodes {
 		member, err := k.engine.Members.RegisterNode(ctx, n)
-		if errors.Is(err, coord.ErrDiverged) { // The metadata store contradicts the nodes. The start continues, because "recover" needs a running coordinator.
+		if errors.Is(err, coord.ErrDiverged) { // The metadata store contradicts the storage nodes. The start continues, because the remedy, the command "recover", needs a running coordinator.
 			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
 			break
 		}

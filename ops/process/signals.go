@@ -13,7 +13,7 @@ import (
 // terminal has caused the signal. With -dev there are no files to reload, and SIGHUP always ends the process.
 func (p *process) handleSignals(ctx context.Context, dev bool) context.Context {
 	signal.Ignore(syscall.SIGPIPE)
-	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && (dev || hasTerminal()) // The command nohup ignores SIGHUP.
+	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && (dev || hasTerminal()) // A process that nohup has started ignores SIGHUP, and outlives its terminal.
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	ctx, end := context.WithCancel(ctx)
@@ -25,12 +25,12 @@ func (p *process) handleSignals(ctx context.Context, dev bool) context.Context {
 				return
 			case s := <-hangups:
 				if endsWithTerminal && (dev || !hasTerminal()) {
-					end() // The loop continues, because the kernel and the shell may both send a SIGHUP.
+					end() // The shutdown begins. Further signals are absorbed, because the kernel and the shell may both send SIGHUP.
 					continue
 				}
 				select {
 				case p.reload <- s:
-				default: // A reload is already pending.
+				default: // The signal is dropped, because a reload of the files is already pending.
 				}
 			}
 		}

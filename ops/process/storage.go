@@ -76,7 +76,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	s.measureHealth(page, "storage")
 	page.Certificates("storage", protection.terms)
 	if j := s.opts.Join; j.Coordinator != "" {
-		// The credentials for -join are used only at a start, so without a metric their expiry would go unnoticed until then.
+		// The certificates for -join get an expiry metric. They are used only at startup, so an expiry would surprise a restart.
 		protection.certificates = append(protection.certificates, certs.Files{Cert: j.Cert, CA: j.CA})
 		page.JoinToken(func() (auth.Term, error) { return certs.TokenTerm(j.TokenFile) })
 	}

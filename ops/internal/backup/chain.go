@@ -54,7 +54,7 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 		case f == last:
 			return nil, fmt.Errorf("the backup does not contain tenant %q, or not in the order of ids", id)
 		}
-		break // This file and earlier files lack the tenant, or have a deleted tenant with the same id.
+		break // This backup file has no such tenant, or a deleted tenant with the same id, so older files are ignored.
 	}
 	return last.tenant, nil
 }
@@ -118,9 +118,9 @@ func (v *Version) newer(than *Version) (bool, error) {
 type cursor struct {
 	r      *Reader
 	tenant *Tenant // tenant is the tenant that the cursor is in.
-	ended  bool    // ended is set if the tenant has no more blocks.
+	ended  bool    // ended is set once the backup file has no more blocks of the current tenant.
 	rest   []Version
-	token  ring.Token // token is the ring token of rest[0].
+	token  ring.Token // token is the ring token of the next unread key, rest[0].
 }
 
 // seek advances to the first tenant whose id is at least id. At the end of the file, f.tenant becomes nil.

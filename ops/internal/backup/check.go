@@ -51,8 +51,8 @@ func (l *checkLine) String() string {
 	return fmt.Sprintf("checked %s of %s", human.Size(l.done.Load()), human.Size(l.all.Load()))
 }
 
-// checkBackup reads and verifies a whole backup, and passes every block to the callback each, if not nil. The error
-// for a compressed file suggests piping the decompressed data into the shell command in the argument command.
+// checkBackup reads and verifies a whole backup, and calls each (if not nil) with every block. For a compressed
+// file, the error suggests a pipeline such as "zcat FILE | COMMAND", in which COMMAND is the argument command.
 func checkBackup(ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*Block)) (*backupFile, error) {
 	b := &backupFile{path: path, tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{}}
 	var line checkLine

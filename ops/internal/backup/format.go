@@ -123,7 +123,7 @@ type Contents struct {
 	Previous *Previous `json:"previous,omitempty"`
 }
 
-// Previous identifies the predecessor of an incremental backup.
+// Previous identifies the earlier backup that an incremental backup builds on.
 type Previous struct {
 	ID        string `json:"id"`
 	CreatedAt int64  `json:"created_at"`
@@ -178,7 +178,7 @@ type Version struct {
 type TenantEnd struct {
 	ID       string `json:"id"`
 	Versions int64  `json:"versions"`
-	Bytes    int64  `json:"bytes"` // Bytes counts keys and values.
+	Bytes    int64  `json:"bytes"` // Bytes is the total size of the tenant's keys and values in the backup.
 	// Gone means that the tenant was deleted during the backup. A restore skips such a tenant.
 	Gone bool `json:"gone,omitempty"`
 }

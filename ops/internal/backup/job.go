@@ -23,7 +23,7 @@ type Options struct {
 	Tenant string // Tenant limits the backup to one tenant. An empty Tenant selects all tenants.
 	Since  string // The field Since, if set, makes the backup incremental: the previous backup's path, or "-" for Stdin.
 	Stdin  io.Reader
-	// AcceptDataLoss reads from whichever replicas respond. Since must be empty.
+	// AcceptDataLoss reads from whichever replicas respond, without a quorum. Such a backup cannot be incremental.
 	AcceptDataLoss bool
 }
 
@@ -260,7 +260,7 @@ func (b *backupJob) begin(ctx context.Context, f *os.File, resumed *Progress) er
 			return fmt.Errorf("%s %w", f.Name(), err)
 		}
 		if reason == "" {
-			if b.contents = begun; begun.Previous == nil { // The earlier run chose a full backup.
+			if b.contents = begun; begun.Previous == nil { // The interrupted backup is a full backup, and is resumed as one.
 				b.previous = nil
 			}
 			return nil

@@ -193,7 +193,7 @@ func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
 	}
 	if own.Problem != "" {
 		err := fmt.Errorf("%s was written, but cannot be restored: %s; run the command again", path, own.Problem)
-		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+manifestSuffix)) // A restore would pick the broken backup, which is the newest.
+		return nil, errors.Join(err, s.store.Delete(ctx, m.Name+manifestSuffix)) // The broken backup is withdrawn, or a restore would pick it as the newest.
 	}
 	s.record(ctx)
 	r := s.result(path)

@@ -56,7 +56,7 @@ func (b *backupJob) tenants(ctx context.Context, resumed *Progress) error {
 			return err
 		}
 	}
-	if b.previous != nil { // The cluster may have stopped accepting the previous backup as a base meanwhile.
+	if b.previous != nil { // An incremental backup asks again at the end whether the cluster can supply all changes since the previous backup.
 		if _, full, err := b.mark(ctx); err != nil {
 			return err
 		} else if full != nil {
@@ -80,7 +80,7 @@ func (b *backupJob) writeTenant(ctx context.Context, id string, resumed *Progres
 		if err := b.file.Tenant(t); err != nil || gone {
 			return gone, err
 		}
-	case t.ReplicationFactor == 0: // The earlier run did not find the tenant. The id may now belong to a new tenant.
+	case t.ReplicationFactor == 0: // The interrupted backup recorded the tenant as deleted. A new tenant with the same id is left out.
 		return true, nil
 	case resumed.Read:
 		return false, nil

@@ -45,7 +45,7 @@ type Manifest struct {
 	Size       int64    `json:"size"`                 // Size is the data object's size in bytes.
 	SHA256     string   `json:"sha256"`               // SHA256 is the data object's hexadecimal digest.
 
-	Base *Base `json:"base,omitempty"` // Base is what the next incremental backup needs of this one. Base may be large, so List omits it.
+	Base *Base `json:"base,omitempty"` // Base holds the starting point of the next incremental backup. List omits Base, which may be large.
 }
 
 // Base is what the next incremental backup needs to know of a backup.
@@ -56,10 +56,10 @@ type Base struct {
 	Tenants   []*Tenant `json:"tenants"` // Tenants omits tenants that were deleted during the backup.
 }
 
-// storedManifest adds a checksum to a manifest, because a damaged starting point could make the next backup miss keys.
+// storedManifest adds a checksum to a manifest, because a damaged Base could make the next incremental backup miss keys.
 type storedManifest struct {
 	Format   int             `json:"format"`
-	Checksum string          `json:"checksum"` // Checksum is the hexadecimal SHA-256 of Backup without white space.
+	Checksum string          `json:"checksum"` // Checksum is the hexadecimal SHA-256 of the JSON in the field Backup, without white space.
 	Backup   json.RawMessage `json:"backup"`
 }
 

@@ -47,7 +47,7 @@ func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 		return last.Problem
 	case slices.ContainsFunc(chain, func(e *Entry) bool { return e.touched }):
 		return "an object of the last chain was modified after its backup"
-	case !slices.Equal(last.Recipients, publicKeys(p.Recipients)): // One secret key must decrypt a whole chain.
+	case !slices.Equal(last.Recipients, publicKeys(p.Recipients)): // One secret key must decrypt a full backup and all its incremental backups.
 		return "the recipients have changed"
 	case len(chain) >= maxChainLength:
 		return "the last chain has " + human.Count(int64(len(chain)), "backup")

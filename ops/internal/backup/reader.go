@@ -146,7 +146,7 @@ func (b *Reader) read() (payload []byte, kind Kind, err error) {
 	if size > maxPayload {
 		return nil, 0, b.damaged(fmt.Sprintf("a block of %d bytes", size), "at most %d", maxPayload)
 	}
-	// Beyond the usual size, the buffer grows with the bytes read, because the length may be damaged.
+	// The block's length field may be damaged, so at most usualPayload bytes are allocated before the data is read.
 	var rest bytes.Buffer
 	rest.Grow(blockHeader + min(int(size), usualPayload) + bytes.MinRead)
 	rest.Write(b.buffer)

@@ -99,7 +99,7 @@ func (r *restoreJob) String() string {
 
 // most formats the number of versions to restore, with "at most" if there are several files.
 func (r *restoreJob) most() string {
-	if len(r.files) > 1 { // A key may be in several files.
+	if len(r.files) > 1 { // A key that is in several backup files is counted for each, but restored once.
 		return fmt.Sprintf("at most %d", r.versions)
 	}
 	return fmt.Sprint(r.versions)
@@ -115,8 +115,8 @@ type RestoreResult struct {
 	Versions int64  `json:"versions"`
 	Written  int64  `json:"written"`
 	Kept     int64  `json:"kept"`              // Kept counts keys that the cluster had in the backup's version or a newer one.
-	Newer    int64  `json:"newer"`             // Newer counts the kept keys that are newer in the cluster or, with -deleted, have another value.
-	Skipped  int64  `json:"skipped,omitempty"` // Skipped counts the deletions and expired values that -as-new ignores.
+	Newer    int64  `json:"newer"`             // Newer counts the keys not restored because the cluster has a newer version or, with -deleted, another value.
+	Skipped  int64  `json:"skipped,omitempty"` // Skipped counts the backup's tombstones and expired values, which RestoreOptions.AsNew does not restore.
 	Bytes    int64  `json:"bytes"`
 
 	DataLoss bool `json:"data_loss,omitempty"` // DataLoss is set if the backup was read without a quorum.

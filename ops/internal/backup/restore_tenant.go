@@ -45,7 +45,7 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 		return err
 	}
 	err = r.conn.Retry(ctx, get)
-	if r.opts.AsNew && err == nil { // The flag -as-new undoes changes of keys, and leaves the tenant's settings alone.
+	if r.opts.AsNew && err == nil { // A restore with -as-new only rewrites keys, so an existing tenant keeps its current limits.
 		r.restored++
 		return made, Limits{}, nil
 	}
@@ -60,7 +60,7 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 		}
 		err = r.conn.Retry(ctx, func(ctx context.Context) error {
 			_, err := r.conn.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor})
-			if status.Code(err) == codes.AlreadyExists { // An attempt whose response was lost has created the tenant.
+			if status.Code(err) == codes.AlreadyExists { // An earlier attempt may have created the tenant and lost the response.
 				return nil
 			}
 			return err

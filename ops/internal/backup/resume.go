@@ -10,15 +10,15 @@ import (
 // Progress describes how far an interrupted backup has written its file.
 type Progress struct {
 	Contents *Contents // Contents is nil if the file has no Contents block.
-	// Done is the number of tenants that the file has completely. Begun is the next, incomplete tenant, or nil. Token is
-	// where that tenant's export resumes, unless the field Read is set: then the file has all of the tenant's versions.
+	// Done counts the tenants that the backup file holds completely. Begun is the next, incomplete tenant, or nil. Token is
+	// where the export of Begun resumes. Read is set if the file has all versions of Begun, and lacks only the closing block.
 	Done  int
 	Begun *Tenant
 	Token string
 	Read  bool
 	// Whole reports whether the file is complete.
 	Whole bool
-	// Dropped is the size of the incomplete block removed from the end.
+	// Dropped is how many bytes of an incomplete or damaged end were cut off the backup file.
 	Dropped int64
 }
 
@@ -51,7 +51,7 @@ func Resume(f *os.File) (*Writer, *Progress, error) {
 			break
 		}
 		if errors.As(err, &damage) {
-			break // The blocks before the damage are complete.
+			break // The backup resumes after the last intact block.
 		}
 		if err != nil {
 			return nil, nil, err

@@ -139,7 +139,7 @@ func (d *download) Read(p []byte) (n int, err error) {
 				return err
 			}
 		}
-		if n, err = d.body.Read(p); n > 0 { // An error that came with data recurs on the next call.
+		if n, err = d.body.Read(p); n > 0 { // An error that comes together with data is dropped, because the next Read returns the error again.
 			return nil
 		}
 		if err != nil {

@@ -64,7 +64,7 @@ func (u *upload) Write(p []byte) (written int, err error) {
 			continue
 		}
 		n := min(len(p)-written, size-len(u.buffer))
-		if len(u.buffer) > 0 && cap(u.buffer) < size { // The second write allocates a whole part, so a one-write object stays small.
+		if len(u.buffer) > 0 && cap(u.buffer) < size { // The buffer gets the full size of an S3 part only at the second Write, to save memory for small objects.
 			u.buffer = append(make([]byte, 0, size), u.buffer...)
 		}
 		u.buffer = append(u.buffer, p[written:written+n]...)
@@ -81,7 +81,7 @@ func (u *upload) checksums() (md5Base64, sha256Hex string) {
 
 func (u *upload) sendPart() error {
 	b, key := u.bucket, u.bucket.prefix+u.name
-	opts := minio.PutObjectPartOptions{DisableContentSha256: true} // The checksum is supplied below.
+	opts := minio.PutObjectPartOptions{DisableContentSha256: true} // The library need not hash the data, because upload.checksums supplies the SHA-256.
 	opts.Md5Base64, opts.Sha256Hex = u.checksums()
 	return b.do(u.ctx, "write", u.name, func() (err error) {
 		if u.id == "" {

@@ -26,7 +26,7 @@ func (p *PairDB) readLog(ctx context.Context, f *os.File, add func(*version) err
 	lines.Buffer(make([]byte, 64<<10), maxStoredBytes)
 	number := 0
 	where := func() string { return fmt.Sprintf("%s, line %d", f.Name(), number) }
-	var damage error // damage is the error of the line read last.
+	var damage error // damage says why the line read last could not be decoded, or is nil.
 	for lines.Scan() {
 		if damage != nil {
 			p.to.Damaged(where(), damage)

@@ -25,7 +25,7 @@ import (
 // DumpOptions configure Dump.
 type DumpOptions struct {
 	Tenant      string
-	Consistency string // Consistency defaults to the coordinator's level.
+	Consistency string // Consistency is the level of the reads; empty selects the coordinator's default.
 	Prefix      string // Prefix selects keys. An empty Prefix selects all keys.
 	Concurrency int    // Concurrency is the number of reads in flight, at least 1.
 	// AcceptDataLoss reads from whichever replicas respond, ignoring Consistency, and needs the admin role.

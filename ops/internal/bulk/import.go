@@ -23,7 +23,7 @@ import (
 // ImportOptions configure an import.
 type ImportOptions struct {
 	Tenant      string // Tenant receives the keys of a source that has no tenants.
-	Consistency string // Consistency defaults to the coordinator's level.
+	Consistency string // Consistency is the level of the writes; empty selects the coordinator's default.
 	Overwrite   bool   // Overwrite replaces the values of existing keys.
 	Concurrency int    // Concurrency is the number of writes in flight, at least 1.
 	MaxErrors   int64  // MaxErrors stops the import after this many failed writes; 0 means no limit.
@@ -36,7 +36,7 @@ type importJob struct {
 	writer   *writer
 	reporter progress.Reporter
 	opts     ImportOptions
-	partial  bool // partial is set if the user accepts an incomplete source.
+	partial  bool // partial is set if the user accepts a source that has only a part of the data (-partial).
 
 	ctx     context.Context // ctx ends when the import is stopped.
 	stop    context.CancelCauseFunc
@@ -58,7 +58,7 @@ type Skipped struct {
 	Names []string `json:"names,omitempty"` // Names lists the first few skipped entries.
 }
 
-// skippedNames is how many names are listed for each kind.
+// skippedNames is how many example keys an import's report lists for each kind of skipped entry.
 const skippedNames = 5
 
 // ImportResult is the result of an import.
@@ -195,8 +195,8 @@ func (i *importJob) write(e *Entry) {
 	case errors.Is(err, client.ErrConditionNotMet):
 		i.kept.Add(1)
 	case errors.Is(err, client.ErrInvalidRequest) && strings.Contains(err.Error(), collection.ErrTooManyMembers.Error()):
-		i.Skipped(kindName(e.Type)+" beyond redis.max_members", e.Key, 1) // Only the coordinator knows the limit.
-	case i.ctx.Err() != nil: // The caller reports an interruption once, not for each key.
+		i.Skipped(kindName(e.Type)+" beyond redis.max_members", e.Key, 1) // The importer does not know this setting, so the coordinator's rejection decides.
+	case i.ctx.Err() != nil: // A write that fails because the import was stopped is not reported as a failed key.
 	case failsAll(err):
 		i.stop(err)
 	default:

@@ -31,7 +31,7 @@ const (
 // LoadOptions configure Load.
 type LoadOptions struct {
 	Tenant         string
-	Consistency    string // Consistency defaults to the coordinator's level.
+	Consistency    string // Consistency is the level of the writes; empty selects the coordinator's default.
 	IdempotencyKey string // IdempotencyKey, if not empty, is sent with every write.
 	Concurrency    int    // Concurrency is the number of writes in flight, at least 1.
 	MaxErrors      int64  // MaxErrors stops the load after this many failed records; 0 means no limit.
@@ -143,7 +143,7 @@ func (l *loader) write(ctx context.Context, r loadRecord) {
 	request.Tenant, request.IdempotencyKey = l.opts.Tenant, l.opts.IdempotencyKey
 	if err := l.writer.write(ctx, request); err != nil {
 		if ctx.Err() != nil {
-			return // The caller reports an interruption once, not for each record.
+			return // A write that fails because the load was stopped is not reported as a failed record.
 		}
 		if failsAll(err) {
 			l.stop(err)

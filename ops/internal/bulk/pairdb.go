@@ -12,12 +12,12 @@ import (
 	"sync/atomic"
 )
 
-// PairDB merges the data folders of the earlier PairDB's storage nodes. Each node may have
-// missed writes, so an import needs the folders of all nodes.
+// PairDB merges the storage nodes' data folders of the old PairDB implementation, which this program replaces.
+// Each node may have missed writes, so an import needs the folders of all nodes.
 type PairDB struct {
 	Size    int64        // Size is the total size of the files in bytes.
 	Read    atomic.Int64 // Read counts the bytes read so far.
-	Tenants []string     // Tenants is sorted and complete once Load has returned.
+	Tenants []string     // Tenants lists the tenant ids found in the files, sorted, once Load has returned.
 
 	files []string
 	parts *partitions
@@ -138,7 +138,7 @@ func merge(versions []version, v *version) []version {
 		less, greater := compare(v.Clock, old.Clock)
 		switch {
 		case !less && !greater && v.Deleted == old.Deleted && bytes.Equal(v.Value, old.Value):
-			// Nodes store the same write at different times. The earliest time is nearest to the write.
+			// Replicas store the same write at different times. The earliest time is kept, as the best estimate of the write's time.
 			old.Time = min(old.Time, v.Time)
 			return versions
 		case less && !greater:

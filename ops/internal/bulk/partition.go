@@ -13,7 +13,7 @@ const (
 	// partitionBytes is how much of the source is merged in memory at once; sources above 16 GiB get larger
 	// partitions. Most of the source consists of the replicas' copies of the same values.
 	partitionBytes = 64 << 20
-	// maxPartitions limits the open files.
+	// maxPartitions limits the temporary files, all open at once, over which an import distributes keys.
 	maxPartitions = 256
 )
 

@@ -123,10 +123,10 @@ func (f *rdbFile) header() error {
 
 // aux reads an auxiliary field.
 func (f *rdbFile) aux(to RedisSink) error {
-	name, _ := f.text(maxAuxBytes) // Fields above maxAuxBytes are of no interest.
+	name, _ := f.text(maxAuxBytes) // A name or value longer than maxAuxBytes is skipped, because the import needs no such field.
 	value, _ := f.text(maxAuxBytes)
 	switch string(name) {
-	case "aof-base", "aof-preamble": // Redis 7 and later write aof-base, older releases aof-preamble.
+	case "aof-base", "aof-preamble": // These fields mark a snapshot that begins an append-only file (aof-base since Redis 7).
 		if string(value) == "1" {
 			return to.Incomplete(errAppendOnly)
 		}

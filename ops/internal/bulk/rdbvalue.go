@@ -174,7 +174,7 @@ func (f *rdbFile) text(most int) ([]byte, error) {
 	case 0, 1, 2:
 		width := 1 << n
 		f.read(b[:width])
-		// The shift extends the sign.
+		// Shifting left and then right sign-extends the integer of 1, 2 or 4 bytes.
 		number := int32(binary.LittleEndian.Uint32(b[:])<<(32-8*width)) >> (32 - 8*width)
 		return strconv.AppendInt(nil, int64(number), 10), nil
 	case 3:

@@ -169,12 +169,12 @@ func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error
 			collections = append(collections, redisCollection{key: keys[i], kind: t})
 			continue
 		}
-		// The length from STRLEN does not show whether a value is complete, because other clients can
-		// change the key between two commands.
+		// A string is read again in full if the bytes received may be only a prefix. Comparing with STRLEN would not
+		// be reliable, because other clients can change the key between the two commands.
 		switch partial := !whole && k.kind.Val() == "string" && k.size.Val() <= coord.MaxValueBytes; {
 		case partial && len(k.value.Val()) == redisInline:
 			err = r.read(ctx, keys[i:i+1], true)
-		case partial && k.value.Val() == "": // GETRANGE also returns "" for a deleted key.
+		case partial && k.value.Val() == "": // GETRANGE returns "" for both an empty string and a deleted key, so the key is read again.
 			empty = append(empty, keys[i])
 		default:
 			err = r.pass(keys[i], k, now)
@@ -203,7 +203,7 @@ func (r *redisServer) fetch(ctx context.Context, n int, ask func(p driver.Pipeli
 		}
 		return nil
 	})
-	// The error of a single command is handled with that command's response.
+	// Only a connection failure fails the whole pipeline. An error reply from Redis is handled with the command that got it.
 	if reply := driver.Error(nil); err != nil && !errors.As(err, &reply) {
 		return time.Time{}, fmt.Errorf("read from Redis: %w", err)
 	}

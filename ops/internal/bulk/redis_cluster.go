@@ -60,9 +60,10 @@ func readCluster(ctx context.Context, seed *redisServer, options driver.Options)
 
 // options returns the connection options for the range's primary, derived from the options of the seed node.
 func (r slotRange) options(seed driver.Options) driver.Options {
-	host, _, _ := net.SplitHostPort(seed.Addr) // The address is valid, because the seed was reached there.
+	host, _, _ := net.SplitHostPort(seed.Addr) // The address is valid, because the import has already connected to it.
 	seed.Addr = net.JoinHostPort(cmp.Or(r.host, host), strconv.FormatInt(r.port, 10))
-	// Nodes that announce IP addresses usually share a certificate for the cluster's name.
+	// If a Redis node announces only an IP address, TLS expects the host name that the user gave for the cluster,
+	// because such nodes usually share one certificate.
 	if seed.TLSConfig != nil {
 		seed.TLSConfig = seed.TLSConfig.Clone()
 		if r.host != "" && (net.ParseIP(r.host) == nil || net.ParseIP(host) != nil) {
@@ -90,8 +91,8 @@ func (r *redisServer) unmoved(ctx context.Context, ranges []slotRange) error {
 	return nil
 }
 
-// slots returns the ranges that have a primary, in order. The driver's own command fails if
-// a node announces no host.
+// slots returns the ranges of hash slots that have a primary, in order. The reply of CLUSTER SLOTS is parsed by
+// hand, because the Redis driver's parser fails if a node announces no host.
 func (r *redisServer) slots(ctx context.Context) ([]slotRange, error) {
 	rows, err := r.client.Do(ctx, "cluster", "slots").Slice()
 	if err != nil {

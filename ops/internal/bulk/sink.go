@@ -59,6 +59,6 @@ type RedisSink interface {
 	Sink
 	// Incomplete reports why the source has only a part of the data. A returned error ends the import.
 	Incomplete(reason error) error
-	// Warn reports that something may be missing.
+	// Warn tells the user that the import may lack some of the source's data. The import continues.
 	Warn(text string)
 }

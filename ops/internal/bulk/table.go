@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// tableHeader is the length of the header before each entry of a table: 4 bytes of size and 4 of checksum.
+	// tableHeader is the length of the header before each SSTable entry: 4 bytes of size and 4 of checksum.
 	tableHeader = 8
 	// tableMarker begins the JSON of each entry. No JSON string contains this text, because JSON escapes quotes.
 	tableMarker = `{"Key":"`

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Tenant is a tenant of the earlier PairDB.
+// Tenant is a tenant of the old PairDB implementation, from which data is imported.
 type Tenant struct {
 	ID                string
 	ReplicationFactor int32

@@ -73,7 +73,7 @@ func (w *writer) write(ctx context.Context, request client.WriteRequest) error {
 	return err
 }
 
-// resize releases a finished write's share (free) of the congestion window, and lets the callback resize the window.
+// resize frees as many places of the congestion window as the argument free says, and sets the window to change(window).
 func (w *writer) resize(free int, change func(window int) int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -75,7 +75,7 @@ func WriteDev(dir string, hosts []string) (Dev, error) {
 	return files, nil
 }
 
-// ErrExist means that all certificates were created before.
+// ErrExist means that the directory already has usable development certificates, so WriteDev wrote nothing.
 var ErrExist = errors.New("the certificates exist")
 
 // existing returns nil if no certificate file exists yet. An existing set cannot be extended, because the

@@ -66,7 +66,7 @@ func (w *Watcher) reload(all bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, f := range w.watched {
-		// The checksum is taken before the reload, so the next check detects a change in between.
+		// The files' checksum is taken before the reload, so that the next check detects a change during the reload.
 		now := look(f.source.Paths())
 		if now == f.seen && !all {
 			continue

@@ -100,7 +100,7 @@ type Options struct {
 type Console struct {
 	options Options
 	mux     *http.ServeMux
-	engine  atomic.Pointer[Engine] // engine is nil until Attach.
+	engine  atomic.Pointer[Engine] // engine is nil until Console.Attach supplies the running coordinator.
 	watcher watcher
 	streams chan struct{} // streams is a semaphore that limits the open streams.
 

@@ -38,7 +38,7 @@ func changes(before, after *sample) (events []event) {
 	for _, d := range is.Dependencies {
 		at := slices.IndexFunc(was.Dependencies, func(old health.Dependency) bool { return old.Name == d.Name })
 		if !was.Ready || at < 0 || was.Dependencies[at].State == d.State {
-			continue // A store that is not open yet during startup is no event.
+			continue // A dependency causes an event only if its state changes after the process has become ready.
 		}
 		if d.State == "up" {
 			add(verdict.OK, "%s works again", is.Store(d))

@@ -38,8 +38,8 @@ type keyResponse struct {
 	Place    float64        `json:"place"` // Place is the key's position on the ring, from 0 to 1.
 	Token    string         `json:"token"`
 	Factor   int            `json:"replication_factor"`
-	Replicas []shownReplica `json:"replicas"` // Replicas is in the order in which a read asks.
-	Copies   []shownCopy    `json:"copies"`   // Copies is in ring order.
+	Replicas []shownReplica `json:"replicas"` // Replicas lists the key's replicas in the order in which a read would ask them.
+	Copies   []shownCopy    `json:"copies"`   // Copies holds what each replica stores for the key, in ring order.
 }
 
 type shownReplica struct {
@@ -52,7 +52,7 @@ type shownCopy struct {
 	Node       string  `json:"node"`
 	TookMillis float64 `json:"took_ms"`
 	Error      string  `json:"error,omitempty"`
-	Held       string  `json:"held"`           // Held is "value", "deleted" or "absent".
+	Held       string  `json:"held"`           // Held says what the replica has for the key: "value", "deleted" or "absent".
 	Type       string  `json:"type,omitempty"` // Type is set for a collection. Value is then JSON.
 	Value      string  `json:"value"`
 	Binary     bool    `json:"binary"` // Binary is set if Value is in hexadecimal.
@@ -63,7 +63,7 @@ type shownCopy struct {
 	Locked     bool    `json:"locked,omitempty"` // Locked is set if a transaction has locked the key.
 	Writer     string  `json:"writer"`
 	Clock      string  `json:"clock"`
-	Relation   string  `json:"relation"` // Relation is "highest", "outdated" or "concurrent" among the copies.
+	Relation   string  `json:"relation"` // Relation compares this replica's version with the other replicas': "highest", "outdated" or "concurrent".
 }
 
 // readKeyRequest decodes the page's request for a key, or for a key prefix if the argument prefix is true. If the

@@ -35,9 +35,9 @@ type state struct {
 	Transactions  shownTransactions  `json:"transactions"`
 	Rejections    []shownRejection   `json:"rejections"`
 	Collections   []collection.Large `json:"collections"`
-	Points        []point            `json:"points,omitempty"`   // Points holds the chart points that the page lacks, oldest first.
-	Events        []event            `json:"events,omitempty"`   // Events holds the events that the page lacks, oldest first.
-	Requests      []requestGroup     `json:"requests,omitempty"` // Requests holds all slow and failed requests, or is empty if unchanged.
+	Points        []point            `json:"points,omitempty"`   // Points holds the chart points not yet sent to this browser, oldest first.
+	Events        []event            `json:"events,omitempty"`   // Events holds the cluster events not yet sent to this browser, oldest first.
+	Requests      []requestGroup     `json:"requests,omitempty"` // Requests holds the recent slow and failed requests, or is empty if the browser already has them all.
 }
 
 type shownCoordinator struct {
@@ -74,7 +74,7 @@ type shownTenant struct {
 	ID       string      `json:"id"`
 	Factor   int         `json:"replication_factor"`
 	Stored   int64       `json:"stored"`   // Stored counts the bytes of keys and values, or is -1 if unknown.
-	Overhead int64       `json:"overhead"` // Overhead counts all other bytes that the tenant keeps on disk.
+	Overhead int64       `json:"overhead"` // Overhead counts the tenant's bytes on disk other than the keys and values in Stored.
 	Limits   shownLimits `json:"limits"`
 	tenantRate
 }
@@ -88,15 +88,15 @@ type tenantRate struct {
 
 // shownLimits are a tenant's limits in force; 0 means unlimited.
 type shownLimits struct {
-	Operations  int64 `json:"operations"` // Operations is a limit per second.
-	Bytes       int64 `json:"bytes"`      // Bytes is a limit per second.
+	Operations  int64 `json:"operations"` // Operations is the tenant's limit of operations per second.
+	Bytes       int64 `json:"bytes"`      // Bytes is the tenant's limit of bytes per second.
 	Concurrency int64 `json:"concurrency"`
 	Stored      int64 `json:"stored"` // Stored is the quota in bytes for the whole cluster.
 }
 
 type shownMigration struct {
 	What string  `json:"what"`
-	Keys int64   `json:"keys"` // Keys counts the keys examined so far.
+	Keys int64   `json:"keys"` // Keys counts the keys that the migration has examined so far.
 	Of   int64   `json:"of"`   // The field Of is the estimated number of keys that the migration must examine.
 	Part float64 `json:"part"` // Part is the progress, from 0 to 1.
 }

@@ -14,7 +14,7 @@ import (
 const (
 	// interval is the time between two snapshots of the process's state, and between two updates sent to a browser.
 	interval = time.Second
-	// window is the time for which current rates and latencies are computed.
+	// window is the period over which the console computes current rates and latencies.
 	window = 10 * time.Second
 	// step is the time between two points of the charts, which cover an hour.
 	step      = 5 * time.Second
@@ -22,7 +22,7 @@ const (
 	// catalogueInterval is the time between two readings of the metadata store. catalogueTimeout limits each reading.
 	catalogueInterval = 5 * time.Second
 	catalogueTimeout  = 2 * time.Second
-	// maxTenants limits the listed tenants.
+	// maxTenants limits the tenants that the console reads from the metadata store.
 	maxTenants = 100
 )
 
@@ -30,7 +30,7 @@ const (
 // that is opened after a failure shows how the failure began.
 type watcher struct {
 	options *Options
-	engine  func() *Engine // engine returns nil before Attach.
+	engine  func() *Engine // engine returns the running coordinator's engine, or nil before Console.Attach.
 
 	mu      sync.Mutex
 	samples []*sample // samples holds the snapshots of the last ten seconds, oldest first.
@@ -45,7 +45,7 @@ type watcher struct {
 // catalogue holds the tenants and coordinators from the last successful reading of the metadata store.
 type catalogue struct {
 	tenants      []coord.Tenant // tenants holds the first maxTenants tenants.
-	stored       []coord.Usage  // stored[i] belongs to tenants[i]. The slice is nil if too few nodes respond.
+	stored       []coord.Usage  // stored[i] is the storage use of tenants[i]. The slice is nil if too few storage nodes respond.
 	coordinators []coord.RunningCoordinator
 }
 

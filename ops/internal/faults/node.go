@@ -36,8 +36,8 @@ func (n *node) Do(call *coord.Call) {
 		call.Finish(stoppedError{})
 		return
 	}
-	// A node rejects mutations that were sent over coord.MessageLifetime ago. Advancing the clock must not cause that,
-	// so Incarnation 0 turns the check off. Within one process, the deadline is the stricter bound anyway.
+	// A storage node rejects writes sent over coord.MessageLifetime ago, which an injected clock jump would trigger.
+	// Incarnation 0 turns that check off. This is safe for a call whose own deadline is the stricter bound.
 	if !call.Deadline.IsZero() && time.Until(call.Deadline) < coord.MessageLifetime {
 		call.Incarnation = 0
 	}

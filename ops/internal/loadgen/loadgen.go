@@ -21,7 +21,7 @@ import (
 type Options struct {
 	Tenant       string
 	Tenants      int           // Tenants, if not 0, spreads the keys over that many tenants; see TenantOf.
-	Consistency  string        // Consistency defaults to the coordinator's level.
+	Consistency  string        // Consistency is the level of the requests; empty selects the coordinator's default.
 	Workers      int           // Workers is the number of requests in flight.
 	Duration     time.Duration // Duration is how long to measure, unless Count is set.
 	Count        int64         // Count is the number of requests to send; 0 means to send until Duration ends.
@@ -82,7 +82,7 @@ func newGenerator(conns []*remote.Conn, o Options, reporter progress.Reporter) *
 		Options: o, reporter: reporter, conns: conns,
 		value: make([]byte, o.Sizes.Max), keep: time.Hour + 2*o.Duration.Round(time.Second),
 	}
-	if g.Count > 0 { // A run with a fixed count has an unknown duration.
+	if g.Count > 0 { // A run with a fixed number of requests has an unknown duration, so its keys get a long TTL.
 		g.keep = 24 * time.Hour
 	}
 	if g.Permanent {

@@ -7,10 +7,10 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// series holds the measurements of each interval. Each worker records into a separate part, which the
-// reporter empties, so workers do not wait for each other.
+// series holds a benchmark's latencies and errors for each interval of time. Each worker records into a separate
+// seriesPart, which is emptied at the end of the interval, so workers do not wait for each other.
 type series struct {
-	interval time.Duration // An interval of 0 disables the series.
+	interval time.Duration // interval is the time between two summaries; 0 means that none are made.
 	parts    []seriesPart
 	lines    []Interval
 }

@@ -159,12 +159,12 @@ func (g *group) stopped(by syscall.Signal) {
 	hasTerminal := g.terminal.foreground() == g.id
 	switch {
 	case g.terminal == nil, g.suspended, g.lease.Err() != nil:
-	case by == unix.SIGSTOP && !hasTerminal: // The sender of SIGSTOP will continue the command.
+	case by == unix.SIGSTOP && !hasTerminal: // Another process has paused the command on purpose, and is left to continue it.
 	case wantsTerminal && (hasTerminal || g.terminal.ours()):
 		g.resume()
 	case underJobControl():
 		g.suspend()
-	case by == unix.SIGTSTP: // Ctrl-Z is ignored if there is no shell, as the kernel would do.
+	case by == unix.SIGTSTP: // Ctrl-Z is undone at once, because there is no shell that could continue the command later.
 		g.resume()
 	}
 }
@@ -200,7 +200,7 @@ func (g *group) result() Result {
 		return Result{Code: g.status.ExitStatus()}
 	}
 	r := Result{Code: exitSignal + int(g.status.Signal())}
-	// A caller that is a script shares a process group with this process, so this process is not the leader.
+	// Ctrl-C is passed on only if a script has started this process, which is then not the leader of its process group.
 	if g.status.Signal() == unix.SIGINT && ownGroup() != os.Getpid() {
 		switch {
 		case g.interrupted && g.terminal.ours(): // The calling script also got SIGINT, and waits to see whether this process dies from the signal.

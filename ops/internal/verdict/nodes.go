@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// clockApart is the clock offset from which a storage node is reported.
+	// clockApart is the offset from the other nodes' clocks at which the health diagnosis warns about a storage node.
 	clockApart = 2 * time.Second
 	// diskFilling is the used share of a disk above which a node is reported, as in the alert StorageDiskFilling.
 	diskFilling = 0.85

@@ -35,7 +35,7 @@ type Finding struct {
 
 // Verdict is a diagnosis of the cluster's health: what is wrong, how badly, and what to do.
 type Verdict struct {
-	State    string    `json:"state"`    // State is the name of the highest severity.
+	State    string    `json:"state"`    // State is the name of the highest Severity among the Findings.
 	Findings []Finding `json:"findings"` // Findings begins with the most severe finding, and is never empty.
 }
 
@@ -141,7 +141,7 @@ func (j *judgement) judgeProcess() {
 	}
 }
 
-// judgeCatalog reports how the metadata store differs from the storage nodes.
+// judgeCatalog reports a metadata store whose topology and tenant records are lost or contradict the storage nodes' copy.
 func (j *judgement) judgeCatalog() {
 	s := &j.Status
 	if s.MetadataLost {

@@ -26,9 +26,9 @@ type Requests struct {
 	log    hclog.Logger
 	slow   time.Duration
 	limit  int64
-	second atomic.Int64 // second is the Unix time of the current rate-limit window.
-	lines  atomic.Int64 // lines counts the lines in the current window.
-	silent atomic.Int64 // silent counts the lines omitted since the last written line.
+	second atomic.Int64 // second is the Unix second whose log lines are being counted against requestLinesPerSecond.
+	lines  atomic.Int64 // lines counts the slow and failed requests of the current second, logged or not.
+	silent atomic.Int64 // silent counts the log lines that the rate limit has dropped since the last written line.
 }
 
 const (

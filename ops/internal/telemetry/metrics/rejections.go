@@ -18,7 +18,7 @@ func (p *Page) Rejections(c *rejections.Counter) {
 			w.count(unknown, label("command", n.Name), n.N)
 		}
 	}})
-	// An alert needs a series that exists before the first rejection.
+	// This total is exported even while 0, because an alert cannot detect an increase of a series that did not exist.
 	p.Counter("coordinator_connections_rejected_total", "Client connections of all protocols that were rejected or closed because of max_connections.", func() uint64 {
 		return c.Of(rejections.GRPC, rejections.ConnectionLimit) + c.Of(rejections.Redis, rejections.ConnectionLimit) + c.Of(rejections.HTTP, rejections.ConnectionLimit)
 	})

@@ -29,7 +29,7 @@ const (
 
 // Tenant counts the requests of one tenant. A tenant that loses its own metrics and later regains them starts at zero.
 type Tenant struct {
-	read, written metrics.Counter // Both counters count requests.
+	read, written metrics.Counter // read and written count the tenant's read requests and write requests, not bytes.
 	failed        metrics.Counter // failed counts failures that the client did not cause.
 	rejected      metrics.Counter // rejected counts requests that exceeded a limit.
 	micros        metrics.Counter // micros is the total duration of the requests.
@@ -128,7 +128,8 @@ func (t *tenants) rotate() {
 				break
 			}
 			victim := tracked[quietest[0]]
-			// A tenant must be twice as busy as an active tenant to take over its counters, so that the two do not alternate.
+			// Only maxTenants tenants have their own metrics. A newcomer replaces one that is idle or at most half as busy,
+			// so that two similar tenants do not keep replacing each other.
 			idle := now.Sub(victim.busyAt) >= tenantIdle
 			if !idle && t.candidates[id]*tenantSample < 2*victim.recent+2*tenantSample {
 				break

@@ -72,7 +72,7 @@ var whatOf = map[string]string{
 func endRow(rows []Row, begun map[string]int, key string, s *pb.TraceStep) {
 	i, ok := begun[key]
 	if !ok {
-		return // The trace does not have the start of this activity.
+		return // An end event whose start is missing from the trace gets no row.
 	}
 	r := &rows[i]
 	r.To, r.Open = s.GetAtUs(), false

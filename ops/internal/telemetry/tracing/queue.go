@@ -14,7 +14,7 @@ const (
 	batchSize = 512
 	// batchDelay is the maximum time that a span waits for a batch to fill.
 	batchDelay = 2 * time.Second
-	// warnEvery is the minimum time between two warnings.
+	// warnEvery is the minimum time between two warnings about lost spans.
 	warnEvery = time.Hour
 )
 

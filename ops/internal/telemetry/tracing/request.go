@@ -57,7 +57,7 @@ func (t *Tracing) Operation(ctx context.Context, parent, method, tenant, key str
 	case parent != "":
 		kind = trace.SpanKindServer
 		outer = trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), traceparent(parent)))
-	case outer.IsRemote(): // Otherwise every operation would become a child of the client's span that opened the stream.
+	case outer.IsRemote(): // The client's span that opened the stream is not used as the parent of the stream's many operations.
 		outer = trace.SpanContext{}
 	}
 	if outer.IsValid() {
@@ -155,7 +155,7 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 		s := &steps[i]
 		switch s.Kind {
 		case coord.TraceSend:
-			// A call without a recorded reply ends with the last event of the trace.
+			// The span of a replica call ends at the reply, or at the trace's last event if no reply was recorded.
 			end, reply := steps[len(steps)-1].At, (*coord.TraceStep)(nil)
 			for j := i + 1; j < len(steps) && reply == nil; j++ {
 				if steps[j].Kind == coord.TraceReply && steps[j].Span == s.Span {

@@ -35,7 +35,7 @@ type ids struct{}
 
 type presetSpan struct{}
 
-// preset sets the id of the next span.
+// preset returns a context that makes the next span started with it get the given span id.
 func preset(ctx context.Context, id uint64) context.Context {
 	return context.WithValue(ctx, presetSpan{}, id)
 }
