@@ -23,8 +23,8 @@ const (
 // required standby still responds to pings. One write is in flight at most. A writeProbe is safe for concurrent use.
 type writeProbe struct {
 	mu      sync.Mutex
-	began   time.Time // began is when the write in flight began, or zero.
-	failure error     // failure is the result of the last write.
+	began   time.Time // began is when the test write in flight began, or zero.
+	failure error     // failure is the error of the last test write to the store, or nil.
 }
 
 // run repeats the given test write to a store until ctx ends, and remembers the last result.

@@ -61,7 +61,7 @@ type Metadata interface {
 type Stores struct {
 	Metadata    Metadata
 	Idempotency coord.Idempotency
-	// Watched wraps Idempotency. Requests must use Watched, so that a loss of records is noticed.
+	// Watched wraps the store in the field Idempotency and notices lost records, so requests must go through Watched.
 	Watched  *rollback.Detector
 	Identity coord.Identity
 
@@ -97,7 +97,7 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		waiting(doing, err)
 	}
 	if o.Badger != nil && !o.InMemory {
-		// The disk space is checked first, because opening SQLite on a full disk would be retried and hide this error.
+		// Badger's disk space is checked first, because opening SQLite on a full disk would be retried and hide the cause.
 		if err := badger.CheckSpace(*o.Badger); err != nil {
 			return err
 		}

@@ -69,7 +69,7 @@ func (c *Idempotency) send(call *recordCall) error {
 	}
 }
 
-// run handles calls until the store is closed.
+// run applies the queued changes of idempotency records, in batches, until the store is closed.
 func (c *Idempotency) run() {
 	check, raise := time.NewTicker(diskCheckEvery), time.NewTicker(raiseEvery)
 	defer check.Stop()
@@ -102,7 +102,7 @@ func (c *Idempotency) warn(err error) {
 	}
 }
 
-// handle applies a batch of calls in order, in one transaction.
+// handle applies queued changes of idempotency records in order, in one Badger transaction.
 func (c *Idempotency) handle(batch []*recordCall) {
 	err := c.open()
 	if err == nil {
@@ -139,7 +139,7 @@ func (c *Idempotency) commit(txn *badger.Txn) error {
 	return txn.Commit()
 }
 
-// apply applies a call, and reports whether the call has written to the transaction.
+// apply makes one queued change of an idempotency record, and reports whether it wrote to the Badger transaction.
 func (c *Idempotency) apply(txn *badger.Txn, call *recordCall) (changed bool, err error) {
 	now := c.opts.Wall()
 	if err := c.older(now); err != nil {

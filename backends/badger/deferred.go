@@ -20,7 +20,7 @@ type recordKey = [idempotency.HashBytes]byte
 // coord.RecordAssigned again, and a retry sends the same version once more.
 type deferred struct {
 	reserved  map[recordKey]storedRecord
-	completed map[recordKey]storedRecord // completed holds the records of finished requests until the next commit.
+	completed map[recordKey]storedRecord // completed holds the idempotency records of finished requests until the next commit.
 }
 
 func (d deferred) get(key recordKey) (storedRecord, bool) {
@@ -31,7 +31,8 @@ func (d deferred) get(key recordKey) (storedRecord, bool) {
 	return r, ok
 }
 
-// put keeps the record of a reserved or finished request in memory. Any other record needs a commit, and yields false.
+// put keeps the idempotency record of a reserved or finished request in memory. For a record in any other state, put
+// reports false, and the caller must commit the record to disk.
 func (d deferred) put(key recordKey, r storedRecord) bool {
 	d.remove(key)
 	switch {

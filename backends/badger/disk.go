@@ -40,7 +40,8 @@ func (g *diskGuard) want(bytes uint64) error {
 	return nil
 }
 
-// spend counts bytes that are about to be written, and measures the free space again after each eighth of minFree.
+// spend counts bytes that are about to be written, and measures the free space again whenever they add up to an
+// eighth of the space that must stay free (minFree).
 func (g *diskGuard) spend(bytes int) {
 	if g.spent.Add(int64(bytes)) > int64(g.minFree/8) {
 		_ = g.poll() // The periodic measurement of the free space reports errors.

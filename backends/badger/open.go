@@ -111,7 +111,7 @@ func OpenIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 		err = c.recognise()
 	}
 	if err != nil {
-		_ = c.closeDB() // The earlier error is the more useful.
+		_ = c.closeDB() // The error that made the opening fail is returned instead.
 		return nil, fmt.Errorf("open idempotency records in %s: %w", opts.Dir, err)
 	}
 	go c.run()

@@ -38,7 +38,7 @@ const callTask = ^coord.CallKind(0)
 // task is a function that the node's only writing goroutine, the committer, runs between two batches of writes.
 type task struct {
 	do   func() error
-	done chan error // done has capacity 1.
+	done chan error // done receives the task's result, and is buffered so that the sender never waits.
 }
 
 // Done implements coord.Caller.

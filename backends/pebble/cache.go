@@ -17,10 +17,10 @@ type held struct {
 	head  coord.Head // head is the version's metadata, and is zero if the key is absent.
 	size  int        // size is the length of the stored value, even if the value is not loaded.
 	value []byte
-	known bool // known is set if value is loaded.
+	known bool // known is set if the field value holds the stored value, and false if only the metadata was loaded.
 }
 
-// entry is a key with the stored version.
+// entry is a key together with the version that this node stores for the key.
 type entry struct {
 	key coord.Position
 	held
@@ -62,7 +62,7 @@ func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
 		size, m := binary.Uvarint(r.Head[n:])
 		head, _, err := headcodec.DecodeHead(r.Head[n+m:], c.intern)
 		if err != nil {
-			found = false // A cache miss makes the caller read the database, and that read reports the error.
+			found = false // An undecodable entry counts as a miss, so the caller reads the database instead.
 			return
 		}
 		e.head, e.changed, e.size = head, time.Duration(changed), int(size)
@@ -74,7 +74,7 @@ func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
 	return stamp, found
 }
 
-// lookUp is like get, and counts a hit or a miss.
+// lookUp fills in e from the cache like get, and also counts the hit or miss for the metrics.
 func (c *cache) lookUp(e *entry, wanted int) bool {
 	_, found := c.get(e, wanted)
 	if found {

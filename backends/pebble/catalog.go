@@ -53,7 +53,7 @@ func (c *catalog) load(db pebble.Reader) error {
 	})
 }
 
-// find returns the record of a tenant, or the zero record, and the index at which the record belongs.
+// find returns a tenant's record, or the zero record, and the index in c.tenants at which the record belongs.
 func (c *catalog) find(id string) (r coord.TenantRecord, at int) {
 	at, found := slices.BinarySearchFunc(c.tenants, id, func(r coord.TenantRecord, id string) int { return strings.Compare(r.ID, id) })
 	if found {

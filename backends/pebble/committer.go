@@ -26,11 +26,11 @@ type committer struct {
 
 	changes       []change
 	byKey         map[coord.Position]int // byKey maps each key that the batch changes to an index in the slice changes.
-	waiting       []*coord.Call          // waiting lists the calls that the next commit finishes.
-	responses     []response             // responses has one element for each waiting call.
+	waiting       []*coord.Call          // waiting lists the calls that get their response once the current batch is committed.
+	responses     []response             // responses[i] is what the call waiting[i] receives after the commit.
 	promise       int64                  // promise is a timestamp that the batch must store as the upper bound of all promised Paxos ballots, or 0.
 	lowWaterMarks []coord.LowWaterMark   // lowWaterMarks make Paxos promises durable, as timestamps that a range's new versions must exceed.
-	now           moment                 // now is the time that the batch's records get as their time of storing.
+	now           moment                 // now is the node's run number and uptime (not wall time), stored in each record of the batch.
 
 	key, record []byte // key and record are reusable buffers.
 	treeChanges []hashtree.Change
@@ -44,17 +44,19 @@ type committer struct {
 // change is what a batch does to one key.
 type change struct {
 	before, after *entry
-	value         []byte // value is the new value, in the memory of an unfinished call.
-	lowWater      int64  // lowWater is the highest timestamp of a dropped tombstone or expired version, or 0.
+	value         []byte // value is the key's new value, and points into the write call's buffer, so it is valid until that call ends.
+	lowWater      int64  // lowWater is the highest timestamp of a tombstone or expired version that the batch purges for the key, or 0.
 	reported      bool   // reported is set if watchers must be told of the change, through the change log.
-	stored        moment // stored keeps the record's time of storing if only an expired value is removed. Zero means now.
+	// stored, if not zero, is written as the record's time of storing instead of the batch's time. The field is set
+	// when only an expired value is removed, which must not make the record look new.
+	stored moment
 }
 
 // response is what a call receives once the batch is durable.
 type response struct {
 	change    int    // change is the index in committer.changes, for a call that writes or removes a key.
 	found     *entry // found is the key's version that a Paxos prepare returns, including earlier writes in the same batch.
-	value     []byte // value is the value that belongs to the field found, and is valid if the field valued is set.
+	value     []byte // value is the value that a Paxos prepare returns, if the field valued is set.
 	valued    bool
 	undecided int64 // undecided bounds the timestamps of earlier Paxos rounds still in flight; see coord.Call.Undecided.
 }
@@ -94,8 +96,8 @@ func (c *committer) stalled() time.Duration {
 	return 0
 }
 
-// step processes the first calls and returns the rest. A call that runs a function (a task), or that raises the
-// node's epoch, is not batched with other calls.
+// step processes a prefix of the queued calls, and returns the remaining calls. A call that runs a function (a task),
+// or that raises the node's epoch, is not batched with the calls before it.
 func (c *committer) step(calls []*coord.Call) []*coord.Call {
 	n := c.node
 	at := slices.IndexFunc(calls, func(call *coord.Call) bool { return call.Kind == callTask || n.epoch.behind(call.Epoch) })
@@ -153,7 +155,7 @@ func (c *committer) process(calls []*coord.Call) {
 	}
 }
 
-// tick sets the time of storing for the next batch's records, which is later than that of every earlier batch.
+// tick advances the uptime that is stored in the next batch's records, to a value above that of every earlier batch.
 func (c *committer) tick() { c.now.clock = max(c.node.clock.now(), c.now.clock+1) }
 
 // decide finishes a call that changes nothing, and adds any other call to the batch.
@@ -281,7 +283,7 @@ func (m moment) checkAge(call *coord.Call) error {
 func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall time.Time) {
 	ch.after = &entry{key: current.key, changed: c.now.clock}
 	if call.Version.History != nil && call.Version.Change() == current.head.Change() {
-		ch.after.changed = current.changed // Paxos has proposed the same value again, so the time of the change stays.
+		ch.after.changed = current.changed // Paxos has only proposed the stored value again, so the key does not count as changed now.
 	}
 	ch.value = nil
 	if call.Kind == coord.CallApply {

@@ -176,7 +176,7 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 		first[0], end[0] = layout.Value, end[0]-layout.Record+layout.Value
 		b.Keep(b.DeleteRange(first, end, nil))
 	}
-	// The index of expiry times is rebuilt, or entries of deleted records would later be subtracted from tenants' sizes.
+	// If records are deleted, the expiry index is rebuilt: its stale entries would later shrink tenants' sizes wrongly.
 	expiries := touches(keys, layout.Expiry) || tokensOf(keys) != nil && n.expiries.Last() >= 0
 	if expiries {
 		b.RemoveAll(layout.Expiry)
@@ -226,7 +226,7 @@ func (n *Node) saveState(b *layout.Batch) {
 func (n *Node) correctKeyCount() error {
 	table := hashtree.NewTable("")
 	if rest := n.tree.Checksums(ring.Everything(), table); len(rest) > 0 {
-		return nil // The hash tree is being rebuilt, and has no total yet.
+		return nil // The hash tree, which supplies the number of keys, is still being rebuilt.
 	}
 	var keys int64
 	for _, s := range table.Take() {
@@ -278,8 +278,8 @@ func (n *Node) reindex() error {
 	if err := n.db.commit(b); err != nil {
 		return err
 	}
-	n.running.Go(n.countTree) // Values may have expired while the index lacked their entries.
-	n.content.Lock()          // A scan may still hold an iterator from before the commit.
+	n.running.Go(n.countTree) // The tenants' sizes are recounted, because values may have expired while the expiry index was incomplete.
+	n.content.Lock()          // The lock waits for running scans, whose iterators may still see the incomplete index.
 	defer n.content.Unlock()
 	n.records.unindexed.Store(false)
 	return nil

@@ -59,7 +59,7 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log *logger) (*datab
 	}
 	lock, err := pebble.LockDirectory(dir, fs)
 	if path := (*iofs.PathError)(nil); errors.As(err, &path) {
-		return nil, err // The lock file cannot be created.
+		return nil, err // The lock file cannot be created, so the error does not mean that the directory is in use.
 	} else if err != nil {
 		return nil, fmt.Errorf("%w (%w)", ErrInUse, err)
 	}
@@ -124,9 +124,11 @@ func (l *logger) paused() bool {
 // database is the open Pebble database of a node.
 type database struct {
 	*pebble.DB
-	files   *files
-	lock    *pebble.Lock
-	changed atomic.Bool  // changed is set if data may have been committed since the counter that exposes outdated disks rose.
+	files *files
+	lock  *pebble.Lock
+	// changed is set if data may have been committed since diskstate.State.Generation, the counter by which
+	// coordinators detect a disk restored from an old copy, was last raised.
+	changed atomic.Bool
 	closing sync.RWMutex // closing keeps Close from running while the metrics are read.
 }
 

@@ -15,7 +15,7 @@ import (
 // epochState is the highest epoch that the node knows. The committer stores a new epoch in a separate commit,
 // after the calls of lower epochs and before the calls of the new epoch.
 type epochState struct {
-	current  atomic.Uint64 // current is durable and never falls.
+	current  atomic.Uint64 // current is the node's ring epoch, which is already on disk and never falls.
 	promised atomic.Int64  // promised is a timestamp above all Paxos ballots that this node promised before the current epoch.
 }
 
@@ -51,7 +51,7 @@ func (n *Node) adopt(epoch uint64, b *layout.Batch) error {
 	}
 	n.epoch.promised.Store(n.promises.Stored())
 	n.epoch.current.Store(epoch)
-	n.changes.WakeAll() // Watchers must learn of the new ring.
+	n.changes.WakeAll() // Clients that wait for key changes are woken, because the new epoch may have moved their keys.
 	return nil
 }
 

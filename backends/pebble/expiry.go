@@ -30,7 +30,7 @@ func (n *Node) countExpired() {
 	}
 	for n.tree.Horizon() != to {
 		if n.calls.run(context.Background(), 0, step) != nil {
-			return // Pebble's event listener reports damage.
+			return // Pebble's event listener already reports a damaged file, so the error is dropped here.
 		}
 	}
 }
@@ -66,8 +66,8 @@ func (c *committer) strip(end expiry.Position) (more bool, err error) {
 	return more, err
 }
 
-// stageStrip adds the removal of an expired value to the batch. The record keeps the old time stamp,
-// so the record's age continues and an incremental backup sees no change.
+// stageStrip adds the removal of an expired value's bytes to the batch. The key's record keeps the time at which it
+// was stored, so the record does not look new to garbage collection or to an incremental backup.
 func (c *committer) stageStrip(e expiry.Position) error {
 	n := c.node
 	c.key = layout.AppendKey(c.key[:0], layout.Record, e.Key.Token, e.Key.Keyspace, e.Key.Key)
@@ -89,8 +89,8 @@ func (c *committer) stageStrip(e expiry.Position) error {
 	return nil
 }
 
-// stageStripped is like stage for a version that arrives without its expired value. If the node holds the same value
-// under a lower ballot, the node keeps the value, because only DropExpiredValues may drop a value.
+// stageStripped adds to the batch a version whose sender has already dropped the expired value. If this node holds that
+// value under a lower ballot, the node keeps the value, because only DropExpiredValues may drop a value.
 func (c *committer) stageStripped(ch *change, current *entry, call *coord.Call, wall time.Time) {
 	v, value := &call.Version, ch.value
 	keep := expiry.Indexed(&current.head) && current.head.Expires == v.Expires && current.head.Change() == v.Change()

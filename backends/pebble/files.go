@@ -25,7 +25,7 @@ type files struct {
 	// sync makes a commit wait for the disk. Otherwise a commit only reaches the operating system.
 	// Pebble's own NoSync option would leave the commit in the memory of the process.
 	sync bool
-	// must makes the commit in progress wait for the disk even if sync is false.
+	// must makes the commit in progress wait for an fsync, even on a node that is configured not to sync commits.
 	must atomic.Bool
 	// running is false while the node is being opened or closed. A full disk is then a fatal error, not a reason to wait.
 	running atomic.Bool
@@ -61,7 +61,7 @@ func (fs *files) failure() error {
 	}
 }
 
-// retryAfter is the delay before a failed operation is retried.
+// retryAfter is the pause before retrying a write on a full disk, or a compaction after a background error.
 const retryAfter = time.Second
 
 // change runs a function that changes the named file, unless an error has ended all writing. On a full disk, change
@@ -90,7 +90,8 @@ func (fs *files) change(name string, do func() error) {
 	}
 }
 
-// settle is like change but never retries, because the operating system may drop the data after a failed sync.
+// settle runs a function that syncs the named file, unless an error has ended all writing. A failure ends all
+// writing and is never retried, because the operating system may drop the data after a failed sync.
 func (fs *files) settle(name string, do func() error) {
 	if fs.failure() != nil {
 		return
@@ -102,7 +103,7 @@ func (fs *files) settle(name string, do func() error) {
 
 func isLog(name string) bool { return strings.HasSuffix(name, ".log") }
 
-// create runs a function that creates the named file, and handles errors like the method change.
+// create runs a function that creates the named file, and handles a full disk and other errors as files.change does.
 func (fs *files) create(name string, do func() (vfs.File, error)) (vfs.File, error) {
 	var f vfs.File
 	fs.change(name, func() error {

@@ -23,10 +23,10 @@ func (n *Node) CheckLostCommits(uuid string, synced uint64) {
 	n.calls.post(func() error {
 		current := n.disk.State()
 		if current.UUID != s.UUID || !current.Lacks(synced) {
-			return nil // The disk was wiped in the meantime, or the loss of commits was accepted.
+			return nil // The disk has since been wiped, or a coordinator has declared the disk valid despite the lost commits.
 		}
 		next := current.Lose(former)
-		n.disk.Set(next) // Calls must be rejected even while the commit is in progress.
+		n.disk.Set(next) // The node must reject calls at once, even before the loss of commits is recorded on disk.
 		return n.commitDisk(n.db.newBatch(), next)
 	})
 }

@@ -69,7 +69,7 @@ func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, rais
 	var all []coord.LowWaterMark
 	promised := n.epoch.promised.Load()
 	for at := range n.lowWaterMarks {
-		// A node that takes over the range must not accept a ballot below this node's promises.
+		// Each range's timestamp includes this node's Paxos promises, so that a node that takes over the range keeps them.
 		if timestamp := max(n.lowWaterMarks[at].Load(), promised); timestamp != 0 {
 			all = append(all, coord.LowWaterMark{Range: uint16(at), Timestamp: timestamp})
 		}

@@ -62,7 +62,7 @@ type nodeClock struct {
 
 func (c *nodeClock) now() time.Duration { return c.ranBefore + c.sinceOpen() }
 
-// heldSince returns the node's total uptime, across restarts, at which a record was stored. The age counts from there.
+// heldSince returns the node's total uptime, across restarts, at which a record was stored, for computing its age.
 func (c *nodeClock) heldSince(stored moment) time.Duration {
 	if stored.incarnation == c.incarnation {
 		return stored.clock
@@ -83,7 +83,7 @@ func (n *Node) saveProgress() error {
 	defer b.Close()
 	b.PutNumber(layout.RunningKey, uint64(n.clock.now()))
 	b.PutNumber(layout.DeletedKey, uint64(n.space.Deleted.Load()))
-	// Losing these two numbers loses no data, so this commit must not raise the counter that exposes outdated disks.
+	// The uptime and the count of deleted bytes are not user data, so this commit leaves the flag db.changed as it was.
 	defer n.db.changed.Store(n.db.changed.Load())
 	return n.db.commit(b)
 }

@@ -56,7 +56,7 @@ type Node struct {
 	running    sync.WaitGroup
 	closed     atomic.Bool
 	closeOnce  func() error
-	failed     chan error  // failed has capacity 1.
+	failed     chan error  // failed receives the error that has stopped the node, and is buffered so that the sender never waits.
 	reported   atomic.Bool // reported is set once the node's fatal error has been sent on the channel failed.
 }
 
@@ -68,7 +68,7 @@ func OpenNode(opts NodeOptions) (*Node, error) {
 	n, err := openNode(opts)
 	if space.IsFull(err) {
 		disk := space.NewMonitor(opts.FS, opts.Dir, 0)
-		_ = disk.Measure() // The error of the opening matters more.
+		_ = disk.Measure() // The free space only adds detail to the error message, so a failed measurement is ignored.
 		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w", disk.Free()>>20, min(opts.MemoryBytes, workingBytes)>>22, err)
 	}
 	if errors.Is(err, coord.ErrCorrupt) {
@@ -118,7 +118,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		err = n.space.Measure()
 	}
 	if err = cmp.Or(files.failure(), err); err != nil {
-		_ = n.db.Close() // The earlier error matters more.
+		_ = n.db.Close() // The error that made the opening fail is returned instead.
 		return nil, err
 	}
 	n.start(m)
@@ -221,7 +221,7 @@ func (n *Node) Do(call *coord.Call) {
 			n.read(call)
 			return
 		}
-		// The call has a higher epoch than the node. The committer goroutine stores that epoch, and then starts the read.
+		// A read with a higher epoch than the node's joins the write queue, so that the epoch is stored before the read.
 	default:
 		call.Finish(errUnknownCall)
 		return
@@ -301,11 +301,11 @@ func (n *Node) close() error {
 	for range maxScans { // Filling the whole semaphore waits for the scans in progress.
 		n.calls.scans <- struct{}{}
 	}
-	_ = n.saveProgress() // A failed write is recorded by the file system wrapper, and reported below.
+	_ = n.saveProgress() // A failed write is not lost: n.db.files.failure returns the error afterwards.
 	err := n.db.Close()
 	err = cmp.Or(n.db.files.failure(), err)
 	if space.IsFull(err) {
-		// All acknowledged writes are on the disk. The next start recovers the writes as after a crash.
+		// A full disk at closing is only a warning: the next start recovers all acknowledged writes, as after a crash.
 		n.warn(fmt.Errorf("the node was not closed cleanly: %w", err))
 		return nil
 	}

@@ -31,8 +31,8 @@ type NodeOptions struct {
 	KeyCacheBytes int64
 	// MaxOpenFiles is how many files the node keeps open, approximately; default 1000.
 	MaxOpenFiles int
-	// MinFreeBytes is the free disk space below which writes are rejected with
-	// coord.ErrDiskFull; default: twice MemoryBytes, at most 1 GiB.
+	// MinFreeBytes is the free disk space below which writes of new data fail with coord.ErrDiskFull. Deletions and some
+	// other calls may use this reserve (see space.Monitor.Admit). The default is twice MemoryBytes, at most 1 GiB.
 	MinFreeBytes uint64
 	// MaxQueuedCalls limits the waiting reads and, separately, the waiting writes; default 16,384.
 	MaxQueuedCalls int
@@ -41,7 +41,7 @@ type NodeOptions struct {
 	// MaxClockOffset is how far a new write's timestamp may be ahead of Wall; default coord.DefaultMaxClockOffset.
 	MaxClockOffset time.Duration
 
-	// ScrubPeriod is how often each table is read and checked; default: a week.
+	// ScrubPeriod is how often each SSTable is read and checked for damage; default: a week.
 	ScrubPeriod time.Duration
 
 	// Wall is the wall clock; default time.Now.

@@ -24,7 +24,7 @@ type records struct {
 	clock *nodeClock
 	cache *cache
 	ids   *internTable
-	count atomic.Int64 // count is the number of records, tombstones included.
+	count atomic.Int64 // count is the number of keys that the node stores, tombstones included.
 
 	committing sync.RWMutex // committing is locked while a commit is not durable yet.
 	committed  atomic.Int64 // committed is the node's running time at the last durable commit.
@@ -38,7 +38,8 @@ func (s *records) keyOf(call *coord.Call) coord.Position {
 	return coord.Position{Token: call.Token, Keyspace: s.ids.string(call.Keyspace), Key: strings.Clone(call.Key)}
 }
 
-// load fills in and caches the durable state of e.key. The value is copied only if within the size limit (wanted).
+// load fills in e with the committed version of e.key, from the cache or else the database, and caches the version.
+// The value is copied only if it has at most `wanted` bytes.
 func (s *records) load(e *entry, buffer *[]byte, wanted int) error {
 	stamp, cached := s.cache.get(e, wanted)
 	if cached {
@@ -46,7 +47,7 @@ func (s *records) load(e *entry, buffer *[]byte, wanted int) error {
 	}
 	*buffer = layout.AppendKey((*buffer)[:0], layout.Record, e.key.Token, e.key.Keyspace, e.key.Key)
 	var err error
-	if e.size <= inlineBytes { // The cache may already know that the value is too large to be inside the record.
+	if e.size <= inlineBytes { // A value that the cache knows to be stored separately makes this read of the record useless.
 		err = s.loadRecord(s.db, e, *buffer, wanted, stamp)
 	}
 	if err == nil && e.size > inlineBytes && e.size <= wanted {
@@ -86,7 +87,7 @@ func (s *records) loadRecord(r pebble.Reader, e *entry, key []byte, wanted int, 
 	return nil
 }
 
-// entryOf converts a record to an entry. The entry shares the memory of the record's value.
+// entryOf converts a key's decoded database record to the form that the cache takes, without copying the value.
 func (s *records) entryOf(key coord.Position, rec *record) entry {
 	e := entry{key, held{head: rec.head, size: rec.size, known: rec.size <= inlineBytes}, s.clock.heldSince(rec.stored)}
 	if len(rec.inline) > 0 {
@@ -202,7 +203,7 @@ func (r *reader) read(i int, now time.Time) {
 		r.inFlight.mu.Unlock()
 		return
 	}
-	// After the unlock, another goroutine may finish the call, so the needed fields are copied first.
+	// Once inFlight.mu is unlocked, another goroutine may finish the call, so the call's fields are copied first.
 	key, wanted, late := r.node.records.keyOf(call), wantedBytes(call), expired(call, now)
 	r.inFlight.mu.Unlock()
 	e := entry{key: key}

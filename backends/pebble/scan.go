@@ -22,10 +22,10 @@ const (
 	maxScanBytes  = 4 << 20
 )
 
-// checkEvery is the number of records after which a walk checks for cancellation.
+// checkEvery is the number of records that a scan reads between two checks whether its context has ended.
 const checkEvery = 256
 
-// visitor receives a record, which is valid only during the call.
+// visitor is called for each key that a scan reads. The key's record is valid only during the call.
 type visitor func(coord.Position, *record) (more bool, err error)
 
 // walk passes the records of a token range to a visitor, in order, until the visitor returns false or fails. The walk
@@ -128,7 +128,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 			item, listed := coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged}, true
 			held := max(now-n.clock.heldSince(rec.stored), 0)
 			if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
-				// The error of a malformed lease is reported when a client acquires the lease.
+				// A lease that cannot be decoded does not fail the scan. A client gets the error when acquiring that lease.
 				item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.inline}, held)
 			}
 			if req.DeadFor != 0 {
@@ -185,7 +185,7 @@ func (s *records) visitKeyspace(ctx context.Context, records *pebble.Iterator, k
 	}
 	lower, upper := layout.AppendIndexPrefix(nil, keyspace), layout.AppendIndexPrefix(nil, keyspace)
 	upper[len(upper)-1]++
-	// A clone sees the same state of the database.
+	// The iterator over the keyspace index is cloned from the one over the records, so both see the same snapshot.
 	index, err := records.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: lower, UpperBound: upper}})
 	if err != nil {
 		return layout.Explain(err)

@@ -51,12 +51,12 @@ type settings struct {
 	later []sqlstore.Migration // later has additional schema migrations, for tests.
 }
 
-// apply adds the settings to config. A pooler accepts only a few settings, and may switch server connections
-// between transactions.
+// apply adds the application name and the timeouts to config. Behind a connection pooler (pooled), apply omits the
+// server's timeouts and named prepared statements, because the pooler may switch server connections at any commit.
 func (s settings) apply(config *pgx.ConnConfig, pooled bool) {
 	config.ConnectTimeout = s.connect
 	if config.ValidateConnect == nil {
-		// After a failover the address may lead to a read-only server.
+		// Connections to a read-only server are rejected, because after a failover the address may lead to a standby.
 		config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}
 	set := func(name, value string) {
@@ -78,7 +78,7 @@ func (s settings) apply(config *pgx.ConnConfig, pooled bool) {
 	}
 	for name, value := range map[string]string{
 		"idle_session_timeout": "0",
-		// The server releases the locks of a machine that has disappeared within half a minute.
+		// These TCP settings make the server drop a vanished client, and so its advisory locks, within half a minute.
 		"tcp_keepalives_idle": "10", "tcp_keepalives_interval": "5", "tcp_keepalives_count": "3", "tcp_user_timeout": "20000",
 	} {
 		config.RuntimeParams[name] = value
@@ -131,7 +131,7 @@ func inspect(ctx context.Context, conn *pgx.Conn) (server, error) {
 	if started != nil {
 		s.started = *started
 	}
-	// A pooler reports a made-up process id when a client connects.
+	// A pooler reports a made-up process id at connection time, so matching ids prove a direct connection.
 	s.direct = conn.PgConn().PID() == s.process
 	switch {
 	case version < minVersion:
@@ -162,7 +162,8 @@ func isPoolerRejection(err error) bool {
 func (s settings) dial(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, server, error) {
 	conn, found, err := s.dialAs(ctx, config, false)
 	if err == nil && !found.direct {
-		// The pooler has ignored the settings. The connection would leave named statements to the pooler's next client.
+		// The connection leads through a pooler, but was set up as a direct one, whose named prepared statements would
+		// reach the pooler's next client. So dial connects again, with the settings for a pooler.
 		hangUp(conn)
 	} else if !isPoolerRejection(err) {
 		return conn, found, err

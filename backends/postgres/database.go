@@ -85,7 +85,7 @@ func (d *database) Update(ctx context.Context, f func(sqlstore.Tx) error) error 
 	if err := f(runner(ctx, tx)); err != nil {
 		_ = tx.Rollback(ctx) // A failed rollback closes the connection.
 		if code(err) == codeReadOnly {
-			d.pool.Reset() // The server has become a standby.
+			d.pool.Reset() // The server has become a read-only standby, so the pool reconnects to find the primary.
 		}
 		return err
 	}

@@ -26,7 +26,8 @@ const (
 // step is one caller's change of one row, which may share a transaction with others. A step must be idempotent.
 type step struct {
 	row []byte // row is the primary key.
-	// queue adds the statements. The statements' callbacks may run more than once, even after groupCommit.do has failed.
+	// queue adds the SQL that changes the row to a batch. The statements' callbacks may run more than once, even after
+	// groupCommit.do has failed.
 	queue func(*pgx.Batch)
 
 	ctx  context.Context

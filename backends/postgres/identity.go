@@ -110,7 +110,7 @@ func (s *session) takeFree(ctx context.Context, conn *pgx.Conn, abandoned func()
 // The callback abandoned returns an error once the caller has given up.
 func (s *session) take(ctx context.Context, conn *pgx.Conn, nodeID string, abandoned func() error) (*holding, error) {
 	if s.held[nodeID] != nil {
-		return nil, nil // Postgres would let the same connection take the lock twice.
+		return nil, nil // This process already holds the node id, and Postgres would grant the same connection the lock again.
 	}
 	h := &holding{nodeID: nodeID, key: lockKey("node id", s.store, nodeID), lost: make(chan struct{})}
 	if err := s.lock(ctx, conn, h); err != nil || !h.locked {
@@ -198,8 +198,8 @@ func describeHolder(ctx context.Context, conn *pgx.Conn, nodeID string) (string,
 // takeBack locks the node ids of the former connection again on a new connection. An id is lost if another process
 // has taken the id in between, even temporarily.
 func (s *session) takeBack(ctx context.Context, conn *pgx.Conn, former server) error {
-	// If only the network broke, the server may not have noticed yet, and the former
-	// connection still holds the locks. A pooler may instead have given the server process to another client.
+	// The former connection's server process is terminated, because it may still hold the advisory locks after a
+	// network failure. A process without those locks is spared, because a pooler may have given it to another client.
 	var keys []int64
 	for _, h := range s.held {
 		keys = append(keys, h.key)

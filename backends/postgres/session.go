@@ -36,11 +36,11 @@ type session struct {
 	config   *pgx.ConnConfig
 	settings settings
 	store    string // store is the name in the table pairdb_schema, which tells this database from others.
-	found    server // found describes the server of the current connection.
+	found    server // found describes the Postgres server at the other end of the current connection.
 	broken   func() // broken is called when the connection breaks.
 
 	requests chan *request
-	held     map[string]*holding // held is keyed by node id. Only the session's goroutine uses held.
+	held     map[string]*holding // held has the node ids that this process holds. Only the goroutine that owns the connection uses held.
 
 	ctx  context.Context
 	stop context.CancelFunc
@@ -260,7 +260,7 @@ func (s *session) reconnect() *pgx.Conn {
 	}
 }
 
-// resume connects once and locks the held node ids again. Former is the server of the previous connection.
+// resume connects once and locks this process's node ids again. The argument former describes the previous server.
 func (s *session) resume(former server) (*pgx.Conn, error) {
 	conn, found, err := s.settings.dialSession(s.ctx, s.config)
 	if err != nil {

@@ -12,7 +12,7 @@ const maxPending = 256
 // watcher is a call of Watch in progress.
 type watcher struct {
 	changes chan coord.MetadataEvent
-	lost    chan struct{} // lost has capacity 1.
+	lost    chan struct{} // lost signals that the watcher may have missed changes, and buffers one signal.
 }
 
 // report passes a change to the watcher without waiting.

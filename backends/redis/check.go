@@ -16,7 +16,7 @@ import (
 
 const (
 	checkEvery   = time.Minute
-	checkAgain   = 5 * time.Second // checkAgain is the pause after a failed check.
+	checkAgain   = 5 * time.Second // checkAgain is the pause after a failed attempt to read the Redis server's settings.
 	checkTimeout = 5 * time.Second
 )
 
@@ -112,8 +112,8 @@ func parseInfo(text string) map[string]string {
 	return info
 }
 
-// watch checks the settings until ctx ends, and warns about new risks, and about the first of
-// a series of failed checks.
+// watch periodically checks the Redis server's settings until ctx ends. watch warns about each new setting that may
+// lose records, and about the first of a series of failed checks.
 func (s *Store) watch(ctx context.Context) {
 	var known []string
 	failing := false

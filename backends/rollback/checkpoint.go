@@ -49,7 +49,7 @@ func (c *checkpoint) load(ctx context.Context) {
 	}
 	for _, s := range stored {
 		if s.Confirmed.After(time.Now()) {
-			continue // The clock was set back, so the record may expire before Until.
+			continue // The record was confirmed in the future, so the clock was set back and the expiry time is unreliable.
 		}
 		key := coord.IdempotentRequest{Tenant: string(s.Tenant), Key: string(s.Key), IdempotencyKey: string(s.IdempotencyKey)}
 		c.saved = append(c.saved, sample{key: key, attempt: s.Attempt, confirmed: s.Confirmed, until: s.Until})

@@ -131,7 +131,7 @@ func (d *Detector) checkShard(ctx context.Context, samples []sample) (lost []sam
 		record, err := d.lookUp(ctx, s.key)
 		switch {
 		case err != nil && !errors.Is(err, idempotency.ErrOlderCopy):
-			return lost // The health check reports an unresponsive store.
+			return lost // A failed lookup proves no loss of records, and the health check reports an unresponsive store.
 		case s.matches(&record):
 			if found != nil {
 				d.samples.remove(*found)

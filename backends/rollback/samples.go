@@ -10,11 +10,12 @@ import (
 )
 
 const (
-	// In each interval of slotLength, one record per part of the store is remembered, to check later that it exists.
+	// For each interval of slotLength and each shard of the store, one idempotency record is later checked for loss.
 	slotLength = 100 * time.Millisecond
-	// pendingFor is how long a request may take from getting a version to completion, for its record to be sampled.
+	// A write's idempotency record is checked for loss only if the write completes within pendingFor of getting a version.
 	pendingFor = time.Minute
-	// maxPending and maxSamples bound the memory. Further records are not checked for loss.
+	// maxPending and maxSamples limit the remembered idempotency records of unfinished and of completed writes.
+	// Further records are not checked for loss.
 	maxPending = 1 << 14
 	maxSamples = 1 << 10
 )
@@ -49,8 +50,10 @@ type slot struct {
 type samples struct {
 	shard func(coord.IdempotentRequest) int
 
-	mu      sync.Mutex
-	pending map[assignment]sample // pending has the records of requests that have a version, but are not completed.
+	mu sync.Mutex
+	// pending holds the idempotency records of writes that have a version but have not completed. Only on completion
+	// may such a record be chosen for the checks for loss.
+	pending map[assignment]sample
 	last    map[slot]sample
 }
 
@@ -81,7 +84,8 @@ func (all *samples) completed(key coord.IdempotentRequest, version *coord.Head) 
 	}
 }
 
-// add remembers the idempotency record s for later checks, unless a later record of the same slotLength is remembered.
+// add remembers the idempotency record s for later checks for loss. Only the latest record of each shard and interval
+// of slotLength is kept, up to maxSamples records.
 func (all *samples) add(s sample) {
 	at := all.slotOf(s)
 	all.mu.Lock()

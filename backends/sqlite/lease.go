@@ -65,7 +65,7 @@ func rewriteLeases(path string, change func(leases map[string]lease, now time.Ti
 	if err != nil {
 		return err
 	}
-	// After a power cut the file may hold anything. Then no lease has a holder.
+	// A power cut may leave garbage in the file of leases, so a file that cannot be parsed counts as empty.
 	leases := map[string]lease{}
 	if err := json.Unmarshal(text, &leases); err != nil || leases == nil {
 		leases = map[string]lease{}

@@ -117,7 +117,7 @@ func locate(path string) (string, error) {
 	if path, err = filepath.EvalSymlinks(path); err != nil {
 		return "", err
 	}
-	// The file is not opened here: closing any descriptor would release the locks of another Store in this process.
+	// The database file is not opened here: closing a descriptor would release the locks of other Stores in this process.
 	switch info, err := os.Stat(path); {
 	case err != nil:
 		return "", err

@@ -33,7 +33,7 @@ const (
 type Promises struct {
 	wall      func() time.Time
 	maxOffset time.Duration
-	started   int64 // started is the upper bound of all promises that was on disk at the replica's start.
+	started   int64 // started is the upper bound of all promised Paxos ballots that was on disk at the replica's start.
 
 	// rest is the highest timestamp among the promises that are no longer in memory, because of age or a restart.
 	rest atomic.Int64
@@ -43,7 +43,9 @@ type Promises struct {
 	stored        int64
 	recent, older map[coord.Position]promise
 	turned        time.Duration
-	undecided     map[uint16]int64 // undecided keeps, by range, the highest promise.undecided of evicted promises.
+	// undecided holds, by token range, the highest timestamp of a change that may still be in flight for a key whose
+	// Paxos promise was evicted from memory.
+	undecided map[uint16]int64
 }
 
 type promise struct {
@@ -53,24 +55,24 @@ type promise struct {
 	// undecided is the highest timestamp that was promised for a change and not released: such a change may still be
 	// in flight. before is the value that undecided returns to if this promise's ballot is released.
 	undecided, before int64
-	superseded        bool // superseded is set if the replica holds, or is syncing, a version at or above undecided.
+	superseded        bool // superseded is set if a version at or above the timestamp in undecided is stored, or is being synced.
 }
 
 // Cover is what a replica must store before responding, so that a promise survives a restart.
 type Cover struct {
-	Stored       int64 // Stored is the new upper bound of all promises (see NewPromises), or 0.
+	Stored       int64 // Stored is the new upper bound of all promised ballots' timestamps, or 0 if the bound stays.
 	LowWaterMark int64 // LowWaterMark is a timestamp that new versions in the key's range must exceed, or 0.
 }
 
-// NewPromises returns the promises of a starting replica. The argument stored is the last Cover.Stored, or 0. A ballot
-// more than maxOffset ahead of the replica's wall clock is stored per range instead (see Promises).
+// NewPromises returns the Paxos promises of a starting replica, where every key counts as promised up to the timestamp
+// stored (the last Cover.Stored, or 0). maxOffset is how far ahead of the wall clock a ballot may normally be.
 func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *Promises {
 	p := &Promises{wall: wall, maxOffset: maxOffset, started: stored, stored: stored, recent: map[coord.Position]promise{}, undecided: map[uint16]int64{}}
 	p.rest.Store(stored)
 	return p
 }
 
-// lastWriter is higher than every writer.
+// lastWriter sorts after every real writer, so a ballot with lastWriter beats all ballots of the same timestamp.
 var lastWriter = coord.Writer{ID: "\xff", Incarnation: math.MaxUint64}
 
 // Of returns the ballot that is promised for a key.
@@ -175,10 +177,10 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 		return Cover{}
 	}
 	known := p.find(key)
-	if h.Ballot().Compare(known.ballot) < 0 { // Only a repair passes Admit below the promise.
+	if h.Ballot().Compare(known.ballot) < 0 { // Only a repair may store a version below the promised ballot, and the promise stays.
 		return Cover{}
 	}
-	// Reads do not see the version until it is on disk, so they must still be told that a change may be in flight.
+	// The promise keeps its undecided timestamp, because reads do not see the accepted version until it is on disk.
 	return p.keep(key, promise{ballot: h.Ballot(), undecided: known.undecided, before: known.undecided, superseded: true}, now)
 }
 

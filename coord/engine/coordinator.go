@@ -28,8 +28,8 @@ type Coordinator struct {
 	Cluster      *cluster.Cluster      // Cluster knows the topology and the storage nodes.
 	Tenants      *cluster.Tenants      // Tenants creates, changes and caches tenants.
 	KV           *kv.Executor          // KV runs unconditional writes, which do not wait for transactions' locks.
-	Transactions *txn.Manager          // Transactions also runs reads and conditional writes, which wait for locks.
-	Members      *rebalance.Rebalancer // Members adds and removes storage nodes, and runs the migrations.
+	Transactions *txn.Manager          // Transactions runs transactions, and the reads and conditional writes that wait for their locks.
+	Members      *rebalance.Rebalancer // Members adds and removes storage nodes, and moves the data between them.
 	Repairs      *repair.Repairer
 	Watches      *watch.Hub
 	Backups      *backup.Service
@@ -111,7 +111,8 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	if c.closed.Swap(true) {
 		return nil
 	}
-	// Transactions drain first, because unlocking needs operations. Hinted handoff stops last, as operations leave hints.
+	// Transactions end first, because releasing their locks needs further writes. Background work such as hinted
+	// handoff stops last, because the remaining writes may leave hints.
 	err := c.Transactions.Drain(ctx)
 	err = errors.Join(err, c.Cluster.InFlight.Drain(ctx))
 	c.stop()

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	leaseName    = "housekeeping" // The metadata store holds the lease under this name.
+	leaseName    = "housekeeping" // The metadata store holds the lease that elects the coordinator for maintenance under this name.
 	leaseTTL     = 5 * time.Second
 	leaseRenewal = 1500 * time.Millisecond
 	leaseTimeout = time.Second
@@ -21,12 +21,12 @@ const (
 type maintenanceLease struct {
 	metadata coord.LeaseStore
 	report   func(ctx context.Context, what string, err error)
-	isolated func() bool // isolated reports that only another coordinator can reach the storage nodes.
-	holder   string      // holder is unique even among processes with the same node id.
+	isolated func() bool // isolated reports that this coordinator reaches no majority of the nodes, while another one does.
+	holder   string      // holder names this process as the lease's owner, and is unique even among processes with the same node id.
 	tasks    []task
 
 	held    atomic.Bool
-	stop    context.CancelFunc // stop ends the tasks, and is nil while no task runs.
+	stop    context.CancelFunc // stop ends the maintenance tasks that run while the lease is held, and is nil while none runs.
 	running sync.WaitGroup
 }
 

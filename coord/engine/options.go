@@ -39,7 +39,7 @@ type Options struct {
 	DefaultLevel coord.Level   // The default is Quorum.
 	WriteTimeout time.Duration // WriteTimeout bounds how long a write waits for replicas. The default is 5 s.
 	ReadTimeout  time.Duration // ReadTimeout bounds how long a read waits for replicas. The default is 3 s.
-	// AwaitRepair makes a read wait for the repair of all stale replicas found, instead of only a majority.
+	// AwaitRepair makes a read wait until all stale replicas found are repaired, not only until a majority is up to date.
 	AwaitRepair bool
 	// MaxClockOffset is how far ahead of the wall clock a version may be. A higher offset indicates a broken clock.
 	// The default is coord.DefaultMaxClockOffset.

@@ -55,8 +55,8 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 	}
 }
 
-// Outages returns which keys lack a quorum, or all replicas if that is the default level, while the nodes have the
-// given states. Outages does no I/O.
+// Outages returns which keys are unavailable if the nodes have the given states: the keys that lack a quorum, or that
+// lack any replica if the default consistency level is All. Outages does no I/O.
 func (c *Coordinator) Outages(nodes []coord.NodeState) []coord.Outage {
 	v, factors := c.Cluster.View(), c.Cluster.Catalog().KnownFactors()
 	if len(factors) == 0 && v.Ring.Len() > 0 {

@@ -34,8 +34,8 @@ const (
 	flagTombstone = 1 << 0
 	flagExpires   = 1 << 1
 	flagHistory   = 1 << 2
-	flagStripped  = 1 << 3 // flagStripped requires flagExpires.
-	flagLock      = 1 << 4 // flagLock requires flagHistory.
+	flagStripped  = 1 << 3 // flagStripped marks a version whose expired value was dropped, and requires flagExpires.
+	flagLock      = 1 << 4 // flagLock marks a version that a transaction has locked, and requires flagHistory.
 	typeShift     = 5
 )
 
@@ -207,7 +207,7 @@ func (d *decoder) int63(field string) int64 {
 	return int64(v)
 }
 
-// DecodeHistory decodes a history. Timestamp is the timestamp of the history's version.
+// DecodeHistory decodes the list of recent changes that led to a conditional version with the given timestamp.
 func DecodeHistory(b []byte, timestamp int64, intern func([]byte) string) (*coord.History, error) {
 	d := decoder{rest: b, intern: intern}
 	h := d.history(timestamp)
@@ -244,7 +244,7 @@ func (d *decoder) history(timestamp int64) *coord.History {
 	return h
 }
 
-// DecodeLock decodes a lock, which does not refer to b.
+// DecodeLock decodes a transaction's lock on a key. The result shares no memory with b.
 func DecodeLock(b []byte) (*coord.Lock, error) {
 	d := decoder{rest: b}
 	l := d.lock()

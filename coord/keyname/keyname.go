@@ -54,7 +54,7 @@ func Parse(stored string) (db int, key string, ok bool) {
 		key = stored[len(databaseMark)+1:]
 	}
 	if plain, escaped, found := strings.Cut(key, escapeMark); found {
-		rest, _ := url.PathUnescape(escaped) // An error makes the comparison below fail.
+		rest, _ := url.PathUnescape(escaped) // A malformed escape needs no check here: encoding the key again will not reproduce the input.
 		key = plain + rest
 	}
 	return db, key, Stored(db, key) == stored

@@ -18,11 +18,11 @@ var ErrOlderCopy = errors.New("an older copy")
 // HashBytes is the length of a Hash: long enough to resist collisions, and short because every record has a Hash.
 const HashBytes = 20
 
-// Hash identifies the record of a request, without revealing the tenant or the key.
+// Hash identifies the idempotency record of a request, without revealing the tenant or the key.
 func Hash(k *coord.IdempotentRequest) [HashBytes]byte {
 	b := make([]byte, 0, 128)
 	for _, part := range [...]string{k.Tenant, k.Key, k.IdempotencyKey} {
-		b = binary.AppendUvarint(b, uint64(len(part))) // The lengths make the encoding unambiguous.
+		b = binary.AppendUvarint(b, uint64(len(part))) // A length before each hashed string makes the encoding unambiguous.
 		b = append(b, part...)
 	}
 	sum := sha256.Sum256(b)
@@ -85,7 +85,7 @@ const (
 	stageLast     = StageAssigned + byte(coord.All)
 )
 
-// Append appends the binary form of a record.
+// Append appends the binary form of an idempotency record to dst.
 func Append(dst []byte, c *coord.IdempotencyRecord) []byte {
 	stage := byte(StageReserved)
 	if c.State != coord.RecordReserved {

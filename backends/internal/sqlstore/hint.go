@@ -48,7 +48,7 @@ type storedHint struct {
 	size int64
 }
 
-// findHints returns what is stored under the keys of hints.
+// findHints returns the metadata and size of the hints that are already stored for the given hints' nodes and keys.
 func findHints(tx Tx, hints []coord.Hint) (map[hintKey]storedHint, error) {
 	found := make(map[hintKey]storedHint, len(hints))
 	keys := make([][]any, len(hints))
@@ -153,7 +153,7 @@ func (s *Store) Hints(ctx context.Context, node, coordinator string, orphanedBef
 		ORDER BY token, keyspace, key LIMIT $7`
 	args := []any{node, coordinator, nanos(orphanedBefore), fromToken(after.Token), after.Keyspace, after.Key, max(limit, 0)}
 	err = s.read(ctx, fmt.Sprintf("list hints for node %q", node), func(tx Tx) error {
-		// Sizes are read first, so that no value is read in vain.
+		// The hints' sizes are read first, so that no further values are fetched once their total exceeds maxBytes.
 		sizes, err := list(tx, scanValue[int64], "SELECT size"+page, args...)
 		if err != nil {
 			return err

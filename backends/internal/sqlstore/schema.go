@@ -109,7 +109,7 @@ func (s *Schema) wantEmpty(tx Tx) error {
 	if err != nil || !found {
 		return err
 	}
-	// Another process may have created all tables since the caller looked.
+	// The tables are valid if pairdb_migrations exists by now: another process has just created all of them.
 	if recorded, err := s.exists(tx, "pairdb_migrations"); err != nil || recorded {
 		return err
 	}

@@ -86,8 +86,8 @@ func (s *Store) SetTenantLimits(ctx context.Context, id string, change coord.Lim
 	return t, nil
 }
 
-// touch returns the SQL assignment that sets a tenant's updated_at to now. The time rises by the given minimum of
-// seconds even if the clock was set back, because updated_at orders the tenant's records.
+// touch returns the SQL assignment that sets a tenant's updated_at to now, or to the old value plus `least` seconds
+// if that is later. The time must never fall, because it decides which copy of a tenant's record is the newest.
 func (s *Store) touch(least int) string {
 	return fmt.Sprintf("updated_at = %s(updated_at + %d, %s)", s.dialect.Greater, least, s.dialect.seconds())
 }

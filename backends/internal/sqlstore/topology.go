@@ -17,7 +17,7 @@ func (s *Store) Topology(ctx context.Context) (coord.Topology, error) {
 // NewerTopology implements coord.Metadata.
 func (s *Store) NewerTopology(ctx context.Context, than uint64) (t coord.Topology, newer bool, err error) {
 	if than > math.MaxInt64 {
-		return t, false, nil // No stored version can be greater.
+		return t, false, nil // Topology versions are stored as int64, so none exceeds this argument.
 	}
 	err = s.read(ctx, "read topology", func(tx Tx) (err error) {
 		var version, epoch uint64

@@ -26,7 +26,7 @@ type Database struct {
 	Blob string
 	// Rows has the sample rows of the tables that only this kind of database fills, in the form of sampleRows.
 	Rows map[string]string
-	// Cost returns how much the database has read so far. A call may add at most Limit.
+	// Cost returns how much the database has read so far. One checked call of a store may add at most Limit.
 	Cost  func() int64
 	Limit int64
 }

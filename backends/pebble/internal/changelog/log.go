@@ -23,13 +23,13 @@ import (
 type Log struct {
 	db       *pebble.DB
 	opened   time.Time
-	limit    int64        // limit is the size of all logs together, in bytes.
-	watching atomic.Int32 // watching is len(keyspaces), and saves the lock while no keyspace is watched.
+	limit    int64        // limit is the approximate maximum size of all keyspaces' change logs together, in bytes.
+	watching atomic.Int32 // watching is len(keyspaces), so that writes can skip the mutex while no keyspace is watched.
 
 	mu        sync.Mutex
 	keyspaces map[string]*watchedKeyspace
 	last      uint64             // last is the highest sequence number that a change has been given.
-	fresh     []*watchedKeyspace // fresh lists the logs with changes that are not durable yet.
+	fresh     []*watchedKeyspace // fresh lists the keyspaces whose change logs have entries that are not committed yet.
 	periods   []period           // periods divides the logs into time slices, oldest first. The last slice is the current one.
 }
 
@@ -39,7 +39,7 @@ type watchedKeyspace struct {
 	written uint64        // written is the sequence number of the newest change, committed or not.
 	durable uint64        // durable is the sequence number of the newest committed change.
 	asked   time.Time     // asked is when a watcher last asked for this keyspace's changes.
-	changed chan struct{} // changed is closed at the next change, and is nil if nobody waits.
+	changed chan struct{} // changed is closed at the keyspace's next committed change, and is nil if no watcher waits.
 }
 
 // period is a time slice of the change logs, removed as a whole. The field last is its final change's sequence number.
@@ -143,7 +143,7 @@ func (l *Log) Add(b *layout.Batch, key *coord.Position, head *coord.Head) {
 	current.bytes += int64(len(stored) + len(value))
 }
 
-// Publish shows the added changes to readers. The batch with the changes must be durable.
+// Publish lets watchers read the key changes that Add has logged. The batch with those changes must be durable.
 func (l *Log) Publish() {
 	if l.watching.Load() == 0 {
 		return

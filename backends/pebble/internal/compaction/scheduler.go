@@ -17,7 +17,7 @@ type Scheduler struct {
 
 	db      pebble.DBForCompaction
 	stop    chan struct{}
-	wake    chan struct{} // wake has capacity 1.
+	wake    chan struct{} // wake makes the scheduler's goroutine look for waiting compactions, and buffers one signal.
 	stopped sync.WaitGroup
 
 	mu      sync.Mutex

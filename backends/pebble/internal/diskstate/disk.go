@@ -28,7 +28,7 @@ import (
 
 // State is what a node knows about the data directory.
 type State struct {
-	UUID           string // UUID changes when the directory is wiped.
+	UUID           string // UUID identifies the data directory, and changes when the directory is wiped.
 	Generation     uint64
 	LostGeneration uint64 // LostGeneration is the value of the counter Generation when the disk was found to lack commits, or 0.
 	Synced         uint64 // Synced is the sequence number of the newest commit that was synced to disk.
@@ -127,7 +127,7 @@ func checkEmpty(db *pebble.DB) error {
 type Disk struct {
 	nodeID string
 	mu     sync.Mutex            // mu serialises the replacements of state.
-	state  atomic.Pointer[State] // state is current except for the field Synced.
+	state  atomic.Pointer[State] // state is the current State, except that the up-to-date value of State.Synced is in the field synced.
 	synced atomic.Uint64         // synced is State.Synced, kept separately so that a commit needs no lock and no allocation.
 	buffer []byte                // buffer holds layout.SyncedKey, followed by room for the value.
 }
@@ -170,7 +170,7 @@ func (d *Disk) Write(b *layout.Batch, s State) {
 func (d *Disk) Set(s State) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	s.missed = max(s.missed, d.state.Load().missed) // Suspend may have run since the caller read the state.
+	s.missed = max(s.missed, d.state.Load().missed) // Suspend may have recorded a lost commit since the caller read the State.
 	d.synced.Store(s.Synced)
 	d.state.Store(&s)
 }

@@ -32,7 +32,7 @@ const (
 	DrainedAtOnce = 1024
 )
 
-// Position is a place in the index.
+// Position is a place in the index of values by expiry time: an expiry time and a key.
 type Position struct {
 	At  int64 // The expiry time is in Unix nanoseconds, and is not negative.
 	Key coord.Position
@@ -64,7 +64,7 @@ func decode(stored []byte) (Position, error) {
 	return Position{int64(binary.BigEndian.Uint64(stored[1:])), coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}}, err
 }
 
-// Indexed reports whether a version has an entry in the index.
+// Indexed reports whether a version belongs in the expiry index: the value expires, and has not been dropped yet.
 func Indexed(h *coord.Head) bool { return h.Expires != 0 && !h.Stripped }
 
 // LiveBytes returns what an unexpired version with a value of the given size adds to the size of the keyspace.
@@ -153,7 +153,7 @@ func (x *Index) Update(b *layout.Batch, key *coord.Position, before, after *coor
 func (x *Index) Move(from, to Position) (reached Position, growth map[string]coord.Usage, err error) {
 	lower, upper, sign := from, to, int64(-1)
 	first, next := (*pebble.Iterator).First, (*pebble.Iterator).Next
-	if to.Compare(from) < 0 { // The clock was set back, so the values count again.
+	if to.Compare(from) < 0 { // The clock was set back, so values that had expired count as live again.
 		lower, upper, sign = to, from, 1
 		first, next = (*pebble.Iterator).Last, (*pebble.Iterator).Prev
 	}
@@ -168,7 +168,7 @@ func (x *Index) Move(from, to Position) (reached Position, growth map[string]coo
 		if err != nil {
 			return from, nil, err
 		}
-		// The entry at the new boundary counts as live. So a move forward excludes that entry, and a move back includes it.
+		// The entry at which a partial move stops must count as live: a move forward skips it, and a move back adds it.
 		if live, _ := binary.Varint(it.Value()); live > 0 && (passed <= MovedAtOnce || sign > 0) {
 			sum := growth[p.Key.Keyspace]
 			sum.Add(valueUsage(p.Key.Key, live, false), sign)

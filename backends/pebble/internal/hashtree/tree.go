@@ -29,8 +29,8 @@ type Tree struct {
 	spare     []leafEntry // spare is preallocated room, from which each empty leaf takes its first entry.
 	entries   int
 	keyspaces map[string]*treeKeyspace
-	bytes     int64                   // bytes is the sum of KeyBytes over all keys.
-	sizes     map[string]*coord.Usage // sizes holds the sum of expiry.Usage for each keyspace, unless the sum is 0.
+	bytes     int64                   // bytes estimates the disk space of all keys with their values and metadata (see KeyBytes).
+	sizes     map[string]*coord.Usage // sizes holds what each keyspace stores, as counted for quotas. Zero totals have no entry.
 	horizon   expiry.Position         // Values that expire before this position in the expiry index do not count as live bytes.
 
 	since    time.Duration // The field since is the node's uptime at the last commit in the snapshot that the tree is built from.
@@ -68,7 +68,7 @@ func (t *Tree) clear() {
 	t.spare, t.entries, t.bytes, t.counted = nil, 0, 0, false
 }
 
-// KeyBytes estimates the disk space of a key whose value has the given size.
+// KeyBytes estimates the disk space of a key with its metadata and a value of the given length.
 func KeyBytes(key *coord.Position, value int) int64 {
 	return int64(coord.HeadBytes + len(key.Keyspace) + len(key.Key) + value)
 }
@@ -95,7 +95,7 @@ func (t *Tree) Horizon() expiry.Position {
 	return t.horizon
 }
 
-// resize adds bytes to the size of a keyspace. The caller holds t.mu.
+// resize adds a change in usage, which may be negative, to the named keyspace's totals. The caller holds t.mu.
 func (t *Tree) resize(name string, by coord.Usage) {
 	if by == (coord.Usage{}) {
 		return
@@ -144,7 +144,7 @@ func (t *Tree) add(token ring.Token, name string, keys int64, sum uint64) {
 	}
 }
 
-// firstEntry returns room for one entry. Most leaves never need more, so many leaves share one allocation.
+// firstEntry returns room for a leaf's first keyspace. Most leaves never need more, so many share one allocation.
 func (t *Tree) firstEntry() []leafEntry {
 	if len(t.spare) == 0 {
 		t.spare = make([]leafEntry, 256)
@@ -154,7 +154,7 @@ func (t *Tree) firstEntry() []leafEntry {
 	return room
 }
 
-// drop updates the counters after an entry of a keyspace was removed.
+// drop lowers the entry counts after a keyspace was removed from a leaf, and forgets a keyspace that is in no leaf.
 func (t *Tree) drop(k *treeKeyspace) {
 	t.entries--
 	if k.entries--; k.entries == 0 {
@@ -171,7 +171,7 @@ func (t *Tree) span(leaf int) ring.Span {
 	return ring.Span{First: ring.Token(first), Last: ring.Token(first + (1<<shift - 1))}
 }
 
-// widen merges the leaves in pairs.
+// widen merges the hash tree's leaves in pairs, so that each leaf covers twice as many tokens.
 func (t *Tree) widen() {
 	narrow := t.leaves
 	t.bits--
@@ -291,7 +291,7 @@ func (t *Tree) Complete(counted *Tree) {
 	t.counted = true
 }
 
-// Size returns the bytes of all keys and values, or false while the tree is being built.
+// Size estimates the disk space of all keys, values and metadata, or reports false while the tree is being built.
 func (t *Tree) Size() (bytes int64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -20,7 +20,7 @@ const (
 	LowWater = 'f' // LowWater holds, for each range of tokens, the timestamp that new versions must exceed.
 	Record   = 'r' // Record holds each key's version metadata, and the value if at most 4 KiB.
 	Value    = 'v' // Value holds the values above 4 KiB.
-	Index    = 'k' // Index is the first byte of the Pebble keys that list the stored keys of each tenant's keyspace.
+	Index    = 'k' // Index lists the keys of each keyspace, so that one tenant can be scanned alone.
 	Expiry   = 'e' // Expiry lists the values by expiry time.
 	Watch    = 'w' // Watch holds the sequence number at which the change log of each watched keyspace begins.
 	Change   = 'c' // Change holds the change logs.

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 )
 
-// Record is the state of a key.
+// Record is what the cache holds for a key: the encoded metadata of the key's version, and possibly the value.
 type Record struct {
 	Head  []byte // Head is the encoded metadata, and is empty if the key is absent.
 	Value []byte // Value is empty if the value is empty or not in memory.

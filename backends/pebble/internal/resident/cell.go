@@ -36,7 +36,7 @@ func (c cell) sizes() (head, value int) {
 	return head, cellSize(c.field(1), c.field(2), c.field(3)) - head
 }
 
-// write fills the cell, except for the flags. The key and the record may lie later in the same buffer.
+// write encodes a key and its record into c, and leaves the flags byte. The inputs may lie later in c's own buffer.
 func (c cell) write(size int, key []byte, r Record) {
 	for i, n := range [...]int{size, len(key), len(r.Head), len(r.Value)} {
 		binary.LittleEndian.PutUint16(c[1+2*i:], uint16(n))

@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// shard is a hash table with linear probing. Only repack removes keys.
+// shard is one part of the cache: a hash table with linear probing. Only the compaction in repack removes keys.
 type shard struct {
 	seed  maphash.Seed
 	limit int // limit is the maximum size of the records and the hash table together, in bytes.
@@ -130,7 +130,7 @@ func (u usage) surplus(most int, allHeads bool) (drop usage) {
 	if allHeads && excess <= u.values[hot] {
 		drop.values[hot] = take(u.values[hot])
 	}
-	// The shard cannot hold all keys anyway, so a value in use is worth more than the metadata of an idle key.
+	// If metadata must be evicted, the metadata of keys not read recently goes before the values of recently read keys.
 	drop.heads[cold] = take(u.heads[cold])
 	drop.values[hot] += take(u.values[hot])
 	drop.heads[hot] = take(u.heads[hot])

@@ -27,9 +27,9 @@ type Scrubber struct {
 	dir     string
 	options *pebble.Options
 	period  time.Duration
-	wake    chan struct{} // wake has capacity 1.
+	wake    chan struct{} // wake signals that Check should run at once, and buffers one signal.
 	checked atomic.Uint64
-	damaged atomic.Pointer[[]damage] // The pointer is never nil.
+	damaged atomic.Pointer[[]damage] // damaged lists the known unreadable parts of SSTables, and is never nil.
 
 	mu       sync.Mutex
 	suspects map[string]bool // suspects holds the names of the files that the next Check must read.
@@ -53,7 +53,7 @@ func New(dir string, options *pebble.Options, period time.Duration) *Scrubber {
 func (s *Scrubber) Suspect(path string) {
 	name := s.options.FS.PathBase(path)
 	if slices.ContainsFunc(*s.damaged.Load(), func(d damage) bool { return d.table.name == name }) {
-		return // Every Check reads a damaged table anyway.
+		return // The file is already known to be damaged, and every Check reads such files.
 	}
 	s.mu.Lock()
 	s.suspects[name] = true
@@ -94,7 +94,7 @@ func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time,
 		case ctx.Err() != nil:
 			return
 		case err == nil:
-		case !live(db, t): // A compaction has replaced the table.
+		case !live(db, t): // A compaction has replaced the SSTable, so the failed read does not matter.
 		case !isDamage(err):
 			report(fmt.Errorf("check table %s: %w", t.name, err))
 		default:
@@ -115,7 +115,7 @@ func (s *Scrubber) Stats() (damaged int, checked uint64) {
 // Damaged returns the ranges of keys that cannot be read, sorted and disjoint.
 func (s *Scrubber) Damaged() []pebble.KeyRange { return merge(*s.damaged.Load()) }
 
-// Current is like Damaged, but first makes sure that the tables still exist.
+// Current returns the key ranges that cannot be read, like Damaged, but omits SSTables that db no longer uses.
 func (s *Scrubber) Current(db *pebble.DB) []pebble.KeyRange {
 	return merge(slices.DeleteFunc(slices.Clone(*s.damaged.Load()), func(d damage) bool { return !live(db, d.table) }))
 }
@@ -154,7 +154,7 @@ func (s *Scrubber) Excise(db *pebble.DB, keys pebble.KeyRange, replacement *pebb
 		err = db.Excise(context.Background(), keys)
 	}
 	select {
-	case s.wake <- struct{}{}: // The next check finds any remaining damage.
+	case s.wake <- struct{}{}: // A new Check is requested, to find damage outside the removed key range.
 	default:
 	}
 	return err

@@ -26,7 +26,7 @@ type Monitor struct {
 	minFree uint64
 
 	free, used atomic.Uint64
-	written    atomic.Int64 // written counts the bytes since the last call of Measure.
+	written    atomic.Int64 // written counts the bytes written since the free space was last measured.
 	recent     atomic.Int64 // recent counts the bytes written since Reclaimable last checked whether the node is idle.
 }
 
@@ -56,7 +56,8 @@ func (m *Monitor) Measure() error {
 	return nil
 }
 
-// Write counts bytes that are about to be written, and measures the free space again after each eighth of minFree.
+// Write counts bytes that are about to be written, and measures the free space again whenever they add up to an
+// eighth of the space that must stay free (minFree).
 func (m *Monitor) Write(bytes int64) {
 	m.recent.Add(bytes)
 	if m.written.Add(bytes) > int64(m.minFree/8) {
@@ -96,7 +97,7 @@ func (m *Monitor) Admit(call *coord.Call, held *coord.Head) error {
 // smallBytes is the disk space that must stay free after even the smallest write.
 const smallBytes = ballastBytes / 4
 
-// CheckSmall is like Check for a small write, which needs only a few MiB of free space instead of minFree.
+// CheckSmall returns coord.ErrDiskFull if the disk lacks the few MiB that even a small write needs.
 func (m *Monitor) CheckSmall() error { return m.shortage(smallBytes) }
 
 func (m *Monitor) shortage(minFree uint64) error {
@@ -142,7 +143,7 @@ func NewBallast(fs vfs.FS, dir string) *Ballast {
 	return b
 }
 
-// Release removes the file, and reports whether the removal freed space.
+// Release removes the placeholder file that reserves disk space, and reports whether the removal freed space.
 func (b *Ballast) Release() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -151,7 +152,7 @@ func (b *Ballast) Release() bool {
 	return released
 }
 
-// Renew creates the file, unless the file exists or the disk is full.
+// Renew creates the placeholder file that reserves disk space, unless the file exists or the disk is full.
 func (b *Ballast) Renew() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
