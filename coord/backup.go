@@ -15,7 +15,7 @@ type ExportRequest struct {
 	// ErrTenantNotFound if the keyspace no longer belongs to the tenant.
 	Keyspace string
 	After    *Position
-	// A non-nil Since makes the export incremental: versions that are certainly unchanged since that backup may be omitted.
+	// A non-nil Since makes the export incremental: versions certainly unchanged since that earlier backup may be omitted.
 	Since *BackupMark
 	// Cluster is the expected cluster id, or empty. A cluster with another id fails with ErrInvalidRequest.
 	Cluster string
@@ -26,7 +26,7 @@ type ExportRequest struct {
 // BackupMark is the state of the storage nodes when a backup began. An incremental backup contains the changes
 // since the mark of the previous backup.
 type BackupMark struct {
-	// At is a reading of the cluster's clock.
+	// At is when the backup began, by the cluster's clock.
 	At    time.Time
 	Epoch uint64
 	// Nodes maps each member's disk UUID to the time of its last write. Members that did not respond are missing.
@@ -40,7 +40,7 @@ type BackupStart struct {
 	Full    string // Full is the reason why the backup cannot be incremental, or empty.
 }
 
-// ExportPage is a part of an export, in the order of tokens. After is where the export continues, or nil at the end.
+// ExportPage is a part of an export, in token order. The export continues after the position After, or ends if nil.
 type ExportPage struct {
 	Versions []KeyVersion
 	Keyspace string
@@ -50,7 +50,7 @@ type ExportPage struct {
 
 // ImportResult counts the versions of an import.
 type ImportResult struct {
-	Written int64 // Written counts the versions that at least one replica lacked.
-	Kept    int64 // Kept counts the versions that the replicas already held or had superseded.
-	Newer   int64 // Newer counts the superseded versions, which Kept includes.
+	Written int64 // Written counts the imported versions that at least one replica lacked.
+	Kept    int64 // Kept counts the imported versions for which the replicas already held the same or a newer version.
+	Newer   int64 // Newer counts the imported versions for which the replicas held a newer version. Kept includes Newer.
 }

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// The work of a client's function is measured in the bytes of the arguments and values that the function handles.
+// The CPU work of an UpdateFunc or TransactionFunc is measured in the bytes of the arguments and values it handles.
 const (
-	// CheapBytes is how many bytes a client's function may process without waiting for a CPU core (see Scheduler).
+	// CheapBytes is how many bytes an UpdateFunc or TransactionFunc may process without queuing for a core (Scheduler).
 	CheapBytes = 16 << 10
 	// One run of a TransactionFunc may process MaxWorkBytes and, as some work is slow per byte, take MaxWorkTime.
 	MaxWorkBytes = 1 << 30
@@ -26,13 +26,13 @@ type Scheduler interface {
 // Spend fails too. A nil Budget permits everything.
 type Budget struct {
 	Deadline time.Time
-	// AwaitTurn waits for a CPU core, and is called once, before the function has processed more than CheapBytes.
+	// AwaitTurn waits for a CPU core. Spend calls AwaitTurn once, when the TransactionFunc's work exceeds CheapBytes.
 	AwaitTurn func() error
 	// Reread sums up the sizes of the values that Draft.Get has returned for keys which were read or changed before.
 	Reread int
 
 	spent int
-	began time.Time // began is when AwaitTurn returned, and so when the function got a CPU core.
+	began time.Time // began is when the TransactionFunc got a CPU core (see AwaitTurn), or zero before that.
 	err   error
 }
 

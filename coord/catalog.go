@@ -112,7 +112,7 @@ const MaxCatalogPage = 1000
 type CatalogRequest struct {
 	// NodeID and UUID name the intended node; any other node rejects the request. Empty strings match every node.
 	NodeID, UUID string
-	// Stamp identifies the caller's topology.
+	// Stamp identifies the topology that the calling coordinator has.
 	Stamp TopologyStamp
 	// Topology is the encoded topology that Stamp identifies, or nil. The node keeps a topology that is After the
 	// node's topology, and then rejects calls of lower epochs. A node without keys and tenant records also accepts
@@ -150,7 +150,7 @@ type Restoration struct {
 // CatalogStats is the result of the comparisons of the metadata store with the storage nodes.
 type CatalogStats struct {
 	Restorations uint64   // Restorations counts this coordinator's repairs of the metadata store from the nodes.
-	Diverged     error    // Diverged is why the store contradicts the nodes, or nil. Tenants and topology cannot change then.
+	Diverged     error    // Diverged is why the metadata store contradicts the storage nodes, or nil. An error blocks tenant and topology changes.
 	Unrecorded   []string // Unrecorded are the sorted keyspaces that have keys, but no tenant and no recorded deletion.
 }
 
@@ -159,7 +159,7 @@ type Recovery struct {
 	Cluster     string
 	StoredEpoch uint64 // StoredEpoch is the epoch of the metadata store before the recovery.
 	Epoch       uint64 // Epoch is the epoch after the recovery.
-	// Needed is false if the metadata store lacks nothing.
+	// Needed is set if the metadata store lacks something that the storage nodes know, and so needs a recovery.
 	Needed bool
 	// Tenants and Deletions count the records of existing and of deleted tenants that the metadata store lacks.
 	Tenants, Deletions int

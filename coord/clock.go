@@ -15,7 +15,7 @@ const MaxClockEntries = 16
 // ClockEntry counts the writes of one coordinator to one key.
 type ClockEntry struct {
 	ID      string // ID is the coordinator's node id.
-	Counter int64  // Counter starts at 1.
+	Counter int64  // Counter is how many writes the coordinator has made to the key, and starts at 1.
 	// Updated is the timestamp of the version that last incremented Counter.
 	// The oldest entries are pruned first. Head.Origin uses the newest entry.
 	Updated int64

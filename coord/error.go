@@ -89,7 +89,7 @@ type QuorumError struct {
 	Level Level
 	Need  int
 	Have  int
-	// Unasked means that no replica was asked, because only Have replicas can be reached.
+	// Unasked means that the operation asked no replica, because too few for a quorum (only Have) can be reached.
 	Unasked bool
 	// ReplicaSet is set while a topology change moves the key, and names the set of replicas that gave too few
 	// responses: the set "before" or "after" the change.
@@ -132,7 +132,7 @@ func (e *StaleRingError) Unwrap() error { return ErrReplicaRejected }
 // OlderDiskError rejects every call on a node that runs on an outdated copy of its disk, such as a restored snapshot.
 type OlderDiskError struct {
 	Generation uint64 // Generation is the disk's counter (see Replica.RaiseGeneration).
-	Known      uint64 // Known is the highest value that the counter is known to have had.
+	Known      uint64 // Known is the highest generation that the disk is known to have had, and so is above Generation.
 }
 
 // CheckGeneration returns an *OlderDiskError if a disk's counter (see Replica.RaiseGeneration) is below a known value.
@@ -168,8 +168,8 @@ var ErrCorrupt = errors.New("corrupt record")
 type PreemptedError struct {
 	// Above is the timestamp that the next Paxos ballot must exceed.
 	Above int64
-	// Busy means that another operation is about to propose a version. The
-	// rejection then says nothing about the ballot.
+	// Busy means that the replica rejected the ballot because another operation is about to propose a version of the
+	// key. The ballot may have been high enough.
 	Busy bool
 }
 

@@ -29,7 +29,7 @@ type ExplainedReplica struct {
 	Node        StorageNode
 	Place       int // Place is the replica's position in the ring's preference list, from 1.
 	Standing    Standing
-	Unavailable error // Unavailable is the reason if Standing is Down.
+	Unavailable error // Unavailable is why the replica cannot be used, if Standing is Down.
 	ServesReads bool  // ServesReads is set if the replica rejects writes, but can still be read.
 	Latency     time.Duration
 	P95         time.Duration // P95 and Latency describe recent reads, and are 0 if there were none.
@@ -41,7 +41,7 @@ type ExplainedReplica struct {
 type ExplainedLevel struct {
 	Level Level
 	Need  int  // Need is the number of replicas that must respond.
-	Met   bool // Met is set if both reads and writes can meet the level.
+	Met   bool // Met is set if enough replicas are usable for both reads and writes at this consistency level.
 }
 
 // Explanation describes where a key is stored, and what an operation on the key would do.
@@ -63,5 +63,5 @@ type Copy struct {
 	Took    time.Duration // Took is the replica's response time.
 	// Relation compares the version's clock with the highest version's: Equal, Before (outdated) or Concurrent.
 	Relation Relation
-	Highest  bool // Highest is set if a read would return this version.
+	Highest  bool // Highest is set if this replica holds the winning version, which a read would return.
 }

@@ -14,7 +14,7 @@ type Hint struct {
 	Key      string
 	Token    ring.Token // Token is the hash of the tenant's id and Key.
 	Version  Version
-	// Committed is set if a quorum has accepted the version. Otherwise a Paxos promise may make the replica reject it.
+	// Committed is set if a quorum has accepted the version. A Paxos promise may make the replica reject any other hint.
 	Committed bool
 	// Since is when the missed write began. The hint's lifetime counts from then.
 	Since time.Time
@@ -40,7 +40,7 @@ func RangeOf(t ring.Token) uint16 { return uint16(t >> (64 - RangeBits)) }
 type HintBacklog struct {
 	Node        string
 	Hints       int64
-	Bytes       int64     // Bytes is the sum of Hint.Size.
+	Bytes       int64     // Bytes is the total size of the node's hints (see Hint.Size).
 	Oldest      time.Time // Oldest is the earliest Hint.Since, or zero without hints.
 	DirtyRanges int
 }

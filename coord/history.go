@@ -117,8 +117,8 @@ func (h *Head) Fate(attempt *Head) Fate {
 	plain, updates := h.plain()
 	base, own := attempt.plain()
 	if len(own) == 0 {
-		// The attempt is an unconditional write. If a later such write has replaced the attempt, the attempt counts as
-		// applied immediately before the later write.
+		// The attempt being judged is an unconditional write. If h descends from a later unconditional write, the attempt
+		// counts as applied immediately before that write.
 		if plain.Compare(base) >= 0 {
 			return FateApplied
 		}
@@ -130,7 +130,7 @@ func (h *Head) Fate(attempt *Head) Fate {
 	case plain != base:
 		return FateUnknown
 	case len(own) > 1 && !slices.Contains(updates, own[1]), len(own) == 1 && len(updates) == MaxUpdates:
-		return FateUnknown // The history has dropped the entry of the change that the attempt was based on.
+		return FateUnknown // h's History is too short to show the change that the attempt was based on.
 	}
 	return FateLost
 }
@@ -143,7 +143,7 @@ type ChangeID struct {
 	Part      uint32 // Part tells apart changes that were proposed together under one ballot.
 }
 
-// Change returns the newest change of a version.
+// Change returns the id of the last change of the key's value that the version contains.
 func (h *Head) Change() ChangeID {
 	switch plain, updates := h.plain(); {
 	case len(updates) > 0:
@@ -159,7 +159,7 @@ func (h *Head) Change() ChangeID {
 // most 64 bytes. The zero ChangeID gives the empty string.
 func (c ChangeID) String() string { return string(c.Append(make([]byte, 0, 48))) }
 
-// Append appends the form that clients receive to b.
+// Append appends the text that String returns to b.
 func (c ChangeID) Append(b []byte) []byte {
 	if c == (ChangeID{}) {
 		return b

@@ -26,7 +26,7 @@ type AttemptID [16]byte
 type RecordState uint8
 
 const (
-	// RecordReserved means that an attempt is in progress and nothing is decided. The record expires (see Reserve).
+	// RecordReserved means that an attempt is in progress but has chosen no version. The record expires (see Reserve).
 	RecordReserved RecordState = iota + 1
 	// RecordAssigned means that the request's version is final. Replicas may or may not have received the version,
 	// and sending the version again is always correct.
@@ -40,9 +40,9 @@ type IdempotencyRecord struct {
 	State       RecordState
 	Fingerprint Fingerprint
 	Attempt     AttemptID // Attempt is the try of the request that reserved this record, and chooses Version.
-	Version     Head      // Version is set from RecordAssigned on.
+	Version     Head      // Version is what the request writes, and is set in the states RecordAssigned and RecordDone.
 	Response    []byte    // Response is the result of a conditional operation, set from RecordAssigned on.
-	Level       Level     // Level is set in RecordDone.
+	Level       Level     // Level is the consistency level that the write has met, and is set only in the state RecordDone.
 }
 
 // MaxResponseBytes limits the response that is stored for an idempotency key (IdempotencyRecord.Response).

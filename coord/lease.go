@@ -45,12 +45,12 @@ func ReadLease(v *Version, age time.Duration) (*LeaseState, error) {
 
 // LeaseResponse is the response of the UpdateFuncs of leases.
 type LeaseResponse struct {
-	// Token is the fencing token of the acquired lease. If Token is 0, the token is the timestamp of the change.
+	// Token is the fencing token of the acquired lease. 0 stands for the timestamp of the write that stored the lease.
 	Token int64
 	// Left is positive if another holder has the lease, and the operation was therefore rejected.
 	// Left is how long the other holder's lease lasts at most without a renewal.
 	Left   time.Duration
-	Holder string // Holder is the other holder if Left is positive.
+	Holder string // Holder names who has the lease, if the operation was rejected for that reason (Left > 0).
 	Ended  bool   // Ended is set if a renewal was rejected because the lease has ended.
 	Err    error  // Err is set if the stored lease cannot be decoded.
 }

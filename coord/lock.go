@@ -16,7 +16,7 @@ func (id TransactionID) String() string { return hex.EncodeToString(id[:]) }
 type Lock struct {
 	ID     TransactionID
 	Record string // Record names the transaction record, which decides whether the transaction has committed.
-	Since  Since  // The transaction began at this time. Of two competing requests, the earlier goes first.
+	Since  Since  // The transaction began at this time. Of two requests that compete for a key, the earlier goes first.
 }
 
 // MaxRecordNameBytes limits Lock.Record.
@@ -49,12 +49,12 @@ func (c Priority) Older(d Priority) Priority {
 	return c
 }
 
-// Before reports whether c's owner began before the given request. A request whose Since is 0 has just begun.
+// Before reports whether the request that holds claim c began before the given request. A Since of 0 means just now.
 func (c Priority) Before(request Since) bool {
 	return c.Since != 0 && (request == 0 || c.Since < request)
 }
 
-// HoldsBack reports whether a write outside a transaction, which began at the given time, must wait for c's owner.
+// HoldsBack reports whether a write outside a transaction, begun at the given time, must wait for claim c's request.
 func (c Priority) HoldsBack(request Since) bool { return c.Exclusive && c.Before(request) }
 
 // LockStatus describes the lock of a key for operators.

@@ -24,7 +24,7 @@ const AutoNodeID = "auto"
 type MetadataEvent struct {
 	Tenant   string // Tenant is the id of a tenant that was created, changed or deleted.
 	Topology bool   // Topology is set if the nodes or the epoch have changed.
-	Lost     bool   // Lost is set if events may have been missed, so anything may have changed.
+	Lost     bool   // Lost is set if the watcher may have missed events, so any tenant or the topology may have changed.
 }
 
 // Watcher is implemented by metadata stores that report changes, including the caller's own changes.

@@ -73,7 +73,7 @@ type Migration struct {
 	AlsoLost []string `json:"also_lost,omitempty"`
 	// Damaged maps node ids to spans that a rebuild in progress treats as lost, on disks that are otherwise intact.
 	Damaged map[string][]ring.Span `json:"damaged,omitempty"`
-	// Partial limits the rebuild of a node's disk to the corrupt token spans in Damaged. The node keeps the rest.
+	// Partial limits the rebuild of a node's disk to the corrupt token spans in Damaged. The node keeps its other keys.
 	Partial bool `json:"partial,omitempty"`
 	// Discarding is set while nodes may delete their corrupt token spans (Damaged), which are refilled in a later epoch.
 	Discarding bool `json:"discarding,omitempty"`
@@ -90,9 +90,9 @@ type Migration struct {
 // MigrationProgress says how far a migration has copied the data.
 type MigrationProgress struct {
 	Keys  int64 `json:"keys"`  // Keys counts the keys examined so far.
-	Total int64 `json:"total"` // Total is the number of keys, as estimated at the start.
+	Total int64 `json:"total"` // Total is the number of keys to examine, as estimated when the migration began.
 	Bytes int64 `json:"bytes"` // Bytes is the size of the copied values.
-	// Part is the finished share of the tokens that move, from 0 to 1.
+	// Part is the fraction, from 0 to 1, of the moving token ranges that the migration has copied.
 	Part float64 `json:"part"`
 	// MarksMoved is set once the new replicas have stored the timestamps that new versions must exceed (LowWaterMark).
 	MarksMoved bool `json:"marks_moved,omitempty"`

@@ -34,7 +34,7 @@ func (k CallKind) String() string {
 	return [...]string{"none", "head", "read", "apply", "drop", "prepare", "release"}[k]
 }
 
-// Intent is why a version is applied.
+// Intent tells a replica why it is sent a version: as a new write, as a repair, or as a Paxos proposal.
 type Intent uint8
 
 const (
@@ -53,22 +53,22 @@ const (
 // and passes the Call to Replica.Do exactly once. The owner must not touch the Call again until Done is called.
 type Call struct {
 	Kind     CallKind
-	Intent   Intent  // Intent applies to CallApply and CallPrepare.
+	Intent   Intent  // Intent tells a new write from a repair or a proposal, for CallApply and CallPrepare.
 	Reserve  Reserve // Reserve says why a CallApply may use the space that a full disk keeps free.
 	Keyspace string
 	Key      string
 	Token    ring.Token // Token is the hash of the tenant's id and Key.
 	// Epoch is the epoch of the caller's ring. A replica with a higher epoch returns a *StaleRingError.
 	Epoch uint64
-	// Deadline is when the replica may drop the call. A later response is ignored.
+	// Deadline is the time after which the replica need not serve the call. A later response is ignored.
 	Deadline time.Time
 	// Version is what CallApply stores, or the head that CallDrop removes. For CallPrepare and CallRelease, the
 	// timestamp and writer of Version are the ballot. The replica must not change the slices of Version.
 	Version Version
 	// Hold is how long the replica rejects other ballots as busy after CallPrepare, or remembers a read's Priority.
 	Hold     time.Duration
-	Priority Priority // Priority lets a CallHead or CallRead ask later requests to leave the key alone.
-	Repeats  bool     // Repeats marks a CallPrepare whose proposer will at most propose the current version again.
+	Priority Priority // Priority lets a CallHead or CallRead claim the key, so that requests which began later wait.
+	Repeats  bool     // Repeats marks a CallPrepare whose proposer will not change the value, and at most proposes it again.
 	Owned    bool     // Owned lets the replica keep the slices of Version without copying.
 	// MaxValue lets a replica omit a value with more bytes from the response to CallRead. 0 means no limit.
 	MaxValue int
@@ -80,7 +80,7 @@ type Call struct {
 	// Generation is the highest known counter of the node's disk (see Replica.RaiseGeneration). A node whose counter is
 	// lower runs on an outdated copy of the disk, and returns an *OlderDiskError.
 	Generation uint64
-	// Trace is the span of a traced call.
+	// Trace identifies the call's span in a distributed trace, and is zero if the call is not traced.
 	Trace TraceContext
 
 	// Held is the version that the replica holds when responding, which is at least Version after CallApply.
@@ -96,8 +96,8 @@ type Call struct {
 	// expired versions that were dropped from the key's range, and the ballot that is promised for the key.
 	// Responses to CallHead, CallRead and CallPrepare have LowWaterMark, Undecided and OldestPriority.
 	LowWaterMark int64
-	// Undecided is at least the timestamp of every earlier, unreleased ballot that the replica has promised for a
-	// change of the key. Such a change may be in flight, or on other replicas. Undecided is 0 unless above Held.
+	// Undecided warns that a change of the key newer than Held may be in flight, or on other replicas. The value is at
+	// least the timestamp of every earlier, unreleased ballot promised for a change, or 0 if that is not above Held.
 	Undecided int64
 	// OldestPriority is the claim on the key (see Priority) of the earliest request that is still waiting.
 	OldestPriority Priority
@@ -197,9 +197,9 @@ type NodeMaintainer interface {
 
 // LostCommitChecker lets a storage node find out, when a coordinator connects, that its disk has lost synced writes.
 type LostCommitChecker interface {
-	// CheckLostCommits tells the node the highest Heartbeat.Synced that the caller has seen from the disk with a UUID.
-	// If the node has lost that commit, the disk's generation becomes 0, so that calls fail with an *OlderDiskError.
-	// CheckLostCommits does not wait for the disk.
+	// CheckLostCommits tells the node the newest durable commit (Heartbeat.Synced) that the caller has seen on the disk
+	// with a UUID. If the node has lost that commit, the disk's generation becomes 0, so that calls fail with an
+	// *OlderDiskError. CheckLostCommits does not wait for the disk.
 	CheckLostCommits(uuid string, synced uint64)
 }
 
@@ -225,7 +225,7 @@ type Heartbeat struct {
 	Degraded bool
 }
 
-// WallAt returns the node's wall clock at a moment of this process.
+// WallAt estimates the storage node's wall clock at the local time now, from the time elapsed since the heartbeat.
 func (h *Heartbeat) WallAt(now time.Time) time.Time { return h.Wall.Add(now.Sub(h.At)) }
 
 // DefaultMaxClockOffset is how far ahead of a replica's clock a new version's
@@ -276,7 +276,7 @@ type ScanRequest struct {
 	// Epoch is the epoch of the caller's ring, or 0 to skip the check of the epoch. The page includes the effects of
 	// all calls with lower epochs, and no call with a lower epoch takes effect afterwards.
 	Epoch      uint64
-	Generation uint64 // Generation is checked like Call.Generation.
+	Generation uint64 // Generation lets the node detect that its disk is an outdated copy (see Call.Generation).
 	Span       ring.Span
 	Keyspace   string    // An empty Keyspace selects all keyspaces.
 	Prefix     string    // Prefix limits the scan to keys with this prefix.
@@ -334,7 +334,7 @@ type ScanItem struct {
 	// Dead is how long the node has held the record as a tombstone, an expired value or a lease that has run out.
 	// Only a scan with ScanRequest.DeadFor sets Dead.
 	Dead time.Duration
-	// Lease is set if the record is a lease that was not released.
+	// Lease is set if the key stores a lease that was not released.
 	Lease *LeaseState
 }
 

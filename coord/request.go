@@ -52,8 +52,8 @@ type WriteRequest struct {
 	Level Level
 	// A non-empty IdempotencyKey makes the request take effect at most once, even across coordinators.
 	IdempotencyKey string
-	// A non-nil Rejection fails the write with this error, unless an earlier request with the same IdempotencyKey has
-	// already chosen its version. Rejection needs an IdempotencyKey, and is not stored.
+	// A non-nil Rejection fails the write with this error, unless the write is a retry: an earlier request with the same
+	// IdempotencyKey has already chosen its version. Rejection needs an IdempotencyKey, and is not stored.
 	Rejection error
 	// Deadline is when the request fails with ErrDeadlineExceeded. The engine's own timeout and the context's
 	// deadline apply too, and are the only limits if Deadline is zero.
@@ -87,7 +87,7 @@ type ReadResult struct {
 	Value     []byte
 	Type      ValueType
 	Clock     Clock
-	Change    ChangeID // Change of an absent key identifies the tombstone or expired value, if any is left.
+	Change    ChangeID // Change identifies the key's last change. An absent key has that of its tombstone or expired value, if any.
 	Expires   int64    // Expires is in nanoseconds since 1970. 0 means no expiry.
 	UpdatedAt time.Time
 	Now       time.Time // Now is the coordinator's time against which the read checked expiry.
@@ -118,9 +118,9 @@ type KeysRequest struct {
 	After  *Position
 	Limit  int  // Limit is the maximum number of keys, from 1 to MaxScanPage.
 	Leases bool // Leases lists the held leases instead of keys.
-	// Undecided also lists a deleted or expired key that is locked, or whose last version may not be committed.
+	// Undecided makes the listing include deleted or expired keys that are locked, or whose last version may be uncommitted.
 	Undecided bool
-	Values    bool // Values asks for KeysPage.Values.
+	Values    bool // Values asks for small values along with the keys (see KeysPage.Values).
 }
 
 // KeysPage is a page of keys, in the order of tokens. Next is nil at the end.
@@ -138,7 +138,7 @@ type KeysPage struct {
 type ListedValue struct {
 	Index   int // Index is the key's position in KeysPage.Keys.
 	Value   []byte
-	Expires int64 // Expires is Head.Expires.
+	Expires int64 // Expires is when the value expires, in nanoseconds since 1970, or 0 for never.
 }
 
 // Waiter receives the response of an asynchronous operation. Exactly one method is called, once, from any goroutine,

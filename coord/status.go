@@ -10,7 +10,7 @@ import (
 // Counters contains totals since the start, and current sizes, for metrics.
 type Counters struct {
 	HintsReplayed  uint64 // HintsReplayed counts the versions delivered to nodes that had missed the versions.
-	HintsGivenUp   uint64 // HintsGivenUp counts the hints dropped at a limit and left to anti-entropy.
+	HintsGivenUp   uint64 // HintsGivenUp counts the hints dropped because a limit on hints was reached. Anti-entropy repairs those keys.
 	HintsInMemory  int64  // HintsInMemory is the size in bytes of the hints that are not stored yet.
 	CachedTenants  int
 	EvictedTenants uint64 // EvictedTenants counts the tenants dropped from the full cache.
@@ -35,12 +35,12 @@ type MaintenanceStats struct {
 
 // RepairStats counts what this coordinator has compared and repaired.
 type RepairStats struct {
-	Compared int64 // Compared counts the compared spans.
-	Differed int64 // Differed counts the spans in which replicas differed.
-	Skipped  int64 // Skipped counts the spans for which a replica did not respond.
+	Compared int64 // Compared counts the token spans whose replicas were compared.
+	Differed int64 // Differed counts the token spans in which replicas differed.
+	Skipped  int64 // Skipped counts the token spans not compared because a replica did not respond.
 	Repaired int64 // Repaired counts the repaired keys.
 	Bytes    int64 // Bytes is the size of the repaired values.
-	Rounds   int64 // Rounds counts the comparisons of all data.
+	Rounds   int64 // Rounds counts the anti-entropy passes over all data.
 }
 
 // NodeState is what this coordinator knows about a registered storage node. Version, Supports, Keys,
@@ -56,7 +56,7 @@ type NodeState struct {
 	ClockKnown       bool          // ClockKnown is set once the node has reported a wall clock time.
 	ClockOffset      time.Duration // ClockOffset is how far the node's wall clock is ahead of this coordinator's time.
 	Backlog          HintBacklog
-	DamagedShare     float64 // DamagedShare is the damaged fraction of all tokens, from 0 to 1.
+	DamagedShare     float64 // DamagedShare is the fraction of the token ring, from 0 to 1, whose data is corrupt on the node's disk.
 	Rebuilding       bool    // Rebuilding is set while other replicas refill all or part of the node's disk.
 	DiskFull         bool    // DiskFull is set while the node rejects writes for lack of space.
 	Foreign          bool    // Foreign is set if the node is Unavailable because the node holds the data of another cluster.

@@ -12,9 +12,9 @@ import (
 // the value from the coordinator's configuration. NoLimit removes a limit.
 type TenantLimits struct {
 	OperationsPerSecond int64
-	BytesPerSecond      int64 // BytesPerSecond counts the values written and read.
-	Concurrency         int64 // Concurrency counts the operations in progress.
-	StoredBytes         int64 // StoredBytes counts keys and values in the whole cluster.
+	BytesPerSecond      int64 // BytesPerSecond limits the size of the values that the tenant writes and reads.
+	Concurrency         int64 // Concurrency limits the tenant's operations in progress.
+	StoredBytes         int64 // StoredBytes limits the size of the tenant's keys and values in the whole cluster.
 }
 
 // DefaultTenantCacheSize is how many tenants a coordinator keeps in memory by default.

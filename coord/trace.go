@@ -20,7 +20,7 @@ type Trace struct {
 	mu      sync.Mutex
 	began   time.Time
 	steps   []TraceStep
-	left    int // left counts the steps that were dropped beyond maxTraceSteps.
+	left    int // left counts the steps that were not recorded, because the trace already had maxTraceSteps.
 	winner  Head
 	settled bool // settled is set once Settle has recorded the version that was written or found.
 }
@@ -71,8 +71,8 @@ type TraceStep struct {
 	At   time.Duration // The step happened this long after the start of the operation.
 	Kind TraceKind
 	Node string // Node is the replica's id for TraceSkip, TraceSend, TraceReply and TraceHint.
-	// What names the phase. A replica call has clocks, send, read, fetch or repair. An idempotency record has
-	// reserve, assign, complete, release or retract. A transaction has open, collect, check, wait or commit.
+	// What names the phase of the operation: clocks, send, read, fetch or repair for a replica call; reserve, assign,
+	// complete, release or retract for an idempotency record; open, collect, check, wait or commit for a transaction.
 	What  string
 	Hedge bool          // Hedge marks a send that was added because another replica is slow.
 	Took  time.Duration // Took is the duration of the replica call (TraceReply) or phase (TraceTransaction).
@@ -96,7 +96,7 @@ func (t *Trace) Steps() (steps []TraceStep, left int, winner Head) {
 			continue
 		}
 		if s.Relation = s.Held.Clock.Compare(t.winner.Clock); s.Relation == After {
-			// The replica's vector clock may only seem later, because the winner's clock may have dropped an old entry.
+			// A losing version's vector clock can seem later than the winner's if the winner's was pruned. Report a conflict.
 			s.Relation = Concurrent
 		}
 	}

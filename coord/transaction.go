@@ -68,8 +68,8 @@ type TransactionStats struct {
 	Committed, Unchanged, NotApplied, InDoubt uint64
 
 	Attempts uint64
-	Aborts   uint64 // Aborts counts the transactions aborted for locking too long or for a commit of unknown outcome.
-	Waits    uint64 // Waits counts the requests that have waited for a lock or for an earlier request's claim.
+	Aborts   uint64 // Aborts counts the transactions aborted because they held locks too long, or their commit was in doubt.
+	Waits    uint64 // Waits counts the requests that have waited for a locked key, or for an earlier request that wanted the key.
 
 	RecordBytes, ReceiptBytes uint64 // These count the bytes of transaction records and of stored responses.
 }
@@ -101,7 +101,7 @@ func NewDraft(get func(string) (State, bool), now time.Time, budget *Budget) *Dr
 func (d *Draft) key(name string) *draftKey {
 	k := d.keys[name]
 	if k == nil {
-		found, _ := d.get(name) // An undeclared key makes the engine run the TransactionFunc again.
+		found, _ := d.get(name) // A key that the request has not declared reads as absent, and the engine reruns the TransactionFunc.
 		k = &draftKey{state: found}
 		d.keys[name] = k
 	}

@@ -8,12 +8,12 @@ type State struct {
 	Value   []byte // Value is nil if absent or not fetched (see UpdateRequest.NeedsValue).
 	Type    ValueType
 	Expires int64    // Expires is in nanoseconds since 1970. 0 means no expiry.
-	Change  ChangeID // Change is also set for a deleted or expired key.
-	// Age is how long a replica has held the value, by Heartbeat.Clock.
+	Change  ChangeID // Change identifies the key's last change, even if the key is deleted or expired.
+	// Age is how long a replica has held the value, measured in the node's running time (Heartbeat.Clock).
 	Age time.Duration
-	// Remembered is, for an absent key, until when no tombstone written after this read is garbage-collected, or zero.
+	// Remembered is, for an absent key, until when a later read can detect a write and deletion in between, or zero.
 	Remembered time.Time
-	// Lock and Priority matter only to transactions (see UpdateRequest.Locking).
+	// Lock is a transaction's lock on the key, and Priority a waiting request's claim. Only transactions use them.
 	Lock     *Lock
 	Priority Priority
 }

@@ -15,7 +15,7 @@ const ChangeMemory = time.Hour
 // ChangesRequest asks a replica which keys of a keyspace have changed after a position in the change log.
 type ChangesRequest struct {
 	Keyspace   string
-	Generation uint64 // Generation is checked like Call.Generation.
+	Generation uint64 // Generation lets the node detect that its disk is an outdated copy (see Call.Generation).
 	// After is the position in the change log after which to read. 0 asks only for the position of the log's end.
 	After uint64
 	Limit int           // Limit is the maximum number of changes, from 1 to MaxScanPage.
@@ -27,7 +27,7 @@ type ChangesPage struct {
 	Changes []KeyChange
 	// Next is the log position after Changes. Positions belong to one disk, rise, and are never 0.
 	Next uint64
-	More bool // More is set if the limit cut the page short.
+	More bool // More is set if the log has further changes, which ChangesRequest.Limit kept out of this page.
 	// Epoch is the highest epoch that the replica knew when responding. Unless More is set, the page includes all
 	// versions that the replica has stored at lower epochs.
 	Epoch uint64

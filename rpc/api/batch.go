@@ -43,7 +43,7 @@ func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteR
 	if size > maxBatchBytes {
 		return nil, fmt.Errorf("%w: values are %d bytes in all, want at most %d", coord.ErrInvalidRequest, size, maxBatchBytes)
 	}
-	// Copy the strings: a cache may keep a string for long, which would keep the whole message in memory.
+	// Copy the request's strings, because the tenant cache may keep one, which would keep the whole message in memory.
 	tenant := strings.Clone(req.TenantId)
 	requests := make([]entry.KeyRequest, len(req.Items))
 	for i, item := range req.Items {

@@ -64,7 +64,7 @@ func (s *service) admit(ctx context.Context, _ *tap.Info) (context.Context, erro
 	why := entry.ErrNoMemory
 	if !c.acquired && c.rejected == nil {
 		if caller, err := s.gate.Authenticate(tokenOf(ctx)); err != nil {
-			why = err // The handler reports the token's error, unless the stream exceeds the memory limit.
+			why = err // The RPC's handler reports a bad token. If the RPC gets no memory, the error is reported here instead.
 		} else if c.rejected = c.admitted.Acquire(caller.Holder()); c.rejected != nil {
 			time.AfterFunc(lastResponses, func() { _ = c.admitted.Close() })
 		} else {

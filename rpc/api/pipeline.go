@@ -96,7 +96,7 @@ func (p *pipeline) run() (err error) {
 	stopped := p.reject(coord.ErrShuttingDown)
 	err = p.flow.Serve(p.stream.Context(), stream.Endings{Received: received, Stopping: gate.Traffic.Draining(), Stopped: stopped, Expired: age.C}, p.send)
 	if (err == nil || err == stopped) && !p.closed.Load() && expects(p.stream.Context()) {
-		_ = p.stream.SendMsg(new(coordinatorpb.PipelineResponse)) // The empty message only announces the end, which the status reports too.
+		_ = p.stream.SendMsg(new(coordinatorpb.PipelineResponse)) // An empty message announces the stream's end. A failed send is harmless, as the gRPC status follows.
 	}
 	unsent := p.flow.End()
 	for _, o := range unsent {
@@ -128,8 +128,8 @@ func (p *pipeline) receive() error {
 		if request.Fault != nil {
 			return p.reject(fmt.Errorf("%w: %w", entry.ErrMalformed, request.Fault))
 		}
-		// When the caller's bearer token has expired, the stream ends gracefully. The client sends this message again,
-		// on a stream with a new token.
+		// If the caller's bearer token has expired, end the stream gracefully. The client then resends the operations just
+		// received, on a stream with a new token.
 		if p.caller.StillValid() != nil {
 			return nil
 		}
@@ -168,7 +168,7 @@ func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
 func (p *pipeline) send(operations []*pipelined) error {
 	p.responses.fill(operations)
 	for _, o := range operations {
-		p.endTrace(o) // A client that has a response may ask for the next trace before SendMsg returns.
+		p.endTrace(o) // Free the trace's slot before sending, because the client may ask for another trace as soon as it has the response.
 	}
 	err := p.stream.SendMsg(&p.responses.message)
 	for i, o := range operations {
@@ -200,7 +200,7 @@ type pipelined struct {
 	entry.Operation
 	pipeline *pipeline
 	id       uint64 // id is the number that the client gave the operation.
-	expected int    // expected is the bytes that flow control reserves until the operation ends.
+	expected int    // expected is the operation's estimated memory in bytes, which counts against the stream's limit.
 	traced   bool   // traced is set if the operation records a trace for the client.
 }
 
@@ -278,7 +278,7 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 // A large value is not copied, and keeps the message's buffer alive instead.
 func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.KeyRequest {
 	r := entry.KeyRequest{
-		// The following fields may alias the message, because only the start of the operation uses the fields.
+		// These fields may share the received message's memory, because they are not used once the operation has started.
 		Consistency: op.Consistency,
 		Condition:   conditionOf(op.Condition),
 		Type:        op.Type,
@@ -309,7 +309,7 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 	if r.Value == nil {
 		r.Value = all[names:len(all):len(all)]
 	}
-	text := unsafe.String(unsafe.SliceData(all), names) // The bytes never change, because written values are never modified.
+	text := unsafe.String(unsafe.SliceData(all), names) // The string may share the buffer, because nobody modifies the copied names or the value.
 	r.Tenant, text = text[:len(op.TenantId)], text[len(op.TenantId):]
 	r.Key, r.IdempotencyKey = text[:len(op.Key)], text[len(op.Key):]
 	return r

@@ -107,7 +107,7 @@ type Server struct {
 	health      *health.Server
 	connections *grpcconn.Connections
 
-	serving context.Context // serving ends the health and reflection streams when the server stops.
+	serving context.Context // serving is cancelled when the server stops, which ends the health and reflection streams.
 	end     context.CancelFunc
 }
 

@@ -77,7 +77,7 @@ func describe(c *entry.Call, request any) {
 	if r, ok := request.(interface{ GetKey() string }); ok {
 		c.Key = shorten(r.GetKey(), coord.MaxKeyBytes)
 	}
-	if r, ok := request.(interface{ GetName() string }); ok { // The name of a lease counts as the key.
+	if r, ok := request.(interface{ GetName() string }); ok { // Access checks and logs treat the name of a lease as the request's key.
 		c.Key = shorten(r.GetName(), coord.MaxKeyBytes)
 	}
 	if r, ok := request.(*coordinatorpb.ImportVersionsRequest); ok {

@@ -41,7 +41,7 @@ type streamingRequest struct {
 
 	mu     sync.Mutex
 	unsent error // unsent is the error of a failed send, which overrides the handler's error.
-	over   bool  // The flag is set once the handler has returned. A watch may still try to send.
+	over   bool  // The flag is set once the handler has returned, because a watch may try to send even later.
 }
 
 // Context returns a context that also ends when the caller's bearer token expires.

@@ -54,7 +54,7 @@ func (s *avoidance) observe(p probe, err *Error) {
 }
 
 // leaves reports whether a call should stop waiting for this coordinator, because the coordinator seems faulty.
-// Each call in flight is checked periodically.
+// The client calls leaves periodically for each call in flight.
 func (s *avoidance) leaves(p probe, began, now time.Time, repeatable bool) bool {
 	quiet := s.quietSince.Load()
 	if quiet == nil {

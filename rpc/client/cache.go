@@ -39,11 +39,11 @@ type Cache struct {
 	mu       sync.Mutex
 	syncedAt time.Time                // The watch has reported all changes made before syncedAt.
 	listed   bool                     // listed is set once the watch has reported all existing keys.
-	evicted  bool                     // evicted is set if eviction has removed an existing key from entries.
+	evicted  bool                     // evicted is set once an existing key was evicted, so a key missing from entries may exist.
 	entries  map[string]*list.Element // Each element holds a *cached.
 	recent   list.List                // recent orders the entries for eviction, most recently used first.
 	bytes    int
-	reads    map[string]*cached // reads holds the reads in progress. A change of the key removes the read.
+	reads    map[string]*cached // reads holds the cluster reads in progress. A change of the key removes its read, whose result is then not cached.
 }
 
 // cached is the entry of a key. If value is nil and absent is false, Get must read the key from the cluster.
@@ -53,9 +53,9 @@ type cached struct {
 	absent  bool
 	expires time.Time // The zero time means that the value never expires.
 	version coord.ChangeID
-	written bool // written is set from this client's write until the watch reports the write.
-	// unversioned is set after a transaction, whose response has no versions. Until a read finds the key's
-	// version, the cache cannot tell whether a change from the watch is newer than the transaction.
+	written bool // written is set if this client has written the key, and the watch has not yet reported that write.
+	// unversioned is set if this client wrote the key in a transaction, whose response has no versions. Until a read
+	// finds the key's version, the cache cannot tell whether a change from the watch is newer than the transaction.
 	unversioned bool
 }
 
@@ -203,7 +203,7 @@ func (c *Cache) change(k *Change) {
 	e := &cached{key: k.Key, value: k.Value, expires: k.ExpiresAt, version: changeOf(k.Version)}
 	at := c.entries[k.Key]
 	switch {
-	case at != nil && (k.Version == "" || at.Value.(*cached).unversioned): // The change may predate this client's write.
+	case at != nil && (k.Version == "" || at.Value.(*cached).unversioned): // A missing version hides whether the change is newer than the entry, so force a read.
 		known := at.Value.(*cached)
 		c.store(&cached{key: k.Key, version: known.version, written: known.written, unversioned: known.unversioned})
 	case at != nil && older(e.version, at.Value.(*cached).version):

@@ -148,7 +148,7 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 			if !s.ExpiresAt.IsZero() {
 				step.ExpiresAtMs = s.ExpiresAt.UnixMilli()
 			}
-			if s.TTL < 0 || !s.ExpiresAt.IsZero() && step.ExpiresAtMs <= 0 { // Either value could be read as "never expires".
+			if s.TTL < 0 || !s.ExpiresAt.IsZero() && step.ExpiresAtMs <= 0 { // The coordinator could mistake a negative TTL, or an expiry up to 1970, for "never expires".
 				failed = invalid(true, fmt.Sprintf("%s[%d] has a negative TTL, or expires before 1970", name, i))
 			}
 			all, key = append(all, step), s.Key

@@ -85,7 +85,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 		}
 		req.Value, req.Delete, req.KeepTTL = value, value == nil, keepTTL && value != nil
 		req.IfAbsent, req.IfVersion = current.Absent, current.Version
-		if idempotencyKey != "" && round > 1 { // Reusing the idempotency key would replay the previous attempt's rejection.
+		if idempotencyKey != "" && round > 1 { // Each retry after a conflict needs its own idempotency key, or it would get the stored rejection.
 			req.IdempotencyKey = fmt.Sprintf("%x-%d", sha256.Sum256([]byte(idempotencyKey)), round)
 		}
 		result, err := c.Write(ctx, req)
@@ -119,7 +119,7 @@ func (r *WriteRequest) condition() (*coordinatorpb.Condition, error) {
 		return nil, invalid(true, "both Update and a value, a delete or a condition are set")
 	case r.Delete && len(r.Value) > 0:
 		return nil, invalid(true, "both Delete and Value are set")
-	case !r.ExpiresAt.IsZero() && r.ExpiresAt.UnixMilli() <= 0: // The coordinator would read 0 as "never expires".
+	case !r.ExpiresAt.IsZero() && r.ExpiresAt.UnixMilli() <= 0: // Reject an expiry up to 1970, which the coordinator could read as "never expires".
 		return nil, invalid(true, fmt.Sprintf("ExpiresAt is %v, want a time after 1970", r.ExpiresAt))
 	case len(all) == 0:
 		return nil, nil

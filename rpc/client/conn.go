@@ -46,9 +46,9 @@ type conn struct {
 	cancel   context.CancelFunc
 	ctx      context.Context // ctx ends when the conn is closed.
 	ended    chan struct{}   // ended is closed when run has returned.
-	wake     chan struct{}   // wake tells run that calls are queued.
-	draining sync.WaitGroup  // draining counts the replaced streams that may still bring responses.
-	message  outgoing        // message is the send buffer, used only by run.
+	wake     chan struct{}   // wake tells the sending goroutine (conn.run) that calls are queued.
+	draining sync.WaitGroup  // draining counts the old streams that take no new calls, but may still deliver responses.
+	message  outgoing        // message is the send buffer, which only the sending goroutine (conn.run) uses.
 	redial   *stream.Redial
 	onEnd    func() // onEnd is called when a stream fails, gets too old, or is ended by the coordinator.
 }
@@ -109,7 +109,7 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 	}
 	sent, mine := cn.withdraw(id)
 	if !mine {
-		<-call.done // Another goroutine has taken the call and is finishing it.
+		<-call.done // The call could not be withdrawn, because another goroutine is already finishing it.
 		return call.err
 	}
 	return timedOut(call.mutates(), sent, ctx.Err())

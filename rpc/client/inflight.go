@@ -29,7 +29,7 @@ type inFlight struct {
 	mu       sync.Mutex
 	table    stream.Table[call]
 	sending  bool // sending is set if the sending goroutine will check the queue again without a wake-up.
-	expiring bool // expiring is set while timer is armed.
+	expiring bool // expiring is set while the timer for the next check for overdue calls is armed.
 	closed   bool
 	timer    *time.Timer
 }

@@ -94,7 +94,7 @@ func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Err
 		if req.OnWait != nil {
 			req.OnWait(err)
 		}
-		// The pause is capped at maxBackoff, because the current holder may release the lease before it expires.
+		// Poll at least every maxBackoff, because the current holder may release the lease before it expires.
 		if !backoff.Sleep(ctx, backoff.Jitter(min(cmp.Or(err.RetryDelay, maxBackoff), maxBackoff))) {
 			return leaseCall{}, timedOut(true, false, ctx.Err())
 		}
@@ -170,7 +170,7 @@ func (l *Lease) keep(began time.Time) {
 		renewed, err := l.send(ctx, l.call)
 		cancel()
 		switch {
-		case err == nil && renewed.token != l.call.token: // The coordinator granted a new lease instead of a renewal.
+		case err == nil && renewed.token != l.call.token: // Another fencing token means that the lease had ended, and was granted anew.
 			l.cancel(fmt.Errorf("%w: it had ended before its renewal", ErrLeaseLost))
 		case err == nil:
 			l.mu.Lock()

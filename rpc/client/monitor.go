@@ -88,7 +88,7 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 		probes.Go(func() {
 			results[i] = p.send(ctx, cn)
 			firstResults.Done()
-			// Keep probing: this coordinator may recover while the monitor still waits for another, silent coordinator.
+			// Repeat a failed test read, because this coordinator may recover while the monitor waits for the other coordinators.
 			for results[i] != served {
 				if cn.redial.Need(); !backoff.Sleep(ctx, probeRetry) {
 					return
@@ -97,7 +97,7 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 					results[i] = served
 				}
 			}
-			cn.redial.Need() // Calls can move to this connection only after a stream is open.
+			cn.redial.Need() // Ask for a stream to the working coordinator now, because calls can move to it only once one is open.
 			first.Do(func() { grace = time.AfterFunc(probeGrace, cancel) })
 		})
 	}

@@ -92,7 +92,7 @@ func (cn *conn) limit(ctx context.Context, p *pipeline) {
 		return
 	}
 	cn.mu.Lock()
-	due := p.due // due is final, because a stream of this age admits no more calls.
+	due := p.due // The latest deadline of the stream's calls is final, because a stream past pipelineAge takes no new calls.
 	cn.mu.Unlock()
 	backoff.Sleep(ctx, time.Until(due)+drainGrace)
 }
@@ -104,15 +104,15 @@ func (cn *conn) send(p *pipeline) (spent bool) {
 	defer aged.Stop()
 	var encoded codec.Encoded
 	for !p.spent {
-		// Goroutines that are ready to run may add calls to this message.
+		// Yield before sending, so that runnable goroutines can add their calls to the same message.
 		runtime.Gosched()
 		some, err := cn.encode(p, &cn.message, &encoded)
 		if some && err == nil {
 			err = p.stream.SendMsg(&encoded)
 		}
 		switch {
-		case errors.Is(err, io.EOF): // The stream has ended, and receive gets the reason.
-			return p.aged(time.Now()) // An old stream is just replaced, so that queued calls do not fail.
+		case errors.Is(err, io.EOF): // A send gets io.EOF if the stream has ended. The receiving goroutine learns the reason.
+			return p.aged(time.Now()) // An ended stream past pipelineAge is replaced without an error, so that queued calls do not fail.
 		case err != nil:
 			p.cancel()
 			return false
@@ -160,7 +160,7 @@ func (cn *conn) receive(p *pipeline) error {
 
 // drain half-closes a stream that has reached its size or age limit, and waits for the remaining responses.
 func (cn *conn) drain(p *pipeline) {
-	_ = p.stream.CloseSend() // The receiving goroutine reports errors.
+	_ = p.stream.CloseSend() // The error is ignored, because the receiving goroutine reports a broken stream.
 	<-p.ended
 	cn.settle(p)
 }
@@ -171,7 +171,8 @@ func (cn *conn) settle(p *pipeline) {
 		return // The connection is closing, and inFlight.end fails the calls with ErrClosed.
 	}
 	cn.abandon(p, func(c *call) *Error {
-		// A coordinator responds to all started calls before ending a stream, so the remaining calls never started.
+		// A coordinator answers all started calls before it ends a stream gracefully or shuts down. In those two cases an
+		// unanswered call never started. After any other end, the call may have taken effect.
 		switch {
 		case p.err == nil:
 			return lost(c.mutates(), false, "the coordinator has ended the stream")

@@ -11,8 +11,9 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// The backoff between attempts doubles from minBackoff to maxBackoff, or to maxDialBackoff if
-// there is no connection. Jitter shortens each delay by up to half.
+// The backoff between attempts doubles from minBackoff to maxBackoff, or to maxDialBackoff if the call was not sent.
+// Jitter shortens each delay by up to half. Exceptions (see retryDelay): an unsent call's first retry is almost
+// immediate, the delay shrinks near the deadline, and a longer delay that the coordinator asks for always wins.
 const (
 	minBackoff     = 20 * time.Millisecond
 	maxDialBackoff = 40 * time.Millisecond
@@ -72,7 +73,7 @@ func (c *call) failure(last, doubt *Error, attempts int) *Error {
 	e := *last
 	switch {
 	case doubt == nil:
-	case last.Current == nil: // The earlier attempt, whose outcome is unknown, may still take effect.
+	case last.Current == nil: // The last attempt met no failed condition, so an earlier attempt in doubt may still take effect.
 		e.Outcome = InDoubt
 	case c.idempotencyKey == "":
 		// An earlier attempt with an unknown outcome may have written the very value that failed the last attempt's
@@ -103,10 +104,10 @@ func retryDelay(e *Error, attempt int, due time.Time) time.Duration {
 	}
 	pause := backoff.Jitter(backoff.Ceiling(attempt, minBackoff, longest))
 	if attempt == 1 && e.unsent {
-		pause = rand.N(minBackoff / 10) // Retry almost at once, because another connection may work.
+		pause = rand.N(minBackoff / 10) // The first retry of an unsent call is almost immediate, because another connection may work.
 	}
 	if left := time.Until(due); pause > left/2 && left > minBackoff {
-		pause = left / 2 // Leave time for a last attempt.
+		pause = left / 2 // Wait only half of the time until the deadline, to leave time for a last attempt.
 	}
 	return max(pause, e.RetryDelay)
 }

@@ -57,8 +57,8 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 type Tx struct {
 	client  *Client
 	ctx     context.Context
-	values  map[string][]byte // values holds what this run has read or written. A nil value is an absent key.
-	types   map[string]string // types holds the type of each value that this run has read and not deleted.
+	values  map[string][]byte // values holds what this attempt of the transaction has read or written. Nil is an absent key.
+	types   map[string]string // types holds the type of each value that the transaction has read and not deleted.
 	request TransactRequest
 	failure *Error // failure is the error of a failed read or a rejected write.
 }

@@ -38,7 +38,7 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 		failed.unsent = true
 		return failed.unsentBy(c)
 	}
-	failed.unsent = failed.Reason == "" && failed.Outcome == NotApplied // A proxy could not reach the coordinator.
+	failed.unsent = failed.Reason == "" && failed.Outcome == NotApplied // An error without effect and without a coordinator's reason means that a proxy did not deliver the RPC.
 	return failed
 }
 

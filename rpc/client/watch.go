@@ -111,14 +111,14 @@ func (e *Error) resumable() bool {
 
 // watchCall is a request to watch keys. A successful send sets stream and first.
 type watchCall struct {
-	request *coordinatorpb.WatchKeysRequest // request holds the resume token of the last message.
+	request *coordinatorpb.WatchKeysRequest // request opens the watch, and is updated with each message's resume token for a reconnect.
 	stream  grpc.ServerStreamingClient[coordinatorpb.WatchKeysResponse]
 	first   *coordinatorpb.WatchKeysResponse
 	end     context.CancelFunc // end cancels stream.
 }
 
 func (w *watchCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, _ *call, options []grpc.CallOption) (err error) {
-	// The stream continues after ctx, which only limits the time until the first message.
+	// The watch's stream must outlive ctx, which only limits the time until the first message.
 	streaming, end := context.WithCancel(context.WithoutCancel(ctx))
 	late := context.AfterFunc(ctx, end)
 	if w.stream, err = stub.WatchKeys(streaming, w.request, options...); err == nil {
@@ -150,7 +150,7 @@ func (w *watchCall) receive(ctx context.Context, yield func(WatchUpdate, error) 
 		}
 		// An update has no resume token while all existing keys are being sent, so an interrupted listing begins again.
 		w.request.ResumeToken, w.request.FromNow = update.Token, false
-		silence.Stop() // The time spent in yield must not count as silence.
+		silence.Stop() // Pause the timer that detects a silent coordinator while the application handles the update.
 		if !yield(update, nil) {
 			return nil
 		}

@@ -112,7 +112,7 @@ func (g *Gate) SignIn(ctx context.Context, c *Caller, tenant string) error {
 	if err := g.learnTenant(ctx, tenant); errors.Is(err, coord.ErrTenantNotFound) {
 		return err
 	}
-	return nil // Other errors need not fail the sign-in, because each later operation reports them.
+	return nil // A failed lookup of the tenant does not fail the sign-in, because later operations report the failure.
 }
 
 // allow fails if the caller's token does not permit method m for this tenant and administered object, such as a node.

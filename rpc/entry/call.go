@@ -21,8 +21,8 @@ type Call struct {
 	Method *Method
 	Source Source
 
-	Tenant string // Tenant is unchecked, and empty if the request names no tenant.
-	Key    string // Key is unchecked, and empty if the request names no key.
+	Tenant string // Tenant is the tenant id as sent, not yet validated, or empty if the request names none.
+	Key    string // Key is the key as sent, not yet validated, or empty if the request names none.
 	Target string // Target is what the audit log names: a tenant, TENANT:DATABASE, a node or a migration.
 	Plan   bool   // Plan marks a dry run of a method that normally changes something.
 
@@ -86,7 +86,7 @@ func (g *Gate) Serve(ctx context.Context, c *Call, token Token, handle func(cont
 	var failure *Failure
 	if err := g.serve(ctx, c, token, handle); err != nil {
 		failure = c.fail(err)
-		gone := left(ctx) || c.Code == Unavailable // The context of a closed connection may end a moment later.
+		gone := left(ctx) || c.Code == Unavailable // Unavailable counts as a disconnect, because a closed connection's context may end a moment later.
 		if (c.Code == DeadlineExceeded || failure.Broken != nil) && gone && g.Traffic.Closed() == nil {
 			c.Code = Canceled
 		}

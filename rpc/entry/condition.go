@@ -20,7 +20,7 @@ type Condition struct {
 	OneOf, NoneOf *Versions `json:",omitempty"`
 }
 
-// Versions is an unchecked set of versions from a client.
+// Versions is a set of versions of a key that a client has named in a condition, not yet validated.
 type Versions struct {
 	All  bool
 	List []string

@@ -100,7 +100,7 @@ func (t *Traffic) Drain(ctx context.Context) error {
 			return nil
 		}
 	}
-	t.wake() // Another call of Drain may be waiting.
+	t.wake() // Pass the idle signal on, because a concurrent call of Drain may be waiting for it.
 	return nil
 }
 

@@ -14,7 +14,7 @@ import (
 // Failure describes a failed request to the client, in terms that every protocol can express. A Failure is immutable.
 type Failure struct {
 	Code    Code
-	Reason  string // Reason is one of the reasons in the API's documentation.
+	Reason  string // Reason names the error for programs, such as "KEY_NOT_FOUND". The API's documentation lists all.
 	Message string
 	// Outcome is not_applied or in_doubt for a failed write or delete and for a rejection by a limit, and empty otherwise.
 	Outcome string
@@ -97,7 +97,7 @@ var verdicts = [...]verdict{
 	{coord.ErrMetadataUnavailable, Unavailable, "METADATA_UNAVAILABLE", ""},
 	{coord.ErrReplicaRejected, Unavailable, "QUORUM_NOT_REACHED", "node"},
 	{coord.ErrReplicaUnavailable, Unavailable, "QUORUM_NOT_REACHED", "node"},
-	{coord.ErrClusterVersion, Unavailable, "SHUTTING_DOWN", ""}, // This coordinator is too old, and exits.
+	{coord.ErrClusterVersion, Unavailable, "SHUTTING_DOWN", ""}, // A coordinator that does not support the cluster's version exits.
 	{coord.ErrDeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{context.DeadlineExceeded, DeadlineExceeded, "DEADLINE_EXCEEDED", ""},
 	{context.Canceled, Canceled, "DEADLINE_EXCEEDED", ""}, // The client has gone away.

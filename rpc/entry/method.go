@@ -15,7 +15,7 @@ type Method struct {
 
 	access    access
 	readOnly  bool // readOnly selects ReadTimeout, and keeps permitted requests out of the audit log.
-	deadlines bool // deadlines means that each operation has a deadline, so the context needs no timeout.
+	deadlines bool // deadlines is set if the method's operations get their own deadlines, so its context needs no timeout.
 	long      bool // A long request has no timeout, and ends when the coordinator shuts down.
 }
 

@@ -153,7 +153,7 @@ func (o *Operation) context() context.Context {
 // Reject ends an operation that was not started. A protocol that calls Reject must set o.Method first.
 func (g *Gate) Reject(o *Operation, r *KeyRequest, err error, w Waiter) {
 	o.gate, o.waiter = g, w
-	// The response may wait in a queue for a long time, and must not retain large invalid fields.
+	// Truncate the tenant and key of a rejected request, which may be huge, because the response may be queued for long.
 	o.Tenant, o.Key = clip(r.Tenant, coord.MaxTenantBytes), clip(r.Key, coord.MaxKeyBytes)
 	o.end(err)
 }
@@ -219,7 +219,7 @@ func (o *Operation) leave(err error) {
 }
 
 func (o *Operation) end(err error) {
-	if o.blocking != nil { // Serve explains the error and reports the request.
+	if o.blocking != nil { // A blocking call such as Gate.Write leaves it to Gate.Serve to convert and report the error.
 		o.Err = err
 		o.waiter.Ended()
 		return

@@ -13,7 +13,7 @@ import (
 func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Need) {
 	lease := coord.IsLeaseKey(key)
 	if next.Kind == coord.MutationNone || lease && found.Exists && next.Kind == coord.MutationSet {
-		return need // A renewal may lengthen a lease by a few bytes, but must not fail.
+		return need // No change costs nothing. A lease renewal is free even if a few bytes longer, because it must not fail.
 	}
 	size, name := limit.Data, len(key)
 	if lease {
@@ -71,7 +71,7 @@ func (c *Checker) WithinLimits(tenant, key string, update coord.UpdateFunc) coor
 		}
 		need := growth(key, &found, &next)
 		if found.Exists && found.Value == nil && len(next.Value) <= coord.ShortValueBytes {
-			need[limit.Data] = min(need[limit.Data], 0) // The old value was not fetched, so it is longer than the new value.
+			need[limit.Data] = min(need[limit.Data], 0) // Only values above ShortValueBytes go unfetched, so the new value is shorter and adds no data.
 		}
 		if err := quota.raise(c.limiter, tenant, need); err != nil {
 			return coord.Mutation{}, err

@@ -12,7 +12,7 @@ func (g *Gate) learnTenant(ctx context.Context, id string) error {
 	if _, known := g.engine().Tenants.KnownTenant(id); known {
 		return nil
 	}
-	// This lookup precedes all rate limits, so all requests of a tenant share one lookup.
+	// No rate limit protects the metadata store from this lookup, so a tenant's concurrent requests share one.
 	learned := g.tenantLookups.DoChan(id, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.opts.ReadTimeout)
 		defer cancel()

@@ -15,7 +15,7 @@ import (
 // Transaction is a client's transaction before validation. Gate.StartTransaction sets the deadline.
 type Transaction struct {
 	coord.TransactionRequest
-	Bytes int  // Bytes is the total size of the values that the client sent.
+	Bytes int  // Bytes is the size of all data that the client sent, as charged to the tenant's limits.
 	Raw   bool // Raw permits the keys of any Redis database, not only of database 0.
 	Cost  int  // Cost estimates the CPU work of Run in bytes handled, without the keys' values.
 	// Budget limits the work of each call of Run. The Gate fills in Budget, and Run must pass &Budget to coord.NewDraft.

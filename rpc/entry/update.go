@@ -47,7 +47,7 @@ func currentOf(found *coord.State) *Current {
 		return &Current{Absent: true}
 	}
 	c := &Current{Version: found.Change.String(), Type: TypeName(found.Type), Omitted: true}
-	// A large value is missing here, unless the request has set coord.UpdateRequest.NeedsValue.
+	// The engine does not fetch a large value unless coord.UpdateRequest.NeedsValue is set. The value then stays Omitted.
 	if found.Value != nil {
 		c.Value, c.Omitted = Show(found.Type, found.Value, maxCurrent)
 		c.Value = bytes.Clone(c.Value)
@@ -55,8 +55,8 @@ func currentOf(found *coord.State) *Current {
 	return c
 }
 
-// StartUpdate starts a conditional operation like StartRead. The response of update becomes o.Response. If r.Delete is
-// set, update may not receive the value. The quota counts what update stores, regardless of r.Value.
+// StartUpdate starts a conditional operation, and may first block as StartRead does. The response of update becomes
+// o.Response. If r.Delete is set, update may not receive the value. The quota counts what update stores, not r.Value.
 func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateFunc, parent string, w Waiter) {
 	o.Method = WriteKey
 	if r.Delete {

@@ -45,7 +45,7 @@ func (t *Transaction) budgeted(ctx context.Context, req *coord.TransactionReques
 		for _, change := range changes {
 			bytes += len(change.Value)
 		}
-		if err == nil && bytes-collected <= coord.MaxChangedBytes { // Larger changes are rejected later anyway, and not as a temporary error.
+		if err == nil && bytes-collected <= coord.MaxChangedBytes { // Oversized changes reserve no memory, so they fail later as too large, not as a temporary overload.
 			err = memory.Grow(bytes)
 		}
 		return changes, response, err

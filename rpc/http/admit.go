@@ -73,7 +73,7 @@ func reject(w http.ResponseWriter, r *http.Request, why *entry.Failure) {
 	w.Header().Set("Content-Length", strconv.Itoa(body.Len()))
 	w.Header().Set("Connection", "close")
 	w.WriteHeader(f.status)
-	// The following calls fail only if the client has gone.
+	// Send the rejection, and then discard the request's body. Errors are ignored, because the connection is closing.
 	control := http.NewResponseController(w)
 	_, _ = body.WriteTo(w)
 	_ = control.Flush()

@@ -28,7 +28,7 @@ func (d *Digests) verify(body []byte) error {
 		return nil
 	}
 	members := strings.SplitN(d.Digest, ",", 3)
-	if len(members) > 2 { // Each digest costs a pass over the body.
+	if len(members) > 2 { // The number of digests is limited, because each costs a pass over the body.
 		return invalid("Content-Digest has more than two digests")
 	}
 	for _, member := range members {

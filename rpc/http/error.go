@@ -99,7 +99,7 @@ func malformed(status int, message string, errs []error) *failure {
 	f := &failure{Status: "error", ErrorCode: "INVALID_REQUEST", Message: message, status: status, headers: http.Header{}}
 	for _, err := range errs {
 		text := err.Error()
-		if d, ok := err.(huma.ErrorDetailer); ok { // The full error text would echo the client's input.
+		if d, ok := err.(huma.ErrorDetailer); ok { // Use only parts of huma's error, because the full text would echo the client's input.
 			text = strings.TrimPrefix(d.ErrorDetail().Location+": "+d.ErrorDetail().Message, ": ")
 		}
 		f.Message += "; " + text

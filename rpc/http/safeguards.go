@@ -25,9 +25,9 @@ type safeguard struct {
 
 var safeguards = []safeguard{
 	{header: "If-Match", list: true},
-	// A read that has no ETag satisfies any If-None-Match but "*". Proxies add ETags, which clients send back.
+	// A read route without ETags may ignore any If-None-Match but "*". Clients send back the ETags that proxies add.
 	{header: "If-None-Match", list: true, harmless: func(r *http.Request, value string) bool { return reads(r) && value != "*" }},
-	// No resource has a modification date. If-Match takes precedence over this header (RFC 9110, section 13.1.4).
+	// If-Unmodified-Since cannot be checked, but may be ignored if If-Match overrides it (RFC 9110, section 13.1.4).
 	{header: "If-Unmodified-Since", harmless: func(r *http.Request, _ string) bool { return r.Header.Get("If-Match") != "" }},
 	// A read may ignore the next four headers, because a complete response with status 200 is valid for each.
 	{header: "If-Modified-Since", harmless: inReads},
@@ -116,7 +116,7 @@ func checkQuery(r *http.Request) *failure {
 		}
 	}
 	for parameter := range strings.SplitSeq(r.URL.RawQuery, "&") {
-		// An empty consistency is the default level in all protocols.
+		// Writes reject empty parameters, except for consistency, where empty means the default level in all protocols.
 		if name, value, assigned := strings.Cut(parameter, "="); assigned && value == "" && name != "consistency" && !reads(r) {
 			return badRequest("the query parameter %.40q is empty; give it a value, or leave it out", name)
 		}

@@ -89,7 +89,7 @@ func New(opts Options) (*Server, error) {
 	config := huma.DefaultConfig("PairDB", opts.Version)
 	config.DocsPath, config.SchemasPath, config.CreateHooks = "", "", nil
 	config.RejectUnknownQueryParameters = true // An unencoded '?' in a key would otherwise address another key.
-	// Some clients, like curl, send JSON with another content type.
+	// Forms and plain text are decoded as JSON, because some clients, like curl, send JSON with those content types.
 	format := huma.Format{Marshal: huma.DefaultJSONFormat.Marshal, Unmarshal: unmarshal}
 	config.Formats = map[string]huma.Format{"application/json": format, "json": format, "application/x-www-form-urlencoded": format, "text/plain": format}
 	s := &service{opts.Gate, opts.Admin, opts.EventTimeout}
@@ -107,7 +107,7 @@ func New(opts Options) (*Server, error) {
 	connections := opts.Gate.NewPool(rejections.HTTP, opts.MaxConnections, entry.AuthenticationTimeout)
 	return &Server{opts: opts, connections: connections, http: http.Server{
 		Handler: protect(&opts, admitter{opts.Gate, mux}), ReadHeaderTimeout: headerTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
-		ErrorLog: log.New(io.Discard, "", 0), // The server would log errors that clients cause.
+		ErrorLog: log.New(io.Discard, "", 0), // The log is discarded, because net/http would log errors that clients cause.
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return context.WithValue(admission.Context(ctx, conn), peerKey{}, conn.RemoteAddr().String())
 		},
@@ -158,7 +158,7 @@ func (l *secured) Accept() (net.Conn, error) {
 // Stop waits for the requests in flight. If ctx ends first, Stop closes the remaining connections.
 func (s *Server) Stop(ctx context.Context) error {
 	if err := s.http.Shutdown(ctx); err != nil {
-		_ = s.http.Close() // The error of Shutdown is the more useful error.
+		_ = s.http.Close() // The error of Close is dropped in favour of the error of the graceful Shutdown.
 		return fmt.Errorf("stop HTTP server: %w", err)
 	}
 	return nil

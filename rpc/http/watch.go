@@ -136,7 +136,7 @@ func (s *eventStream) send(u *entry.WatchUpdate, idle bool) error {
 	// Replace the server's write deadline, which would cover the whole stream.
 	err = s.control.SetWriteDeadline(time.Now().Add(s.timeout))
 	select {
-	case <-s.draining: // This check comes last, because SetWriteDeadline may have undone the shutdown's short deadline.
+	case <-s.draining: // Check for a shutdown only after SetWriteDeadline, which may have undone the shutdown's short deadline.
 		return coord.ErrShuttingDown
 	default:
 	}
@@ -175,7 +175,7 @@ func (s *eventStream) hurry() (stop func()) {
 
 // end waits for an event in progress, and prevents further events.
 func (s *eventStream) end() {
-	_ = s.control.SetWriteDeadline(time.Now().Add(lastEvent)) // The deadline of the last event may have passed.
+	_ = s.control.SetWriteDeadline(time.Now().Add(lastEvent)) // Ending the response needs a new write deadline, because the last event's may have passed.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = true

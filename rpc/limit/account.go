@@ -24,7 +24,7 @@ func (l *Limiter) Account(id string) Account { return Account{l, l.tenant(id, l.
 // AccountOf returns the counter of memory for the tenant of an accepted operation.
 func (l *Limiter) AccountOf(p Pass) Account { return Account{l, p.tenant} }
 
-// HasRoom reports whether the tenant may hold another value of this size. Any value fits if no tenant holds memory.
+// HasRoom reports whether the tenant's memory share has room for this many more bytes. Any size fits if no tenant holds memory.
 func (a Account) HasRoom(bytes int) bool { return bytes == 0 || a.MayGrow(0, bytes) }
 
 // MayKeep reports whether the tenant has the memory for a value that was already read. After a Large value did not fit,

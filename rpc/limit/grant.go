@@ -8,24 +8,24 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Demand is what a request with several keys needs in all.
+// Demand is the total that a request with several keys asks of the tenant's limits.
 type Demand struct {
 	Operations int // Operations is the number of the request's operations, at least 1.
-	Bytes      int // Bytes is the total size of the written values.
-	Debt       int // Debt is by how many bytes a request that has already begun may overdraw the rate limit.
+	Bytes      int // Bytes is the size of all data that the client sent, such as values and script arguments.
+	Debt       int // Debt is by how many bytes the tenant's byte rate may be overdrawn without rejecting the request.
 }
 
 // Grant admits all operations of one request, so that no limit rejects a part of the request. In return, the request
 // runs at most Width operations at once, each no earlier than Due. A Grant is safe for concurrent use.
 type Grant struct {
 	limiter *Limiter
-	pass    Pass // pass holds the request's bytes, and counts as one operation in flight.
+	pass    Pass // pass counts the whole request, with the bytes that the client sent, as in flight.
 	width   int64
 	paid    int // paid is how many of the request's operations have been charged to the tenant's rate limit.
 	timeout time.Duration
 	began   time.Time
-	tokens  float64 // tokens is how many operations may start immediately.
-	rate    float64 // rate is how many further operations may start per second. 0 means no limit.
+	tokens  float64 // tokens is how many of the request's operations the tenant's rate limit lets start at once.
+	rate    float64 // rate is the tenant's limit of operations per second, which paces the rest. 0 means no limit.
 }
 
 // maxWidth is how many operations of one request are in flight at most.

@@ -127,10 +127,10 @@ func (l *Limiter) InForce(own coord.TenantLimits) coord.TenantLimits {
 // tenant holds the counters and the limits of one tenant.
 type tenant struct {
 	inFlight atomic.Int64
-	dropped  atomic.Int64 // dropped is the size of a read value that exceeded the tenant's memory, or 0.
+	dropped  atomic.Int64 // dropped is the size of the last large value read and discarded for lack of memory, or 0.
 	writing  atomic.Int64 // writing is the size of the tenant's values being written.
 	waiting  atomic.Int64 // waiting is the memory of the tenant's requests and unsent responses.
-	used     atomic.Int64 // used is the time of the last operation.
+	used     atomic.Int64 // used is when the tenant last ran an operation, to find idle tenants.
 	rated    atomic.Bool  // rated is set if BytesPerSecond limits the tenant.
 	hasQuota atomic.Bool  // hasQuota is set if StoredBytes limits the tenant.
 	uncached atomic.Bool  // uncached is set if Options.Of did not know the tenant at the last lookup.
@@ -316,7 +316,7 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, now int64) 
 	if most := t.limits.Concurrency; most != coord.NoLimit && t.inFlight.Load() >= most {
 		return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant has %d operations in flight, its limit", ErrRate, most), defaultRetry}
 	}
-	// A value may exceed one second's rate. The value passes if the tenant has no deficit, and later operations must wait.
+	// Only an earlier overdraft of the bytes per second rejects, so that a value above one second's rate can pass.
 	if err := t.checkBytes(int64(debt), at); err != nil {
 		return err
 	}

@@ -52,10 +52,10 @@ type Need [resources]int64
 type quota struct {
 	known    bool
 	stored   Need // stored is what the storage nodes last reported for the tenant.
-	admitted Need // admitted is the total growth that this coordinator has accepted.
-	covered  Need // covered is how much of the accepted growth the nodes' last report includes.
+	admitted Need // admitted is the total bytes of storage that this coordinator has let the tenant add.
+	covered  Need // covered is the part of the field admitted that the storage nodes' last size report includes.
 
-	freshUntil int64         // freshUntil is when a request over the quota may next make the nodes report sizes.
+	freshUntil int64         // freshUntil is the earliest time at which a request over the quota may query the stored size again.
 	measured   chan struct{} // measured is closed when the last size query that a request has caused ends.
 }
 
@@ -245,7 +245,7 @@ func (l *Limiter) measure(ctx context.Context, ids []string, tenants []*tenant) 
 	}
 	sizes, err := l.opts.Stored(ctx, ids)
 	if err != nil {
-		return // Quota checks keep estimating from the last reported sizes and the writes since.
+		return // A failed size query leaves quota checks with the last reported sizes plus the writes since.
 	}
 	for i, t := range tenants {
 		if sizes.Usage[i].Live >= 0 {

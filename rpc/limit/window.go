@@ -51,7 +51,7 @@ func (w *window) note(used, inFlight, now int64) {
 		w.late.Add(1)
 	}
 	if used < w.least.Load() {
-		w.least.Store(used) // Losing a race with a concurrent call is harmless.
+		w.least.Store(used) // The minimum is not updated atomically, because a slightly wrong minimum is harmless.
 	}
 	if inFlight > w.peak.Load() {
 		w.peak.Store(inFlight)
@@ -71,12 +71,13 @@ func (w *window) adjust() {
 		if late < minSample {
 			return
 		}
-		least = whole // A few operations with long timeouts must not hide the queue.
+		least = whole // Most operations timed out, so assume the worst delay, whatever the few in time have used.
 	}
 	allowed := w.allowed.Load()
 	switch {
 	case least > most:
-		// The limit shrinks from the actual number in flight in proportion to the delay, and by at least an eighth.
+		// Even the quickest operation was slow, so shrink the limit on operations in flight below the actual number, in
+		// proportion to the delay, and by at least an eighth.
 		now := min(allowed, peak)
 		allowed = max(min(now*most/least, now*7/8), minAllowed)
 	case peak >= allowed*3/4:
@@ -94,8 +95,8 @@ const reserve = 8
 func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	allowed := l.window.allowed.Load()
 	inFlight := l.inFlight.Load()
-	// After the limit on operations in flight has shrunk, one tenant may exceed it for long. Tenants far below an equal
-	// share still pass.
+	// At the limit on operations in flight, only tenants far below an equal share pass, up to MaxInFlight. Those must
+	// pass, because one tenant's running operations may exceed a limit that has shrunk for a long time.
 	if inFlight >= allowed && (inFlight >= int64(l.opts.MaxInFlight) || t.inFlight.Load() >= allowed/(l.busy.Load()+1)/reserve) {
 		return errTooMuch
 	}

@@ -18,7 +18,7 @@ const rewritesAtOnce = 32
 type Rewritten struct {
 	Changed []string // Changed lists the keys that were written, or that a dry run would write.
 	Kept    int64    // Kept counts the keys that were left alone.
-	Differ  int64    // Differ counts the unchanged keys whose value or expiry differs from the backup.
+	Differ  int64    // Differ counts the keys that differ from the backup, but were left alone because of OnlyAbsent.
 	Skipped int64    // Skipped counts the versions that are deletions or have expired.
 }
 
@@ -46,7 +46,7 @@ func (s *Service) Rewrite(ctx context.Context, tenant string, versions []coord.K
 		return Rewritten{}, err
 	}
 	defer end()
-	if err := s.gate.Limiter().Prepay(tenant, 0); err != nil { // The bytes are charged later, with each key's update.
+	if err := s.gate.Limiter().Prepay(tenant, 0); err != nil { // Only check that the tenant's byte rate is not overdrawn. Each key's update is charged later.
 		return Rewritten{}, err
 	}
 	did := make([]rewriting, len(versions))
@@ -98,7 +98,7 @@ func (s *Service) rewrite(ctx context.Context, tenant string, v *coord.KeyVersio
 		Tenant: tenant, Key: v.Key, Update: s.gate.Checker.WithinLimits(tenant, v.Key, decide), NeedsValue: true, Level: coord.Quorum,
 	}, func(result coord.UpdateResult, err error) {
 		if rejected, ok := result.Response.(error); ok && err == nil {
-			// The outcome is in doubt, because other keys of the request may have been written.
+			// A limit rejected this key, but the request's outcome is in doubt, because other keys may have been written.
 			err = &coord.WriteError{Outcome: coord.InDoubt, Err: rejected}
 		}
 		did, _ = result.Response.(rewriting)

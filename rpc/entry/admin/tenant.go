@@ -37,7 +37,7 @@ func (s *Service) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	return s.Engine().Tenants.Tenant(ctx, id)
 }
 
-// Tenants returns a page of the tenants, ordered by id. The token next is empty after the last page.
+// Tenants returns a page of the tenants, ordered by id, and the next page's token, which is empty after the last page.
 func (s *Service) Tenants(ctx context.Context, pageSize int32, token string) (page []coord.Tenant, next string, err error) {
 	limit, err := check.PageSize(pageSize)
 	if err != nil {

@@ -116,7 +116,7 @@ func (p *Pool) Add(conn net.Conn) *Conn {
 		if wait <= 0 {
 			oldest.evict(rejections.ConnectionLimit)
 		} else {
-			time.Sleep(min(wait, minStay/10)) // Another connection may leave sooner.
+			time.Sleep(min(wait, minStay/10)) // Sleep in short steps, because another connection may close and make room before the wait is over.
 		}
 		p.mu.Lock()
 	}

@@ -47,7 +47,7 @@ func ParseTenants(token string) (after string, err error) {
 	return string(raw[1:]), nil
 }
 
-// ForKeys returns the token that continues a listing at next. The token is empty at the end, where next is nil.
+// ForKeys returns the page token that continues a key listing after the position next, or "" at the end (next is nil).
 func ForKeys(tenant string, next *coord.Position) string {
 	if next == nil {
 		return ""
@@ -55,7 +55,7 @@ func ForKeys(tenant string, next *coord.Position) string {
 	return base64.RawURLEncoding.EncodeToString(appendPosition(make([]byte, 0, 1+ringTokenBytes+len(next.Key)), tenant, next))
 }
 
-// appendPosition encodes where the keys of a tenant or a keyspace continue.
+// appendPosition appends a page token's form of the position after which a tenant's or keyspace's listing continues.
 func appendPosition(raw []byte, tenant string, next *coord.Position) []byte {
 	kind := byte(tokenKey)
 	switch cmp.Compare(next.Keyspace, tenant) {
@@ -101,7 +101,7 @@ func parsePosition(tenant string, raw []byte) (*coord.Position, error) {
 	return position, nil
 }
 
-// ForExport returns the token that continues an export at next. The token is empty at the end, where next is nil.
+// ForExport returns the page token that continues an export after the position next, or "" at the end (next is nil).
 func ForExport(keyspace string, next *coord.Position) string {
 	if next == nil {
 		return ""

@@ -55,8 +55,8 @@ func (g Guard) Protect(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		// Browsers omit the headers that reveal a cross-origin request for images and scripts at plain HTTP addresses
-		// other than loopback.
+		// This header keeps other origins from loading responses as images or scripts. Guard.check cannot, because browsers
+		// do not mark such requests as cross-origin at plain HTTP addresses other than loopback.
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		if err := g.check(r, origins); err != nil {
 			if g.Rejections != nil {
@@ -78,7 +78,7 @@ func (p *Policy) check(r *http.Request, origins *http.CrossOriginProtection) err
 	if r.URL.Path == p.Page && r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Dest") == "document" {
 		return nil
 	}
-	// The check pretends a POST, because net/http allows every GET, whose errors and timing would reveal which keys exist.
+	// Present the request as a POST: net/http's origin check passes every GET, whose errors and timing reveal which keys exist.
 	if origins.Check(&http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}) != nil {
 		return errCrossOrigin
 	}

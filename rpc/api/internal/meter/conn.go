@@ -36,7 +36,7 @@ type Conn struct {
 	out    scanner
 
 	mu      sync.Mutex
-	memory  Memory // A nil memory limits the connection to the 64 KiB that are not charged.
+	memory  Memory // memory is the shared budget to charge. If nil, the connection may hold only 64 KiB (allowance).
 	streams map[uint32]*Stream
 	newest  uint32 // newest is the id of the last stream that the client has opened.
 	bytes   int    // bytes is the memory that is counted for all streams of the connection.

@@ -67,7 +67,7 @@ func (s *Stream) bytes() int { return streamBytes + max(s.received, 0) + max(s.u
 
 func (s *Stream) count(received, unsent int) {
 	if s.conn.streams[s.id] != s {
-		return // The stream has ended, and holds nothing.
+		return // An ended stream's memory is no longer counted.
 	}
 	before := s.bytes()
 	s.received += received
