@@ -114,7 +114,7 @@ func (x *expiries) use(p *Principal, now time.Time) {
 func (x *expiries) note(e Expiry) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	// A renewed token must not hide the old token while some instance still uses the old token.
+	// If a holder uses both an old token and its renewal, the old token stays listed until it is no longer in use.
 	if old, ok := x.holders[e.Holder]; ok && old.Expires.Before(e.Expires) && !old.stale(e.noted) {
 		return
 	}

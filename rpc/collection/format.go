@@ -55,7 +55,7 @@ func Encode(t coord.ValueType, members []Member) []byte {
 		case coord.TypeHash:
 			data = appendSized(data, m.Value)
 		case coord.TypeSortedSet:
-			data = binary.BigEndian.AppendUint64(data, math.Float64bits(m.Score+0)) // -0 + 0 is 0
+			data = binary.BigEndian.AppendUint64(data, math.Float64bits(m.Score+0)) // Adding 0 turns -0 into 0.
 		}
 	}
 	return data

@@ -80,7 +80,7 @@ func appendScore(out []byte, score float64) []byte {
 	case math.IsInf(score, -1):
 		return append(out, `"-inf"`...)
 	}
-	number, _ := json.Marshal(score) // Decode has rejected NaN.
+	number, _ := json.Marshal(score) // Marshal fails for NaN, which a stored score never is.
 	return append(out, number...)
 }
 
@@ -150,7 +150,7 @@ func (p *parser) members(t coord.ValueType) (members []Member) {
 		}
 		members = append(members, m)
 	}
-	p.next() // The decoder checks that the bracket matches.
+	p.next() // This token is the closing bracket, which the JSON decoder checks against the opening one.
 	return members
 }
 

@@ -24,12 +24,12 @@ const (
 // job is a parsed Redis command and the progress of its operations on keys (command.Step), such as MGET's reads.
 type job struct {
 	command.Task
-	group   *entry.Group // group checks all operations against the tenant's limits at once. A lone operation has none.
+	group   *entry.Group // group applies the tenant's limits to all of a command's operations, and is nil if there is only one.
 	started int          // started counts the command's operations that have started.
 	replies []resp.Reply // replies collects the replies of the command's operations, which Task.Join combines.
-	done    bool         // done is set when Reply is final.
-	cost    int          // cost estimates one operation's CPU work in bytes handled, without the stored values.
-	held    int          // held is how many bytes count against the client's memory limit until the reply is sent.
+	done    bool         // done is set when the command has ended, so that Task.Reply is final.
+	cost    int          // cost estimates the CPU work of each of the command's operations, as bytes of arguments to handle.
+	held    int          // held is how many bytes the command counts against the tenant's memory limit until its reply is sent.
 }
 
 func newJob(t command.Task) job { return job{Task: t, done: len(t.Steps) == 0 && t.Serial == nil} }
@@ -37,10 +37,10 @@ func newJob(t command.Task) job { return job{Task: t, done: len(t.Steps) == 0 &&
 // round is a set of operations of one connection that run concurrently, each on different keys.
 // The connection waits for all operations of a round before starting the next round.
 type round struct {
-	limit int // limit is the maximum number of concurrent operations.
+	limit int // limit is how many operations of the connection may run concurrently.
 	steps []runningStep
-	keys  map[string]struct{} // keys are the keys in use, except the newest operation's, so one command needs no map.
-	left  atomic.Int64        // left counts the running operations, plus 1 while operations are being added.
+	keys  map[string]struct{} // keys are the running operations' keys. The newest Step.Key is left out, so a lone GET needs no map.
+	left  atomic.Int64        // left counts the connection's running operations, plus 1 while more are being started.
 	ended chan struct{}
 }
 
@@ -162,7 +162,7 @@ func (c *connection) admit(steps []command.Step) (*entry.Group, *entry.Failure) 
 	return group, nil
 }
 
-// fail reports a command that is rejected before any operation has started.
+// fail records a command that is rejected with err in the metrics, and returns the failure to send to the client.
 func (c *connection) fail(err error, readOnly bool) *entry.Failure {
 	call := entry.Call{Method: entry.WriteKey, Source: c, Tenant: c.tenant, Caller: c.caller, Began: time.Now()}
 	if readOnly {
@@ -188,7 +188,7 @@ func (c *connection) startNext(j *job, otherKeys []string) {
 	c.start(o, s.Key, s.Op, j.cost)
 }
 
-// start begins to execute op through entry.Gate, which calls round.Ended when o has the result.
+// start begins to execute op without waiting. When o has the result, entry.Gate calls c.round.Ended.
 func (c *connection) start(o *entry.Operation, key string, op command.Op, cost int) {
 	switch gate := c.server.opts.Gate; op := op.(type) {
 	case *command.Read:
@@ -230,7 +230,7 @@ func (c *connection) finishRound() {
 				reply, size = rejection(c.fail(entry.ErrNoMemory, true)), 0
 			}
 		}
-		// A computed reply can be much larger than the stored values, and only those have been charged to the rate limit.
+		// The tenant's byte rate limit has counted only the stored value, so a much larger reply is charged the difference.
 		if more := size - len(s.operation.Read.Value); more > limit.Large {
 			c.server.opts.Gate.Limiter().Charge(c.tenant, more)
 		}
@@ -345,7 +345,7 @@ func (c *connection) drop(jobs []job) {
 	for i := range jobs {
 		j := &jobs[i]
 		if !j.done && len(j.Steps) > 0 {
-			if script, ok := j.Steps[0].Op.(*command.Script); ok { // A script may hold memory between two attempts.
+			if script, ok := j.Steps[0].Op.(*command.Script); ok { // An unfinished script frees its memory in Ended.
 				script.Ended(resp.Reply{}, true)
 			}
 		}

@@ -22,7 +22,7 @@ const (
 // census counts a tenant's keys at the beginning of the ring. The keys are a random sample, because tokens are hashes.
 type census struct {
 	databases [keyname.Databases]struct{ keys, expiring int }
-	share     float64 // share is the fraction of the ring that was counted.
+	share     float64 // share is the fraction of the token ring whose keys were counted.
 }
 
 func (s *census) add(page *coord.KeysPage) {
@@ -37,7 +37,7 @@ func (s *census) add(page *coord.KeysPage) {
 	}
 }
 
-// estimate extrapolates a count in the sample to the whole ring.
+// estimate extrapolates n, a count of keys in the sampled part of the token ring, to the whole ring.
 func (s *census) estimate(n int) int64 { return int64(math.Round(float64(n) / s.share)) }
 
 // censuses caches each tenant's count of keys, if counting was expensive. The methods are safe for concurrent use.
@@ -51,7 +51,7 @@ type recentCensus struct {
 	until time.Time
 }
 
-// get returns a tenant's last count. If the count has expired, valid is false for only one caller, which counts again.
+// get returns a tenant's cached count of keys. After the count expires, one caller gets valid == false, and must recount.
 func (m *censuses) get(tenant string) (last census, valid bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

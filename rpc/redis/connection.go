@@ -155,7 +155,7 @@ func (c *connection) flush() {
 		}
 		c.drop(done)
 		jobs = jobs[len(done):]
-		_, err = out.Write(nil) // An empty write returns the error of an earlier write.
+		_, err = out.Write(nil) // Writing nothing to the buffered writer reveals whether an earlier reply could not be sent.
 	}
 	if len(jobs) > 0 {
 		c.drop(jobs)
@@ -176,7 +176,7 @@ func (c *connection) take(args [][]byte) {
 		if c.flush(); c.ending {
 			return
 		}
-		c.noTenant = c.noTenant || c.namesOtherTenant(cmd, args) // A successful AUTH clears noTenant.
+		c.noTenant = c.noTenant || c.namesOtherTenant(cmd, args) // Commands on keys are rejected until this login succeeds.
 	}
 	size := len(args) * argumentBytes
 	overhead := size
@@ -196,7 +196,8 @@ func (c *connection) take(args [][]byte) {
 		x.flushes = x.flushes || t.Serial != nil && cmd.Is(command.Write)
 		t = c.queue(t, size)
 	}
-	// The arguments' memory is already counted with the read buffer. EXEC takes over the memory of the queued commands.
+	// The Reader has already counted the arguments against the memory limit, so only the rest of a large command is
+	// counted here. For EXEC, the rest includes the commands that were queued since MULTI.
 	j, more := newJob(t), t.Reply.Size()+max(queued-c.transaction.bytes, 0)
 	if size += more; size > smallCommand {
 		c.hold(&j, overhead+more)
@@ -204,7 +205,7 @@ func (c *connection) take(args [][]byte) {
 	j.cost = (size - len(args)*(argumentBytes-argumentCost)) / max(len(t.Steps), 1)
 	c.batch, c.bytes = append(c.batch, j), c.bytes+size
 	if t.Serial != nil && cmd.Name == "exec" {
-		c.flush() // The result of EXEC determines the database of the next command.
+		c.flush() // EXEC runs before more is parsed, because a SELECT inside MULTI counts only if EXEC succeeds.
 	}
 }
 
@@ -224,7 +225,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	case c.denied != nil && !cmd.Is(command.BeforeAuth):
 		c.count(rejections.Unauthenticated)
 		return command.BadArguments("NOAUTH Authentication required."), false
-	case cmd.Is(command.Session) && !cmd.Is(command.Immediate) && c.transaction.open: // The queued commands would run as another tenant.
+	case cmd.Is(command.Session) && !cmd.Is(command.Immediate) && c.transaction.open: // AUTH inside MULTI would change the queued commands' tenant.
 		c.count(rejections.InvalidRequest)
 		return command.BadArguments("ERR Command not allowed inside a transaction"), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):
@@ -232,7 +233,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	case cmd.Name == "ping" && c.loading():
 		return command.Replied(postponement(entry.Explain(c.closed, ""))), true
 	case cmd.Name == "select":
-		c.noDatabase = true // A successful SELECT clears noDatabase.
+		c.noDatabase = true // Commands on keys are rejected unless this SELECT succeeds and clears the flag.
 	}
 	t = cmd.Parse(c, args)
 	switch usesKeys := len(t.Steps) > 0 || t.Serial != nil; {

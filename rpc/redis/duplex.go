@@ -28,15 +28,15 @@ type duplex struct {
 	conn    net.Conn
 	memory  resp.Memory
 	trusted func() bool // trusted reports whether the client may have commands buffered while a write blocks.
-	timer   *time.Timer // timer calls readAhead.
+	timer   *time.Timer // timer starts to buffer the client's commands (readAhead) when a write of replies blocks.
 
 	mu       sync.Mutex
 	arrived  sync.Cond
 	chunks   [][]byte
 	held     int   // held is the size of the buffered input in bytes.
-	err      error // err is the read error that follows the buffered input.
+	err      error // err is the error that ended reading from the client. Read returns err after the buffered input.
 	writing  bool
-	fetching bool // fetching is set while readAhead runs.
+	fetching bool // fetching is set while a goroutine (readAhead) buffers the client's commands.
 	closed   bool
 }
 
@@ -70,7 +70,7 @@ func (d *duplex) setWriting(writing bool) {
 	}
 }
 
-// readAhead buffers input until the blocked write has ended. The last read may outlast the write.
+// readAhead buffers the client's commands while a write of replies is blocked. The last read may outlast the write.
 func (d *duplex) readAhead() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

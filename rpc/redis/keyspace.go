@@ -100,8 +100,8 @@ func (c *connection) Walk(db int, prefix string, visit func(key string) (kept in
 // Compute implements command.Keyspace.
 func (c *connection) Compute(work func()) *resp.Reply { return c.compute(time.Now(), work) }
 
-// compute calls work once the tenant gets its share of the CPU, for a command that began at the given time.
-// The result is an error reply, or nil.
+// compute calls work when the CPU scheduler gives the tenant a turn. The argument began is when the client's command
+// started. The result is an error reply, or nil.
 func (c *connection) compute(began time.Time, work func()) *resp.Reply {
 	if err := c.server.opts.Gate.Compute(c.ctx, c.tenant, began, work); err != nil {
 		return new(rejection(c.fail(err, true)))

@@ -87,7 +87,7 @@ func (s *Server) Serve(l net.Listener) error {
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return nil
-		case err != nil: // The listener reports the error. There may be too many open files.
+		case err != nil: // Accept may fail temporarily, for example with too many open files. The listener reports the error.
 			time.Sleep(acceptPause)
 		default:
 			s.accept(s.connections.Add(conn))
@@ -120,7 +120,7 @@ func (s *Server) run(c *connection) {
 		_ = c.conn.Close()
 		s.opts.Gate.Traffic.CloseStream()
 	}()
-	_ = s.opts.Gate.Traffic.OpenStream() // The error can be ignored, because each command then fails with the same reason.
+	_ = s.opts.Gate.Traffic.OpenStream() // OpenStream fails during a shutdown, which each command then reports to the client.
 	var cancel context.CancelFunc
 	c.ctx, cancel = context.WithCancel(context.Background())
 	defer cancel()

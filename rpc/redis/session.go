@@ -164,7 +164,7 @@ func parseClient(c *connection, args [][]byte) command.Task {
 	case sub == "HELP" && len(args) == 2:
 		return command.Help("CLIENT", "GETNAME", "ID", "INFO", "LIST", "NO-EVICT (ON|OFF)", "NO-TOUCH (ON|OFF)", "SETINFO <option> <value>", "SETNAME <name>")
 	case sub == "MAINT_NOTIFICATIONS":
-		// Many clients try this subcommand on each connection. Redis replies with the same error, so no rejection is counted.
+		// Many clients try this CLIENT subcommand on connecting. Redis rejects it too, so the metrics count no rejection.
 		return command.Replied(resp.Error("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP."))
 	case sub == "TRACKING" || sub == "CACHING":
 		return command.Refused(resp.Unsupported, "client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")

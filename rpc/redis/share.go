@@ -34,7 +34,7 @@ func (c *connection) deny(err error) {
 // HasRoom is always false. The methods are safe for concurrent use.
 type memory struct {
 	mu      sync.Mutex
-	account limit.Account // account is zero if there is no tenant.
+	account limit.Account // account counts memory against the tenant's limit, and is zero if the connection has no tenant.
 	held    int
 }
 

@@ -97,7 +97,7 @@ func (c *connection) Memory() resp.Memory { return c.memory }
 func (c *connection) Block() *scripts.Request {
 	x := &c.transaction
 	switch {
-	case x.open && x.broken: // MULTI queues nothing after a rejected command, so no limit would bound x.request.
+	case x.open && x.broken: // A failed MULTI block queues nothing, so its scripts must not pile up in x.request.
 		return c.server.scripts.NewRequest(c)
 	case x.open && x.request == nil:
 		x.request = c.server.scripts.NewRequest(c)

@@ -36,15 +36,15 @@ const abortion = "EXECABORT Transaction discarded because of previous errors."
 type transaction struct {
 	open    bool      // open is set after MULTI.
 	broken  bool      // broken is set if a command was rejected, so that EXEC must fail.
-	flushes bool      // flushes is set if FLUSHDB or FLUSHALL is queued.
-	before  selection // The database selected at MULTI is saved, because a queued SELECT applies at once.
+	flushes bool      // flushes is set if the MULTI block contains FLUSHDB or FLUSHALL.
+	before  selection // The database selected at MULTI is saved, so that a SELECT in a failed block can be undone.
 	bytes   int       // bytes is how much of the client's memory limit the transaction uses.
 	tasks   []command.Task
-	request *scripts.Request              // request runs the commands, and is nil until a script is queued or EXEC finds keys.
+	request *scripts.Request              // request runs the MULTI block, and is nil until the block has a script or EXEC finds keys.
 	watched map[string]*coord.Observation // watched maps each key to the state that WATCH read, or to nil until then.
 }
 
-// grow counts more bytes for the transaction. If the bytes exceed a limit, the transaction becomes broken.
+// grow counts more bytes of memory for the open WATCH or MULTI. Beyond a limit, grow fails, and so will EXEC.
 func (c *connection) grow(bytes int) *entry.Failure {
 	x, err := &c.transaction, error(nil)
 	switch {
@@ -170,7 +170,7 @@ func (c *connection) blockTask(x *transaction) command.Task {
 	}
 	t.Guard = func() *resp.Reply {
 		for _, seen := range x.watched {
-			if seen == nil { // The read for WATCH has failed.
+			if seen == nil { // WATCH could not read this key, so EXEC must fail.
 				return new(resp.Error(abortion))
 			}
 		}
@@ -216,7 +216,7 @@ func (c *connection) execSerially(t command.Task, x *transaction, after selectio
 	c.advance(jobs)
 	replies := jobs[0].Reply.Elements()
 	if len(replies) == 0 {
-		return jobs[0].Reply // The commands of the MULTI block have not run.
+		return jobs[0].Reply // The MULTI block is empty or was aborted, so nothing is left to run.
 	}
 	c.selection = after
 	for i, bytes := 0, 0; i < len(tasks); i++ {
@@ -228,7 +228,7 @@ func (c *connection) execSerially(t command.Task, x *transaction, after selectio
 		if bytes += replies[i].Size(); bytes > maxBlockReplyBytes {
 			replies[i] = rejection(c.fail(errBlockReplies, true))
 		}
-		if replies[i].IsError() { // Redis has no such error, so clients would overlook the error among the replies.
+		if replies[i].IsError() { // A failed KEYS or FLUSHDB makes EXEC return an error, because clients overlook a nested one.
 			return resp.Error(fmt.Sprintf("ERR the block has run, except for command %d and later listings and flushes: %s (in_doubt)", i+1, replies[i].Text()))
 		}
 	}

@@ -119,7 +119,7 @@ func Dial(opts Options) (*Client, error) {
 	}
 	clock := new(nodeClock)
 	clock.synced.Store(opts.Synced)
-	// A large value may take longer to cross the network than a small value.
+	// Large values get their own stream, on which the node may stay silent ten times as long before it counts as hung.
 	large := newLink(&opts, clock, linkLimits{calls: opts.MaxLargeCalls, bytes: opts.MaxLargeBytes,
 		inFlight: opts.MaxLargeInFlight, hungAfter: 10 * opts.HungAfter, large: true}, nil)
 	small := newLink(&opts, clock, linkLimits{calls: opts.MaxCalls, bytes: opts.MaxBytes,
@@ -171,15 +171,15 @@ func (c *Client) Do(call *coord.Call) {
 	c.small.do(call)
 }
 
-// Unavailable returns the reason why calls with small values fail now, or nil if such calls may succeed.
+// Unavailable returns why the node cannot take calls now, or nil. The separate stream for large values is not considered.
 func (c *Client) Unavailable() error { return c.small.unavailable() }
 
 // Heartbeat returns what the node reported last, such as the id of its current run and its clocks. The node sends
 // a report with each response, and at least every 5 s.
 func (c *Client) Heartbeat() coord.Heartbeat { return c.clock.last() }
 
-// waits returns the option that lets a unary call wait for its connection, which may be in backoff.
-// The call waits only if the node responds on the stream of operations.
+// waits returns the gRPC option that makes a unary call wait for a reconnect instead of failing at once, but only
+// if the node is known to be up, because it responds on the separate stream for reads and writes.
 func (c *Client) waits() grpc.CallOption {
 	return grpc.WaitForReady(c.small.unavailable() == nil)
 }
@@ -248,7 +248,7 @@ func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, 
 	return sizes, nil
 }
 
-// DropExpiredValues drops the bytes of expired values.
+// DropExpiredValues makes the node free the bytes of values whose expiry is earlier than the argument before.
 func (c *Client) DropExpiredValues(ctx context.Context, before int64) (more bool, err error) {
 	resp, err := unary(ctx, c, "strip expired values on", c.waits(), c.stub.Strip, &storagepb.StripRequest{Before: before})
 	return resp.GetMore(), err

@@ -11,12 +11,12 @@ import (
 
 // nodeClock contains the clocks that a storage node reported last. The methods are safe for concurrent use.
 type nodeClock struct {
-	latest atomic.Pointer[coord.Heartbeat] // latest is nil before the first report.
+	latest atomic.Pointer[coord.Heartbeat] // latest is the storage node's last report of its clocks, or nil before the first report.
 	synced atomic.Uint64                   // synced is the newest commit that the node has reported as durable.
 
 	writing sync.Mutex
-	// started estimates the local time at which the node's running time (Heartbeat.Clock) was 0. The estimate is too
-	// late by the transit time of the fastest message.
+	// started estimates when the storage node started (Heartbeat.Clock was 0), on the coordinator's clock. The estimate
+	// is late by the network delay of the node's fastest message.
 	started time.Time
 }
 

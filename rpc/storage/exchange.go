@@ -147,7 +147,8 @@ func operationBytes(op *storagepb.Operation) int {
 	return stream.OperationBytes + len(op.GetVersion().GetValue())
 }
 
-// start gives each operation to the replica, and reports whether a call refers to the memory of the message.
+// start passes each received operation to the replica. The result reports whether a large value still points into the
+// receive buffer, which must then not be reused.
 func (x *exchange) start(operations []*storagepb.Operation, shared *stream.Strings) (aliased bool) {
 	now := time.Now()
 	stopping := x.server.isStopping()
@@ -182,7 +183,7 @@ func (x *exchange) finished(t *task) {
 	if t.sendsValue() {
 		bytes += len(t.call.Held.Value)
 	}
-	t.call.Version = coord.Version{} // The value of the request is not needed any more.
+	t.call.Version = coord.Version{} // The written value is released now, because the reply may wait long to be sent.
 	if !x.Finish(t, t.bytes, bytes, (*task).reject) {
 		x.server.release(t)
 	}
@@ -245,8 +246,8 @@ func (s *Server) release(t *task) {
 	s.tasks.Put(t)
 }
 
-// read decodes an operation into the task's call. The result reports whether the call refers to the memory of the
-// message, which is the case for large values.
+// read decodes a received operation into t.call. The result aliased reports whether t.call points into the receive
+// buffer, which is the case for large values.
 func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Time) (aliased bool, err error) {
 	c := &t.call
 	switch op.Kind {
@@ -305,7 +306,7 @@ func (t *task) sendsValue() bool {
 	return t.err == nil && c.Kind == coord.CallRead && !c.Omitted && (c.MaxValue == 0 || len(c.Held.Value) <= c.MaxValue)
 }
 
-// reply fills a message with the response.
+// reply encodes the result of the operation into m. The argument version is reusable memory for the version in m.
 func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	m.Id = t.id
 	m.Held = nil

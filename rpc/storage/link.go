@@ -31,24 +31,24 @@ type link struct {
 	opts         *Options
 	clock        *nodeClock
 	limits       linkLimits
-	onLargeValue func(*coord.Call) // onLargeValue repeats a read on the stream for large values.
+	onLargeValue func(*coord.Call) // onLargeValue repeats a read whose value was too large for this stream on the stream for large values.
 
 	cancel context.CancelFunc
-	done   chan struct{} // done is closed when run has ended.
-	wake   chan struct{} // wake is signalled when the goroutine send has something to do.
+	done   chan struct{} // done is closed when the goroutine that connects and receives (link.run) has ended.
+	wake   chan struct{} // wake tells the sending goroutine (link.send) that calls are queued.
 	redial *stream.Redial
 
-	full error                  // full is the error of calls beyond the limits.
+	full error                  // full is the error for a call that is rejected because too many calls or bytes are waiting.
 	down atomic.Pointer[reason] // down is why calls are rejected, or nil while calls are accepted.
 
 	mu          sync.Mutex
 	table       stream.Table[coord.Call]
-	sending     bool // sending is set while send is working and will look at the queue again.
-	expiring    bool // expiring is set while the timer is armed.
+	sending     bool // sending is set while the goroutine link.send is busy, and so needs no wake-up for new calls.
+	expiring    bool // expiring is set while the timer that checks the calls' deadlines is armed.
 	closed      bool
 	timer       *time.Timer
-	outstanding int       // outstanding counts the sent operations without a response, even past the deadline.
-	waiting     time.Time // waiting is when the node's silence began, while operations are outstanding.
+	outstanding int       // outstanding counts the sent calls that the node has not answered, including calls that timed out.
+	waiting     time.Time // waiting is the time since which the node has had unanswered calls and has sent no reply.
 	hung        bool
 	probing     bool // probing is set while a test read of the node is in flight.
 }
@@ -77,7 +77,7 @@ func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue fu
 	return l
 }
 
-// unavailable returns why calls are rejected, or nil. If the node is not connected, the next attempt is made sooner.
+// unavailable returns why calls to the node are rejected, or nil. If disconnected, the link also reconnects sooner.
 func (l *link) unavailable() error {
 	down := l.down.Load()
 	if down == nil {
@@ -129,7 +129,8 @@ func (l *link) enqueue(call *coord.Call) error {
 	return nil
 }
 
-// shareFactor limits the large values in flight for one keyspace to this multiple of the capacity that stays free.
+// shareFactor keeps one keyspace from filling the stream for large values: the keyspace's waiting calls and bytes
+// may be at most this multiple of what remains free for other keyspaces.
 const shareFactor = 4
 
 // exceedsShare reports whether a call would leave other keyspaces too little capacity for large values. Small values

@@ -66,7 +66,7 @@ func (l *link) session(ctx context.Context) (lasted time.Duration, err error) {
 	go func() {
 		defer close(sent)
 		if l.send(s) != nil {
-			cancel(nil) // receive then returns the reason.
+			cancel(nil) // A failed send ends the stream, and link.receive then returns the stream's error.
 		}
 	}()
 	err = l.receive(s)
@@ -88,7 +88,7 @@ func useOnce(conn net.Conn) func(context.Context, string) (net.Conn, error) {
 
 // greet exchanges the first messages of a stream, and checks that the expected node responds.
 func (l *link) greet(s operations) error {
-	// If Send fails, Recv returns the reason.
+	// The error of Send is ignored, because gRPC reports why a stream has failed through the following Recv.
 	_ = s.Send(&storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{Uuid: l.opts.UUID, Synced: l.clock.synced.Load()}})
 	m, err := s.Recv()
 	if err != nil {
@@ -121,7 +121,7 @@ var errEnded = errors.New("the node ended the stream")
 // disconnected rejects new calls to the node from now on, and fails all queued and unanswered calls.
 func (l *link) disconnected(cause error) {
 	l.mu.Lock()
-	sent, without := l.table.TakeAll() // The calls in "without" have had no effect.
+	sent, without := l.table.TakeAll() // The second list collects the calls that have had no effect, starting with the unsent ones.
 	var lost []*coord.Call
 	for _, call := range sent {
 		if (call.Kind == coord.CallApply || call.Kind == coord.CallDrop) && cause != errEnded {
@@ -166,7 +166,7 @@ func (l *link) send(s operations) error {
 			return nil
 		}
 		for {
-			// Goroutines that are ready to run may have calls for this batch.
+			// Yield the CPU before sending, so that other goroutines can add their calls to the same message.
 			runtime.Gosched()
 			if !l.gather(b) {
 				break
@@ -243,14 +243,14 @@ func (l *link) takeCalls(replies []*storagepb.Reply, calls []*coord.Call) []*coo
 		l.hung = false
 		l.down.Store(nil)
 	}
-	if l.table.Queued() && !l.sending { // send has stopped at the limit of calls in flight.
+	if l.table.Queued() && !l.sending { // The sender paused at the limit of unanswered calls, and can now go on.
 		l.sending = true
 		l.signal()
 	}
 	return calls
 }
 
-// finish completes a call with a reply, and reports whether the call now refers to the memory of the message.
+// finish completes a call with the node's reply, and reports whether the call's value points into the receive buffer.
 func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strings) (aliased bool) {
 	if r.Code == storagepb.Code_CODE_LARGE_VALUE {
 		if l.onLargeValue != nil {

@@ -230,7 +230,7 @@ func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanCh
 	}
 	names := make([]string, len(resp.Keyspaces))
 	for i, name := range resp.Keyspaces {
-		names[i] = strings.Clone(name) // A name must not keep the message in memory.
+		names[i] = strings.Clone(name) // The keyspace name is copied, so that it does not keep the whole response in memory.
 	}
 	checksums := make([]coord.SpanChecksums, len(resp.Checksums))
 	for i, m := range resp.Checksums {

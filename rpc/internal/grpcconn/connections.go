@@ -19,11 +19,11 @@ type Connections struct {
 	// Tokens is set if a connection counts against the connection limit only after sending a valid bearer token.
 	// Otherwise each connection counts on arrival, and is closed if the limit is reached.
 	Tokens bool
-	// Wrap replaces a connection after the TLS handshake. Wrap may be nil.
+	// Wrap, if set, returns the connection that gRPC uses in place of secured, the result of the TLS handshake.
 	Wrap func(secured net.Conn, admitted *admission.Conn) net.Conn
 
-	// accepted maps each net.Conn to the pool's *admission.Conn until the handshake begins. The listener cannot return
-	// the pool's connection, because gRPC sets TCP_USER_TIMEOUT only for a *net.TCPConn.
+	// accepted maps each net.Conn to the *admission.Conn that counts it, until the handshake begins. The listener must
+	// give gRPC the unwrapped connection, because gRPC sets TCP_USER_TIMEOUT only for a *net.TCPConn.
 	accepted sync.Map
 }
 

@@ -22,7 +22,7 @@ func (p *Program) makeIdempotent(req *pb.TransactRequest) error {
 	if p.IdempotencyKey = req.IdempotencyKey; p.IdempotencyKey == "" || len(p.Writes) == 0 {
 		return nil
 	}
-	// The request's hash needs a stable encoding. The generated code has one, unlike package proto.
+	// MarshalVT always gives the same bytes, unlike proto.Marshal, so a retry of the request gets the same hash.
 	content, err := (&pb.TransactRequest{Compare: req.Compare, Then: req.Then, Otherwise: req.Otherwise}).MarshalVT()
 	if err != nil {
 		return fmt.Errorf("fingerprint the request: %w", err)

@@ -19,7 +19,7 @@ const MaxElements = 4096
 const (
 	// responseBytes is the size of the largest message that gRPC clients accept by default.
 	responseBytes = 4 << 20
-	// rememberedBytes limits the values in the response to a request with an idempotency key, which is stored.
+	// rememberedBytes limits the total size of the values in a response that is stored under an idempotency key.
 	rememberedBytes = 64 << 10
 	// resultBytes is the maximum size of the result of one operation in a transaction, without the value of a read.
 	resultBytes = 72
@@ -81,7 +81,7 @@ func (p *Program) run(get func(string) (coord.State, bool), now time.Time) (map[
 	if p.Encode != nil {
 		room = rememberedBytes
 	}
-	omitted := map[string]bool{} // A collection that did not fit into the response once is not converted to JSON again.
+	omitted := map[string]bool{} // omitted marks keys whose value was too large for the response, to avoid encoding it again.
 	for i, s := range steps {
 		found, result := keys.Get(s.key), new(pb.StepResult)
 		response.Results = append(response.Results, result)

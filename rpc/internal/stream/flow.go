@@ -33,19 +33,19 @@ type Flow[T any] struct {
 	maxBytes    int
 
 	mu       sync.Mutex
-	room     sync.Cond     // room is signalled when more operations fit, and when the stream is closed.
+	room     sync.Cond     // room wakes Admit when the stream's limits allow more operations, or the stream is closed.
 	finished []finished[T] // finished holds the replies that wait to be sent.
 	items    []T           // items is the buffer for the batch of replies that Release sends.
 	inFlight int
 	bytes    int  // bytes is the memory of the operations in flight.
-	sending  bool // sending is set while a goroutine is sending, and will check for further replies afterwards.
+	sending  bool // sending is set while a goroutine sends replies, and so needs no wake-up for further replies.
 	held     bool // held is set while replies are kept back to form a batch (see Hold).
 	direct   bool // direct is set while Release is sending replies, so Serve must not send.
-	ending   bool // ending is set while Serve waits until nothing is in flight.
+	ending   bool // ending is set while the stream shuts down, and waits for the operations in flight.
 	closed   bool // closed is set once the stream accepts no more operations.
 	ended    bool // ended is set once the stream sends no more replies.
 
-	wake chan struct{} // wake is signalled when Serve has something to do.
+	wake chan struct{} // wake tells the goroutine that sends replies (Serve) to check for work.
 }
 
 type finished[T any] struct {
@@ -180,7 +180,7 @@ func (f *Flow[T]) Serve(ctx context.Context, end Endings, send func([]T) error) 
 			return ctx.Err()
 		}
 		for {
-			// Goroutines that are ready to run may finish operations for this batch.
+			// Yield the CPU before sending, so that other goroutines can add their replies to the same message.
 			runtime.Gosched()
 			var bytes int
 			var over bool
@@ -202,14 +202,14 @@ func (f *Flow[T]) Serve(ctx context.Context, end Endings, send func([]T) error) 
 	}
 }
 
-// gather appends the oldest replies to items, and returns the bytes of these replies. over reports whether the stream
-// is finished. If ending is set, nothing more is admitted as soon as all operations in flight have finished.
+// gather appends the oldest unsent replies to items, and returns their size. over reports whether the stream is closed
+// and has nothing left to send. If ending is set, the stream closes once all operations in flight have finished.
 func (f *Flow[T]) gather(items []T, ending bool) (_ []T, bytes int, over bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ending = ending
 	if f.direct {
-		return items, 0, false // Release will wake Serve.
+		return items, 0, false // Release is sending replies itself, and wakes Serve afterwards.
 	}
 	if ending && f.inFlight == len(f.finished) {
 		f.closed = true

@@ -6,7 +6,7 @@ import "strings"
 // A Strings is not safe for concurrent use.
 type Strings struct {
 	recent [4]string // recent saves the map lookup for the few strings that most messages contain.
-	oldest int       // oldest is the index in recent to replace next.
+	oldest int       // oldest is the index of the entry in the small cache Strings.recent that is replaced next.
 	known  map[string]string
 }
 

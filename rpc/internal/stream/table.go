@@ -14,7 +14,7 @@ import (
 type Table[C any] struct {
 	slots  []slot[C]
 	unused []uint32 // unused holds the indexes of slots without a call.
-	queue  []uint64 // queue holds the ids to send, oldest first. Ids of removed calls are skipped.
+	queue  []uint64 // queue holds the ids of the calls to send, in order. Ids of calls that were removed are skipped.
 	bytes  int
 }
 
@@ -22,7 +22,7 @@ type slot[C any] struct {
 	call       *C
 	deadline   time.Time
 	bytes      int
-	generation uint32 // generation counts the calls that the slot has held.
+	generation uint32 // generation counts the calls that have used this table entry, so that each gets a different id.
 	sent       bool
 }
 

@@ -62,7 +62,7 @@ func (c *Command) Parse(env Env, args [][]byte) Task {
 type Env interface {
 	// Own returns argument, or a copy, in memory that stays valid after Command.Parse has returned.
 	Own(argument []byte) []byte
-	// Database returns the selected database. Select changes the database for the following commands.
+	// Database returns the number of the selected Redis database. Select changes the database for later commands.
 	Database() int
 	Select(db int)
 	// MaxMembers returns how many members a collection may have.
@@ -108,9 +108,9 @@ func drop(reply resp.Reply) (coord.Mutation, resp.Reply) {
 
 // Keys says which arguments of a command are keys. The name of the command has position 0.
 type Keys struct {
-	First, Last int  // First and Last delimit a range of keys. 0 means no range, and -1 the last argument.
+	First, Last int  // The arguments at the positions First to Last are keys. 0 means none, and -1 the last argument.
 	Count       int  // Count is the position of an argument that says how many keys follow, or 0.
-	Paired      bool // Paired is set if a value follows each key.
+	Paired      bool // Paired is set if keys and values alternate in the arguments, as in MSET.
 	Names       bool // Names is set if the arguments need not be keys, as in EVAL, and so get no database prefix.
 }
 

@@ -18,7 +18,7 @@ func counterIn[N any](found *coord.State, parse func([]byte) (N, bool)) (n N, va
 	return parse(found.Value)
 }
 
-// addExactly reports false if the sum overflows.
+// addExactly returns a + b. The result exact is false if the sum overflows.
 func addExactly(a, b int64) (sum int64, exact bool) { return a + b, a+b > a == (b > 0) }
 
 // addingTimes returns the parser of INCRBY for the sign 1, and of DECRBY for -1.
@@ -50,7 +50,7 @@ func add(by int64) Func {
 }
 
 func parseIncrByFloat(_ Env, args [][]byte) Task {
-	by, validIncrement := ParseLongDouble(args[2]) // The error is reported later, because WRONGTYPE takes precedence.
+	by, validIncrement := ParseLongDouble(args[2]) // An invalid increment is reported only after the key's type is checked.
 	return OnKey(args[1], &Update{Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 		n, valid := counterIn(found, ParseLongDouble)
 		if !valid || !validIncrement {

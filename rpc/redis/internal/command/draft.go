@@ -25,7 +25,7 @@ type Draft struct {
 	budget             *coord.Budget
 	decoded            map[string]Collection
 	handled, allocated int
-	reread             int // reread is the total size of the strings that Get has returned again after the first read.
+	reread             int // reread is the total size of the string values that Get has returned, without the first read of each key.
 }
 
 // Atomically calls run with a new working copy of the keys, and returns the changes and the reply. There are no changes

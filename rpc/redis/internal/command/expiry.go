@@ -107,8 +107,8 @@ type lifetimeKind uint8
 const (
 	forever  lifetimeKind = iota
 	kept                  // The new value keeps the expiry of the old value.
-	relative              // The milliseconds count from the time of the write.
-	absolute              // The milliseconds count from 1970.
+	relative              // The value expires lifetime.milliseconds after the write.
+	absolute              // The value expires at the Unix time lifetime.milliseconds.
 )
 
 // latestMilliseconds is the latest expiry that can be stored, in the year 2262.
@@ -129,7 +129,7 @@ func (l lifetime) end(found *coord.State, now time.Time) int64 {
 	if l.milliseconds >= latestMilliseconds-from/int64(time.Millisecond) {
 		return latestMilliseconds * int64(time.Millisecond)
 	}
-	return max(from+max(l.milliseconds, -latestMilliseconds)*int64(time.Millisecond), 1) // 0 would mean no expiry.
+	return max(from+max(l.milliseconds, -latestMilliseconds)*int64(time.Millisecond), 1) // The expiry time is at least 1, because 0 means never.
 }
 
 // isPlain reports whether the expiry is none or a simple TTL, which a write can set without a round of consensus.

@@ -16,7 +16,8 @@ import (
 type Keyspace interface {
 	// Page returns up to limit keys of a database, and the cursor of the next page. Cursor 0 is both the start and the end.
 	Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply)
-	// Walk passes each key of a database to visit once. Walk fails after a timeout, or if visit keeps too many bytes.
+	// Walk passes each key of a database to visit, which returns how many bytes it has kept for the reply.
+	// Walk fails after a timeout, or if these bytes exceed a limit.
 	Walk(db int, prefix string, visit func(key string) (kept int, more bool)) (failed *resp.Reply)
 	// Compute calls work, which is costly, once the tenant gets its share of the CPU (see coord.Scheduler).
 	Compute(work func()) (failed *resp.Reply)

@@ -11,7 +11,7 @@ import (
 // Task is a parsed command, ready to run. A task has either operations on keys (Steps), a function that lists or
 // flushes keys (Serial), or only a Reply.
 type Task struct {
-	Reply resp.Reply // Reply is valid at once if there is nothing to run, and otherwise after the run.
+	Reply resp.Reply // Reply is the command's reply. The parser sets it if there is nothing to run.
 	Fault Fault
 	Steps []Step
 	// Join combines the replies of the operations in Steps. Join may be nil if there is only one operation.
@@ -19,8 +19,8 @@ type Task struct {
 	// Guard, if set, is called after the earlier commands on the same keys have ended. If Guard
 	// returns a reply, the command does not run.
 	Guard func() *resp.Reply
-	// Serial runs a command that lists keys, after all earlier commands have ended.
-	// Such a command has the flag NotInScripts, except for KEYS and SCAN.
+	// Serial runs a command that lists or flushes keys, after the connection's earlier commands have ended. Scripts may
+	// call no such command except KEYS and SCAN.
 	Serial func(Keyspace) resp.Reply
 	// Memory is how many bytes the command may allocate beyond the arguments and the values of the keys.
 	Memory int
@@ -34,7 +34,7 @@ type Fault uint8
 const (
 	NoFault       Fault = iota
 	ArgumentFault       // The arguments are wrong or unsupported.
-	MultiFault          // A MULTI block with the command must not run.
+	MultiFault          // The command is invalid, and makes the enclosing MULTI block fail.
 )
 
 // Step is one operation of a command.
@@ -104,11 +104,11 @@ type Func func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply)
 
 // Read computes a reply from the result of a plain read, as GET does.
 type Read struct {
-	Run     Func            // Run must not change the key.
+	Run     Func            // Run computes the reply from the key's state, and must not change the key.
 	Type    coord.ValueType // Type is the type of value that Run expects. The zero Type is a string.
 	Other   OtherType
 	Bytes   int                     // Bytes is the size of the client's arguments, for the tenant's limits.
-	InDraft func(*Draft) resp.Reply // InDraft, if set, replaces Run within a MULTI block or a script.
+	InDraft func(*Draft) resp.Reply // InDraft, if set, is called instead of Run when the command is part of a MULTI block or script.
 }
 
 // Request implements KeyOp.
@@ -150,10 +150,10 @@ type Update struct {
 	Type      coord.ValueType // Type is the type of value that Run expects and stores. The zero Type is a string.
 	Other     OtherType
 	Value     []byte                  // Value is what the client has sent for Run to store, if anything.
-	Bytes     int                     // Bytes is the size of the client's other values, for the tenant's limits.
+	Bytes     int                     // Bytes is the size of the data that the client has sent besides Value, for the tenant's limits.
 	Deletes   bool                    // Deletes is set if Run only deletes the key, and does not need the current value.
-	SkipQuota bool                    // SkipQuota admits the update even if the quota is full. Run must not enlarge the value.
-	InDraft   func(*Draft) resp.Reply // InDraft, if set, replaces Run within a MULTI block or a script.
+	SkipQuota bool                    // SkipQuota allows the update although the tenant's storage quota is full. The value must not grow.
+	InDraft   func(*Draft) resp.Reply // InDraft, if set, is called instead of Run when the command is part of a MULTI block or script.
 }
 
 // Request implements KeyOp.
@@ -173,10 +173,10 @@ func (*Update) Reply(o *entry.Operation) resp.Reply { return o.Response.(resp.Re
 type OtherType uint8
 
 const (
-	RefuseOther   OtherType = iota // The reply is WrongTypeError.
-	PreserveOther                  // Run gets the value, and a new value keeps the old value's type.
-	ReplaceOther                   // Run gets the value, and a new value has the expected type.
-	anyType                        // Run gets the value, and chooses the type of a new value.
+	RefuseOther   OtherType = iota // A key that holds another type than the command expects causes WrongTypeError.
+	PreserveOther                  // The command accepts a value of any type, and a new value keeps that type.
+	ReplaceOther                   // The command accepts a value of any type, and a new value has the command's own type.
+	anyType                        // The command accepts a value of any type, and chooses the type of a new value.
 )
 
 // apply checks the type of the current value, calls run, and sets the type of the new value.
@@ -203,12 +203,13 @@ func (*Transaction) Reply(o *entry.Operation) resp.Reply { return o.Response.(re
 
 // Script is one attempt to run a Lua script or a MULTI block, whose keys and cost are known only at run time.
 type Script struct {
-	Op             // Op runs the attempt: a *Read, *Update or *Transaction.
-	Keys  []string // Keys are the keys that the attempt may touch. Commands on the same keys run in order.
+	Op             // Op executes the script or MULTI block once, as a *Read, *Update or *Transaction.
+	Keys  []string // Keys are the keys that the script may touch. The connection's commands on these keys run in order.
 	Alone bool     // Alone is set if no other command of the connection may run at the same time.
 	Cost  int      // Cost is the CPU work that the request's size does not reveal, as a number of bytes handled.
 	// Divisible is set for a MULTI block without Lua scripts, which a client could send as a pipeline instead.
 	Divisible bool
-	// Ended is called after the attempt has run or failed. Ended returns the next attempt, or nil if reply is final.
+	// Ended is called when Op has run or failed. Ended returns the operation that runs the script again, or nil if
+	// reply is final.
 	Ended func(reply resp.Reply, failed bool) *Step
 }

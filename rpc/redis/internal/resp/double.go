@@ -24,7 +24,7 @@ func AppendDouble(b []byte, f float64) []byte {
 	var buffer [32]byte
 	mantissa, power, _ := bytes.Cut(strconv.AppendFloat(buffer[:0], math.Abs(f), 'e', -1, 64), []byte("e"))
 	exponent, _ := strconv.Atoi(string(power))
-	// The last digit stands for 10^last.
+	// last is the power of ten of the number's last significant digit, such as -2 for 1.25.
 	last := exponent - max(len(mantissa)-len("0."), 0)
 	if -7 < last && last < 8 || last < 0 && -4 < exponent && exponent < 4 {
 		return strconv.AppendFloat(b, f, 'f', -1, 64)

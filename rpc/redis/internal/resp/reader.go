@@ -18,7 +18,7 @@ const (
 
 const (
 	idleBuffer  = 1 << 10  // An idle connection keeps a buffer of this size.
-	largeBuffer = 32 << 10 // Buffers from this size count against the memory limit. AUTH needs less.
+	largeBuffer = 32 << 10 // A read buffer of at least this size counts against the memory limit. An AUTH command fits into less.
 )
 
 // Memory limits the bytes that all clients together may occupy.
@@ -37,8 +37,8 @@ type Reader struct {
 	buf      []byte
 	start    int    // start is the offset in buf of the command that is being parsed.
 	at       int    // The bytes buf[:at] are parsed.
-	missing  int    // missing counts the command's incomplete arguments, and is 0 between commands.
-	spans    []span // spans locates the complete arguments.
+	missing  int    // missing counts the current command's arguments that have not fully arrived, and is 0 between commands.
+	spans    []span // spans holds the positions in buf of the current command's arguments that have fully arrived.
 	args     [][]byte
 	detached bool // detached is set if buf must not be reused, because Own has returned a slice of buf.
 }
@@ -148,7 +148,7 @@ func (r *Reader) Fill() error {
 	rest := len(r.buf) - r.start
 	switch {
 	case r.detached, rest == 0 && cap(r.buf) >= largeBuffer, cap(r.buf) == 0:
-		// The remaining bytes are at most a part of the next command.
+		// The buffer is missing, given away by Own, or needlessly large, so the unfinished command moves to a new one.
 		if err := r.move(max(idleBuffer, 2*rest)); err != nil {
 			return err
 		}
@@ -171,7 +171,7 @@ func (r *Reader) Fill() error {
 
 // move copies the unfinished command to a new buffer of the given size.
 func (r *Reader) move(size int) error {
-	r.hold(-cap(r.buf)) // The new buffer replaces the old buffer.
+	r.hold(-cap(r.buf)) // The old buffer stops counting against the memory limit, because it is about to be replaced.
 	if size >= largeBuffer && !r.memory.HasRoom(size) {
 		r.hold(cap(r.buf))
 		return ErrNoMemory
@@ -179,7 +179,7 @@ func (r *Reader) move(size int) error {
 	r.hold(size) // Count the memory before allocating it, because other connections check the limit meanwhile.
 	next := make([]byte, len(r.buf)-r.start, size)
 	copy(next, r.buf[r.start:])
-	r.args = nil // The arguments refer to the old buffer.
+	r.args = nil // The parsed arguments point into the old buffer, and would keep it in memory.
 	if r.missing == 0 {
 		r.spans = nil
 	}

@@ -38,7 +38,7 @@ func redisTable() *lua.Table {
 	return lua.Frozen(fields)
 }
 
-// require raises an error as Redis does, in a table, unless a condition holds.
+// require raises the Lua error {err = text}, the form that Redis uses, unless condition holds.
 func require(c lua.Call, condition bool, text string) {
 	if !condition {
 		c.Raise(tagged(c.Machine, "err", text))
@@ -82,7 +82,7 @@ func execute(c lua.Call) resp.Reply {
 
 func numberArgument(f float64) []byte {
 	switch {
-	case f == 0: // This case includes -0.
+	case f == 0: // Both 0 and -0 become "0".
 		return []byte("0")
 	case math.IsNaN(f):
 		return []byte(lua.FormatNumber(f, 1))

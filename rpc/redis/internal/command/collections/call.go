@@ -19,7 +19,7 @@ type call struct {
 	args      [][]byte
 	valueType coord.ValueType
 	rejection string
-	sent      []byte // sent holds the copies of the arguments that must outlive the parsing (see call.own).
+	sent      []byte // sent holds copies of the arguments that the command needs after parsing (see call.own).
 }
 
 // parsersOf returns a function that turns the parsers for one type of collection into command.Parser values.
@@ -48,7 +48,7 @@ func (c *call) requireArity(condition bool) bool {
 	return condition || c.require(false, command.ArityError(c.name()))
 }
 
-// postpone clears and returns the error about an invalid argument, for a command that reports errors of keys first.
+// postpone clears and returns the error about an invalid argument, so that a command can report WRONGTYPE first.
 func (c *call) postpone() (rejection string) {
 	rejection, c.rejection = c.rejection, ""
 	return rejection
@@ -78,14 +78,14 @@ func (c *call) atLeast(i int, least int64, rejection string) int64 {
 	return n
 }
 
-// signedCount returns an integer that can be negated.
+// signedCount parses argument i as an integer, and rejects math.MinInt64, which cannot be negated.
 func (c *call) signedCount(i int) int64 {
 	n := c.integer(i)
 	c.require(n != math.MinInt64, "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807")
 	return n
 }
 
-// optionalCount returns how many members to pop. The default is 1.
+// optionalCount parses argument i of a command like SPOP: how many members to pop (default 1).
 func (c *call) optionalCount(i int) (count int64, given bool) {
 	if !c.has(i) {
 		return 1, false
@@ -93,7 +93,7 @@ func (c *call) optionalCount(i int) (count int64, given bool) {
 	return c.atLeast(i, 0, "ERR value is out of range, must be positive"), true
 }
 
-// keys returns the arguments in [from, to).
+// keys returns the command's arguments at the positions [from, to), which name keys, as strings.
 func (c *call) keys(from, to int) []string {
 	keys := make([]string, to-from)
 	for i := range keys {
@@ -102,8 +102,8 @@ func (c *call) keys(from, to int) []string {
 	return keys
 }
 
-// own copies the arguments from a position on. The copies share the buffer c.sent, whose size counts
-// against the tenant's limits. A parser may call own only once.
+// own copies the command's arguments, starting at position from, out of the read buffer. The copies share c.sent,
+// whose size counts against the tenant's limits. A parser may call own only once.
 func (c *call) own(from int) [][]byte {
 	c.sent = bytes.Join(c.args[from:], nil)
 	owned, rest := make([][]byte, len(c.args)-from), c.sent

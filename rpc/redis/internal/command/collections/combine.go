@@ -20,7 +20,7 @@ const (
 	difference
 )
 
-// combination is the arguments of a command that combines keys.
+// combination holds the arguments of a command like SUNION or ZINTER, which combines several sets.
 type combination struct {
 	operator  operator
 	keys      []string
@@ -43,12 +43,12 @@ type input struct {
 	weight float64
 }
 
-// score returns what a member contributes to the result. Infinity with a weight of 0 gives NaN.
+// score returns a member's weighted score for a command like ZUNION. Infinity with a weight of 0 gives NaN.
 func (in input) score(m *member, a aggregate) float64 {
 	if in.valueType == coord.TypeSet || a == occurrences {
 		return in.weight
 	}
-	return float64(in.weight * m.Score) // The conversion keeps the compiler from fusing the product with a sum.
+	return float64(in.weight * m.Score) // float64() forces rounding here, which a fused multiply-add would skip.
 }
 
 func (a aggregate) of(total, score float64) float64 {
@@ -83,15 +83,15 @@ func (c *combination) inputs(vs *values) []input {
 	return inputs
 }
 
-// members returns the combined members, sorted as the type requires. Each member of each input is visited once.
+// members returns the union, intersection or difference of the input sets, in the order that the result's type requires.
 func (c *combination) members(vs *values) []member {
 	inputs := c.inputs(vs)
 	if c.operator == intersection || c.operator == union && vs.valueType == coord.TypeSortedSet {
-		// Redis begins with the smallest input, and the order affects the rounding of sums.
+		// The input sets are combined smallest first, as in Redis, because the order affects how sums of scores are rounded.
 		slices.SortStableFunc(inputs, func(a, b input) int { return cmp.Compare(len(a.members), len(b.members)) })
 	}
 	result, positions := value{keys: vs.keys, valueType: vs.valueType, dirty: true}, map[string]int{}
-	var repeats []int // repeats[i] counts the later inputs that also have member i of the result.
+	var repeats []int // repeats[i] counts the input sets that contain result.members[i], apart from the first such set.
 	for n, in := range inputs {
 		vs.keys.Charge(in.bytes)
 		in.visit(hashing * len(in.members))
@@ -181,7 +181,7 @@ func combineSorted(o operator, out output) func(*call) command.Task {
 		return c.multiKey(sets.keys, to, func(vs *values) resp.Reply {
 			switch {
 			case rejection != "":
-				sets.inputs(vs) // A wrong type is reported before a wrong argument.
+				sets.inputs(vs) // Opening the keys makes a WRONGTYPE error take precedence over the invalid argument, as in Redis.
 				return resp.Error(rejection)
 			case out == stored:
 				return vs.overwrite(to[0], sets.members(vs))

@@ -18,7 +18,7 @@ func lookUp(p part) func(*call) command.Task {
 	}
 }
 
-// lookUpEach returns the parser of a command like HMGET, which replies about each named member, as p determines.
+// lookUpEach returns the parser of a command like HMGET, which looks up several members. The function p makes each reply.
 func lookUpEach(p part) func(*call) command.Task {
 	return func(c *call) command.Task {
 		wanted := c.own(2)

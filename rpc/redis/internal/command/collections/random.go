@@ -14,8 +14,8 @@ const maxRepeats = 100_000
 
 const randomDiffers = "A negative count is at least -100,000."
 
-// choose returns the positions of count distinct members, or all positions if there are no more members.
-// A negative count permits repeats. The same arguments give the same result.
+// choose returns the positions of count distinct random members, or of all members if the collection has fewer.
+// A negative count picks -count members, and permits repeats. The same seed gives the same result.
 func (v *value) choose(seed uint64, count int64) []int {
 	random, n := rand.New(rand.NewPCG(seed, 0)), len(v.members)
 	if n > 0 && (count < 0 || count == 1) {

@@ -19,7 +19,7 @@ const (
 	byName
 )
 
-// span finds the indexes [from, to) of a range. The indexes of a reverse range count from the back.
+// span finds the indexes [from, to) of a range of members in a sorted set. A reverse range counts from the last member.
 type span func(v *value) (from, to int)
 
 // ranks converts an inclusive range, whose negative positions count from the end, to the indexes
@@ -69,7 +69,7 @@ func (c *call) nameBound(i int) bound {
 	return bound{func(m *member) int { return bytes.Compare(m.Name, text[1:]) }, exclusive}
 }
 
-// span reads a range from two arguments. In a reverse range, the greater end comes first.
+// span parses the arguments i and i+1 as the ends of a range in a sorted set. If reverse is set, the greater end is first.
 func (c *call) span(i int, by measure, reverse bool) span {
 	if by == byRank {
 		start, stop := c.integer(i), c.integer(i+1)
@@ -92,7 +92,8 @@ func (c *call) span(i int, by measure, reverse bool) span {
 			from = sort.Search(n, func(i int) bool { return start.admits(at(i), onward) })
 			return from, from + sort.Search(n-from, func(i int) bool { return !stop.admits(at(from+i), -onward) })
 		}
-		// Names are sorted only if all scores are equal. Otherwise the result matches what Redis returns for a small set.
+		// The scores differ, so the members are not sorted by name. A linear search gives the result that Redis gives
+		// for a small sorted set.
 		v.keys.Charge(v.bytes)
 		for !start.admits(at(from), onward) {
 			from++
@@ -133,7 +134,7 @@ type query struct {
 	find          span
 }
 
-// read parses the range that begins at argument number at, and the options after the range.
+// read parses the arguments of a command like ZRANGE: the range, starting at position at, and the options after it.
 func (q *query) read(c *call, at int, out output) {
 	q.limit = -1
 	for i := at + 2; c.has(i); i++ {
@@ -158,7 +159,7 @@ func (q *query) read(c *call, at int, out output) {
 	}
 }
 
-// pick returns a copy of the members in the range.
+// pick returns a copy of the members of the sorted set v that a command like ZRANGE selects.
 func (q *query) pick(v *value) []member {
 	from, to := q.find(v)
 	if q.offset < 0 || q.offset >= int64(to-from) {

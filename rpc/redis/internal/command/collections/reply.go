@@ -39,7 +39,7 @@ func parts(members []member, which ...part) []resp.Reply {
 	return items
 }
 
-// listing returns the names of members. If paired is set, each name comes with the value or score that second extracts.
+// listing returns a reply with the members' names. If paired is set, the function second adds each one's value or score.
 func listing(members []member, paired bool, second part) resp.Reply {
 	if paired {
 		return resp.Pairs(parts(members, nameOf, second)...)

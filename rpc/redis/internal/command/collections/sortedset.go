@@ -60,7 +60,7 @@ type addition struct {
 	onlyNew, onlyOld, onlyGreater, onlyLess, countChanged, increment bool
 }
 
-// parse reads the options, and returns the position of the first score.
+// parse reads the options of ZADD, such as NX, and returns the position of the first score among the arguments.
 func (a *addition) parse(c *call) int {
 	for i := 2; ; i++ {
 		switch {
@@ -126,7 +126,7 @@ func (a *addition) apply(v *value, members []member) resp.Reply {
 			continue
 		case old != nil && m.Score == old.Score:
 		case again:
-			old.Score = m.Score + 0 // -0 + 0 is 0.
+			old.Score = m.Score + 0 // Adding 0 turns a score of -0 into 0.
 			changes++
 		default:
 			pending[string(m.Name)], added = len(added), append(added, member{Name: m.Name, Score: m.Score + 0})

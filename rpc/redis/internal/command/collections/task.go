@@ -31,7 +31,7 @@ func (c *call) shrink(op operation) command.Task {
 	return command.OnKey(key, &command.Update{Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType, SkipQuota: true})
 }
 
-// write returns a runnable command that applies op to the key's collection. The function op may store the arguments.
+// write returns a runnable command that applies op to the key's collection. The function op may add or change members.
 func (c *call) write(op operation) command.Task {
 	key, run := c.onValue(op)
 	return command.OnKey(key, &command.Update{Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType, Value: c.sent})
@@ -55,10 +55,10 @@ type values struct {
 	valueType coord.ValueType
 	byKey     map[string]*value
 	work      int        // work is the total size of the collections accessed so far, limited by maxWorkBytes.
-	failure   resp.Reply // failure is the first error, which replaces the reply.
+	failure   resp.Reply // failure is the command's first error, such as WRONGTYPE, and is sent instead of the normal reply.
 }
 
-// onValues returns the function that calls run, checks the limits, and stores the changed collections.
+// onValues wraps run in a function that also enforces the limits on reply size and members, and stores changed collections.
 func (c *call) onValues(run func(*values) resp.Reply) func(*command.Draft) resp.Reply {
 	t, maxMembers, sent := c.valueType, c.env.MaxMembers(), len(c.sent)
 	return func(keys *command.Draft) resp.Reply {
@@ -71,7 +71,7 @@ func (c *call) onValues(run func(*values) resp.Reply) func(*command.Draft) resp.
 			return resp.Refusal(resp.SizeLimit, fmt.Sprintf("the reply would have %d bytes, want at most %d", reply.Size(), maxWorkBytes))
 		}
 		for key, v := range vs.byKey {
-			// A collection that already exceeds the limit, because the limit was lowered, may change but not grow.
+			// A collection that has more than redis.max_members members, because the setting was lowered, may change but not grow.
 			if n := len(v.members); n > max(maxMembers, v.found) {
 				return resp.Refusal(resp.MemberLimit, fmt.Sprintf("the %s would have %d members, want at most %d (redis.max_members)", v.valueType, n, maxMembers))
 			}
@@ -81,7 +81,7 @@ func (c *call) onValues(run func(*values) resp.Reply) func(*command.Draft) resp.
 	}
 }
 
-// open returns a key's collection, and the same pointer on later calls. After a failure, every collection is empty.
+// open returns a key's decoded collection, the same pointer each time. Once vs.failure is set, the result is empty.
 func (vs *values) open(key string) *value { return vs.openAs(vs.valueType, key) }
 
 func (vs *values) openAs(t coord.ValueType, key string) *value {
@@ -108,7 +108,7 @@ func (vs *values) overwrite(key string, members []member) resp.Reply {
 	v := &value{keys: vs.keys, valueType: vs.valueType, members: members, changed: len(members) > 0 || vs.keys.Get(key).Exists}
 	v.bytes, vs.byKey[key] = collection.Size(v.valueType, members), v
 	for i := range members {
-		members[i].Score += 0 // -0 + 0 is 0.
+		members[i].Score += 0 // Adding 0 turns a score of -0 into 0.
 	}
 	vs.keys.Allocate(v.bytes)
 	v.visit(hashing * len(members))

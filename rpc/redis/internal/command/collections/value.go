@@ -26,11 +26,11 @@ type value struct {
 	// The following fields describe only the command that is executing now.
 	expires int64
 	found   int  // found is how many members the key had before the command.
-	changed bool // changed is set if the members must be stored.
+	changed bool // changed is set if the current command has changed the members, which must then be stored.
 
 	searches int
-	// scores maps each name to the member's Score, and is built after many lookups by name. A binary search then finds
-	// the member, so a removal need not update the map. In a hash or a set, the Score is a serial number.
+	// scores maps each member's name to its Score, and is built after many lookups. A lookup then finds the member by binary
+	// search for the Score, so a removal need not update the map. Members of a hash or set get serial numbers as Score.
 	scores map[string]float64
 }
 

@@ -17,13 +17,13 @@ import (
 type call struct {
 	script     *script.Script
 	input      script.Input
-	bytes      int // bytes is the size of the input.
+	bytes      int // bytes is the size of the keys and arguments that the client has passed to the script.
 	readOnly   bool
 	commands   *command.Table
 	db         int
 	maxMembers int
 	listings   *listings     // listings holds the results of the script's KEYS and SCAN commands, and is nil within MULTI.
-	outcome    atomic.Uint32 // outcome is how the last execution ended. An execution may outlive a failed request.
+	outcome    atomic.Uint32 // outcome is the Outcome of the script's last run, which may end after the request has failed.
 }
 
 // newCall copies args. The parameter keys says how many leading arguments become KEYS; the rest become ARGV.
@@ -53,8 +53,8 @@ func (c *call) probe(now time.Time, budget lua.Budget) (first command.MultiKey, 
 // host executes the Redis commands that one execution of a script calls, and implements script.Host and command.Env.
 type host struct {
 	*call
-	keys    *command.Draft   // keys is nil in a trial run without data, which ends at the first key.
-	touched command.MultiKey // touched has the keys of the current command.
+	keys    *command.Draft   // keys is the script's working copy of the data, or nil in a run that only finds the first key.
+	touched command.MultiKey // touched lists the keys of the Redis command that the script is calling.
 	now     time.Time
 	db      int
 	random  rand.PCG
@@ -106,7 +106,7 @@ func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	meter.Allocate(task.Memory)
 	before := h.payForValues(meter)
 	reply := task.RunOn(h.keys)
-	// A value that a command has replaced is garbage, so only growth counts as memory.
+	// The script's memory budget is charged only for how much the command has enlarged the keys' values.
 	meter.Allocate(max(h.payForValues(meter)-before, 0))
 	return reply, nil
 }

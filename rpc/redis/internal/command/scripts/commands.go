@@ -175,7 +175,7 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 	case sub == "exists" && len(args) > 2:
 		known := make([]resp.Reply, len(args)-2)
 		for i, name := range args[2:] {
-			s, _ := r.find(c, name, true) // Only a compilation can fail.
+			s, _ := r.find(c, name, true) // A lookup by SHA compiles nothing, and so cannot fail.
 			known[i] = resp.Boolean(s != nil)
 		}
 		return command.Replied(resp.Array(known...))

@@ -24,14 +24,15 @@ const (
 	maxListingTime = 2 * time.Minute
 )
 
-// scanMatches is how many keys one SCAN of a script gathers, if there are enough. Each page makes the script
-// start over, and a transaction must have room for the keys of a page.
+// scanMatches is how many matching keys a SCAN inside a script collects, if there are enough. The number is large because
+// each SCAN restarts the script, but small enough for the keys to fit into the script's transaction.
 const scanMatches = coord.MaxTransactionKeys / 4
 
 var (
 	// errUnlisted stops a script at a KEYS or SCAN command whose result has not been fetched yet.
 	errUnlisted = errors.New("the script has reached a listing")
-	// errListAndCreate exists because two scripts that count keys and then add a key would not see each other.
+	// errListAndCreate rejects a script that calls KEYS or SCAN and creates a key. Listing is not atomic, so two
+	// concurrent scripts that count keys and then add one would miss each other's key.
 	errListAndCreate = errors.New("a script that calls KEYS or SCAN cannot create keys, because listings are not atomic")
 )
 
@@ -42,7 +43,7 @@ type listings struct {
 	space    command.Keyspace
 	deadline time.Time // deadline applies to all KEYS and SCAN commands of the script together.
 	fetched  []listing
-	wanted   listing // wanted is the KEYS or SCAN command at which the script last stopped.
+	wanted   listing // wanted is the KEYS or SCAN command whose result must be fetched before the script runs again.
 	err      error   // err is the error of the last KEYS or SCAN command, and ends the script.
 }
 

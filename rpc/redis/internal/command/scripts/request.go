@@ -28,7 +28,7 @@ const (
 	fullSteps = 20_000_000
 	// totalSteps limits the Lua work of all attempts of a request together; see lua.Budget.Steps.
 	totalSteps = 5 * fullSteps
-	// smallBlockBytes is how many bytes a MULTI block may handle before it must start over with the larger limits.
+	// smallBlockBytes is how many bytes a MULTI block may handle before it is restarted as a transaction with fullBudget.
 	smallBlockBytes = 2 << 20
 )
 
@@ -42,13 +42,13 @@ type Request struct {
 	calls  []*call
 	names  names
 
-	block *command.MultiKey // block runs the request's commands and scripts, and lists the keys known so far.
-	// alone is set if the request lists keys, or touches keys that are not in KEYS. No other command of the
-	// connection may then run at the same time.
+	block *command.MultiKey // block runs the script or the whole MULTI block, and lists the keys known before the first run.
+	// alone is set if a script calls KEYS or SCAN, or touches keys that are not in its KEYS array. No other command of
+	// the connection may then run at the same time.
 	alone    bool
-	admitted bool // admitted is set once an attempt has passed the tenant's limits.
-	long     bool // long is set if the request needs more than smallBudget allows.
-	spent    int  // spent is the Lua work of all attempts, in lua.Budget.Steps.
+	admitted bool // admitted is set once the tenant's limits have let the request in, so that a rerun is no new request.
+	long     bool // long is set if the script or MULTI block exceeds smallBudget, and so must run with fullBudget.
+	spent    int  // spent is the Lua work of all runs of the request's scripts so far, in lua.Budget.Steps.
 	held     int  // held is how many bytes of the reply count against the client's memory limit.
 	listed   int  // listed is the memory of the replies to the script's KEYS and SCAN commands.
 
@@ -61,13 +61,13 @@ func (r *Runner) NewRequest(client Client) *Request {
 	return &Request{runner: r, space: client, memory: client.Memory()}
 }
 
-// add adds a script to the request. The result runs the script, and has the keys of the script's first command.
+// add adds the script c to the request. The returned operation runs c, and lists the keys of c's first command on keys.
 func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 	r.calls, r.now = append(r.calls, c), now
 	r.names.add(c.db, c.input.Keys)
 	var first command.MultiKey
 	var err error
-	refused := r.space.Compute(func() { first, err = c.probe(now, smallBudget()) }) // This trial run is optional: a transaction finds the keys too.
+	refused := r.space.Compute(func() { first, err = c.probe(now, smallBudget()) }) // The script runs as a transaction if this search for its first key fails.
 	r.long = r.long || refused != nil || err != nil && !errors.Is(err, errFirstKey)
 	r.alone = r.alone || slices.ContainsFunc(first.Keys(), r.names.lacks)
 	first.Bytes, first.Run = c.bytes, func(keys *command.Draft) resp.Reply { return r.run.script(c, keys) }
@@ -82,7 +82,7 @@ func (r *Request) Task(m *command.MultiKey) command.Task {
 	case r.long || slices.ContainsFunc(keys, func(key string) bool { return key != keys[0] }):
 	case len(keys) > 0:
 		return command.OnKey(keys[0], r.onKey(keys[0]))
-	case len(r.calls) == 0: // The tenant's limits apply to a script without keys, too.
+	case len(r.calls) == 0: // Only a MULTI block without keys and scripts runs at once, bypassing the tenant's limits.
 		if _, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.now); finished {
 			r.end(false)
 			return command.Replied(reply)
@@ -183,7 +183,7 @@ func (r *Request) transaction() command.Step {
 				r.end(failed)
 				return nil
 			}
-			if alone { // Otherwise earlier commands may still be waiting, and KEYS or SCAN would miss their keys.
+			if alone { // The script's KEYS or SCAN is fetched only once earlier commands have ended, so that their keys are listed.
 				r.calls[0].listings.err = r.fetchListing()
 			}
 			r.alone, r.admitted = true, true

@@ -56,10 +56,10 @@ type run struct {
 	names   *names
 	get     func(string) (coord.State, bool)
 	account lua.Account
-	small   bool // small is set if the attempt is limited by smallBudget instead of fullBudget.
+	small   bool // small is set if this run of the script is limited by smallBudget instead of fullBudget.
 
-	asked    int      // asked counts the keys that this attempt has asked for.
-	missing  []string // missing lists the needed keys that were not read yet. If there are any, the run is repeated.
+	asked    int      // asked counts the keys that this run of the script or MULTI block has tried to read.
+	missing  []string // missing lists keys that the script needed before they were fetched. If any, the script runs again.
 	cutShort bool     // cutShort is set if a script or the MULTI block did not run to the end.
 	changes  map[string]coord.Mutation
 }
@@ -98,7 +98,7 @@ func (r *run) guess() {
 	}
 }
 
-// script runs a script on the working copy of the keys. An aborted script voids the attempt of the whole request.
+// script runs the script c on the working copy of the keys. If c is aborted, its whole MULTI block has no effect.
 func (r *run) script(c *call, keys *command.Draft) resp.Reply {
 	h := c.newHost(keys.Now)
 	h.keys = keys

@@ -82,7 +82,7 @@ func (d *directive) write(c lua.Call, out *lua.Buffer, n int) {
 		quote(out, c.String(n))
 	case 's':
 		s := c.String(n)
-		if d.precision >= 0 || len(s) < 100 { // Otherwise the C implementation does not call printf.
+		if d.precision >= 0 || len(s) < 100 { // C Lua's %s copies a long string unchanged unless a precision is given.
 			if d.precision >= 0 {
 				s = s[:min(len(s), d.precision)]
 			}

@@ -17,7 +17,7 @@ type functions map[string]func(lua.Call) []lua.Value
 
 type fields = map[string]lua.Value
 
-// with returns the functions and further values.
+// with returns the fields of a Lua library: the functions f, as Lua values, and the entries of others.
 func (f functions) with(others fields) fields {
 	all := fields{}
 	maps.Copy(all, others)

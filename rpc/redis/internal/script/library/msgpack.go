@@ -16,7 +16,7 @@ func msgpackLibrary() fields {
 	}.with(fields{"_NAME": "cmsgpack", "_VERSION": "lua-cmsgpack 0.4.0"})
 }
 
-// These are the type bytes of MessagePack. In the second group, adding 1 gives the type of twice the width.
+// These are the type bytes of MessagePack. From packUint8 on, adding 1 to a byte gives the type of twice the width.
 const (
 	packFixMap    = 0x80
 	packFixArray  = 0x90
@@ -147,8 +147,8 @@ type unpacker struct {
 	data string // data is the input that has not been read yet.
 }
 
-// unpackMessages decodes at most limit values from an offset. Unless both are 0, the first result is the
-// offset of the next value, or -1.
+// unpackMessages decodes at most limit MessagePack values from Lua argument 1, starting at offset. If limit and offset
+// are 0, all values are decoded. Otherwise the values are preceded by the next offset, or by -1 at the end of the input.
 func unpackMessages(c lua.Call, limit, offset int) []lua.Value {
 	const tooMany = "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)"
 	data, found, all := c.String(1), results{Call: c}, limit == 0 && offset == 0

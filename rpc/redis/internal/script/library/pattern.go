@@ -168,7 +168,7 @@ func (m *matcher) again(s, i int) int {
 	return s + len(text)
 }
 
-// balanced matches %b with the two bytes at p.
+// balanced matches the Lua pattern item %bxy, whose x and y are at pattern[p:], against subject[s:].
 func (m *matcher) balanced(s, p int) int {
 	if p+2 > len(m.pattern) {
 		m.c.Fail("unbalanced pattern")
@@ -189,7 +189,7 @@ func (m *matcher) balanced(s, p int) int {
 	return noMatch
 }
 
-// frontier matches %f with the set at p. The result next is the position in the pattern after the set.
+// frontier matches the Lua pattern item %f[set], whose set is at pattern[p:], at subject[s]. The set ends before next.
 func (m *matcher) frontier(s, p int) (end, next int) {
 	if byteAt(m.pattern, p) != '[' {
 		m.c.Fail("missing '[' after '%%f' in pattern")
@@ -235,7 +235,7 @@ func (m *matcher) results(start, end int) []lua.Value {
 	return m.appendCaptures(m.c.Return())
 }
 
-// class returns the part of the pattern at p that stands for one byte.
+// class returns the character class that begins at index p of the Lua pattern, such as "a", "%d" or "[a-z]".
 func (m *matcher) class(p int) string {
 	end := p + 1
 	switch m.pattern[p] {
@@ -260,7 +260,7 @@ func (m *matcher) class(p int) string {
 	return m.pattern[p:end]
 }
 
-// has reports whether the subject has a byte of a class at s.
+// has reports whether the byte at index s of the searched string exists and is in a character class, such as "%d".
 func (m *matcher) has(s int, class string) bool {
 	if s >= len(m.subject) {
 		return false

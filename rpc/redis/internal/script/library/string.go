@@ -47,7 +47,7 @@ func absolute(position int, s string) int {
 	return max(position, 0)
 }
 
-// between returns the part of s from one absolute position to another.
+// between returns the bytes of s from position first to position last, both inclusive and counted from 1.
 func between(s string, first, last int) string {
 	if first, last = max(first, 1), min(last, len(s)); first > last {
 		return ""
@@ -168,7 +168,7 @@ func gsub(c lua.Call) []lua.Value {
 	return c.Return(out.String(), float64(count))
 }
 
-// replace adds the replacement of a match.
+// replace appends to out what string.gsub substitutes for the match from start to end.
 func (m *matcher) replace(out *lua.Buffer, replacement lua.Value, start, end int) {
 	var v lua.Value
 	switch r := replacement.(type) {
@@ -189,7 +189,7 @@ func (m *matcher) replace(out *lua.Buffer, replacement lua.Value, start, end int
 	out.Add(text)
 }
 
-// expand adds a template in which %0 to %9 stand for captures.
+// expand appends a replacement string of string.gsub to out, with %0 to %9 replaced by the match and its captures.
 func (m *matcher) expand(out *lua.Buffer, template string, start, end int) {
 	for {
 		plain, rest, escaped := strings.Cut(template, "%")

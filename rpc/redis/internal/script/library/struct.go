@@ -15,12 +15,12 @@ func structLibrary() functions {
 // layout reads the format of a struct.
 type layout struct {
 	c         lua.Call
-	format    string // format is the part of the format that has not been read yet.
+	format    string // format is the unread rest of the format string of struct.pack or struct.unpack.
 	bigEndian bool
 	alignment int
 
 	option byte // option is the current letter of the format.
-	size   int  // size is the option's size in bytes, or 0 if there is no data or the size varies.
+	size   int  // size is how many bytes the current format letter stands for, or 0 if none or a varying number.
 }
 
 const integerOptions = "bBhHlLTiI"
@@ -31,7 +31,7 @@ func newLayout(c lua.Call) *layout {
 	return &layout{c: c, format: lua.BeforeNUL(format), alignment: 1}
 }
 
-// next advances to the next option. An option that sets the byte order or the alignment takes effect at once.
+// next advances to the next letter of the format string. A letter that sets byte order or alignment takes effect at once.
 func (l *layout) next() bool {
 	if l.format == "" {
 		return false
@@ -80,7 +80,7 @@ func (l *layout) number(fallback int) (n int) {
 	return n
 }
 
-// padding returns how many bytes align the current option at an offset.
+// padding returns how many bytes must be skipped at offset to align the struct's current field.
 func (l *layout) padding(offset int) int {
 	if l.size == 0 || l.option == 'c' {
 		return 0
@@ -89,7 +89,7 @@ func (l *layout) padding(offset int) int {
 	return (size - offset&(size-1)) & (size - 1)
 }
 
-// shift returns the bit position, within the current number, of the byte at an offset.
+// shift returns by how many bits the byte at offset within an integer field is shifted, given the byte order.
 func (l *layout) shift(offset int) int {
 	if l.bigEndian {
 		offset = l.size - 1 - offset
@@ -112,7 +112,7 @@ func (l *layout) get(data string) (bits uint64) {
 
 func packStruct(c lua.Call) []lua.Value {
 	l, out, n := newLayout(c), c.NewBuffer(), 1
-	c.Args = append(c.Args, nil) // Error messages call the first missing argument nil.
+	c.Args = append(c.Args, nil) // The extra nil makes an error describe the first missing argument as nil, as in C Lua.
 	for l.next() {
 		for range l.padding(out.Len()) {
 			out.AddByte(0)
@@ -178,7 +178,7 @@ func unpackStruct(c lua.Call) []lua.Value {
 	return append(found.values, float64(at+1))
 }
 
-// takeSize removes and returns the last result, which is the size of the next string.
+// takeSize removes and returns the value unpacked last, which the format c0 uses as the length of a string.
 func takeSize(r *results) int {
 	if last := len(r.values) - 1; last >= 0 {
 		if size, ok := r.ToNumber(r.values[last]); ok {

@@ -95,7 +95,7 @@ func forEachInList(c lua.Call) []lua.Value {
 type sorter struct {
 	lua.Call
 	list  *lua.Table
-	order *lua.Function // order is nil for the operator <.
+	order *lua.Function // order is the comparison function given to table.sort, or nil to compare with <.
 }
 
 func sortList(c lua.Call) []lua.Value {
@@ -154,7 +154,7 @@ func (s *sorter) sort(low, high int) {
 	}
 }
 
-// partition returns the final place of the middle item.
+// partition splits the items from low to high around the pivot at index middle, and returns the pivot's new index.
 func (s *sorter) partition(low, middle, high int) int {
 	pivot := s.At(s.list, middle)
 	s.swap(middle, high-1)

@@ -113,7 +113,7 @@ func (c Call) LongOr(n, fallback int) int {
 	return c.Long(n)
 }
 
-// Int returns the low 32 bits of Long, which is what most functions of the C implementation use.
+// Int returns argument n as an integer cut to 32 bits, as most library functions of C Lua read it.
 func (c Call) Int(n int) int { return int(int32(c.Long(n))) }
 
 // IntOr is Int for an optional argument.

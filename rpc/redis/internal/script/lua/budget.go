@@ -9,7 +9,7 @@ import (
 type Budget struct {
 	// Steps measure work. A step is about one node of the syntax tree.
 	Steps int
-	// Bytes count every allocation that can outlive an expression. Garbage is not refunded.
+	// Bytes measure memory: every allocation that can outlive a Lua expression counts, even after it becomes garbage.
 	Bytes int
 	// Time ends a script that is unusually slow for the work counted in Steps. 0 means no limit.
 	Time time.Duration
@@ -51,10 +51,10 @@ func (e *BoundError) Error() string {
 // Account is a limit on work, memory and time, and the amount that scripts have used so far.
 type Account struct{ Limit, Used Budget }
 
-// meter charges a Machine's work to an Account. Used.Steps includes the steps reserved but not yet spent (fuel).
+// meter charges a Lua interpreter's work to an Account. Used.Steps includes work that is reserved but not yet done (fuel).
 type meter struct {
 	Account
-	fuel  int // fuel is the work that is left until the next check of the limits.
+	fuel  int // fuel is how many units of work the script may do before its Budget is checked again.
 	began time.Time
 }
 
@@ -82,7 +82,7 @@ func (m *meter) CheckTime() {
 	}
 }
 
-// total returns what has been used so far.
+// total returns the work, memory and time that the scripts of the Account have used so far.
 func (m *meter) total() Budget {
 	return Budget{min(m.Used.Steps-m.fuel, m.Limit.Steps), m.Used.Bytes, m.Used.Time + time.Since(m.began)}
 }

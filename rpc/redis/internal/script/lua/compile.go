@@ -51,7 +51,7 @@ func (m *Machine) payForParser(source string) {
 	scanner, lexer := parse.NewScanner(strings.NewReader(source), ""), new(parse.Lexer)
 	for {
 		if token, err := scanner.Scan(lexer); err != nil || token.Type == parse.EOF {
-			return // The parser reports the error.
+			return // A syntax error is ignored here, because parsing the source reports it afterwards.
 		}
 		m.Allocate(tokenBytes)
 		m.Spend(tokenSteps)
@@ -66,10 +66,10 @@ type compiler struct {
 	locals   []*local // locals are the variables in scope, indexed by slot.
 	upvalues []upvalue
 	loops    int  // loops counts the loops around the current statement.
-	level    int  // level is the depth of the current node within the function.
-	above    int  // The function itself lies this deep in the whole syntax tree.
+	level    int  // level is the depth of the current syntax tree node within the function being compiled.
+	above    int  // The function being compiled is nested this deep in the script's syntax tree.
 	usesDots bool // usesDots is set if the function has the expression `...`.
-	steps    int  // steps is the run-time cost of the nodes compiled so far (see priced).
+	steps    int  // steps is what running the code compiled so far costs, in Budget.Steps (see priced).
 }
 
 // local is a local variable.
@@ -77,13 +77,13 @@ type local struct {
 	name   string
 	slot   int
 	used   bool // used is set if any code names the variable.
-	shared bool // shared is set if a closure captures the variable, so the slot holds a *cell. Read shared only at run time.
+	shared bool // shared is set if a closure captures the variable, which then lives in a *cell. It is final only after compiling.
 }
 
 // upvalue is a local variable of an outer function that a closure captures.
 type upvalue struct {
 	*local
-	from int // The enclosing function has the variable at this index of its upvalues, or as a local if -1.
+	from int // This is the variable's index among the enclosing function's upvalues, or -1 if it is a local there.
 }
 
 func (l *local) declare(m *Machine, v Value) {

@@ -28,7 +28,7 @@ func (c *Coroutine) Status() string { return c.status }
 // Coroutines creates the coroutines of one execution of a script, and switches the Lua interpreter (Machine) between them.
 type Coroutines struct {
 	m       *Machine
-	started []*Coroutine // started lists the coroutines whose goroutines Run must stop.
+	started []*Coroutine // started lists the coroutines that have a goroutine, which must be stopped when the script ends.
 }
 
 // New returns a suspended coroutine, or nil if the function is written in Go.

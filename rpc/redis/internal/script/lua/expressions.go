@@ -228,7 +228,7 @@ func (c *compiler) length(e *ast.UnaryLenOpExpr) expression {
 
 func (c *compiler) constructor(e *ast.TableExpr) expression {
 	type field struct {
-		key, value expression // key is nil for a list item.
+		key, value expression // key is nil for a field of a table constructor that has no key, as in {1, 2}.
 		line       int
 	}
 	var fields []field

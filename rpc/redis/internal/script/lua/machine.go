@@ -40,10 +40,10 @@ type frame struct {
 	function *Function
 	site     *site // site describes the call for error messages, and is nil for a call from Go.
 	base     int   // base is the stack index of the first local variable.
-	varargs  int   // varargs is the number of variable arguments, which lie below base.
+	varargs  int   // varargs is the number of arguments in `...`, which lie on the stack below the local variables.
 	line     int
 	depth    int  // depth is the number of nested calls.
-	levels   int  // levels is an upper bound for the depth of the Go stack.
+	levels   int  // levels is an upper bound for the depth of the interpreter's Go stack during this call.
 	tail     bool // tail is set if a tail call has replaced the caller's frame.
 }
 

@@ -82,7 +82,7 @@ func arithmeticOf(operator string) arithmetic {
 		return arithmetic{"__mul", 1, func(a, b float64) float64 { return a * b }}
 	case "/":
 		return arithmetic{"__div", 1, func(a, b float64) float64 { return a / b }}
-	case "%": // The conversion keeps the compiler from fusing the multiplication with the subtraction.
+	case "%": // float64() forces the product to be rounded, which a fused multiply-add would skip.
 		return arithmetic{"__mod", 1, func(a, b float64) float64 { return a - float64(math.Floor(a/b)*b) }}
 	case "^":
 		return arithmetic{"__pow", 8, Pow}

@@ -95,7 +95,7 @@ func (c *compiler) statement(s ast.Stmt) statement {
 }
 
 func (c *compiler) declaration(s *ast.LocalAssignStmt) statement {
-	// The parser gives a last line only to `local function f`, in whose body f is visible.
+	// The parser sets LastLine only for `local function f`. There, f is declared first, so that its body can call f.
 	if s.LastLine() != 0 {
 		variable := c.declare(s.Line(), s.Names...)[0]
 		function := c.expression(s.Exprs[0])

@@ -9,7 +9,7 @@ import (
 // Table is a Lua table. Access goes through the methods of Machine, which charge the script's budget.
 type Table struct {
 	list    []Value       // list holds the values of the keys 1, 2, 3 and so on. The key len(list)+1 is never in entries.
-	entries []entry       // entries holds the other keys. A removed key stays with a nil value, for Next.
+	entries []entry       // entries holds the keys that are not in list. A removed key stays with a nil value, so iteration can go on.
 	index   map[Value]int // index maps keys to positions in entries, and is nil while there are few.
 	meta    *Table
 	frozen  bool
@@ -17,7 +17,7 @@ type Table struct {
 
 type entry struct{ key, value Value }
 
-// fewEntries is how many entries are searched faster without an index.
+// fewEntries is the number of a table's keys up to which a linear search is faster than a map.
 const fewEntries = 8
 
 // Frozen returns a table that no script can change, so that all runs can share the table. The values must be immutable.
