@@ -73,7 +73,7 @@ type export struct {
 	throttle *rate.Limiter
 	limit    int      // limit is the number of keys to list at a time.
 	window   int      // window is the number of keys to read concurrently.
-	partial  bool     // partial is set once a node fails to respond, or had not responded to the previous backup.
+	partial  bool     // partial is set once a node has failed to respond to this incremental export or the previous backup.
 	salvage  *salvage // salvage is nil unless the export accepts data loss.
 }
 

@@ -85,7 +85,7 @@ func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster
 	var locked []coord.KeyVersion
 	for i, key := range keys {
 		t := key.Transfer
-		// The import may have proposed the same change again under a higher ballot, so "newer" also needs another ChangeID.
+		// The key is newer than the backup only if its ChangeID differs: Paxos may have raised the imported ballot.
 		switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
 		case t.Version.Lock != nil && t.Version.Origin() < t.Restored.Origin():
 			again, locked = append(again, offers[i]), append(locked, coord.KeyVersion{Key: key.Name, Version: t.Version})

@@ -64,7 +64,7 @@ func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (
 		if stale != nil {
 			continue
 		}
-		// If a few nodes have not responded, the result is usable, but the next incremental backup is slower.
+		// At the time limit, BeginBackup does without the missing nodes, which slows the next incremental backup.
 		if len(start.Mark.Nodes) == len(v.Members) || time.Now().After(ends) {
 			return start, nil
 		}
@@ -132,7 +132,7 @@ func (x *export) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 		}
 		marked := slices.DeleteFunc(slices.Clone(responses), func(a cluster.ScanResponse) bool { return since[a.Peer.Node.UUID] == (coord.Moment{}) })
 		if since != nil && !x.partial && len(marked) < len(v.Members) {
-			x.partial = true // The rest of the export lists unchanged keys too.
+			x.partial = true // A node is missing, so later scans also list unchanged keys, to compare their replicas.
 			continue
 		}
 		if since == nil || !x.partial || v.Gap(tenant.ReplicationFactor, marked) != nil {

@@ -32,7 +32,7 @@ func (s *Service) Record(ctx context.Context, clusterID string, age time.Duratio
 		return err
 	}
 	now := s.cluster.Clock.Wall()
-	if last > now.Unix() { // A time in the future would hide the age of all later backups.
+	if last > now.Unix() { // A stored backup time in the future is ignored, or it would hide all later backups.
 		last = 0
 	}
 	last = max(last, now.Add(-age).Unix())
@@ -66,5 +66,5 @@ func (s *Service) readLast(ctx context.Context) (int64, error) {
 	if last, invalid := strconv.ParseInt(string(saved), 10, 64); invalid == nil {
 		return last, err
 	}
-	return 0, err // An unreadable time counts as no backup, until the next backup overwrites it.
+	return 0, err // An unreadable backup time counts as no backup, until the next backup overwrites it.
 }

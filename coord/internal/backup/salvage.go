@@ -20,7 +20,7 @@ import (
 // version among the replicas that respond. That version may be lower than an acknowledged version, or belong to a
 // failed write. salvage writes nothing back, and so never commits such a version.
 type salvage struct {
-	mu     sync.Mutex       // mu guards failed while nodes are asked.
+	mu     sync.Mutex       // mu guards s.failed during concurrent calls to the storage nodes.
 	failed map[string]error // failed maps the id of each failed node to the last error.
 }
 
@@ -117,7 +117,7 @@ func (s *salvage) scanAroundDamage(ctx context.Context, p *cluster.Peer, req coo
 	if req.After != nil {
 		req.Span.First = req.After.Token
 	}
-	for _, bits := range []int{4, 8, 12} { // The scan is narrowed to at most 2^-bits of the ring.
+	for _, bits := range []int{4, 8, 12} { // Each try scans a smaller token span, at most 2^-bits of the ring.
 		req.Span.Last = req.Span.First | ^ring.Token(0)>>bits
 		if page, err = s.scan(ctx, p, req); !errors.Is(err, coord.ErrCorrupt) {
 			break
@@ -125,7 +125,7 @@ func (s *salvage) scanAroundDamage(ctx context.Context, p *cluster.Peer, req coo
 		page, err = coord.ScanPage{}, nil
 	}
 	if page.Next == nil && req.Span.Last < end {
-		page.Next = &coord.Position{Token: req.Span.Last + 1} // This position precedes all keys of the token.
+		page.Next = &coord.Position{Token: req.Span.Last + 1} // The next page begins just after the span that was scanned or skipped.
 	}
 	return page, err
 }

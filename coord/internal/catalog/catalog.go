@@ -32,14 +32,14 @@ type Options struct {
 // nodes. All other methods go straight to the store. Catalog is safe for concurrent use.
 type Catalog struct {
 	coord.Metadata
-	guard   *versionGuard // guard is the same value as the embedded Metadata.
+	guard   *versionGuard // guard is the embedded Metadata, with its concrete type.
 	options Options
 	memory  memory
 
-	wake         chan struct{} // wake makes Run check the store against the nodes now, and has capacity 1.
+	wake         chan struct{} // wake (capacity 1) makes Run compare the metadata store with the storage nodes now.
 	escalation   chan struct{} // escalation is a lock (capacity 1) that allows one Catalog.escalate at a time.
 	restorations atomic.Uint64
-	outage       atomic.Bool // outage is set if the last AcquireLease has failed.
+	outage       atomic.Bool // outage is set if the last AcquireLease has failed, so the metadata store may be down.
 }
 
 // New returns a Catalog. loaded is the topology that was just read from the store.

@@ -48,7 +48,8 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 		case lost && !s.all:
 			err = c.escalate(ctx, p, k, restorations)
 			k = comparison{known: c.memory.recall(s)}
-		case foreign && len(k.known.tenants) == 0: // The cluster that this coordinator knew before had no tenants, so nothing is lost.
+		case foreign && len(k.known.tenants) == 0:
+			// The metadata store holds another cluster. Its topology is adopted, as the former cluster had no tenants.
 			k.known.topology = stored.topology
 		case foreign && len(stored.tenants) > 0:
 			return nil, c.memory.diverge(fmt.Errorf("%w: it holds cluster %s, but this coordinator has served cluster %s;"+
@@ -57,7 +58,8 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			err = c.consult(ctx, p, &k, &stored)
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
-		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp(): // The topology is as in the previous pass, so only tenants have changed.
+		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp():
+			// The stored topology has not changed since the last exchange with the nodes, so that exchange is the result.
 			c.memory.note(last)
 			return last, nil
 		default:
@@ -114,7 +116,7 @@ func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored
 	k.consulted = k.known.topology.Stamp()
 	r, err := c.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
 	if err == nil {
-		k.absorb(r) // A conflict of two rings with one epoch is resolved after the metadata store is restored.
+		k.absorb(r) // Two rings that claim one epoch are dealt with later, after the metadata store is restored.
 	}
 	return err
 }
@@ -133,7 +135,7 @@ func (k *comparison) absorb(r *round) (epoch uint64, disputed bool) {
 	if newest.Epoch == r.stored.topology.Epoch && (conflict || epoch > newest.Epoch) {
 		return epoch, true
 	}
-	k.known.topology = *newest // The members of this topology are asked next.
+	k.known.topology = *newest // The newest topology determines which storage nodes are asked next.
 	return 0, false
 }
 

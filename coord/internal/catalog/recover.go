@@ -39,7 +39,7 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	if _, err := c.restore(ctx, restoration, &stored); err != nil {
 		return coord.Recovery{}, err
 	}
-	// Members that the operator has not named may have newer data.
+	// The restored store is compared with all members, as those that the operator did not name may have newer data.
 	_, err = c.compare(ctx, everything, decisive)
 	return result, err
 }
@@ -54,7 +54,7 @@ func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comp
 			return k, 0, fmt.Errorf("%w: no storage node responds at %s; check the address, or leave out a node that is down: %w", coord.ErrNoQuorum, n.Address(), err)
 		}
 		if k.reached = append(k.reached, r); len(r.tenants) == 0 || r.topology == nil {
-			continue // The node has a new disk, and may have registered with the empty store.
+			continue // A node without tenants or a topology is ignored: its disk may be new.
 		}
 		if topologies = append(topologies, r.topology); r.Stamp.Cluster != topologies[0].Cluster {
 			return k, 0, fmt.Errorf("%w: the node at %s belongs to cluster %s, others to cluster %s; name the nodes of one cluster",

@@ -12,7 +12,7 @@ import (
 
 // timeouts limit how long an exchange of the topology and tenant records waits for the storage nodes.
 type timeouts struct {
-	majority   time.Duration // majority limits the whole exchange with the nodes.
+	majority   time.Duration // majority limits how long the storage nodes are waited for in total.
 	stragglers time.Duration // stragglers limits the further wait once a majority has responded.
 }
 

@@ -74,7 +74,7 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	if now := r.stored.topology; now.Version != step.Next.Version-1 {
 		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
 	} else if s.all {
-		// The old and the new topology's migrations may name nodes that lost their data, and that no majority includes.
+		// The majority must leave out nodes whose data is lost, so the migrations of both topologies are considered.
 		now.Migrations = append(step.Next.Migrations[:len(step.Next.Migrations):len(step.Next.Migrations)], now.Migrations...)
 		if err := r.majority(&now, true); err != nil {
 			return err
@@ -117,7 +117,7 @@ func (c *Catalog) AskNodes(ctx context.Context, nodes []coord.StorageNode, epoch
 			failure = errors.Join(failure, r.err)
 		}
 	}
-	c.Compare() // The metadata store may have lost recent writes.
+	c.Compare() // The nodes had to be asked for a topology, so Run checks whether the metadata store lost writes.
 	if found == nil {
 		return coord.Topology{}, failure
 	}

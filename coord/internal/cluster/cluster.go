@@ -127,7 +127,7 @@ type Stats struct {
 	InFlight        int // InFlight is the number of operations in progress.
 	CachedTenants   int
 	EvictedTenants  uint64
-	ClockCorrection time.Duration // ClockCorrection is what is added to the local wall clock.
+	ClockCorrection time.Duration // ClockCorrection is added to the local wall clock to match the storage nodes' clocks.
 }
 
 // Stats returns the current figures, without I/O.

@@ -36,7 +36,7 @@ func (v *View) gap(rf int, peers []*Peer) []*Peer {
 		}
 	}
 	missing := ids.String()
-	// The pages of a listing usually lack the same nodes.
+	// The last result is reused, because successive pages of a key listing usually lack the same nodes.
 	if last := v.covered.Load(); last != nil && last.rf == rf && last.missing == missing {
 		return last.gap
 	}

@@ -15,8 +15,8 @@ type Offer struct {
 	Intent  coord.Intent
 	To      []*Peer // The field To lists the replicas that receive the version. With none, nothing is sent.
 
-	Accepted bool // Send sets Accepted if all receivers hold exactly this version now.
-	Stored   bool // Send sets Stored if some receiver has newly stored the version.
+	Accepted bool // Offerer.Send sets Accepted if all replicas in To hold exactly this version now.
+	Stored   bool // Offerer.Send sets Stored if some replica in To has newly stored the version.
 }
 
 // Offerer writes versions to replicas in one round, without reads, retries, hedges or quorums. Offerer is the fast

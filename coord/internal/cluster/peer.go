@@ -19,7 +19,7 @@ type Peer struct {
 
 	Outstanding atomic.Int64
 	respondedAt atomic.Int64 // respondedAt is the instant of the last response, or of the first call after idling.
-	samples     atomic.Int64 // samples counts the response times in Mean, except the first.
+	samples     atomic.Int64 // samples counts the response times that have entered Mean, except the first.
 	Mean        atomic.Int64 // Mean is the mean of recent response times, in nanoseconds.
 	P95         atomic.Int64 // P95 estimates the 95th percentile of response times, in nanoseconds.
 	Behind      atomic.Bool  // A node is Behind, and may lack writes, while its hints await replay.
@@ -145,7 +145,7 @@ func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) 
 		down[i] = p.Unavailable()
 		class[i] = p.Standing(now, level, best, down[i])
 	}
-	// An insertion sort is stable, and there are few peers.
+	// The peers are sorted by insertion, which is stable, and fast for so few.
 	for i := 1; i < len(peers); i++ {
 		for j := i; j > 0 && class[j] < class[j-1]; j-- {
 			class[j], class[j-1] = class[j-1], class[j]

@@ -15,10 +15,10 @@ type Placement struct {
 	current      [coord.MaxReplicationFactor]*Peer
 	Pending      [coord.MaxReplicationFactor]*Peer
 	currentCount int
-	PendingCount int                              // PendingCount is 0 if the key does not move.
-	survives     [coord.MaxReplicationFactor]bool // survives[i] tells whether current[i] still has its data, and is valid only with lost.
+	PendingCount int                              // PendingCount is the number of future replicas, or 0 if the key does not move.
+	survives     [coord.MaxReplicationFactor]bool // survives[i] tells whether current[i] still has its data, if p.lost is set.
 	lost         bool                             // lost is set if a current replica has lost the key's data.
-	acceptLoss   bool                             // acceptLoss is an operator's consent that one of the current replicas is a quorum.
+	acceptLoss   bool                             // acceptLoss is set if an operator lets any one current replica count as a quorum.
 	union        [protocol.MaxTargets]*Peer
 	unions       int
 	indexes      [coord.MaxReplicationFactor]uint32

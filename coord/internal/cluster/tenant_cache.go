@@ -36,7 +36,7 @@ type Tenants struct {
 type cachedTenant struct {
 	tenant     *coord.Tenant
 	freshUntil protocol.Instant
-	changes    uint64 // changes is the value of Tenants.changes when the load began.
+	changes    uint64 // changes is the invalidation counter (Tenants.changes) when the tenant's load began.
 }
 
 func (t *Tenants) fresh(c cachedTenant) bool {

@@ -36,7 +36,8 @@ func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 func (t *Tenants) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
 	tenants, err := t.catalog.Tenants(ctx, after, limit)
 	if len(tenants) == 0 && after == "" {
-		err = cmp.Or(err, t.view.Load().MetadataLost()) // A backup must not mistake a metadata store that lost its data for no tenants.
+		// An empty list is an error if the metadata store has lost its data, or a backup would silently be empty.
+		err = cmp.Or(err, t.view.Load().MetadataLost())
 	}
 	return tenants, err
 }
@@ -51,7 +52,7 @@ func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor
 		}
 		tenant, err := t.catalog.CreateTenant(ctx, id, replicationFactor, v.Topology.Epoch)
 		if errors.Is(err, coord.ErrMigrationConflict) && attempt < changeAttempts {
-			// The number of nodes may have changed.
+			// The topology has changed, perhaps in the number of nodes, so it is reloaded before the next attempt.
 			if err := t.refreshView(ctx); err != nil {
 				return coord.Tenant{}, err
 			}
@@ -101,7 +102,7 @@ func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (*View, *
 		if v.Serves(tenant) {
 			return v, tenant, nil
 		}
-		// The tenant belongs to a newer topology than this coordinator knows.
+		// The tenant's replication factor does not fit this coordinator's ring, so the topology is reloaded.
 		if err := t.refreshView(ctx); err != nil {
 			return nil, nil, err
 		}
@@ -162,7 +163,7 @@ func (t *Tenants) OfKeyspace(ctx context.Context, v *View, keyspace string) (*co
 		if tenant.Record().Deletes(keyspace) {
 			return nil, nil
 		}
-		t.cache.Invalidate(id) // Another coordinator may have created the tenant again.
+		t.cache.Invalidate(id) // The cached tenant has another keyspace, and may have been deleted and created again.
 		return t.orphan(ctx, keyspace)
 	}
 	if !v.Serves(tenant) {

@@ -95,7 +95,7 @@ func (c *Cluster) learnUUID(ctx context.Context, n coord.StorageNode) error {
 	return c.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
 		now := t.Node(n.ID)
 		if now == nil || now.UUID != "" {
-			return coord.TopologyStep{}, ErrUnchanged // Another coordinator was faster.
+			return coord.TopologyStep{}, ErrUnchanged // The node was removed, or another coordinator has stored its UUID.
 		}
 		known := *now
 		known.UUID = who.UUID

@@ -21,7 +21,7 @@ type View struct {
 	Migration   *coord.Migration // Migration is the topology change in progress, or nil.
 	Ring        *ring.Ring       // Ring contains the current members.
 	Members     []*Peer          // Members are the peers of Ring, in the order of Ring.Nodes.
-	Next        *ring.Ring       // Next is the ring after the change, or nil if the members stay the same.
+	Next        *ring.Ring       // Next is the ring after the running migration, or nil if the members stay the same.
 	NextMembers []*Peer
 	Peers       map[string]*Peer // Peers contains all registered nodes, by id.
 	covered     atomic.Pointer[coverage]
@@ -55,7 +55,7 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 		if p := old.Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Joined == n.Joined && p.Node.Address() == n.Address() {
 			peers[n.ID] = p
 			c.note(p, &n)
-			continue // p.Node may be outdated now. The topology has the current registration.
+			continue // The connection is reused. Other fields of p.Node may be outdated: the topology has the current ones.
 		}
 		target := n
 		if p := old.Peers[n.ID]; p != nil && (p.Node.UUID == n.UUID || p.Node.UUID == "") && p.Node.Joined == n.Joined {

@@ -45,7 +45,7 @@ func (s Votes) Fault(p *Peer, token ring.Token) (reads, writes error) {
 func (s Votes) failure(p *Peer, token ring.Token) (reads, writes error) {
 	state := s.states[p.Node.ID]
 	if state == nil {
-		return nil, nil // The node has joined after the states were collected.
+		return nil, nil // A node without a known state has only just joined, and counts as healthy.
 	}
 	reads = state.Unavailable
 	if reads == nil && slices.ContainsFunc(p.Damaged(), func(span ring.Span) bool { return span.Contains(token) }) {

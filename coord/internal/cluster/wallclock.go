@@ -84,7 +84,8 @@ func (c *Clock) WallAt(now protocol.Instant) time.Time {
 	}
 	own := c.localWall()
 	corrected := c.correct(own, now)
-	if corrected != own.UnixNano() && c.agreed.Load() { // The local clock has jumped. The nodes' clocks may have, too.
+	// The local clock has just jumped away from the nodes' clocks. Those are read again, in case they jumped with it.
+	if corrected != own.UnixNano() && c.agreed.Load() {
 		c.compare(now)
 		corrected = c.correct(own, now)
 	}
@@ -138,7 +139,8 @@ func (c *Clock) compare(now protocol.Instant) {
 // correction returns the duration that Wall adds to the local wall clock.
 func (c *Clock) correction() time.Duration {
 	own := c.localWall()
-	if by := c.Wall().Sub(own); by.Abs() > clockTolerance/2 { // A smaller difference is only the time between the two readings.
+	// A small difference is no correction, but only the time that passed between reading the two clocks.
+	if by := c.Wall().Sub(own); by.Abs() > clockTolerance/2 {
 		return by.Round(time.Millisecond)
 	}
 	return 0

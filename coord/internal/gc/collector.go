@@ -60,7 +60,7 @@ func (k *Collector) Run(ctx context.Context) {
 	others.Go(func() { k.stripAll(ctx) })
 	k.collectAll(ctx)
 	others.Wait()
-	k.oldestDeath.Store(nil) // Another coordinator takes over the collection.
+	k.oldestDeath.Store(nil) // A stopped Collector reports no age of garbage, as another coordinator takes over.
 }
 
 // Stats contains the totals of a Collector since the start.

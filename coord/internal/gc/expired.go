@@ -22,7 +22,7 @@ func (k *Collector) stripOnce(ctx context.Context) error {
 		return nil
 	}
 	before := median.Add(-k.options.StripDelay).UnixNano()
-	// A node that does not finish within the timeout continues after the next stripInterval.
+	// A node that has not dropped all expired values by the timeout continues in the next periodic call.
 	ctx, cancel := context.WithTimeout(ctx, stripInterval)
 	defer cancel()
 	// Errors are ignored: a node's status shows that the node is down or full, and the node logs other errors.

@@ -67,7 +67,7 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	}
 	final := now.Sub(state.Since) > k.options.PurgeDelay
 	if !state.Empty.IsZero() && !final {
-		return nil // The nodes are checked once more after PurgeDelay.
+		return nil // The nodes had none of the tenant's keys, and are checked once more after PurgeDelay.
 	}
 	v := k.cluster.View()
 	whole := true
@@ -84,7 +84,7 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	bounded, cancel2 := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel2()
 	if whole && final {
-		// A disk snapshot would still have the removed keys. This call ensures that a node started on one is noticed.
+		// A disk snapshot would still have the purged keys. Raising the disks' counters exposes a node started on one.
 		if err := k.cluster.RaiseGenerations(ctx, slices.Collect(maps.Values(v.Peers))); err != nil {
 			return err
 		}

@@ -20,7 +20,7 @@ func (k *Collector) collectAll(ctx context.Context) {
 func (k *Collector) pass(ctx context.Context) error {
 	v := k.cluster.View()
 	if v.Migration != nil {
-		return nil // Nothing is collected while replicas change.
+		return nil // No tombstones are collected during a migration.
 	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	factors, err := k.metadata.ReplicationFactors(bounded)
@@ -101,7 +101,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		for i := range responses {
 			left.note(&responses[i].Page, next, removed)
 		}
-		// Once the tombstones are gone, a node that starts on a copy of its disk from before the deletions must be noticed.
+		// A disk snapshot could revive keys whose tombstones are dropped. Raising the disks' counters exposes one.
 		if err := k.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Keys(drops))); err != nil {
 			return err
 		}

@@ -57,7 +57,8 @@ func (h *Handoff) Backlogs() map[string]coord.HintBacklog {
 		}
 		d := backlogs[node]
 		d.Node = node
-		d.DirtyRanges = max(d.DirtyRanges, unstored) // The stored and the unstored ranges may overlap.
+		// The counts of ranges with dropped hints in the store and in memory may overlap, and so are not added.
+		d.DirtyRanges = max(d.DirtyRanges, unstored)
 		backlogs[node] = d
 	}
 	return backlogs

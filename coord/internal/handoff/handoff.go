@@ -171,7 +171,7 @@ func (h *Handoff) discount(hint *coord.Hint) {
 	d := h.waits[hint.Node]
 	d.Hints--
 	d.Bytes -= hint.Size()
-	if d.Hints == 0 { // d.Oldest is reset only here, and may belong to a removed hint until then.
+	if d.Hints == 0 { // The time of a node's oldest hint (d.Oldest) is reset only when no hint is left in memory.
 		delete(h.waits, hint.Node)
 	}
 }

@@ -124,7 +124,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 		}
 		var where cluster.Placement
 		v.Place(&where, tenant.Keyspace, hint.Token, tenant.ReplicationFactor)
-		// While the key's replicas change, both replica sets receive the hint.
+		// While a migration moves the key, both its current and its future replicas receive the hint.
 		targets := where.Peers()
 		at := slices.IndexFunc(targets, func(p *cluster.Peer) bool { return p.Node.ID == hint.Node })
 		if at >= 0 && where.PendingCount == 0 {
@@ -161,7 +161,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 		kept := false
 		for _, call := range calls {
 			if preempted := (*coord.PreemptedError)(nil); errors.As(call.Err, &preempted) {
-				continue // A later write has superseded the hint.
+				continue // The replica has promised a higher Paxos ballot, so the hint is dropped.
 			}
 			if call.Err != nil {
 				kept = true

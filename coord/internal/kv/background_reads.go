@@ -53,7 +53,7 @@ type Key struct {
 	Transfer *protocol.Transfer
 }
 
-// resultWaiter receives the results of background reads. The capacity must be the number of reads.
+// resultWaiter is a channel for the results of background reads. Its capacity must be the number of reads.
 type resultWaiter chan readResult
 
 // Written implements coord.Waiter, and is never called.

@@ -39,7 +39,7 @@ func (x *Executor) Update(ctx context.Context, req coord.UpdateRequest) (result 
 // future is a coord.Waiter for a caller that blocks until the response. A future can be reused after await.
 type future struct {
 	response response
-	done     chan struct{} // done receives a token when response is set.
+	done     chan struct{} // done is signalled once the operation's response is stored in the future.
 }
 
 type response struct {

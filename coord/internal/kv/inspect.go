@@ -40,7 +40,7 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 		p.Sending(x.cluster.Clock.Now())
 		p.Replica.Do(&call.Call)
 	}
-	// A call uses its memory until the deadline, so the loop waits for all calls even if ctx has ended.
+	// The loop awaits every replica's call even if ctx has ended, because a running call still uses its memory.
 	for range peers {
 		call := <-responses
 		out := &copies[call.at]
@@ -75,18 +75,18 @@ func relate(copies []coord.Copy) {
 		}
 		out.Highest = out.Version.Compare(highest) == 0
 		if out.Relation = out.Version.Clock.Compare(highest.Clock); out.Relation == coord.After {
-			// Pruning may have removed an entry from the higher version's vector clock.
+			// A lower version's vector clock can only seem later because the highest version's clock was pruned.
 			out.Relation = coord.Concurrent
 		}
 	}
 }
 
-// inspected is a call of Inspect.
+// inspected is one read of a replica that Executor.Inspect has started.
 type inspected struct {
 	coord.Call
 	at        int // This is the replica's index in the result of Inspect.
 	responses chan<- *inspected
 }
 
-// Done receives the finished call.
+// Done implements coord.Caller.
 func (i *inspected) Done(*coord.Call) { i.responses <- i }

@@ -50,7 +50,7 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 const (
 	maxSkipped  = 10_000
 	skipTime    = 250 * time.Millisecond
-	maxSkipScan = 4096 // maxSkipScan limits the keys in each further scan that fills up a page.
+	maxSkipScan = 4096 // maxSkipScan limits each extra scan that refills a page of keys after deleted keys were left out.
 )
 
 // keys lists a page with one view of the ring and tenant. The error is a *coord.StaleRingError if a node knows a
@@ -77,13 +77,13 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 		if err != nil && skipped == 0 {
 			return coord.KeysPage{}, err
 		} else if err != nil {
-			break // The keys listed so far are returned as a smaller page.
+			break // An extra scan has failed, so the keys listed so far are returned as a smaller page.
 		}
 		scan.After = l.add(found, next, responses, x.cluster.Clock.Wall())
 		if scan.After == nil || l.room == 0 || l.skipped == skipped || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}
-		// The next scan asks for twice the keys that would fill the page at the share of skipped keys seen so far.
+		// Skipped keys, such as deleted ones, left room. The next scan asks for twice the keys expected to fill the page.
 		listed := len(l.page.Keys) + len(l.page.Leases)
 		scan.Limit = min(2*l.room*(1+l.skipped/(listed+1)), maxSkipScan)
 	}

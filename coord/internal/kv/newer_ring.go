@@ -67,7 +67,7 @@ func (o *operation) resume() {
 	}
 	v, t, ok := x.cluster.Tenants.Ready(o.tenantID)
 	if !ok {
-		// The tenant must be loaded again, because the replication factor may have changed.
+		// No cached tenant fits the newer ring, which may have changed the replication factor, so the tenant is loaded.
 		id, due := o.tenantID, o.expires
 		o.mu.Unlock()
 		go func() {
@@ -101,7 +101,7 @@ func (o *operation) abort(err error) {
 type rings struct {
 	mu      sync.Mutex
 	waiting []ringWait
-	wake    chan struct{} // wake signals to Executor.Run that the waiting operations need attention.
+	wake    chan struct{} // wake makes Executor.Run look at the operations that wait for a newer ring.
 	doubted chan struct{} // doubted signals that an operation is stuck on unreachable replicas (see doubtRing).
 }
 

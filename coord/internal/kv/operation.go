@@ -21,14 +21,14 @@ type operation struct {
 
 	mu      sync.Mutex
 	kind    operationKind
-	machine machine // machine points to write, read or update.
+	machine machine // machine is the state machine in use: o.write, o.read or o.update.
 	write   protocol.Write
 	read    protocol.Read
-	update  *protocol.Update // update is nil before the first use for an update.
+	update  *protocol.Update // update is allocated when this pooled operation first runs a conditional update.
 	fx      protocol.Effects // fx holds the I/O that the state machine asks for after the current event.
-	refs    int              // refs counts the caller, and the calls to replicas and the idempotency store.
-	wakeAt  protocol.Instant // wakeAt is when the timer fires.
-	timer   *time.Timer      // timer calls wake, and is nil before the first use.
+	refs    int              // refs counts the operation's users: the caller, and unfinished replica and store calls.
+	wakeAt  protocol.Instant // wakeAt is when o.timer next wakes the state machine.
+	timer   *time.Timer      // timer calls operation.wake for timeouts and hedges, and is nil before the first use.
 
 	tenantID  string
 	key       string
@@ -39,11 +39,11 @@ type operation struct {
 	began    time.Time // began is the instant o.started by the cluster's wall clock.
 	started  protocol.Instant
 	deadline protocol.Instant
-	expires  time.Time               // expires is o.deadline as a time.Time, for calls.
+	expires  time.Time               // expires is o.deadline as a time.Time, which calls to replicas need.
 	limit    protocol.Instant        // limit is the caller's own deadline, or Never if o.deadline comes first.
-	queued   *protocol.UpdateRequest // queued is set while this update is the one that runs for its key (see Queue).
+	queued   *protocol.UpdateRequest // queued is this update's entry in the key's Queue, while it is the update's turn.
 	trace    *coord.Trace            // trace is nil if the operation is not traced.
-	waiter   coord.Waiter            // waiter receives the response. The field is nil afterwards, and for an update.
+	waiter   coord.Waiter            // waiter receives the response of a read or write, and is nil once it has.
 
 	inline []*protocol.UpdateRequest // inline holds an update's requests while their functions run without coord.Scheduler.
 	aside  atomic.Bool               // aside is set once the update's functions wait for a CPU core (see moveAside).
@@ -152,7 +152,7 @@ func (out *outCall) reply(now protocol.Instant) {
 		o.outdate(newer)
 	default:
 		if out.send.Phase == protocol.PhasePrepare {
-			// A node rejects a write that carries an old reading of its uptime, so the proposal gets a fresh reading.
+			// Nodes reject calls that quote an old reading of their uptime, so the Paxos proposal gets a fresh one.
 			o.route.clocks[out.send.Target] = out.peer.NodeClock()
 		}
 		o.machine.Reply(out.send.Phase, int(out.send.Target), protocol.ResponseTo(call), now, &o.fx)
@@ -233,7 +233,7 @@ func (o *operation) dispatch() {
 	}
 }
 
-// prepare fills in a call that is sent now.
+// prepare builds the call to a replica that the state machine has asked for (s), and records the call as sent.
 func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.Instant) *outCall {
 	out := o.route.newCall()
 	out.Call = coord.Call{Deadline: o.expires, Caller: out}
@@ -248,7 +248,7 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 			o.x.noteRepair(o.tenantID, o.key, out.peer.Node.ID)
 		}
 	}
-	// An UpdateFunc becomes costly on a long value, which only a fetch or the update's own earlier proposal supplies.
+	// If the update fetches or proposes a long value, its UpdateFuncs become costly, and must queue for a CPU core.
 	if o.inline != nil && (out.Kind == coord.CallRead || len(out.Version.Value) > coord.ShortValueBytes) {
 		o.moveAside()
 	}
@@ -267,7 +267,7 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 
 func (o *operation) setTimer() {
 	at := o.machine.WakeAt()
-	if at != protocol.Never { // The state machine has not produced its result yet.
+	if at != protocol.Never { // An unfinished operation must also wake at the caller's deadline.
 		at = min(at, o.limit)
 	}
 	if at >= o.wakeAt {

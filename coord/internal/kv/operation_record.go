@@ -40,7 +40,7 @@ func (o *operation) store(step protocol.StoreStep) {
 	case protocol.StepReserve, protocol.StepAssignVersion, protocol.StepRetract:
 		machine.Recorded(step, record, err, o.x.cluster.Clock.Now(), &o.fx)
 	default:
-		// A failure to complete or release an idempotency record only costs a retry of the request some work.
+		// A failure to complete or release an idempotency record is only reported: at worst, a retry does more work.
 		o.x.cluster.Report(context.Background(), "update an idempotency record", err)
 	}
 	o.refs--
@@ -69,7 +69,7 @@ func (o *operation) standAside(reserve func() error) error {
 	}
 	x, wait := o.x, reserveWait
 	if x.reservesSlowly.Load() {
-		wait = 0 // A wait would make each queued update block the key for reserveWait while the store is slow.
+		wait = 0 // The idempotency store is slow, so other updates of the key go first at once.
 	}
 	left := make(chan *protocol.UpdateRequest, 1)
 	timer := time.AfterFunc(wait, func() {

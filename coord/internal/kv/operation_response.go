@@ -37,7 +37,7 @@ func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 	}
 	o.leave()
 	if errors.Is(err, coord.ErrKeyNotFound) {
-		// Only half of the time for which tombstones are kept is relied on, as the nodes' clocks may run faster than ours.
+		// Remembered is until when a new tombstone of the key is surely kept. Halving allows for nodes with fast clocks.
 		result.Remembered = time.Now().Add(x.options.TombstoneGrace/2 - x.options.ReadTimeout)
 	}
 	x.noteFailure("read", err)
@@ -65,7 +65,7 @@ func (o *operation) leaveUpdate() {
 	}
 }
 
-// callBack passes the response to the waiter. The waiter's reference keeps the operation alive until then.
+// callBack passes the operation's response to o.waiter, whose reference keeps the operation from being reused.
 func (o *operation) callBack() {
 	o.mu.Lock()
 	o.callBackLocked(context.Background())
@@ -133,7 +133,7 @@ func (x *Executor) noteFailure(operation string, err error) {
 	if err == nil || x.options.Events.QuorumFailure == nil {
 		return
 	}
-	quorum := (*coord.QuorumError)(nil) // The variable allocates, and so is declared only after a failure.
+	quorum := (*coord.QuorumError)(nil) // errors.As moves this variable to the heap, so it is declared only after a failure.
 	if errors.As(err, &quorum) {
 		x.options.Events.QuorumFailure(operation, quorum)
 	}

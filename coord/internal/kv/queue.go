@@ -13,7 +13,7 @@ import (
 type Queue struct {
 	shards [queueShards]struct {
 		mu sync.Mutex
-		// keys has an entry for each key with an update in progress.
+		// keys maps each key with an update in progress to the requests that wait for their turn.
 		keys map[queueKey][]*protocol.UpdateRequest
 	}
 }

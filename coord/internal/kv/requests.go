@@ -77,7 +77,7 @@ func (x *Executor) awaitTenantOfRead(ctx context.Context, req coord.ReadRequest,
 func (x *Executor) startRead(ctx context.Context, v *cluster.View, t *coord.Tenant, req *coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
 	o := x.open(opRead, v, t, req.Key, req.Level, req.Deadline)
 	o.waiter = o.cancellable(ctx, w)
-	if options.Transfer == nil { // A read with a Transfer is a backup's, and is not billed to the tenant.
+	if options.Transfer == nil { // Client reads are billed to the tenant. Backup reads, which have a Transfer, are not.
 		o.meter.requests = 1
 	}
 	o.takeRead(req.Trace, options)

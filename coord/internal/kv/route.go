@@ -40,8 +40,7 @@ func (r *route) place(plan *protocol.ReplicaPlan, v *cluster.View, rf int, kind 
 		asked = protocol.Needed(r.level, rf)
 	}
 	plan.Place(v.Topology.Epoch, rf, targets, p.Sets(r.peers), cluster.HedgeAfter(r.peers, asked))
-	// A replica is asked once in each phase, and a read has three phases. More calls are only made
-	// after a wait for replicas.
+	// r.calls gets room for the usual maximum: one call to each replica in each of a read's three phases.
 	if size := 3 * len(r.peers); cap(r.calls) < size {
 		r.calls = make([]outCall, 0, size)
 	}

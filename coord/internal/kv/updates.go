@@ -23,7 +23,8 @@ func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 		t.Leave(err)
 		return
 	}
-	// The timer or ctx may fire before both are set up, so both wait for early.ready. t.Callback can then stop both.
+	// early ends the request at its deadline or when ctx ends. Both triggers wait for early.ready, so that
+	// t.Callback finds both set up and can stop them.
 	var early struct {
 		ready sync.WaitGroup
 		timer *time.Timer

@@ -58,11 +58,11 @@ type Effects struct {
 	n       int
 	Store   StoreStep
 	Respond bool // Respond is set if the operation's result is now known.
-	// missed are the replicas that need a hint for fx.version. committed is set if a quorum has accepted fx.version.
+	// missed are the replicas that lack fx.version and need a hint. committed is set if a quorum has that version.
 	missed    Set
 	version   *coord.Version
 	committed bool
-	hold      time.Duration // hold is how long a replica that promises this ballot rejects others as busy.
+	hold      time.Duration // hold is how long a replica that promises the Paxos ballot being sent rejects other ballots.
 	repeats   bool          // repeats marks a Paxos prepare that will not lead to a change of the key.
 }
 
@@ -112,5 +112,5 @@ func (fx *Effects) call(kind coord.CallKind, intent coord.Intent, phase Phase, t
 	fx.n++
 }
 
-// hedged marks the last call as a hedge.
+// hedged marks the call last added to fx as an extra call, made because another replica is slow.
 func (fx *Effects) hedged() { fx.sends[fx.n-1].Hedge = true }

@@ -28,7 +28,7 @@ type HLC struct {
 	writer    coord.Writer
 	wall      func() time.Time
 	maxOffset time.Duration
-	last      atomic.Int64 // last is the process clock: the highest timestamp that tick has issued.
+	last      atomic.Int64 // last is the highest timestamp that HLC.tick has issued, for any key.
 	// Stuck is signalled when the HLC has issued a timestamp that is further ahead of the wall clock than replicas
 	// accept. The owner should then call Reincarnate. The capacity is 1.
 	Stuck  chan struct{}
@@ -79,7 +79,7 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 	wall := s.wall().UnixNano()
 	above := max(seen, mine.last)
 	if above-wall > int64(s.maxOffset) {
-		if mine.last-wall <= int64(s.maxOffset) { // The key's last timestamp may have been evicted from the shard.
+		if mine.last-wall <= int64(s.maxOffset) { // The HLC may have forgotten a far-future timestamp of this key.
 			above = max(above, shard.forgotten)
 		}
 		timestamp = above + 1
@@ -87,7 +87,7 @@ func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coor
 			intent = coord.IntentPropose
 		} else if timestamp-seen > int64(time.Second) {
 			// Replicas accept a timestamp far in the future only if it is just above the version that they hold.
-			// This one is more than a second above, so replicas must have rejected this process's earlier timestamps.
+			// The new timestamp is over a second above, so this process's HLC is too far ahead and must be restarted.
 			s.signal()
 		}
 	} else {
@@ -173,7 +173,7 @@ func (s *hlcShard) find(token ring.Token, name uint64) issued {
 	return e
 }
 
-// age forgets the keys that were not written since the previous call.
+// age forgets the counters and timestamps of the keys that were not written since the previous call of age.
 func (s *hlcShard) age() {
 	for token, e := range s.older {
 		if _, ok := s.recent[token]; !ok {

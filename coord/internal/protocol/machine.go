@@ -30,7 +30,7 @@ type Machine interface {
 	// Cancel ends the operation with an error, because the caller cannot continue the operation.
 	Cancel(err error, fx *Effects)
 
-	// outgoing returns the version that a call of a phase carries.
+	// outgoing returns the version, or the Paxos ballot, that the operation sends to replicas in phase p.
 	outgoing(p Phase) *coord.Version
 }
 
@@ -71,7 +71,7 @@ func ResponseTo(call *coord.Call) Response {
 // NewerEpoch returns the replica's epoch if err says that a call had a lower epoch, and otherwise 0.
 func NewerEpoch(err error) uint64 {
 	if err == nil {
-		return 0 // The early return avoids the allocation for errors.As.
+		return 0 // A nil error returns early, because errors.As would allocate.
 	}
 	stale := (*coord.StaleRingError)(nil)
 	if !errors.As(err, &stale) {

@@ -42,20 +42,20 @@ type proposer struct {
 	lost   int // lost counts the Paxos rounds that competing proposers have won.
 
 	prepares       quorumCall
-	waiting        Set                    // waiting are the replicas that have promised, and wait for the proposal.
-	heads          [MaxTargets]coord.Head // heads are the versions that replicas have returned in this round.
+	waiting        Set                    // waiting are the replicas that promised this Paxos ballot and await a proposal.
+	heads          [MaxTargets]coord.Head // heads[i] is the version, without the value, that replica i returned in this Paxos round.
 	found          coord.Version          // found is the highest version that replicas have returned in this Paxos round.
-	valued         bool                   // valued is set if c.found.Value is known.
-	age            time.Duration          // age is the longest time for which a replica has held c.found.
-	undecided      int64                  // undecided is the highest timestamp of a change that replicas say may be in flight.
+	valued         bool                   // valued is set once the value of the highest version (c.found) is known.
+	age            time.Duration          // age is the longest time for which a replica has held the highest version (c.found).
+	undecided      int64                  // undecided is the highest ballot timestamp that a replica promised to an unfinished change.
 	oldestPriority coord.Priority         // oldestPriority is the claim on the key (coord.Priority) of the oldest waiting request.
-	began          time.Time              // began is when the round began, by the wall clock.
+	began          time.Time              // began is when the current Paxos round began, by the wall clock.
 	fetches        quorumCall
 	proposals      quorumCall
-	version        coord.Version // version is what this round has proposed.
-	earlier        coord.Version // earlier is the last version that an earlier round has proposed.
+	version        coord.Version // version is what the current Paxos round has proposed.
+	earlier        coord.Version // earlier is the last version that one of this proposer's earlier Paxos rounds has proposed.
 	rejected       Set           // rejected are the replicas that did not accept an earlier round's proposal (c.earlier).
-	hinted         Set           // hinted are the replicas that a hint was created for.
+	hinted         Set           // hinted are the replicas for which hinted handoff of the result was already requested.
 
 	// seen is a version that a replica held before the first Paxos round. The version counts as one more response to
 	// each prepare, which Paxos allows. That replica may have the only copy of a write at level coord.One.
@@ -69,8 +69,8 @@ type proposer struct {
 
 	// attempts are the changes that earlier Paxos rounds have proposed, and that may or may not have taken effect.
 	attempts []coord.Head
-	applied  int  // applied is the index in c.attempts of the change that took effect, or -1.
-	changes  bool // changes is set if the round proposes a change, rather than the current version again.
+	applied  int  // applied is the index of the earlier proposal (c.attempts) that took effect, or -1.
+	changes  bool // changes is set if the Paxos round proposes a change, rather than the key's current version again.
 
 	// hold is set if the idempotency record must store what the update will propose or respond, before that happens.
 	// The owning Update stores this decision, and then calls proceed.
@@ -122,14 +122,14 @@ const (
 	maxLead   = 100 * time.Millisecond
 	// maxBackoff limits the pause between Paxos rounds to 2^maxBackoff usual round trips.
 	maxBackoff = 5
-	// maxPause also limits the pauses between rounds, unless a round takes about as long. An overloaded replica
+	// maxPause limits the pause between Paxos rounds, unless a round takes about as long. An overloaded replica
 	// makes round trips look long, and a few pauses would then use up the operation's time.
 	maxPause = 200 * time.Millisecond
-	// firstSilence is how many usual round trips the first round waits for responses before another round begins.
+	// firstSilence is how many usual round trips the first Paxos round waits for responses before another begins.
 	firstSilence = 8
 	// minRounds caps the estimate of a round trip, so that this many round trips fit into the operation's time.
 	minRounds = 8
-	// holdTrips is for how many usual round trips a replica that has promised rejects other ballots as busy.
+	// holdTrips is for how many usual round trips a replica that has promised a Paxos ballot rejects other ballots.
 	holdTrips   = 3
 	maxAttempts = 16
 )
@@ -143,15 +143,16 @@ func (c *proposer) begin(now Instant, fx *Effects) {
 	c.round(now, fx)
 }
 
-// reply processes a finished call.
+// reply processes replica i's response to a call of a Paxos round.
 func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	held, err := a.Held, a.Err
 	switch {
-	case p != phaseFound && a.Sent != c.ballot.Ballot(): // The response belongs to an earlier round.
+	case p != phaseFound && a.Sent != c.ballot.Ballot(): // A response to an earlier Paxos round is ignored.
 	case p == PhasePrepare && c.stage == proposerPreparing:
 		if err != nil {
 			c.prepares.fail(i, err)
-			if c.prepares.contested() { // A replica has refused the ballot, so a new round beats waiting for silent ones.
+			// Once a replica has refused the ballot, the Paxos round waits at most two more round trips for the others.
+			if c.prepares.contested() {
 				c.resumeAt = min(c.resumeAt, now.Add(2*c.roundTrip))
 			}
 			c.prepare(now, fx)
@@ -170,13 +171,13 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 			c.found.TakeValue(held)
 			c.valued = true
 			c.decide(now, fx)
-		case err == nil: // The replica holds a newer version by now.
+		case err == nil: // The replica's version has changed since its promise, so a new Paxos round must begin.
 			c.exceed(held.Timestamp, now, fx)
 		default:
 			c.fetches.fail(i, err)
 			c.fetch(now, fx)
 		}
-	case p == PhasePropose && c.stage >= proposerProposing: // A late failure still needs a hint.
+	case p == PhasePropose && c.stage >= proposerProposing: // Replies count even after the round, so failed replicas get hints.
 		switch {
 		case err != nil:
 			c.proposals.fail(i, err)

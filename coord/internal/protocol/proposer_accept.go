@@ -2,7 +2,7 @@ package protocol
 
 import "github.com/pairdb/coordinator/coord"
 
-// propose sends a version under the ballot of the round.
+// propose asks the replicas to accept the version next, under the ballot of the current Paxos round.
 func (c *proposer) propose(next coord.Version, now Instant, fx *Effects) {
 	next.Timestamp, next.Writer = c.ballot.Timestamp, c.ballot.Writer
 	c.proposals.open(c.Targets, c.at(max(c.level, coord.Quorum))) // Paxos needs a quorum even at level one.

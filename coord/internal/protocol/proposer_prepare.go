@@ -80,7 +80,7 @@ func (c *proposer) committed() bool {
 	return t.verdict() == won
 }
 
-// decide chooses what the round proposes, after a majority has promised the ballot.
+// decide chooses what the Paxos round proposes, after a majority has promised the round's ballot.
 func (c *proposer) decide(now Instant, fx *Effects) {
 	if c.found.Compare(&c.seen.Head) < 0 {
 		c.found, c.valued = c.seen, true
@@ -106,7 +106,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 	}
 	c.ending = c.hold && c.applied < 0 && len(c.attempts) > 0
 	if len(c.attempts) == 0 {
-		c.cleared = false // The version that the idempotency record names was never sent, so the record must be rewritten.
+		c.cleared = false // No proposal is outstanding, so this round's decision must be stored in the idempotency record.
 	}
 	lock, relocks := c.found.Lock, false
 	if c.applied < 0 && !c.ending {

@@ -19,7 +19,7 @@ func (c *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
 		return
 	}
 	c.release(fx)
-	if !c.awaitsReplicas(q, now) { // An operation that waits for unreachable replicas is woken by retryWindow instead.
+	if !c.awaitsReplicas(q, now) { // The operation fails, unless it may wait for unreachable replicas to come back.
 		c.fail(q.shortfall(what, c.ReplicaPlan))
 	}
 }
@@ -77,7 +77,7 @@ func (c *proposer) wake(now Instant, fx *Effects) {
 	case c.stage == proposerEnded:
 	case now >= c.deadline:
 		c.expire()
-	case c.outdated: // The proposer waits for the newer ring, which may have other replicas.
+	case c.outdated: // A replica knows a newer ring, so no Paxos round begins until the restart with that ring.
 	case c.retry.waits():
 		if c.retry.polls(now) {
 			c.round(now, fx)
@@ -91,7 +91,7 @@ func (c *proposer) wake(now Instant, fx *Effects) {
 		c.lose(&c.proposals, "change", now, fx)
 	case c.stage == proposerPaused:
 		c.round(now, fx)
-	default: // Too many replicas are silent.
+	default: // Too few replicas have responded in time, so a new Paxos round begins, with twice the timeout.
 		c.silence *= 2
 		c.round(now, fx)
 	}

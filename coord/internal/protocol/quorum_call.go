@@ -84,7 +84,7 @@ func (q *quorumCall) preempted() (preempted, busy bool, above int64) {
 	return preempted, busy, above
 }
 
-// unasked returns the voters that were not asked and have neither agreed nor failed.
+// unasked returns the replicas that count towards a quorum, but were not asked and have neither agreed nor failed.
 func (q *quorumCall) unasked() Set { return q.tally.voters() &^ q.asked &^ q.tally.yes &^ q.tally.no }
 
 // outstanding returns the replicas that were asked and have neither agreed nor failed.

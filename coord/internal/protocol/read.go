@@ -21,7 +21,7 @@ type Read struct {
 	mode     ReadMode
 	wall     time.Time // wall is the time against which the read checks expiry, usually when the read began.
 	stage    readStage
-	began    Instant // began is when the latest attempt began.
+	began    Instant // began is when the read began, or last restarted.
 	deadline Instant
 	hedgeAt  Instant
 	hedges   *hedgeBudget
@@ -32,7 +32,7 @@ type Read struct {
 	stragglers     Set // stragglers are the replicas that the read has stopped waiting for after having a quorum.
 	// awaitRepair delays the response until all stale replicas that were found are repaired, instead of a majority.
 	awaitRepair bool
-	// transfer is set if the read exports or restores a version for a backup.
+	// transfer receives the version found, for a backup or a watch, and may supply a version to import. It may be nil.
 	transfer *Transfer
 	headOnly bool
 	hurried  bool // hurried is set once the import of a backup version stops waiting for replicas beyond a quorum.
@@ -41,17 +41,17 @@ type Read struct {
 	heads  [MaxTargets]coord.Head // heads[i] is the highest version that replica i has returned.
 	valued Set                    // valued are the replicas that were asked for the value, and have not failed.
 	best   coord.Version          // best is the highest version found. best.Value is valid only if r.value is set.
-	value  bool                   // value is set if best.Value is known, or if there are no bytes to fetch.
+	value  bool                   // value is set if the read has the value of the highest version (r.best), or needs to fetch none.
 	// passedOver is set if a replica reported a higher version after the read had settled on the one to return (r.best).
 	passedOver     bool
-	undecided      int64          // undecided is the highest timestamp of a change that replicas say may be in flight.
+	undecided      int64          // undecided is the highest Paxos ballot timestamp that a replica promised to an unfinished change.
 	oldestPriority coord.Priority // oldestPriority is the claim on the key (coord.Priority) of the oldest waiting request.
 
 	fetches   quorumCall // fetches tracks the replicas that were asked for the highest version's value.
 	repairs   quorumCall // repairs tracks the replicas that the highest version was written back to.
 	sentLower Set        // sentLower are the replicas that were repaired before a still higher version was found.
 	conflict  conflict
-	pending   int          // pending counts the calls in flight, except those of Paxos rounds.
+	pending   int          // pending counts the read's calls to replicas that are in flight, except those of Paxos rounds.
 	rereads   int          // rereads counts the restarts after a Paxos promise had blocked the write-back.
 	preempted coord.Ballot // preempted is the last version whose write-back a Paxos promise has blocked.
 	proposer  *proposer    // proposer is nil unless the read continues with rounds of Paxos.
@@ -75,8 +75,8 @@ type ReadOptions struct {
 	Mode ReadMode
 	// AwaitRepair delays the response until all stale replicas that were found are repaired, instead of a majority.
 	AwaitRepair bool
-	Transfer    *Transfer // Transfer may be nil.
-	// HeadOnly omits the value, unless the version must be written back.
+	Transfer    *Transfer // Transfer, unless nil, receives the whole version found, and may supply a version to import.
+	// HeadOnly makes the read fetch only the version's metadata, unless the value is needed to repair a replica.
 	HeadOnly bool
 	// Priority asks requests that began later to leave the key alone. The asked replicas remember it for PriorityFor.
 	Priority    coord.Priority
@@ -190,7 +190,8 @@ func (r *Read) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	if p >= PhasePrepare {
 		r.proposer.reply(p, i, a, now, fx)
 		r.conclude(fx)
-		if r.proposer.stage == proposerEnded { // Hints made before the Paxos rounds may carry an older version than their result.
+		// Replicas that missed the result of the read's Paxos rounds get hints, even if they fail after the response.
+		if r.proposer.stage == proposerEnded {
 			r.proposer.hint(fx)
 		}
 		return
@@ -230,17 +231,18 @@ func (r *Read) readReply(i int, held *coord.Version, err error, now Instant, fx 
 		r.meet(i, held)
 		r.settleOnce(now, fx)
 	case readFetching:
-		// This late response may still supply the value, even if another replica has reported the version first.
+		// A late reply with the value of the highest version found, or of a higher one, ends the wait for that value.
 		if r.valued.has(i) && held.Compare(&r.best.Head) >= 0 {
 			r.meet(i, held)
 			r.settle(now, fx)
 			return
 		}
 		r.passedOver = r.passedOver || held.Compare(&r.best.Head) > 0
-		r.hedgeAt = min(r.hedgeAt, nextHedge(now, r.hedgeAfter)) // This replica may stand in for one that fails to send the value.
+		// The read soon asks another replica for the value, in case the replica that it is fetching from is silent.
+		r.hedgeAt = min(r.hedgeAt, nextHedge(now, r.hedgeAfter))
 	case readWritingBack:
 		r.passedOver = r.passedOver || held.Compare(&r.best.Head) > 0
-		if r.mode != ModeRead { // Replicas that responded late are repaired, too.
+		if r.mode != ModeRead { // A read that copies, repairs or restores a key also repairs replicas that respond late.
 			r.repairStale(fx)
 		}
 	case readResponded:
@@ -298,7 +300,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		return
 	}
 	if r.supersedes(&r.best.Head) {
-		// The replicas hold an older change than the backup's, but under a higher ballot, perhaps from another import.
+		// The replicas hold an older change than the imported one, but under a higher ballot, so the import needs Paxos.
 		r.compete(0, now, fx)
 		return
 	}
@@ -322,7 +324,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		return
 	}
 	if r.stale() == 0 {
-		// All replicas that responded hold the highest version, and these replicas are a majority.
+		// No write-back is needed: the replicas that responded are a majority, and all hold the highest version.
 		r.respond(fx)
 		return
 	}
@@ -447,7 +449,7 @@ func (r *Read) Wake(now Instant, fx *Effects) {
 		r.conclude(fx)
 	case now >= r.deadline:
 		r.expire(fx)
-	case r.outdated: // The read waits for the newer ring, which may have other replicas.
+	case r.outdated: // A replica knows a newer ring, so the read does nothing until it is restarted with that ring.
 	case r.retry.waits():
 		if r.retry.polls(now) {
 			r.poll(now, fx)

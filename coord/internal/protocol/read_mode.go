@@ -2,14 +2,16 @@ package protocol
 
 import "github.com/pairdb/coordinator/coord"
 
-// Transfer lets bulk work pass a backup's version into a Read, and receive the version that the Read has found.
+// Transfer lets a backup or a watch receive the whole version that a Read has found, or pass in a version to import.
 type Transfer struct {
 	Restored *coord.Version // Restored is the version to import from a backup, or nil.
-	Awaited  bool           // Awaited is set if a client waits for the version, although the mode is not ModeRead.
+	// Awaited marks a read that a client waits for, such as a watch's. In any ReadMode, such a read may write back into
+	// the disk space that a full replica keeps free (see reserveFor).
+	Awaited  bool
 	Version  coord.Version
-	Sent     bool // Sent is set if the read has sent Version to a replica, or has run Paxos.
-	Complete bool // Complete is set if all replicas have responded, none with a higher version.
-	// Stale is set if a replica that has responded still lacks Version. The read succeeds anyway with a quorum.
+	Sent     bool // Sent is set if the read has written the version that it found to a replica, or has run Paxos.
+	Complete bool // Complete is set if all replicas have responded, none with a version above the read's result.
+	// Stale is set if a replica that responded to the read still lacks the resulting version (the field Version).
 	Stale bool
 }
 
@@ -18,7 +20,7 @@ func (r *Read) fillTransfer() {
 	t := r.transfer
 	t.Version, t.Sent = r.best, r.repairs.asked != 0 || r.proposer != nil
 	t.Complete = r.asks.tally.yes == FirstN(len(r.Targets)) && !r.passedOver
-	// A read that has run Paxos leaves hints for the replicas that miss the version.
+	// A read that has run Paxos never reports stale replicas, because hints bring those replicas up to date.
 	t.Stale = r.best.Exists() && r.proposer == nil && r.stale() != 0
 }
 

@@ -30,7 +30,7 @@ func (r *Read) hedge(now Instant, fx *Effects) {
 		return
 	}
 	if !r.overdue && !r.hedges.take() {
-		// The limit on hedged calls is reached, but no longer applies once the replica has been silent for SilentAfter.
+		// The coordinator's budget of hedged calls is used up, so the read hedges only after SilentAfter of silence.
 		r.overdue, r.hedgeAt = true, now.Add(SilentAfter)
 		return
 	}

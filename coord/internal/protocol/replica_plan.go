@@ -46,7 +46,7 @@ func NewReplicaPlan(keyspace, key string, token ring.Token, level coord.Level, d
 // One more replica is asked if a response takes longer than hedgeAfter.
 func (s *ReplicaPlan) Place(epoch uint64, rf int, targets []Target, sets [2]ReplicaSet, hedgeAfter time.Duration) {
 	s.Epoch, s.rf, s.Targets, s.sets, s.hedgeAfter, s.outdated = epoch, rf, targets, sets, hedgeAfter, false
-	s.retry.pollAt = 0 // The new ring ends any wait for the former ring's unreachable replicas.
+	s.retry.pollAt = 0 // The operation stops waiting for the former ring's unreachable replicas.
 }
 
 // Outdate records that a replica knows a newer ring. The operation asks nothing new until the caller has called Place

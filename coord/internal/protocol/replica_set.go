@@ -23,7 +23,7 @@ type ReplicaSet struct {
 	members Set
 	quorum  int  // quorum is how many members a quorum operation needs.
 	all     int  // all is how many members an operation at level coord.All needs.
-	fence   int  // fence is the smallest number of members that intersects every quorum.
+	fence   int  // fence is the smallest number of replicas that always includes a member of every quorum.
 	lossy   bool // lossy is set if quorums need not intersect, so any member may hold the only copy of a version.
 }
 

@@ -18,9 +18,9 @@ const (
 
 // retryWindow times an operation's wait for unreachable replicas.
 type retryWindow struct {
-	due    Instant // due is when the caller wants the response. With 0, the operation never waits.
-	ends   Instant // ends is when the operation stops waiting and fails, or 0 before the first wait.
-	pollAt Instant // pollAt is when the operation looks for the replicas again, or 0 between waits.
+	due    Instant // due is when the caller wants the response. With 0, unreachable replicas are never waited for.
+	ends   Instant // ends is when the wait for unreachable replicas ends in failure, or 0 before the first wait.
+	pollAt Instant // pollAt is when the operation next checks whether unreachable replicas are back, or 0.
 	pause  time.Duration
 }
 

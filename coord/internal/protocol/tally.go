@@ -10,9 +10,9 @@ import (
 type verdict uint8
 
 const (
-	pending verdict = iota // More responses are needed.
+	pending verdict = iota // The vote of the replicas is undecided: more responses are needed.
 	won
-	lost // Too few replicas can still agree.
+	lost // A quorum is impossible, as too many replicas have failed or refused.
 )
 
 // MaxTargets is the maximum number of replicas of one operation. A Set has one bit for each target.

@@ -16,13 +16,13 @@ type idempotentUpdate struct {
 	attempt     coord.AttemptID
 	retryAt     Instant // retryAt is when to reread the idempotency record, which another try of the request holds.
 	backoff     time.Duration
-	record      coord.IdempotencyRecord // record holds the version or rejection that this attempt has chosen or taken over.
+	record      coord.IdempotencyRecord // record is the idempotency record, with the version or rejection chosen for the request.
 	busy        bool                    // busy is set while a call on the idempotency record is in progress.
 }
 
 // These constants are the first byte of a response in an idempotency record.
 const (
-	responseUnchanged = iota // The key's state did not permit the change, or did not need the change.
+	responseUnchanged = iota // The update left the key as it was, for example because its condition failed.
 	responseChanged
 )
 
@@ -44,7 +44,7 @@ func (e *Update) followRecord(fx *Effects) {
 	case c.stage == proposerVoid:
 		k.busy, fx.Store = true, StepRetract
 	case c.stage == proposerDecided && e.requests[0].state.Load() == requestEnded:
-		c.fail(coord.ErrDeadlineExceeded) // The client has left, and nothing was sent.
+		c.fail(coord.ErrDeadlineExceeded) // The client has stopped waiting, so the update is not proposed.
 		fx.Store = StepRelease
 	case c.stage == proposerDecided && e.results[0].Blocked:
 		// An update that found a transaction's lock has no response to store. What earlier attempts sent can no longer
@@ -86,7 +86,7 @@ func (e *Update) Recorded(step StoreStep, record coord.IdempotencyRecord, err er
 		c.proceed(now, fx)
 	case step == StepReserve:
 		e.reserved(record, now, fx)
-	default: // The idempotency record was removed, or its reservation had expired.
+	default: // The idempotency record was removed, or its reservation expired, so the update reserves it again.
 		k.record = coord.IdempotencyRecord{}
 		c.stage = proposerIdle
 		fx.Store = StepReserve
@@ -107,7 +107,8 @@ func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 		e.respondFrom(&record)
 		record.State = coord.RecordDone
 		k.record, c.stage = record, proposerEnded
-		c.hinted = FirstN(len(c.Targets)) // No hints are made, because what earlier rounds found may not be committed.
+		// The result comes from the idempotency record. No hints are made, as the versions seen may be uncommitted.
+		c.hinted = FirstN(len(c.Targets))
 	default:
 		c.hold, c.cleared, c.attempts = true, false, nil
 		if record.State == coord.RecordAssigned {

@@ -11,7 +11,7 @@ import (
 type UpdateRequest struct {
 	Request  coord.UpdateRequest
 	state    atomic.Uint32
-	Callback func(coord.UpdateResult, error) // Callback must not block.
+	Callback func(coord.UpdateResult, error) // Callback receives the request's one response, and must not block.
 	// Turn is set if the request is only a placeholder in the key's queue, for an update that has already begun.
 	// Turn is closed when that update may continue.
 	Turn chan struct{}

@@ -33,16 +33,16 @@ type Write struct {
 	seen           coord.Head // seen is the highest version that a replica has returned.
 	lowWaterMark   int64      // lowWaterMark is the highest timestamp that replicas say a new version must exceed.
 	joined         coord.Clock
-	conflict       conflict       // conflict is a pair of concurrent versions that the write has seen, for events.
+	conflict       conflict       // conflict is a pair of concurrent versions that the write has seen, for coord.Events.
 	oldestPriority coord.Priority // oldestPriority is the oldest waiting request's claim on the key (see Write.yields).
-	since          coord.Since    // The write first had to wait at this time for a transaction that wants the key.
+	since          coord.Since    // The field since is when the write first found its key claimed by a transaction, or 0.
 	yielded        bool           // yielded is set if the write is delayed for a transaction that began earlier (see yields).
 
-	owns    bool // owns is set if the idempotency record belongs to this attempt, or no record is needed.
+	owns    bool // owns is set if this try of the request holds the idempotency record, or has no idempotency key.
 	retryAt Instant
 	backoff time.Duration
 	noted   coord.RecordState // noted is the state of the idempotency record when the write adopted the record's version.
-	doneAt  coord.Level       // doneAt is the consistency level that the idempotency record showed as met.
+	doneAt  coord.Level       // doneAt is the consistency level that an earlier try has met, by the idempotency record.
 
 	version    coord.Version
 	intent     coord.Intent
@@ -52,24 +52,26 @@ type Write struct {
 	sentBefore bool
 	verdictAt  Instant   // verdictAt is when a failed write stops waiting to learn if all replicas rejected it, or 0.
 	giveUp     countdown // giveUp limits the wait for other replicas after one rejected the write for a Paxos promise.
-	hinted     Set       // hinted are the replicas that a hint was created for.
+	hinted     Set       // hinted are the replicas for which hinted handoff of the write was already requested.
 	duplicate  bool
 
 	proposer *proposer // proposer is nil unless a Paxos promise has forced the write to run Paxos too.
 
 	result coord.WriteResult
-	err    error // The field err holds the request's Rejection until the idempotency record has been read.
+	// err is the write's error. With an idempotency key, err starts as WriteRequest.Rejection, which applies only if
+	// no earlier try of the request has stored a version in the idempotency record.
+	err error
 }
 
 type writeStage uint8
 
 const (
 	writeGathering writeStage = iota
-	writeWaiting              // Another attempt holds the idempotency record.
+	writeWaiting              // The write waits, because another try of the same request holds the idempotency record.
 	writeAssigning
 	writeSending
 	writeContending // The write's proposer runs rounds of Paxos.
-	writeResponded  // Calls that carry the new version may still be in flight.
+	writeResponded  // The write has its result, but calls that carry the new version may still be in flight.
 )
 
 // conflict is a pair of versions that were written without knowledge of each other.
@@ -136,7 +138,7 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 		w.sentBefore = true
 	}
 	if w.stage == writeContending {
-		// The set of failed replicas holds indexes into the former ring's replicas, and so must not lead to hints.
+		// Failures from before the ring changed must not lead to hints, because their indexes now mean other replicas.
 		w.hinted = w.sends.tally.no
 		w.proposer.restart(now, fx)
 		w.settle(fx)
@@ -176,7 +178,7 @@ func (w *Write) unsent() coord.Outcome {
 	return coord.NotApplied
 }
 
-// Reply processes a finished call.
+// Reply implements Machine.
 func (w *Write) Reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 	switch p {
 	case PhaseClocks:

@@ -55,8 +55,8 @@ func (w *Write) decide(now Instant, fx *Effects) {
 		if !w.assignSent && !w.sentBefore && w.sends.tally.yes == 0 && w.allRejected() {
 			outstanding := w.sends.asked &^ w.sends.tally.no
 			if outstanding != 0 && w.verdictAt == 0 {
-				// The write has failed. If the remaining replicas reject too, the outcome is "not applied", which is
-				// worth a short wait.
+				// The write has failed, but waits briefly: if the remaining replicas reject the version too, the client
+				// learns "not applied" instead of "in doubt".
 				w.verdictAt = now.Add(rejectionGrace)
 			}
 			if outstanding != 0 && now < w.verdictAt {

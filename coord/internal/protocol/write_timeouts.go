@@ -41,7 +41,7 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 		w.settle(fx)
 	case now >= w.deadline:
 		w.expire(fx)
-	case w.outdated: // The write waits for the newer ring, which may have other replicas.
+	case w.outdated: // A replica knows a newer ring, so the write does nothing until it is restarted with that ring.
 	case w.retry.waits():
 		if w.retry.polls(now) {
 			w.poll(now, fx)
@@ -62,8 +62,7 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 			fx.hedged()
 			w.overdue, w.hedgeAt = true, nextHedge(now, w.hedgeAfter)
 		default:
-			// No hedges are left in hedgeBudget, which applies only while a replica is merely slow. Once the replica has been
-			// silent for SilentAfter, another replica is asked anyway.
+			// The coordinator's budget of hedged calls is used up, so the write hedges only after SilentAfter of silence.
 			w.overdue, w.hedgeAt = true, now.Add(SilentAfter)
 		}
 	case w.stage == writeSending:
@@ -130,7 +129,7 @@ func (w *Write) Abandon(cause error, fx *Effects) coord.Outcome {
 // Cancel implements Machine.
 func (w *Write) Cancel(err error, fx *Effects) {
 	w.Abandon(err, fx)
-	if !w.Responded() { // The version was sent to a replica or to the idempotency record.
+	if !w.Responded() { // A write whose version may be on a replica or in the idempotency record ends in doubt.
 		w.fail(coord.InDoubt, err, fx)
 	}
 }

@@ -61,7 +61,7 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 			break
 		}
 	}
-	// A disk snapshot would still have the removed keys. This call ensures that a node started on one is noticed.
+	// A disk snapshot would still have the removed keys. Raising the disk's counter exposes a node started on one.
 	if err := r.cluster.RaiseGenerations(ctx, []*cluster.Peer{p}); err != nil {
 		return err
 	}

@@ -116,7 +116,8 @@ func (r *Rebalancer) supplied(ctx context.Context, v *cluster.View, t coord.Topo
 func (r *Rebalancer) discard(ctx context.Context, v *cluster.View) error {
 	m := v.Migration
 	var err error
-	if !m.AcceptLoss { // A source replica may have failed since the migration began.
+	// Before corrupt spans are deleted, the other replicas are checked again, as one may have failed meanwhile.
+	if !m.AcceptLoss {
 		err = r.supplied(ctx, v, v.Topology, v.Intact(ctx))
 	}
 	if err == nil {

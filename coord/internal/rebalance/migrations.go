@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// copied is a migration's progress on this coordinator.
+// copied is how far this coordinator has got with copying a migration's data.
 type copied struct {
 	id string
 	coord.MigrationProgress
@@ -61,7 +61,7 @@ func (r *Rebalancer) migrate(ctx context.Context) {
 // step does the next piece of a migration or cleanup. more is true if step should be called again at once.
 func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 	if v := r.cluster.View(); v.Migration == nil && topology.Next(&v.Topology) == nil && !topology.NeedsCleanup(&v.Topology) && time.Since(r.polled) < migrationPoll {
-		return false, nil // Most stores announce changes by other coordinators, so frequent polls are not needed.
+		return false, nil // An idle Rebalancer rarely polls the topology: most metadata stores announce changes.
 	}
 	r.polled = time.Now()
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)

@@ -243,7 +243,7 @@ func rebuildable(v *cluster.View, t coord.Topology, migration string, factors []
 		return fmt.Errorf("plan migration %s: %w", migration, err)
 	}
 	if planned == nil {
-		return nil // Another coordinator has just added a node.
+		return nil // The topology has a node that this coordinator does not know yet, so nothing can be checked.
 	}
 	for _, s := range rangeMoves(planned, factors) {
 		if err := s.fenced(planned.Migration, factors, usable); err != nil {

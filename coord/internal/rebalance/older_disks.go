@@ -23,7 +23,7 @@ func (r *Rebalancer) watchDisks(ctx context.Context) {
 func (r *Rebalancer) tendDisks(ctx context.Context) error {
 	v := r.cluster.View()
 	err := r.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Values(v.Peers)))
-	if v.Migration == nil { // Outdated disk copies are rebuilt even if raising the disks' counters has failed.
+	if v.Migration == nil { // Nodes that run on an outdated copy of their disks are rebuilt only between migrations.
 		err = errors.Join(err, r.replaceOlder(ctx, v))
 	}
 	switch {
@@ -88,7 +88,8 @@ func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid stri
 	n, older := t.Node(m.Node), p.Disk.Older.Load()
 	other := topology.Unfinished(t, func(u *coord.Migration) bool { return u.Node == m.Node })
 	switch {
-	case older == nil || n == nil || n.UUID != p.Node.UUID: // Another coordinator was faster.
+	case older == nil || n == nil || n.UUID != p.Node.UUID:
+		// No rebuild is queued if the disk is no longer outdated, or the node was removed or has another disk by now.
 		return *t, cluster.ErrUnchanged
 	case other != nil && other.Status == coord.MigrationPending && !topology.Rebuilds(other):
 		return topology.Fail(t, other.ID, "the disk of the node is an older copy; try again", m.CreatedAt)
@@ -96,7 +97,7 @@ func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid stri
 		return *t, cluster.ErrUnchanged
 	}
 	joining := *n
-	joining.UUID, joining.Generation, joining.Zone = uuid, 0, "" // An empty zone keeps the node's zone.
+	joining.UUID, joining.Generation, joining.Zone = uuid, 0, "" // The node gets a new disk identity. An empty zone means no change.
 	m.Joining, m.Older = &joining, older.Known
 	return topology.Queue(t, m)
 }

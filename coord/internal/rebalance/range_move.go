@@ -100,7 +100,7 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 			need = min(need, 1)
 		}
 		if m.AcceptLoss || len(m.AlsoLost) > 0 || m.Kind == coord.MigrationReplace && m.Older == 0 && !m.Partial {
-			need = min(need, left) // Keys without a surviving replica are already lost.
+			need = min(need, left) // The copy needs no more old replicas than have survived, even if that is none.
 		}
 		for _, p := range old {
 			if !s.lost(m, p) && responded(p) {

@@ -37,7 +37,7 @@ type Rebalancer struct {
 	polled   time.Time     // polled is when Rebalancer.migrate last read the topology from the metadata store.
 	reported time.Time     // reported is when the task that looks for outdated disk copies last returned an error.
 
-	keys   atomic.Int64 // keys counts the copied keys.
+	keys   atomic.Int64 // keys counts the keys that migrations have copied.
 	bytes  atomic.Int64
 	copied atomic.Pointer[copied] // copied is the progress of the last migration that this coordinator has run.
 

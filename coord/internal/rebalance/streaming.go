@@ -19,7 +19,7 @@ type streaming struct {
 	r        *Rebalancer
 	v        *cluster.View
 	m        *coord.Migration
-	keyspace string // keyspace is set if only one tenant moves.
+	keyspace string // keyspace restricts the copy to one tenant's keys, or is empty.
 	factors  []int
 	window   int
 	throttle *rate.Limiter
@@ -102,7 +102,7 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 		return errTenantGone
 	}
 	if err == nil && m.Keyspace != tenant.Keyspace {
-		return errTenantGone // A new tenant has the same id.
+		return errTenantGone // The tenant was deleted, and a new tenant has taken the same id.
 	}
 	cp.keyspace, cp.factors = tenant.Keyspace, []int{m.From}
 	return err
@@ -140,8 +140,8 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		case !k.Lacking(pending):
 			unused += int64(len(k.Value))
 		case k.Valued && where.IsMajority(k.Holders):
-			// Until the migration ends, every Paxos prepare asks a quorum of the old replicas and finds this version.
-			// So the version counts as committed, and may be stored in spite of a higher promise.
+			// A majority of the old replicas holds the key's newest version, which therefore is committed. So the
+			// version is written straight to the new replicas, even if they have promised a higher Paxos ballot.
 			lacking := slices.DeleteFunc(slices.Clone(pending), func(p *cluster.Peer) bool { return cluster.Contains(k.Holders, p) })
 			offers = append(offers, cluster.Offer{Position: k.Position, Version: coord.Version{Head: k.Newest, Value: k.Value}, Intent: coord.IntentRepair, To: lacking})
 			offered = append(offered, key)
@@ -240,7 +240,8 @@ func (cp *streaming) count(ctx context.Context, moves []rangeMove) (keys int64) 
 	var replicaRanges []cluster.ReplicaRange
 	for i := range moves {
 		for _, p := range moves[i].asked(cp.m) {
-			if p.Unavailable() == nil && !p.Lagging() && !moves[i].lost(cp.m, p) { // A replaced disk is empty, and would count too few keys.
+			// Keys are counted on one responsive node that still has its data: a replaced disk would report too few.
+			if p.Unavailable() == nil && !p.Lagging() && !moves[i].lost(cp.m, p) {
 				replicaRanges = append(replicaRanges, cluster.ReplicaRange{Span: moves[i].Span, Replicas: []*cluster.Peer{p}})
 				break
 			}

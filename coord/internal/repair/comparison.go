@@ -75,7 +75,7 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 	step := (s.Last-s.First)/splitInto + 1
 	for at := s.First; ; at += step {
 		last := min(at+step-1, s.Last)
-		if last < at { // The sum has overflowed.
+		if last < at { // The end of this part has overflowed past the highest token.
 			last = s.Last
 		}
 		parts = append(parts, cluster.ReplicaRange{Span: ring.Span{First: at, Last: last}, Replicas: s.Replicas})

@@ -116,7 +116,7 @@ func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.D
 	v := r.cluster.View()
 	if v.Migration != nil {
 		if in > 0 {
-			return nil, nil // The migration takes precedence, and compares the moving ranges anyway.
+			return nil, nil // Background anti-entropy pauses during a migration, which itself compares the moving ranges.
 		}
 		return nil, fmt.Errorf("%w: migration %s is in progress and compares what it moves; repair again when it has ended", coord.ErrMigrationConflict, v.Migration.ID)
 	}

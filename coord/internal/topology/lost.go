@@ -44,7 +44,7 @@ func WithReplacement(t *coord.Topology, joining coord.StorageNode) coord.Topolog
 	next := NextVersion(t)
 	m := Replacement(&next, joining.ID)
 	if m.Joining.UUID != joining.UUID {
-		m.Older = 0 // The new disk is empty, and need not be wiped.
+		m.Older = 0 // The replacement disk is empty, so there is no outdated disk copy to wipe.
 		if m.Partial {
 			m.Partial, m.AcceptLoss = false, false // Any consent to data loss covered only the old disk's corrupt token spans.
 		}

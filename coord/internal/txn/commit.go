@@ -157,7 +157,7 @@ func (m *Manager) open(ctx context.Context, r *record) (err error) {
 // other than the one with the id "finished", replace first applies that commit's changes.
 func (m *Manager) replace(ctx context.Context, tenant, key string, finished coord.TransactionID, next func(*coord.State) coord.Mutation) (coord.ChangeID, error) {
 	for {
-		applied := finished // The closure needs a copy, because the closure may outlive this call.
+		applied := finished // The Update function below gets its own copy of the id, as it may outlive this call.
 		result, err := m.store.Update(ctx, coord.UpdateRequest{
 			Tenant: tenant, Key: key, NeedsValue: true,
 			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {

@@ -101,7 +101,7 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 	if err != nil {
 		return nil, result, err
 	}
-	changes = maps.Collect(maps.All(changes)) // The function may have returned nil, or a map that must not change.
+	changes = maps.Collect(maps.All(changes)) // The changes are copied, as the TransactionFunc may return nil or a shared map.
 	size := 0
 	for name, change := range changes {
 		if change.Kind == coord.MutationNone {
@@ -109,7 +109,8 @@ func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, 
 		} else if err := t.discover(name, true); err != nil {
 			return nil, result, err
 		}
-		size += len(change.Value) + max(len(name)-coord.MaxKeyBytes, 0) // The bytes by which escaping makes a key too long count as changed bytes.
+		// A key name that escaping has made longer than MaxKeyBytes counts towards the size limit with its excess.
+		size += len(change.Value) + max(len(name)-coord.MaxKeyBytes, 0)
 	}
 	if size > coord.MaxChangedBytes {
 		return nil, result, fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)", coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)

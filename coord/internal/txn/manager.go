@@ -43,12 +43,12 @@ type Manager struct {
 	waits   waits
 	readers sync.Pool // readers holds *reader values.
 
-	life context.Context // life ends when the background work must stop.
+	life context.Context // life is the context of background work, such as unlocking keys, and ends with Run.
 	stop context.CancelFunc
 
 	mu       sync.Mutex
 	draining bool
-	active   sync.WaitGroup // active counts each transaction until the keys are unlocked.
+	active   sync.WaitGroup // active counts the transactions that are running or still unlocking their keys.
 	stats    coord.TransactionStats
 }
 

@@ -33,7 +33,7 @@ type record struct {
 	open     bool                // open is set if the stored transaction record (version r.change) shows r.id in progress.
 	change   coord.ChangeID
 	lock     *coord.Lock         // lock is the lock that the transaction now using this record sets on its keys.
-	finished coord.TransactionID // finished is the last transaction that committed here and had all changes applied.
+	finished coord.TransactionID // finished is the last transaction that committed in this record and was fully applied.
 	failure  error               // failure is why this transaction record is out of use: no quorum, or an unapplied commit.
 	rests    time.Time           // rests is when this transaction record was taken out of use after a failure.
 }

@@ -70,7 +70,7 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 		waiting, cancel = context.WithTimeout(ctx, min(graceTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2))
 		defer cancel()
 	}
-	req.Trace = nil // The trace has ended with the first read.
+	req.Trace = nil // Only the first read is traced, not the rereads after waiting for the lock.
 	for first := found; ; {
 		if failure := m.await(waiting, address{req.Tenant, req.Key}, waiter{lock: first.Lock.ID}); failure != nil {
 			if one {
@@ -89,7 +89,7 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 		case found.Expires == 0 || now.UnixNano() < found.Expires:
 			found.Now = now
 			return found, err
-		default: // The value may have been written after the expiry time, so only a new read can tell.
+		default: // The value has expired by now, but may postdate the first read, so a read at the current time decides.
 			options.At = time.Time{}
 			if found, err = m.store.Read(ctx, req, options); found.Lock == nil {
 				return found, err

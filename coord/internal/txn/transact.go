@@ -15,7 +15,7 @@ import (
 type transaction struct {
 	coord.TransactionRequest
 	m     *Manager
-	ctx   context.Context // ctx ends at Deadline.
+	ctx   context.Context // ctx ends at the transaction's deadline.
 	began time.Time
 	since coord.Since
 
@@ -23,7 +23,7 @@ type transaction struct {
 	byName     map[string]*key
 	undeclared int
 	receipt    *key // receipt is the internal key that stores the response, or nil without an idempotency key.
-	locks      bool // locks is set if some key is writable.
+	locks      bool // locks is set if the transaction may write, and so must lock, at least one key.
 
 	record     *record // record is the internal key that the attempt commits in, or nil between attempts or without writes.
 	badRecords int     // badRecords counts the transaction records that could not be used.
@@ -71,7 +71,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		m.count(&m.stats.InDoubt, 1)
 		return result, &coord.WriteError{Outcome: coord.InDoubt, Err: err}
 	default:
-		// The outcome of a failed lock operation says nothing about the outcome of the transaction.
+		// A nested WriteError is unwrapped: its outcome is that of locking one key, not that of the transaction.
 		if failure != nil {
 			err = failure.Err
 		}
@@ -142,7 +142,7 @@ func (t *transaction) conclude() (*coord.TransactionResult, error) {
 		t.heldUp = true
 		return nil, nil
 	}
-	// After the deadline, t.check could miss that a key was written and deleted, and the tombstone garbage-collected.
+	// A late transaction fails, as rereading its keys could miss a write and delete whose tombstone is already gone.
 	if !time.Now().Before(t.Deadline) {
 		return nil, cluster.AbandonError(t.ctx)
 	}

@@ -14,13 +14,13 @@ import (
 // unlockTries is how often the unlock of a key is tried. Repeats are safe: an unlock affects only one transaction's lock.
 const unlockTries = 2
 
-// unlocks are the unlocks of one transaction that are in flight.
+// unlocks tracks the running operations that remove one transaction's locks from its keys.
 type unlocks struct {
 	store   Store
 	tenant  string
 	id      coord.TransactionID
 	changes map[string]coord.Mutation
-	results chan unlockResult // results has room for one result per key.
+	results chan unlockResult // results receives the outcome of unlocking each key, and has room for all.
 }
 
 type unlockResult struct {

@@ -38,7 +38,7 @@ func (m *Manager) updateLater(ctx context.Context, req coord.UpdateRequest, resu
 	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
 	defer cancel()
 	req.Since = coord.NewSince(m.options.Wall())
-	req.Trace = nil // The trace has ended with the first try.
+	req.Trace = nil // Only the first try of the update is traced, not the retries.
 	for began := time.Now(); result.Blocked; {
 		if err := m.await(ctx, address{req.Tenant, req.Key}, waiter{lock: result.Lock, since: req.Since, began: began}); err != nil {
 			return coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}

@@ -22,7 +22,7 @@ type verdict struct {
 	asked   time.Time
 	failure error // failure is the error of the last attempt to learn the transaction's outcome.
 	ended   bool
-	changes map[string]coord.Mutation // changes is nil unless the transaction has committed.
+	changes map[string]coord.Mutation // changes are the transaction's writes by key, or nil unless it has committed.
 }
 
 // join returns what the pollers of locked keys jointly know about the outcome of lock's transaction. w is the poller

@@ -44,16 +44,16 @@ type wait struct {
 
 	followed coord.TransactionID // Polling goes on until this transaction's lock on the key is gone.
 	found    time.Time           // found is when the lock of transaction w.followed was found.
-	news     bool                // news is set if a lock of another transaction was reported during the current poll.
+	news     bool                // news is set if a request met another transaction's lock during the current read of the key.
 	failure  error               // failure is the error of the last attempt to remove the key's lock.
 }
 
 // waiter is a request that waits for a key.
 type waiter struct {
-	lock  coord.TransactionID // lock is the transaction whose lock blocks the request, or zero for a coord.Priority.
+	lock  coord.TransactionID // lock is the transaction whose lock blocks the request, or zero if only a claim does.
 	since coord.Since         // The field since is when a waiting conditional operation began, or 0 for a read.
 	began time.Time
-	free  chan struct{} // free is closed when the request may try again.
+	free  chan struct{} // free is closed when the key no longer blocks the request, or polling the key has failed.
 }
 
 func (w *waiter) heldUpBy(head *coord.ReadResult) bool {
@@ -134,7 +134,7 @@ func (w *wait) run() {
 	for failures := 0; ; {
 		trip := m.store.Trip(w.tenant, w.key)
 		longest := trip
-		if current != nil { // A lock that has lasted long is unlikely to go soon.
+		if current != nil { // The longer a lock has lasted, the less often its key is polled.
 			longest = max(trip, min(time.Since(current.found)/graceTrips, maxPause))
 		}
 		if w.unattended() {

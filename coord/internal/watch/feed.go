@@ -40,7 +40,7 @@ type feed struct {
 	tails    map[uint64]*tail    // tails has each node's newest changes, by the hash of the node's disk UUID (diskKey).
 	reads    map[string]*keyRead // reads has the running or cached read of each changed key.
 	finished []*keyRead          // finished contains the cached reads of changed keys, oldest first.
-	bytes    int                 // bytes is the total size of the values in f.finished.
+	bytes    int                 // bytes is the total size of the values in the cached reads (f.finished).
 	reading  int
 }
 
@@ -65,7 +65,7 @@ func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if v.Topology.Version < f.version {
-		return // A slower watch must not bring an outdated topology back.
+		return // The caller's topology is older than the one whose change logs are already being fetched.
 	}
 	f.version = v.Topology.Version
 	for id, t := range f.tails {

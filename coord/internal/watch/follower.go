@@ -19,7 +19,7 @@ type follower struct {
 	pending map[string]pendingKey    // pending contains the changed keys that the watch has yet to read.
 	sent    [2]map[string]coord.Head // sent remembers recently sent versions; sent[0] is the newer map.
 	locked  map[string]*lockedKey    // locked contains the keys that were locked at the last read.
-	settled []byte                   // settled is the resume token from the last time when no changed key awaited a read.
+	settled []byte                   // settled is the resume token as of the last time when all keys in f.pending had been read.
 	token   []byte                   // token is the resume token for the client, or nil if there is none yet.
 }
 
@@ -27,14 +27,14 @@ type follower struct {
 // which no log reports until the lock is resolved. So a watch that resumes must read the key again.
 type lockedKey struct {
 	id              coord.TransactionID
-	token           []byte // token is a resume token from before the key's change, or nil if no log reported the key.
+	token           []byte // token is a resume token from before the key's change, or nil if no node's change log had the key.
 	found, followed time.Time
 }
 
 // pendingKey is what the nodes' change logs have reported about a key that a watch must read.
 type pendingKey struct {
 	least    coord.Ballot // least is the lowest version that a read of the key must find to include the change.
-	reports  int          // reports counts the nodes whose change logs contain the version in least.
+	reports  int          // reports counts the nodes that have logged the key's awaited version (the field least).
 	reported time.Time    // reported is when a node last reported a version that the client has not been sent.
 }
 
@@ -56,7 +56,7 @@ type diskRole uint8
 
 const (
 	diskStays diskRole = iota + 1
-	diskJoins          // A joining disk stores new versions, but no version depends on the disk yet.
+	diskJoins          // diskJoins marks a disk that a migration adds or refills. The disk already stores new versions.
 	diskLeaves
 )
 
@@ -79,11 +79,11 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	for id, l := range f.logs {
 		role, known := r.disks[id]
 		if l.joining && role != diskJoins && f.alone {
-			return false // This node alone may have committed a version before the watch began to read its log.
+			return false // The newly joined node may hold the only copy of a version that the watch has missed.
 		}
 		l.joining = role == diskJoins
 		if !known && !l.done {
-			return false // The departed node may have logged changes that no other log has.
+			return false // A node has left the ring before the watch read its change log to the end.
 		}
 		l.leaving = role == diskLeaves
 		l.done = l.done && l.leaving

@@ -12,7 +12,7 @@ import (
 
 // Locks ends transactions whose coordinators have died.
 type Locks interface {
-	// Follow starts to resolve a lock in the background, and returns at once.
+	// Follow starts background work that removes a transaction's lock from a key, and returns at once.
 	Follow(tenant, key string, lock coord.TransactionID)
 }
 
@@ -30,7 +30,7 @@ type Hub struct {
 
 	life     context.Context // life is the parent context of the goroutines that read the nodes' change logs.
 	stop     context.CancelFunc
-	spawning sync.Mutex // spawning keeps spawn from starting a goroutine after stop.
+	spawning sync.Mutex // spawning keeps Hub.spawn from starting a goroutine once the Hub is shutting down.
 	tails    sync.WaitGroup
 }
 

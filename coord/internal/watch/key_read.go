@@ -14,7 +14,7 @@ type keyRead struct {
 	feed    *feed
 	key     string
 	began   time.Time
-	least   coord.Ballot // least is the lowest version that the read must find to include the reported change.
+	least   coord.Ballot // least is the key's version that a node has logged. The read must find it or a higher one.
 	wanted  time.Time    // wanted is when a watch last asked for a higher version of the key (see least).
 	tries   int          // tries counts the reads of the key since a watch last asked for a higher version.
 	running bool

@@ -28,7 +28,9 @@ func (f *follower) appendToken(dst []byte, keyspace string) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, diskKey(keyspace))
 	dst = binary.AppendUvarint(dst, f.epoch)
 	logs := f.logs
-	if f.alone { // A joining node's change log cannot be resumed when one replica is a quorum (see follower.follow).
+	// With a quorum of 1, a joining node may hold the only copy of a version that the watch has missed. The token omits
+	// that node's change log, so that a resumed watch lists all keys again once the node has joined (follower.follow).
+	if f.alone {
 		logs = maps.Clone(logs)
 		maps.DeleteFunc(logs, func(_ uint64, l *followedLog) bool { return l.joining })
 	}

@@ -16,9 +16,9 @@ type tail struct {
 	feed        *feed
 	peer        *cluster.Peer
 	stop        context.CancelFunc
-	begin       uint64 // begin is the log position after which t.news starts, or 0 until the node responds.
+	begin       uint64 // begin is the position in the node's change log that precedes t.news, or 0 before any response.
 	end         uint64
-	epoch       uint64 // epoch is the node's epoch when the log was last read to the end.
+	epoch       uint64 // epoch is the node's ring epoch when its change log was last read to the end.
 	respondedAt time.Time
 	news        []coord.KeyChange
 }
@@ -32,7 +32,8 @@ func (t *tail) run(ctx context.Context) {
 		f.mu.Unlock()
 		page, err := t.peer.Changes(ctx, f.keyspace, end, tailWait)
 		again := err != nil
-		if errors.Is(err, coord.ErrChangesForgotten) { // Skip to the log's end. Each watch notices the gap when reading.
+		// If the node has discarded unread entries of its change log, fetching continues at the log's end.
+		if errors.Is(err, coord.ErrChangesForgotten) {
 			page, err = t.peer.Changes(ctx, f.keyspace, 0, 0)
 			end = 0
 		}

@@ -37,7 +37,7 @@ type watch struct {
 	keyspace string
 	began    time.Time // began is the time before which other watches' cached reads are too old for this watch.
 	feed     *feed
-	wake     chan struct{} // wake signals new log entries or finished reads, and has capacity 1.
+	wake     chan struct{} // wake (capacity 1) signals that nodes have logged changes, or that key reads have finished.
 
 	follower   *follower
 	view       *cluster.View // view contains the nodes whose change logs are read.
@@ -184,7 +184,7 @@ func (w *watch) follow(ctx context.Context) error {
 		}
 		continues := w.follower.logs != nil
 		if !continues {
-			// Earlier reads by other watches may lack changes that precede the log positions just fetched.
+			// Cached key reads of other watches may lack changes from before this watch began, and so are not used.
 			w.began = time.Now()
 		}
 		if !w.follower.follow(&ring, ends) {
@@ -264,7 +264,7 @@ func (w *watch) read(ctx context.Context) error {
 				w.unread++
 			}
 			if err != nil || page.Next == 0 {
-				break // The node is unreachable, or there is nothing new.
+				break // The node is unreachable, or its change log has no new entries.
 			}
 			w.follower.read(id, &page, wanted, time.Now())
 			if !page.More {
@@ -313,7 +313,8 @@ func (w *watch) update() error {
 	f.settle(w.keyspace)
 	overdue := w.followLocks()
 	if w.listing && w.listed && len(f.pending) == 0 && f.token != nil {
-		if err := w.emit(keys); err != nil { // Even an empty listing is sent, so that the client forgets stale keys.
+		// The end of the list of all keys is sent even without keys, so that the client forgets deleted keys.
+		if err := w.emit(keys); err != nil {
 			return err
 		}
 		keys, w.listing, w.due = nil, false, true
