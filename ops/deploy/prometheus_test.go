@@ -77,7 +77,7 @@ func sampleNames() map[string]bool {
 // processMetrics are metrics that package process registers.
 var processMetrics = []string{
 	"coordinator_connections", "coordinator_idempotency_queued", "storage_connections",
-	"coordinator_idempotency_losses_total",
+	"coordinator_idempotency_losses_total", "coordinator_verdict",
 }
 
 func TestProcessMetricsExistAndAreDocumented(t *testing.T) {

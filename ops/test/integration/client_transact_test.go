@@ -285,3 +285,28 @@ func TestTransactKeepsExpiryAndCollections(t *testing.T) {
 		holds(t, c, "other", "", "list", `["a"]`)
 	})
 }
+
+func TestReplayedRefusalIsADuplicate(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		for key, order := range map[string]func(key string) error{
+			"increment": func(key string) error {
+				_, err := c.Increment(t.Context(), client.IncrementRequest{Key: key, Delta: -10, Min: new(int64), IdempotencyKey: key})
+				return err
+			},
+			"transaction": func(key string) error {
+				debit := client.Step{Kind: client.StepIncrement, Key: key, Delta: -10, Min: new(int64)}
+				_, err := c.Commit(t.Context(), client.TransactRequest{Then: []client.Step{debit}, IdempotencyKey: key})
+				return err
+			},
+		} {
+			for _, duplicate := range []bool{false, true} {
+				var refusal *client.Error
+				if err := order(key); !errors.Is(err, client.ErrOutOfBounds) || !errors.As(err, &refusal) || refusal.Duplicate != duplicate {
+					t.Errorf("%s: got %#v, want a refusal with Duplicate = %t", key, err, duplicate)
+				}
+				e.put(t, key, "100")
+			}
+		}
+	})
+}

@@ -42,7 +42,7 @@ func (p *Page) Storage(read func() coord.NodeStats) {
 	counter("storage_commits_total", "Group commits of keys and promises. Commits of the node's own state do not count.", func(s coord.NodeStats) uint64 { return s.Commits })
 	each("storage_commit_seconds_total", "counter", "Time that group commits took.",
 		func(w *writer, name string, s coord.NodeStats) { w.sample(name, "", s.CommitTime.Seconds()) })
-	gauge("storage_file_bytes", "Size of the tables, logs and manifest, including obsolete files. The ballast file does not count.", func(s coord.NodeStats) float64 { return float64(s.FileBytes) })
+	gauge("storage_file_bytes", "Size of the tables, closed logs and manifest, including obsolete files. The ballast file and the growth of the current log do not count.", func(s coord.NodeStats) float64 { return float64(s.FileBytes) })
 	counter("storage_log_written_bytes_total", "Bytes written to the log.", func(s coord.NodeStats) uint64 { return s.LogBytesWritten })
 	counter("storage_tables_written_bytes_total", "Bytes written by flushes and compactions.", func(s coord.NodeStats) uint64 { return s.TableBytesWritten })
 	counter("storage_flushes_total", "Flushes. Each flush writes one or more memtables to disk.", func(s coord.NodeStats) uint64 { return s.Flushes })
