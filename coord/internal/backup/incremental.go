@@ -41,6 +41,9 @@ func (s *Service) BeginBackup(ctx context.Context, previous *coord.BackupMark) (
 	defer s.cluster.InFlight.End()
 	for ends := time.Now().Add(protocol.RequestStragglerWait); ; {
 		v := s.cluster.View()
+		if err := v.CheckNodes(); err != nil {
+			return coord.BackupStart{}, err
+		}
 		start := coord.BackupStart{
 			Cluster: v.Topology.Cluster,
 			Mark:    coord.BackupMark{At: s.cluster.Clock.Wall(), Epoch: v.Topology.Epoch, Nodes: make(map[string]coord.Moment, len(v.Members))},

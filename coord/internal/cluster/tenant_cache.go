@@ -151,8 +151,8 @@ func (t *Tenants) load(ctx context.Context, id string) (cachedTenant, error) {
 	defer cancel()
 	changes := t.changes.Load()
 	tenant, err := t.catalog.UsableTenant(ctx, id)
-	if err != nil {
-		err = cmp.Or(t.view.Load().MetadataLost(), err)
+	if v := t.view.Load(); err != nil {
+		err = cmp.Or(v.MetadataLost(), v.CheckNodes(), err)
 	}
 	if errors.Is(err, coord.ErrTenantNotFound) {
 		return cachedTenant{}, otter.ErrNotFound

@@ -138,3 +138,12 @@ func (v *View) MetadataLost() (err error) {
 	}
 	return err
 }
+
+// CheckNodes returns an ErrNoQuorum if no storage node is registered. A lost metadata store looks like such a new
+// cluster, so the store's lack of a tenant proves nothing.
+func (v *View) CheckNodes() error {
+	if len(v.Topology.Nodes) > 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: no storage node is registered; start one, or if the metadata store was lost, run: coordinator recover", coord.ErrNoQuorum)
+}

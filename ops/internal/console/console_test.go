@@ -441,6 +441,7 @@ func TestBeforeThereIsAnEngine(t *testing.T) {
 	o := options()
 	o.Observer.Health = health.New(nil)
 	o.Observer.Health.Check("metadata", func(context.Context) error { return errors.New("connection refused") })
+	o.Observer.Health.Waiting("open the metadata store")
 	base, c := serve(t, o, nil)
 	next := follow(t, base, "")
 	if s := next(); len(s.Stores) != 1 || s.Stores[0].Up || s.Nodes != nil || len(s.Findings) != 1 || !strings.Contains(s.Findings[0].Do, "connection refused") {

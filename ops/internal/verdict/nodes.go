@@ -24,7 +24,7 @@ const (
 func (j *judgement) judgeNodes() {
 	nodes := j.Status.Nodes
 	if len(nodes) == 0 {
-		j.add(Degraded, "There are no storage nodes yet.", "Nothing can be stored.",
+		j.add(Failing, "There are no storage nodes.", "No key can be read or written.",
 			"Start one: `coordinator storage -id ID -listen HOST:PORT -data DIRECTORY -join COORDINATOR`. If the metadata store was lost: `coordinator recover HOST:PORT...`")
 		return
 	}

@@ -63,6 +63,8 @@ func (f *Facts) Store(d health.Dependency) string {
 	return "the " + d.Name + " store"
 }
 
+func (f *Facts) starting() bool { return strings.HasPrefix(f.Reason, "starting") }
+
 // Trouble says how a dependency that is down fails: "refuses writes" or "does not respond".
 func Trouble(d health.Dependency) string {
 	if strings.HasPrefix(d.Error, coord.ErrWritesRefused.Error()) {
@@ -92,6 +94,8 @@ func Judge(f Facts) Verdict {
 	j.judgeProcess()
 	if f.Running {
 		j.judgeCatalog()
+	}
+	if f.Running && !f.starting() { // A starting coordinator has yet to register the nodes, and to connect to the nodes.
 		j.judgeNodes()
 		j.judgeClocks()
 	}
@@ -122,11 +126,12 @@ func (j *judgement) judgeProcess() {
 		j.add(Failing, "This coordinator is cut off from most storage nodes.", "Its requests fail, and it is not ready. Other coordinators reach the nodes.",
 			"Check the network between this machine and the storage nodes.")
 	}
-	starting := strings.HasPrefix(j.Reason, "starting")
+	starting := j.starting()
 	for _, d := range j.Dependencies {
 		what, check := j.Store(d)+" "+Trouble(d)+".", fmt.Sprintf("Check %s: %s", cmp.Or(j.Products[d.Name], "it"), quote(d.Error))
 		switch {
 		case d.State == "up":
+		case starting && !strings.HasPrefix(j.Reason, "starting: cannot"): // No attempt to open the store has failed yet.
 		case starting:
 			j.add(Failing, "This coordinator cannot start, because "+what, "It rejects all requests until then.", check)
 			return

@@ -102,7 +102,13 @@ func TestVerdict(t *testing.T) {
 		{"cannot start", Facts{Reason: "starting: cannot open the metadata store yet", Dependencies: []health.Dependency{{Name: "metadata", State: "down", Error: "no route to host"}}},
 			Failing, []string{"cannot start, because the metadata store does not respond", "rejects all requests", "no route to host"}},
 		{"insecure", cluster(3, func(f *Facts) { f.Insecure = true }), Degraded, []string{"open to everybody", "read and change all data"}},
-		{"empty", cluster(0, nil), Degraded, []string{"There are no storage nodes yet.", "coordinator storage"}},
+		{"empty", cluster(0, nil), Failing, []string{"There are no storage nodes.", "coordinator storage", "coordinator recover"}},
+		{"opening a store", cluster(0, func(f *Facts) { storeDown(0)(f); f.Reason = "starting: the stores are not open yet" }), Degraded, []string{"is starting"}},
+		{"connecting", cluster(3, func(f *Facts) {
+			stop(1, 2, 3)(f)
+			outage(f, 3, 1, 1)
+			f.Reason = "starting: the ring is not loaded yet"
+		}), Degraded, []string{"is starting"}},
 		{"failures", cluster(3, func(f *Facts) { f.Failed = 12 }), Degraded, []string{"12 requests failed in the last 10 seconds.", "The log has the reasons"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

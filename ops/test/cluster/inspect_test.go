@@ -169,11 +169,15 @@ func TestALostStoreDeniesNoTenant(t *testing.T) {
 		restartOn(c, func() { c.RevertMetadata(c.EmptyDump()) })
 		ctx, e := c.Context(), c.Engine()
 		time.Sleep(time.Second) // The catalog is compared while no node is registered.
+		_, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
+		expectError(c, "read without nodes", err, coord.ErrNoQuorum)
+		_, err = e.Backups.BeginBackup(ctx, nil)
+		expectError(c, "backup without nodes", err, coord.ErrNoQuorum)
 		for _, n := range c.Nodes() {
 			_, err := e.Members.RegisterNode(ctx, n.Registration())
 			c.Must(err)
 		}
-		_, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
+		_, err = e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 		expect(c, fmt.Sprintf("the first read (%v) names the way out", err), strings.Contains(fmt.Sprint(err), "coordinator recover"), true)
 		c.Until("the loss is known", func() bool { return e.Status(ctx).MetadataLost })
 		_, err = e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})

@@ -60,7 +60,7 @@ maintenance { bytes_per_second = 4000 }
 	verdict(t, ctx, "bad", "This coordinator cannot start, because Postgres (metadata store) does not respond.")
 	postgres.Start(t)
 
-	verdict(t, ctx, "warn", "There are no storage nodes yet.")
+	verdict(t, ctx, "bad", "There are no storage nodes.")
 	inspect(t, ctx, "empty")
 
 	var nodes [5]*os.Process

@@ -363,8 +363,8 @@ func TestStartsBeforePostgres(t *testing.T) {
 		}
 		return nil
 	})
-	if _, errs, code := c.Command("status"); code != 0 {
-		t.Errorf("status: exit code %d: %s", code, errs)
+	if out, errs, code := c.Command("status"); code != 1 || !strings.HasPrefix(out, "FAILING: There are no storage nodes.") {
+		t.Errorf("status: exit code %d: %s%s", code, out, errs)
 	}
 }
 

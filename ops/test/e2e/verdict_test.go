@@ -19,15 +19,20 @@ data_dir = %q
 server { listen = "127.0.0.1:0" }
 metrics { listen = "127.0.0.1:0" }
 metadata "sqlite" {}
+storage { embedded = 1 }
 idempotency "redis" { address = %q }
 `, t.TempDir(), redis.Addr()))
+	well, state, severity := "OK: All is well.", "ok", 0.0
+	if out, _, _ := c.Command("status"); strings.Contains(out, "is filling up") { // The disk of this machine may be nearly full.
+		well, state, severity = "DEGRADED: The disk", "degraded", 1
+	}
 	for _, step := range []struct {
 		maxMemory, begins, state string
 		code                     int
 		verdict, up              float64
 	}{
 		{"1", "FAILING: Redis (idempotency store) refuses writes.", "failing", 1, 2, 0},
-		{"0", "DEGRADED: There are no storage nodes yet.", "degraded", 0, 1, 1},
+		{"0", well, state, 0, severity, 1},
 	} {
 		if _, err := redis.Do(t.Context(), "config", "set", "maxmemory", step.maxMemory); err != nil {
 			t.Fatal(err)
