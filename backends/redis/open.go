@@ -46,7 +46,8 @@ type Options struct {
 	PoolSize int
 	// MinIdleConns is the number of idle connections to keep.
 	MinIdleConns int
-	// MaxQueued bounds the calls that wait to be sent. Further calls fail at once. The default is 4,096.
+	// MaxQueued bounds the calls that wait to be sent. Further calls fail at once. No tenant gets all places.
+	// The default is 4,096.
 	MaxQueued int
 
 	// TTL is how long a record is kept once the request's write has a version. The default is coord.DefaultIdempotencyTTL.
@@ -121,6 +122,7 @@ type Store struct {
 	mu     sync.RWMutex // mu is read-locked to send on one of the queues, and locked by Close.
 	closed bool
 	queues []chan *step
+	shares shares
 
 	stopWatch context.CancelFunc
 	running   sync.WaitGroup
@@ -144,6 +146,7 @@ func Open(opts Options) (*Store, error) {
 		opts:   opts,
 		where:  strings.Join(opts.Addresses, ","),
 		client: newClient(&opts),
+		shares: shares{calls: map[share]int{}},
 	}
 	queues, senders := 1, singleSenders
 	if opts.cluster() {

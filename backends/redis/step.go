@@ -46,6 +46,7 @@ type step struct {
 	reply  any
 	err    error
 	absent atomic.Pointer[error] // absent is why an earlier attempt did not reach the server.
+	share  share                 // share is set if the call counts in Store.shares.
 
 	tries int
 	whole bool // whole is set if the script's source must be sent instead of the digest.
@@ -61,7 +62,10 @@ func (s *Store) do(ctx context.Context, script *script, key *coord.IdempotentReq
 	s.count.steps.Add(1)
 	err := ctx.Err()
 	if err == nil {
-		err = s.queue(st, name)
+		err = s.queue(st, name, key.Tenant)
+	}
+	if st.share.queue != nil {
+		defer s.shares.release(st.share)
 	}
 	if err == nil {
 		select {
@@ -85,7 +89,7 @@ func (s *Store) do(ctx context.Context, script *script, key *coord.IdempotentReq
 	return st.reply, nil
 }
 
-func (s *Store) queue(st *step, key []byte) error {
+func (s *Store) queue(st *step, key []byte, tenant string) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.closed {
@@ -94,6 +98,13 @@ func (s *Store) queue(st *step, key []byte) error {
 	queue := s.queues[0]
 	if s.opts.cluster() {
 		queue = s.queues[shard(key)]
+	}
+	if of := (share{queue, tenant}); of.crowded() {
+		if !s.shares.take(of) {
+			s.count.overflows.Add(1)
+			return errTooManySteps
+		}
+		st.share = of
 	}
 	select {
 	case queue <- st:
