@@ -92,6 +92,7 @@ func TestLoopsOverACollectionFitIntoAScript(t *testing.T) {
 			"r('zadd', 'z', i * 7919 % 1000, m)", "r('zadd', 'z', 'ch', -i, m)", "#r('zrevrangebyscore', 'z', -i, '-inf', 'limit', 0, 1)",
 			"r('zrem', 'z', r('zrange', 'z', 0, 0)[1])",
 			"r('rpush', 'l', m) and 1", "r('rpoplpush', 'l', 'k') and 1", "r('lpop', 'k') and 1",
+			"r('rpush', 'q', m, m, m, m) and 1", "r('lrem', 'q', 4, m) / 4",
 		} {
 			c.expectReply(eval(fmt.Sprintf("local r, n = redis.call, 0 for i = 1, %d do local m = KEYS[1] .. i n = n + (%s) end return n", members, body), strings.Repeat("m", 40)), strconv.Itoa(members))
 		}

@@ -179,14 +179,16 @@ func parseLTrim(c *call) command.Task {
 	})
 }
 
-// indexesOf returns the indexes of an item, in the order of a search from one end.
-func (v *value) indexesOf(item []byte, from end) (indexes []int) {
-	v.compare(item, len(v.members))
-	for n := range v.members {
+// indexesOf returns the indexes of an item, in the order of a search from one end. The search ends after most
+// matches, unless most is 0.
+func (v *value) indexesOf(item []byte, from end, most int64) (indexes []int) {
+	n := 0
+	for ; n < len(v.members) && (most == 0 || int64(len(indexes)) < most); n++ {
 		if i := v.countFrom(from, n); bytes.Equal(v.members[i].Name, item) {
 			indexes = append(indexes, i)
 		}
 	}
+	v.compare(item, n)
 	return indexes
 }
 
@@ -201,7 +203,7 @@ func atMost(indexes []int, n int64) []int {
 func parseLRem(c *call) command.Task {
 	n, item := c.signedCount(2), c.env.Own(c.args[3])
 	return c.shrink(func(v *value) resp.Reply {
-		return count(v.remove(atMost(v.indexesOf(item, n >= 0), max(n, -n))...))
+		return count(v.remove(v.indexesOf(item, n >= 0, max(n, -n))...))
 	})
 }
 
@@ -220,7 +222,7 @@ func parseLPos(c *call) command.Task {
 	}
 	from := end(rank > 0)
 	return c.read(func(v *value) resp.Reply {
-		indexes, found := v.indexesOf(item, from), []resp.Reply{}
+		indexes, found := v.indexesOf(item, from, 0), []resp.Reply{}
 		skipped := min(max(rank, -rank)-1, int64(len(indexes)))
 		for _, i := range atMost(indexes[skipped:], most) {
 			if examined == 0 || int64(v.countFrom(from, i)) < examined {
