@@ -5,6 +5,7 @@ package differential
 import (
 	"flag"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -39,6 +40,27 @@ func TestScriptCommandsLikeRedis(t *testing.T) {
 			cmd("SELECT", "2"), cmd("EVAL", incr, "1", "\x00"), cmd("EVAL", "return KEYS", "2", "\x00", strings.Repeat("long", 1000)), cmd("GET", "\x00"),
 			cmd("MULTI"), cmd("SET", "a", "5"), cmd("EVAL", "return redis.call('get', 'a') and redis.call('incr', 'b')", "0"), cmd("GET", "a"), cmd("EXEC"), cmd("GET", "b"),
 		})
+	})
+}
+
+// TestMissingCommandsAbortScripts checks that a script cannot catch the absence of a command that Redis would run.
+func TestMissingCommandsAbortScripts(t *testing.T) {
+	inBothProtocols(t, func(t *testing.T, p *pair) {
+		for _, about := range p.redis.do(t, "COMMAND").items {
+			name, flags := about.items[0].text, about.items[2].String()
+			if strings.Contains(flags, `"noscript"`) || !p.ours.do(t, "COMMAND", "INFO", name).items[0].isNull() {
+				continue
+			}
+			// The flags of a command with subcommands are those of the subcommands. HELP does not count.
+			if subcommands := about.items[9].items; len(subcommands) > 0 && !slices.ContainsFunc(subcommands, func(sub reply) bool {
+				return !strings.HasSuffix(sub.items[0].text, "|help") && !strings.Contains(sub.items[2].String(), `"noscript"`)
+			}) {
+				continue
+			}
+			if got := p.ours.do(t, "EVAL", "redis.pcall(ARGV[1]) return 'caught'", "0", name); got.text == "caught" {
+				t.Errorf("a script can ignore that %s is missing", name)
+			}
+		}
 	})
 }
 
