@@ -202,7 +202,7 @@ func (c *connection) take(args [][]byte) {
 	if size += more; size > smallCommand {
 		c.hold(&j, overhead+more)
 	}
-	j.cost = (size - len(args)*(argumentBytes-argumentCost)) / max(len(t.Steps), 1)
+	j.cost = (size - t.Retains - len(args)*(argumentBytes-argumentCost)) / max(len(t.Steps), 1)
 	c.batch, c.bytes = append(c.batch, j), c.bytes+size
 	if t.Serial != nil && cmd.Name == "exec" {
 		c.flush() // EXEC runs before more is parsed, because a SELECT inside MULTI counts only if EXEC succeeds.

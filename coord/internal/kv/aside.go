@@ -35,9 +35,13 @@ func (o *operation) moveAside() {
 	o.aside.Store(true)
 }
 
-// scheduled returns an UpdateFunc that runs r.Update once r.Scheduler has granted the tenant a CPU core.
+// scheduled returns an UpdateFunc that runs r.Update once r.Scheduler has granted the tenant a CPU core. A cheap call runs
+// at once, because each request of a hot key would otherwise wait in turn for the tenant's costly work.
 func scheduled(r coord.UpdateRequest) coord.UpdateFunc {
 	return func(found coord.State, now time.Time) (change coord.Mutation, response any) {
+		if r.Cost+len(found.Value) <= coord.CheapBytes {
+			return r.Update(found, now)
+		}
 		work := func() { change, response = r.Update(found, now) }
 		if err := r.Scheduler.Compute(context.Background(), r.Tenant, r.Deadline, len(found.Value), work); err != nil {
 			return coord.Mutation{}, err

@@ -30,11 +30,21 @@ func TestOnlyCostlyWorkWaitsForTheTenantsTurn(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		c.do("SADD", "large", costlyValue)
 		c.do("SET", "text", costlyValue[:2000])
+		// The comparisons make the compiled script larger than coord.CheapBytes.
+		cheap := "if false then return " + strings.Repeat("1 < 2, ", 50) + "0 end for _, k in ipairs(KEYS) do redis.call('incr', k) end return 1"
+		const grows = "for i = 1, redis.call('strlen', KEYS[1]) * 3 do end return 1"
+		c.do("SCRIPT", "LOAD", cheap)
+		c.do("SCRIPT", "LOAD", grows)
 		account := s.gate.Limiter().Account(cluster.Tenant)
 		for account.AwaitTurn(s.Context(), time.Now().Add(time.Second)) == nil {
 			defer account.EndTurn()
 		}
 		c.expect("INCR n -> 1", "SADD small a -> 1", "SMEMBERS small -> [a]", "RENAME n m -> OK")
+		c.expectReply(eval(cheap, "a"), "1")
+		c.expectReply(eval(cheap, "a", "b"), "1")
+		c.expectReply(eval(grows, "a"), "1")
+		c.expectReply(eval(grows, "text"), "ERR OVERLOADED")
+		c.expectReply(eval(grows, "a"), "ERR OVERLOADED")
 		if got := c.block([]string{"INCR", "m"}, []string{"EXPIRE", "m", "1000"}); got != "[2 1]" {
 			t.Errorf("a small block: %s", got)
 		}
@@ -63,16 +73,17 @@ func (e ended) Ended() { close(e) }
 func TestCostlyUpdatesLeaveTheSharedGoroutines(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, _ *redisClient) {
 		s.Put("large", costlyValue)
+		s.Put("medium", costlyValue[:2*coord.ShortValueBytes])
 		for _, c := range []struct {
-			key        string
-			cost, held int
-			inline     bool
-		}{{"small", 0, 0, true}, {"small", 2 * coord.CheapBytes, 0, false}, {"large", 0, len(costlyValue), false}} {
+			key            string
+			cost, held     int
+			inline, inTurn bool
+		}{{"small", 0, 0, true, false}, {"small", 2 * coord.CheapBytes, 0, false, true}, {"medium", 0, 0, false, false}, {"large", 0, len(costlyValue), false, true}} {
 			o, done := &entry.Operation{Call: entry.Call{Began: time.Now()}}, make(ended)
 			s.gate.StartUpdate(context.Background(), o, &entry.KeyRequest{Tenant: cluster.Tenant, Key: c.key, Cost: c.cost}, func(coord.State, time.Time) (coord.Mutation, any) {
 				stack := string(debug.Stack())
 				inline, inTurn := strings.Contains(stack, ".Done("), strings.Contains(stack, ".Compute(")
-				if held := s.gate.Limiter().Bytes(); inline != c.inline || inTurn == c.inline || held != int64(c.held) {
+				if held := s.gate.Limiter().Bytes(); inline != c.inline || inTurn != c.inTurn || held != int64(c.held) {
 					t.Errorf("%+v: the function holds %d bytes, and runs in\n%s", c, held, stack)
 				}
 				return coord.Mutation{}, "ran"

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/library"
@@ -29,6 +30,8 @@ type Script struct {
 	HasFlags bool // HasFlags is set if the source begins with #!lua.
 	NoWrites bool // NoWrites is set if the script has the flag no-writes.
 	Size     int  // Size is about how many bytes the compiled script occupies.
+	// Costly is the caller's note that a run has needed much work.
+	Costly atomic.Bool
 
 	main *lua.Function
 }

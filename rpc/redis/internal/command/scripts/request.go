@@ -13,6 +13,9 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
+// cheapBudget limits Lua code that runs without waiting for the tenant's share of the CPU. A lock or a rate limiter fits.
+func cheapBudget() lua.Budget { return lua.Budget{Steps: 3000, Bytes: 128 << 10} }
+
 // smallBudget limits the Lua code of a request that runs outside a transaction, for all scripts together.
 // The limit on work (Steps) is reached long before the time limit, unless the machine is overloaded.
 func smallBudget() lua.Budget {
@@ -47,6 +50,7 @@ type Request struct {
 	// the connection may then run at the same time.
 	alone    bool
 	admitted bool // admitted is set once the tenant's limits have let the request in, so that a rerun is no new request.
+	cheap    bool // cheap is set while the request has one script, which has never needed more than cheapBudget allows.
 	long     bool // long is set if the script or MULTI block exceeds smallBudget, and so must run with fullBudget.
 	spent    int  // spent is the Lua work of all runs of the request's scripts so far, in lua.Budget.Steps.
 	held     int  // held is how many bytes of the reply count against the client's memory limit.
@@ -66,9 +70,19 @@ func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 	r.calls, r.now = append(r.calls, c), now
 	r.names.add(c.db, c.input.Keys)
 	var first command.MultiKey
-	var err error
-	refused := r.space.Compute(func() { first, err = c.probe(now, smallBudget()) }) // The script runs as a transaction if this search for its first key fails.
-	r.long = r.long || refused != nil || err != nil && !errors.Is(err, errFirstKey)
+	probe := func(budget lua.Budget) (cutShort bool) {
+		var err error
+		first, err = c.probe(now, budget)
+		return err != nil && !errors.Is(err, errFirstKey)
+	}
+	if c.script.Costly.Load() || probe(cheapBudget()) {
+		c.script.Costly.Store(true)
+		// The script runs as a transaction if this search for its first key fails.
+		if refused := r.space.Compute(func() { r.long = probe(smallBudget()) || r.long }); refused != nil {
+			r.long = true
+		}
+	}
+	r.cheap = len(r.calls) == 1 && !c.script.Costly.Load()
 	r.alone = r.alone || slices.ContainsFunc(first.Keys(), r.names.lacks)
 	first.Bytes, first.Run = c.bytes, func(keys *command.Draft) resp.Reply { return r.run.script(c, keys) }
 	return &first
@@ -83,7 +97,7 @@ func (r *Request) Task(m *command.MultiKey) command.Task {
 	case len(keys) > 0:
 		return command.OnKey(keys[0], r.onKey(keys[0]))
 	case len(r.calls) == 0: // Only a MULTI block without keys and scripts runs at once, bypassing the tenant's limits.
-		if _, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.now); finished {
+		if _, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.now, false); finished {
 			r.end(false)
 			return command.Replied(reply)
 		}
@@ -111,13 +125,14 @@ func isUnfinished(reply resp.Reply) bool {
 
 // onKey returns the attempt to run the request as an operation on one key, which is cheaper than a transaction.
 func (r *Request) onKey(key string) *command.Script {
+	cheap := r.cheap // The operation keeps its declared cost, even if the function runs again.
 	op := r.block.SingleKey(len(r.block.Writes) == 0 && r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		changes, reply, finished := r.attempt(func(name string) (coord.State, bool) {
 			if name != key {
 				return coord.State{}, false
 			}
 			return *found, true
-		}, now)
+		}, now, cheap)
 		if !finished || !r.hasRoom(reply.Size()) {
 			return command.Keep(resp.Status(unfinished))
 		}
@@ -133,23 +148,35 @@ func (r *Request) onKey(key string) *command.Script {
 	}}
 }
 
-// cost estimates the request's CPU work. A Lua script's work is unknown, so each script counts as above coord.CheapBytes.
-func (r *Request) cost() int { return len(r.calls) * (coord.CheapBytes + 1) }
+// cost estimates the request's CPU work. Unless cheapBudget applies, each script counts as above coord.CheapBytes.
+func (r *Request) cost() int {
+	if r.cheap {
+		return coord.CheapBytes / 2
+	}
+	return len(r.calls) * (coord.CheapBytes + 1)
+}
 
 func (r *Request) readOnly() bool {
 	return !slices.ContainsFunc(r.calls, func(c *call) bool { return !c.readOnly })
 }
 
-// attempt runs the script or MULTI block once, within smallBudget. The last result is false if the run exceeded that
-// budget, or needed a key that the function get does not have.
-func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, resp.Reply, bool) {
-	changes, reply := r.execute(get, now, smallBudget())
-	r.long = r.run.cutShort && len(r.run.missing) == 0
+// attempt runs the script or MULTI block once, within cheapBudget or smallBudget. The last result is false if the run
+// exceeded that budget, or needed a key that the function get does not have.
+func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time, cheap bool) (map[string]coord.Mutation, resp.Reply, bool) {
+	budget := smallBudget()
+	if cheap {
+		budget = cheapBudget()
+	}
+	changes, reply := r.execute(get, now, budget)
+	if r.long = !cheap && r.run.cutShort && len(r.run.missing) == 0; cheap && r.run.cutShort {
+		r.cheap = false
+		r.calls[0].script.Costly.Store(true)
+	}
 	return changes, reply, !r.run.cutShort && len(r.run.missing) == 0
 }
 
 func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, budget lua.Budget) (map[string]coord.Mutation, resp.Reply) {
-	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}, small: budget == smallBudget()}
+	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}, small: budget.Steps < fullSteps}
 	changes, reply := command.Atomically(r.run.fetch, now, r.budget, r.block.Run)
 	r.spent += r.run.account.Used.Steps
 	if r.run.changes = changes; len(r.run.missing) > 0 {
@@ -198,8 +225,18 @@ func (r *Request) transaction() command.Step {
 
 // transact implements coord.TransactionFunc.
 func (r *Request) transact(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+	if r.cheap {
+		if changes, reply, _ := r.attempt(get, now, true); r.cheap {
+			r.run.guess()
+			return changes, reply, r.hold(reply.Size())
+		}
+	}
+	// The transaction may have declared the cost of a cheap script, and then has not waited for the CPU yet.
+	if err := r.budget.Spend(r.cost()); err != nil {
+		return nil, nil, err
+	}
 	if !r.long {
-		if changes, reply, _ := r.attempt(get, now); !r.long {
+		if changes, reply, _ := r.attempt(get, now, false); !r.long {
 			r.run.guess()
 			return changes, reply, r.hold(reply.Size())
 		}

@@ -56,7 +56,7 @@ type run struct {
 	names   *names
 	get     func(string) (coord.State, bool)
 	account lua.Account
-	small   bool // small is set if this run of the script is limited by smallBudget instead of fullBudget.
+	small   bool // small is set if this run of the script is limited by cheapBudget or smallBudget.
 
 	asked    int      // asked counts the keys that this run of the script or MULTI block has tried to read.
 	missing  []string // missing lists keys that the script needed before they were fetched. If any, the script runs again.
