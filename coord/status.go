@@ -9,7 +9,7 @@ import (
 
 // Counters contains totals since the start, and current sizes, for metrics.
 type Counters struct {
-	HintsReplayed  uint64 // HintsReplayed counts the versions delivered to nodes that had missed the versions.
+	HintsReplayed  uint64 // HintsReplayed counts the hints that were delivered, or dropped because their tenant or version is obsolete.
 	HintsGivenUp   uint64 // HintsGivenUp counts the hints dropped because a limit on hints was reached. Anti-entropy repairs those keys.
 	HintsInMemory  int64  // HintsInMemory is the size in bytes of the hints that are not stored yet.
 	CachedTenants  int

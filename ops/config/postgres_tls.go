@@ -8,7 +8,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
-// postgresTLS decodes and returns a tls block, and adds the block's files to the given Postgres URL, unless empty.
+// postgresTLS returns the files of the nested tls block, or nil, and adds the files to a non-empty URL in address.
 func (b *block) postgresTLS(address *secret.Value) *certs.Files {
 	var t *certs.Files
 	blocks := b.clientTLS(&t)

@@ -38,8 +38,9 @@ const (
 	resources
 )
 
-// Besides the live data, a tenant may store other records up to the size of the quota, but at least minAllowance.
-// Tombstones get namesFactor times as much, because they stay for about a day, and a cache or a queue leaves many.
+// Besides live data, a tenant may store max(quota, minAllowance) bytes of leases and stored responses of transactions.
+// Together with tombstones, the limit is namesFactor times as high, because a cache or a queue leaves many tombstones,
+// which stay for about a day.
 const (
 	minAllowance = 128 << 10
 	namesFactor  = 32

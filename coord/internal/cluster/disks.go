@@ -110,8 +110,9 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 	}
 }
 
-// uncompared returns the reachable nodes whose disk must be checked again: the node has restarted, a higher
-// generation (see Disk) was recorded, or the node has begun or ceased to report a damaged or hanging disk.
+// uncompared returns the reachable nodes whose disk must be checked again for being an outdated copy: the node has
+// restarted, the last check failed, the topology records a higher disk generation (see Disk), or the node has begun
+// or ceased to report a damaged, stalled or full disk.
 func (v *View) uncompared() (peers []*Peer) {
 	for _, p := range v.Peers {
 		h := p.Replica.Heartbeat()

@@ -21,7 +21,7 @@ const (
 	minTrip = 2 * time.Millisecond
 )
 
-// obstacle returns the start time of the oldest request that has locked or claimed one of t's keys, or 0.
+// obstacle returns the start time of the oldest request that has locked one of t's keys or waits ahead of t, or 0.
 func (t *transaction) obstacle() (oldest coord.Since) {
 	for _, k := range t.keys {
 		if k.obstacle != 0 && (oldest == 0 || k.obstacle < oldest) {

@@ -80,8 +80,8 @@ func (w *watch) restart(fromNow bool) {
 	w.listing, w.after, w.listed = !fromNow, nil, false
 }
 
-// resync restarts a watch that has missed changes. If a listing is unfinished, resync fails instead, because the
-// client could not tell that the listing begins again. The client then opens a new watch.
+// resync restarts a watch that has missed changes, so that all existing keys are sent again. If the watch is still
+// sending the existing keys, resync fails instead, because the client could not tell that the keys start over.
 func (w *watch) resync() error {
 	w.hub.resyncs.Add(1)
 	if w.listing || w.inResync {

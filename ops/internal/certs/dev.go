@@ -34,7 +34,7 @@ type Dev struct {
 	ClientCert, ClientKey           string // An application or a person presents this pair to coordinators.
 }
 
-// devFiles returns the file names in a directory.
+// devFiles returns the paths that the development certificates and keys have in dir. The files need not exist.
 func devFiles(dir string) Dev {
 	at := func(name string) string { return filepath.Join(dir, name+".pem") }
 	return Dev{
