@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 )
 
 // LargeMembers is the number of members from which a collection is reported as large.
@@ -25,10 +26,12 @@ const (
 
 // Large is a collection with at least LargeMembers members.
 type Large struct {
-	Tenant  string `json:"tenant"`
-	Key     string `json:"key"` // Key includes the prefix of its Redis database (see package keyname).
-	Members int    `json:"members"`
+	Tenant   string `json:"tenant"`
+	Database int    `json:"database"` // Database is the number of the Redis database.
+	Key      string `json:"key"`      // Key has escapes only for bytes that are not text (see package keyname).
+	Members  int    `json:"members"`
 
+	stored          string
 	written, logged time.Time
 }
 
@@ -41,32 +44,34 @@ type Census struct {
 }
 
 // Observe records the member count of a key that changes from the state found to next. The result warn asks the caller
-// to log the collection as large: at most once a minute, and once an hour per key. A change of a string takes no lock.
-func (c *Census) Observe(tenant, key string, found *coord.State, next *coord.Mutation) (members int, warn bool) {
+// to log entry as a large collection: at most once a minute, and once an hour per key. A change of a string takes no lock.
+func (c *Census) Observe(tenant, key string, found *coord.State, next *coord.Mutation) (entry Large, warn bool) {
 	if next.Kind == coord.MutationNone || found.Type == coord.TypeString && next.Type == coord.TypeString {
-		return 0, false
+		return Large{}, false
 	}
 	if next.Type != coord.TypeString && len(next.Value) > 0 {
 		count, _ := binary.Uvarint(next.Value[1:])
-		members = int(count)
+		entry.Members = int(count)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	entry := Large{Members: members, written: time.Now()}
-	if i := slices.IndexFunc(c.large, func(l Large) bool { return l.Key == key && l.Tenant == tenant }); i >= 0 {
+	entry.written = time.Now()
+	if i := slices.IndexFunc(c.large, func(l Large) bool { return l.stored == key && l.Tenant == tenant }); i >= 0 {
 		entry.logged = c.large[i].logged
 		c.large = slices.Delete(c.large, i, i+1)
 	}
-	if members < LargeMembers {
-		return members, false
+	if entry.Members < LargeMembers {
+		return Large{}, false
 	}
 	if warn = time.Since(c.warned) >= warnInterval && time.Since(entry.logged) >= largeLifetime; warn {
 		c.warned, entry.logged = entry.written, entry.written
 	}
-	entry.Tenant, entry.Key = strings.Clone(tenant), strings.Clone(key)
+	entry.Tenant, entry.stored = strings.Clone(tenant), strings.Clone(key)
+	database, name, _ := keyname.Parse(entry.stored)
+	entry.Database, entry.Key = database, keyname.Stored(0, name)
 	c.large = append(c.large, entry)
 	c.prune()
-	return members, warn
+	return entry, warn
 }
 
 func (c *Census) prune() {

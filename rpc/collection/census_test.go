@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
@@ -45,6 +46,10 @@ func TestCensusIsBoundedAndForgets(t *testing.T) {
 		expect(maxLarge, 2)
 		if first := c.Large()[0]; first.Key != "19" {
 			t.Errorf("the first entry is %+v", first)
+		}
+		write("b", keyname.Stored(3, "19"), 2*LargeMembers)
+		if first := c.Large()[0]; first.Database != 3 || first.Key != "19" {
+			t.Errorf("a key of database 3 is listed as %+v", first)
 		}
 		time.Sleep(largeLifetime)
 		expect(0, 2)

@@ -118,7 +118,8 @@ func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update
 
 // observe records a key's computed change, which may still fail, in the list of large Redis collections, and may log it.
 func (c *Checker) observe(tenant, key string, found *coord.State, next *coord.Mutation) {
-	if members, warn := c.opts.Collections.Observe(tenant, key, found, next); warn && c.opts.Warn != nil {
-		c.opts.Warn("a collection is large, and every command on it is slow", "tenant", tenant, "key", key, "members", members, "max_members", c.opts.MaxMembers)
+	if l, warn := c.opts.Collections.Observe(tenant, key, found, next); warn && c.opts.Warn != nil {
+		c.opts.Warn("a collection is large, and every command on it is slow",
+			"tenant", tenant, "database", l.Database, "key", l.Key, "members", l.Members, "max_members", c.opts.MaxMembers)
 	}
 }

@@ -31,7 +31,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/engine", contract + " coord/internal"},
 		{"coord", contract},
 		{"backends", contract + " backends"},
-		{"rpc/collection", ".coord"},
+		{"rpc/collection", ".coord coord/keyname"},
 		{"rpc", contract + " rpc"},
 		{"ops/test", "coord ring rpc backends ops"}, // tests start servers and stores
 		{"ops/process", contract + " coord/engine rpc backends ops/config ops/internal"},

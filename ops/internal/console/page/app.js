@@ -130,7 +130,7 @@ function showRejections(rejections) {
 function showCollections(collections) {
   const table = $('collections');
   table.closest('section').hidden = !collections.length;
-  table.tBodies[0].replaceChildren(...collections.map((c) => row(table, [c.tenant, number(c.members), visible(c.key)])));
+  table.tBodies[0].replaceChildren(...collections.map((c) => row(table, [c.tenant, number(c.members), visible(c.key) + (c.database ? ` (database ${c.database})` : '')])));
 }
 
 function showRequests() {

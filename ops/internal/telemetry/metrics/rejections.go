@@ -1,6 +1,8 @@
 package metrics
 
 import (
+	"strconv"
+
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
@@ -29,7 +31,7 @@ func (p *Page) LargeCollections(c *collection.Census) {
 	const name = "coordinator_large_collection_members"
 	p.add(family{name, "gauge", "Members of the largest collections with at least 4096 members that were written within the last hour.", func(w *writer) {
 		for _, l := range c.Large() {
-			w.count(name, label("tenant", l.Tenant)+","+label("key", l.Key), uint64(l.Members))
+			w.count(name, label("tenant", l.Tenant)+","+label("database", strconv.Itoa(l.Database))+","+label("key", l.Key), uint64(l.Members))
 		}
 	}})
 }
