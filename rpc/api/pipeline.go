@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,6 +40,8 @@ type pipeline struct {
 	stream    grpc.ServerStream
 	caller    *entry.Caller
 	responses responses
+	tenant    string // tenant belongs to the stream's first operation.
+	mixed     bool   // mixed is set once the stream has carried an operation of another tenant.
 
 	// meanValue is the moving average of the value sizes that this stream has read, in bytes.
 	// The average is the memory estimate for each read in flight.
@@ -227,19 +230,34 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	default:
 		o.Method, rejected = entry.WriteKey, fmt.Errorf("%w: kind is %d, want write, delete, read or increment", coord.ErrInvalidRequest, op.Kind)
 	}
-	switch ctx := p.stream.Context(); {
+	p.tenant = cmp.Or(p.tenant, r.Tenant)
+	switch p.mixed = p.mixed || r.Tenant != p.tenant; {
 	case rejected != nil:
 		gate.Reject(&o.Operation, &r, rejected, o)
-	case o.Method == entry.ReadKey:
+	case p.mixed && gate.Limiter().MayWait(r.Tenant):
+		// One tenant's limits must not delay the stream's other tenants. The message is reused, so its fields are copied.
+		r.Consistency, r.Type, r.Condition.Version = strings.Clone(r.Consistency), strings.Clone(r.Type), strings.Clone(r.Condition.Version)
+		go o.enter(&coordinatorpb.PipelineOperation{
+			Traceparent: strings.Clone(op.Traceparent), MaxValueBytes: op.MaxValueBytes, Delta: op.Delta, Min: op.Min, Max: op.Max, Initial: op.Initial,
+		}, new(r))
+	default:
+		o.enter(op, &r)
+	}
+}
+
+// enter passes the operation to the gate. The argument op supplies the fields that r lacks.
+func (o *pipelined) enter(op *coordinatorpb.PipelineOperation, r *entry.KeyRequest) {
+	switch gate, ctx := o.pipeline.service.gate, o.pipeline.stream.Context(); o.Method {
+	case entry.ReadKey:
 		maxValue := int(op.MaxValueBytes)
 		if maxValue == 0 {
 			maxValue, o.TooLarge = defaultResponse-responseOverhead, errPipelinedValue
 		}
-		gate.StartRead(ctx, &o.Operation, &r, maxValue, op.Traceparent, o)
-	case o.Method == entry.IncrementKey:
-		gate.StartIncrement(ctx, &o.Operation, &r, &entry.Increment{Delta: op.Delta, Min: op.Min, Max: op.Max, Initial: op.Initial}, op.Traceparent, o)
+		gate.StartRead(ctx, &o.Operation, r, maxValue, op.Traceparent, o)
+	case entry.IncrementKey:
+		gate.StartIncrement(ctx, &o.Operation, r, &entry.Increment{Delta: op.Delta, Min: op.Min, Max: op.Max, Initial: op.Initial}, op.Traceparent, o)
 	default:
-		gate.StartWrite(ctx, &o.Operation, &r, op.Traceparent, o)
+		gate.StartWrite(ctx, &o.Operation, r, op.Traceparent, o)
 	}
 }
 

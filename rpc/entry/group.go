@@ -25,11 +25,13 @@ const maxRequestDebt = coord.MaxCollectedBytes
 // set, when fewer than Width operations are in flight and Due has passed. After the last operation has ended, the
 // protocol calls Release. Only one goroutine may call these methods.
 type Group struct {
-	gate    *Gate
-	demand  limit.Demand
-	invalid error // invalid is the error of the first invalid operation.
-	grant   *limit.Grant
-	started int
+	gate     *Gate
+	demand   limit.Demand
+	invalid  error // invalid is the error of the first invalid operation.
+	grant    *limit.Grant
+	started  int
+	growth   limit.Need // growth is what the writes add to the tenant's storage at most.
+	reserved bool       // reserved is set once the quota has been charged with growth.
 
 	mu      sync.Mutex
 	failure *Failure // failure belongs to the first operation that failed.
@@ -47,6 +49,9 @@ func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	if err == nil && !readOnly && !r.Delete {
 		err = check.Value(r.Value, p.gate.opts.MaxValue)
 		p.demand.Bytes += len(r.Value)
+		for resource, bytes := range mostGrowth(r.Key, len(r.Value), false) {
+			p.growth[resource] += bytes
+		}
 	}
 	if err != nil && p.invalid == nil {
 		p.invalid = fmt.Errorf("operation %d: %w", p.demand.Operations, err)
@@ -64,6 +69,22 @@ func (p *Group) Admit(ctx context.Context, caller *Caller, tenant string) (err e
 	}
 	p.grant, err = p.gate.admitAll(ctx, tenant, p.demand, p.gate.MaxTimeout())
 	return err
+}
+
+// Reserve charges the tenant's quota for all writes of an admitted group, so that the quota cannot reject only some.
+// If the result is false without an error, the current values decide: the protocol must then start one transaction
+// with Operation.Group set, instead of the writes. A group that is too large for a transaction gets the quota's error.
+func (p *Group) Reserve(tenant string) (fits bool, err error) {
+	l := p.gate.limiter
+	if p.growth == (limit.Need{}) {
+		return true, nil
+	}
+	p.reserved = l.Reserve(tenant, p.growth)
+	if !p.reserved && (p.demand.Operations > coord.MaxTransactionKeys || p.demand.Bytes > coord.MaxChangedBytes) {
+		err = l.Store(tenant, p.growth)
+		p.reserved = err == nil
+	}
+	return p.reserved, err
 }
 
 // admitAll admits all operations of a request with several keys. The tenant's rate limit must let the last operation

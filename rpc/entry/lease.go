@@ -84,7 +84,7 @@ func (g *Gate) Leases(ctx context.Context, tenant, prefix string, pageSize int32
 		return nil, "", err
 	}
 	request.Leases = true
-	page, err := g.keys(ctx, request)
+	page, err := g.keys(ctx, request, 0)
 	return page.Leases, pagetoken.ForKeys(tenant, page.Next), err
 }
 

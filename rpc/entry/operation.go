@@ -48,8 +48,11 @@ type Operation struct {
 // Start method has returned. Ended must not block.
 type Waiter interface{ Ended() }
 
-// StartWrite starts a write or delete, and returns at once. Only the deadline ends the operation early. The context
-// of the stream or batch, ctx, only supplies the span. The argument parent is the request's W3C traceparent, or empty.
+// StartWrite starts a write or delete. Only the deadline ends the operation early. The context of the stream or batch,
+// ctx, only supplies the span. The argument parent is the request's W3C traceparent, or empty.
+//
+// If limit.Limiter.MayWait is true, StartWrite may block for a little over a second, for the tenant's limits, stored
+// size, or a slot (see limit.Limiter.AwaitSlot). A goroutine that serves several tenants must not make such a call.
 func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, parent string, w Waiter) {
 	o.Method = WriteKey
 	if r.Delete {
@@ -63,16 +66,15 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 	write, err := g.Checker.write(r, o.Began)
 	if g.start(ctx, o, r, write.Level, &write.Deadline, parent, w, err) {
 		write.Trace = o.Trace
-		if g.limiter.HasQuota(&o.pass, r.Tenant) && !g.limiter.Reserve(r.Tenant, mostGrowth(r.Key, len(r.Value), r.Delete)) {
+		if !g.limiter.HasQuota(&o.pass, r.Tenant) || o.Group != nil && o.Group.reserved || g.limiter.Reserve(r.Tenant, mostGrowth(r.Key, len(r.Value), r.Delete)) {
+			g.engine().StartWrite(o.context(), write, o)
+		} else if o.awaitSlot(r) {
 			(&replacement{o, write}).start()
-			return
 		}
-		g.engine().StartWrite(o.context(), write, o)
 	}
 }
 
-// StartRead starts a read like StartWrite, but may first block if the tenant has a limit of bytes per second and many
-// reads in flight (see limit.Limiter.AwaitSlot). The client accepts values of at most maxValue bytes; 0 means no limit.
+// StartRead starts a read like StartWrite. The client accepts values of at most maxValue bytes; 0 means no limit.
 func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxValue int, parent string, w Waiter) {
 	o.Method, o.maxValue, o.raw = ReadKey, maxValue, r.Raw
 	read, err := g.Checker.read(r, o.Began)

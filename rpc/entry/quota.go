@@ -135,23 +135,33 @@ func (m *meter) reserveLocks() bool {
 	return m.gate.limiter.Reserve(m.Tenant, limit.Need{limit.Locks: names})
 }
 
+// freeResponseBytes is how much of a stored response each deleted key pays for, besides the key's own size.
+const freeResponseBytes = 256
+
 // chargeQuota charges the quota for a transaction's changes and idempotency record, and returns the changes that the
-// engine must make. The record of a transaction that deletes a key and adds no data is always admitted.
+// engine must make. A transaction that deletes keys and adds no data needs no room for its record, unless the response
+// outweighs the deleted keys. The excess then counts against the larger bound, limit.Names.
 func (m *meter) chargeQuota(get func(string) (coord.State, bool), changes map[string]coord.Mutation, response any) (map[string]coord.Mutation, error) {
 	var need limit.Need
-	needed, deletes := make(map[string]coord.Mutation, len(changes)), false
+	needed, deletes := make(map[string]coord.Mutation, len(changes)), 0
 	for key, change := range changes {
 		before, _ := get(key)
 		if change.Kind == coord.MutationDelete && !before.Exists {
 			continue
 		}
-		needed[key], deletes = change, deletes || change.Kind == coord.MutationDelete
+		if needed[key] = change; change.Kind == coord.MutationDelete {
+			deletes++
+		}
 		for r, bytes := range growth(key, &before, &change) {
 			need[r] += bytes
 		}
 	}
-	if m.IdempotencyKey != "" && len(m.Writes) > 0 && (!deletes || need[limit.Data] > 0) {
+	switch {
+	case m.IdempotencyKey == "" || len(m.Writes) == 0:
+	case deletes == 0 || need[limit.Data] > 0:
 		need[limit.Records] = int64(coord.HeadBytes + len(coord.ReceiptKey(m.IdempotencyKey)) + len(m.Fingerprint) + len(m.Encode(response)))
+	default:
+		need[limit.Names] += max(int64(len(m.Encode(response))-deletes*freeResponseBytes)+need[limit.Data], 0)
 	}
 	return needed, m.quota.raise(m.gate.limiter, m.Tenant, need)
 }

@@ -61,14 +61,15 @@ func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transactio
 		if err := o.Caller.mayReach(t.Tenant); err != nil {
 			return err
 		}
-		t.result, err = g.transact(o.context(), t, o.Began)
+		t.result, err = g.transact(o.context(), t, o.Began, o.Group)
 		o.Response = t.result.Response
 		return err
 	}
 	go func() { o.end(run()) }()
 }
 
-func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (coord.TransactionResult, error) {
+// transact runs a transaction. A group that is not nil has already been admitted for the same keys and values.
+func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time, group *Group) (coord.TransactionResult, error) {
 	keys, err := checkTransaction(t)
 	if err != nil {
 		return coord.TransactionResult{}, err
@@ -79,11 +80,14 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time) (c
 	if t.Continues {
 		demand.Debt = maxRequestDebt
 	}
-	grant, err := g.admitAll(ctx, t.Tenant, demand, time.Until(req.Deadline))
-	if err != nil {
+	var grant *limit.Grant
+	if group != nil {
+		grant = group.grant
+	} else if grant, err = g.admitAll(ctx, t.Tenant, demand, time.Until(req.Deadline)); err != nil {
 		return coord.TransactionResult{}, err
+	} else {
+		defer grant.Release()
 	}
-	defer grant.Release()
 	pass, meter := grant.Enter(req.Deadline), meter{gate: g, Transaction: t, grant: grant}
 	failure := context.Canceled // Overload detection ignores the duration of a transaction that is rejected or panics.
 	// Only the first read of each key has been charged to the tenant's limit of bytes per second, so charge the repeats.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -19,6 +20,8 @@ const (
 	// watchSendTimeout is how long a client may take to receive one message of a watch.
 	watchSendTimeout = time.Minute
 	maxWatchToken    = 64 << 10
+	// pausedHeartbeat is how often a watch that waits for the byte rate sends an empty message. Clients expect one in 15 s.
+	pausedHeartbeat = 10 * time.Second
 )
 
 // WatchRequest asks for the changes of a tenant's keys.
@@ -86,11 +89,26 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 		return g.engine().Watch(ctx, r, func(u coord.WatchUpdate) error {
 			err := forward(u)
 			if err == nil && len(u.Keys) > 0 {
-				g.limiter.Repay(ctx, req.Tenant)
+				err = g.awaitRate(ctx, req.Tenant, func() error { return forward(coord.WatchUpdate{Token: u.Token, Resync: u.Resync}) })
 			}
 			return err
 		})
 	})
+}
+
+// awaitRate pauses a watch until the tenant's present overdraft of the byte rate is repaid, or the limit is raised.
+// Later overdrafts do not prolong the pause, so the watch cannot starve.
+func (g *Gate) awaitRate(ctx context.Context, tenant string, heartbeat func() error) error {
+	sent := time.Now()
+	for left := g.limiter.Debt(tenant); left > 0 && backoff.Sleep(ctx, min(left, time.Second)); {
+		if left = min(left-time.Second, g.limiter.Debt(tenant)); time.Since(sent) >= pausedHeartbeat {
+			if err := heartbeat(); err != nil {
+				return err
+			}
+			sent = time.Now()
+		}
+	}
+	return nil
 }
 
 func isCollection(k coord.KeyVersion) bool { return k.Version.Type != coord.TypeString }

@@ -1,11 +1,11 @@
 package limit
 
 import (
-	"context"
+	"errors"
 	"fmt"
 	"time"
 
-	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord"
 )
 
 // The size of a stored value is known only once the value has been fetched, so the limit of bytes per second is charged
@@ -78,20 +78,15 @@ func (t *tenant) checkBytes(allowed int64, now time.Time) error {
 	return nil
 }
 
-// Repay waits until the tenant's limit of bytes per second has made up for the present overdraft, or until ctx ends.
-// A stream calls Repay between two messages. Later overdrafts do not prolong the wait, so the stream cannot starve.
-func (l *Limiter) Repay(ctx context.Context, id string) {
-	now := l.now()
-	t := l.tenant(id, now)
+// Debt returns how long the tenant's limit of bytes per second stays overdrawn, if nothing more is charged.
+func (l *Limiter) Debt(id string) time.Duration {
+	t := l.tenant(id, l.now())
+	if t.rated.Load() {
+		l.reload(t, id)
+	}
 	t.mu.Lock()
-	if now-t.lookedUp > int64(refresh) {
-		l.lookUp(t, id, now)
-	}
-	wait := t.debt(0, time.Now())
-	t.mu.Unlock()
-	if wait > 0 {
-		backoff.Sleep(ctx, wait)
-	}
+	defer t.mu.Unlock()
+	return t.debt(0, time.Now())
 }
 
 // AwaitSlot limits how many operations of a tenant with a limit of bytes per second fetch values at once, and blocks
@@ -122,4 +117,17 @@ func (l *Limiter) AwaitSlot(p *Pass, allowed int) (err error) {
 		l.limited.Add(1)
 	}
 	return err
+}
+
+// abandonedWait is how long an operation keeps its slot after a cancellation or a timeout. The value may still be on
+// the way, and is charged only on arrival.
+const abandonedWait = 250 * time.Millisecond
+
+// freeSlot undoes AwaitSlot for an operation that has ended with the given failure, or with nil.
+func freeSlot(slots chan struct{}, failure error) {
+	if errors.Is(failure, coord.ErrDeadlineExceeded) {
+		time.AfterFunc(abandonedWait, func() { <-slots })
+	} else {
+		<-slots
+	}
 }

@@ -43,7 +43,7 @@ func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, err
 		l.limited.Add(1)
 		return nil, err
 	}
-	pass, err := l.enter(id, d.Bytes, d.Debt, now.Add(timeout))
+	pass, err := l.EnterInDebt(id, d.Bytes, d.Debt, now.Add(timeout))
 	if err != nil {
 		return nil, err
 	}

@@ -181,13 +181,13 @@ func (l *Limiter) Tenants() int64 { return l.count.Load() }
 func (l *Limiter) Rejected() (limits, load uint64) { return l.limited.Load(), l.shed.Load() }
 
 // Enter accepts an operation, or fails with a *Rejection. The argument bytes is the size of the value to write.
-// Before a rejection, Enter may wait for reloadWait. The caller must call Leave.
+// Enter may wait for reloadWait, to load the tenant's limits. The caller must call Leave.
 func (l *Limiter) Enter(id string, bytes int, deadline time.Time) (Pass, error) {
-	return l.enter(id, bytes, 0, deadline)
+	return l.EnterInDebt(id, bytes, 0, deadline)
 }
 
-// enter is like Enter, but accepts that the tenant's limit of bytes per second is overdrawn by up to the argument debt.
-func (l *Limiter) enter(id string, bytes, debt int, deadline time.Time) (Pass, error) {
+// EnterInDebt is like Enter, but accepts that the limit of bytes per second is overdrawn by up to the argument debt.
+func (l *Limiter) EnterInDebt(id string, bytes, debt int, deadline time.Time) (Pass, error) {
 	now := l.now()
 	t := l.tenant(id, now)
 	if err := l.checkLoad(t, int64(bytes)); err != nil {
@@ -206,6 +206,12 @@ func (l *Limiter) enter(id string, bytes, debt int, deadline time.Time) (Pass, e
 	}
 	t.used.Store(now)
 	return Pass{tenant: t, bytes: int64(bytes), began: now, due: int64(deadline.Sub(l.origin))}, nil
+}
+
+// MayWait reports whether the admission of the tenant's next operation may block, because the tenant may have limits.
+func (l *Limiter) MayWait(id string) bool {
+	t, known := l.tenants.Load(id)
+	return !known || l.now() >= t.(*tenant).free.Load() || t.(*tenant).uncached.Load()
 }
 
 func (l *Limiter) now() int64 { return int64(time.Since(l.origin)) }
@@ -235,7 +241,7 @@ func (l *Limiter) Leave(p Pass, found int, failure error) {
 		t.mu.Unlock()
 	}
 	if p.slots != nil {
-		<-p.slots
+		freeSlot(p.slots, failure)
 	}
 	var inFlight int64
 	if p.granted {
@@ -307,6 +313,11 @@ func (l *Limiter) evictIdle(now int64) {
 
 // checkLimits charges an operation to the tenant's limits and counts the operation as in flight, or returns a *Rejection.
 func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, now int64) error {
+	if bytes > 0 { // A write is charged only here, so the limits must be known now. A change drops them from the cache.
+		if _, known := l.opts.Of(id); !known && l.reload(t, id) {
+			now = l.now()
+		}
+	}
 	at := l.origin.Add(time.Duration(now))
 	t.mu.Lock()
 	defer t.mu.Unlock()

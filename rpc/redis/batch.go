@@ -128,6 +128,14 @@ func (c *connection) startSteps(j *job) bool {
 			j.Reply, j.done = rejection(failure), true
 			return true
 		}
+		if fits, err := j.group.Reserve(c.tenant); err != nil {
+			j.Reply = rejection(c.fail(err, false))
+			j.end()
+			return true
+		} else if !fits {
+			j.Task = j.Task.Atomic()
+			return c.startSteps(j)
+		}
 	}
 	if len(r.steps) == 0 {
 		time.Sleep(time.Until(j.group.Due()))
@@ -136,7 +144,7 @@ func (c *connection) startSteps(j *job) bool {
 		if len(r.steps) >= r.limit || r.has(j.Steps[j.started].Key) || len(r.steps) > 0 && time.Until(j.group.Due()) > 0 {
 			break
 		}
-		if c.startNext(j, nil); j.started == len(j.Steps) {
+		if c.startNext(j, otherKeys); j.started == len(j.Steps) {
 			return true
 		}
 	}
@@ -217,7 +225,7 @@ func (c *connection) finishRound() {
 	for _, s := range r.steps {
 		var reply resp.Reply
 		if s.costly() {
-			reply = c.replyInTurn(s)
+			reply = s.replyInTurn(c)
 		} else {
 			reply = s.reply()
 		}
@@ -305,7 +313,7 @@ func (s runningStep) costly() bool {
 	return reads && cost > coord.CheapBytes && !s.failed()
 }
 
-func (c *connection) replyInTurn(s runningStep) (reply resp.Reply) {
+func (s runningStep) replyInTurn(c *connection) (reply resp.Reply) {
 	if failed := c.compute(s.operation.Began, func() { reply = s.reply() }); failed != nil {
 		return *failed
 	}

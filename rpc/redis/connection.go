@@ -54,6 +54,7 @@ type connection struct {
 	closed error
 
 	transaction transaction
+	continues   bool // continues is set while a script that has already begun lists keys.
 
 	batch  []job
 	bytes  int // bytes is the memory of the parsed commands that wait in batch.

@@ -88,11 +88,88 @@ func TestConcurrentRequestsStayNearTheByteRate(t *testing.T) {
 }
 
 func TestFirstRequestAfterANewByteRateIsCharged(t *testing.T) {
-	withRedis(t, settings{}, func(s *site, c *redisClient) {
-		_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant, coord.LimitsChange{BytesPerSecond: new(int64(slowRate))})
+	for name, first := range map[string]string{"update": "SETRANGE k 999999 x -> 1000000", "write": "SET k " + largeText + " -> OK"} {
+		t.Run(name, func(t *testing.T) {
+			withRedis(t, settings{}, func(s *site, c *redisClient) {
+				_, err := s.Engine().Tenants.SetTenantLimits(s.Context(), cluster.Tenant, coord.LimitsChange{BytesPerSecond: new(int64(slowRate))})
+				must(t, err)
+				c.expect(first)
+				c.expectReply([]string{"GET", "other"}, "RATE_LIMIT_EXCEEDED")
+			})
+		})
+	}
+}
+
+func TestAbandonedReadsStayNearTheByteRate(t *testing.T) {
+	t.Parallel()
+	withScale(t, slowRate, func(s *scale) {
+		s.store(coord.TypeString, []byte(largeText), "k")
+		got := s.weigh(func() {
+			for range 50 {
+				ctx, cancel := context.WithCancel(s.Context())
+				time.AfterFunc(time.Microsecond, cancel)
+				if _, err := s.gate.Read(ctx, &entry.KeyRequest{Tenant: cluster.Tenant, Key: "k"}); err == nil {
+					t.Error("a cancelled read has succeeded")
+				}
+			}
+		})
+		if got.charged < largeBytes || got.charged > 8*largeBytes {
+			t.Errorf("%+v, want 1 to 8 values", got)
+		}
+	})
+}
+
+func TestATenantThatWaitsDoesNotDelayItsStream(t *testing.T) {
+	t.Parallel()
+	withScale(t, slowRate, func(s *scale) {
+		l := s.gate.Limiter()
+		for range 8 {
+			pass, err := l.Enter(cluster.Tenant, 0, time.Now().Add(time.Minute))
+			must(t, err)
+			must(t, l.AwaitSlot(&pass, 0))
+			defer l.Leave(pass, 0, nil)
+		}
+		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.Pipeline(s.Context())
 		must(t, err)
-		c.expect("SETRANGE k 999999 x -> 1000000")
-		c.expectReply([]string{"GET", "other"}, "RATE_LIMIT_EXCEEDED")
+		var request pb.PipelineRequest
+		for id, tenant := range []string{"other", cluster.Tenant, "other"} {
+			request.Operations = append(request.Operations, &pb.PipelineOperation{Id: uint64(id), Kind: pb.PipelineOperation_KIND_READ, TenantId: tenant, Key: "k"})
+		}
+		must(t, stream.Send(&request))
+		var order []uint64
+		for len(order) < 3 {
+			response, err := stream.Recv()
+			must(t, err)
+			for _, answer := range response.Answers {
+				order = append(order, answer.Id)
+			}
+		}
+		if order[2] != 1 {
+			t.Errorf("the responses have the order %v, want 1 last", order)
+		}
+	})
+}
+
+func TestAPausedWatchSendsHeartbeats(t *testing.T) {
+	t.Parallel()
+	withScale(t, 100, func(s *scale) {
+		s.store(coord.TypeString, []byte(largeText), "k")
+		ctx, cancel := context.WithTimeout(s.Context(), 40*time.Second)
+		defer cancel()
+		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(ctx, &pb.WatchKeysRequest{TenantId: cluster.Tenant, IncludeValues: true})
+		must(t, err)
+		for _, want := range []int{1, 0, 0} {
+			if update, err := stream.Recv(); err != nil || len(update.Changes) != want {
+				t.Fatalf("%d changes, %v; want %d", len(update.GetChanges()), err, want)
+			}
+		}
+		s.store(coord.TypeString, []byte("1"), "k")
+		s.limit(coord.LimitsChange{BytesPerSecond: new(int64(coord.NoLimit))})
+		for changes := 0; changes == 0; {
+			update, err := stream.Recv()
+			must(t, err)
+			changes = len(update.Changes)
+		}
 	})
 }
 
@@ -106,6 +183,8 @@ func TestWhatGoesOnInDebt(t *testing.T) {
 		must(t, err)
 
 		// The first stage of the script causes the debt.
+		redis.expectReply(eval("redis.call('get', KEYS[1]) return redis.call('keys', 'l*')", "large"), "[large]")
+		s.gate.Limiter().Forget()
 		redis.expectReply(eval("return redis.call('set', 'other', #redis.call('get', KEYS[1]))", "large"), "OK")
 		redis.expect("GET other -> ERR RATE_LIMIT_EXCEEDED")
 		lease.Token = held.Token

@@ -165,6 +165,35 @@ func TestLeasesAndReceiptsAreBounded(t *testing.T) {
 	})
 }
 
+func TestReceiptsOfDeletionsAreBounded(t *testing.T) {
+	withQuota(t, func(r renter) {
+		r.want("a write", r.write("large", 60_000, ""), "")
+		keys := numbered("k", 90)
+		for _, key := range keys {
+			r.want("a write", r.write(key, 1, ""), "")
+		}
+		r.fill(len(keys), func(i int) error {
+			return r.transact(keys[i], deletion(keys[i]), &pb.Step{Kind: pb.Step_KIND_READ, Key: "large"})
+		})
+		r.want("a small receipt", r.transact("small", deletion(keys[89]), deletion("absent")), "")
+		r.want("a receipt with the deleted value", r.transact("large", &pb.Step{Kind: pb.Step_KIND_READ, Key: "large"}, deletion("large")), "")
+	})
+}
+
+func TestMSetAtTheQuotaIsAllOrNothing(t *testing.T) {
+	withQuota(t, func(r renter) {
+		v, w := strings.Repeat("v", quota*4/10), strings.Repeat("w", quota*4/10)
+		r.redis.expect("MSET a "+v+" b "+v+" c "+v+" -> ERR "+full, "EXISTS a b c -> 0", "MSET a "+v+" b "+v+" -> OK")
+		r.redis.expect("SET b "+v+" -> OK", "MSET a "+w+" b "+w+" -> OK", "GET b -> w", "MSET a 1 c "+v+v+" -> ERR "+full, "GET a -> w")
+		many := []string{"MSET"}
+		for _, key := range numbered("k", coord.MaxTransactionKeys+1) {
+			many = append(many, key, v[:50])
+		}
+		r.redis.expectReply(many, full)
+		r.redis.expect("DBSIZE -> 2")
+	})
+}
+
 func TestReceiptsOfAnOlderVersionDoNotCount(t *testing.T) {
 	withQuota(t, func(r renter) {
 		_, err := r.Engine().Transactions.Update(r.Context(), coord.UpdateRequest{

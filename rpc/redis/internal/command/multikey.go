@@ -71,6 +71,13 @@ func (m *MultiKey) Declare(t *Task) {
 	}
 }
 
+// Atomic returns a command that does the same as t in one transaction.
+func (t Task) Atomic() Task {
+	m := &MultiKey{Run: t.RunOn}
+	m.Declare(&t)
+	return OnKey(t.Steps[0].Key, m)
+}
+
 // RunOn runs the command on the working copy of a MULTI block or script, which must already list the command's keys
 // (see MultiKey.Declare).
 func (t *Task) RunOn(keys *Draft) resp.Reply {

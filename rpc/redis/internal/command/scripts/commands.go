@@ -22,6 +22,8 @@ type Client interface {
 	Memory() resp.Memory
 	// Block returns the Request that collects the scripts of the open MULTI block, or nil outside MULTI.
 	Block() *Request
+	// Continue calls list, which lists keys for a script. The bytes that the script has used do not stop the listing.
+	Continue(list func())
 }
 
 // Outcome is how a call of a script has ended.

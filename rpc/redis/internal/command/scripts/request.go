@@ -39,7 +39,7 @@ const (
 // any number of scripts. A request may run several times, but never concurrently, so no lock is needed.
 type Request struct {
 	runner *Runner
-	space  command.Keyspace
+	space  Client
 	memory resp.Memory
 	now    time.Time // now is the time that scripts see if they run without any key.
 	calls  []*call
@@ -211,7 +211,7 @@ func (r *Request) transaction() command.Step {
 				return nil
 			}
 			if alone { // The script's KEYS or SCAN is fetched only once earlier commands have ended, so that their keys are listed.
-				r.calls[0].listings.err = r.fetchListing()
+				r.space.Continue(func() { r.calls[0].listings.err = r.fetchListing() })
 			}
 			r.alone, r.admitted = true, true
 			return new(r.transaction())
