@@ -91,7 +91,7 @@ type RunningCoordinator struct {
 	Writer      Writer
 	Version     string // Version is the software release.
 	Supports    ClusterVersions
-	StartedAt   time.Time // StartedAt has whole seconds.
+	StartedAt   time.Time // StartedAt is when the coordinator started. The metadata store keeps whole seconds.
 	GRPCAddress string
 	OpsAddress  string
 }

@@ -21,7 +21,7 @@ type Tracing struct {
 	Insecure bool // Insecure sends spans as plain text.
 	TLS      certs.Files
 	// Headers are sent to the trace collector, and kept outside the field Exporter so that printing a Config shows
-	// no API key. Without Headers, the exporter uses the headers of the environment.
+	// no API key. If OTEL_EXPORTER_OTLP_HEADERS is set, Headers is nil, and the exporter uses that variable.
 	Headers map[string]secret.Value
 }
 

@@ -13,7 +13,7 @@ import (
 // unread responses (see limit.Account).
 var ErrNoMemory = limit.ErrNoMemory
 
-// AuthenticationTimeout is how long a connection may take to send a valid token.
+// AuthenticationTimeout is how long an HTTP or Redis connection may stay open without a valid token.
 const AuthenticationTimeout = 10 * time.Second
 
 // Holder returns the name under which the caller's connections and memory are counted. The name is the token's

@@ -208,8 +208,8 @@ func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Remova
 	return begun, nil
 }
 
-// queueRemoval adds the removal of a member to the topology, unless tenants would have
-// too few replicas or lose data.
+// queueRemoval adds the removal of a member to the topology. The removal fails if a tenant would have too few
+// replicas, unless m.Force is set. A forced removal fails if data would be lost, unless m.AcceptLoss is set.
 func (r *Rebalancer) queueRemoval(t *coord.Topology, m coord.Migration, factors []int) (next coord.Topology, err error) {
 	if len(factors) > 0 {
 		left, most, least := t.Members()-1, factors[len(factors)-1], factors[0]
