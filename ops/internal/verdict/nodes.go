@@ -41,9 +41,11 @@ func (j *judgement) judgeNodes() {
 		case isOlder(n):
 			add("has no vote, because its disk is an older copy.",
 				fmt.Sprintf("It is rebuilt by itself if enough other nodes are up. If the whole cluster was restored from copies: `coordinator node accept-older %s`", n.ID))
-		case n.Unavailable != nil:
+		case n.Rebuilding && n.Unavailable != nil: // A node with a new disk is unavailable until its rebuild begins.
+			add("is being rebuilt, but is not usable yet.", "The rebuild needs this node and a majority to be up: "+quote(n.Unavailable.Error()))
 		case n.Rebuilding:
 			add("is being rebuilt, and has no vote for these keys until that ends.", "Follow the progress: `coordinator migration list`")
+		case n.Unavailable != nil:
 		case n.DamagedShare > 0:
 			add(fmt.Sprintf("has corrupt tables in %.3g %% of the ring, and no vote for these keys.", 100*n.DamagedShare),
 				fmt.Sprintf("It is healed by itself if the other replicas have these keys. If they are lost for good: `coordinator node add -accept-data-loss %s %s`", n.ID, n.Address()))
@@ -78,7 +80,7 @@ func (j *judgement) judgeDown(how Severity, means string) {
 	var down, reasons []string
 	var waiting int64
 	for i := range j.Status.Nodes {
-		if n := &j.Status.Nodes[i]; n.Unavailable != nil && !n.Foreign && !isOlder(n) {
+		if n := &j.Status.Nodes[i]; n.Unavailable != nil && !n.Foreign && !isOlder(n) && !n.Rebuilding {
 			down, waiting = append(down, n.ID), waiting+n.Backlog.Hints
 			reasons = append(reasons, fmt.Sprintf("Node %s is down: %s.", n.ID, quote(n.Unavailable.Error())))
 		}

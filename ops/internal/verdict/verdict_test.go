@@ -87,6 +87,7 @@ func TestVerdict(t *testing.T) {
 		{"joining", cluster(3, moving(coord.MigrationAdd, "storage-4")), Degraded, []string{"Data is moving: storage-4 joins.", "All keys can be read and written."}},
 		{"leaving", cluster(3, moving(coord.MigrationRemove, "storage-1")), Degraded, []string{"storage-1 leaves"}},
 		{"resized", cluster(3, moving(coord.MigrationResize, "")), Degraded, []string{"tenant shop gets 2 replicas instead of 3"}},
+		{"waits for its rebuild", cluster(3, func(f *Facts) { stop(2)(f); f.Status.Nodes[1].Rebuilding = true }), Degraded, []string{"Node storage-2 is being rebuilt"}},
 		{"rebuilt", cluster(3, func(f *Facts) { f.Status.Nodes[1].Rebuilding = true }), Degraded, []string{"Node storage-2 is being rebuilt", "migration list"}},
 		{"clock of the coordinator", cluster(3, func(f *Facts) { f.Status.ClockCorrection = -2 * time.Hour }), Degraded,
 			[]string{"The clock of this coordinator is 2h0m0s ahead of most storage nodes.", "Reads and writes work", "NTP"}},
