@@ -25,8 +25,9 @@ const (
 
 // costly is a valid request of the tenant "bad" that is much cheaper to send than to serve.
 type costly struct {
-	name string
-	send func(ctx context.Context, worker int) error
+	name       string
+	overBudget bool // overBudget is set if the request always exceeds its work budget, and so never succeeds.
+	send       func(ctx context.Context, worker int) error
 }
 
 func costlyRequests(r *redis.Client, g pb.CoordinatorServiceClient) []costly {
@@ -35,24 +36,25 @@ func costlyRequests(r *redis.Client, g pb.CoordinatorServiceClient) []costly {
 		return &pb.TransactRequest{TenantId: "bad", Then: append(then, more...), IdempotencyKey: idempotencyKey}
 	}
 	return []costly{
-		{"computed values", func(ctx context.Context, i int) error { return r.SetRange(ctx, largeKey(i), 0, rand.Text()).Err() }},
-		{"receipts", func(ctx context.Context, i int) error {
+		{"computed values", false, func(ctx context.Context, i int) error { return r.SetRange(ctx, largeKey(i), 0, rand.Text()).Err() }},
+		{"receipts", false, func(ctx context.Context, i int) error {
 			_, err := g.Transact(ctx, read("receipt", 1, rand.Text(), &pb.Step{Kind: pb.Step_KIND_DELETE, Key: fmt.Sprint("absent-", i)}))
 			return err
 		}},
-		{"4,096 reads", func(ctx context.Context, _ int) error {
-			_, err := g.Transact(ctx, read("hash", 4096, ""))
-			return err
-		}},
-		{"set updates", func(ctx context.Context, _ int) error { return r.SAdd(ctx, "set", 0).Err() }},
-		{"sets as JSON", func(ctx context.Context, _ int) error {
+		{"set updates", false, func(ctx context.Context, _ int) error { return r.SAdd(ctx, "set", 0).Err() }},
+		{"sets as JSON", false, func(ctx context.Context, _ int) error {
 			_, err := g.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "bad", Key: "set"})
 			return err
 		}},
-		{"short scripts", func(ctx context.Context, i int) error {
+		{"short scripts", false, func(ctx context.Context, i int) error {
 			return r.Eval(ctx, "for i = 1, 5000 do end return redis.call('INCR', KEYS[1])", []string{fmt.Sprint("counter-", i)}).Err()
 		}},
-		{"endless scripts", func(ctx context.Context, _ int) error { return r.Eval(ctx, "while true do end", nil).Err() }},
+		{"endless scripts", true, func(ctx context.Context, _ int) error { return r.Eval(ctx, "while true do end", nil).Err() }},
+		// This request comes last, because its debt in the byte rate would get all later requests refused.
+		{"4,096 reads", true, func(ctx context.Context, _ int) error {
+			_, err := g.Transact(ctx, read("hash", 4096, ""))
+			return err
+		}},
 	}
 }
 
@@ -98,6 +100,9 @@ func TestCostlyRequests(t *testing.T) {
 		stop()
 		running.Wait()
 		t.Logf("%-16s %5d served, %5d refused; the other tenant's median read: %v (%v when idle)", request.name, served.Load(), refused.Load(), median, idle)
+		if served.Load() == 0 && !request.overBudget {
+			t.Errorf("%s: all requests were refused, so the attack shows nothing", request.name)
+		}
 		if median > slowdown*idle {
 			t.Errorf("%s: the other tenant's median read takes more than %d times as long", request.name, slowdown)
 		}
