@@ -4,6 +4,8 @@ import (
 	"io"
 	"os"
 	"runtime"
+	"runtime/debug"
+	"slices"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -21,7 +23,11 @@ func memoryInUse() int64 {
 }
 
 func TestManyClustersAreSmallAndLeaveNothing(t *testing.T) {
-	const clusters, most = 50, 20 << 20
+	const most = 20 << 20
+	clusters := int64(50)
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		clusters = 10 // Under the race detector, the idle work of 50 clusters can saturate a small machine.
+	}
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	t.Chdir(dir)
@@ -34,7 +40,7 @@ func TestManyClustersAreSmallAndLeaveNothing(t *testing.T) {
 			must(t, db.Client.Put(t.Context(), "k", []byte("v")))
 		}
 		each := (memoryInUse() - before) / clusters
-		if t.Logf("%d KiB each", each>>10); each > most {
+		if t.Logf("%d clusters of %d KiB each", clusters, each>>10); each > most {
 			t.Errorf("a cluster uses %d bytes, want at most %d", each, most)
 		}
 		if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
