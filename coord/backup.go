@@ -1,43 +1,72 @@
 package coord
 
-import "time"
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/ring"
+)
 
 // KeyVersion is a key with one version, as listed in backups and watches.
 type KeyVersion struct {
 	Key     string
 	Version Version
+	// Undecided marks a version from a snapshot that may never take effect in the running cluster.
+	Undecided bool
 }
+
+// BackupRequest begins a backup.
+type BackupRequest struct {
+	Snapshot bool        // Snapshot asks for a backup of one moment.
+	Previous *BackupMark // Previous is the mark of the backup that an incremental backup would build on, or nil.
+}
+
+// BackupStart is what a client learns before exporting.
+type BackupStart struct {
+	Cluster string    // Cluster is the id of the cluster (see Topology.Cluster).
+	At      time.Time // The time At is the moment of the snapshot, or else the present time, by the cluster's clock.
+	// Snapshot is nil unless the request has asked for a snapshot and the cluster has ClusterVersion2.
+	Snapshot *Snapshot
+	Full     string // Full is why the backup cannot build on BackupRequest.Previous. Without a Snapshot, Full is always set.
+}
+
+// BackupMark identifies the snapshots of one backup. An incremental backup has the changes since the previous mark.
+type BackupMark struct {
+	Snapshot SnapshotID // Snapshot is 0 in the mark of a backup without a snapshot.
+	At       time.Time  // The time At is the moment of the backup, by the cluster's clock.
+	Epoch    uint64
+	Nodes    map[string]Moment // Nodes maps the id of each storage node that has taken part to its snapshot's moment.
+}
+
+// Snapshot describes the snapshots that the storage nodes have taken at one moment. Any coordinator can export a Snapshot.
+type Snapshot struct {
+	BackupMark
+	Cluster string
+	Ring    []ring.Node // Ring has the members at that moment.
+	// Base is the mark of the previous backup, with only the nodes that have confirmed the mark. Base is nil if the
+	// backup must be full.
+	Base *BackupMark
+}
+
+// Verdicts records, for each transaction whose locks an export has met, whether the transaction counts as committed.
+type Verdicts map[TransactionID]bool
 
 // ExportRequest asks for all versions of a tenant's keys, with values, including tombstones and expired values.
 type ExportRequest struct {
 	Tenant string
-	// Keyspace and After are copied from the last ExportPage to resume an interrupted export. The export fails with
-	// ErrTenantNotFound if the keyspace no longer belongs to the tenant.
+	// Snapshot is what the export reads. Without a Snapshot, the export reads each key at another time.
+	Snapshot *Snapshot
+	// Keyspace and After are copied from the last ExportPage to resume an interrupted export, and Verdicts from all pages.
+	// The export fails with ErrTenantNotFound if the keyspace no longer belongs to the tenant.
 	Keyspace string
 	After    *Position
-	// A non-nil Since makes the export incremental: versions certainly unchanged since that earlier backup may be omitted.
+	Verdicts Verdicts
+	// A non-nil Since makes the export of a Snapshot incremental, and must be the mark that Snapshot.Base comes from.
+	// An export without a Snapshot ignores Since.
 	Since *BackupMark
 	// Cluster is the expected cluster id, or empty. A cluster with another id fails with ErrInvalidRequest.
 	Cluster string
-	// AcceptLoss reads from whichever replicas respond, instead of from quorums. AcceptLoss requires a nil Since.
+	// AcceptLoss reads from whichever replicas respond, instead of from quorums. AcceptLoss excludes Snapshot and Since.
 	AcceptLoss bool
-}
-
-// BackupMark is the state of the storage nodes when a backup began. An incremental backup contains the changes
-// since the mark of the previous backup.
-type BackupMark struct {
-	// At is when the backup began, by the cluster's clock.
-	At    time.Time
-	Epoch uint64
-	// Nodes maps each member's disk UUID to the time of its last write. Members that did not respond are missing.
-	Nodes map[string]Moment
-}
-
-// BackupStart is what a client learns before exporting: the state to record, and whether the backup must be full.
-type BackupStart struct {
-	Cluster string // Cluster is the id of the cluster (see Topology.Cluster).
-	Mark    BackupMark
-	Full    string // Full is the reason why the backup cannot be incremental, or empty.
 }
 
 // ExportPage is a part of an export, in token order. The export continues after the position After, or ends if nil.
@@ -45,7 +74,9 @@ type ExportPage struct {
 	Versions []KeyVersion
 	Keyspace string
 	After    *Position
-	Missing  []string // Missing has the sorted ids of the nodes that have failed so far in an export with AcceptLoss.
+	Verdicts Verdicts // Verdicts has the transactions that the export has judged since the previous page.
+	// Missing has the sorted ids of the nodes that an export of a Snapshot, or with AcceptLoss, has done without so far.
+	Missing []string
 }
 
 // ImportResult counts the versions of an import.

@@ -36,6 +36,10 @@ var (
 	ErrClusterVersion = errors.New("unsupported cluster version")
 	// ErrUpgradeBlocked means that the cluster version cannot be raised yet.
 	ErrUpgradeBlocked = errors.New("the upgrade cannot be finished")
+	// ErrSnapshotLost means that a storage node no longer has a snapshot, or that too few nodes have the snapshot.
+	ErrSnapshotLost = errors.New("snapshot lost")
+	// ErrNotInSnapshot means that too few replicas of a tenant have taken part in a snapshot. A retry cannot help.
+	ErrNotInSnapshot = errors.New("too few replicas of the tenant have taken the snapshot")
 	// ErrNodeIDTaken means that another running process holds the node id.
 	ErrNodeIDTaken = errors.New("node id is in use")
 

@@ -80,6 +80,9 @@ type Call struct {
 	// Generation is the highest known counter of the node's disk (see Replica.RaiseGeneration). A node whose counter is
 	// lower runs on an outdated copy of the disk, and returns an *OlderDiskError.
 	Generation uint64
+	// A nonzero Snapshot makes CallHead or CallRead read from that snapshot, as in ScanRequest. Only Held and Omitted
+	// are set in the response.
+	Snapshot SnapshotID
 	// Trace identifies the call's span in a distributed trace, and is zero if the call is not traced.
 	Trace TraceContext
 
@@ -129,6 +132,7 @@ type Replica interface {
 	NodeReporter
 	Scanner
 	NodeMaintainer
+	Snapshotter
 	// Closer finishes all calls in flight with ErrReplicaUnavailable. No method may be called after Close.
 	io.Closer
 }
@@ -287,8 +291,11 @@ type ScanRequest struct {
 	//   - all leases that have run out, and all locked versions,
 	//   - transaction records that the node has held for DeadFor or for RecordLifetime.
 	DeadFor time.Duration
-	// A nonzero Since limits the scan to versions that the node has stored after this moment. If Unchanged is set,
-	// the scan also lists the older versions, marked ScanItem.Unchanged.
+	// A nonzero Snapshot makes the scan read that snapshot instead of the current keys. The epoch is not checked then.
+	// The scan fails with ErrSnapshotLost if the node lacks the snapshot.
+	Snapshot SnapshotID
+	// A nonzero Since limits the scan to locked versions, and to versions that the node has stored after this moment.
+	// Coordinators of release 0.1.0 may set Unchanged, to get the older versions too, marked ScanItem.Unchanged.
 	Since     Moment
 	Unchanged bool
 	Limit     int // Limit is the maximum number of keys, from 1 to MaxScanPage.

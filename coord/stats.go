@@ -18,6 +18,8 @@ type NodeStats struct {
 	Commits    uint64        // Commits counts group commits, each of which contains all waiting writes.
 	CommitTime time.Duration // CommitTime is the total duration of all commits.
 
+	Snapshots SnapshotStats
+
 	FileBytes           uint64 // FileBytes is the size of all files of the store.
 	LogBytesWritten     uint64
 	TableBytesWritten   uint64 // TableBytesWritten is the output of flushes and compactions.

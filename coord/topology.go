@@ -22,6 +22,9 @@ type Topology struct {
 	// Epoch rises when the replicas of any key change, or when an operator accepts an outdated copy of a disk. Every
 	// call on a replica carries the epoch. The epoch also encodes the ClusterVersion.
 	Epoch uint64 `json:"epoch"`
+	// FoundedFor is the newest cluster version of the coordinator that has founded the cluster. The cluster rises to that
+	// version without an operator. FoundedFor is 0 once a coordinator of release 0.1.0 has written the topology.
+	FoundedFor ClusterVersion `json:"founded_for,omitempty"`
 	// TenantsEpoch is the last epoch that changed a tenant's replication factor.
 	TenantsEpoch uint64        `json:"tenants_epoch,omitempty"`
 	Nodes        []StorageNode `json:"nodes,omitempty"` // Nodes are sorted by id.

@@ -16,8 +16,11 @@ type ClusterVersion uint32
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
 	OldestClusterVersion ClusterVersion = 1 // Release 0.1.0 has cluster version 1.
-	NewestClusterVersion ClusterVersion = 1
+	NewestClusterVersion ClusterVersion = ClusterVersion2
 )
+
+// ClusterVersion2 is the cluster version of release 0.2.0. In that version, storage nodes take snapshots.
+const ClusterVersion2 ClusterVersion = 2
 
 const epochsPerVersion = 1_000_000_000
 

@@ -45,23 +45,26 @@ type task struct {
 func (t *task) Done(c *coord.Call) { t.done <- c.Err }
 
 // post asks the node's writing goroutine to run a function, and does not wait. A full queue drops the function.
-func (b *backlog) post(do func() error) {
-	b.writes.submit(&coord.Call{Kind: callTask, Caller: &task{do, make(chan error, 1)}})
-}
+func (b *backlog) post(do func() error) { b.start(context.Background(), 0, do) }
 
 // run makes the committer goroutine run a function, and waits for the result. The node first adopts the given epoch
 // if higher than the node's. A lower epoch, except 0, makes the result an error.
 func (b *backlog) run(ctx context.Context, epoch uint64, do func() error) error {
-	t := &task{do, make(chan error, 1)}
-	call := &coord.Call{Kind: callTask, Epoch: epoch, Caller: t}
-	call.Deadline, _ = ctx.Deadline()
-	b.writes.submit(call)
 	select {
-	case err := <-t.done:
+	case err := <-b.start(ctx, epoch, do):
 		return err
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, ctx.Err())
 	}
+}
+
+// start is like run, but returns at once. The channel receives the result.
+func (b *backlog) start(ctx context.Context, epoch uint64, do func() error) <-chan error {
+	t := &task{do, make(chan error, 1)}
+	call := &coord.Call{Kind: callTask, Epoch: epoch, Caller: t}
+	call.Deadline, _ = ctx.Deadline()
+	b.writes.submit(call)
+	return t.done
 }
 
 // inFlight holds the calls that a goroutine is working on, so that another goroutine can finish the calls

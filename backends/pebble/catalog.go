@@ -62,6 +62,12 @@ func (c *catalog) find(id string) (r coord.TenantRecord, at int) {
 	return r, at
 }
 
+// deleted reports whether the deletion of a keyspace's tenant is recorded. Only the committer may call deleted.
+func (c *catalog) deleted(keyspace string) bool {
+	r, _ := c.find(coord.TenantOfKeyspace(keyspace))
+	return r.Deletes(keyspace)
+}
+
 func (c *catalog) put(r coord.TenantRecord) {
 	c.checksum ^= r.Checksum()
 	if old, at := c.find(r.ID); old.ID == "" {

@@ -46,6 +46,7 @@ type change struct {
 	before, after *entry
 	value         []byte // value is the key's new value, and points into the write call's buffer, so it is valid until that call ends.
 	lowWater      int64  // lowWater is the highest timestamp of a tombstone or expired version that the batch purges for the key, or 0.
+	applied       bool   // applied is set if the batch writes a version of the key, even if the batch then drops that version.
 	reported      bool   // reported is set if watchers must be told of the change, through the change log.
 	// stored, if not zero, is written as the record's time of storing instead of the batch's time. The field is set
 	// when only an expired value is removed, which must not make the record look new.
@@ -288,6 +289,7 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 	ch.value = nil
 	if call.Kind == coord.CallApply {
 		ch.after.held, ch.value = c.node.records.own(call), call.Version.Value
+		ch.applied = true
 		ch.reported = ch.reported || call.Intent.Reported()
 		if lock := current.head.Lock; lock != nil && call.Version.Lock == nil && call.Intent == coord.IntentPropose {
 			c.node.claims.End(&current.key, lock.Since) // The transaction has unlocked the key.
@@ -383,6 +385,7 @@ func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	c.key = layout.AppendKey(c.key[:0], layout.Record, key.Token, key.Keyspace, key.Key)
 	if ch.lowWater != 0 {
 		n.lowWaterMarks.raise(coord.RangeOf(key.Token), ch.lowWater, b)
+		n.noteDrop(b, ch, c.key)
 	}
 	if before.head.Exists() {
 		created--

@@ -170,6 +170,7 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 	b := n.db.newBatch()
 	defer b.Close()
 	b.Sync = true
+	n.forgetPast(b)
 	for _, span := range tokensOf(keys) {
 		first, end := recordsOf(span, nil)
 		b.Keep(b.DeleteRange(first, end, nil))

@@ -84,6 +84,7 @@ func (n *Node) wipe(below uint64, uuid string) (bool, error) {
 	b := n.db.newBatch()
 	b.RemoveAll(layout.LowWater, layout.Expiry, layout.Index, layout.Record, layout.Value, layout.Change, layout.Watch)
 	b.PutNumber(layout.KeyCountKey, 0)
+	n.forgetPast(b)
 	if err := n.commitDisk(b, s.Wipe(uuid)); err != nil {
 		return false, err
 	}

@@ -41,6 +41,7 @@ type Node struct {
 	disk      *diskstate.Disk
 	space     *space.Monitor
 	scrubber  *scrub.Scrubber
+	snapshotter
 
 	epoch         epochState
 	catalog       catalog
@@ -96,6 +97,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		space:  space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
 		failed: make(chan error, 1),
 	}
+	n.snapshotter.node = n
 	files := newFiles(opts.FS, opts.Dir, opts.Sync)
 	log := &logger{files: files, warn: n.warn}
 	files.full = func(err error) {
@@ -152,7 +154,7 @@ func (n *Node) loadState() error {
 	n.promises = acceptor.NewPromises(int64(promised), n.opts.Wall, n.opts.MaxClockOffset)
 	n.epoch.promised.Store(int64(promised))
 	n.tree.MoveHorizon(expiry.After(n.opts.Wall()), nil)
-	if err := cmp.Or(n.catalog.load(db), n.lowWaterMarks.load(db)); err != nil {
+	if err := cmp.Or(n.catalog.load(db), n.lowWaterMarks.load(db), n.history.Load(db)); err != nil {
 		return err
 	}
 	if n.disk, err = diskstate.Load(db, n.opts.ID, uuid, incarnation); err != nil {
@@ -217,6 +219,10 @@ func (n *Node) Do(call *coord.Call) {
 		call.Finish(nil)
 		return
 	case coord.CallHead, coord.CallRead:
+		if call.Snapshot != 0 {
+			n.calls.reads.submit(call)
+			return
+		}
 		if !n.epoch.behind(call.Epoch) {
 			n.read(call)
 			return
@@ -301,6 +307,7 @@ func (n *Node) close() error {
 	for range maxScans { // Filling the whole semaphore waits for the scans in progress.
 		n.calls.scans <- struct{}{}
 	}
+	n.snapshots.EndAll()
 	_ = n.saveProgress() // A failed write is not lost: n.db.files.failure returns the error afterwards.
 	err := n.db.Close()
 	err = cmp.Or(n.db.files.failure(), err)
@@ -351,6 +358,7 @@ func (n *Node) Stats() coord.NodeStats {
 	s.KeyCacheBytes, s.KeyCacheComplete, s.KeyCacheHits, s.KeyCacheMisses = cached.Bytes, cached.Complete, n.records.cache.hits.Load(), n.records.cache.misses.Load()
 	s.DiskStalled = n.committer.stalled()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
+	s.Snapshots = n.snapshots.Stats()
 	var bytes int64
 	s.QueuedReads, bytes = n.calls.reads.length()
 	s.QueuedWrites, s.QueuedBytes = n.calls.writes.length()

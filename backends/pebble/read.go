@@ -104,12 +104,28 @@ func (s *records) loadLong(e *entry, key []byte, stamp resident.Stamp) error {
 	if err != nil || e.known {
 		return err
 	}
-	key[0] = layout.Value
-	if e.value, err = layout.Get(snapshot, key); err == nil && len(e.value) != e.size {
-		err = fmt.Errorf("%w: the value has %d bytes, its record says %d", coord.ErrCorrupt, len(e.value), e.size)
-	}
+	e.value, err = longValue(snapshot, key, e.size)
 	e.known = err == nil
 	return err
+}
+
+// longValue reads a value that is stored apart from its record. The argument key is the record's Pebble key, and is changed.
+func longValue(r pebble.Reader, key []byte, size int) ([]byte, error) {
+	key[0] = layout.Value
+	value, err := layout.Get(r, key)
+	if err == nil && len(value) != size {
+		err = fmt.Errorf("%w: the value has %d bytes, its record says %d", coord.ErrCorrupt, len(value), size)
+	}
+	return value, err
+}
+
+// get returns a copy of the record with a Pebble key, or the zero record. get does not use the cache.
+func (s *records) get(r pebble.Reader, key []byte) (record, error) {
+	b, err := layout.Get(r, key)
+	if b == nil {
+		return record{}, err
+	}
+	return decodeRecord(b, s.ids.bytes)
 }
 
 // awaitDurable waits until the commit that stored a record is durable, because Pebble shows records earlier.
@@ -204,7 +220,7 @@ func (r *reader) read(i int, now time.Time) {
 		return
 	}
 	// Once inFlight.mu is unlocked, another goroutine may finish the call, so the call's fields are copied first.
-	key, wanted, late := r.node.records.keyOf(call), wantedBytes(call), expired(call, now)
+	key, wanted, late, snapshot := r.node.records.keyOf(call), wantedBytes(call), expired(call, now), call.Snapshot
 	r.inFlight.mu.Unlock()
 	e := entry{key: key}
 	err := layout.CheckKey(key.Keyspace, key.Key)
@@ -214,7 +230,12 @@ func (r *reader) read(i int, now time.Time) {
 	case err != nil:
 		err = fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	default:
-		if err = r.node.records.load(&e, &r.key, wanted); err != nil {
+		if snapshot != 0 {
+			err = r.node.snapshotter.load(snapshot, &e, wanted)
+		} else {
+			err = r.node.records.load(&e, &r.key, wanted)
+		}
+		if err != nil {
 			err = fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
 		}
 	}
@@ -225,11 +246,14 @@ func (r *reader) read(i int, now time.Time) {
 
 // finishRead completes a read, or fails the read if the node's epoch has risen above the call's epoch meanwhile.
 func (n *Node) finishRead(call *coord.Call, e *entry, err error) {
-	if err == nil {
+	live := call.Snapshot == 0
+	if err == nil && live {
 		err = n.epoch.check(call.Epoch)
 	}
 	if err == nil {
 		call.Held, call.Omitted = coord.Version{Head: e.head, Value: e.value}, call.Kind == coord.CallRead && !e.known
+	}
+	if err == nil && live {
 		call.LowWaterMark, call.Undecided = n.promises.Report(&e.key, &call.Held.Head, n.lowWaterMarks.of(call.Token))
 		call.OldestPriority = n.claims.Meet(&e.key, call.Priority, call.Hold)
 	}

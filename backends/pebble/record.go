@@ -33,6 +33,10 @@ type moment struct {
 	clock       time.Duration
 }
 
+func (m moment) exported() coord.Moment {
+	return coord.Moment{Incarnation: m.incarnation, Clock: m.clock}
+}
+
 type record struct {
 	stored moment
 	size   int

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/snapshot"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -110,20 +111,42 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return page, fmt.Errorf("%w: %w: limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Limit)
 	}
+	if req.Snapshot != 0 {
+		req.Epoch = 0
+	}
 	end, err := n.beginScan(ctx, req.Epoch, req.Generation)
 	if err != nil {
 		return page, fmt.Errorf("scan: %w", err)
 	}
 	defer end()
-	now, wall := n.clock.now(), n.opts.Wall()
+	if req.Snapshot == 0 {
+		page, err = n.scan(ctx, n.db, true, &req)
+	} else {
+		err = n.snapshots.Read(req.Snapshot, func(s *snapshot.Snapshot) (err error) {
+			page, err = n.scan(ctx, s, s.Indexed, &req)
+			return err
+		})
+	}
+	if err != nil {
+		return coord.ScanPage{}, fmt.Errorf("%w: scan: %w", coord.ErrReplicaUnavailable, err)
+	}
+	return page, nil
+}
+
+// scan reads a page from the database or a snapshot. The argument indexed allows the use of the index by keyspace.
+func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coord.ScanRequest) (page coord.ScanPage, err error) {
+	now, wall, keyspace := n.clock.now(), n.opts.Wall(), req.Keyspace
+	if !indexed {
+		keyspace = ""
+	}
 	page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
 	visits, size, values := 0, 0, 0
-	err = n.records.walk(ctx, n.db, req.Keyspace, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
+	err = n.records.walk(ctx, r, keyspace, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
 		if len(page.Items) == req.Limit || size > maxScanBytes || values >= max(req.ValueBytes, 1) {
 			page.Next = &page.Items[len(page.Items)-1].Position
 			return false, nil
 		}
-		unchanged := !coord.Moment{Incarnation: rec.stored.incarnation, Clock: rec.stored.clock}.After(req.Since)
+		unchanged := !rec.stored.exported().After(req.Since) && rec.head.Lock == nil
 		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) {
 			item, listed := coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged}, true
 			held := max(now-n.clock.heldSince(rec.stored), 0)
@@ -150,10 +173,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 		}
 		return true, nil
 	})
-	if err != nil {
-		return coord.ScanPage{}, fmt.Errorf("%w: scan: %w", coord.ErrReplicaUnavailable, err)
-	}
-	return page, nil
+	return page, err
 }
 
 // deadFor returns how long an item has been deleted or expired, or 0, and whether a scan for garbage (see

@@ -77,13 +77,18 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: o.Metadata.ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
-	c.Members = rebalance.New(state, c.KV, o.Metadata, rebalance.Options{CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay})
+	c.Members = rebalance.New(state, c.KV, o.Metadata, rebalance.Options{
+		CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay, Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state) },
+	})
 	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
 		StripDelay:     max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset,
 		TombstoneGrace: o.TombstoneGrace, PurgeDelay: o.TenantTTL + o.WriteTimeout + coord.MessageLifetime,
 	})
 	c.Watches = watch.New(state, c.KV, c.Transactions)
-	c.Backups = backup.New(state, c.KV, c.Transactions, backup.Options{Metadata: o.Metadata, CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace})
+	c.Backups = backup.New(state, c.KV, c.Transactions, backup.Options{
+		Metadata: o.Metadata, ReplicationFactors: o.Metadata.ReplicationFactors, Commit: txn.Commit,
+		CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace,
+	})
 	detector := isolation.New(state, o.Metadata, o.Events.Isolated)
 	c.lease = &maintenanceLease{
 		metadata: o.Metadata, report: state.Report, isolated: detector.Isolated,
@@ -97,6 +102,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })
+	c.background.Go(func() { upgrade.Found(running, state) })
 	if o.Migrate != nil {
 		c.background.Go(func() { upgrade.Follow(running, state, o.Migrate) })
 	}

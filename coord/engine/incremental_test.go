@@ -21,25 +21,25 @@ type backups struct {
 	all  map[string]coord.Version
 }
 
-// begin takes the mark for the next backup. It fails the test unless that can continue the
-// last one.
-func (b *backups) begin(t testing.TB, e *engine.Coordinator) *coord.BackupMark {
+// begin takes the snapshot for the next backup, and fails the test unless that backup can continue the last one.
+func (b *backups) begin(t testing.TB, e *engine.Coordinator) *coord.Snapshot {
 	t.Helper()
-	start, err := e.Backups.BeginBackup(t.Context(), b.mark)
+	start, err := e.Backups.BeginBackup(t.Context(), coord.BackupRequest{Snapshot: true, Previous: b.mark})
 	if err != nil || start.Full != "" {
 		t.Fatalf("begin a backup: %q, %v", start.Full, err)
 	}
-	return &start.Mark
+	return start.Snapshot
 }
 
-// export adds a backup with a mark, and returns its keys.
-func (b *backups) export(t testing.TB, e *engine.Coordinator, mark *coord.BackupMark) []string {
+// export adds the backup of a snapshot, and returns its keys.
+func (b *backups) export(t testing.TB, e *engine.Coordinator, snapshot *coord.Snapshot) []string {
 	t.Helper()
-	found := map[string]coord.Version{}
-	err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Since: b.mark}, func(p coord.ExportPage) error {
+	found, missing := map[string]coord.Version{}, []string(nil)
+	err := e.Backups.Export(t.Context(), coord.ExportRequest{Tenant: cluster.Tenant, Snapshot: snapshot, Since: b.mark}, func(p coord.ExportPage) error {
 		for _, v := range p.Versions {
 			found[v.Key] = v.Version
 		}
+		missing = p.Missing
 		return nil
 	})
 	if err != nil {
@@ -48,12 +48,12 @@ func (b *backups) export(t testing.TB, e *engine.Coordinator, mark *coord.Backup
 	if b.all == nil {
 		b.all = map[string]coord.Version{}
 	}
-	for key, v := range found {
-		if before := b.all[key]; v.Compare(&before.Head) > 0 {
-			b.all[key] = v
-		}
+	maps.Copy(b.all, found)
+	mark, err := e.Backups.EndBackup(t.Context(), snapshot, missing)
+	if err != nil {
+		t.Fatal(err)
 	}
-	b.mark = mark
+	b.mark = &mark
 	return slices.Sorted(maps.Keys(found))
 }
 
@@ -202,12 +202,13 @@ func TestBackupsThatMustBeFull(t *testing.T) {
 		c := newCluster(t, 4)
 		grace := 30 * time.Hour
 		e := start(c, func(o *engine.Options) { o.TombstoneGrace = grace })
-		mark := new(backups).begin(t, e)
+		var b, elsewhere backups
+		b.add(t, e)
 		// A jump of the clocks is noticed a few milliseconds later.
 		reason := func(want string) {
 			t.Helper()
 			eventually(t, fmt.Sprintf("a backup must be full because %q", want), func() bool {
-				start, err := e.Backups.BeginBackup(t.Context(), mark)
+				start, err := e.Backups.BeginBackup(t.Context(), coord.BackupRequest{Snapshot: true, Previous: b.mark})
 				return err == nil && strings.Contains(start.Full, want) && (want != "" || start.Full == "")
 			})
 		}
@@ -220,22 +221,17 @@ func TestBackupsThatMustBeFull(t *testing.T) {
 		c.SetSkew(0)
 		reason("")
 
-		elsewhere := new(backups).begin(t, start(newCluster(t, 4), nil))
-		if start, err := e.Backups.BeginBackup(t.Context(), elsewhere); err != nil || !strings.Contains(start.Full, "other storage nodes") {
+		elsewhere.add(t, start(newCluster(t, 4), nil))
+		if start, err := e.Backups.BeginBackup(t.Context(), coord.BackupRequest{Snapshot: true, Previous: elsewhere.mark}); err != nil || !strings.Contains(start.Full, "not from the past") {
 			t.Errorf("after a backup of another cluster: %q, %v", start.Full, err)
 		}
 
 		put(t, e, "k", "v", coord.All)
-		b := backups{mark: mark}
 		m, err := e.Members.RemoveNode(t.Context(), "n4", coord.Removal{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		completed(t, e, m)
 		reason("storage nodes")
-		// An export that the change has interrupted contains everything from there on.
-		if keys := b.export(t, e, mark); !slices.Equal(keys, []string{"k"}) {
-			t.Errorf("after the change the keys are %q", keys)
-		}
 	})
 }

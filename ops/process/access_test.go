@@ -79,6 +79,7 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"PlanNodeChange":          {admin: true},
 	"RepairReplicas":          {admin: true},
 	"BeginBackup":             {admin: true},
+	"EndBackup":               {admin: true},
 	"RecordBackup":            {admin: true},
 	"ExportVersions":          {admin: true},
 	"ImportVersions":          {admin: true},
@@ -133,8 +134,11 @@ func (e *countingEngine) Keys(context.Context, coord.KeysRequest) (coord.KeysPag
 func (e *countingEngine) Watch(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error {
 	return e.note()
 }
-func (e *countingEngine) BeginBackup(context.Context, *coord.BackupMark) (coord.BackupStart, error) {
+func (e *countingEngine) BeginBackup(context.Context, coord.BackupRequest) (coord.BackupStart, error) {
 	return coord.BackupStart{}, e.note()
+}
+func (e *countingEngine) EndBackup(context.Context, *coord.Snapshot, []string) (coord.BackupMark, error) {
+	return coord.BackupMark{}, e.note()
 }
 func (e *countingEngine) Record(context.Context, string, time.Duration) error { return e.note() }
 func (e *countingEngine) Export(context.Context, coord.ExportRequest, func(coord.ExportPage) error) error {

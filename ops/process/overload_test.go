@@ -37,6 +37,7 @@ var overloadFor = flag.Duration("overload.for", 30*time.Second, "how long each p
 // capped is a replica in memory that does so many operations a second, and takes
 // as many in its queue as a storage node's link does.
 type capped struct {
+	coord.Snapshotter
 	id    string
 	queue chan *coord.Call
 	stop  chan struct{}

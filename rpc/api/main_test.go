@@ -169,8 +169,11 @@ func (s *script) Migrations(context.Context) ([]coord.MigrationState, error) {
 	return s.migrations, nil
 }
 func (s *script) CancelMigration(_ context.Context, id string) error { return s.cancel(id) }
-func (s *script) BeginBackup(_ context.Context, previous *coord.BackupMark) (coord.BackupStart, error) {
-	return s.mark(previous)
+func (s *script) BeginBackup(_ context.Context, req coord.BackupRequest) (coord.BackupStart, error) {
+	return s.mark(req.Previous)
+}
+func (s *script) EndBackup(_ context.Context, snapshot *coord.Snapshot, _ []string) (coord.BackupMark, error) {
+	return snapshot.BackupMark, nil
 }
 func (s *script) Record(context.Context, string, time.Duration) error { return nil }
 func (s *script) Export(_ context.Context, r coord.ExportRequest, send func(coord.ExportPage) error) error {

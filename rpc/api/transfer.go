@@ -14,14 +14,24 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
-// BeginBackup returns an opaque record of the storage nodes' present state, so that the next incremental backup can
-// export only the later changes.
+// BeginBackup makes the storage nodes take a snapshot of one moment.
 func (s *service) BeginBackup(ctx context.Context, req *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error) {
-	mark, start, err := s.admin.BeginBackup(ctx, req.PreviousMark)
+	start, err := s.admin.BeginBackup(ctx, req.PreviousMark, req.Snapshot)
 	if err != nil {
 		return nil, err
 	}
-	return &coordinatorpb.BeginBackupResponse{Mark: mark, FullReason: start.Full, ClusterId: start.Cluster}, nil
+	return &coordinatorpb.BeginBackupResponse{
+		Mark: start.MarkText, FullReason: start.Full, ClusterId: start.Cluster, Snapshot: start.SnapshotText, MomentMs: start.At.UnixMilli(),
+	}, nil
+}
+
+// EndBackup closes a snapshot, and returns the base of the next incremental backup.
+func (s *service) EndBackup(ctx context.Context, req *coordinatorpb.EndBackupRequest) (*coordinatorpb.EndBackupResponse, error) {
+	mark, err := s.admin.EndBackup(ctx, req.Snapshot, req.MissingNodes)
+	if err != nil {
+		return nil, err
+	}
+	return &coordinatorpb.EndBackupResponse{Mark: mark}, nil
 }
 
 // RecordBackup stores that a backup of the cluster has been verified.
@@ -36,16 +46,29 @@ func (s *service) RecordBackup(ctx context.Context, req *coordinatorpb.RecordBac
 func (s *service) ExportVersions(req *coordinatorpb.ExportVersionsRequest, stream grpc.ServerStreamingServer[coordinatorpb.ExportVersionsResponse]) error {
 	limit := responseLimit(req.MaxResponseBytes)
 	export := admin.ExportRequest{
-		Tenant: req.TenantId, Token: req.ResumeToken, Since: req.Since, Cluster: req.ClusterId, Keyspace: req.Keyspace, AcceptLoss: req.AcceptDataLoss,
+		Tenant: req.TenantId, Snapshot: req.Snapshot, Token: req.ResumeToken, Verdicts: coord.Verdicts{}, Since: req.Since,
+		Cluster: req.ClusterId, Keyspace: req.Keyspace, AcceptLoss: req.AcceptDataLoss,
 	}
-	return s.admin.Export(stream.Context(), export, func(part []coord.KeyVersion, next string, missing []string) error {
-		m := &coordinatorpb.ExportVersionsResponse{ResumeToken: next, MissingNodes: missing}
-		for i := range part {
-			v := &part[i]
-			m.Versions = append(m.Versions, &coordinatorpb.StoredVersion{Key: v.Key, Head: headcodec.AppendHead(nil, &v.Version.Head), Value: v.Version.Value})
+	for i, v := range req.Verdicts {
+		id := v.GetTransactionId()
+		if len(id) != len(coord.TransactionID{}) {
+			return fmt.Errorf("%w: verdicts[%d]: transaction_id has %d bytes, want %d", coord.ErrInvalidRequest, i, len(id), len(coord.TransactionID{}))
+		}
+		export.Verdicts[coord.TransactionID(id)] = v.Committed
+	}
+	return s.admin.Export(stream.Context(), export, func(part *coord.ExportPage, next string) error {
+		m := &coordinatorpb.ExportVersionsResponse{ResumeToken: next, MissingNodes: part.Missing}
+		for id, committed := range part.Verdicts {
+			m.Verdicts = append(m.Verdicts, &coordinatorpb.TransactionVerdict{TransactionId: id[:], Committed: committed})
+		}
+		for i := range part.Versions {
+			v := &part.Versions[i]
+			m.Versions = append(m.Versions, &coordinatorpb.StoredVersion{
+				Key: v.Key, Head: headcodec.AppendHead(nil, &v.Version.Head), Value: v.Version.Value, Undecided: v.Undecided,
+			})
 		}
 		if m.SizeVT() > limit {
-			return fmt.Errorf("export %q: %w", part[0].Key, errBatchedValue)
+			return fmt.Errorf("export %q: %w", part.Versions[0].Key, errBatchedValue)
 		}
 		return stream.Send(m)
 	})
@@ -59,7 +82,7 @@ func (s *service) ImportVersions(ctx context.Context, req *coordinatorpb.ImportV
 		if err != nil {
 			return nil, fmt.Errorf("%w: versions[%d]: %w", coord.ErrInvalidRequest, i, err)
 		}
-		versions[i] = coord.KeyVersion{Key: m.Key, Version: coord.Version{Head: head, Value: m.Value}}
+		versions[i] = coord.KeyVersion{Key: m.Key, Version: coord.Version{Head: head, Value: m.Value}, Undecided: m.Undecided}
 	}
 	if req.AsNew {
 		result, err := s.admin.Rewrite(ctx, req.TenantId, versions, admin.RewriteOptions{Plan: req.Plan, OnlyAbsent: req.OnlyAbsent})

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -99,21 +100,25 @@ func TestExportVersions(t *testing.T) {
 
 // A mark comes back to the engine as it was.
 func TestBackupMarks(t *testing.T) {
-	want := coord.BackupMark{At: time.UnixMilli(1_700_000_000_123), Epoch: 7, Nodes: map[string]coord.Moment{"s1": {Incarnation: 1 << 50, Clock: time.Hour + 1}, "s2": {}}}
+	want := coord.BackupMark{Snapshot: 1 << 63, At: time.UnixMilli(1_700_000_000_123), Epoch: 7, Nodes: map[string]coord.Moment{"s1": {Incarnation: 1 << 50, Clock: time.Hour + 1}, "s2": {}}}
 	var got []*coord.BackupMark
 	client := startClient(t, &script{
 		mark: func(previous *coord.BackupMark) (coord.BackupStart, error) {
 			got = append(got, previous)
-			return coord.BackupStart{Mark: want, Full: "too old"}, nil
+			return coord.BackupStart{Snapshot: &coord.Snapshot{BackupMark: want, Ring: []ring.Node{{ID: "s1"}}}, Full: "too old"}, nil
 		},
 		export: func(r coord.ExportRequest, send func(coord.ExportPage) error) error {
 			got = append(got, r.Since)
 			return send(coord.ExportPage{Keyspace: "acme"})
 		},
 	})
-	first, err := client.BeginBackup(testContext(t), &coordinatorpb.BeginBackupRequest{})
-	if err != nil || first.FullReason != "too old" {
-		t.Fatalf("%v, %v", first, err)
+	begun, err := client.BeginBackup(testContext(t), &coordinatorpb.BeginBackupRequest{Snapshot: true})
+	if err != nil || begun.FullReason != "too old" {
+		t.Fatalf("%v, %v", begun, err)
+	}
+	first, err := client.EndBackup(testContext(t), &coordinatorpb.EndBackupRequest{Snapshot: begun.Snapshot})
+	if err != nil {
+		t.Fatal(err)
 	}
 	if _, err := client.BeginBackup(testContext(t), &coordinatorpb.BeginBackupRequest{PreviousMark: first.Mark}); err != nil {
 		t.Fatal(err)
@@ -132,7 +137,7 @@ func TestBackupMarks(t *testing.T) {
 
 func TestExportWithoutAQuorum(t *testing.T) {
 	client := startClient(t, &script{export: func(r coord.ExportRequest, send func(coord.ExportPage) error) error {
-		if want := (coord.ExportRequest{Tenant: "acme", Keyspace: "second", Cluster: "c", AcceptLoss: true}); r != want {
+		if want := (coord.ExportRequest{Tenant: "acme", Keyspace: "second", Cluster: "c", AcceptLoss: true, Verdicts: coord.Verdicts{}}); !reflect.DeepEqual(r, want) {
 			t.Errorf("the engine got %+v, want %+v", r, want)
 		}
 		return send(coord.ExportPage{Keyspace: r.Keyspace, Missing: []string{"s1"}})

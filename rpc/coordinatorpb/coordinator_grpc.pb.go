@@ -69,6 +69,7 @@ const (
 	CoordinatorService_FinishUpgrade_FullMethodName           = "/pairdb.coordinator.v1.CoordinatorService/FinishUpgrade"
 	CoordinatorService_Explain_FullMethodName                 = "/pairdb.coordinator.v1.CoordinatorService/Explain"
 	CoordinatorService_BeginBackup_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/BeginBackup"
+	CoordinatorService_EndBackup_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/EndBackup"
 	CoordinatorService_RecordBackup_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/RecordBackup"
 	CoordinatorService_ExportVersions_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/ExportVersions"
 	CoordinatorService_ImportVersions_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/ImportVersions"
@@ -185,17 +186,18 @@ type CoordinatorServiceClient interface {
 	// Explain returns where a key is stored and what an operation on it would do now. It
 	// does not carry out the operation, and asks storage nodes only whether the key is locked.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
-	// BeginBackup returns a mark of the current state. Exports with this mark in since
-	// contain only what has changed after it.
+	// BeginBackup makes the storage nodes take a snapshot of one moment. Writes wait for about a round trip.
 	BeginBackup(ctx context.Context, in *BeginBackupRequest, opts ...grpc.CallOption) (*BeginBackupResponse, error)
+	// EndBackup closes the snapshot, and returns the mark for the next incremental backup. It can be repeated.
+	EndBackup(ctx context.Context, in *EndBackupRequest, opts ...grpc.CallOption) (*EndBackupResponse, error)
 	// RecordBackup reports that a backup of all tenants is stored and verified. The metrics
 	// of all coordinators show the time of the last one.
 	RecordBackup(ctx context.Context, in *RecordBackupRequest, opts ...grpc.CallOption) (*RecordBackupResponse, error)
 	// ExportVersions sends all versions of a tenant's keys, in the order of tokens,
-	// including deletions and expired values. A quorum held each version at some time
-	// during the export, but together they are not a snapshot. If the stream breaks,
-	// continue with the resume_token of the last message. A message without a token
-	// is the last one.
+	// including deletions and expired values. Without a snapshot, a quorum held each version at
+	// another time. If the stream breaks, continue on any coordinator with the resume_token of
+	// the last message and the verdicts of all messages. A message without a token is the last one.
+	// SNAPSHOT_LOST means that the backup must begin again.
 	ExportVersions(ctx context.Context, in *ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportVersionsResponse], error)
 	// ImportVersions writes versions to a quorum of their replicas. It never replaces a
 	// newer version, and sending versions again has no effect. If it fails, some
@@ -621,6 +623,16 @@ func (c *coordinatorServiceClient) BeginBackup(ctx context.Context, in *BeginBac
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) EndBackup(ctx context.Context, in *EndBackupRequest, opts ...grpc.CallOption) (*EndBackupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EndBackupResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_EndBackup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) RecordBackup(ctx context.Context, in *RecordBackupRequest, opts ...grpc.CallOption) (*RecordBackupResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RecordBackupResponse)
@@ -771,17 +783,18 @@ type CoordinatorServiceServer interface {
 	// Explain returns where a key is stored and what an operation on it would do now. It
 	// does not carry out the operation, and asks storage nodes only whether the key is locked.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
-	// BeginBackup returns a mark of the current state. Exports with this mark in since
-	// contain only what has changed after it.
+	// BeginBackup makes the storage nodes take a snapshot of one moment. Writes wait for about a round trip.
 	BeginBackup(context.Context, *BeginBackupRequest) (*BeginBackupResponse, error)
+	// EndBackup closes the snapshot, and returns the mark for the next incremental backup. It can be repeated.
+	EndBackup(context.Context, *EndBackupRequest) (*EndBackupResponse, error)
 	// RecordBackup reports that a backup of all tenants is stored and verified. The metrics
 	// of all coordinators show the time of the last one.
 	RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error)
 	// ExportVersions sends all versions of a tenant's keys, in the order of tokens,
-	// including deletions and expired values. A quorum held each version at some time
-	// during the export, but together they are not a snapshot. If the stream breaks,
-	// continue with the resume_token of the last message. A message without a token
-	// is the last one.
+	// including deletions and expired values. Without a snapshot, a quorum held each version at
+	// another time. If the stream breaks, continue on any coordinator with the resume_token of
+	// the last message and the verdicts of all messages. A message without a token is the last one.
+	// SNAPSHOT_LOST means that the backup must begin again.
 	ExportVersions(*ExportVersionsRequest, grpc.ServerStreamingServer[ExportVersionsResponse]) error
 	// ImportVersions writes versions to a quorum of their replicas. It never replaces a
 	// newer version, and sending versions again has no effect. If it fails, some
@@ -909,6 +922,9 @@ func (UnimplementedCoordinatorServiceServer) Explain(context.Context, *ExplainRe
 }
 func (UnimplementedCoordinatorServiceServer) BeginBackup(context.Context, *BeginBackupRequest) (*BeginBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BeginBackup not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) EndBackup(context.Context, *EndBackupRequest) (*EndBackupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EndBackup not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) RecordBackup(context.Context, *RecordBackupRequest) (*RecordBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RecordBackup not implemented")
@@ -1591,6 +1607,24 @@ func _CoordinatorService_BeginBackup_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_EndBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EndBackupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).EndBackup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_EndBackup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).EndBackup(ctx, req.(*EndBackupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_RecordBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RecordBackupRequest)
 	if err := dec(in); err != nil {
@@ -1780,6 +1814,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BeginBackup",
 			Handler:    _CoordinatorService_BeginBackup_Handler,
+		},
+		{
+			MethodName: "EndBackup",
+			Handler:    _CoordinatorService_EndBackup_Handler,
 		},
 		{
 			MethodName: "RecordBackup",

@@ -81,6 +81,8 @@ var verdicts = [...]verdict{
 	{coord.ErrMigrationNotFound, NotFound, "MIGRATION_NOT_FOUND", "migration"},
 	{coord.ErrMigrationConflict, FailedPrecondition, "MIGRATION_CONFLICT", ""},
 	{coord.ErrUpgradeBlocked, FailedPrecondition, "UPGRADE_BLOCKED", ""},
+	{coord.ErrNotInSnapshot, FailedPrecondition, "QUORUM_NOT_REACHED", ""},
+	{coord.ErrSnapshotLost, FailedPrecondition, "SNAPSHOT_LOST", ""},
 	{coord.ErrIdempotencyConflict, AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", "idempotency"},
 	{errConditionNotMet, FailedPrecondition, "CONDITION_NOT_MET", ""},
 	{errOutOfBounds, FailedPrecondition, "OUT_OF_BOUNDS", ""},

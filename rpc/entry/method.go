@@ -70,6 +70,7 @@ var methods = []*Method{
 	{Name: "CancelMigration", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "RepairReplicas", Operation: OperationAdmin, access: accessAdmin, long: true},
 	{Name: "BeginBackup", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
+	{Name: "EndBackup", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 	{Name: "RecordBackup", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, long: true},
 	importVersions,

@@ -30,7 +30,7 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 	op.Keyspace = call.Keyspace
 	op.Key = call.Key
 	op.Token = uint64(call.Token)
-	op.Epoch, op.Generation = call.Epoch, call.Generation
+	op.Epoch, op.Generation, op.Snapshot = call.Epoch, call.Generation, uint64(call.Snapshot)
 	op.Intent, op.Reserve = storagepb.Intent(call.Intent), uint32(call.Reserve)
 	op.TimeoutMs = uint32(min(max(left.Milliseconds(), 1), maxCallTime.Milliseconds()))
 	op.AcceptLarge = acceptLarge

@@ -48,8 +48,13 @@ func unaryError(ctx context.Context, what string, err error) error {
 	if cause := ctx.Err(); cause != nil {
 		kinds = append(kinds, cause)
 	}
-	if status.Code(err) == codes.DataLoss {
+	switch status.Code(err) {
+	case codes.DataLoss:
 		kinds = append(kinds, coord.ErrCorrupt)
+	case codes.NotFound:
+		kinds = append(kinds, coord.ErrSnapshotLost)
+	case codes.Aborted:
+		kinds = append(kinds, coord.ErrOverloaded)
 	}
 	return &callError{text: what + ": " + status.Convert(err).Message(), kinds: kinds}
 }
@@ -62,6 +67,10 @@ func unaryStatus(err error) error {
 		code = codes.DeadlineExceeded
 	case errors.Is(err, coord.ErrCorrupt):
 		code = codes.DataLoss
+	case errors.Is(err, coord.ErrSnapshotLost):
+		code = codes.NotFound
+	case errors.Is(err, coord.ErrOverloaded):
+		code = codes.Aborted // gRPC itself uses ResourceExhausted, for messages that are too large.
 	}
 	_, text := codeOf(err)
 	return status.Error(code, text)
@@ -100,6 +109,8 @@ func codeOf(err error) (storagepb.Code, string) {
 		code = storagepb.Code_CODE_REJECTED
 	case errors.Is(err, coord.ErrCorrupt):
 		code = storagepb.Code_CODE_CORRUPT
+	case errors.Is(err, coord.ErrSnapshotLost):
+		code = storagepb.Code_CODE_SNAPSHOT_LOST
 	}
 	text := err.Error()
 	if len(text) > maxErrorBytes {
@@ -126,6 +137,8 @@ func errorOf(r *storagepb.Reply) error {
 		kinds = []error{&coord.StaleRingError{Epoch: r.Epoch}}
 	case storagepb.Code_CODE_CORRUPT:
 		kinds = []error{coord.ErrReplicaUnavailable, coord.ErrCorrupt}
+	case storagepb.Code_CODE_SNAPSHOT_LOST:
+		kinds = []error{coord.ErrReplicaUnavailable, coord.ErrSnapshotLost}
 	default:
 		kinds = []error{coord.ErrReplicaUnavailable}
 	}

@@ -275,7 +275,7 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 	c.Deadline = now.Add(min(time.Duration(op.TimeoutMs)*time.Millisecond, maxCallTime))
 	c.Hold = min(time.Duration(op.HoldUs)*time.Microsecond, maxHold)
 	if c.Kind == coord.CallHead || c.Kind == coord.CallRead {
-		c.Priority = coord.Priority{Since: coord.Since(op.Claim), Exclusive: op.Exclusive}
+		c.Priority, c.Snapshot = coord.Priority{Since: coord.Since(op.Claim), Exclusive: op.Exclusive}, coord.SnapshotID(op.Snapshot)
 		if !op.AcceptLarge {
 			c.MaxValue = largeValue
 		}

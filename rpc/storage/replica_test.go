@@ -19,6 +19,7 @@ import (
 
 // memoryReplica is a replica in memory whose responses a test can hold back.
 type memoryReplica struct {
+	coord.Snapshotter
 	id, uuid string
 
 	mu          sync.Mutex

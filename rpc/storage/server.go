@@ -279,7 +279,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 	page, err := s.server.opts.Replica.Scan(ctx, coord.ScanRequest{
 		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span), Keyspace: req.Keyspace, Prefix: req.Prefix,
 		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor), Limit: int(req.Limit),
-		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes),
+		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes), Snapshot: coord.SnapshotID(req.Snapshot),
 	})
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {

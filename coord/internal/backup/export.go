@@ -11,8 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/coord/internal/kv"
-	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/ring"
 )
 
 const (
@@ -29,18 +28,57 @@ const (
 	offerWindow       = 256 // An import writes this many versions at a time.
 )
 
-// Export passes the versions of all keys of a tenant to send, page by page, and ends with send's error if send
-// fails. send owns the pages. Each version was the result of a quorum read at some time during the export.
-// Export reads at most one page ahead, and at most Options.CopyRate bytes per second. Export tolerates the same
-// node failures as a listing of keys.
-func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error {
-	x := &export{service: s, ExportRequest: req, throttle: cluster.NewThrottle(s.options.CopyRate), limit: exportPage, window: firstExportWindow}
-	if req.AcceptLoss {
-		if req.Since != nil {
-			return fmt.Errorf("%w: an export that accepts data loss cannot be incremental", coord.ErrInvalidRequest)
-		}
-		x.salvage = &salvage{failed: map[string]error{}}
+// reader is what an export reads from: a snapshot, quorums, or the replicas that are left.
+type reader interface {
+	// list returns the next keys, and the position after which the listing continues.
+	list(context.Context, *cluster.View, *coord.Tenant, coord.ScanRequest) ([]cluster.FoundKey, *coord.Position, error)
+	// versions returns the version of each of some listed keys. A key that no longer exists has the zero version.
+	versions(context.Context, *cluster.View, *coord.Tenant, []cluster.FoundKey) ([]coord.KeyVersion, error)
+	// complete adds to a finished page what the client must know besides the versions.
+	complete(*coord.ExportPage)
+}
+
+// reader returns the reader that req asks for.
+func (s *Service) reader(ctx context.Context, req *coord.ExportRequest) (reader, error) {
+	switch {
+	case req.AcceptLoss && (req.Since != nil || req.Snapshot != nil):
+		return nil, fmt.Errorf("%w: an export that accepts data loss cannot be incremental, or read a snapshot", coord.ErrInvalidRequest)
+	case req.AcceptLoss:
+		return new(salvage), nil
+	case req.Snapshot == nil:
+		return quorumReader{s.kv, s.locks}, nil
 	}
+	v := s.cluster.View()
+	if err := checkCluster(v, req.Snapshot.Cluster); err != nil {
+		return nil, err
+	}
+	// Another coordinator may have made the cut, at an epoch with other replication factors than this one knows.
+	if v.Topology.Epoch < req.Snapshot.Epoch {
+		if err := s.cluster.LearnRing(ctx, req.Snapshot.Epoch); err != nil {
+			return nil, err
+		}
+	}
+	return newSnapshotReader(req, s.options.Commit)
+}
+
+// checkCluster returns ErrInvalidRequest unless id is the cluster's id.
+func checkCluster(v *cluster.View, id string) error {
+	if own := v.Topology.Cluster; id != own {
+		return fmt.Errorf("%w: the backup is of cluster %s, but this is cluster %s", coord.ErrInvalidRequest, id, own)
+	}
+	return nil
+}
+
+// Export passes the versions of all keys of a tenant to send, page by page, and ends with send's error if send fails.
+// send owns the pages. Export reads at most one page ahead, and at most Options.CopyRate bytes per second.
+// A minority of each key's replicas may be missing. The export of a snapshot fails with coord.ErrNotInSnapshot if
+// more replicas were missing from the start, and with coord.ErrSnapshotLost if too many have lost the snapshot since.
+func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error {
+	from, err := s.reader(ctx, &req)
+	if err != nil {
+		return err
+	}
+	x := &export{service: s, ExportRequest: req, reader: from, throttle: cluster.NewThrottle(s.options.CopyRate), limit: exportPage, window: firstExportWindow}
 	for {
 		began := time.Now()
 		page, err := x.page(ctx)
@@ -53,9 +91,7 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 		if err != nil {
 			return err
 		}
-		if x.salvage != nil {
-			page.Missing = x.salvage.missing()
-		}
+		x.reader.complete(&page)
 		if len(page.Versions) > 0 || page.After == nil {
 			if err := send(page); err != nil {
 				return err
@@ -70,21 +106,22 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 type export struct {
 	service *Service
 	coord.ExportRequest
+	reader   reader
 	throttle *rate.Limiter
-	limit    int      // limit is the number of keys to list at a time.
-	window   int      // window is the number of keys to read concurrently.
-	partial  bool     // partial is set once a node has failed to respond to this incremental export or the previous backup.
-	salvage  *salvage // salvage is nil unless the export accepts data loss.
+	limit    int // limit is the number of keys to list at a time.
+	window   int // window is the number of keys to read concurrently.
 }
 
-// page lists and reads the next page of the export, using the ring that is current now.
+// page lists and reads the next page of the export.
 func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 	if err := x.service.cluster.InFlight.Begin(); err != nil {
 		return coord.ExportPage{}, err
 	}
 	defer x.service.cluster.InFlight.End()
-	if own := x.service.cluster.View().Topology.Cluster; x.Cluster != "" && x.Cluster != own {
-		return coord.ExportPage{}, fmt.Errorf("%w: the export is of cluster %s, but this is cluster %s", coord.ErrInvalidRequest, x.Cluster, own)
+	if x.Cluster != "" {
+		if err := checkCluster(x.service.cluster.View(), x.Cluster); err != nil {
+			return coord.ExportPage{}, err
+		}
 	}
 	for {
 		v, tenant, err := x.service.cluster.Tenants.Await(ctx, x.Tenant, time.Time{})
@@ -95,10 +132,15 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 			return coord.ExportPage{}, err
 		}
 		var page coord.ExportPage
-		found, next, err := x.list(ctx, v, tenant)
+		found, next, err := x.reader.list(ctx, v, tenant, coord.ScanRequest{
+			Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit,
+		})
 		if err == nil {
 			found = slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return coord.IsInternalKey(k.Key) })
 			page, err = x.read(ctx, v, tenant, found, next)
+		}
+		if errors.Is(err, errAgain) {
+			continue
 		}
 		stale := (*coord.StaleRingError)(nil)
 		if !errors.As(err, &stale) {
@@ -135,12 +177,15 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 	size := 0
 	for at := 0; at < len(found); {
 		window := found[at:min(at+x.window, len(found))]
-		versions, err := x.versions(ctx, v, tenant, window)
+		versions, err := x.reader.versions(ctx, v, tenant, window)
 		if err != nil {
 			return coord.ExportPage{}, err
 		}
-		// A key that a transaction locked but never wrote has a tombstone with a zero ChangeID, and is not exported.
-		versions = slices.DeleteFunc(versions, func(k coord.KeyVersion) bool { return k.Version.Change() == coord.ChangeID{} })
+		// An incremental export keeps a key that was never written: the previous backup may have judged that the
+		// transaction which has locked the key would create the key.
+		if x.Snapshot == nil || x.Since == nil {
+			versions = slices.DeleteFunc(versions, unwritten)
+		}
 		bytes := 0
 		for i := range versions {
 			versions[i].Version.Lock = nil
@@ -166,33 +211,13 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 			return page, nil
 		}
 	}
-	x.limit = min(2*x.limit, exportPage)
+	if size >= exportBytes { // The nodes that send no values need not list more keys than the values of a page allow.
+		x.limit = min(max(len(found), exportWindow), exportPage)
+	} else {
+		x.limit = min(2*x.limit, exportPage)
+	}
 	return page, nil
 }
 
-// versions returns the version of each key, from a quorum read unless the scan has already returned a committed
-// version with the value. A key that no longer exists has the zero version.
-func (x *export) versions(ctx context.Context, v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
-	if x.salvage != nil {
-		return x.salvage.versions(v, window)
-	}
-	all := make([]coord.KeyVersion, len(window))
-	var keys []kv.Key
-	var at []int
-	for i := range window {
-		all[i].Key = window[i].Key
-		if k := &window[i]; (k.Valued || k.Newest.Tombstone) && k.Committed(v, tenant) {
-			all[i].Version = coord.Version{Head: k.Newest, Value: k.Value}
-			continue
-		}
-		keys = append(keys, kv.Key{Tenant: tenant, Name: window[i].Key, Transfer: new(protocol.Transfer)})
-		at = append(at, i)
-	}
-	if _, err := x.service.kv.ReadKeys(protocol.ModeRead, v, keys); err != nil {
-		return nil, err
-	}
-	for n, i := range at {
-		all[i].Version = keys[n].Transfer.Version
-	}
-	return all, x.service.locks.Settle(ctx, tenant.ID, all, false)
-}
+// unwritten reports whether a key has no version, or only the tombstone that a transaction's lock leaves behind.
+func unwritten(k coord.KeyVersion) bool { return k.Version.Change() == coord.ChangeID{} }

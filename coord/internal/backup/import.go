@@ -18,12 +18,18 @@ import (
 // are preserved. The caller must not change the slices in versions. After an error, some versions may have been
 // imported.
 //
+// An undecided version is like a delayed write, and replaces only a lower ballot. So a restore into the cluster that
+// the backup is from does not apply a change that has failed there.
+//
 // Import brings a key back if the key was deleted after the backup and the tombstone has been collected.
 func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.KeyVersion) (result coord.ImportResult, err error) {
 	if err := s.cluster.InFlight.Begin(); err != nil {
 		return result, err
 	}
 	defer s.cluster.InFlight.End()
+	result.Kept = int64(len(versions))
+	versions = slices.DeleteFunc(slices.Clone(versions), unwritten)
+	result.Kept -= int64(len(versions))
 	for window := range slices.Chunk(versions, offerWindow) {
 		v, tenant, err := s.cluster.Tenants.Await(ctx, tenantID, time.Time{})
 		if err != nil {
@@ -43,41 +49,51 @@ func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.
 	return result, nil
 }
 
-// offer sends small values straight to the replicas, without reading first, and returns the versions that some
-// replica may still lack. Like a delayed write, such a version yields to Paxos promises and to higher versions.
-func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, result *coord.ImportResult) []cluster.Offer {
+// remaining is a version that some replica may still lack.
+type remaining struct {
+	cluster.Offer
+	undecided bool
+}
+
+// offer sends small values straight to the replicas, without reading first. Like a delayed write, such a version yields
+// to Paxos promises and to higher versions. An undecided version is not sent: the version may share its ballot with a
+// lock that the key still has, and a replica without that lock would accept the version.
+func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, result *coord.ImportResult) (rest []remaining) {
 	offers, peers := make([]cluster.Offer, len(versions)), make([]*cluster.Peer, 0, len(versions)*tenant.ReplicationFactor)
 	for i, k := range versions {
 		at := coord.Position{Token: ring.KeyToken(tenant.ID, k.Key), Keyspace: tenant.Keyspace, Key: k.Key}
 		offers[i] = cluster.Offer{Position: at, Version: backdated(k.Version), Intent: coord.IntentPropose}
 		var where cluster.Placement
 		v.Place(&where, at.Keyspace, at.Token, tenant.ReplicationFactor)
-		if v.Migration == nil && len(k.Version.Value) <= coord.ShortValueBytes && len(where.Peers()) == tenant.ReplicationFactor {
+		if v.Migration == nil && !k.Undecided && len(k.Version.Value) <= coord.ShortValueBytes && len(where.Peers()) == tenant.ReplicationFactor {
 			peers = append(peers, where.Peers()...)
 			offers[i].To = peers[len(peers)-tenant.ReplicationFactor:]
 		}
 	}
 	cluster.NewOfferer(v, v.Members).Send(offers, protocol.RequestStragglerWait)
-	return slices.DeleteFunc(offers, func(o cluster.Offer) bool {
-		if o.Accepted && o.Stored {
+	for i, o := range offers {
+		switch {
+		case !o.Accepted:
+			rest = append(rest, remaining{o, versions[i].Undecided})
+		case o.Stored:
 			result.Written++
-		} else if o.Accepted {
+		default:
 			result.Kept++
 		}
-		return o.Accepted
-	})
+	}
+	return rest
 }
 
 // restore uses quorum operations to import the versions that direct writes (see offer) did not get to all replicas.
 // If a transaction has locked a key, restore waits for the end of the lock, and returns the version to be tried again.
-func (s *Service) restore(ctx context.Context, tenantID string, offers []cluster.Offer, result *coord.ImportResult) (again []cluster.Offer, err error) {
+func (s *Service) restore(ctx context.Context, tenantID string, offers []remaining, result *coord.ImportResult) (again []remaining, err error) {
 	v, tenant, err := s.cluster.Tenants.Await(ctx, tenantID, time.Time{})
 	if err != nil {
 		return nil, err
 	}
 	keys := make([]kv.Key, len(offers))
 	for i := range offers {
-		keys[i] = kv.Key{Tenant: tenant, Name: offers[i].Key, Transfer: &protocol.Transfer{Restored: &offers[i].Version}}
+		keys[i] = kv.Key{Tenant: tenant, Name: offers[i].Key, Transfer: &protocol.Transfer{Restored: &offers[i].Version, Undecided: offers[i].undecided}}
 	}
 	if _, err := s.kv.ReadKeys(protocol.ModeRestore, v, keys); err != nil {
 		return nil, err

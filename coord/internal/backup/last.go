@@ -2,11 +2,9 @@ package backup
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 	"time"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
@@ -24,8 +22,8 @@ func (s *Service) Last() int64 { return s.last.Load() }
 // Record notes for all coordinators that a backup, which began age ago, is stored and verified.
 // The recorded time comes from the cluster's clock, so the client's clock does not matter.
 func (s *Service) Record(ctx context.Context, clusterID string, age time.Duration) error {
-	if own := s.cluster.View().Topology.Cluster; clusterID != own {
-		return fmt.Errorf("%w: the backup is of cluster %s, but this is cluster %s", coord.ErrInvalidRequest, clusterID, own)
+	if err := checkCluster(s.cluster.View(), clusterID); err != nil {
+		return err
 	}
 	last, err := s.readLast(ctx)
 	if err != nil {

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
@@ -14,6 +15,9 @@ type Options struct {
 	Metadata       coord.Checkpoints // Metadata keeps the time of the last backup.
 	CopyRate       int64             // CopyRate limits each export, in bytes per second.
 	TombstoneGrace time.Duration     // An incremental backup needs a previous backup younger than this.
+	// ReplicationFactors returns the replication factors of all tenants, in ascending order.
+	ReplicationFactors func(context.Context) ([]int, error)
+	Commit             CommitDecoder
 }
 
 // Service exports and imports the versions of tenants. Service is safe for concurrent use.

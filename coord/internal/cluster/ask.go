@@ -82,7 +82,7 @@ func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, silentA
 			}
 			if !cancelled && ctx.Err() == nil {
 				for i, p := range peers {
-					if !Contains(pending, p) && errors.Is(errs[i], coord.ErrReplicaUnavailable) && !errors.Is(errs[i], coord.ErrCorrupt) {
+					if !Contains(pending, p) && errors.Is(errs[i], coord.ErrReplicaUnavailable) && !errors.Is(errs[i], coord.ErrCorrupt) && !errors.Is(errs[i], coord.ErrSnapshotLost) {
 						start(i, p)
 					}
 				}

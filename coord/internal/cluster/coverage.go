@@ -3,27 +3,54 @@ package cluster
 import (
 	"strings"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ring"
 )
 
-// coverage caches the last result of View.Gap: whether a scan that lacks some nodes can miss a write.
+// coverage caches the last result of View.gap: whether a scan that lacks some nodes can miss a write.
 type coverage struct {
 	rf      int
 	missing string
 	gap     []*Peer
 }
 
-// Gap looks for a key whose replicas can form a majority without any node that responded, so that the scan may
-// have missed a write. Gap returns that key's replicas, or nil. rf is the tenant's replication factor.
-func (v *View) Gap(rf int, responses []ScanResponse) []*Peer {
-	peers := make([]*Peer, len(responses))
-	for i := range responses {
-		peers[i] = responses[i].Peer
+// Covers reports whether every majority of any key's replicas includes one of the given members, so that these members
+// together have every write that was acknowledged at quorum. rf is the tenant's replication factor.
+func (v *View) Covers(rf int, members []*Peer) bool { return v.gap(rf, members) == nil }
+
+// CheckCoverage returns a *coord.QuorumError unless the members without an error cover the ring (see Covers).
+// errs[i] is the error of asked[i], and phase says what the members were asked for.
+func (v *View) CheckCoverage(phase string, rf int, asked []*Peer, errs []error) error {
+	gap := v.gap(rf, Succeeded(asked, errs))
+	if gap == nil {
+		return nil
 	}
-	return v.gap(rf, peers)
+	failed := &coord.QuorumError{Phase: phase, Level: coord.Quorum, Need: protocol.Fence(len(gap), rf)}
+	for i, p := range asked {
+		switch {
+		case !Contains(gap, p):
+		case errs[i] == nil:
+			failed.Have++
+		default:
+			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: p.Node.ID, Err: errs[i]})
+		}
+	}
+	return failed
 }
 
+// Succeeded returns the peers without an error. errs[i] is the error of asked[i].
+func Succeeded(asked []*Peer, errs []error) []*Peer {
+	peers := make([]*Peer, 0, len(asked))
+	for i, p := range asked {
+		if errs[i] == nil {
+			peers = append(peers, p)
+		}
+	}
+	return peers
+}
+
+// gap returns the replicas of a key that can form a majority without any of the peers, or nil.
 func (v *View) gap(rf int, peers []*Peer) []*Peer {
 	responded := func(p *Peer) bool { return Contains(peers, p) }
 	if len(v.Members)-len(peers) <= rf/2 {

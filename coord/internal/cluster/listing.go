@@ -12,11 +12,35 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// ScanMembers asks all members for a page of a tenant's keys. If too few members can be reached, ScanMembers
-// retries for protocol.RetryLimit. since maps disk UUIDs to values of coord.ScanRequest.Since, and may be nil.
-func ScanMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]ScanResponse, error) {
+// MemberScan scans a tenant's keys on so many nodes that every majority of any key's replicas includes a node that
+// responds. So the responses have every write that was acknowledged at quorum.
+type MemberScan struct {
+	View              *View
+	ReplicationFactor int
+	Nodes             []*Peer       // Nodes are the members of View to ask.
+	SilentAfter       time.Duration // SilentAfter is how long a node is waited for if enough other nodes have responded.
+	Ask               func(*Peer, context.Context, coord.ScanRequest) (coord.ScanPage, error)
+}
+
+// ScanMembers returns a scan of the current keys, for a tenant with the replication factor rf.
+func (v *View) ScanMembers(rf int) *MemberScan {
+	return &MemberScan{View: v, ReplicationFactor: rf, Nodes: v.IntactMembers(), SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).Scan}
+}
+
+// IntactMembers returns the members from before the topology change in progress, except those that have lost data.
+// Every acknowledged write also reaches a quorum of the old replicas. The caller must not change the result.
+func (v *View) IntactMembers() []*Peer {
+	if v.Migration == nil {
+		return v.Members
+	}
+	return slices.DeleteFunc(slices.Clone(v.Members), func(p *Peer) bool { return topology.LostAnywhere(v.Migration, p.Node.ID) })
+}
+
+// Page asks the nodes for a page of keys. If too few nodes can be reached, Page retries for protocol.RetryLimit, and
+// then returns a *coord.QuorumError.
+func (s *MemberScan) Page(ctx context.Context, req coord.ScanRequest) ([]ScanResponse, error) {
 	for ends := time.Now().Add(protocol.RetryLimit); ; {
-		responses, err := askMembers(ctx, v, tenant, req, since)
+		responses, err := s.try(ctx, req)
 		if !errors.Is(err, coord.ErrNoQuorum) || time.Now().After(ends) {
 			return responses, err
 		}
@@ -26,55 +50,33 @@ func ScanMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.S
 	}
 }
 
-// askMembers is one attempt of ScanMembers. During a topology change, askMembers asks the members from before the
-// change, because every acknowledged write also reaches a quorum of the old replicas. The attempt fails unless every
-// majority of any key's replicas includes a node that responds.
-func askMembers(ctx context.Context, v *View, tenant *coord.Tenant, req coord.ScanRequest, since map[string]coord.Moment) ([]ScanResponse, error) {
-	members := v.Members
-	if v.Migration != nil {
-		members = slices.DeleteFunc(slices.Clone(members), func(p *Peer) bool { return topology.LostAnywhere(v.Migration, p.Node.ID) })
-	}
+func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResponse, error) {
 	// Each node is asked for twice an average node's share of the page, which is enough for most nodes.
-	shareOf := func(all int) int { return min(2*all*tenant.ReplicationFactor/max(len(members), 1)+1, all) }
+	shareOf := func(all int) int { return min(2*all*s.ReplicationFactor/max(len(s.Nodes), 1)+1, all) }
 	scan := func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error) {
 		req := req
-		if req.ValueBytes > 0 {
-			req.ValueBytes = shareOf(req.ValueBytes)
-		}
-		req.Since, req.After, req.Limit = since[p.Node.UUID], after, limit
-		return p.Scan(ctx, req)
+		req.After, req.Limit, req.ValueBytes = after, limit, shareOf(req.ValueBytes)
+		return s.Ask(p, ctx, req)
 	}
 	share := shareOf(req.Limit)
-	covered := func(responded []*Peer) bool { return v.gap(tenant.ReplicationFactor, responded) == nil }
-	pages, errs := AskEnough(ctx, members, covered, protocol.RequestStragglerWait, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+	covered := func(responded []*Peer) bool { return s.View.Covers(s.ReplicationFactor, responded) }
+	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
 		return scan(ctx, p, req.After, share)
 	})
-	failed := &coord.QuorumError{Phase: "list keys", Level: coord.Quorum}
 	var responses []ScanResponse
 	for i, err := range errs {
 		if stale := (*coord.StaleRingError)(nil); errors.As(err, &stale) {
 			return nil, err
 		}
-		if err != nil {
-			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: members[i].Node.ID, Err: err})
-			continue
+		if err == nil {
+			responses = append(responses, ScanResponse{s.Nodes[i], pages[i]})
 		}
-		responses = append(responses, ScanResponse{members[i], pages[i]})
 	}
 	if ctx.Err() != nil {
 		return nil, AbandonError(ctx)
 	}
-	if gap := v.Gap(tenant.ReplicationFactor, responses); gap != nil {
-		failed.Need = protocol.Fence(len(gap), tenant.ReplicationFactor)
-		for _, a := range responses {
-			if Contains(gap, a.Peer) {
-				failed.Have++
-			}
-		}
-		failed.Replicas = slices.DeleteFunc(failed.Replicas, func(r coord.ReplicaError) bool {
-			return !slices.ContainsFunc(gap, func(p *Peer) bool { return p.Node.ID == r.Node })
-		})
-		return nil, failed
+	if err := s.View.CheckCoverage("list keys", s.ReplicationFactor, s.Nodes, errs); err != nil {
+		return nil, err
 	}
 	extendScans(ctx, responses, share, req.Limit, scan)
 	return responses, nil

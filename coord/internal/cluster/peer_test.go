@@ -13,7 +13,10 @@ import (
 
 // idleReplica is a replica that is never called. Only its availability
 // matters.
-type idleReplica struct{ down error }
+type idleReplica struct {
+	coord.Snapshotter
+	down error
+}
 
 func (idleReplica) Do(*coord.Call)       {}
 func (r idleReplica) Unavailable() error { return r.down }
@@ -62,7 +65,7 @@ func TestFrozenPeerIsReported(t *testing.T) {
 
 func TestRankPrefersThoseThatRespond(t *testing.T) {
 	newPeer := func(id string, down error) *Peer {
-		return &Peer{Node: coord.StorageNode{ID: id}, Replica: idleReplica{down}}
+		return &Peer{Node: coord.StorageNode{ID: id}, Replica: idleReplica{down: down}}
 	}
 	dead := newPeer("dead", coord.ErrReplicaUnavailable)
 	silent, slow, first, second := newPeer("silent", nil), newPeer("slow", nil), newPeer("first", nil), newPeer("second", nil)

@@ -48,7 +48,6 @@ type FoundKey struct {
 	Value   []byte // Value belongs to Newest, and is valid if Valued is set.
 	Valued  bool
 	Holders []*Peer // Holders are the nodes that responded with the newest version.
-	Changed bool    // Changed is set if some node has stored the key after coord.ScanRequest.Since.
 }
 
 // MergeScans merges the responses to one scan, in order, up to the last position that all responses cover.
@@ -79,7 +78,7 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 		k := FoundKey{Position: *least, Holders: make([]*Peer, 0, min(len(responses), protocol.MaxTargets))}
 		for i := range responses {
 			if items := responses[i].Page.Items; at[i] < len(items) && items[at[i]].Position == k.Position {
-				k.add(&items[at[i]], responses[i].Peer)
+				k.Add(&items[at[i]], responses[i].Peer)
 				at[i]++
 			}
 		}
@@ -87,10 +86,9 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 	}
 }
 
-// add merges one node's version of the key into k. Only some replicas may have dropped the bytes of an expired
+// Add merges one node's version of the key into k. Only some replicas may have dropped the bytes of an expired
 // value, so the version's metadata (coord.Head) and the value are taken from the same replica.
-func (k *FoundKey) add(item *coord.ScanItem, p *Peer) {
-	k.Changed = k.Changed || !item.Unchanged
+func (k *FoundKey) Add(item *coord.ScanItem, p *Peer) {
 	order := item.Head.Compare(&k.Newest)
 	if order > 0 {
 		k.Holders = k.Holders[:0]

@@ -141,6 +141,9 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 		if err != nil {
 			return err
 		}
+		if now.Cluster == "" {
+			step.Next.FoundedFor = c.options.Supports.Newest
+		}
 		err = c.catalog.SetTopology(ctx, step)
 		if errors.Is(err, coord.ErrMigrationConflict) && attempt < changeAttempts {
 			continue

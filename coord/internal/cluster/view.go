@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -147,6 +148,22 @@ func (v *View) Planned(t coord.Topology) (*View, error) {
 		return nil, err
 	}
 	return next, nil
+}
+
+// Earlier returns a View of a ring from the past, without a migration, which uses the connections of v.
+// A member that has left the cluster since then has a Peer without a connection, and is absent from View.Peers.
+func (v *View) Earlier(members []ring.Node) (*View, error) {
+	past := &View{Ring: v.Ring, Peers: v.Peers}
+	if !slices.Equal(members, v.Ring.Nodes()) {
+		var err error
+		if past.Ring, err = ring.New(0, members); err != nil {
+			return nil, err
+		}
+	}
+	for _, n := range past.Ring.Nodes() {
+		past.Members = append(past.Members, cmp.Or(v.Peers[n.ID], &Peer{Node: coord.StorageNode{ID: n.ID}}))
+	}
+	return past, nil
 }
 
 // newView builds the rings of a topology, and looks up the rings' nodes in peers.

@@ -68,7 +68,7 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 		scan.Prefix = coord.LeaseKey(req.Prefix)
 	}
 	for began := time.Now(); ; {
-		responses, err := cluster.ScanMembers(ctx, v, tenant, scan, nil)
+		responses, err := v.ScanMembers(tenant.ReplicationFactor).Page(ctx, scan)
 		found, next := cluster.MergeScans(responses)
 		if err == nil && !req.Undecided {
 			err = settle(ctx, tenant, found, locks)

@@ -5,6 +5,8 @@ import "github.com/pairdb/coordinator/coord"
 // Transfer lets a backup or a watch receive the whole version that a Read has found, or pass in a version to import.
 type Transfer struct {
 	Restored *coord.Version // Restored is the version to import from a backup, or nil.
+	// Undecided is set if Restored may never have taken effect. Like a delayed write, Restored then yields to higher ballots.
+	Undecided bool
 	// Awaited marks a read that a client waits for, such as a watch's. In any ReadMode, such a read may write back into
 	// the disk space that a full replica keeps free (see reserveFor).
 	Awaited  bool
@@ -29,6 +31,9 @@ func (r *Read) restores() bool { return r.transfer != nil && r.transfer.Restored
 
 // supersedes reports whether the read imports, from a backup, a change that is later than the change in h.
 func (r *Read) supersedes(h *coord.Head) bool {
+	if r.restores() && r.transfer.Undecided {
+		return h.Compare(&r.transfer.Restored.Head) < 0
+	}
 	return r.restores() && h.Origin() < r.transfer.Restored.Origin()
 }
 

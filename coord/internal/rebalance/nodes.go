@@ -98,6 +98,7 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 	if err != nil {
 		return coord.Migration{}, err
 	}
+	r.options.Added(ctx)
 	r.notify()
 	return begun, nil
 }

@@ -94,3 +94,13 @@ func (e *entry) changesOf(id coord.TransactionID) (map[string]coord.Mutation, er
 	}
 	return changes, nil
 }
+
+// Commit returns the changes of transaction id if a version of its record holds the transaction's commit, and otherwise
+// nil. The changes share memory with the record.
+func Commit(record *coord.Version, id coord.TransactionID) (map[string]coord.Mutation, error) {
+	held, err := decodeEntry(&coord.State{Exists: record.Exists() && !record.Tombstone, Value: record.Value})
+	if err != nil {
+		return nil, err
+	}
+	return held.changesOf(id)
+}

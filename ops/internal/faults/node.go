@@ -101,3 +101,18 @@ func (n *node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 	}
 	return n.replica.DropDamaged(ctx, epoch, spans)
 }
+
+func (n *node) HoldCommits(ctx context.Context, r coord.HoldRequest) (coord.Moment, error) {
+	return ask(n, func() (coord.Moment, error) { return n.replica.HoldCommits(ctx, r) })
+}
+
+func (n *node) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Lineage, error) {
+	return ask(n, func() (coord.Lineage, error) { return n.replica.ReleaseCommits(ctx, id, base) })
+}
+
+func (n *node) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remember bool) error {
+	if n.stopped.Load() {
+		return stoppedError{}
+	}
+	return n.replica.CloseSnapshot(ctx, mark, remember)
+}

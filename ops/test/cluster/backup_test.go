@@ -189,7 +189,7 @@ func TestSalvageIgnoresFormerOwners(t *testing.T) { salvageIgnoresFormerOwners.r
 
 func TestExportIsOfOneCluster(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		start, err := c.Engine().Backups.BeginBackup(c.Context(), nil)
+		start, err := c.Engine().Backups.BeginBackup(c.Context(), coord.BackupRequest{})
 		c.Must(err)
 		expect(c, "the cluster is named", start.Cluster != "", true)
 		export := func(req coord.ExportRequest) error {
@@ -198,7 +198,7 @@ func TestExportIsOfOneCluster(t *testing.T) {
 		}
 		c.Must(export(coord.ExportRequest{Cluster: start.Cluster}))
 		expectError(c, "export of another cluster", export(coord.ExportRequest{Cluster: "other"}), coord.ErrInvalidRequest)
-		expectError(c, "incremental export without a quorum", export(coord.ExportRequest{Since: &start.Mark, AcceptLoss: true}), coord.ErrInvalidRequest)
+		expectError(c, "incremental export without a quorum", export(coord.ExportRequest{Since: new(coord.BackupMark), AcceptLoss: true}), coord.ErrInvalidRequest)
 	}}.run(t)
 }
 

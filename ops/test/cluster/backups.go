@@ -23,30 +23,32 @@ type Backup struct {
 // TakeBackup backs up Tenant. The backup is incremental if previous is not nil
 // and the cluster permits it.
 func TakeBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (*Backup, error) {
-	var since *coord.BackupMark
+	begin := coord.BackupRequest{Snapshot: true}
 	if previous != nil {
-		since = &previous.mark
+		begin.Previous = &previous.mark
 	}
-	start, err := e.Backups.BeginBackup(ctx, since)
+	start, err := e.Backups.BeginBackup(ctx, begin)
 	if err != nil {
 		return nil, err
 	}
-	b := &Backup{Versions: map[string]coord.Version{}, mark: start.Mark, Incremental: since != nil && start.Full == ""}
-	req := coord.ExportRequest{Tenant: Tenant}
+	b := &Backup{Versions: map[string]coord.Version{}, Incremental: previous != nil && start.Full == ""}
+	req := coord.ExportRequest{Tenant: Tenant, Snapshot: start.Snapshot}
 	if b.Incremental {
-		req.Since, b.Versions = since, maps.Clone(previous.Versions)
+		req.Since, b.Versions = begin.Previous, maps.Clone(previous.Versions)
 	}
+	var missing []string
 	err = e.Backups.Export(ctx, req, func(page coord.ExportPage) error {
 		for _, k := range page.Versions {
 			b.Versions[k.Key] = k.Version
 			b.Exported++
 		}
+		missing = page.Missing
 		return nil
 	})
-	if err == nil && b.Incremental {
-		if start, err = e.Backups.BeginBackup(ctx, since); err == nil && start.Full != "" {
-			err = errors.New(start.Full)
-		}
+	if start.Snapshot != nil {
+		var ended error
+		b.mark, ended = e.Backups.EndBackup(ctx, start.Snapshot, missing)
+		err = errors.Join(err, ended)
 	}
 	if err != nil {
 		return nil, err

@@ -171,7 +171,7 @@ func TestALostStoreDeniesNoTenant(t *testing.T) {
 		time.Sleep(time.Second) // The catalog is compared while no node is registered.
 		_, err := e.Transactions.Read(ctx, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 		expectError(c, "read without nodes", err, coord.ErrNoQuorum)
-		_, err = e.Backups.BeginBackup(ctx, nil)
+		_, err = e.Backups.BeginBackup(ctx, coord.BackupRequest{})
 		expectError(c, "backup without nodes", err, coord.ErrNoQuorum)
 		for _, n := range c.Nodes() {
 			_, err := e.Members.RegisterNode(ctx, n.Registration())

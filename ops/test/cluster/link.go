@@ -233,3 +233,22 @@ func (l *link) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 	})
 	return err
 }
+
+func (l *link) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.Moment, error) {
+		return r.HoldCommits(ctx, req)
+	})
+}
+
+func (l *link) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Lineage, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.Lineage, error) {
+		return r.ReleaseCommits(ctx, id, base)
+	})
+}
+
+func (l *link) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remember bool) error {
+	_, err := exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (struct{}, error) {
+		return struct{}{}, r.CloseSnapshot(ctx, mark, remember)
+	})
+	return err
+}

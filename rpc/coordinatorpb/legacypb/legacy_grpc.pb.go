@@ -61,6 +61,7 @@ const (
 	CoordinatorService_FinishUpgrade_FullMethodName           = "/proto.CoordinatorService/FinishUpgrade"
 	CoordinatorService_Explain_FullMethodName                 = "/proto.CoordinatorService/Explain"
 	CoordinatorService_BeginBackup_FullMethodName             = "/proto.CoordinatorService/BeginBackup"
+	CoordinatorService_EndBackup_FullMethodName               = "/proto.CoordinatorService/EndBackup"
 	CoordinatorService_RecordBackup_FullMethodName            = "/proto.CoordinatorService/RecordBackup"
 	CoordinatorService_ExportVersions_FullMethodName          = "/proto.CoordinatorService/ExportVersions"
 	CoordinatorService_ImportVersions_FullMethodName          = "/proto.CoordinatorService/ImportVersions"
@@ -108,6 +109,7 @@ type CoordinatorServiceClient interface {
 	FinishUpgrade(ctx context.Context, in *coordinatorpb.FinishUpgradeRequest, opts ...grpc.CallOption) (*coordinatorpb.FinishUpgradeResponse, error)
 	Explain(ctx context.Context, in *coordinatorpb.ExplainRequest, opts ...grpc.CallOption) (*coordinatorpb.ExplainResponse, error)
 	BeginBackup(ctx context.Context, in *coordinatorpb.BeginBackupRequest, opts ...grpc.CallOption) (*coordinatorpb.BeginBackupResponse, error)
+	EndBackup(ctx context.Context, in *coordinatorpb.EndBackupRequest, opts ...grpc.CallOption) (*coordinatorpb.EndBackupResponse, error)
 	RecordBackup(ctx context.Context, in *coordinatorpb.RecordBackupRequest, opts ...grpc.CallOption) (*coordinatorpb.RecordBackupResponse, error)
 	ExportVersions(ctx context.Context, in *coordinatorpb.ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.ExportVersionsResponse], error)
 	ImportVersions(ctx context.Context, in *coordinatorpb.ImportVersionsRequest, opts ...grpc.CallOption) (*coordinatorpb.ImportVersionsResponse, error)
@@ -531,6 +533,16 @@ func (c *coordinatorServiceClient) BeginBackup(ctx context.Context, in *coordina
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) EndBackup(ctx context.Context, in *coordinatorpb.EndBackupRequest, opts ...grpc.CallOption) (*coordinatorpb.EndBackupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.EndBackupResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_EndBackup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) RecordBackup(ctx context.Context, in *coordinatorpb.RecordBackupRequest, opts ...grpc.CallOption) (*coordinatorpb.RecordBackupResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(coordinatorpb.RecordBackupResponse)
@@ -612,6 +624,7 @@ type CoordinatorServiceServer interface {
 	FinishUpgrade(context.Context, *coordinatorpb.FinishUpgradeRequest) (*coordinatorpb.FinishUpgradeResponse, error)
 	Explain(context.Context, *coordinatorpb.ExplainRequest) (*coordinatorpb.ExplainResponse, error)
 	BeginBackup(context.Context, *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error)
+	EndBackup(context.Context, *coordinatorpb.EndBackupRequest) (*coordinatorpb.EndBackupResponse, error)
 	RecordBackup(context.Context, *coordinatorpb.RecordBackupRequest) (*coordinatorpb.RecordBackupResponse, error)
 	ExportVersions(*coordinatorpb.ExportVersionsRequest, grpc.ServerStreamingServer[coordinatorpb.ExportVersionsResponse]) error
 	ImportVersions(context.Context, *coordinatorpb.ImportVersionsRequest) (*coordinatorpb.ImportVersionsResponse, error)
@@ -737,6 +750,9 @@ func (UnimplementedCoordinatorServiceServer) Explain(context.Context, *coordinat
 }
 func (UnimplementedCoordinatorServiceServer) BeginBackup(context.Context, *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BeginBackup not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) EndBackup(context.Context, *coordinatorpb.EndBackupRequest) (*coordinatorpb.EndBackupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EndBackup not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) RecordBackup(context.Context, *coordinatorpb.RecordBackupRequest) (*coordinatorpb.RecordBackupResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RecordBackup not implemented")
@@ -1419,6 +1435,24 @@ func _CoordinatorService_BeginBackup_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_EndBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.EndBackupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).EndBackup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_EndBackup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).EndBackup(ctx, req.(*coordinatorpb.EndBackupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_RecordBackup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(coordinatorpb.RecordBackupRequest)
 	if err := dec(in); err != nil {
@@ -1608,6 +1642,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BeginBackup",
 			Handler:    _CoordinatorService_BeginBackup_Handler,
+		},
+		{
+			MethodName: "EndBackup",
+			Handler:    _CoordinatorService_EndBackup_Handler,
 		},
 		{
 			MethodName: "RecordBackup",

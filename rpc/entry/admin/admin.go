@@ -92,9 +92,10 @@ type Status interface {
 
 // Backups exports and imports the versions of keys.
 type Backups interface {
-	// BeginBackup notes the storage nodes' state as the base of the next incremental backup, and checks whether this
-	// backup can be incremental from the base previous, which may be nil.
-	BeginBackup(ctx context.Context, previous *coord.BackupMark) (coord.BackupStart, error)
+	// BeginBackup makes the storage nodes take a snapshot, and checks whether the backup can be incremental.
+	BeginBackup(context.Context, coord.BackupRequest) (coord.BackupStart, error)
+	// EndBackup closes a snapshot, and returns the base of the next incremental backup, without the nodes in missing.
+	EndBackup(ctx context.Context, snapshot *coord.Snapshot, missing []string) (coord.BackupMark, error)
 	// Record stores that a backup of the cluster has been verified. The argument age is how long ago the backup began.
 	Record(ctx context.Context, cluster string, age time.Duration) error
 	// Export passes all versions of a tenant to send, page by page.

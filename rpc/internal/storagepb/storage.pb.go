@@ -141,15 +141,16 @@ func (Intent) EnumDescriptor() ([]byte, []int) {
 type Code int32
 
 const (
-	Code_CODE_OK          Code = 0
-	Code_CODE_UNAVAILABLE Code = 1 // the result is unknown: the operation may have taken effect
-	Code_CODE_REJECTED    Code = 2 // the operation has had no effect and will have none
-	Code_CODE_DISK_FULL   Code = 3 // rejected, because the disk is full
-	Code_CODE_CORRUPT     Code = 4 // the stored data cannot be decoded
-	Code_CODE_LARGE_VALUE Code = 5 // the value is large: repeat the read on the stream for large values, with accept_large
-	Code_CODE_STALE_RING  Code = 6 // rejected, because the epoch of the operation is below that of the node
-	Code_CODE_NOT_READY   Code = 7 // rejected, because the node stops or has just started; it may be sent again
-	Code_CODE_OUTBID      Code = 8 // rejected, because the ballot or version is below one that the node has promised
+	Code_CODE_OK            Code = 0
+	Code_CODE_UNAVAILABLE   Code = 1 // the result is unknown: the operation may have taken effect
+	Code_CODE_REJECTED      Code = 2 // the operation has had no effect and will have none
+	Code_CODE_DISK_FULL     Code = 3 // rejected, because the disk is full
+	Code_CODE_CORRUPT       Code = 4 // the stored data cannot be decoded
+	Code_CODE_LARGE_VALUE   Code = 5 // the value is large: repeat the read on the stream for large values, with accept_large
+	Code_CODE_STALE_RING    Code = 6 // rejected, because the epoch of the operation is below that of the node
+	Code_CODE_NOT_READY     Code = 7 // rejected, because the node stops or has just started; it may be sent again
+	Code_CODE_OUTBID        Code = 8 // rejected, because the ballot or version is below one that the node has promised
+	Code_CODE_SNAPSHOT_LOST Code = 9 // The node lacks the snapshot.
 )
 
 // Enum value maps for Code.
@@ -164,17 +165,19 @@ var (
 		6: "CODE_STALE_RING",
 		7: "CODE_NOT_READY",
 		8: "CODE_OUTBID",
+		9: "CODE_SNAPSHOT_LOST",
 	}
 	Code_value = map[string]int32{
-		"CODE_OK":          0,
-		"CODE_UNAVAILABLE": 1,
-		"CODE_REJECTED":    2,
-		"CODE_DISK_FULL":   3,
-		"CODE_CORRUPT":     4,
-		"CODE_LARGE_VALUE": 5,
-		"CODE_STALE_RING":  6,
-		"CODE_NOT_READY":   7,
-		"CODE_OUTBID":      8,
+		"CODE_OK":            0,
+		"CODE_UNAVAILABLE":   1,
+		"CODE_REJECTED":      2,
+		"CODE_DISK_FULL":     3,
+		"CODE_CORRUPT":       4,
+		"CODE_LARGE_VALUE":   5,
+		"CODE_STALE_RING":    6,
+		"CODE_NOT_READY":     7,
+		"CODE_OUTBID":        8,
+		"CODE_SNAPSHOT_LOST": 9,
 	}
 )
 
@@ -488,6 +491,7 @@ type Operation struct {
 	Claim         int64  `protobuf:"fixed64,19,opt,name=claim,proto3" json:"claim,omitempty"`
 	Exclusive     bool   `protobuf:"varint,20,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // the claim is that of a transaction
 	Reserve       uint32 `protobuf:"varint,21,opt,name=reserve,proto3" json:"reserve,omitempty"`     // why an apply may use the reserve of a full disk: 1 for a deletion, 2 for a read
+	Snapshot      uint64 `protobuf:"fixed64,22,opt,name=snapshot,proto3" json:"snapshot,omitempty"`  // A head or read with a snapshot reads from that snapshot.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -665,6 +669,13 @@ func (x *Operation) GetExclusive() bool {
 func (x *Operation) GetReserve() uint32 {
 	if x != nil {
 		return x.Reserve
+	}
+	return 0
+}
+
+func (x *Operation) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
 	}
 	return 0
 }
@@ -1506,6 +1517,7 @@ type ScanRequest struct {
 	Since         *Moment                `protobuf:"bytes,9,opt,name=since,proto3" json:"since,omitempty"`                               // if set, only versions that the node has stored after it
 	Unchanged     bool                   `protobuf:"varint,10,opt,name=unchanged,proto3" json:"unchanged,omitempty"`                     // with since: include other versions too, and mark them
 	ValueBytes    uint32                 `protobuf:"varint,11,opt,name=value_bytes,json=valueBytes,proto3" json:"value_bytes,omitempty"` // if not 0, include short values, and end the page when they have this size
+	Snapshot      uint64                 `protobuf:"fixed64,12,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                      // A scan with a snapshot reads from that snapshot.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1613,6 +1625,13 @@ func (x *ScanRequest) GetUnchanged() bool {
 func (x *ScanRequest) GetValueBytes() uint32 {
 	if x != nil {
 		return x.ValueBytes
+	}
+	return 0
+}
+
+func (x *ScanRequest) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
 	}
 	return 0
 }
@@ -3187,6 +3206,364 @@ func (*DiscardResponse) Descriptor() ([]byte, []int) {
 	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
 }
 
+// HoldRequest is a coord.HoldRequest.
+type HoldRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      uint64                 `protobuf:"fixed64,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Limit         int64                  `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"` // The limit is in nanoseconds.
+	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Generation    uint64                 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HoldRequest) Reset() {
+	*x = HoldRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HoldRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HoldRequest) ProtoMessage() {}
+
+func (x *HoldRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
+func (*HoldRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *HoldRequest) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
+func (x *HoldRequest) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *HoldRequest) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *HoldRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+type HoldResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            *Moment                `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	StaleEpoch    uint64                 `protobuf:"varint,2,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // as in ScanResponse
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HoldResponse) Reset() {
+	*x = HoldResponse{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HoldResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HoldResponse) ProtoMessage() {}
+
+func (x *HoldResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HoldResponse.ProtoReflect.Descriptor instead.
+func (*HoldResponse) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *HoldResponse) GetAt() *Moment {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *HoldResponse) GetStaleEpoch() uint64 {
+	if x != nil {
+		return x.StaleEpoch
+	}
+	return 0
+}
+
+// NodeMark identifies a snapshot of the node.
+type NodeMark struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      uint64                 `protobuf:"fixed64,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	At            *Moment                `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeMark) Reset() {
+	*x = NodeMark{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeMark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeMark) ProtoMessage() {}
+
+func (x *NodeMark) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeMark.ProtoReflect.Descriptor instead.
+func (*NodeMark) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *NodeMark) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
+func (x *NodeMark) GetAt() *Moment {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+type ReleaseRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      uint64                 `protobuf:"fixed64,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Base          *NodeMark              `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"` // The base is the snapshot of the previous backup, if any.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseRequest) Reset() {
+	*x = ReleaseRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseRequest) ProtoMessage() {}
+
+func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
+func (*ReleaseRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *ReleaseRequest) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
+func (x *ReleaseRequest) GetBase() *NodeMark {
+	if x != nil {
+		return x.Base
+	}
+	return nil
+}
+
+type ReleaseResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lineage       uint32                 `protobuf:"varint,1,opt,name=lineage,proto3" json:"lineage,omitempty"` // The number is a coord.Lineage.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseResponse) Reset() {
+	*x = ReleaseResponse{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseResponse) ProtoMessage() {}
+
+func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
+func (*ReleaseResponse) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *ReleaseResponse) GetLineage() uint32 {
+	if x != nil {
+		return x.Lineage
+	}
+	return 0
+}
+
+type CloseSnapshotRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mark          *NodeMark              `protobuf:"bytes,1,opt,name=mark,proto3" json:"mark,omitempty"`
+	Remember      bool                   `protobuf:"varint,2,opt,name=remember,proto3" json:"remember,omitempty"` // The node records the mark as the possible base of later snapshots.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloseSnapshotRequest) Reset() {
+	*x = CloseSnapshotRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloseSnapshotRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloseSnapshotRequest) ProtoMessage() {}
+
+func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloseSnapshotRequest.ProtoReflect.Descriptor instead.
+func (*CloseSnapshotRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *CloseSnapshotRequest) GetMark() *NodeMark {
+	if x != nil {
+		return x.Mark
+	}
+	return nil
+}
+
+func (x *CloseSnapshotRequest) GetRemember() bool {
+	if x != nil {
+		return x.Remember
+	}
+	return false
+}
+
+type CloseSnapshotResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloseSnapshotResponse) Reset() {
+	*x = CloseSnapshotResponse{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloseSnapshotResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloseSnapshotResponse) ProtoMessage() {}
+
+func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloseSnapshotResponse.ProtoReflect.Descriptor instead.
+func (*CloseSnapshotResponse) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
+}
+
 var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
 
 const file_internal_storagepb_storage_proto_rawDesc = "" +
@@ -3210,7 +3587,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x06synced\x18\x04 \x01(\x06R\x06synced\"/\n" +
 	"\tNodeHello\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
-	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\x93\x05\n" +
+	"\x04uuid\x18\x05 \x01(\tR\x04uuid\"\xaf\x05\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.KindR\x04kind\x12\x1a\n" +
@@ -3239,7 +3616,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\arepeats\x18\x12 \x01(\bR\arepeats\x12\x14\n" +
 	"\x05claim\x18\x13 \x01(\x10R\x05claim\x12\x1c\n" +
 	"\texclusive\x18\x14 \x01(\bR\texclusive\x12\x18\n" +
-	"\areserve\x18\x15 \x01(\rR\areserve\"\xda\x02\n" +
+	"\areserve\x18\x15 \x01(\rR\areserve\x12\x1a\n" +
+	"\bsnapshot\x18\x16 \x01(\x06R\bsnapshot\"\xda\x02\n" +
 	"\x05Reply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.CodeR\x04code\x12\x12\n" +
@@ -3311,7 +3689,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xf8\x02\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\x94\x03\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -3327,7 +3705,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\tunchanged\x18\n" +
 	" \x01(\bR\tunchanged\x12\x1f\n" +
 	"\vvalue_bytes\x18\v \x01(\rR\n" +
-	"valueBytes\"@\n" +
+	"valueBytes\x12\x1a\n" +
+	"\bsnapshot\x18\f \x01(\x06R\bsnapshot\"@\n" +
 	"\x06Moment\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +
@@ -3454,7 +3833,30 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x0eDiscardRequest\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12-\n" +
 	"\x05spans\x18\x02 \x03(\v2\x17.pairdb.storage.v1.SpanR\x05spans\"\x11\n" +
-	"\x0fDiscardResponse*}\n" +
+	"\x0fDiscardResponse\"u\n" +
+	"\vHoldRequest\x12\x1a\n" +
+	"\bsnapshot\x18\x01 \x01(\x06R\bsnapshot\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x04 \x01(\x04R\n" +
+	"generation\"Z\n" +
+	"\fHoldResponse\x12)\n" +
+	"\x02at\x18\x01 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\x12\x1f\n" +
+	"\vstale_epoch\x18\x02 \x01(\x04R\n" +
+	"staleEpoch\"Q\n" +
+	"\bNodeMark\x12\x1a\n" +
+	"\bsnapshot\x18\x01 \x01(\x06R\bsnapshot\x12)\n" +
+	"\x02at\x18\x02 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\"]\n" +
+	"\x0eReleaseRequest\x12\x1a\n" +
+	"\bsnapshot\x18\x01 \x01(\x06R\bsnapshot\x12/\n" +
+	"\x04base\x18\x02 \x01(\v2\x1b.pairdb.storage.v1.NodeMarkR\x04base\"+\n" +
+	"\x0fReleaseResponse\x12\x18\n" +
+	"\alineage\x18\x01 \x01(\rR\alineage\"c\n" +
+	"\x14CloseSnapshotRequest\x12/\n" +
+	"\x04mark\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.NodeMarkR\x04mark\x12\x1a\n" +
+	"\bremember\x18\x02 \x01(\bR\bremember\"\x17\n" +
+	"\x15CloseSnapshotResponse*}\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_HEAD\x10\x01\x12\r\n" +
@@ -3468,7 +3870,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x12INTENT_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fINTENT_WRITE\x10\x01\x12\x11\n" +
 	"\rINTENT_REPAIR\x10\x02\x12\x12\n" +
-	"\x0eINTENT_PROPOSE\x10\x03*\xb2\x01\n" +
+	"\x0eINTENT_PROPOSE\x10\x03*\xca\x01\n" +
 	"\x04Code\x12\v\n" +
 	"\aCODE_OK\x10\x00\x12\x14\n" +
 	"\x10CODE_UNAVAILABLE\x10\x01\x12\x11\n" +
@@ -3478,7 +3880,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x10CODE_LARGE_VALUE\x10\x05\x12\x13\n" +
 	"\x0fCODE_STALE_RING\x10\x06\x12\x12\n" +
 	"\x0eCODE_NOT_READY\x10\a\x12\x0f\n" +
-	"\vCODE_OUTBID\x10\b2\xda\a\n" +
+	"\vCODE_OUTBID\x10\b\x12\x16\n" +
+	"\x12CODE_SNAPSHOT_LOST\x10\t2\xd9\t\n" +
 	"\x0eStorageService\x12W\n" +
 	"\bExchange\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12S\n" +
 	"\bDescribe\x12\".pairdb.storage.v1.DescribeRequest\x1a#.pairdb.storage.v1.DescribeResponse\x12J\n" +
@@ -3491,7 +3894,10 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\aAdvance\x12!.pairdb.storage.v1.AdvanceRequest\x1a\".pairdb.storage.v1.AdvanceResponse\x12P\n" +
 	"\aChanges\x12!.pairdb.storage.v1.ChangesRequest\x1a\".pairdb.storage.v1.ChangesResponse\x12J\n" +
 	"\x05Clear\x12\x1f.pairdb.storage.v1.ClearRequest\x1a .pairdb.storage.v1.ClearResponse\x12P\n" +
-	"\aDiscard\x12!.pairdb.storage.v1.DiscardRequest\x1a\".pairdb.storage.v1.DiscardResponseB6Z4github.com/pairdb/coordinator/rpc/internal/storagepbb\x06proto3"
+	"\aDiscard\x12!.pairdb.storage.v1.DiscardRequest\x1a\".pairdb.storage.v1.DiscardResponse\x12G\n" +
+	"\x04Hold\x12\x1e.pairdb.storage.v1.HoldRequest\x1a\x1f.pairdb.storage.v1.HoldResponse\x12P\n" +
+	"\aRelease\x12!.pairdb.storage.v1.ReleaseRequest\x1a\".pairdb.storage.v1.ReleaseResponse\x12b\n" +
+	"\rCloseSnapshot\x12'.pairdb.storage.v1.CloseSnapshotRequest\x1a(.pairdb.storage.v1.CloseSnapshotResponseB6Z4github.com/pairdb/coordinator/rpc/internal/storagepbb\x06proto3"
 
 var (
 	file_internal_storagepb_storage_proto_rawDescOnce sync.Once
@@ -3506,52 +3912,59 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
 var file_internal_storagepb_storage_proto_goTypes = []any{
-	(Kind)(0),                 // 0: pairdb.storage.v1.Kind
-	(Intent)(0),               // 1: pairdb.storage.v1.Intent
-	(Code)(0),                 // 2: pairdb.storage.v1.Code
-	(*ExchangeRequest)(nil),   // 3: pairdb.storage.v1.ExchangeRequest
-	(*ExchangeResponse)(nil),  // 4: pairdb.storage.v1.ExchangeResponse
-	(*CoordinatorHello)(nil),  // 5: pairdb.storage.v1.CoordinatorHello
-	(*NodeHello)(nil),         // 6: pairdb.storage.v1.NodeHello
-	(*Operation)(nil),         // 7: pairdb.storage.v1.Operation
-	(*Reply)(nil),             // 8: pairdb.storage.v1.Reply
-	(*Version)(nil),           // 9: pairdb.storage.v1.Version
-	(*ClockEntry)(nil),        // 10: pairdb.storage.v1.ClockEntry
-	(*DescribeRequest)(nil),   // 11: pairdb.storage.v1.DescribeRequest
-	(*DescribeResponse)(nil),  // 12: pairdb.storage.v1.DescribeResponse
-	(*SizesRequest)(nil),      // 13: pairdb.storage.v1.SizesRequest
-	(*SizesResponse)(nil),     // 14: pairdb.storage.v1.SizesResponse
-	(*Overhead)(nil),          // 15: pairdb.storage.v1.Overhead
-	(*StripRequest)(nil),      // 16: pairdb.storage.v1.StripRequest
-	(*StripResponse)(nil),     // 17: pairdb.storage.v1.StripResponse
-	(*Position)(nil),          // 18: pairdb.storage.v1.Position
-	(*ScanRequest)(nil),       // 19: pairdb.storage.v1.ScanRequest
-	(*Moment)(nil),            // 20: pairdb.storage.v1.Moment
-	(*Span)(nil),              // 21: pairdb.storage.v1.Span
-	(*ScanResponse)(nil),      // 22: pairdb.storage.v1.ScanResponse
-	(*ScanItem)(nil),          // 23: pairdb.storage.v1.ScanItem
-	(*Lease)(nil),             // 24: pairdb.storage.v1.Lease
-	(*ChecksumsRequest)(nil),  // 25: pairdb.storage.v1.ChecksumsRequest
-	(*ChecksumsResponse)(nil), // 26: pairdb.storage.v1.ChecksumsResponse
-	(*SpanChecksums)(nil),     // 27: pairdb.storage.v1.SpanChecksums
-	(*TopologyStamp)(nil),     // 28: pairdb.storage.v1.TopologyStamp
-	(*TenantRecord)(nil),      // 29: pairdb.storage.v1.TenantRecord
-	(*CatalogRequest)(nil),    // 30: pairdb.storage.v1.CatalogRequest
-	(*CatalogResponse)(nil),   // 31: pairdb.storage.v1.CatalogResponse
-	(*LowWaterMark)(nil),      // 32: pairdb.storage.v1.LowWaterMark
-	(*FloorsRequest)(nil),     // 33: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),    // 34: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),    // 35: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),   // 36: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),    // 37: pairdb.storage.v1.ChangesRequest
-	(*ChangesResponse)(nil),   // 38: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),         // 39: pairdb.storage.v1.KeyChange
-	(*ClearRequest)(nil),      // 40: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),     // 41: pairdb.storage.v1.ClearResponse
-	(*DiscardRequest)(nil),    // 42: pairdb.storage.v1.DiscardRequest
-	(*DiscardResponse)(nil),   // 43: pairdb.storage.v1.DiscardResponse
+	(Kind)(0),                     // 0: pairdb.storage.v1.Kind
+	(Intent)(0),                   // 1: pairdb.storage.v1.Intent
+	(Code)(0),                     // 2: pairdb.storage.v1.Code
+	(*ExchangeRequest)(nil),       // 3: pairdb.storage.v1.ExchangeRequest
+	(*ExchangeResponse)(nil),      // 4: pairdb.storage.v1.ExchangeResponse
+	(*CoordinatorHello)(nil),      // 5: pairdb.storage.v1.CoordinatorHello
+	(*NodeHello)(nil),             // 6: pairdb.storage.v1.NodeHello
+	(*Operation)(nil),             // 7: pairdb.storage.v1.Operation
+	(*Reply)(nil),                 // 8: pairdb.storage.v1.Reply
+	(*Version)(nil),               // 9: pairdb.storage.v1.Version
+	(*ClockEntry)(nil),            // 10: pairdb.storage.v1.ClockEntry
+	(*DescribeRequest)(nil),       // 11: pairdb.storage.v1.DescribeRequest
+	(*DescribeResponse)(nil),      // 12: pairdb.storage.v1.DescribeResponse
+	(*SizesRequest)(nil),          // 13: pairdb.storage.v1.SizesRequest
+	(*SizesResponse)(nil),         // 14: pairdb.storage.v1.SizesResponse
+	(*Overhead)(nil),              // 15: pairdb.storage.v1.Overhead
+	(*StripRequest)(nil),          // 16: pairdb.storage.v1.StripRequest
+	(*StripResponse)(nil),         // 17: pairdb.storage.v1.StripResponse
+	(*Position)(nil),              // 18: pairdb.storage.v1.Position
+	(*ScanRequest)(nil),           // 19: pairdb.storage.v1.ScanRequest
+	(*Moment)(nil),                // 20: pairdb.storage.v1.Moment
+	(*Span)(nil),                  // 21: pairdb.storage.v1.Span
+	(*ScanResponse)(nil),          // 22: pairdb.storage.v1.ScanResponse
+	(*ScanItem)(nil),              // 23: pairdb.storage.v1.ScanItem
+	(*Lease)(nil),                 // 24: pairdb.storage.v1.Lease
+	(*ChecksumsRequest)(nil),      // 25: pairdb.storage.v1.ChecksumsRequest
+	(*ChecksumsResponse)(nil),     // 26: pairdb.storage.v1.ChecksumsResponse
+	(*SpanChecksums)(nil),         // 27: pairdb.storage.v1.SpanChecksums
+	(*TopologyStamp)(nil),         // 28: pairdb.storage.v1.TopologyStamp
+	(*TenantRecord)(nil),          // 29: pairdb.storage.v1.TenantRecord
+	(*CatalogRequest)(nil),        // 30: pairdb.storage.v1.CatalogRequest
+	(*CatalogResponse)(nil),       // 31: pairdb.storage.v1.CatalogResponse
+	(*LowWaterMark)(nil),          // 32: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),         // 33: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),        // 34: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),        // 35: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),       // 36: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),        // 37: pairdb.storage.v1.ChangesRequest
+	(*ChangesResponse)(nil),       // 38: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),             // 39: pairdb.storage.v1.KeyChange
+	(*ClearRequest)(nil),          // 40: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),         // 41: pairdb.storage.v1.ClearResponse
+	(*DiscardRequest)(nil),        // 42: pairdb.storage.v1.DiscardRequest
+	(*DiscardResponse)(nil),       // 43: pairdb.storage.v1.DiscardResponse
+	(*HoldRequest)(nil),           // 44: pairdb.storage.v1.HoldRequest
+	(*HoldResponse)(nil),          // 45: pairdb.storage.v1.HoldResponse
+	(*NodeMark)(nil),              // 46: pairdb.storage.v1.NodeMark
+	(*ReleaseRequest)(nil),        // 47: pairdb.storage.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 48: pairdb.storage.v1.ReleaseResponse
+	(*CloseSnapshotRequest)(nil),  // 49: pairdb.storage.v1.CloseSnapshotRequest
+	(*CloseSnapshotResponse)(nil), // 50: pairdb.storage.v1.CloseSnapshotResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	5,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
@@ -3585,35 +3998,45 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	32, // 28: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
 	39, // 29: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
 	21, // 30: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	3,  // 31: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	11, // 32: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	13, // 33: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	16, // 34: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	19, // 35: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	25, // 36: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	30, // 37: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	33, // 38: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	35, // 39: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	37, // 40: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	40, // 41: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	42, // 42: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	4,  // 43: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	12, // 44: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	14, // 45: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	17, // 46: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	22, // 47: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	26, // 48: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	31, // 49: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	34, // 50: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	36, // 51: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	38, // 52: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	41, // 53: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	43, // 54: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	43, // [43:55] is the sub-list for method output_type
-	31, // [31:43] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	20, // 31: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	20, // 32: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	46, // 33: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	46, // 34: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	3,  // 35: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	11, // 36: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	13, // 37: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	16, // 38: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	19, // 39: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	25, // 40: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	30, // 41: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	33, // 42: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	35, // 43: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	37, // 44: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	40, // 45: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	42, // 46: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	44, // 47: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	47, // 48: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	49, // 49: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	4,  // 50: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	12, // 51: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	14, // 52: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	17, // 53: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	22, // 54: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	26, // 55: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	31, // 56: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	34, // 57: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	36, // 58: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	38, // 59: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	41, // 60: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	43, // 61: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	45, // 62: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	48, // 63: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	50, // 64: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	50, // [50:65] is the sub-list for method output_type
+	35, // [35:50] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -3627,7 +4050,7 @@ func file_internal_storagepb_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   41,
+			NumMessages:   48,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

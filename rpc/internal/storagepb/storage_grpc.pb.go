@@ -21,18 +21,21 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	StorageService_Exchange_FullMethodName  = "/pairdb.storage.v1.StorageService/Exchange"
-	StorageService_Describe_FullMethodName  = "/pairdb.storage.v1.StorageService/Describe"
-	StorageService_Sizes_FullMethodName     = "/pairdb.storage.v1.StorageService/Sizes"
-	StorageService_Strip_FullMethodName     = "/pairdb.storage.v1.StorageService/Strip"
-	StorageService_Scan_FullMethodName      = "/pairdb.storage.v1.StorageService/Scan"
-	StorageService_Checksums_FullMethodName = "/pairdb.storage.v1.StorageService/Checksums"
-	StorageService_Catalog_FullMethodName   = "/pairdb.storage.v1.StorageService/Catalog"
-	StorageService_Floors_FullMethodName    = "/pairdb.storage.v1.StorageService/Floors"
-	StorageService_Advance_FullMethodName   = "/pairdb.storage.v1.StorageService/Advance"
-	StorageService_Changes_FullMethodName   = "/pairdb.storage.v1.StorageService/Changes"
-	StorageService_Clear_FullMethodName     = "/pairdb.storage.v1.StorageService/Clear"
-	StorageService_Discard_FullMethodName   = "/pairdb.storage.v1.StorageService/Discard"
+	StorageService_Exchange_FullMethodName      = "/pairdb.storage.v1.StorageService/Exchange"
+	StorageService_Describe_FullMethodName      = "/pairdb.storage.v1.StorageService/Describe"
+	StorageService_Sizes_FullMethodName         = "/pairdb.storage.v1.StorageService/Sizes"
+	StorageService_Strip_FullMethodName         = "/pairdb.storage.v1.StorageService/Strip"
+	StorageService_Scan_FullMethodName          = "/pairdb.storage.v1.StorageService/Scan"
+	StorageService_Checksums_FullMethodName     = "/pairdb.storage.v1.StorageService/Checksums"
+	StorageService_Catalog_FullMethodName       = "/pairdb.storage.v1.StorageService/Catalog"
+	StorageService_Floors_FullMethodName        = "/pairdb.storage.v1.StorageService/Floors"
+	StorageService_Advance_FullMethodName       = "/pairdb.storage.v1.StorageService/Advance"
+	StorageService_Changes_FullMethodName       = "/pairdb.storage.v1.StorageService/Changes"
+	StorageService_Clear_FullMethodName         = "/pairdb.storage.v1.StorageService/Clear"
+	StorageService_Discard_FullMethodName       = "/pairdb.storage.v1.StorageService/Discard"
+	StorageService_Hold_FullMethodName          = "/pairdb.storage.v1.StorageService/Hold"
+	StorageService_Release_FullMethodName       = "/pairdb.storage.v1.StorageService/Release"
+	StorageService_CloseSnapshot_FullMethodName = "/pairdb.storage.v1.StorageService/CloseSnapshot"
 )
 
 // StorageServiceClient is the client API for StorageService service.
@@ -74,6 +77,12 @@ type StorageServiceClient interface {
 	Clear(ctx context.Context, in *ClearRequest, opts ...grpc.CallOption) (*ClearResponse, error)
 	// Discard deletes the keys of damaged spans, so that they can be rebuilt.
 	Discard(ctx context.Context, in *DiscardRequest, opts ...grpc.CallOption) (*DiscardResponse, error)
+	// Hold takes a snapshot, and stops the node's commits. Hold needs cluster version 2.
+	Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*HoldResponse, error)
+	// Release lets the node commit again. The status NOT_FOUND means, here and elsewhere, that the snapshot is lost.
+	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error)
+	// CloseSnapshot ends a snapshot.
+	CloseSnapshot(ctx context.Context, in *CloseSnapshotRequest, opts ...grpc.CallOption) (*CloseSnapshotResponse, error)
 }
 
 type storageServiceClient struct {
@@ -207,6 +216,36 @@ func (c *storageServiceClient) Discard(ctx context.Context, in *DiscardRequest, 
 	return out, nil
 }
 
+func (c *storageServiceClient) Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*HoldResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HoldResponse)
+	err := c.cc.Invoke(ctx, StorageService_Hold_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *storageServiceClient) Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReleaseResponse)
+	err := c.cc.Invoke(ctx, StorageService_Release_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *storageServiceClient) CloseSnapshot(ctx context.Context, in *CloseSnapshotRequest, opts ...grpc.CallOption) (*CloseSnapshotResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CloseSnapshotResponse)
+	err := c.cc.Invoke(ctx, StorageService_CloseSnapshot_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // StorageServiceServer is the server API for StorageService service.
 // All implementations should embed UnimplementedStorageServiceServer
 // for forward compatibility.
@@ -246,6 +285,12 @@ type StorageServiceServer interface {
 	Clear(context.Context, *ClearRequest) (*ClearResponse, error)
 	// Discard deletes the keys of damaged spans, so that they can be rebuilt.
 	Discard(context.Context, *DiscardRequest) (*DiscardResponse, error)
+	// Hold takes a snapshot, and stops the node's commits. Hold needs cluster version 2.
+	Hold(context.Context, *HoldRequest) (*HoldResponse, error)
+	// Release lets the node commit again. The status NOT_FOUND means, here and elsewhere, that the snapshot is lost.
+	Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error)
+	// CloseSnapshot ends a snapshot.
+	CloseSnapshot(context.Context, *CloseSnapshotRequest) (*CloseSnapshotResponse, error)
 }
 
 // UnimplementedStorageServiceServer should be embedded to have
@@ -290,6 +335,15 @@ func (UnimplementedStorageServiceServer) Clear(context.Context, *ClearRequest) (
 }
 func (UnimplementedStorageServiceServer) Discard(context.Context, *DiscardRequest) (*DiscardResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Discard not implemented")
+}
+func (UnimplementedStorageServiceServer) Hold(context.Context, *HoldRequest) (*HoldResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Hold not implemented")
+}
+func (UnimplementedStorageServiceServer) Release(context.Context, *ReleaseRequest) (*ReleaseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Release not implemented")
+}
+func (UnimplementedStorageServiceServer) CloseSnapshot(context.Context, *CloseSnapshotRequest) (*CloseSnapshotResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CloseSnapshot not implemented")
 }
 func (UnimplementedStorageServiceServer) testEmbeddedByValue() {}
 
@@ -516,6 +570,60 @@ func _StorageService_Discard_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _StorageService_Hold_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HoldRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).Hold(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_Hold_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).Hold(ctx, req.(*HoldRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _StorageService_Release_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReleaseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).Release(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_Release_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).Release(ctx, req.(*ReleaseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _StorageService_CloseSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CloseSnapshotRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).CloseSnapshot(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_CloseSnapshot_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).CloseSnapshot(ctx, req.(*CloseSnapshotRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // StorageService_ServiceDesc is the grpc.ServiceDesc for StorageService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -566,6 +674,18 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Discard",
 			Handler:    _StorageService_Discard_Handler,
+		},
+		{
+			MethodName: "Hold",
+			Handler:    _StorageService_Hold_Handler,
+		},
+		{
+			MethodName: "Release",
+			Handler:    _StorageService_Release_Handler,
+		},
+		{
+			MethodName: "CloseSnapshot",
+			Handler:    _StorageService_CloseSnapshot_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -24,6 +24,7 @@ const (
 	Expiry   = 'e' // Expiry lists the values by expiry time.
 	Watch    = 'w' // Watch holds the sequence number at which the change log of each watched keyspace begins.
 	Change   = 'c' // Change holds the change logs.
+	Mark     = 'b' // Mark holds the marks of backups, and which tombstones were dropped.
 )
 
 // The following keys hold the node's state. A new key must be added to saveState in the parent package.

@@ -110,6 +110,15 @@ func (m *Monitor) shortage(minFree uint64) error {
 	return nil
 }
 
+// SnapshotFloor returns the free space at which a snapshot that begins now must end. A snapshot keeps overwritten values
+// on the disk, and must not be the reason for rejected writes. A disk that is full already can still be backed up.
+func (m *Monitor) SnapshotFloor() uint64 {
+	if m.Full() {
+		return 0
+	}
+	return m.minFree + min((m.Free()-m.minFree)/2, m.minFree)
+}
+
 // HasRoomForBallast reports whether minFree bytes would stay free after creating the placeholder file (see Ballast).
 func (m *Monitor) HasRoomForBallast() bool { return m.free.Load() >= m.minFree+ballastBytes }
 

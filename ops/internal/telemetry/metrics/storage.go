@@ -56,6 +56,11 @@ func (p *Page) Storage(read func() coord.NodeStats) {
 		}
 	})
 	gauge("storage_tree_bytes", "Size of the tables in use.", func(s coord.NodeStats) float64 { return float64(s.TableBytes) })
+	gauge("storage_snapshots_open", "Snapshots that backups are reading.", func(s coord.NodeStats) float64 { return float64(s.Snapshots.Open) })
+	counter("storage_snapshots_total", "Snapshots taken for backups.", func(s coord.NodeStats) uint64 { return s.Snapshots.Taken })
+	each("storage_snapshot_pause_seconds_total", "counter", "Time for which writes have waited while snapshots were taken.",
+		func(w *writer, name string, s coord.NodeStats) { w.sample(name, "", s.Snapshots.Paused.Seconds()) })
+	counter("storage_snapshots_lost_total", "Snapshots that the node has ended before their backup did.", func(s coord.NodeStats) uint64 { return s.Snapshots.Lost })
 	gauge("storage_key_cache_bytes", "Memory of cached heads and short values.", func(s coord.NodeStats) float64 { return float64(s.KeyCacheBytes) })
 	gauge("storage_key_cache_complete_ratio", "Part of the key cache that has all its heads, 0 to 1. Below 1, writes read from tables.",
 		func(s coord.NodeStats) float64 { return s.KeyCacheComplete })

@@ -1,0 +1,100 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+)
+
+// An incremental backup must have every key whose highest version differs between two snapshots. Timestamps cannot
+// tell, because a hint, a repair or a failed write can bring an old version much later. So a node lists the keys that
+// the node has stored since its mark. A node also lists its locked keys, because a commit changes only the record.
+//
+// The listing misses nothing under three conditions:
+//
+//   - The previous backup has seen the node's whole snapshot. EndBackup gives a mark only to such nodes.
+//   - The node's disk has continued from that snapshot, and still has every tombstone since. The node itself confirms
+//     that (coord.Lineage), so no setting and no clock has to be trusted.
+//   - The nodes with such a mark cover the ring, and keys have the same replicas as before.
+
+// graceMargin covers the differences between the clocks of the cluster, when the age of a backup is judged.
+const graceMargin = time.Minute
+
+// EndBackup closes a snapshot, and returns the mark on which the next incremental backup can build. The argument
+// missing has the ids from coord.ExportPage.Missing of all exports. EndBackup can be repeated. A node that does not
+// respond only gets no mark.
+func (s *Service) EndBackup(ctx context.Context, snapshot *coord.Snapshot, missing []string) (coord.BackupMark, error) {
+	if err := s.cluster.InFlight.Begin(); err != nil {
+		return coord.BackupMark{}, err
+	}
+	defer s.cluster.InFlight.End()
+	v := s.cluster.View()
+	if err := checkCluster(v, snapshot.Cluster); err != nil {
+		return coord.BackupMark{}, err
+	}
+	mark := snapshot.BackupMark
+	nodes := slices.DeleteFunc(slices.Collect(maps.Values(v.Peers)), func(p *cluster.Peer) bool { return nodeMark(&mark, p).Snapshot == 0 })
+	whole := func(p *cluster.Peer) bool { return !slices.Contains(missing, p.Node.ID) }
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	_, errs := cluster.AskEnough(bounded, nodes, cluster.AtLeast(0), cluster.BackgroundTimeout, func(ctx context.Context, p *cluster.Peer) (none struct{}, _ error) {
+		return none, p.Replica.CloseSnapshot(ctx, nodeMark(&snapshot.BackupMark, p), whole(p))
+	})
+	mark.Nodes = map[string]coord.Moment{}
+	for _, p := range cluster.Succeeded(nodes, errs) {
+		if whole(p) {
+			mark.Nodes[p.Node.ID] = snapshot.Nodes[p.Node.ID]
+		}
+	}
+	return mark, nil
+}
+
+// nodeMark returns a node's part of a mark, or zero if the mark is nil or lacks the node.
+func nodeMark(m *coord.BackupMark, p *cluster.Peer) coord.NodeMark {
+	if m == nil || m.Nodes[p.Node.ID] == (coord.Moment{}) {
+		return coord.NodeMark{}
+	}
+	return coord.NodeMark{Snapshot: m.Snapshot, At: m.Nodes[p.Node.ID]}
+}
+
+// base returns the part of the previous mark that the nodes have confirmed, or else why the backup must be full.
+// Both results are zero if previous is nil.
+func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.BackupMark, full string) {
+	if previous == nil {
+		return nil, ""
+	}
+	switch age := c.At.Sub(previous.At); {
+	case previous.Snapshot == 0:
+		return nil, "the previous backup is not of one moment"
+	case age > grace-graceMargin:
+		return nil, fmt.Sprintf("the previous backup began %v ago, and deleted keys are remembered for %v (tombstone_grace)", age.Round(time.Second), grace)
+	case age < -graceMargin:
+		return nil, fmt.Sprintf("the previous backup began %v ahead of the cluster's clock", -age.Round(time.Second))
+	case previous.Epoch != c.Epoch || c.view.Migration != nil:
+		return nil, "storage nodes or replication factors have changed since the previous backup, or are changing"
+	}
+	base := *previous
+	base.Nodes = map[string]coord.Moment{}
+	var confirmed []*cluster.Peer
+	full = "too few storage nodes have taken part in both this backup and the previous one"
+	for i, p := range c.asked {
+		switch mark := nodeMark(previous, p); {
+		case c.errs[i] != nil || mark.Snapshot == 0:
+		case c.lineage[i] == coord.LineageIntact:
+			base.Nodes[p.Node.ID], confirmed = mark.At, append(confirmed, p)
+		case c.lineage[i] == coord.LineageCollected:
+			full = fmt.Sprintf("storage node %s has forgotten keys that were deleted after the previous backup (tombstone_grace)", p.Node.ID)
+		default:
+			full = fmt.Sprintf("the previous backup is not from the past of storage node %s: its disk has gone back or was damaged, or the backup is of a clone", p.Node.ID)
+		}
+	}
+	if !c.covers(confirmed) {
+		return nil, full
+	}
+	return &base, ""
+}

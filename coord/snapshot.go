@@ -1,0 +1,67 @@
+package coord
+
+import (
+	"context"
+	"time"
+)
+
+// Snapshotter is the role of a storage node in a backup. All nodes stop committing for a moment, and each node takes
+// a snapshot. Together, the snapshots are the disks after a power failure at that moment.
+//
+// A snapshot lives in the node's memory. A snapshot ends with CloseSnapshot, after SnapshotIdleTime without a read, at
+// a restart, when the disk is about to fill up, and before DropDamaged or Wipe deletes anything.
+type Snapshotter interface {
+	// HoldCommits takes a snapshot, and returns the snapshot's moment. The node then commits nothing until ReleaseCommits
+	// or the time limit. Reads go on. The error is ErrOverloaded if MaxSnapshots snapshots are being read.
+	HoldCommits(context.Context, HoldRequest) (Moment, error)
+	// ReleaseCommits lets the node commit again. If the node was not holding its commits any more, the node closes the
+	// snapshot and returns ErrSnapshotLost. The result relates the snapshot to an earlier snapshot, the base.
+	ReleaseCommits(ctx context.Context, id SnapshotID, base NodeMark) (Lineage, error)
+	// CloseSnapshot ends a snapshot. If remember is set, the node durably records the mark as the possible base of later
+	// snapshots, or fails with ErrSnapshotLost if the snapshot has ended without that record. The call is idempotent.
+	CloseSnapshot(ctx context.Context, mark NodeMark, remember bool) error
+}
+
+// These limits apply to the snapshots of a storage node.
+const (
+	MaxSnapshots     = 4
+	SnapshotIdleTime = 10 * time.Minute
+	MaxHoldTime      = 2 * time.Second // MaxHoldTime caps HoldRequest.Limit.
+)
+
+// SnapshotID identifies the snapshots that the nodes take together. A SnapshotID is random, and 0 means no snapshot.
+type SnapshotID uint64
+
+// HoldRequest asks a storage node to take a snapshot, and to stop committing.
+type HoldRequest struct {
+	Snapshot          SnapshotID
+	Limit             time.Duration // Limit is how long the node waits for ReleaseCommits.
+	Epoch, Generation uint64        // Epoch and Generation are checked as in ScanRequest.
+}
+
+// NodeMark identifies a snapshot of one storage node.
+type NodeMark struct {
+	Snapshot SnapshotID
+	At       Moment
+}
+
+// Lineage says whether a scan of a snapshot with ScanRequest.Since finds every change since an earlier snapshot.
+type Lineage uint8
+
+const (
+	// LineageUnknown means that the earlier snapshot is not from the past of this disk. For example, the disk has gone
+	// back to an older copy, or a clone of the disk has taken that snapshot.
+	LineageUnknown Lineage = iota
+	// LineageCollected means that the node has dropped a tombstone that was stored after the earlier snapshot.
+	LineageCollected
+	// LineageIntact means that the scan finds every change.
+	LineageIntact
+)
+
+// SnapshotStats counts the snapshots of a storage node since the node's start.
+type SnapshotStats struct {
+	Open   int
+	Taken  uint64
+	Lost   uint64        // Lost counts the snapshots that the node has ended without being asked to.
+	Paused time.Duration // Paused is how long the node has held its commits, in total.
+}
