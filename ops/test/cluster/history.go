@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/anishathalye/porcupine"
 )
@@ -60,6 +61,24 @@ func (h *history) violations() (found []string) {
 		}
 	}
 	return found
+}
+
+// checkBackup is a backupCheck for all registers.
+func (h *history) checkBackup(moment time.Duration, values Values) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for key, all := range h.byKey {
+		var ops []operation
+		for _, o := range all {
+			if o.attempt = o.cutAt(moment); o.outcome != notApplied {
+				ops = append(ops, o)
+			}
+		}
+		if ops = append(ops, operation{attempt: backupAt(moment), kind: opRead, found: values[key]}); !linearizable(ops) {
+			return fmt.Errorf("key %s is not linearizable:%s", key, lines(ops))
+		}
+	}
+	return nil
 }
 
 // linearizable checks the operations of one register. An operation that was not

@@ -241,6 +241,7 @@ func (l *link) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Mo
 }
 
 func (l *link) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Lineage, error) {
+	l.route.cluster.network.releases.LoadOrStore(id, l.route.cluster.Now())
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.Lineage, error) {
 		return r.ReleaseCommits(ctx, id, base)
 	})

@@ -2,7 +2,10 @@ package cluster
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -19,20 +22,27 @@ func Listings(keys int) Workload {
 		want = want[len(c.Fill(prefix, keys/4, "")):]
 		slices.Sort(want)
 		compare := func(ctx context.Context, e *engine.Coordinator) error {
-			got, err := list(ctx, e, prefix)
+			got, err := list(ctx, e, Tenant, prefix)
 			if err == nil && !slices.Equal(got, want) {
 				c.Errorf("a listing has %v, want %v", got, want)
 			}
 			return err
 		}
+		c.checkBackups(func(_ time.Duration, values Values) error {
+			got := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), func(key string) bool { return !strings.HasPrefix(key, prefix) })
+			if !slices.Equal(got, want) {
+				return fmt.Errorf("it has the keys %v, want %v", got, want)
+			}
+			return nil
+		})
 		c.Client(2*time.Second, func() { c.send(false, compare) })
 		return func() { c.Must(compare(c.ctx, c.Engine())) }
 	}
 }
 
-// list returns the sorted keys of Tenant with a prefix, reading several pages.
-func list(ctx context.Context, e *engine.Coordinator, prefix string) (keys []string, err error) {
-	req := coord.KeysRequest{Tenant: Tenant, Prefix: prefix, Limit: 8}
+// list returns the sorted keys of a tenant with a prefix, reading several pages.
+func list(ctx context.Context, e *engine.Coordinator, tenant, prefix string) (keys []string, err error) {
+	req := coord.KeysRequest{Tenant: tenant, Prefix: prefix, Limit: 8}
 	for {
 		page, err := e.Keys(ctx, req)
 		if err != nil {

@@ -81,6 +81,7 @@ type network struct {
 	loss     atomic.Int64  // percent
 	delay    atomic.Int64  // nanoseconds
 	inFlight sync.WaitGroup
+	releases sync.Map // releases has, by snapshot id, the Cluster.Now at which the first ReleaseCommits was sent.
 }
 
 // latency has a long tail, so that messages overtake each other.

@@ -33,7 +33,7 @@ func TestRandomFaultsWithTransactions(t *testing.T) {
 		o.IdempotencyTTL += 2 * maxSkew
 		o.TombstoneGrace += 2 * maxSkew
 	}
-	eachSeed(t, longerReceipts, cluster.Transactions(4), cluster.Transfers(2, 4), sometimes(cluster.Watch()), sometimes(cluster.Backups()))
+	eachSeed(t, longerReceipts, cluster.Transactions(4), cluster.Transfers(2, 4), sometimes(cluster.Watch()), cluster.Backups())
 }
 
 // sometimes runs a workload in every fourth run.

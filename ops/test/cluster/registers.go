@@ -192,6 +192,13 @@ func Counter(clients int) Workload {
 				increments = append(increments, increment{a, id, before})
 			})
 		}
+		c.checkBackups(func(moment time.Duration, values Values) error {
+			cut := slices.Clone(increments)
+			for i := range cut {
+				cut[i].attempt = cut[i].cutAt(moment)
+			}
+			return checkCounter(cut, strings.Fields(values[key]))
+		})
 		return func() {
 			final := strings.Fields(c.Get(key))
 			if err := checkCounter(increments, final); err != nil {

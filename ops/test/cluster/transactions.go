@@ -113,6 +113,16 @@ func Transfers(clients, accounts int) Workload {
 			}
 			return a
 		}
+		c.checkBackups(func(_ time.Duration, values Values) error {
+			total := 0
+			for _, name := range names {
+				total += number(values[name])
+			}
+			if total != 0 {
+				return fmt.Errorf("the accounts have the total %d", total)
+			}
+			return nil
+		})
 		for range clients {
 			c.Client(400*time.Millisecond, func() {
 				if order := c.Rand.Perm(accounts); c.Rand.IntN(3) > 0 {
@@ -178,6 +188,22 @@ func Transactions(clients int) Workload {
 				maps.Copy(known, o.written)
 			})
 		}
+		c.checkBackups(func(moment time.Duration, values Values) error {
+			var cut []jointOperation
+			for _, o := range history {
+				if o.attempt = o.cutAt(moment); o.outcome != notApplied {
+					cut = append(cut, o)
+				}
+			}
+			read := jointOperation{attempt: backupAt(moment), found: Values{}}
+			for _, key := range names {
+				read.found[key] = values[key]
+			}
+			if cut = append(cut, read); !serializable(names, cut) {
+				return fmt.Errorf("the history is not strictly serializable:%s", lines(cut))
+			}
+			return nil
+		})
 		return func() {
 			c.AwaitUnlocked()
 			for _, key := range names {

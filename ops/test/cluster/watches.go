@@ -79,7 +79,7 @@ func Watch() Workload {
 		})
 		return func() {
 			c.Eventually("the watch reaches the final state", func() error {
-				keys, err := list(c.ctx, c.Engine(), "")
+				keys, err := list(c.ctx, c.Engine(), Tenant, "")
 				c.Must(err)
 				final := map[string]string{}
 				for _, key := range keys {

@@ -31,6 +31,8 @@ type clients struct {
 	checks    []func()
 	history   history
 
+	backupChecks []backupCheck
+
 	lastID, succeeded, failed atomic.Int64
 }
 
@@ -39,6 +41,11 @@ func (c *Cluster) Start(workloads ...Workload) {
 	for _, w := range workloads {
 		c.clients.checks = append(c.clients.checks, w(c))
 	}
+}
+
+// checkBackups adds a check of each backup that the workload Backups takes.
+func (c *Cluster) checkBackups(check backupCheck) {
+	c.clients.backupChecks = append(c.clients.backupChecks, check)
 }
 
 // Client calls step again and again until Stop, after random pauses of up to pause.
@@ -124,6 +131,20 @@ type attempt struct {
 func (a attempt) String() string {
 	return fmt.Sprintf("%.6f-%.6f %s via%s", a.called.Seconds(), a.returned.Seconds(), a.outcome, a.path)
 }
+
+// cutAt returns what the client would know after a power failure at a moment.
+func (a attempt) cutAt(moment time.Duration) attempt {
+	switch {
+	case a.called > moment:
+		a.outcome = notApplied
+	case a.returned >= moment:
+		a.outcome = inDoubt
+	}
+	return a
+}
+
+// backupAt returns the read that a backup amounts to.
+func backupAt(moment time.Duration) attempt { return attempt{moment, moment, succeeded, " the backup"} }
 
 // send sends a request to a random coordinator. If it is idempotent, send
 // retries it through the next ones.
