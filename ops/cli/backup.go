@@ -35,8 +35,9 @@ func (g *backupCommands) backupCommand() *cli.Command {
 		Name: "backup", Usage: "Back up tenants to a bucket, a directory or a file",
 		UsageText: "coordinator backup -out s3://BUCKET/PREFIX/|DIR/|FILE [flags]",
 		Description: `Contains all tenants unless -tenant names one, with their settings, deleted keys
-and expiry times. A backup is not a snapshot: each key is read from a quorum at
-some time during the backup. Needs the admin role if tokens are required.
+and expiry times. A backup is the cluster at one moment, for which writes wait
+about a round trip. If a tenant cannot be read, the others are backed up, and
+the exit code is 1. Needs the admin role if tokens are required.
 
 A bucket or a directory gets a full backup or the next incremental one, as
 needed. The command reads it back before it counts. S3's credentials, region
@@ -44,8 +45,7 @@ and endpoint come from the usual AWS_* variables.
 
   coordinator backup -out s3://backups/pairdb/ -keep 30d -recipient age1...
 
-A file is named FILE.partial until it is complete. If it was interrupted, run
-the command again within six hours to continue it. With -since, it contains only
+A file is named FILE.partial until it is complete. With -since, it contains only
 what has changed since the backup in another file, if that is possible. With
 -out -, the backup is written to standard output.
 
@@ -83,7 +83,7 @@ the others have in a file.`,
 func (g *backupCommands) listCommand() *cli.Command {
 	return &cli.Command{
 		Name: "list", ArgsUsage: "s3://BUCKET/PREFIX/|DIR", Usage: "List the backups that can be restored",
-		Description: `Needs neither a coordinator nor an identity. TIME is when a backup ended, as
+		Description: `Needs neither a coordinator nor an identity. TIME is the moment of a backup, as
 restore -at wants it. The command notices missing and truncated objects;
 restore -check reads every byte.`,
 		Flags: []cli.Flag{g.out.jsonFlag()},
@@ -112,6 +112,9 @@ func printBackups(w io.Writer, all []*backup.Entry) error {
 		at := human.Time(e.Time.Unix())
 		if e.Problem != "" {
 			problems = append(problems, at+" cannot be restored: "+e.Problem)
+		}
+		if len(e.Missing) > 0 {
+			problems = append(problems, at+" lacks tenants that could not be read: "+human.Enumerate("and", e.Missing...))
 		}
 		if e.Kind != "" { // Kind is empty only if the backup's manifest cannot be read.
 			clusters[e.Cluster] = true
@@ -176,12 +179,19 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 	if r.Incremental {
 		since = ", changed since " + human.Time(r.Since)
 	}
+	if !r.Moment.IsZero() {
+		since += ", as of " + human.Time(r.Moment.Unix())
+	}
 	removed := ""
 	if r.Removed > 0 {
 		removed = "; removed " + human.Count(int64(r.Removed), "old backup")
 	}
-	return g.out.object(r, printf("backed up %s of %s, %s%s, to %s%s\n",
+	err = g.out.object(r, printf("backed up %s of %s, %s%s, to %s%s\n",
 		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), human.Size(r.Bytes), since, r.File, removed))
+	if err == nil && len(r.MissingTenants) > 0 {
+		err = fmt.Errorf("the backup lacks %s that could not be read: %s", human.Count(int64(len(r.MissingTenants)), "tenant"), human.Enumerate("and", r.MissingTenants...))
+	}
+	return err
 }
 
 func (g *backupCommands) restoreCommand() *cli.Command {

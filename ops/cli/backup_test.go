@@ -26,7 +26,7 @@ import (
 func saved(t *testing.T, id string, keys ...string) []byte {
 	t.Helper()
 	var file bytes.Buffer
-	w, err := backup.NewWriter(&file)
+	w, err := backup.NewWriter(&file, &backup.Contents{ID: id, CreatedAt: 1_700_000_000, Version: "v1", Cluster: "c1", Tenants: []string{"shop"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,8 +44,7 @@ func saved(t *testing.T, id string, keys ...string) []byte {
 		block.Versions = append(block.Versions, v)
 	}
 	for _, err := range []error{
-		w.Contents(&backup.Contents{ID: id, CreatedAt: 1_700_000_000, Version: "v1", Cluster: "c1", Tenants: []string{"shop"}}),
-		w.Tenant(&backup.Tenant{ID: "shop", ReplicationFactor: 3}), w.Versions(block), w.TenantEnd(false), w.End(),
+		w.Tenant(&backup.Tenant{ID: "shop", ReplicationFactor: 3}), w.Versions(block), w.TenantEnd(false), w.End(nil),
 	} {
 		if err != nil {
 			t.Fatal(err)
@@ -204,7 +203,6 @@ shop    2         22 bytes
 `, "")
 }
 
-// A partial file exists only if there is something to continue.
 func TestFailedBackupLeavesNoEmptyFile(t *testing.T) {
 	t.Chdir(t.TempDir())
 	absent := (&server{other: func(request any) (any, error) {
@@ -244,7 +242,9 @@ func (o *origin) server() *server {
 		other: func(request any) (any, error) {
 			switch request.(type) {
 			case *pb.BeginBackupRequest:
-				return &pb.BeginBackupResponse{Mark: []byte("m"), ClusterId: o.cluster}, nil
+				return &pb.BeginBackupResponse{Snapshot: []byte("s"), MomentMs: 1_700_000_000_000, ClusterId: o.cluster}, nil
+			case *pb.EndBackupRequest:
+				return &pb.EndBackupResponse{Mark: []byte("m")}, nil
 			case *pb.RecordBackupRequest:
 				return new(pb.RecordBackupResponse), nil
 			case *pb.ListTenantsRequest:
@@ -273,66 +273,6 @@ func (o *origin) server() *server {
 			v.Key = "b"
 			return &pb.ExportVersionsResponse{Versions: []*pb.StoredVersion{v}}, nil
 		},
-	}
-}
-
-// interrupted returns a partial file of a cluster with the value "first" for the key a.
-func interrupted(t *testing.T, contents backup.Contents) []byte {
-	t.Helper()
-	var file bytes.Buffer
-	w, err := backup.NewWriter(&file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	contents.Tenants = []string{"shop"}
-	head := headcodec.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}})
-	if err := errors.Join(w.Contents(&contents), w.Tenant(&backup.Tenant{ID: "shop", ReplicationFactor: 3, Keyspace: "k1"}),
-		w.Versions(&backup.Versions{Token: "a", Versions: []backup.Version{{Key: "a", Head: head, Value: []byte("first")}}})); err != nil {
-		t.Fatal(err)
-	}
-	return file.Bytes()
-}
-
-func TestOnlyARecentPartialFileOfTheClusterIsContinued(t *testing.T) {
-	addr := (&origin{cluster: "c1", keyspace: "k1", value: "second"}).start(t)
-	now := time.Now().Unix()
-	for _, c := range []struct {
-		contents backup.Contents
-		said     string
-	}{
-		{backup.Contents{Cluster: "c1", CreatedAt: now - 3600}, "continuing f.partial"},
-		{backup.Contents{Cluster: "c1", CreatedAt: now - 23*3600}, "replacing f.partial, because it began at "},
-		{backup.Contents{Cluster: "c1", CreatedAt: now + 23*3600}, "replacing f.partial, because it began at "},
-		{backup.Contents{Cluster: "c1", CreatedAt: now, DataLoss: true}, "replacing f.partial, because it differs in -accept-data-loss"},
-		{backup.Contents{Cluster: "c2", CreatedAt: 1}, "error: f.partial is a backup of cluster c2, not of c1; choose another file, or remove it"},
-	} {
-		t.Chdir(t.TempDir())
-		partial := interrupted(t, c.contents)
-		stored(t, "f.partial", partial)
-		o := run(t, addr, "", "backup", "-out", "f")
-		if !strings.HasPrefix(o.stderr, c.said) {
-			t.Errorf("%+v: %+v", c.contents, o)
-		}
-		if o.code != ExitDone {
-			if kept, err := os.ReadFile("f.partial"); err != nil || !bytes.Equal(kept, partial) {
-				t.Errorf("the rejected file has changed: %v", err)
-			}
-			continue
-		}
-		file, err := os.ReadFile("f")
-		if err != nil || bytes.Contains(file, []byte("first")) != strings.HasPrefix(c.said, "continuing") || !strings.Contains(o.out, "2 versions") {
-			t.Errorf("%+v: %v, %+v, file %q", c.contents, err, o, file)
-		}
-	}
-}
-
-func TestContinuedBackupDoesNotMixTenants(t *testing.T) {
-	t.Chdir(t.TempDir())
-	if o := run(t, (&origin{cluster: "c1", keyspace: "k1", broken: true}).start(t), "", "backup", "-out", "f"); !strings.Contains(o.stderr, "run it again") {
-		t.Fatalf("%+v", o)
-	}
-	if o := run(t, (&origin{cluster: "c1", keyspace: "k2"}).start(t), "", "backup", "-out", "f"); !strings.Contains(o.stderr, `"shop" was deleted during the backup`) {
-		t.Errorf("%+v", o)
 	}
 }
 

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -27,19 +25,16 @@ func head(timestamp int64, tombstone bool) []byte {
 type step func(*Writer) error
 
 // example is a backup of three tenants. One of them is empty, and one was deleted.
-func example() []step {
+func example() (*Contents, []step) {
 	var steps []step
 	add := func(s step) { steps = append(steps, s) }
-	add(func(w *Writer) error {
-		return w.Contents(&Contents{CreatedAt: 5, Version: "v1", Tenants: []string{"a", "b", "c"}, Nodes: []Node{{ID: "s1", Host: "h", Port: 7, VirtualNodes: 150, Status: "active"}}})
-	})
 	add(func(w *Writer) error {
 		return w.Tenant(&Tenant{ID: "a", ReplicationFactor: 3, CreatedAt: 4, Limits: Limits{Concurrency: -1}})
 	})
 	for i := range 3 {
 		v := &Versions{Token: fmt.Sprint("behind ", i)}
 		for j := range 4 {
-			one := Version{Key: fmt.Sprintf("%d/%d", i, j), Head: head(int64(9+i+j), j == 1), Value: bytes.Repeat([]byte{0, 0xff}, i*j)}
+			one := Version{Key: fmt.Sprintf("%d/%d", i, j), Head: head(int64(9+i+j), j == 1), Value: bytes.Repeat([]byte{0, 0xff}, i*j), Undecided: j == 3}
 			if j == 1 {
 				one.Value = nil
 			}
@@ -56,14 +51,21 @@ func example() []step {
 	add(func(w *Writer) error { return w.TenantEnd(false) })
 	add(func(w *Writer) error { return w.Tenant(&Tenant{ID: "c"}) })
 	add(func(w *Writer) error { return w.TenantEnd(true) })
-	add((*Writer).End)
-	return steps
+	add(end)
+	return &Contents{CreatedAt: 5, Moment: 5000, Version: "v1", Tenants: []string{"a", "b", "c"}, Nodes: []Node{{ID: "s1", Host: "h", Port: 7, VirtualNodes: 150, Status: "active"}}}, steps
 }
 
-func written(t testing.TB, steps []step) []byte {
+func end(w *Writer) error { return w.End(nil) }
+
+func exampleFile(t testing.TB) []byte {
+	c, steps := example()
+	return written(t, c, steps)
+}
+
+func written(t testing.TB, c *Contents, steps []step) []byte {
 	t.Helper()
 	var out bytes.Buffer
-	w, err := NewWriter(&out)
+	w, err := NewWriter(&out, c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,9 +93,9 @@ func read(file []byte) (blocks []*Block, err error) {
 }
 
 func TestWhatIsWrittenIsRead(t *testing.T) {
-	file := written(t, example())
+	file := exampleFile(t)
 	blocks, err := read(file)
-	if err != nil || len(blocks) != len(example()) {
+	if err != nil || len(blocks) != 12 {
 		t.Fatalf("%d blocks, %v", len(blocks), err)
 	}
 	if c := blocks[0].Contents; c.Version != "v1" || c.Nodes[0].Port != 7 || len(c.Tenants) != 3 {
@@ -106,7 +108,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	if got.Token != "" || len(got.Versions) != 4 {
 		t.Fatalf("versions %+v", got)
 	}
-	want := Version{Key: "2/3", Head: head(14, false), Value: []byte{0, 255, 0, 255, 0, 255, 0, 255, 0, 255, 0, 255}}
+	want := Version{Key: "2/3", Head: head(14, false), Value: []byte{0, 255, 0, 255, 0, 255, 0, 255, 0, 255, 0, 255}, Undecided: true}
 	if !reflect.DeepEqual(got.Versions[3], want) {
 		t.Errorf("version %+v, want %+v", got.Versions[3], want)
 	}
@@ -120,7 +122,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 
 // Each changed byte is detected, and the error names its block.
 func TestEveryFlippedByteIsFound(t *testing.T) {
-	file := written(t, example())
+	file := exampleFile(t)
 	blocks, err := read(file)
 	if err != nil {
 		t.Fatal(err)
@@ -145,7 +147,7 @@ func TestEveryFlippedByteIsFound(t *testing.T) {
 }
 
 func TestAFileThatIsCutIsNotWhole(t *testing.T) {
-	file := written(t, example())
+	file := exampleFile(t)
 	for size := 1; size < len(file); size++ {
 		_, err := read(file[:size])
 		damage := (*DamageError)(nil)
@@ -160,7 +162,7 @@ func TestAFileThatIsCutIsNotWhole(t *testing.T) {
 
 // Valid blocks in a wrong order are not a valid file.
 func TestBlocksInAnotherOrderAreFound(t *testing.T) {
-	file := written(t, example())
+	file := exampleFile(t)
 	blocks, err := read(file)
 	if err != nil {
 		t.Fatal(err)
@@ -207,8 +209,8 @@ func TestBlocksInAnotherOrderAreFound(t *testing.T) {
 }
 
 func TestUnknownFormatsAreRejected(t *testing.T) {
-	for other, want := range map[uint32]string{1: "a build before 0.1.0", format + 1: "use the newer release"} {
-		file := written(t, example())
+	for other, want := range map[uint32]string{1: "a build before 0.1.0", formatMoment + 1: "use the newer release"} {
+		file := exampleFile(t)
 		binary.LittleEndian.PutUint32(file[len(magic):], other)
 		binary.LittleEndian.PutUint32(file[len(magic)+4:], crc32.Checksum(file[:len(magic)+4], castagnoli))
 		if _, err := read(file); !errors.Is(err, ErrUnknownFormat) || !strings.Contains(err.Error(), want) {
@@ -225,9 +227,9 @@ func TestUnknownFormatsAreRejected(t *testing.T) {
 		}
 	}
 	var out bytes.Buffer
-	w, err := NewWriter(&out)
+	w, err := NewWriter(&out, &Contents{Tenants: []string{"a"}})
 	if err == nil {
-		err = w.object(KindContents, map[string]any{"tenants": []string{}, "encryption": "aes"})
+		err = w.object(KindTenant, map[string]any{"id": "a", "encryption": "aes"})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -237,90 +239,10 @@ func TestUnknownFormatsAreRejected(t *testing.T) {
 	}
 }
 
-// A file that was cut at any position can be completed, and
-// the result is the same.
-func TestAnyBeginningIsCompleted(t *testing.T) {
-	steps := example()
-	whole := written(t, steps)
-	for size := 0; size <= len(whole); size += 1 + size%3 {
-		for _, torn := range []string{"", "\x00\x00\x00\x00 and what a disk left"} {
-			if torn != "" && size < headerBytes {
-				continue // that is no backup, and left alone
-			}
-			path := filepath.Join(t.TempDir(), "b.partial")
-			if err := os.WriteFile(path, append(bytes.Clone(whole[:size]), torn...), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			f, err := os.OpenFile(path, os.O_RDWR, 0)
-			if err != nil {
-				t.Fatal(err)
-			}
-			w, p, err := Resume(f)
-			if err != nil {
-				t.Fatalf("with %d bytes: %v", size, err)
-			}
-			if p.Whole && torn == "" && size != len(whole) {
-				t.Errorf("%d of %d bytes are whole", size, len(whole))
-			}
-			at := 0
-			switch {
-			case p.Whole:
-				at = len(steps)
-			case p.Contents == nil:
-			default: // each tenant's place in the example
-				at = []int{1, 6, 9, 11}[p.Done]
-				if p.Begun != nil {
-					at++
-					switch p.Token {
-					case "behind 0":
-						at++
-					case "behind 1":
-						at += 2
-					default:
-						if p.Read {
-							at = []int{5, 8}[p.Done]
-						}
-					}
-				}
-			}
-			for _, s := range steps[at:] {
-				if err := s(w); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if err := f.Close(); err != nil {
-				t.Fatal(err)
-			}
-			if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, whole) {
-				t.Fatalf("completed from %d bytes and %q: %d bytes, %v; %+v", size, torn, len(got), err, p)
-			}
-		}
-	}
-}
-
-func TestOtherFilesAreNotResumed(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "f")
-	const text = "something that somebody needs"
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	if _, _, err := Resume(f); !errors.As(err, new(*NotBackupError)) {
-		t.Errorf("got %v", err)
-	}
-	if got, _ := os.ReadFile(path); string(got) != text {
-		t.Errorf("the file is now %q", got)
-	}
-}
-
 // Every input is either read or rejected. Data that was read is written in the
 // same form again.
 func FuzzReader(f *testing.F) {
-	whole := written(f, example())
+	whole := exampleFile(f)
 	f.Add(whole)
 	f.Add(whole[:len(whole)/2])
 	f.Fuzz(func(t *testing.T, file []byte) {
@@ -335,7 +257,7 @@ func FuzzReader(f *testing.F) {
 			if b.Versions == nil {
 				continue
 			}
-			again, err := decodeVersions(appendVersions(nil, b.Versions))
+			again, err := decodeVersions(appendVersions(nil, b.Versions, formatMoment), formatMoment)
 			if err != nil || !reflect.DeepEqual(normal(again), normal(b.Versions)) {
 				t.Errorf("%+v comes back as %+v, %v", b.Versions, again, err)
 			}
@@ -345,10 +267,13 @@ func FuzzReader(f *testing.F) {
 
 // FuzzVersions is like FuzzReader, but without the checksums, which would reject most inputs.
 func FuzzVersions(f *testing.F) {
-	f.Add(appendVersions(nil, &Versions{Token: "t", Versions: []Version{{Key: "k", Head: head(4, false), Value: []byte("v")}, {Key: "d", Head: head(5, true)}}}))
+	f.Add(appendVersions(nil, &Versions{Token: "t", Versions: []Version{{Key: "k", Head: head(4, false), Value: []byte("v")}, {Key: "d", Head: head(5, true)}}}, formatMoment))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, payload []byte) {
-		v, err := decodeVersions(payload)
+		v, err := decodeVersions(payload, formatMoment)
+		if err != nil {
+			v, err = decodeVersions(payload, formatQuorum)
+		}
 		if err != nil {
 			return
 		}
@@ -357,7 +282,7 @@ func FuzzVersions(f *testing.F) {
 				t.Errorf("%+v is taken for a version: %v", one, err)
 			}
 		}
-		again, err := decodeVersions(appendVersions(nil, v))
+		again, err := decodeVersions(appendVersions(nil, v, formatMoment), formatMoment)
 		if err != nil || !reflect.DeepEqual(normal(again), normal(v)) {
 			t.Errorf("%+v comes back as %+v, %v", v, again, err)
 		}
@@ -368,7 +293,7 @@ func FuzzVersions(f *testing.F) {
 func normal(v *Versions) *Versions {
 	n := &Versions{Token: v.Token}
 	for _, one := range v.Versions {
-		n.Versions = append(n.Versions, Version{one.Key, append([]byte(nil), one.Head...), append([]byte(nil), one.Value...)})
+		n.Versions = append(n.Versions, Version{one.Key, append([]byte(nil), one.Head...), append([]byte(nil), one.Value...), one.Undecided})
 	}
 	return n
 }

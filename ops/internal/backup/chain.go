@@ -17,12 +17,13 @@ const (
 	partBytes    = 512 << 10 // An import request, with version metadata, stays below the 1 MiB that proxies accept.
 )
 
-// Chain merges a full backup and the following incremental backups into one stream, which has the highest
-// version of each key. All files sort tenants by id and keys by token, so Chain reads the files side by
-// side and keeps one block of each file in memory.
+// Chain merges a full backup and the following incremental backups into one stream, which has one version of each
+// key. In format 3 the last file that has the key wins, because a higher version in an earlier file may never have
+// taken effect. In format 2 the highest version wins. All files sort tenants by id and keys by token, so Chain reads
+// the files side by side and keeps one block of each file in memory.
 type Chain struct {
 	files []*cursor
-	open  []*cursor // open lists the backup files that have keys of the tenant being read.
+	open  []*cursor // open lists the backup files that have keys of the tenant being read, newest first.
 }
 
 // NewChain opens backup files, which must be valid: a full backup, and then its incremental backups in order.
@@ -49,12 +50,13 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 		}
 		switch {
 		case f.tenant != nil && f.tenant.ID == id && f.tenant.same(last.tenant):
-			c.open = append(c.open, f)
-			continue
+			if c.open = append(c.open, f); !f.tenant.Whole {
+				continue
+			}
 		case f == last:
 			return nil, fmt.Errorf("the backup does not contain tenant %q, or not in the order of ids", id)
 		}
-		break // This backup file has no such tenant, or a deleted tenant with the same id, so older files are ignored.
+		break // This backup file has all keys, no such tenant, or a deleted tenant with the same id, so older files are ignored.
 	}
 	return last.tenant, nil
 }
@@ -76,7 +78,7 @@ func (c *Chain) Next() (part []Version, err error) {
 	return part, nil
 }
 
-// least returns the file with the next key in token order. Of that key, all but the highest version are skipped.
+// least returns the file with the next key in token order. Of that key, all other versions are skipped.
 func (c *Chain) least() (least *cursor, err error) {
 	for _, f := range c.open {
 		if err := f.fill(); err != nil {
@@ -89,7 +91,9 @@ func (c *Chain) least() (least *cursor, err error) {
 		if least != nil {
 			order = cmp.Or(cmp.Compare(f.token, least.token), strings.Compare(f.rest[0].Key, least.rest[0].Key))
 		}
-		if order == 0 {
+		if order == 0 && f.r.format == formatMoment {
+			f.take()
+		} else if order == 0 {
 			newer, err := f.rest[0].newer(&least.rest[0])
 			if err != nil {
 				return nil, err

@@ -21,6 +21,12 @@ type stored struct {
 // fileOf writes a file with tenants, which were created at the given times.
 func fileOf(t *testing.T, created map[string]int64, all ...stored) []byte {
 	t.Helper()
+	return fileAt(t, 0, created, all...)
+}
+
+// fileAt is like fileOf, but writes format 3 unless the moment is 0.
+func fileAt(t *testing.T, moment int64, created map[string]int64, all ...stored) []byte {
+	t.Helper()
 	var ids []string
 	for id := range created {
 		ids = append(ids, id)
@@ -29,7 +35,7 @@ func fileOf(t *testing.T, created map[string]int64, all ...stored) []byte {
 	slices.SortFunc(all, func(a, b stored) int {
 		return cmp.Compare(ring.KeyToken(a.tenant, a.key), ring.KeyToken(b.tenant, b.key))
 	})
-	steps := []step{func(w *Writer) error { return w.Contents(&Contents{Tenants: ids}) }}
+	var steps []step
 	for _, id := range ids {
 		steps = append(steps, func(w *Writer) error { return w.Tenant(&Tenant{ID: id, CreatedAt: created[id]}) })
 		for _, s := range all {
@@ -44,7 +50,7 @@ func fileOf(t *testing.T, created map[string]int64, all ...stored) []byte {
 		}
 		steps = append(steps, func(w *Writer) error { return w.TenantEnd(false) })
 	}
-	return written(t, append(steps, (*Writer).End))
+	return written(t, &Contents{Tenants: ids, Moment: moment}, append(steps, end))
 }
 
 // chained returns what a chain of files contains.
@@ -97,6 +103,15 @@ func TestChainHasTheNewestOfEachKey(t *testing.T) {
 	}
 }
 
+func TestLastSnapshotOfAKeyWins(t *testing.T) {
+	a := map[string]int64{"a": 1}
+	full := fileAt(t, 1, a, stored{"a", "same", 1}, stored{"a", "failed", 9}, stored{"a", "aborted", 9})
+	second := fileAt(t, 2, a, stored{"a", "failed", 2}, stored{"a", "aborted", -1})
+	if got, want := chained(t, []string{"a"}, full, second, fileAt(t, 3, a)), "a/aborted= a/failed=2 a/same=1"; got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
 // A tenant that was deleted and created again has nothing of the earlier one.
 func TestChainWithTenantsThatChange(t *testing.T) {
 	full := fileOf(t, map[string]int64{"again": 1, "gone": 1}, stored{"again", "old", 1}, stored{"gone", "k", 1})
@@ -109,14 +124,13 @@ func TestChainWithTenantsThatChange(t *testing.T) {
 
 func TestChainTellsTenantsApartByKeyspace(t *testing.T) {
 	file := func(keyspace, key string) []byte {
-		return written(t, []step{
-			func(w *Writer) error { return w.Contents(&Contents{Tenants: []string{"a"}}) },
+		return written(t, &Contents{Tenants: []string{"a"}}, []step{
 			func(w *Writer) error { return w.Tenant(&Tenant{ID: "a", CreatedAt: 1, Keyspace: keyspace}) },
 			func(w *Writer) error {
 				return w.Versions(&Versions{Versions: []Version{{Key: key, Head: head(1, false)}}})
 			},
 			func(w *Writer) error { return w.TenantEnd(false) },
-			(*Writer).End,
+			end,
 		})
 	}
 	for earlier, want := range map[string]string{"first": "a/new=", "second": "a/new= a/old="} {

@@ -24,6 +24,12 @@ type backupFile struct {
 	settings map[string]*Tenant
 }
 
+// has reports whether a tenant can be restored from the backup.
+func (b *backupFile) has(id string) bool {
+	t := b.tenants[id]
+	return t != nil && !t.Gone && t.Missing == ""
+}
+
 // CheckResult describes a backup file that is complete and valid.
 type CheckResult struct {
 	*Contents
@@ -80,7 +86,7 @@ func checkBackup(ctx context.Context, reporter progress.Reporter, path string, s
 		}
 	}
 	if damage := (*DamageError)(nil); errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, partialSuffix) {
-		err = fmt.Errorf("%w: the backup was interrupted; run it again to complete it", err)
+		err = fmt.Errorf("%w: the backup was interrupted; run it again", err)
 	}
 	if err == nil {
 		err = ctx.Err()
@@ -164,6 +170,9 @@ func belongTogether(files []*backupFile) error {
 		}
 		previous := b.contents.Previous
 		if previous == nil && i == 0 || previous != nil && i > 0 && previous.ID == files[i-1].contents.ID {
+			if b.contents.format() != files[0].contents.format() {
+				return fmt.Errorf("%s has format %d, and cannot continue a backup of format %d", b.path, b.contents.format(), files[0].contents.format())
+			}
 			continue
 		}
 		if previous == nil {

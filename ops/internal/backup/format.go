@@ -1,5 +1,5 @@
 // Package backup backs up and restores tenants. Backup files contain the tenants' data
-// version by version, and can be checked, resumed and restored. A Store keeps chains of
+// version by version, and can be checked and restored. A Store keeps chains of
 // such files, each with a Manifest.
 //
 // A file consists of a header and blocks. Integers are little-endian. Checksums are CRC-32C.
@@ -11,14 +11,16 @@
 // any number of Versions blocks and one TenantEnd block; and finally one End block. Payloads are JSON
 // objects of the type named like the kind, except for Versions:
 //
-//	token | number of versions | per version: key | head | value
+//	token | number of versions | per version: flags (1, only in format 3) | key | head | value
 //
-// The number is a varint. The other fields are a length as a varint, followed by the bytes. The token says
+// The number is a varint. Token, key, head and value are a length as a varint, followed by the bytes. The token says
 // where the export continues after this block, and is empty at the end of a tenant. The head is a version
 // without the value, in the binary form of headcodec.AppendHead, which has a separate format byte.
 //
 // A reader rejects files with unknown formats, kinds or fields, because the unknown data might be important.
-// Each block of an incomplete file can be verified alone, and a writer continues after the last complete block.
+//
+// A backup of one moment has format 3. Every other backup has format 2, so that release 0.1.0 can restore the
+// backups that were made before the upgrade was finished.
 package backup
 
 import (
@@ -33,8 +35,12 @@ import (
 )
 
 const (
-	magic  = "PairDBbk"
-	format = 2 // Release 0.1.0 writes format 2.
+	magic = "PairDBbk"
+
+	formatQuorum = 2 // A file of formatQuorum has read each key at another time. Release 0.1.0 knows only this format.
+	formatMoment = 3 // A file of formatMoment comes from a snapshot.
+
+	flagUndecided = 1 // The bit flagUndecided of a version's flags stores Version.Undecided.
 
 	headerBytes = len(magic) + 4 + 4
 	blockHeader = 4 + 4 + 8 + 1
@@ -108,7 +114,7 @@ func (e *DamageError) Error() string {
 // Contents describes a backup.
 type Contents struct {
 	ID        string   `json:"id"`
-	CreatedAt int64    `json:"created_at"` // CreatedAt is when the backup began, in Unix seconds.
+	CreatedAt int64    `json:"created_at"` // CreatedAt is when the backup began, in Unix seconds by the cluster's clock.
 	Version   string   `json:"version"`    // Version is the coordinator's release.
 	Only      string   `json:"only,omitempty"`
 	Tenants   []string `json:"tenants"` // Tenants lists the tenant ids in file order.
@@ -117,10 +123,19 @@ type Contents struct {
 	Cluster string `json:"cluster,omitempty"`
 	// DataLoss means that the versions were read without a quorum, so no incremental backup can build on this backup.
 	DataLoss bool `json:"data_loss,omitempty"`
-	// Mark is an opaque position from the coordinator. The next incremental backup exports the changes after Mark.
+	// Moment is the time of the snapshot, in Unix milliseconds by the cluster's clock, and 0 in format 2.
+	Moment int64 `json:"moment_ms,omitempty"`
+	// Mark is where release 0.1.0 continues a chain of format 2. Format 3 has End.Mark instead.
 	Mark []byte `json:"mark,omitempty"`
 	// Previous is the backup that an incremental backup builds on, and nil for a full backup.
 	Previous *Previous `json:"previous,omitempty"`
+}
+
+func (c *Contents) format() uint32 {
+	if c.Moment != 0 {
+		return formatMoment
+	}
+	return formatQuorum
 }
 
 // Previous identifies the earlier backup that an incremental backup builds on.
@@ -145,6 +160,8 @@ type Tenant struct {
 	CreatedAt         int64  `json:"created_at"` // CreatedAt is in Unix seconds.
 	Limits            Limits `json:"limits"`
 	Keyspace          string `json:"keyspace,omitempty"`
+	// Whole means that an incremental backup has all keys of the tenant, so that earlier files do not count.
+	Whole bool `json:"whole,omitempty"`
 }
 
 // same reports whether t and other are the same tenant, and not a deleted tenant and a successor with the
@@ -172,6 +189,8 @@ type Version struct {
 	Key   string
 	Head  []byte
 	Value []byte
+	// Undecided means that the version was in flight at the moment of the backup, and may have failed afterwards.
+	Undecided bool
 }
 
 // TenantEnd contains the totals of a tenant.
@@ -181,6 +200,8 @@ type TenantEnd struct {
 	Bytes    int64  `json:"bytes"` // Bytes is the total size of the tenant's keys and values in the backup.
 	// Gone means that the tenant was deleted during the backup. A restore skips such a tenant.
 	Gone bool `json:"gone,omitempty"`
+	// Missing says why the tenant could not be read to the end. The versions of such a tenant must not be restored.
+	Missing string `json:"missing,omitempty"`
 }
 
 // End contains the totals of a file.
@@ -189,6 +210,8 @@ type End struct {
 	Versions int64  `json:"versions"`
 	Bytes    int64  `json:"bytes"`
 	SHA256   string `json:"sha256"` // SHA256 is the hexadecimal digest of all bytes before the End block.
+	// Mark is an opaque position from the coordinator. The next incremental backup exports the changes after Mark.
+	Mark []byte `json:"mark,omitempty"`
 }
 
 func (e *End) String() string {
@@ -197,10 +220,15 @@ func (e *End) String() string {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func appendVersions(dst []byte, v *Versions) []byte {
+func appendVersions(dst []byte, v *Versions, format uint32) []byte {
 	dst = appendBytes(dst, v.Token)
 	dst = binary.AppendUvarint(dst, uint64(len(v.Versions)))
 	for i := range v.Versions {
+		if v.Versions[i].Undecided && format == formatMoment {
+			dst = append(dst, flagUndecided)
+		} else if format == formatMoment {
+			dst = append(dst, 0)
+		}
 		dst = appendBytes(dst, v.Versions[i].Key)
 		dst = appendBytes(dst, v.Versions[i].Head)
 		dst = appendBytes(dst, v.Versions[i].Value)
@@ -214,7 +242,7 @@ func appendBytes[T string | []byte](dst []byte, b T) []byte {
 }
 
 // decodeVersions decodes the payload of a Versions block. The result aliases b.
-func decodeVersions(b []byte) (*Versions, error) {
+func decodeVersions(b []byte, format uint32) (*Versions, error) {
 	d := fields{rest: b}
 	v := &Versions{Token: string(d.bytes("token", maxToken))}
 	n := d.number("number of versions")
@@ -222,7 +250,8 @@ func decodeVersions(b []byte) (*Versions, error) {
 		d.fail("number of versions")
 	}
 	for ; n > 0 && d.err == nil; n-- {
-		one := Version{Key: string(d.bytes("key", keyname.MaxBytes)), Head: d.bytes("head", maxHead), Value: d.bytes("value", coord.MaxValueBytes)}
+		undecided := format == formatMoment && d.flags() == flagUndecided
+		one := Version{Undecided: undecided, Key: string(d.bytes("key", keyname.MaxBytes)), Head: d.bytes("head", maxHead), Value: d.bytes("value", coord.MaxValueBytes)}
 		if d.err != nil {
 			break
 		}
@@ -266,6 +295,15 @@ func (d *fields) number(field string) uint64 {
 	}
 	d.rest = d.rest[size:]
 	return n
+}
+
+func (d *fields) flags() (flags byte) {
+	if len(d.rest) == 0 || d.rest[0]&^flagUndecided != 0 {
+		d.fail("flags")
+		return 0
+	}
+	flags, d.rest = d.rest[0], d.rest[1:]
+	return flags
 }
 
 func (d *fields) bytes(field string, most int) []byte {

@@ -27,7 +27,7 @@ type Options struct {
 	AcceptDataLoss bool
 }
 
-// Result describes a complete backup.
+// Result describes a backup that was written. The backup counts as a success only if MissingTenants is empty.
 type Result struct {
 	File        string `json:"file"`
 	Tenants     int    `json:"tenants"`
@@ -37,22 +37,33 @@ type Result struct {
 	Since       int64  `json:"-"`                 // The field Since is when the previous backup began, in Unix seconds.
 	Removed     int    `json:"removed,omitempty"` // Removed counts the expired backups deleted from the store.
 
+	// Moment is the time of the snapshot by the cluster's clock, and zero if the backup is not of one moment.
+	Moment time.Time `json:"moment,omitzero"`
+	// MissingTenants lists the tenants that could not be read. Tenants does not count them.
+	MissingTenants []string `json:"missing_tenants,omitempty"`
+
 	DataLoss     bool                `json:"data_loss,omitempty"` // DataLoss is set if the data was read without a quorum.
 	MissingNodes remote.MissingNodes `json:"missing_nodes,omitempty"`
 }
 
 // WriteFile writes a backup to path, which must not exist. The file is named path.partial until the backup is
-// complete and verified. A later WriteFile resumes a partial file that is recent and from the same cluster.
+// written and verified. A later WriteFile replaces a partial file.
 func WriteFile(ctx context.Context, conn *remote.Conn, path string, opts Options, reporter progress.Reporter) (*Result, error) {
-	b := &backupJob{conn: conn, opts: opts, reporter: reporter}
-	if err := b.run(ctx, path); err != nil {
+	b := &backupJob{conn: conn, opts: opts, reporter: reporter, restarts: maxRestarts}
+	if err := checkAbsent(path); err != nil {
+		return nil, err
+	}
+	if err := b.readPrevious(ctx, path); err != nil {
+		return nil, err
+	}
+	if err := b.writeFile(ctx, path); err != nil {
 		return nil, err
 	}
 	b.record(ctx)
 	return b.result(path), nil
 }
 
-// WriteStream writes a backup to stdout, and cannot resume. Nothing is written unless a coordinator is reached.
+// WriteStream writes a backup to stdout, and cannot begin again. Nothing is written unless a coordinator is reached.
 func WriteStream(ctx context.Context, conn *remote.Conn, stdout io.Writer, opts Options, reporter progress.Reporter) (*Result, error) {
 	b := &backupJob{conn: conn, opts: opts, reporter: reporter}
 	if err := b.readPrevious(ctx, "-"); err != nil {
@@ -67,15 +78,22 @@ func WriteStream(ctx context.Context, conn *remote.Conn, stdout io.Writer, opts 
 // backupJob is a backup in progress.
 type backupJob struct {
 	progress.Tally
-	conn      *remote.Conn
-	reporter  progress.Reporter
-	opts      Options
-	file      *Writer
-	continues bool // continues is set if this backup resumes the partial file of an interrupted run.
-	missing   remote.MissingNodes
-	previous  *backupFile // previous is the backup that an incremental backup builds on, or nil for a full backup.
-	contents  *Contents
-	at        atomic.Int64 // The field at is the number of the tenant that is being backed up, starting at 1.
+	conn     *remote.Conn
+	reporter progress.Reporter
+	opts     Options
+	previous *backupFile  // previous is the backup that an incremental backup builds on, or nil for a full backup.
+	restarts int          // restarts is how often the backup may still begin again.
+	at       atomic.Int64 // The field at is the number of the tenant that is being backed up, starting at 1.
+	attempt
+}
+
+// attempt is the part of a backupJob that is discarded when the backup begins again.
+type attempt struct {
+	snapshot []byte // snapshot is empty if the backup is not of one moment, or once the snapshot is closed.
+	contents *Contents
+	file     *Writer
+	missing  remote.MissingNodes
+	unread   []string // unread lists the tenants that could not be read.
 }
 
 func (b *backupJob) String() string {
@@ -117,19 +135,20 @@ func (b *backupJob) readPrevious(ctx context.Context, out string) error {
 	return nil
 }
 
-func (b *backupJob) run(ctx context.Context, path string) (err error) {
-	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		if err == nil {
-			err = fmt.Errorf("%s already exists; choose another file, or remove it", path)
-		}
-		return err
+func checkAbsent(path string) error {
+	_, err := os.Lstat(path)
+	switch {
+	case err == nil:
+		return fmt.Errorf("%s already exists; choose another file, or remove it", path)
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
 	}
-	if err := b.readPrevious(ctx, path); err != nil {
-		return err
-	}
+	return err
+}
 
+func (b *backupJob) writeFile(ctx context.Context, path string) error {
 	partial := path + partialSuffix
-	f, err := os.OpenFile(partial, os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(partial, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
@@ -141,17 +160,21 @@ func (b *backupJob) run(ctx context.Context, path string) (err error) {
 		return fmt.Errorf("%s is being written by another backup", partial)
 	}
 	defer lock.Close()
-	err = b.write(ctx, f)
-	if full := (*mustBeFullError)(nil); errors.As(err, &full) {
-		b.makeFull(full)
-		b.Records.Store(0)
-		b.Bytes.Store(0)
-		if err = f.Truncate(0); err == nil {
-			err = b.write(ctx, f)
-		}
+	if err := checkAbsent(path); err != nil { // Another backup may have renamed the open file before the lock was taken.
+		return err
 	}
+	_, err = NewReader(f)
+	if other, ok := errors.AsType[*NotBackupError](err); ok && !other.Empty {
+		return fmt.Errorf("%s is %w; choose another file, or remove it", partial, err)
+	}
+	err = b.repeat(func() error {
+		if err := f.Truncate(0); err != nil {
+			return err
+		}
+		return b.stream(ctx, f)
+	})
 	if err != nil {
-		if b.file != nil && !b.continues && !b.hasVersions() {
+		if b.Records.Load() == 0 {
 			err = errors.Join(err, os.Remove(partial))
 		}
 		return err
@@ -163,75 +186,54 @@ func (b *backupJob) run(ctx context.Context, path string) (err error) {
 		return err
 	}
 	if _, err := checkBackup(ctx, b.reporter, partial, f, "", nil); err != nil {
-		return fmt.Errorf("the backup was written, but cannot be read back: %w (run it again to replace the damaged part)", err)
+		return fmt.Errorf("the backup was written, but cannot be read back: %w", err)
 	}
 	if err := f.Close(); err != nil {
 		return fmt.Errorf("write %s: %w", partial, err)
 	}
-	if err := errors.Join(os.Rename(partial, path), syncDirectory(filepath.Dir(path))); err != nil {
-		return err
-	}
-	return nil
+	return errors.Join(os.Rename(partial, path), syncDirectory(filepath.Dir(path)))
 }
 
 func (b *backupJob) result(path string) *Result {
-	r := &Result{File: path, Tenants: len(b.contents.Tenants), DataLoss: b.contents.DataLoss, MissingNodes: b.missing}
+	c := b.contents
+	r := &Result{File: path, Tenants: len(c.Tenants) - len(b.unread), MissingTenants: b.unread, DataLoss: c.DataLoss, MissingNodes: b.missing}
 	r.Versions, r.Bytes = b.file.Written()
-	if previous := b.contents.Previous; previous != nil {
-		r.Incremental, r.Since = true, previous.CreatedAt
+	if c.Moment != 0 {
+		r.Moment = time.UnixMilli(c.Moment).UTC()
+	}
+	if c.Previous != nil {
+		r.Incremental, r.Since = true, c.Previous.CreatedAt
 	}
 	return r
 }
 
-// hasVersions reports whether the partial file contains any data, so that a later run should resume the file.
-func (b *backupJob) hasVersions() bool {
-	versions, _ := b.file.Written()
-	return versions > 0
-}
-
-// errTenantDeleted means that the only tenant of a backup no longer exists.
-var errTenantDeleted = errors.New("deleted during its backup")
-
-// write writes the backup to f, or completes the backup that an earlier run has begun in f.
-func (b *backupJob) write(ctx context.Context, f *os.File) error {
-	var resumed *Progress
-	var err error
-	if b.file, resumed, err = Resume(f); err != nil {
-		return fmt.Errorf("%s: %w; remove it to start again", f.Name(), err)
-	}
-	b.continues = resumed.Contents != nil
-	if err := b.begin(ctx, f, resumed); err != nil {
+// stream takes a snapshot, writes the backup to w, and closes the snapshot.
+func (b *backupJob) stream(ctx context.Context, w io.Writer) (err error) {
+	b.attempt = attempt{}
+	b.Records.Store(0)
+	b.Bytes.Store(0)
+	if err := b.begin(ctx); err != nil {
 		return err
 	}
-	if had, _ := b.file.Written(); had > 0 {
-		b.reporter.Printf("continuing %s, which contains %d versions", f.Name(), had)
+	defer b.abandon(ctx)
+	if err := b.list(ctx, b.contents); err != nil {
+		return err
 	}
-	b.Start = time.Now()
-	hide := b.reporter.Show(b)
-	err = b.tenants(ctx, resumed)
-	hide()
-	if err != nil && b.hasVersions() && !errors.Is(err, errTenantDeleted) {
-		return fmt.Errorf("%w (run it again to continue)", err)
-	}
-	return err
-}
-
-func (b *backupJob) stream(ctx context.Context, w io.Writer) error {
-	c, err := b.describe(ctx)
-	if err == nil {
-		err = b.start(ctx, w, c)
-	}
-	if err != nil {
+	if b.file, err = NewWriter(w, b.contents); err != nil {
 		return err
 	}
 	b.Start = time.Now()
 	hide := b.reporter.Show(b)
-	err = b.tenants(ctx, new(Progress))
+	err = b.tenants(ctx)
 	hide()
 	if err != nil {
 		return fmt.Errorf("%w (the backup is incomplete)", err)
 	}
-	return nil
+	mark := b.end(ctx)
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return b.file.End(mark)
 }
 
 // syncDirectory makes a rename durable.
@@ -241,47 +243,4 @@ func syncDirectory(path string) error {
 		return err
 	}
 	return errors.Join(d.Sync(), d.Close())
-}
-
-// begin resumes the interrupted backup in f if possible. Otherwise begin empties f, resets the given Progress, and
-// starts a new backup.
-func (b *backupJob) begin(ctx context.Context, f *os.File, resumed *Progress) error {
-	since := ""
-	if b.previous != nil {
-		since = b.previous.contents.ID
-	}
-	now, err := b.describe(ctx)
-	if err != nil {
-		return err
-	}
-	if begun := resumed.Contents; begun != nil {
-		reason, err := obsolete(begun, now, since)
-		if err != nil {
-			return fmt.Errorf("%s %w", f.Name(), err)
-		}
-		if reason == "" {
-			if b.contents = begun; begun.Previous == nil { // The interrupted backup is a full backup, and is resumed as one.
-				b.previous = nil
-			}
-			return nil
-		}
-		b.reporter.Printf("replacing %s, because %s", f.Name(), reason)
-	}
-	*resumed, b.continues, b.file = Progress{}, false, new(Writer)
-	if err := cut(f, 0); err != nil {
-		return err
-	}
-	return b.start(ctx, f, now)
-}
-
-// start writes the beginning of a backup.
-func (b *backupJob) start(ctx context.Context, w io.Writer, c *Contents) (err error) {
-	if err := b.list(ctx, c); err != nil {
-		return err
-	}
-	b.contents = c
-	if b.file, err = NewWriter(w); err != nil {
-		return err
-	}
-	return b.file.Contents(c)
 }

@@ -13,13 +13,18 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // WriteStore adds a backup of one tenant, or of all tenants if tenant is empty, to a store. The backup is
 // incremental if possible. Old backups are removed only after the new backup was verified.
-// An interrupted backup is not resumed.
 func WriteStore(ctx context.Context, conn *remote.Conn, store Store, tenant string, policy Policy, reporter progress.Reporter) (*Result, error) {
-	s := &storeJob{backupJob: backupJob{conn: conn, opts: Options{Tenant: tenant}, reporter: reporter}, store: store, policy: policy}
+	s := &storeJob{backupJob: backupJob{conn: conn, opts: Options{Tenant: tenant}, reporter: reporter, restarts: maxRestarts}, store: store, policy: policy}
+	cluster, err := beginBackup(ctx, conn, new(pb.BeginBackupRequest))
+	if err != nil {
+		return nil, err
+	}
+	s.ahead = time.Until(time.UnixMilli(cluster.GetMomentMs()))
 	before, err := list(ctx, store)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // The directory does not exist before the first backup.
 		return nil, err
@@ -28,18 +33,18 @@ func WriteStore(ctx context.Context, conn *remote.Conn, store Store, tenant stri
 	if err == nil {
 		s.abortAbandoned(ctx)
 	}
-	if err := s.choosePrevious(ctx, before); err != nil {
+	if err := s.choosePrevious(ctx, before, cluster.GetClusterId()); err != nil {
 		return nil, err
 	}
-	m, err := s.upload(ctx)
-	if full := (*mustBeFullError)(nil); errors.As(err, &full) {
-		s.makeFull(full)
+	var m *Manifest
+	err = s.repeat(func() (err error) {
 		m, err = s.upload(ctx)
-	}
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	s.date(m, before)
+	m.Place = before.next()
 	if err := s.verify(ctx, m); err != nil {
 		return nil, err
 	}
@@ -54,24 +59,26 @@ type storeJob struct {
 	backupJob
 	store  Store
 	policy Policy
-	last   *Entry // last is the store's newest backup of the same cluster and tenants, or nil.
+	last   *Entry        // last is the store's newest backup of the same cluster and tenants, or nil.
+	ahead  time.Duration // The field ahead is how far the cluster's clock is ahead of the local clock.
 }
+
+// now returns the time by the cluster's clock.
+func (s *storeJob) now() time.Time { return time.Now().Add(s.ahead).UTC() }
+
+// cautiousNow returns the earlier of the cluster's and the local time, so that one wrong clock removes nothing.
+func (s *storeJob) cautiousNow() time.Time { return time.Now().Add(min(s.ahead, 0)) }
 
 // abortAbandoned removes the uploads of killed commands. Such uploads are invisible in a bucket, but cost money.
 func (s *storeJob) abortAbandoned(ctx context.Context) {
-	limit := time.Now().Add(-abandonedAfter)
+	limit := s.cautiousNow().Add(-abandonedAfter)
 	if err := s.store.Abort(ctx, func(name string) bool { return beganBefore(name, limit) }); err != nil {
 		s.reporter.Printf("warning: %v", err)
 	}
 }
 
 // choosePrevious picks the stored backup that the new incremental backup builds on, unless a full backup is due.
-func (s *storeJob) choosePrevious(ctx context.Context, l listing) error {
-	begun, _, err := s.mark(ctx)
-	if err != nil {
-		return err
-	}
-	cluster := begun.GetClusterId()
+func (s *storeJob) choosePrevious(ctx context.Context, l listing, cluster string) error {
 	s.last = l.last(func(e *Entry) bool { return e.readable() && e.Cluster == cluster && e.Only == s.opts.Tenant })
 	if other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != cluster }); other != nil {
 		s.reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed", s.store.Path(""), other.Cluster)
@@ -79,7 +86,7 @@ func (s *storeJob) choosePrevious(ctx context.Context, l listing) error {
 	if s.last == nil || s.policy.Full {
 		return nil
 	}
-	if reason := s.policy.newChainReason(s.last, time.Now()); reason != "" {
+	if reason := s.policy.newChainReason(s.last, s.now()); reason != "" {
 		s.reporter.Printf("making a full backup, because %s", reason)
 		return nil
 	}
@@ -90,8 +97,11 @@ func (s *storeJob) choosePrevious(ctx context.Context, l listing) error {
 		return err
 	}
 	s.previous = &backupFile{
-		contents: &Contents{ID: m.Base.ID, CreatedAt: m.Base.CreatedAt, Mark: m.Base.Mark, Cluster: m.Cluster},
-		tenants:  map[string]*TenantEnd{}, settings: map[string]*Tenant{},
+		contents: &Contents{ID: m.Base.ID, CreatedAt: m.Base.CreatedAt, Cluster: m.Cluster}, end: new(End),
+		tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{},
+	}
+	if m.OneMoment {
+		s.previous.contents.Moment, s.previous.end.Mark = m.Time.UnixMilli(), m.Base.Mark
 	}
 	for _, t := range m.Base.Tenants {
 		s.previous.settings[t.ID], s.previous.tenants[t.ID] = t, &TenantEnd{ID: t.ID}
@@ -99,11 +109,9 @@ func (s *storeJob) choosePrevious(ctx context.Context, l listing) error {
 	return nil
 }
 
-// upload writes the data object of a backup to the store, and returns a manifest whose Time is not yet set.
+// upload writes the data object of a backup to the store, and returns a manifest whose Place is not yet set.
 func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
-	s.Records.Store(0)
-	s.Bytes.Store(0)
-	m, stored := &Manifest{Name: newName(), Recipients: publicKeys(s.policy.Recipients)}, newDigest()
+	m, stored := &Manifest{Name: newName(s.now()), Recipients: publicKeys(s.policy.Recipients)}, newDigest()
 	var written *backupFile
 	err := s.store.Put(ctx, m.object(), func(object io.Writer) error {
 		w, err := encrypt(io.MultiWriter(object, stored), m.Recipients)
@@ -124,8 +132,12 @@ func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 		m.Chain, m.Previous = s.last.Chain, s.last.Name
 	}
 	m.Base = &Base{ID: c.ID, CreatedAt: c.CreatedAt, Mark: c.Mark}
+	m.Time, m.Missing = s.now().Truncate(time.Millisecond), s.unread
+	if m.OneMoment = c.Moment != 0; m.OneMoment {
+		m.Time, m.Base.Mark = time.UnixMilli(c.Moment).UTC(), written.end.Mark
+	}
 	for _, id := range c.Tenants {
-		if !written.tenants[id].Gone {
+		if written.has(id) {
 			m.Base.Tenants = append(m.Base.Tenants, written.settings[id])
 		}
 	}
@@ -155,15 +167,6 @@ type unreported struct{}
 
 func (unreported) Show(fmt.Stringer) func() { return func() {} }
 func (unreported) Printf(string, ...any)    {}
-
-// date sets a backup's time in its manifest: later than all earlier backups in the store, even if the clock went back.
-func (s *storeJob) date(m *Manifest, before listing) {
-	m.Time = time.Now().UTC().Truncate(time.Millisecond)
-	if last := before.last((*Entry).readable); last != nil && !last.Time.Before(m.Time) {
-		s.reporter.Printf("warning: the last backup is of %s, which is ahead of this machine's clock", human.Time(last.Time.Unix()))
-		m.Time = last.Time.Add(time.Millisecond)
-	}
-}
 
 // verify downloads the new object, and compares the checksum with the manifest.
 func (s *storeJob) verify(ctx context.Context, m *Manifest) error {
@@ -197,7 +200,7 @@ func (s *storeJob) finish(ctx context.Context, m *Manifest) (*Result, error) {
 	}
 	s.record(ctx)
 	r := s.result(path)
-	if r.Removed, err = s.policy.prune(ctx, s.store, l, own, time.Now()); err != nil {
+	if r.Removed, err = s.policy.prune(ctx, s.store, l, own, s.cautiousNow()); err != nil {
 		return nil, fmt.Errorf("%s is complete, but old backups were not removed: %w", path, err)
 	}
 	return r, nil

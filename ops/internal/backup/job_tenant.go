@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -31,81 +32,78 @@ func (b *backupJob) tenant(ctx context.Context, id string) (t *Tenant, err error
 	return t, err
 }
 
-// tenants backs up the tenants that the file does not contain completely yet, and ends the file.
-func (b *backupJob) tenants(ctx context.Context, resumed *Progress) error {
-	if resumed.Whole {
+// tenants backs up all tenants. A tenant that the cluster cannot read is recorded as missing, so that the tenant does
+// not stop the others. A backup without any readable tenant fails.
+func (b *backupJob) tenants(ctx context.Context) error {
+	var first error
+	saved := false
+	for i, id := range b.contents.Tenants {
+		b.at.Store(int64(i + 1))
+		cause, err := b.writeTenant(ctx, id)
+		if err != nil {
+			return err
+		}
+		failure := fmt.Errorf("back up tenant %q: %w", id, b.suggest(cause))
+		switch gone := status.Code(cause) == codes.NotFound; {
+		case cause == nil:
+			saved, err = true, b.file.TenantEnd(false)
+		case gone && b.opts.Tenant != "":
+			return fmt.Errorf("tenant %q was deleted during its backup", id)
+		case gone:
+			b.reporter.Printf("tenant %q was deleted during the backup and will not be restored", id)
+			err = b.file.TenantEnd(true)
+		case !ofTenant(cause) || b.beginsAgain(cause) || len(b.contents.Tenants) == 1:
+			return failure
+		default:
+			b.reporter.Printf("warning: %s", b.conn.Describe(failure))
+			first, b.unread = cmp.Or(first, failure), append(b.unread, id)
+			err = b.file.TenantMissing(b.conn.Describe(cause).String())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if saved {
 		return nil
 	}
-	for i, id := range b.contents.Tenants[resumed.Done:] {
-		b.at.Store(int64(resumed.Done + i + 1))
-		gone, err := b.writeTenant(ctx, id, resumed)
-		resumed.Begun = nil
-		if err != nil {
-			if !b.opts.AcceptDataLoss {
-				err = remote.SuggestDataLoss(err)
-			}
-			return fmt.Errorf("back up tenant %q: %w", id, err)
-		}
-		if gone && b.opts.Tenant != "" {
-			return fmt.Errorf("tenant %q was %w", id, errTenantDeleted)
-		}
-		if gone {
-			b.reporter.Printf("tenant %q was deleted during the backup and will not be restored", id)
-		}
-		if err := b.file.TenantEnd(gone); err != nil {
-			return err
-		}
-	}
-	if b.previous != nil { // An incremental backup asks again at the end whether the cluster can supply all changes since the previous backup.
-		if _, full, err := b.mark(ctx); err != nil {
-			return err
-		} else if full != nil {
-			return full
-		}
-	}
-	return b.file.End()
+	return first
 }
 
-// writeTenant writes a tenant's settings and versions, continuing where an earlier run stopped.
-func (b *backupJob) writeTenant(ctx context.Context, id string, resumed *Progress) (gone bool, err error) {
-	t, token := resumed.Begun, ""
-	switch {
-	case t == nil:
-		t, err = b.tenant(ctx, id)
-		if gone = status.Code(err) == codes.NotFound; gone {
-			t = &Tenant{ID: id}
-		} else if err != nil {
-			return false, err
-		}
-		if err := b.file.Tenant(t); err != nil || gone {
-			return gone, err
-		}
-	case t.ReplicationFactor == 0: // The interrupted backup recorded the tenant as deleted. A new tenant with the same id is left out.
-		return true, nil
-	case resumed.Read:
-		return false, nil
-	default:
-		token = resumed.Token
+// ofTenant reports whether an error may concern only one tenant. Errors of the output, the connection, the token and
+// the request would recur with every tenant.
+func ofTenant(err error) bool {
+	s := status.Convert(err)
+	reason, _ := remote.Details(s)
+	return reason != "" && s.Code() != codes.Unauthenticated && s.Code() != codes.PermissionDenied && s.Code() != codes.InvalidArgument
+}
+
+// writeTenant writes a tenant's settings and versions. The result cause says why the export has ended early.
+// The result err means that not even the Tenant block was written.
+func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err error) {
+	t, cause := b.tenant(ctx, id)
+	if cause != nil {
+		return cause, b.file.Tenant(&Tenant{ID: id})
 	}
 	req := &pb.ExportVersionsRequest{
-		TenantId: id, ResumeToken: token, ClusterId: b.contents.Cluster, Keyspace: t.Keyspace, AcceptDataLoss: b.contents.DataLoss,
+		TenantId: id, Snapshot: b.snapshot, ClusterId: b.contents.Cluster, Keyspace: t.Keyspace, AcceptDataLoss: b.contents.DataLoss,
 	}
 	// Only changes are exported, unless the tenant was created after the previous backup or is missing from that backup.
-	if p := b.previous; p != nil && t.same(p.settings[id]) && !p.tenants[id].Gone {
-		req.Since = p.contents.Mark
+	if p := b.previous; b.contents.Previous != nil {
+		if t.Whole = !t.same(p.settings[id]) || !p.has(id); !t.Whole {
+			req.Since = p.end.Mark
+		}
 	}
-	err = b.conn.Export(ctx, req, b.writeVersions)
-	if status.Code(err) == codes.NotFound {
-		return true, nil
+	if err := b.file.Tenant(t); err != nil {
+		return nil, err
 	}
-	return false, err
+	return b.conn.Export(ctx, req, b.writeVersions), nil
 }
 
 func (b *backupJob) writeVersions(m *pb.ExportVersionsResponse) error {
 	block := &Versions{Token: m.GetResumeToken(), Versions: make([]Version, len(m.GetVersions()))}
 	bytes := 0
 	for i, v := range m.GetVersions() {
-		block.Versions[i] = Version{Key: v.GetKey(), Head: v.GetHead(), Value: v.GetValue()}
+		block.Versions[i] = Version{Key: v.GetKey(), Head: v.GetHead(), Value: v.GetValue(), Undecided: v.GetUndecided()}
 		bytes += len(v.GetKey()) + len(v.GetValue())
 	}
 	if err := b.file.Versions(block); err != nil {

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,6 +64,9 @@ func list(ctx context.Context, store Store) (listing, error) {
 		case !ok:
 		case strings.HasSuffix(o.Name, manifestSuffix):
 			e := &Entry{Manifest: Manifest{Name: name, Time: began}}
+			if o.Modified.Before(began) { // A name from a wrong clock must not make an unreadable manifest the newest forever.
+				e.Time = o.Modified.UTC()
+			}
 			l.entries = append(l.entries, e)
 			reads.Go(func() error { return e.read(ctx, store) })
 		case objects[name+manifestSuffix].Name == "":
@@ -74,8 +76,7 @@ func list(ctx context.Context, store Store) (listing, error) {
 	if err := reads.Wait(); err != nil {
 		return listing{}, err
 	}
-	l.entries = slices.DeleteFunc(l.entries, func(e *Entry) bool { return !e.readable() && e.Problem == "" })
-	slices.SortFunc(l.entries, func(a, b *Entry) int { return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Name, b.Name)) })
+	l.sort()
 	earlier := map[string]*Entry{}
 	for _, e := range l.entries {
 		if e.readable() {
@@ -84,6 +85,32 @@ func list(ctx context.Context, store Store) (listing, error) {
 		earlier[e.Name] = e
 	}
 	return l, nil
+}
+
+// sort orders the entries, oldest first, and drops those whose manifests were removed meanwhile. An unreadable
+// manifest has no number, and is placed by its time.
+func (l *listing) sort() {
+	all := l.entries
+	l.entries = slices.DeleteFunc(slices.Clone(all), func(e *Entry) bool { return !e.readable() })
+	slices.SortFunc(l.entries, func(a, b *Entry) int { return a.compare(&b.Manifest) })
+	for _, e := range all {
+		if !e.readable() && e.Problem != "" {
+			before := l.last(func(other *Entry) bool { return !other.Time.After(e.Time) })
+			l.entries = slices.Insert(l.entries, slices.Index(l.entries, before)+1, e)
+		}
+	}
+}
+
+// next returns the place of a new backup.
+func (l listing) next() (p Place) {
+	if last := l.last((*Entry).readable); last != nil {
+		p.After = last.place().After
+	}
+	for _, e := range l.entries {
+		p.Number = max(p.Number, e.Number)
+	}
+	p.Number++
+	return p
 }
 
 // read fills the entry from the manifest. The entry stays unchanged if another command has just removed the manifest.
@@ -112,6 +139,8 @@ func (e *Entry) link(previous *Entry, objects map[string]Object) {
 		e.Problem = e.object() + " is missing"
 	case data.Size != e.Size:
 		e.Problem = fmt.Sprintf("%s has %d bytes instead of %d", e.object(), data.Size, e.Size)
+	case previous != nil && previous.readable() && (previous.Chain != e.Chain || previous.Cluster != e.Cluster || previous.Only != e.Only || previous.OneMoment != e.OneMoment):
+		e.Problem = fmt.Sprintf("%s cannot continue %s, which is of another chain, cluster, tenant or format", e.Name, e.Previous)
 	case previous != nil:
 		e.Problem = previous.Problem
 	case e.Previous != "":

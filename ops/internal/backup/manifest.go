@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -18,7 +19,12 @@ import (
 )
 
 const (
-	manifestFormat = 1
+	// A backup that release 0.1.0 cannot restore has manifestFormat, so that 0.1.0 neither continues nor removes the
+	// backup. All other backups have firstManifestFormat.
+	firstManifestFormat = 1
+	manifestFormat      = 2
+
+	maxNumber      = 1 << 53 // maxNumber limits Place.Number, so that the next number cannot overflow.
 	manifestSuffix = ".json"
 	maxManifest    = 64 << 20 // maxManifest is the size limit of a manifest in bytes.
 
@@ -33,9 +39,13 @@ const (
 // build on the same earlier backup, and each of the two can be restored.
 type Manifest struct {
 	Name     string    `json:"name"`
-	Time     time.Time `json:"time"`               // Time is when the backup ended, and later than all earlier backups in the store.
+	Time     time.Time `json:"time"`               // Time is the backup's moment by the cluster's clock. Without OneMoment, Time is when the backup ended.
 	Chain    string    `json:"chain"`              // Chain names the full backup that a restore of this backup starts from.
 	Previous string    `json:"previous,omitempty"` // Previous names the backup that an incremental backup builds on.
+	Place
+
+	OneMoment bool     `json:"one_moment,omitempty"`      // OneMoment is set if the backup comes from a snapshot.
+	Missing   []string `json:"missing_tenants,omitempty"` // Missing lists the tenants that could not be read.
 
 	Cluster  string `json:"cluster"`
 	Only     string `json:"only,omitempty"` // Only names the tenant of a single-tenant backup.
@@ -48,12 +58,48 @@ type Manifest struct {
 	Base *Base `json:"base,omitempty"` // Base holds the starting point of the next incremental backup. List omits Base, which may be large.
 }
 
+// Place orders the backups of a store without trusting a clock. Release 0.1.0 writes no Place, but dates each backup
+// later than all backups that 0.1.0 can read.
+type Place struct {
+	// Number is one more than the highest number in the store when the backup began. Concurrent backups may share a number.
+	Number int64 `json:"number,omitempty"`
+	// After is the Time of the last backup that release 0.1.0 had written to the store by then, or zero.
+	After time.Time `json:"after,omitzero"`
+}
+
+// place returns the position of a backup in its store, also for a backup of release 0.1.0.
+func (m *Manifest) place() Place {
+	if m.Number == 0 {
+		return Place{After: m.Time}
+	}
+	return m.Place
+}
+
+// compare orders backups, oldest first.
+func (m *Manifest) compare(other *Manifest) int {
+	a, b := m.place(), other.place()
+	return cmp.Or(a.After.Compare(b.After), cmp.Compare(a.Number, b.Number), m.Time.Compare(other.Time), strings.Compare(m.Name, other.Name))
+}
+
+// check returns an error if the manifest contradicts itself.
+func (m *Manifest) check() error {
+	switch {
+	case m.Base == nil || slices.Contains(m.Base.Tenants, nil) || m.Time.IsZero():
+		return errors.New("it is incomplete")
+	case m.Number < 0 || m.Number > maxNumber || m.Size <= 0 || m.Versions < 0:
+		return fmt.Errorf("it has the number %d, %d bytes and %d versions, which cannot be true", m.Number, m.Size, m.Versions)
+	case m.Previous == m.Name || (m.Previous == "") != (m.Chain == m.Name):
+		return fmt.Errorf("it continues %q in the chain of %q, which cannot be true", m.Previous, m.Chain)
+	}
+	return nil
+}
+
 // Base is what the next incremental backup needs to know of a backup.
 type Base struct {
-	ID        string    `json:"id"` // ID, CreatedAt and Mark are copied from the backup's Contents.
+	ID        string    `json:"id"` // ID, CreatedAt and Mark are copied from the backup file.
 	CreatedAt int64     `json:"created_at"`
 	Mark      []byte    `json:"mark"`
-	Tenants   []*Tenant `json:"tenants"` // Tenants omits tenants that were deleted during the backup.
+	Tenants   []*Tenant `json:"tenants"` // Tenants omits tenants that were deleted during the backup, or could not be read.
 }
 
 // storedManifest adds a checksum to a manifest, because a damaged Base could make the next incremental backup miss keys.
@@ -72,8 +118,8 @@ func (m *Manifest) object() string {
 }
 
 // newName returns a unique name for a backup that begins now.
-func newName() string {
-	return time.Now().UTC().Format(nameTime) + "-" + strings.ToLower(rand.Text()[:12])
+func newName(now time.Time) string {
+	return now.UTC().Format(nameTime) + "-" + strings.ToLower(rand.Text()[:12])
 }
 
 var objectName = regexp.MustCompile(`^((\d{8}T\d{6}Z)-[a-z2-7]{12})\.(json|backup|backup\.age)$`)
@@ -93,8 +139,12 @@ func writeManifest(ctx context.Context, store Store, m *Manifest) error {
 	if err != nil {
 		return err
 	}
+	format := firstManifestFormat
+	if m.OneMoment || len(m.Missing) > 0 {
+		format = manifestFormat
+	}
 	return store.Put(ctx, m.Name+manifestSuffix, func(w io.Writer) error {
-		return json.NewEncoder(w).Encode(storedManifest{manifestFormat, fmt.Sprintf("%x", sha256.Sum256(body)), body})
+		return json.NewEncoder(w).Encode(storedManifest{format, fmt.Sprintf("%x", sha256.Sum256(body)), body})
 	})
 }
 
@@ -126,8 +176,8 @@ func decodeManifest(text []byte) (*Manifest, error) {
 	if err := json.Unmarshal(text, &stored); err != nil {
 		return nil, err
 	}
-	if stored.Format != manifestFormat {
-		return nil, fmt.Errorf("it has format %d, and this release knows format %d", stored.Format, manifestFormat)
+	if stored.Format < firstManifestFormat || stored.Format > manifestFormat {
+		return nil, fmt.Errorf("it has format %d, and this release knows formats up to %d", stored.Format, manifestFormat)
 	}
 	var body bytes.Buffer
 	if json.Compact(&body, stored.Backup) != nil || fmt.Sprintf("%x", sha256.Sum256(body.Bytes())) != stored.Checksum {
@@ -137,10 +187,7 @@ func decodeManifest(text []byte) (*Manifest, error) {
 	if err := json.Unmarshal(stored.Backup, m); err != nil {
 		return nil, err
 	}
-	if m.Base == nil || slices.Contains(m.Base.Tenants, nil) {
-		return nil, errors.New("it is incomplete")
-	}
-	return m, nil
+	return m, m.check()
 }
 
 // digest is a writer that computes the size and SHA-256 checksum of the written data.

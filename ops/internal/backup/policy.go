@@ -23,7 +23,7 @@ const (
 // Policy says how backups are kept in a Store.
 type Policy struct {
 	// Keep is how long a full backup and its incremental backups stay after the last of these was made; 0 means forever.
-	// The newest such group always stays.
+	// The newest such group always stays, and so do the last complete backup of each tenant and of all tenants.
 	Keep time.Duration
 	// Recipients are age public keys, or comma-separated lists of keys. Without recipients, backups are not encrypted.
 	Recipients []string
@@ -41,7 +41,7 @@ func (p *Policy) Check() error {
 func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 	chain := last.chain()
 	// A full backup and its incremental backups are only removed together, so they must not span more than Keep.
-	age := now.Sub(chain[0].Time)
+	age := now.Sub(chain[0].Time).Abs()
 	switch {
 	case last.Problem != "":
 		return last.Problem
@@ -64,16 +64,30 @@ func (p *Policy) expired(l listing, own *Entry, now time.Time) (old []*Entry) {
 	if p.Keep == 0 {
 		return nil
 	}
-	needed, full := map[string]bool{own.Chain: true}, own.chain()[0]
-	for _, e := range l.entries {
+	ours := func(e *Entry) bool { return e.readable() && e.Cluster == own.Cluster && e.Only == own.Only }
+	needed := map[string]bool{own.Chain: true}
+	keepLast := func(complete func(*Entry) bool) {
+		if e := l.last(func(e *Entry) bool { return ours(e) && e.Problem == "" && complete(e) }); e != nil {
+			needed[e.Chain] = true
+		}
+	}
+	keepLast(func(e *Entry) bool { return len(e.Missing) == 0 })
+	for _, id := range own.Missing {
+		keepLast(func(e *Entry) bool { return !slices.Contains(e.Missing, id) })
+	}
+	full, made := own.chain()[0], now
+	for _, e := range slices.Backward(l.entries) {
+		if !e.Time.After(now) { // A backup that is dated in the future counts as made with its successor.
+			made = e.Time
+		}
 		// A chain (a full backup and its incremental backups) stays unless the chain ended before the new backup's chain
 		// began. Otherwise two commands that run at once could remove each other's chains.
-		if now.Sub(e.Time) <= p.Keep || !e.Time.Before(full.Time) {
+		if now.Sub(made) <= p.Keep || e.compare(&full.Manifest) >= 0 {
 			needed[e.Chain] = true
 		}
 	}
 	for _, e := range slices.Backward(l.entries) {
-		if e.readable() && e.Cluster == own.Cluster && e.Only == own.Only && !needed[e.Chain] {
+		if ours(e) && !needed[e.Chain] {
 			old = append(old, e)
 		}
 	}

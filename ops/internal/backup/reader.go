@@ -29,6 +29,7 @@ type Block struct {
 // and at the end the checksum of the whole file. A Reader keeps one block in memory.
 type Reader struct {
 	r        *bufio.Reader
+	format   uint32
 	sum      hash.Hash
 	offset   int64
 	blocks   int64
@@ -60,11 +61,11 @@ func NewReader(r io.Reader) (*Reader, error) {
 	if want := crc32.Checksum(body, castagnoli); sum != want {
 		return nil, &DamageError{Found: fmt.Sprintf("a header with the checksum %08x", sum), Want: fmt.Sprintf("%08x", want)}
 	}
-	switch f := binary.LittleEndian.Uint32(header[len(magic):]); {
-	case f < format:
-		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, f)
-	case f > format:
-		return nil, fmt.Errorf("%w: %d, but this release supports formats up to %d; use the newer release that wrote the file", ErrUnknownFormat, f, format)
+	switch b.format = binary.LittleEndian.Uint32(header[len(magic):]); {
+	case b.format < formatQuorum:
+		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, b.format)
+	case b.format > formatMoment:
+		return nil, fmt.Errorf("%w: %d, but this release supports formats up to %d; use the newer release that wrote the file", ErrUnknownFormat, b.format, formatMoment)
 	}
 	b.sum.Write(header)
 	b.offset = headerBytes64
@@ -123,7 +124,7 @@ func (b *Reader) Next() (*Block, error) {
 		return nil, err
 	}
 	block := &Block{Kind: kind, Offset: b.offset}
-	if err := block.decode(payload); err != nil {
+	if err := block.decode(payload, b.format); err != nil {
 		return nil, b.damaged(fmt.Sprintf("in a block of kind %q %v", kind, err), "what this release writes")
 	}
 	if err := b.follow(block); err != nil {
@@ -165,7 +166,7 @@ func (b *Reader) read() (payload []byte, kind Kind, err error) {
 	return b.buffer[blockHeader:], Kind(b.buffer[16]), nil
 }
 
-func (x *Block) decode(payload []byte) (err error) {
+func (x *Block) decode(payload []byte, format uint32) (err error) {
 	object := func(v any) error {
 		d := json.NewDecoder(bytes.NewReader(payload))
 		d.DisallowUnknownFields()
@@ -185,7 +186,7 @@ func (x *Block) decode(payload []byte) (err error) {
 		x.Tenant = new(Tenant)
 		return object(x.Tenant)
 	case KindVersions:
-		x.Versions, err = decodeVersions(payload)
+		x.Versions, err = decodeVersions(payload, format)
 		return err
 	case KindTenantEnd:
 		x.TenantEnd = new(TenantEnd)
@@ -215,7 +216,9 @@ func (b *Reader) follow(x *Block) error {
 		if err := order(b.last == 0); err != nil {
 			return err
 		}
-		b.contents = x.Contents
+		if b.contents = x.Contents; b.contents.format() != b.format {
+			return b.damaged(fmt.Sprintf("the contents of format %d", b.contents.format()), "those of format %d", b.format)
+		}
 	case KindTenant:
 		if err := order(!inTenant && b.last != 0); err != nil {
 			return err
@@ -240,7 +243,7 @@ func (b *Reader) follow(x *Block) error {
 			return err
 		}
 		found := *x.TenantEnd
-		found.Gone = false
+		found.Gone, found.Missing = false, ""
 		if found != b.tenant {
 			return b.damaged(fmt.Sprintf("the end of tenant %q with %d versions and %d bytes", found.ID, found.Versions, found.Bytes),
 				"that of %q with %d and %d", b.tenant.ID, b.tenant.Versions, b.tenant.Bytes)
@@ -250,7 +253,7 @@ func (b *Reader) follow(x *Block) error {
 			return err
 		}
 		want := End{Blocks: b.blocks, Versions: b.total.Versions, Bytes: b.total.Bytes, SHA256: hex.EncodeToString(b.sum.Sum(nil))}
-		if *x.End != want || b.tenants != len(b.contents.Tenants) {
+		if x.End.String() != want.String() || b.tenants != len(b.contents.Tenants) {
 			return b.damaged(fmt.Sprintf("the end of %d tenants with %s", b.tenants, x.End), "that of %d with %s", len(b.contents.Tenants), &want)
 		}
 	}

@@ -243,7 +243,7 @@ func (r *restoreJob) interrupted(err error) error {
 
 // chosen reports whether to restore a tenant.
 func (r *restoreJob) chosen(id string) bool {
-	return (r.opts.Tenant == "" || r.opts.Tenant == id) && !r.last().tenants[id].Gone
+	return (r.opts.Tenant == "" || r.opts.Tenant == id) && r.last().has(id)
 }
 
 // selected returns the versions whose keys begin with one of RestoreOptions.Prefixes, if any prefix is given.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // open returns a reader for verifying a backup, and a function that reopens the backup for the restore.
@@ -84,7 +85,7 @@ func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) erro
 	if r.opts.check || r.opts.AsNew {
 		return nil
 	}
-	begun, _, err := (&backupJob{conn: r.conn}).mark(ctx)
+	begun, err := beginBackup(ctx, r.conn, new(pb.BeginBackupRequest))
 	if err != nil || begun.GetClusterId() != chosen.Cluster {
 		return err
 	}
@@ -119,6 +120,9 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 	// Unless a tenant was selected, a backup of all tenants is preferred even to a later backup of one tenant.
 	if opts.Tenant == "" && l.last(func(e *Entry) bool { return e.readable() && e.Only == "" }) != nil {
 		matching.entries = slices.DeleteFunc(matching.entries, func(e *Entry) bool { return e.Only != "" })
+	}
+	if !at.IsZero() { // The times decide, so that a later backup from a clock that was behind does not hide the earlier ones.
+		slices.SortStableFunc(matching.entries, func(a, b *Entry) int { return a.Time.Compare(b.Time) })
 	}
 	chosen := matching.last(func(*Entry) bool { return true })
 	switch {

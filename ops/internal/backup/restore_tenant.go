@@ -141,7 +141,7 @@ func (r *restoreJob) importVersions(ctx context.Context, tenant string, versions
 		TenantId: tenant, Versions: make([]*pb.StoredVersion, len(versions)), AsNew: r.opts.AsNew, Plan: r.opts.Plan, OnlyAbsent: r.opts.Deleted,
 	}
 	for i, v := range versions {
-		req.Versions[i] = &pb.StoredVersion{Key: v.Key, Head: v.Head, Value: v.Value}
+		req.Versions[i] = &pb.StoredVersion{Key: v.Key, Head: v.Head, Value: v.Value, Undecided: v.Undecided}
 	}
 	err = r.conn.Resume(ctx, remote.Transient, func() (bool, error) {
 		err := r.conn.Once(ctx, func(ctx context.Context) (err error) {

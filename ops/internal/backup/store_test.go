@@ -217,11 +217,11 @@ func TestDamagedManifestsAreFound(t *testing.T) {
 		}
 	}
 	// One of a later release is neither used nor removed.
-	h.must(os.WriteFile(path, bytes.Replace(text, []byte(`"format":1`), []byte(`"format":2`), 1), 0o600))
+	h.must(os.WriteFile(path, bytes.Replace(text, []byte(`"format":1`), []byte(`"format":3`), 1), 0o600))
 	own, policy := h.add(Manifest{}, nil), Policy{Keep: 1}
 	l := h.list()
 	if len(l.orphans) > 0 || len(policy.expired(l, &Entry{Manifest: *own}, time.Now().Add(day))) > 0 ||
-		l.last(func(e *Entry) bool { return strings.Contains(e.Problem, "format 2") }) == nil {
+		l.last(func(e *Entry) bool { return strings.Contains(e.Problem, "format 3") }) == nil {
 		t.Errorf("%+v", l)
 	}
 }

@@ -14,6 +14,7 @@ import (
 // Writer writes a backup file, with one Write call for each block. Only Reader checks the order of blocks.
 type Writer struct {
 	w      io.Writer
+	format uint32
 	sum    hash.Hash
 	blocks int64
 	buffer []byte
@@ -21,12 +22,15 @@ type Writer struct {
 	tenant TenantEnd // tenant counts the versions of the current tenant.
 }
 
-// NewWriter writes the file header.
-func NewWriter(w io.Writer) (*Writer, error) {
-	b := &Writer{w: w, sum: sha256.New()}
-	header := binary.LittleEndian.AppendUint32([]byte(magic), format)
+// NewWriter writes the file header and the first block. Contents.Moment selects the format.
+func NewWriter(w io.Writer, c *Contents) (*Writer, error) {
+	b := &Writer{w: w, format: c.format(), sum: sha256.New()}
+	header := binary.LittleEndian.AppendUint32([]byte(magic), b.format)
 	header = binary.LittleEndian.AppendUint32(header, crc32.Checksum(header, castagnoli))
-	return b, b.write(header)
+	if err := b.write(header); err != nil {
+		return nil, err
+	}
+	return b, b.object(KindContents, c)
 }
 
 func (b *Writer) write(p []byte) error {
@@ -36,9 +40,6 @@ func (b *Writer) write(p []byte) error {
 	}
 	return nil
 }
-
-// Contents writes the first block.
-func (b *Writer) Contents(c *Contents) error { return b.object(KindContents, c) }
 
 // Tenant writes the block with a tenant's settings, which precedes the tenant's keys in the backup file.
 func (b *Writer) Tenant(t *Tenant) error {
@@ -50,7 +51,7 @@ func (b *Writer) Tenant(t *Tenant) error {
 func (b *Writer) Versions(v *Versions) error {
 	b.tenant.count(v)
 	b.total.count(v)
-	return b.block(KindVersions, func(dst []byte) []byte { return appendVersions(dst, v) })
+	return b.block(KindVersions, func(dst []byte) []byte { return appendVersions(dst, v, b.format) })
 }
 
 func (e *TenantEnd) count(v *Versions) {
@@ -66,10 +67,16 @@ func (b *Writer) TenantEnd(gone bool) error {
 	return b.object(KindTenantEnd, &b.tenant)
 }
 
-// End writes the last block.
-func (b *Writer) End() error {
+// TenantMissing ends the current tenant, which could not be read to the end. The reason must not be empty.
+func (b *Writer) TenantMissing(reason string) error {
+	b.tenant.Missing = reason
+	return b.TenantEnd(false)
+}
+
+// End writes the last block. The mark must be nil in format 2.
+func (b *Writer) End(mark []byte) error {
 	return b.object(KindEnd, &End{
-		Blocks: b.blocks, Versions: b.total.Versions, Bytes: b.total.Bytes, SHA256: hex.EncodeToString(b.sum.Sum(nil)),
+		Blocks: b.blocks, Versions: b.total.Versions, Bytes: b.total.Bytes, SHA256: hex.EncodeToString(b.sum.Sum(nil)), Mark: mark,
 	})
 }
 

@@ -42,6 +42,7 @@ func (c *Conn) exportOnce(ctx context.Context, req *pb.ExportVersionsRequest, re
 		if err := receive(m); err != nil {
 			return progressed, err
 		}
+		req.Verdicts = append(req.Verdicts, m.GetVerdicts()...)
 		if req.ResumeToken = m.GetResumeToken(); req.ResumeToken == "" {
 			return progressed, nil
 		}

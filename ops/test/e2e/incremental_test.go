@@ -115,7 +115,7 @@ func TestIncrementalBackups(t *testing.T) {
 	has(other, want)
 }
 
-// A backup that cannot be incremental is a full one, and an interrupted one is continued.
+// A backup that cannot be incremental is a full one.
 func TestIncrementalBackupsThatMustBeFull(t *testing.T) {
 	t.Parallel()
 	p := harness.StartDev(t)
@@ -143,34 +143,6 @@ func TestIncrementalBackupsThatMustBeFull(t *testing.T) {
 	if got := ran("restore", "-check", file("next")); !strings.Contains(got, "2 versions") || strings.Contains(got, "continues") {
 		t.Errorf("the backup is not full: %s", got)
 	}
-
-	ran("backup", "-out", file("whole"), "-since", file("full"))
-	whole, err := os.ReadFile(file("whole"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(file("cut.partial"), whole[:len(whole)-10], 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, stderr, code := p.Command("backup", "-out", file("cut")); code != 1 || !strings.Contains(stderr, "name that one with -since") {
-		t.Errorf("continued without the previous backup: exit %d, %s", code, stderr)
-	}
-	if got := ran("backup", "-out", file("cut"), "-since", file("full")); !strings.Contains(got, "continuing ") {
-		t.Errorf("not continued: %s", got)
-	}
-	if got, err := os.ReadFile(file("cut")); err != nil || !bytes.Equal(got, whole) {
-		t.Errorf("the continued backup differs from the whole one: %v", err)
-	}
-	// It began long ago by now, so it starts again.
-	if err := os.Remove(file("cut")); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(file("cut.partial"), whole[:len(whole)-10], 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if got := ran("backup", "-out", file("cut"), "-since", old); !strings.Contains(got, "making a full backup") || !strings.Contains(got, "backed up 2 versions") {
-		t.Errorf("not started again: %s", got)
-	}
 }
 
 // age writes a copy of a backup that began two days earlier.
@@ -186,7 +158,7 @@ func age(t *testing.T, from, to string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := backup.NewWriter(&out)
+	var w *backup.Writer
 	for err == nil {
 		var b *backup.Block
 		if b, err = r.Next(); err != nil {
@@ -194,8 +166,7 @@ func age(t *testing.T, from, to string) {
 		}
 		switch b.Kind {
 		case backup.KindContents:
-			b.Contents.Mark = regexp.MustCompile(`"at":\d+`).ReplaceAll(b.Contents.Mark, []byte(`"at":1700000000000`))
-			err = w.Contents(b.Contents)
+			w, err = backup.NewWriter(&out, b.Contents)
 		case backup.KindTenant:
 			err = w.Tenant(b.Tenant)
 		case backup.KindVersions:
@@ -203,7 +174,7 @@ func age(t *testing.T, from, to string) {
 		case backup.KindTenantEnd:
 			err = w.TenantEnd(b.TenantEnd.Gone)
 		case backup.KindEnd:
-			err = w.End()
+			err = w.End(regexp.MustCompile(`"at":\d+`).ReplaceAll(b.End.Mark, []byte(`"at":1700000000000`)))
 		}
 	}
 	if !errors.Is(err, io.EOF) {

@@ -1,0 +1,136 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+const (
+	// maxRestarts is how often a backup begins again after losing its snapshot.
+	maxRestarts = 2
+	// abandonTimeout is how long a failed or interrupted backup waits for its snapshot to be closed.
+	abandonTimeout = 3 * time.Second
+)
+
+// beginBackup calls BeginBackup. An empty request only asks for the cluster's id and time. The local clock stands in
+// for a coordinator of release 0.1.0, which sends no time.
+func beginBackup(ctx context.Context, conn *remote.Conn, req *pb.BeginBackupRequest) (begun *pb.BeginBackupResponse, err error) {
+	err = conn.Retry(ctx, func(ctx context.Context) (err error) {
+		begun, err = conn.BeginBackup(ctx, req)
+		return err
+	})
+	if err == nil && begun.GetMomentMs() == 0 {
+		begun.MomentMs = time.Now().UnixMilli()
+	}
+	return begun, err
+}
+
+// begin takes the snapshot, and decides whether the backup is incremental.
+func (b *backupJob) begin(ctx context.Context) error {
+	req := &pb.BeginBackupRequest{Snapshot: !b.opts.AcceptDataLoss}
+	if b.previous != nil {
+		req.PreviousMark = b.previous.end.Mark
+	}
+	begun, err := beginBackup(ctx, b.conn, req)
+	if err != nil {
+		return b.suggest(err)
+	}
+	c := &Contents{ID: uuid.NewString(), CreatedAt: begun.GetMomentMs() / 1000, Only: b.opts.Tenant, Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss}
+	if b.contents, b.snapshot = c, begun.GetSnapshot(); len(b.snapshot) > 0 {
+		c.Moment = begun.GetMomentMs()
+	} else if !c.DataLoss {
+		c.Mark = begun.GetMark()
+		b.reporter.Printf("warning: this backup is not of one moment, and may have only a part of a transaction, because the upgrade of the cluster is not finished; see: coordinator upgrade status")
+	}
+	if b.previous == nil {
+		return nil
+	}
+	if reason := fullReason(b.previous, begun); reason != "" {
+		b.reporter.Printf("an incremental backup is not possible, because %s; making a full backup", reason)
+	} else {
+		c.Previous = &Previous{ID: b.previous.contents.ID, CreatedAt: b.previous.contents.CreatedAt}
+	}
+	return nil
+}
+
+// fullReason returns why a backup cannot build on the previous backup, or "".
+func fullReason(previous *backupFile, begun *pb.BeginBackupResponse) string {
+	switch {
+	case previous.contents.DataLoss:
+		return "the previous backup was read without a quorum"
+	case previous.contents.Cluster != begun.GetClusterId():
+		return "the previous backup is of another cluster"
+	case len(begun.GetSnapshot()) == 0:
+		return cmp.Or(begun.GetFullReason(), "the upgrade of the cluster is not finished")
+	case previous.contents.Moment == 0:
+		return "the previous backup is not of one moment"
+	case len(previous.end.Mark) == 0:
+		return "the previous backup could not close its snapshot"
+	}
+	return begun.GetFullReason()
+}
+
+// end closes the snapshot, and returns the mark for the next backup. A backup without a mark can still be restored,
+// so a failure is only a warning.
+func (b *backupJob) end(ctx context.Context) (mark []byte) {
+	if len(b.snapshot) == 0 {
+		return nil
+	}
+	err := b.conn.Retry(ctx, func(ctx context.Context) error {
+		ended, err := b.conn.EndBackup(ctx, &pb.EndBackupRequest{Snapshot: b.snapshot, MissingNodes: b.missing})
+		mark = ended.GetMark()
+		return err
+	})
+	if err == nil {
+		b.snapshot = nil
+	} else if ctx.Err() == nil {
+		b.reporter.Printf("warning: the next backup will be a full one, because the snapshot could not be closed: %s", b.conn.Describe(err))
+	}
+	return mark
+}
+
+// abandon closes a snapshot that is still open. All nodes are named as missing, so that no node remembers a mark
+// that no backup will use.
+func (b *backupJob) abandon(ctx context.Context) {
+	if len(b.snapshot) == 0 {
+		return
+	}
+	req := &pb.EndBackupRequest{Snapshot: b.snapshot}
+	for _, n := range b.contents.Nodes {
+		req.MissingNodes = append(req.MissingNodes, n.ID)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
+	defer cancel()
+	_, _ = b.conn.EndBackup(ctx, req) // A node also closes a snapshot that nobody reads.
+}
+
+// repeat calls write, which must discard its earlier output, until the snapshot lasts or b.restarts is used up.
+func (b *backupJob) repeat(write func() error) error {
+	for ; ; b.restarts-- {
+		err := write()
+		if !b.beginsAgain(err) {
+			return err
+		}
+		b.reporter.Printf("beginning again: %s", b.conn.Describe(err))
+	}
+}
+
+func (b *backupJob) beginsAgain(err error) bool {
+	reason, _ := remote.Details(status.Convert(err))
+	return reason == "SNAPSHOT_LOST" && b.restarts > 0
+}
+
+// suggest adds a hint about -accept-data-loss to an error, unless the backup already has that flag.
+func (b *backupJob) suggest(err error) error {
+	if b.opts.AcceptDataLoss {
+		return err
+	}
+	return remote.SuggestDataLoss(err)
+}
