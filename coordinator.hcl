@@ -323,7 +323,7 @@ cache {
 # Limits of this coordinator. Requests beyond them are rejected. Coordinators do not
 # share these limits.
 limits {
-  # Maximum size of a value in bytes, 1 to 10485760 (10 MiB).
+  # Maximum size of a value in bytes, 1 to 10485760 (10 MiB). A restore ignores it.
   max_value_bytes = 10485760
 
   # Maximum number of operations in flight, 1 to 1000000000. While all operations use

@@ -92,6 +92,8 @@ type UpdateRequest struct {
 	NeedsValue bool
 	// Prepaid is how many bytes of the new value were already charged to the tenant's limit of bytes per second.
 	Prepaid int
+	// Uncharged exempts the request from the tenant's limit of bytes per second, as a restore needs.
+	Uncharged bool
 	// A nil Scheduler promises that Update is cheap for any value. Otherwise Update runs through Scheduler unless the
 	// value is short and Cost is small, and an error of Scheduler becomes the response. Cost is the work of Update
 	// apart from the value (see CheapBytes). A request with a Scheduler needs a Deadline, and has no IdempotencyKey.

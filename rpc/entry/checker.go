@@ -17,9 +17,6 @@ type Checker struct {
 	limiter *limit.Limiter
 }
 
-// MaxValue returns the size limit of a value in bytes.
-func (c *Checker) MaxValue() int { return c.opts.MaxValue }
-
 // write validates a write or delete, and converts it to a coord.WriteRequest. The timeout counts from the time began.
 func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, error) {
 	level, err := c.Address(r)
@@ -110,7 +107,7 @@ func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update
 		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
 	}
 	request := coord.UpdateRequest{
-		Tenant: write.Tenant, Key: write.Key, Update: c.WithinLimits(r.Tenant, r.Key, update),
+		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, update),
 		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
 	}
 	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds, r.TTL)...)

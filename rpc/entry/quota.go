@@ -58,9 +58,9 @@ func (p *payment) raise(l *limit.Limiter, tenant string, need limit.Need) error 
 	return err
 }
 
-// WithinLimits wraps update, so that the value size limit and the tenant's quota apply to the computed value.
+// withinLimits wraps update, so that the value size limit and the tenant's quota apply to the computed value.
 // A violation leaves the key unchanged and becomes the response. A change that needs no more space always passes.
-func (c *Checker) WithinLimits(tenant, key string, update coord.UpdateFunc) coord.UpdateFunc {
+func (c *Checker) withinLimits(tenant, key string, update coord.UpdateFunc) coord.UpdateFunc {
 	var quota payment
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		next, response := update(found, now)

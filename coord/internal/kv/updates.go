@@ -91,12 +91,15 @@ func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 }
 
 func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest) {
-	level, prepaid := coord.Quorum, 0
+	level, prepaid, charged := coord.Quorum, 0, 0
 	for _, waiting := range requests {
 		level, prepaid = max(level, waiting.Request.Level), prepaid+waiting.Request.Prepaid
+		if !waiting.Request.Uncharged {
+			charged++
+		}
 	}
 	o := x.open(opUpdate, v, t, requests[0].Request.Key, level, time.Time{})
-	o.queued, o.meter = requests[0], meter{requests: len(requests), prepaid: prepaid}
+	o.queued, o.meter = requests[0], meter{requests: charged, prepaid: prepaid}
 	o.takeFunctions(requests)
 	o.traceFrom(requests[0].Request.Trace)
 	o.update.Prepare(x.env, o.deadline, requests, o.newAttempt(requests[0].Request.IdempotencyKey))

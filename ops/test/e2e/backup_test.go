@@ -367,36 +367,27 @@ func TestBackupAndDumpOfTheLastNode(t *testing.T) {
 	}
 }
 
-// The byte rate in a backup would need hours for the keys of the backup, and so must not apply to the restore.
-func TestRestoreSetsTheByteRateLast(t *testing.T) {
+// Each limit would refuse the keys of the backup, or need hours for them.
+func TestLimitsDoNotStopARestore(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, "")
-	file := filepath.Join(t.TempDir(), "slow.backup")
-	run := func(args ...string) string {
-		t.Helper()
-		stdout, stderr, code := c.Command(args...)
-		if code != 0 {
-			t.Fatalf("%v: exit %d, %s", args, code, stderr)
-		}
-		return stdout
-	}
-	run("tenant", "create", "slow")
-	client := c.Dial()
+	source, target := harness.StartDev(t), harness.StartCluster(t, "limits {\n max_value_bytes = 10\n}\n").Process
+	file, value := filepath.Join(t.TempDir(), "slow.backup"), strings.Repeat("v", 50_000)
+	mustRun(t, source, "tenant", "create", "slow")
 	for _, key := range []string{"a", "b", "c"} {
-		if _, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "slow", Key: key, Value: make([]byte, 2<<20)}); err != nil {
-			t.Fatal(err)
-		}
+		mustRun(t, source, "put", "-tenant", "slow", key, value)
 	}
-	run("tenant", "set-limits", "slow", "-bytes", "777")
-	run("backup", "-out", file)
-	run("tenant", "set-limits", "slow", "-bytes", "default")
-	run("put", "-tenant", "slow", "d", "v")
-	restoreFile(t, c.Process, file)
-	if limits := run("tenant", "limits", "slow"); !strings.Contains(limits, "777") {
+	mustRun(t, source, "tenant", "set-limits", "slow", "-bytes", "777", "-stored-bytes", "1000")
+	mustRun(t, source, "backup", "-out", file)
+	mustRun(t, target, "restore", file)
+	if limits := mustRun(t, target, "tenant", "limits", "slow"); !strings.Contains(limits, "777") {
 		t.Errorf("limits after the restore:\n%s", limits)
 	}
-	// A rate that is already in force rejects some imports, and the restore repeats them.
-	run("tenant", "set-limits", "slow", "-bytes", "2000000")
-	run("put", "-tenant", "slow", "d", "v")
-	restoreFile(t, c.Process, file)
+	mustRun(t, target, "restore", file)
+	mustRun(t, target, "delete", "-tenant", "slow", "a")
+	mustRun(t, target, "restore", "-as-new", "-tenant", "slow", file)
+	if got := mustRun(t, target, "get", "-tenant", "slow", "a"); got != value {
+		t.Errorf("the restored value has %d bytes", len(got))
+	}
+	// The read has overdrawn the byte rate.
+	mustRun(t, target, "restore", "-as-new", "-tenant", "slow", file)
 }

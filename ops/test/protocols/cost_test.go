@@ -192,6 +192,26 @@ func TestCostIsBoundedByTheCharge(t *testing.T) {
 	}
 }
 
+// A charge would leave the tenant's clients with the debt of a restore.
+func TestRestoreIgnoresTheByteRate(t *testing.T) {
+	withScale(t, 1, func(s *scale) {
+		c := protocols[slices.IndexFunc(protocols, func(p protocol) bool { return p.name == rejections.GRPC })].connect(s.site, "").(*grpcClient)
+		for i, asNew := range []bool{false, true, false, true} {
+			head := coord.Head{Timestamp: time.Now().UnixNano(), Writer: coord.Writer{ID: "backup"}, Clock: coord.Clock{}.With("backup", 1, 1)}
+			got := s.weigh(func() {
+				_, err := c.stub.ImportVersions(c.ctx, &pb.ImportVersionsRequest{
+					TenantId: cluster.Tenant, AsNew: asNew,
+					Versions: []*pb.StoredVersion{{Key: "k", Head: headcodec.AppendHead(nil, &head), Value: fmt.Append(nil, largeText, i)}},
+				})
+				must(s.t, err)
+			})
+			if got.charged != 0 || got.written < largeBytes {
+				s.t.Errorf("import %d: %+v", i, got)
+			}
+		}
+	})
+}
+
 // movesLittle reports whether the charge covers each written version and each fetched value.
 func (c cost) movesLittle() bool {
 	const replicas, overhead = 3, 4 << 10
@@ -258,17 +278,9 @@ func (c *grpcClient) costliest() []request {
 			return call(c.stub.Transact(c.ctx, req))
 		})
 	}
-	restore := func(asNew bool) request {
-		return costly(fmt.Sprint("ImportVersions with as_new ", asNew), func(key string) result {
-			head := coord.Head{Timestamp: time.Now().UnixNano(), Writer: coord.Writer{ID: "backup"}, Clock: coord.Clock{}.With("backup", 1, 1)}
-			return call(c.stub.ImportVersions(c.ctx, &pb.ImportVersionsRequest{
-				TenantId: tenant, AsNew: asNew, Versions: []*pb.StoredVersion{{Key: key, Head: headcodec.AppendHead(nil, &head), Value: []byte(largeText + "new")}},
-			}))
-		})
-	}
 	return []request{
 		transact("changes nothing", false, pb.Step_KIND_READ, 0), transact("reads often", false, pb.Step_KIND_READ, repeats),
-		transact("keeps a receipt", true, pb.Step_KIND_READ, 3), restore(false), restore(true),
+		transact("keeps a receipt", true, pb.Step_KIND_READ, 3),
 		costly("WriteKeyValue", func(key string) result {
 			return call(c.stub.WriteKeyValue(c.ctx, &pb.WriteKeyValueRequest{TenantId: tenant, Key: key, Condition: present, KeepTtl: true, IdempotencyKey: "once"}))
 		}),

@@ -55,7 +55,7 @@ func (e *fullTenant) Import(_ context.Context, _ string, versions []coord.KeyVer
 	return coord.ImportResult{}, nil
 }
 
-func TestLimitsApplyToWhatIsStored(t *testing.T) {
+func TestLimitsApplyToWhatClientsStore(t *testing.T) {
 	versions := func(text string) []coord.KeyVersion {
 		return []coord.KeyVersion{{Key: "k", Version: coord.Version{Head: coord.Head{Timestamp: 1}, Value: []byte(text)}}}
 	}
@@ -104,9 +104,13 @@ func TestLimitsApplyToWhatIsStored(t *testing.T) {
 				}
 			}
 			check(1000, "999", nil)
+			if name == "import" || name == "rewrite" {
+				check(100, "1000", nil)
+				return
+			}
 			check(1000, "1000", coord.ErrInvalidRequest)
 			check(100, "999", limit.ErrQuota)
-			if name == "update" || name == "rewrite" {
+			if name == "update" {
 				check(100, "11", nil)
 			}
 		})

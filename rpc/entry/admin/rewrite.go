@@ -40,15 +40,13 @@ const (
 
 // Rewrite writes the values from a backup as new versions, which replace even values written after the backup. Only
 // keys whose value or expiry differs from the backup change. After an error, some keys may have been written.
+// As in Import, no limit for clients applies.
 func (s *Service) Rewrite(ctx context.Context, tenant string, versions []coord.KeyVersion, opts RewriteOptions) (Rewritten, error) {
 	end, err := s.beginImport(ctx, tenant, versions)
 	if err != nil {
 		return Rewritten{}, err
 	}
 	defer end()
-	if err := s.gate.Limiter().Prepay(tenant, 0); err != nil { // Only check that the tenant's byte rate is not overdrawn. Each key's update is charged later.
-		return Rewritten{}, err
-	}
 	did := make([]rewriting, len(versions))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(rewritesAtOnce)
@@ -95,12 +93,8 @@ func (s *Service) rewrite(ctx context.Context, tenant string, v *coord.KeyVersio
 	var did rewriting
 	done := make(chan error, 1)
 	s.Engine().StartUpdate(ctx, coord.UpdateRequest{
-		Tenant: tenant, Key: v.Key, Update: s.gate.Checker.WithinLimits(tenant, v.Key, decide), NeedsValue: true, Level: coord.Quorum,
+		Tenant: tenant, Key: v.Key, Update: decide, NeedsValue: true, Uncharged: true, Level: coord.Quorum,
 	}, func(result coord.UpdateResult, err error) {
-		if rejected, ok := result.Response.(error); ok && err == nil {
-			// A limit rejected this key, but the request's outcome is in doubt, because other keys may have been written.
-			err = &coord.WriteError{Outcome: coord.InDoubt, Err: rejected}
-		}
 		did, _ = result.Response.(rewriting)
 		done <- err
 	})
