@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/backup"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // backupCommands are the commands "backup" and "restore".
@@ -22,12 +23,13 @@ type backupCommands struct {
 	conn *connection
 	out  *terminal
 
-	saving    backup.Options
-	policy    backup.Policy
-	place     string // place is the file, directory or bucket for the backup, or "-" for standard output.
-	restoring backup.RestoreOptions
-	at        string
-	check     bool
+	saving     backup.Options
+	policy     backup.Policy
+	place      string // place is the file, directory or bucket for the backup, or "-" for standard output.
+	restoring  backup.RestoreOptions
+	at         string
+	check      bool
+	allTenants bool
 }
 
 func (g *backupCommands) backupCommand() *cli.Command {
@@ -55,7 +57,7 @@ the others have in a file.`,
 		Flags: g.conn.flags("", onlyTenant(&g.saving.Tenant),
 			&cli.StringFlag{Name: "out", Local: true, Destination: &g.place, Usage: "`PLACE`: s3://BUCKET/PREFIX/, DIR/, a file that does not exist, or -"},
 			&cli.GenericFlag{Name: "keep", Local: true, Value: (*period)(&g.policy.Keep), HideDefault: true, Usage: "remove chains whose last backup is older than this `TIME`, such as 36h or 30d; never the last chain"},
-			&cli.GenericFlag{Name: "recipient", Local: true, Value: (*texts)(&g.policy.Recipients), Usage: "encrypt for this public `KEY` of age; can be repeated, or several with commas between"},
+			&cli.GenericFlag{Name: "recipient", Local: true, Value: (*texts)(&g.policy.Recipients), Usage: "encrypt for this public `KEY` of age or SSH; can be repeated, or several with commas between"},
 			&cli.BoolFlag{Name: "full", Local: true, Destination: &g.policy.Full, Usage: "begin a new chain with a full backup"},
 			&cli.StringFlag{Name: "since", Local: true, Destination: &g.saving.Since, Usage: "write only what has changed since the backup in `FILE`"}, salvageFlag(&g.saving.AcceptDataLoss)),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
@@ -165,6 +167,9 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 		var store backup.Store
 		if store, err = backup.OpenStore(ctx, g.place, g.conn.endpoint.Timeout); err == nil {
 			r, err = backup.WriteStore(ctx, conn, store, g.saving.Tenant, g.policy, g.out)
+			if g.policy.Keep > 0 && backup.Versioned(store) {
+				g.out.Printf("the bucket is versioned: -keep only hides old backups, and only a lifecycle rule for noncurrent versions frees their space")
+			}
 		}
 	} else {
 		r, err = backup.WriteFile(ctx, conn, g.place, g.saving, g.out)
@@ -212,6 +217,10 @@ One FILE can be - for standard input, which is first copied to a temporary file.
 Without -as-new, restore rebuilds lost data: each version is written to a quorum
 of its replicas, and a newer version is never replaced.
 
+With -into, one tenant is restored under another name, beside the live one:
+
+  coordinator restore -tenant shop -into shop-copy FILE
+
 With -as-new, restore undoes a mistake: keys that were deleted or changed since
 the backup get their old values back, as new versions. Keys that were created
 since the backup stay, and values that have expired are skipped. Use -plan
@@ -221,18 +230,24 @@ first, which shows what would change:
 
 With -deleted, keys that exist now are left alone, whatever their value is.
 
-If a restore was interrupted, run the command again to continue it.`,
+A tenant that fails does not stop the others; the exit code is then 1. If a
+restore was interrupted, run the command again to continue it.`,
 		Flags: g.conn.flags("", onlyTenant(&g.restoring.Tenant),
 			&cli.StringFlag{Name: "at", Destination: &g.at, Usage: "restore the last backup that had ended at this `TIME`, such as 2026-03-01T04:00:00Z"},
-			&cli.StringFlag{Name: "identity", Destination: &g.restoring.IdentityFile, Usage: "`FILE` with the secret key of age, for encrypted backups"},
+			&cli.StringFlag{Name: "into", Destination: &g.restoring.Into, Usage: "with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, into any that exists"},
+			&cli.GenericFlag{Name: "identity", Value: (*texts)(&g.restoring.IdentityFiles), Usage: "`FILE` with a secret key of age or SSH, for encrypted backups; can be repeated"},
 			&cli.StringFlag{Name: "cluster", Destination: &g.restoring.Cluster, Usage: "choose among the backups of the cluster with this `ID`"},
 			&cli.GenericFlag{Name: "prefix", Value: (*texts)(&g.restoring.Prefixes), Usage: "restore only keys that begin with `TEXT`; can be repeated"},
-			&cli.BoolFlag{Name: "as-new", Destination: &g.restoring.AsNew, Usage: "write old values as new versions, which replace newer ones"},
+			&cli.BoolFlag{Name: "as-new", Destination: &g.restoring.AsNew, Usage: "write old values as new versions, which replace newer ones; needs -tenant or -all-tenants"},
+			&cli.BoolFlag{Name: "all-tenants", Destination: &g.allTenants, Usage: "let -as-new overwrite keys of all tenants"},
 			&cli.BoolFlag{Name: "plan", Destination: &g.restoring.Plan, Usage: "with -as-new: show what would change, and change nothing"},
 			&cli.BoolFlag{Name: "deleted", Destination: &g.restoring.Deleted, Usage: "with -as-new: restore only keys that do not exist now"},
 			&cli.BoolFlag{Name: "create", Destination: &g.restoring.Create, Value: true, Usage: "create tenants that do not exist, which is the default; -create=false: fail instead"},
 			&cli.BoolFlag{Name: "check", Destination: &g.check, Usage: "check the files and describe their contents, without a coordinator"}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
+			if err := g.checkTenantFlags(); err != nil {
+				return err
+			}
 			if g.restoring.Plan && !g.restoring.AsNew {
 				return wrongUsage("-plan needs -as-new: without it, newer versions are never replaced")
 			}
@@ -257,6 +272,23 @@ If a restore was interrupted, run the command again to continue it.`,
 			return g.conn.connected(g.restore)(ctx, cmd)
 		},
 	}
+}
+
+// checkTenantFlags validates the flags that say which tenants a restore writes to.
+func (g *backupCommands) checkTenantFlags() error {
+	switch o, into := &g.restoring, g.restoring.Into != ""; {
+	case g.allTenants && o.Tenant != "":
+		return wrongUsage("-tenant and -all-tenants exclude each other")
+	case into && o.Tenant == "":
+		return wrongUsage("-into needs -tenant, which names the tenant in the backup")
+	case into && o.Into == o.Tenant:
+		return wrongUsage("-into needs another name than -tenant; leave it out to restore the tenant in place")
+	case into && check.Tenant(o.Into) != nil:
+		return wrongUsage("-into: %w", check.Tenant(o.Into))
+	case o.AsNew && o.Tenant == "" && !g.allTenants:
+		return wrongUsage("-as-new overwrites keys, so it needs -tenant ID or -all-tenants")
+	}
+	return nil
 }
 
 func (g *backupCommands) checkBackups(ctx context.Context, paths []string) error {
@@ -290,7 +322,11 @@ func (g *backupCommands) restore(ctx context.Context, cmd *cli.Command, conn *re
 		opts.AsNew, opts.Plan = true, true
 		replace = opts.CommandLine(args(cmd))
 	}
-	return g.out.object(result, func(w io.Writer) error { return g.printRestore(w, result, replace) })
+	err = g.out.object(result, func(w io.Writer) error { return g.printRestore(w, result, replace) })
+	if err == nil && len(result.Missing) > 0 {
+		err = fmt.Errorf("%s could not be restored completely: %s", human.Count(int64(len(result.Missing)), "tenant"), human.Enumerate("and", result.Missing...))
+	}
+	return err
 }
 
 // texts is the value of a flag that can be repeated.

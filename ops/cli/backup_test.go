@@ -103,14 +103,14 @@ func TestPlanOfATenantThatDoesNotExist(t *testing.T) {
 	t.Chdir(t.TempDir())
 	stored(t, "a", saved(t, "1", "cart/1", "cart/2", "cart/deleted", "cart/expired", "other"))
 	addr := new(restores).start(t)
-	run(t, addr, "", "restore", "-as-new", "-plan", "-prefix", "cart/", "a").expect(t, ExitDone,
+	run(t, addr, "", "restore", "-as-new", "-all-tenants", "-plan", "-prefix", "cart/", "a").expect(t, ExitDone,
 		`4 versions of 1 tenant: 2 would be written, 2 skipped because they were deleted or have expired
   shop cart/1: deleted
     backup "value of cart/1"
   shop cart/2: deleted
     backup "value of cart/2"
 `, "tenant \"shop\" does not exist and would be created\n")
-	for _, flags := range [][]string{{"-as-new", "-plan"}, {"-as-new"}, nil} {
+	for _, flags := range [][]string{{"-as-new", "-all-tenants", "-plan"}, {"-as-new", "-all-tenants"}, nil} {
 		run(t, addr, "", append([]string{"restore", "-create=false", "a"}, flags...)...).expect(t, ExitNotFound, "", "error: tenant \"shop\" of the backup does not exist here, and -create=false: no such tenant (TENANT_NOT_FOUND)\n")
 	}
 }
@@ -119,7 +119,7 @@ func TestPlanShowsValues(t *testing.T) {
 	t.Chdir(t.TempDir())
 	stored(t, "a", saved(t, "1", "k", "same"))
 	r := &restores{exists: true, values: map[string]string{"k": `{"n": 1}`, "same": "value of same"}}
-	run(t, r.start(t), "", "restore", "-as-new", "-plan", "a").expect(t, ExitDone, `2 versions of 1 tenant: 2 would be written
+	run(t, r.start(t), "", "restore", "-as-new", "-all-tenants", "-plan", "a").expect(t, ExitDone, `2 versions of 1 tenant: 2 would be written
   shop k: changed at 2023-11-14T22:13:20Z
     now    `+"`{\"n\": 1}`"+`
     backup "value of k"
@@ -134,7 +134,7 @@ func TestRestoreSelectsKeys(t *testing.T) {
 	stored(t, "a", saved(t, "1", "a,b1", "a2", "b3", "c4"))
 	r := &restores{exists: true}
 	addr := r.start(t)
-	if o := run(t, addr, "", "restore", "-as-new", "-deleted", "-prefix", "a,b", "-prefix", "c", "a"); o.code != ExitDone {
+	if o := run(t, addr, "", "restore", "-as-new", "-all-tenants", "-deleted", "-prefix", "a,b", "-prefix", "c", "a"); o.code != ExitDone {
 		t.Fatalf("%+v", o)
 	}
 	var keys []string
@@ -146,6 +146,33 @@ func TestRestoreSelectsKeys(t *testing.T) {
 	}
 	if o := run(t, addr, "", "restore", "-deleted", "a"); o.code != ExitUsage || !strings.Contains(o.stderr, "-deleted needs -as-new") {
 		t.Errorf("%+v", o)
+	}
+}
+
+func TestRestoreNeedsAClearTarget(t *testing.T) {
+	for line, want := range map[string]string{
+		"-as-new":                   "needs -tenant ID or -all-tenants",
+		"-tenant shop -all-tenants": "exclude each other",
+		"-into copy":                "-into needs -tenant",
+		"-tenant shop -into shop":   "another name",
+		"-tenant shop -into=":       "is empty",
+		"-tenant shop -into a:b":    "holds a ':'",
+	} {
+		if o := run(t, "127.0.0.1:1", "", strings.Fields("restore a "+line)...); o.code != ExitUsage || !strings.Contains(o.stderr, want) {
+			t.Errorf("%s: %+v", line, o)
+		}
+	}
+}
+
+func TestInvalidVersionIsFoundBeforeTheFirstWrite(t *testing.T) {
+	t.Chdir(t.TempDir())
+	stored(t, "a", saved(t, "1", "k", "nul\x00"))
+	r := &restores{exists: true}
+	addr := r.start(t)
+	for _, line := range []string{"restore a", "restore -check a"} {
+		if o := run(t, addr, "", strings.Fields(line)...); o.code != ExitFailed || !strings.Contains(o.stderr, "holds a NUL") || len(r.imports) > 0 {
+			t.Errorf("%s: %+v after %d imports", line, o, len(r.imports))
+		}
 	}
 }
 
@@ -170,20 +197,20 @@ func TestWrongFilesAreNamed(t *testing.T) {
 	stored(t, "text", []byte("some text"))
 	stored(t, "empty", nil)
 	for line, want := range map[string]string{
-		"restore a a":                       "a is named twice",
-		"restore a copy":                    "a and copy are the same backup: name only one of them",
-		"restore a b":                       "b is a full backup: restore it without a",
-		"restore -prefix x a":               `a contains no key that begins with "x"`,
-		"restore -prefix x -prefix y a":     `a contains no key that begins with "x" or "y"`,
-		"restore -tenant crm a":             `a does not contain tenant "crm"; it contains shop`,
-		"restore text":                      "text is not a backup",
-		"restore empty":                     "empty is empty",
-		"restore -":                         "standard input is empty",
-		"restore a.zst":                     "a.zst is not a backup but a file compressed with zstd; decompress it first: zstd -dc a.zst | coordinator restore -",
-		"restore -as-new -plan a a.zst":     "a.zst is not a backup but a file compressed with zstd; decompress it first: zstd -dc a.zst | coordinator restore -as-new -plan a -",
-		"backup -out c -since a.zst":        "a.zst is not a backup but a file compressed with zstd; decompress it first: zstd -dc a.zst | coordinator backup -out c -since -",
-		"backup -out - -since text":         "text is not a backup",
-		"backup -out c -since a -tenant xy": `a is a backup of all tenants, not of tenant "xy"`,
+		"restore a a":                   "a is named twice",
+		"restore a copy":                "a and copy are the same backup: name only one of them",
+		"restore a b":                   "b is a full backup: restore it without a",
+		"restore -prefix x a":           `a contains no key that begins with "x"`,
+		"restore -prefix x -prefix y a": `a contains no key that begins with "x" or "y"`,
+		"restore -tenant crm a":         `a does not contain tenant "crm"; it contains shop`,
+		"restore text":                  "text is not a backup",
+		"restore empty":                 "empty is empty",
+		"restore -":                     "standard input is empty",
+		"restore a.zst":                 "a.zst is not a backup but a file compressed with zstd; decompress it first: zstd -dc a.zst | coordinator restore -",
+		"restore -as-new -all-tenants -plan a a.zst": "a.zst is not a backup but a file compressed with zstd; decompress it first: zstd -dc a.zst | coordinator restore -as-new -all-tenants -plan a -",
+		"backup -out c -since a.zst":                 "a.zst is not a backup but a file compressed with zstd; decompress it first: zstd -dc a.zst | coordinator backup -out c -since -",
+		"backup -out - -since text":                  "text is not a backup",
+		"backup -out c -since a -tenant xy":          `a is a backup of all tenants, not of tenant "xy"`,
 	} {
 		run(t, "127.0.0.1:1", "", strings.Fields(line)...).expect(t, ExitFailed, "", "error: "+want+"\n")
 	}

@@ -127,7 +127,7 @@ backup:
   suspend: false
   # How long backups are kept, such as 36h or 30d. Empty: for ever.
   keep: 30d
-  # Public keys of age (age1...), for which backups are encrypted. Empty: no encryption.
+  # Public keys of age (age1...) or SSH, for which backups are encrypted. Empty: no encryption.
   recipients: []
   # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   secret: ""

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,8 +11,11 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // backupFile is a backup that was read completely and is valid.
@@ -22,6 +26,7 @@ type backupFile struct {
 	end      *End
 	tenants  map[string]*TenantEnd
 	settings map[string]*Tenant
+	refused  map[string]error // refused says for a tenant why a coordinator would refuse one of the versions.
 }
 
 // has reports whether a tenant can be restored from the backup.
@@ -140,12 +145,17 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 		path = standardInput
 	}
 	selected := int64(0) // selected counts the current tenant's versions that match RestoreOptions.Prefixes.
+	tenant, refused := "", map[string]error{}
 	b, err := checkBackup(ctx, r.reporter, path, source, r.opts.CommandLine(paths), func(b *Block) {
 		switch b.Kind {
 		case KindTenant:
-			selected = 0
+			tenant, selected = b.Tenant.ID, 0
 		case KindVersions:
-			selected += int64(len(r.selected(b.Versions.Versions)))
+			versions := r.selected(b.Versions.Versions)
+			selected += int64(len(versions))
+			if err := checkVersions(versions); err != nil && refused[tenant] == nil {
+				refused[tenant] = fmt.Errorf("%s: %w", path, err)
+			}
 		case KindTenantEnd:
 			if id := b.TenantEnd.ID; (r.opts.Tenant == "" || r.opts.Tenant == id) && !b.TenantEnd.Gone {
 				r.versions += selected
@@ -155,8 +165,19 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 	if err != nil {
 		return nil, err
 	}
-	b.again = again
+	b.again, b.refused = again, refused
 	return b, nil
+}
+
+// checkVersions returns the error with which a coordinator would refuse to import the versions.
+func checkVersions(versions []Version) error {
+	for _, v := range versions {
+		head, _, err := headcodec.DecodeHead(v.Head, nil)
+		if err = cmp.Or(err, check.Version(v.Key, &coord.Version{Head: head, Value: v.Value})); err != nil {
+			return fmt.Errorf("key %q: %w", v.Key, err)
+		}
+	}
+	return nil
 }
 
 // belongTogether returns an error unless the files are a full backup and its incremental backups, in order.

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -10,10 +11,16 @@ import (
 	"strings"
 
 	"filippo.io/age"
+	"filippo.io/age/agessh"
+	"filippo.io/age/armor"
 )
 
-// ageMagic is the first bytes of every file that the tool age has encrypted.
-const ageMagic = "age-encryption.org/"
+const (
+	// ageMagic is the first bytes of a file that the tool age has encrypted without armor.
+	ageMagic = "age-encryption.org/"
+	// maxIdentityBytes bounds how much of a file of secret keys is read.
+	maxIdentityBytes = 1 << 20
+)
 
 var errNoIdentity = errors.New("it is encrypted; name the file with its secret key with -identity")
 
@@ -21,6 +28,9 @@ var errNoIdentity = errors.New("it is encrypted; name the file with its secret k
 func publicKeys(lists []string) (keys []string) {
 	for _, list := range lists {
 		for key := range strings.SplitSeq(list, ",") {
+			if words := strings.Fields(key); len(words) > 2 && strings.HasPrefix(words[0], "ssh-") && !strings.Contains(strings.TrimSpace(key), "\n") {
+				key = words[0] + " " + words[1] // The comment of an SSH key must neither show in a manifest nor begin a new chain.
+			}
 			keys = append(keys, strings.TrimSpace(key))
 		}
 	}
@@ -37,8 +47,11 @@ func encrypt(w io.Writer, keys []string) (io.WriteCloser, error) {
 	var recipients []age.Recipient
 	for _, key := range keys {
 		parsed, err := age.ParseRecipients(strings.NewReader(key))
+		if ssh, invalid := agessh.ParseRecipient(key); invalid == nil && !strings.Contains(key, "\n") {
+			parsed, err = []age.Recipient{ssh}, nil
+		}
 		if err != nil || len(parsed) != 1 {
-			return nil, errors.New("want a public key that begins with age1, as age-keygen -y prints it")
+			return nil, errors.New("want one public key that begins with age1, as age-keygen -y prints it, or with ssh-ed25519 or ssh-rsa")
 		}
 		recipients = append(recipients, parsed...)
 	}
@@ -49,12 +62,9 @@ type unencrypted struct{ io.Writer }
 
 func (unencrypted) Close() error { return nil }
 
-// readIdentities reads the secret age keys in a file. An empty path yields no keys.
+// readIdentities reads a file of secret age keys, or one private SSH key.
 func readIdentities(path string) ([]age.Identity, error) {
-	if path == "" {
-		return nil, nil
-	}
-	if strings.Contains(path, "AGE-SECRET-KEY-") {
+	if strings.Contains(path, "AGE-SECRET-KEY-") || strings.Contains(path, "PRIVATE KEY-") {
 		return nil, errors.New("-identity wants the name of a file, and not the key, which other users could see")
 	}
 	f, err := os.Open(path)
@@ -62,11 +72,18 @@ func readIdentities(path string) ([]age.Identity, error) {
 		return nil, fmt.Errorf("-identity: %w", err)
 	}
 	defer f.Close()
-	identities, err := age.ParseIdentities(f)
-	if err != nil { // The parser's error is dropped, because the text may quote a secret.
-		return nil, fmt.Errorf("-identity: %s is not a file of secret keys, as age-keygen writes it", path)
+	text, err := io.ReadAll(io.LimitReader(f, maxIdentityBytes))
+	if err != nil {
+		return nil, fmt.Errorf("-identity: %w", err)
 	}
-	return identities, nil
+	// The parsers' errors are dropped, because the text may quote a secret.
+	if identities, err := age.ParseIdentities(bytes.NewReader(text)); err == nil {
+		return identities, nil
+	}
+	if identity, err := agessh.ParseIdentity(text); err == nil {
+		return []age.Identity{identity}, nil
+	}
+	return nil, fmt.Errorf("-identity: %s is not a file of secret keys; want one of age-keygen, or an SSH key of type ed25519 or rsa, without a passphrase", path)
 }
 
 // plaintext reads a decrypted backup.
@@ -75,20 +92,23 @@ type plaintext struct {
 	size int64 // size is the stored size in bytes, or 0 if unknown.
 }
 
-// decrypt decrypts an encrypted backup, and passes an unencrypted backup through.
+// decrypt decrypts an encrypted backup, binary or armored, and passes an unencrypted backup through.
 func decrypt(source io.Reader, identities []age.Identity) (*plaintext, error) {
 	buffered := bufio.NewReader(source)
 	p := &plaintext{buffered, sizeOf(source)}
-	begun, err := buffered.Peek(len(ageMagic))
+	begun, err := buffered.Peek(len(armor.Header))
 	switch {
 	case err != nil && err != io.EOF:
 		return nil, err
-	case string(begun) != ageMagic:
+	case string(begun) == armor.Header:
+		p.Reader = armor.NewReader(buffered)
+	case !bytes.HasPrefix(begun, []byte(ageMagic)):
 		return p, nil
-	case len(identities) == 0:
+	}
+	if len(identities) == 0 {
 		return nil, errNoIdentity
 	}
-	if p.Reader, err = age.Decrypt(buffered, identities...); errors.As(err, new(*age.NoIdentityMatchError)) {
+	if p.Reader, err = age.Decrypt(p.Reader, identities...); errors.As(err, new(*age.NoIdentityMatchError)) {
 		return nil, fmt.Errorf("it is encrypted for another key than that of -identity: %w", err)
 	}
 	return p, err

@@ -1,11 +1,18 @@
 package backup
 
 import (
+	"bytes"
+	"crypto/ed25519"
+	"encoding/pem"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"filippo.io/age"
+	"filippo.io/age/armor"
+	"golang.org/x/crypto/ssh"
 )
 
 func TestErrorsDoNotQuoteSecretKeys(t *testing.T) {
@@ -21,6 +28,48 @@ func TestErrorsDoNotQuoteSecretKeys(t *testing.T) {
 			if err == nil || strings.Contains(err.Error(), secret) {
 				t.Errorf("got %v", err)
 			}
+		}
+	}
+}
+
+func TestSSHKeysAndArmor(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	public, private, err := ed25519.GenerateKey(nil)
+	must(err)
+	key, err := ssh.NewPublicKey(public)
+	must(err)
+	block, err := ssh.MarshalPrivateKey(private, "")
+	must(err)
+	path := filepath.Join(t.TempDir(), "id_ed25519")
+	must(os.WriteFile(path, pem.EncodeToMemory(block), 0o600))
+	line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
+	keys := publicKeys([]string{line + " me@host\n", line})
+	if len(keys) != 1 {
+		t.Errorf("a comment makes another key: %q", keys)
+	}
+	if _, err := encrypt(io.Discard, publicKeys([]string{line + " me@host\n" + line})); err == nil {
+		t.Error("the second line of a recipient is ignored")
+	}
+	identities, err := readIdentities(path)
+	must(err)
+	var binary, text bytes.Buffer
+	armored := armor.NewWriter(&text)
+	w, err := encrypt(io.MultiWriter(&binary, armored), keys)
+	must(err)
+	_, err = io.WriteString(w, "backup")
+	must(err)
+	must(w.Close())
+	must(armored.Close())
+	for _, file := range []io.Reader{&binary, &text} {
+		p, err := decrypt(file, identities)
+		must(err)
+		if got, err := io.ReadAll(p); err != nil || string(got) != "backup" {
+			t.Errorf("decrypted %q, %v", got, err)
 		}
 	}
 }

@@ -25,7 +25,7 @@ type Policy struct {
 	// Keep is how long a full backup and its incremental backups stay after the last of these was made; 0 means forever.
 	// The newest such group always stays, and so do the last complete backup of each tenant and of all tenants.
 	Keep time.Duration
-	// Recipients are age public keys, or comma-separated lists of keys. Without recipients, backups are not encrypted.
+	// Recipients are public keys of age or SSH, or comma-separated lists of keys. Without recipients, backups are not encrypted.
 	Recipients []string
 	// Full forces a full backup instead of an incremental backup.
 	Full bool

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -24,14 +25,15 @@ const importsAtOnce = 4
 // RestoreOptions select what is restored, and how.
 type RestoreOptions struct {
 	Tenant   string    // Tenant selects one tenant. An empty Tenant selects all tenants.
+	Into     string    // Into, together with Tenant, is the id under which the tenant is restored.
 	Prefixes []string  // Prefixes select keys. Without prefixes, all keys are restored.
 	AsNew    bool      // AsNew writes the values as new versions, which replace later changes.
 	Deleted  bool      // Deleted, together with AsNew, restores only the keys that the cluster no longer has.
 	Plan     bool      // Plan selects a dry run, which lists the keys that a restore with AsNew would overwrite or create.
-	Create   bool      // Create creates missing tenants instead of failing.
+	Create   bool      // Create creates missing tenants instead of failing. With Into, Create also refuses a tenant that has keys.
 	Stdin    io.Reader // Stdin is read for the path "-".
 
-	IdentityFile string // IdentityFile holds the secret age keys for encrypted backups.
+	IdentityFiles []string // IdentityFiles hold the secret keys for encrypted backups.
 	// At and Cluster choose among the backups in a directory or bucket (see IsLocation).
 	At      time.Time     // The last backup that ended by this time is chosen; zero chooses the newest.
 	Cluster string        // Cluster selects by cluster id. An empty Cluster accepts any cluster.
@@ -46,7 +48,7 @@ func (o *RestoreOptions) CommandLine(paths []string) string {
 	for _, flag := range []struct {
 		set  bool
 		name string
-	}{{o.AsNew, "-as-new"}, {o.Deleted, "-deleted"}, {o.Plan, "-plan"}, {!o.Create, "-create=false"}, {o.check, "-check"}} {
+	}{{o.AsNew, "-as-new"}, {o.AsNew && o.Tenant == "", "-all-tenants"}, {o.Deleted, "-deleted"}, {o.Plan, "-plan"}, {!o.Create, "-create=false"}, {o.check, "-check"}} {
 		if flag.set {
 			words = append(words, flag.name)
 		}
@@ -54,8 +56,11 @@ func (o *RestoreOptions) CommandLine(paths []string) string {
 	if o.Tenant != "" {
 		words = append(words, "-tenant", o.Tenant)
 	}
-	if o.IdentityFile != "" {
-		words = append(words, "-identity", o.IdentityFile)
+	if o.Into != "" {
+		words = append(words, "-into", o.Into)
+	}
+	for _, file := range o.IdentityFiles {
+		words = append(words, "-identity", file)
 	}
 	if !o.At.IsZero() {
 		words = append(words, "-at", o.At.Format(time.RFC3339Nano))
@@ -83,6 +88,7 @@ type restoreJob struct {
 	files      []*backupFile // files is sorted oldest first.
 	versions   int64         // versions is how many versions will be restored, or an upper bound if there are several files.
 	restored   int           // restored counts the tenants that were restored.
+	missing    []string      // missing lists the tenants that were not restored completely.
 	written    atomic.Int64
 	kept       atomic.Int64
 	newer      atomic.Int64 // newer counts the keys that the cluster has in a newer version than the backup.
@@ -119,6 +125,9 @@ type RestoreResult struct {
 	Skipped  int64  `json:"skipped,omitempty"` // Skipped counts the backup's tombstones and expired values, which RestoreOptions.AsNew does not restore.
 	Bytes    int64  `json:"bytes"`
 
+	// Missing lists the tenants that were not restored completely. The reporter has received the reasons.
+	Missing []string `json:"missing_tenants,omitempty"`
+
 	DataLoss bool `json:"data_loss,omitempty"` // DataLoss is set if the backup was read without a quorum.
 
 	Plan    bool     `json:"plan,omitempty"`    // Plan is set for a dry run, which writes nothing.
@@ -136,6 +145,11 @@ func Check(ctx context.Context, paths []string, opts RestoreOptions, reporter pr
 	}
 	results := make([]CheckResult, len(r.files))
 	for i, b := range r.files {
+		for _, id := range b.contents.Tenants {
+			if err := b.refused[id]; err != nil {
+				return nil, fmt.Errorf("tenant %q cannot be restored: %w", id, err)
+			}
+		}
 		results[i] = b.checked()
 	}
 	return results, nil
@@ -144,6 +158,7 @@ func Check(ctx context.Context, paths []string, opts RestoreOptions, reporter pr
 // Restore restores a full backup and the following incremental backups, oldest first.
 // All files are verified before anything changes. At most one path may be "-".
 // If the only path is a directory or a bucket (see IsLocation), the options choose among the backups there.
+// The failure of one among several tenants is no error; see RestoreResult.Missing.
 func Restore(ctx context.Context, conn *remote.Conn, paths []string, opts RestoreOptions, reporter progress.Reporter) (*RestoreResult, error) {
 	r := &restoreJob{conn: conn, opts: opts, paths: paths, reporter: reporter}
 	defer r.close()
@@ -160,9 +175,13 @@ func Restore(ctx context.Context, conn *remote.Conn, paths []string, opts Restor
 }
 
 // readAll opens and verifies the files.
-func (r *restoreJob) readAll(ctx context.Context) (err error) {
-	if r.identities, err = readIdentities(r.opts.IdentityFile); err != nil {
-		return err
+func (r *restoreJob) readAll(ctx context.Context) error {
+	for _, file := range r.opts.IdentityFiles {
+		identities, err := readIdentities(file)
+		if err != nil {
+			return err
+		}
+		r.identities = append(r.identities, identities...)
 	}
 	if len(r.paths) == 1 && IsLocation(r.paths[0]) {
 		if err := r.locate(ctx, r.paths[0]); err != nil {
@@ -225,7 +244,7 @@ func (r *restoreJob) run(ctx context.Context) (*RestoreResult, error) {
 	return &RestoreResult{
 		File: r.last().path, Tenants: r.restored, Versions: r.Records.Load(), Bytes: r.Bytes.Load(),
 		Written: r.written.Load(), Kept: r.kept.Load(), Newer: r.newer.Load(), Skipped: r.skipped.Load(),
-		Plan: r.opts.Plan, Changes: r.changes, DataLoss: r.last().contents.DataLoss,
+		Missing: r.missing, Plan: r.opts.Plan, Changes: r.changes, DataLoss: r.last().contents.DataLoss,
 	}, nil
 }
 
@@ -256,7 +275,7 @@ func (r *restoreJob) selected(versions []Version) []Version {
 	})
 }
 
-// send restores one tenant after another.
+// send restores one tenant after another. A tenant that fails does not stop the following tenants.
 func (r *restoreJob) send(ctx context.Context) (err error) {
 	files := make([]io.Reader, len(r.files))
 	for i, b := range r.files {
@@ -275,27 +294,21 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 			}
 			continue
 		}
-		settings, err := chain.Tenant(id)
-		if err != nil {
-			return err
-		}
-		tenant, limits, err := r.tenant(ctx, settings)
-		if err != nil {
-			return err
-		}
-		if err := r.sendTenant(ctx, id, tenant != nil, chain); err != nil {
-			return fmt.Errorf("restore tenant %q: %w", id, err)
-		}
-		if tenant == nil {
+		err := r.restoreTenant(ctx, id, chain)
+		if err == nil {
+			r.restored++
 			continue
 		}
-		if err := r.stillThere(ctx, tenant); err != nil {
+		if r.opts.Tenant != "" || len(r.last().contents.Tenants) == 1 || ctx.Err() != nil || errors.As(err, new(fatalError)) {
 			return err
 		}
-		// The tenant's limits are restored after the keys, because a limit on bytes per second would slow down the restore.
-		if err := r.limits(ctx, id, limits); err != nil {
-			return fmt.Errorf("restore the limits of tenant %q: %w", id, err)
-		}
+		r.reporter.Printf("error: %s", r.conn.Describe(err))
+		r.missing = append(r.missing, id)
 	}
 	return nil
 }
+
+// fatalError is a failure that would recur for every tenant, because the backup or the coordinator cannot be read.
+type fatalError struct{ error }
+
+func (e fatalError) Unwrap() error { return e.error }

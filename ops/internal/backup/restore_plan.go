@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -79,7 +80,8 @@ func (r *restoreJob) compare(ctx context.Context, tenant string, v *Version) (Ch
 	}
 	backup := readable(head.Type, v.Value)
 	var found *pb.ReadKeyValueResponse
-	err = r.conn.Retry(ctx, func(ctx context.Context) (err error) {
+	retriable := func(err error) bool { return client.Temporary(err) && status.Code(err) != codes.ResourceExhausted }
+	err = r.conn.RetryIf(ctx, retriable, func(ctx context.Context) (err error) {
 		found, err = r.conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: tenant, Key: v.Key, Raw: true})
 		return err
 	})
@@ -96,6 +98,8 @@ func (r *restoreJob) compare(ctx context.Context, tenant string, v *Version) (Ch
 		c.Now = "deleted"
 	case codes.PermissionDenied: // The admin role permits a restore, but not reading keys.
 		c.Now = "deleted or changed; the token does not permit reading it"
+	case codes.ResourceExhausted:
+		c.Now = "deleted or changed; a limit does not permit reading it now"
 	default:
 		return c, err
 	}

@@ -82,7 +82,7 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 // checkNotOwn fails if a cluster would be rebuilt from its own backup although the store also has backups of
 // another cluster. A nightly backup may have saved the replacement for a lost cluster before the data was restored.
 func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) error {
-	if r.opts.check || r.opts.AsNew {
+	if r.opts.check || r.opts.AsNew || r.opts.Into != "" {
 		return nil
 	}
 	begun, err := beginBackup(ctx, r.conn, new(pb.BeginBackupRequest))

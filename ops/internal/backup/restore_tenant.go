@@ -1,9 +1,11 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
@@ -13,6 +15,38 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
+// restoreTenant restores the settings and the versions of one of the backup's tenants.
+func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain) error {
+	for _, b := range r.files {
+		if err := b.refused[id]; err != nil {
+			return fmt.Errorf("tenant %q cannot be restored: %w", id, err)
+		}
+	}
+	settings, err := chain.Tenant(id)
+	if err != nil {
+		return fatalError{err}
+	}
+	id = cmp.Or(r.opts.Into, id)
+	tenant, limits, err := r.tenant(ctx, id, settings)
+	if err != nil {
+		return err
+	}
+	if err := r.sendTenant(ctx, id, tenant != nil, chain); err != nil {
+		return fmt.Errorf("restore tenant %q: %w", id, err)
+	}
+	if tenant == nil {
+		return nil
+	}
+	if err := r.stillThere(ctx, tenant); err != nil {
+		return err
+	}
+	// The limits are restored after the keys, because a coordinator of release 0.1.0 applies the limits to a restore.
+	if err := r.limits(ctx, id, limits); err != nil {
+		return fmt.Errorf("restore the limits of tenant %q: %w", id, err)
+	}
+	return nil
+}
+
 // sendTenant restores the versions of a tenant. The tenant may be missing (exists is false) only in a dry run.
 func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, chain *Chain) error {
 	imports, of := errgroup.WithContext(ctx)
@@ -20,7 +54,7 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 	for of.Err() == nil {
 		part, err := chain.Next()
 		if err != nil {
-			return errors.Join(err, imports.Wait())
+			return errors.Join(fatalError{err}, imports.Wait())
 		}
 		if len(part) == 0 {
 			break
@@ -35,18 +69,21 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 	return ctx.Err()
 }
 
-// tenant returns the cluster's tenant with t's id. A missing tenant is created if the options allow, except in a dry
+// tenant returns the cluster's tenant with an id. A missing tenant is created like t if the options allow, except in a dry
 // run, which returns nil for a missing tenant. The result limits holds the rate limits and quota that the caller must
 // still restore, and is zero if RestoreOptions.AsNew is set and the tenant existed.
-func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantResponse, limits Limits, err error) {
-	id := t.ID
+func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb.GetTenantResponse, limits Limits, err error) {
 	get := func(ctx context.Context) (err error) {
 		made, err = r.conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: id})
 		return err
 	}
-	err = r.conn.Retry(ctx, get)
+	if err = r.conn.Retry(ctx, get); err != nil && status.Code(err) != codes.NotFound {
+		return nil, Limits{}, fatalError{fmt.Errorf("restore tenant %q: %w", id, err)}
+	}
+	if err == nil && r.opts.Into != "" && r.opts.Create {
+		err = r.conn.Retry(ctx, func(ctx context.Context) error { return r.checkEmpty(ctx, id) })
+	}
 	if r.opts.AsNew && err == nil { // A restore with -as-new only rewrites keys, so an existing tenant keeps its current limits.
-		r.restored++
 		return made, Limits{}, nil
 	}
 	if status.Code(err) == codes.NotFound {
@@ -55,7 +92,6 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 		}
 		if r.opts.Plan {
 			r.reporter.Printf("tenant %q does not exist and would be created", id)
-			r.restored++
 			return nil, Limits{}, nil
 		}
 		err = r.conn.Retry(ctx, func(ctx context.Context) error {
@@ -76,8 +112,23 @@ func (r *restoreJob) tenant(ctx context.Context, t *Tenant) (made *pb.GetTenantR
 	if err != nil {
 		return nil, Limits{}, fmt.Errorf("restore tenant %q: %w", id, err)
 	}
-	r.restored++
 	return made, t.Limits, nil
+}
+
+// checkEmpty fails if a tenant has any version, so that a mistyped RestoreOptions.Into cannot merge two tenants.
+// Unlike a listing of keys, an export is permitted for the admin role.
+func (r *restoreJob) checkEmpty(ctx context.Context, id string) error {
+	stream, err := r.conn.ExportVersions(ctx, &pb.ExportVersionsRequest{TenantId: id, MaxResponseBytes: remote.MaxMessageBytes})
+	for err == nil {
+		var page *pb.ExportVersionsResponse
+		if page, err = stream.Recv(); len(page.GetVersions()) > 0 {
+			return errors.New("the tenant is not empty; choose another name for -into, or add -create=false to merge into the tenant or to continue a restore")
+		}
+	}
+	if err == io.EOF {
+		return nil
+	}
+	return err
 }
 
 // limits restores the tenant's limits from the backup, unless the tenant already has limits.
@@ -149,7 +200,7 @@ func (r *restoreJob) importVersions(ctx context.Context, tenant string, versions
 			return err
 		})
 		reason, _ := remote.Details(status.Convert(err))
-		return reason == "RATE_LIMIT_EXCEEDED", err // Hitting the tenant's rate limit is retried without end, so it only slows the restore down.
+		return reason == "RATE_LIMIT_EXCEEDED", err // A coordinator of release 0.1.0 applies the tenant's byte rate, which must only slow the restore down.
 	})
 	return done, err
 }

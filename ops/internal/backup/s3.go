@@ -9,9 +9,11 @@ import (
 	"io/fs"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
+	sse "github.com/minio/minio-go/v7/pkg/encrypt"
 
 	"github.com/pairdb/coordinator/coord/backoff"
 )
@@ -22,6 +24,15 @@ type bucket struct {
 	name    string
 	prefix  string // prefix is empty or ends with a slash.
 	timeout time.Duration
+
+	encryption sse.ServerSide // encryption is nil if the bucket's default applies.
+	versioned  atomic.Bool    // versioned is set once the server has given a new object a version id.
+}
+
+// Versioned reports whether the writes to a store have shown that the store keeps removed objects as old versions.
+func Versioned(s Store) bool {
+	b, ok := s.(*bucket)
+	return ok && b.versioned.Load()
 }
 
 func (b *bucket) Path(name string) string { return "s3://" + b.name + "/" + b.prefix + name }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	sse "github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
@@ -31,6 +32,10 @@ func openBucket(ctx context.Context, path string, timeout time.Duration) (Store,
 	endpoint, err := url.Parse(cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com"))
 	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" || endpoint.User != nil || strings.Trim(endpoint.Path, "/") != "" {
 		return nil, errors.New("$AWS_ENDPOINT_URL_S3 or $AWS_ENDPOINT_URL is invalid: want https://HOST[:PORT] or http://HOST[:PORT]")
+	}
+	encryption, err := serverSideEncryption()
+	if err != nil {
+		return nil, err
 	}
 	transport, err := newTransport(timeout)
 	if err != nil {
@@ -51,7 +56,22 @@ func openBucket(ctx context.Context, path string, timeout time.Duration) (Store,
 		return nil, fmt.Errorf("endpoint of S3: %w", err)
 	}
 	client.SetS3EnableDualstack(false) // Private endpoints in a VPC do not serve the dual-stack host names.
-	return &bucket{client: client, name: name, prefix: prefix, timeout: timeout}, nil
+	return &bucket{client: client, name: name, prefix: prefix, timeout: timeout, encryption: encryption}, nil
+}
+
+// serverSideEncryption returns the encryption that uploads ask for, or nil. Some bucket policies demand the header.
+func serverSideEncryption() (sse.ServerSide, error) {
+	switch kind, key := os.Getenv("AWS_SERVER_SIDE_ENCRYPTION"), os.Getenv("AWS_SSE_KMS_KEY_ID"); {
+	case kind == "aws:kms":
+		return sse.NewSSEKMS(key, nil)
+	case key != "":
+		return nil, errors.New("$AWS_SSE_KMS_KEY_ID needs AWS_SERVER_SIDE_ENCRYPTION=aws:kms")
+	case kind == "AES256":
+		return sse.NewSSE(), nil
+	case kind != "":
+		return nil, fmt.Errorf("$AWS_SERVER_SIDE_ENCRYPTION is %q, want AES256 or aws:kms", kind)
+	}
+	return nil, nil
 }
 
 // findCredentials uses the first configured source of credentials, and reports that source's failure. The

@@ -85,7 +85,7 @@ func (u *upload) sendPart() error {
 	opts.Md5Base64, opts.Sha256Hex = u.checksums()
 	return b.do(u.ctx, "write", u.name, func() (err error) {
 		if u.id == "" {
-			if u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, key, minio.PutObjectOptions{}); err != nil {
+			if u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, key, minio.PutObjectOptions{ServerSideEncryption: b.encryption}); err != nil {
 				return err
 			}
 		}
@@ -104,7 +104,11 @@ func (u *upload) complete() error {
 	if u.id == "" {
 		m, s := u.checksums()
 		return b.do(u.ctx, "write", u.name, func() error {
-			_, err := b.client.PutObject(u.ctx, b.name, key, bytes.NewReader(u.buffer), int64(len(u.buffer)), m, s, minio.PutObjectOptions{DisableContentSha256: true})
+			opts := minio.PutObjectOptions{DisableContentSha256: true, ServerSideEncryption: b.encryption}
+			info, err := b.client.PutObject(u.ctx, b.name, key, bytes.NewReader(u.buffer), int64(len(u.buffer)), m, s, opts)
+			if info.VersionID != "" && info.VersionID != "null" { // Asking for the bucket's settings would need another permission.
+				b.versioned.Store(true)
+			}
 			return err
 		})
 	}

@@ -60,7 +60,7 @@ func TestNightlyBackups(t *testing.T) {
 
 	must(t, s.put(middle, intact))
 	for i, day := range []string{"sunday", "monday", "tuesday"} {
-		target.run("restore", location, "-identity", spareIdentity, "-at", all[i].Time.Add(time.Nanosecond).Format(time.RFC3339Nano))
+		target.run("restore", location, "-identity", spareIdentity, "-identity", wrongIdentity, "-at", all[i].Time.Add(time.Nanosecond).Format(time.RFC3339Nano))
 		if got := strings.TrimSpace(target.run("get", "-tenant", "shop", "weekday")); got != day {
 			t.Errorf("the backup of %s has %q", day, got)
 		}
@@ -70,7 +70,7 @@ func TestNightlyBackups(t *testing.T) {
 	target.run(nightly...)
 	target.fails("of this cluster itself", "restore", location, "-identity", identity) // its restore may have been incomplete
 	target.run("restore", location, "-identity", identity, "-cluster", all[0].Cluster)
-	target.run("restore", location, "-identity", identity, "-as-new", "-plan")
+	target.run("restore", location, "-identity", identity, "-as-new", "-all-tenants", "-plan")
 	source.run("backup", "-out", location, "-tenant", "shop")
 	must(t, s.put("night ly/notes.json", []byte("{}")))
 	source.run("backup", "-out", location, "-keep", "1ns")

@@ -110,7 +110,7 @@ func TestIncrementalBackups(t *testing.T) {
 	// stays deleted.
 	planned := on(other, "", "restore", "-as-new", "-tenant", "default", "-plan", full, second)
 	says(planned, "2 would be written", "default changed: changed at ", "default deleted-late: deleted")
-	on(other, "", "restore", "-as-new", "-prefix", "changed", full, second)
+	on(other, "", "restore", "-as-new", "-all-tenants", "-prefix", "changed", full, second)
 	want["changed"] = "2"
 	has(other, want)
 }

@@ -81,10 +81,10 @@ func TestTypesAndDatabasesAreCopied(t *testing.T) {
 	check("a restore", other, "default")
 
 	sendRedis(t, other, "default", 15, []any{"SET", "list", "a string"})
-	if plan := mustRun(t, other, "restore", "-as-new", "-plan", full, incremental); !strings.Contains(plan, `list [`) {
+	if plan := mustRun(t, other, "restore", "-as-new", "-all-tenants", "-plan", full, incremental); !strings.Contains(plan, `list [`) {
 		t.Errorf("the plan does not show the list: %s", plan)
 	}
-	mustRun(t, other, "restore", "-as-new", full, incremental)
+	mustRun(t, other, "restore", "-as-new", "-all-tenants", full, incremental)
 	check("a restore as new versions", other, "default")
 
 	mustRun(t, dev, "dump", "-out", dump)

@@ -33,7 +33,7 @@ spec:
                 - -keep={{ . }}
                 {{- end }}
                 {{- range $backup.recipients }}
-                - -recipient={{ . }}
+                - {{ print "-recipient=" . | quote }}
                 {{- end }}
                 {{- range $backup.args }}
                 - {{ quote . }}
