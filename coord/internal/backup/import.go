@@ -56,8 +56,7 @@ type remaining struct {
 }
 
 // offer sends small values straight to the replicas, without reading first. Like a delayed write, such a version yields
-// to Paxos promises and to higher versions. An undecided version is not sent: the version may share its ballot with a
-// lock that the key still has, and a replica without that lock would accept the version.
+// to Paxos promises and to higher versions. An undecided version is not sent (see awaitUnlocked).
 func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, result *coord.ImportResult) (rest []remaining) {
 	offers, peers := make([]cluster.Offer, len(versions)), make([]*cluster.Peer, 0, len(versions)*tenant.ReplicationFactor)
 	for i, k := range versions {
@@ -91,6 +90,9 @@ func (s *Service) restore(ctx context.Context, tenantID string, offers []remaini
 	if err != nil {
 		return nil, err
 	}
+	if err := s.awaitUnlocked(ctx, v, tenant, offers); err != nil {
+		return nil, err
+	}
 	keys := make([]kv.Key, len(offers))
 	for i := range offers {
 		keys[i] = kv.Key{Tenant: tenant, Name: offers[i].Key, Transfer: &protocol.Transfer{Restored: &offers[i].Version, Undecided: offers[i].undecided}}
@@ -118,6 +120,25 @@ func (s *Service) restore(ctx context.Context, tenantID string, offers []remaini
 		return nil, cluster.AbandonError(ctx)
 	}
 	return again, s.locks.Settle(ctx, tenantID, locked, true)
+}
+
+// awaitUnlocked waits for the end of the locks on the keys of undecided versions. Such a version may have the ballot of
+// a lock that its key still has. A replica that lacks the lock would accept the version, and could outlast an abort.
+func (s *Service) awaitUnlocked(ctx context.Context, v *cluster.View, tenant *coord.Tenant, offers []remaining) error {
+	var keys []kv.Key
+	for _, o := range offers {
+		if o.undecided {
+			keys = append(keys, kv.Key{Tenant: tenant, Name: o.Key, Transfer: new(protocol.Transfer)})
+		}
+	}
+	if _, err := s.kv.ReadKeys(protocol.ModeRead, v, keys); err != nil {
+		return err
+	}
+	held := make([]coord.KeyVersion, len(keys))
+	for i, key := range keys {
+		held[i] = coord.KeyVersion{Key: key.Name, Version: key.Transfer.Version}
+	}
+	return s.locks.Settle(ctx, tenant.ID, held, true)
 }
 
 // backdated returns v with the timestamp at which v's change took effect. A later Paxos ballot means nothing in
