@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
 // An incremental backup must have every key whose highest version differs between two snapshots. Timestamps cannot
@@ -42,7 +43,7 @@ func (s *Service) EndBackup(ctx context.Context, snapshot *coord.Snapshot, missi
 	whole := func(p *cluster.Peer) bool { return !slices.Contains(missing, p.Node.ID) }
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
-	_, errs := cluster.AskEnough(bounded, nodes, cluster.AtLeast(0), cluster.BackgroundTimeout, func(ctx context.Context, p *cluster.Peer) (none struct{}, _ error) {
+	_, errs := cluster.AskEnough(bounded, nodes, cluster.AtLeast(len(nodes)-1), protocol.RequestStragglerWait, func(ctx context.Context, p *cluster.Peer) (none struct{}, _ error) {
 		return none, p.Replica.CloseSnapshot(ctx, nodeMark(&snapshot.BackupMark, p), whole(p))
 	})
 	mark.Nodes = map[string]coord.Moment{}

@@ -83,7 +83,9 @@ func (s *Service) cut(ctx context.Context, previous *coord.BackupMark) (*cut, er
 		if err != nil && try == maxCuts {
 			err = c.narrow(ctx)
 		}
-		if err == nil && ctx.Err() == nil {
+		// A node that is left out stays out of the whole chain, so a node that was only slow gets a second chance.
+		again := try == 1 && len(c.Nodes) < len(held)
+		if err == nil && !again && ctx.Err() == nil {
 			c.close(ctx, slices.DeleteFunc(held, c.counts))
 			return c, nil
 		}
@@ -93,7 +95,7 @@ func (s *Service) cut(ctx context.Context, previous *coord.BackupMark) (*cut, er
 			if err := s.cluster.LearnRing(ctx, stale.Epoch); err != nil {
 				return nil, err
 			}
-		} else if i := slices.IndexFunc(c.errs, func(err error) bool { return errors.Is(err, coord.ErrOverloaded) }); i >= 0 {
+		} else if i := slices.IndexFunc(c.errs, func(err error) bool { return errors.Is(err, coord.ErrOverloaded) }); i >= 0 && err != nil {
 			return nil, c.errs[i]
 		} else if try == maxCuts && err != nil {
 			return nil, err
