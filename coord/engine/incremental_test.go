@@ -21,12 +21,15 @@ type backups struct {
 	all  map[string]coord.Version
 }
 
-// begin takes the snapshot for the next backup, and fails the test unless that backup can continue the last one.
+// begin takes the snapshot for the next backup, and starts a new chain if that backup must be full.
 func (b *backups) begin(t testing.TB, e *engine.Coordinator) *coord.Snapshot {
 	t.Helper()
 	start, err := e.Backups.BeginBackup(t.Context(), coord.BackupRequest{Snapshot: true, Previous: b.mark})
-	if err != nil || start.Full != "" {
-		t.Fatalf("begin a backup: %q, %v", start.Full, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if start.Full != "" {
+		*b = backups{}
 	}
 	return start.Snapshot
 }
@@ -120,40 +123,6 @@ func TestIncrementalExport(t *testing.T) {
 	})
 }
 
-// A version that only one node had during the previous backup, which did not see it, reaches a
-// majority afterwards. Then that node is the only one of them that responds.
-func TestIncrementalExportFindsLateVersions(t *testing.T) {
-	run(t, func(t *testing.T) {
-		c := newCluster(t, 3)
-		e := start(c, nil)
-		put(t, e, "k", "old", coord.All)
-		early, late, other := c.Node("n1"), c.Node("n2"), c.Node("n3")
-		v := coord.Version{Head: held(t, early, "k"), Value: []byte("late")}
-		v.Timestamp++
-		apply := func(n *cluster.Node) {
-			t.Helper()
-			mustAsk(t, n, coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Key: "k", Version: v})
-		}
-		apply(early)
-		var b backups
-		mark := b.begin(t, e)
-		early.SetReach(cluster.Rejected)
-		b.export(t, e, mark)
-		if got := string(b.all["k"].Value); got != "old" {
-			t.Fatalf("the first backup has %q", got)
-		}
-		apply(late)
-		early.SetReach(cluster.Up)
-		late.SetReach(cluster.Rejected)
-		if keys := b.add(t, e); len(keys) != 1 || string(b.all["k"].Value) != "late" {
-			t.Errorf("the second backup has %q, and the value is %q, want that which came late", keys, b.all["k"].Value)
-		}
-		late.SetReach(cluster.Up)
-		other.SetReach(cluster.Rejected)
-		sameVersions(t, b.all, exported(t, e))
-	})
-}
-
 // Nodes fail at random, writes reach only some of them, and hints and repairs arrive whenever
 // they can. Together the backups always contain what a full one would.
 func TestIncrementalExportsMissNothing(t *testing.T) {
@@ -175,8 +144,8 @@ func TestIncrementalExportsMissNothing(t *testing.T) {
 		nodes := c.Nodes()
 		var b backups
 		for range 5 {
+			down := nodes[random.IntN(len(nodes))] // A second node that is missing would end the chain.
 			for range 4 {
-				down := nodes[random.IntN(len(nodes))]
 				down.SetReach(cluster.Rejected)
 				for range 20 {
 					write()
@@ -209,6 +178,9 @@ func TestBackupsThatMustBeFull(t *testing.T) {
 			t.Helper()
 			eventually(t, fmt.Sprintf("a backup must be full because %q", want), func() bool {
 				start, err := e.Backups.BeginBackup(t.Context(), coord.BackupRequest{Snapshot: true, Previous: b.mark})
+				if err == nil {
+					_, err = e.Backups.EndBackup(t.Context(), start.Snapshot, nil)
+				}
 				return err == nil && strings.Contains(start.Full, want) && (want != "" || start.Full == "")
 			})
 		}

@@ -2,8 +2,10 @@ package cluster_test
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -16,30 +18,25 @@ import (
 )
 
 func TestIncrementalBackupAndRestore(t *testing.T) {
-	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		ctx, e := c.Context(), c.Engine()
-		take := func(previous *cluster.Backup) *cluster.Backup {
-			b, err := cluster.TakeBackup(ctx, e, previous)
-			c.Must(err)
-			return b
-		}
 		keys := c.Fill("k", 50, "v")
 		c.Converge()
-		full := take(nil)
+		full := takeBackup(c, nil)
 		expect(c, "versions in the full backup", full.Exported, 50)
 
 		c.Put("k0", "")
 		c.Converge()
-		second := take(full)
+		second := takeBackup(c, full)
 		expect(c, "versions in the second backup", second.Exported, 1)
 		c.Node("n3").Crash()
 		c.Put("k1", "changed")
-		third := take(second)
+		third := takeBackup(c, second)
 		expect(c, "versions in a backup without n3", third.Exported, 1)
 
 		c.Heal()
 		c.Await(c.Add(c.NewNode()))
-		expect(c, "a backup after a migration is incremental", take(third).Incremental, false)
+		expect(c, "a backup after a migration is incremental", takeBackup(c, third).Incremental, false)
 
 		c.Must(e.Tenants.DeleteTenant(ctx, cluster.Tenant))
 		_, err := e.Tenants.CreateTenant(ctx, cluster.Tenant, 3)
@@ -54,6 +51,274 @@ func TestIncrementalBackupAndRestore(t *testing.T) {
 		expectValues(c, keys[3:], "v")
 	}}.run(t)
 }
+
+func beginBackup(c *cluster.Cluster, previous *cluster.Backup) *cluster.Backup {
+	b, err := cluster.BeginBackup(c.Context(), c.Engine(), previous)
+	c.Must(err)
+	return b
+}
+
+func takeBackup(c *cluster.Cluster, previous *cluster.Backup) *cluster.Backup {
+	b := beginBackup(c, previous)
+	c.Must(b.Finish(c.Context(), c.Engine()))
+	return b
+}
+
+func replicasOf(c *cluster.Cluster, key string) (nodes []*cluster.Node) {
+	for _, r := range explain(c, key).Replicas {
+		nodes = append(nodes, c.Node(r.Node.ID))
+	}
+	return nodes
+}
+
+// giveVersion gives some replicas a value of a key of Tenant, with a timestamp.
+func giveVersion(c *cluster.Cluster, key, value string, timestamp int64, nodes ...*cluster.Node) {
+	v := coord.Version{Head: coord.Head{Timestamp: timestamp, Writer: coord.Writer{ID: "elsewhere", Incarnation: 1}}, Value: []byte(value)}
+	for _, n := range nodes {
+		callDirectly(c, n, coord.CallApply, coord.Position{Token: ring.KeyToken(cluster.Tenant, key), Keyspace: cluster.Tenant, Key: key}, v)
+	}
+}
+
+// holdDelay says how a coordinator's first HoldCommits to a node is delayed. The limit of a hold is 50 ms.
+type holdDelay struct {
+	by time.Duration
+	// givenUp makes the call fail at its deadline. The request still arrives, just before the release.
+	givenUp bool
+}
+
+var (
+	slowHold   = holdDelay{by: 20 * time.Millisecond}
+	lateHold   = holdDelay{by: 20 * time.Millisecond, givenUp: true}
+	pausedHold = holdDelay{by: 80 * time.Millisecond} // The coordinator is paused, and the other nodes go on.
+)
+
+type delayedHold struct {
+	coord.Replica
+	holdDelay
+	delayed bool
+	pending *coord.HoldRequest
+}
+
+func (d *delayedHold) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
+	if d.delayed {
+		return d.Replica.HoldCommits(ctx, req)
+	}
+	if d.delayed = true; d.givenUp {
+		<-ctx.Done()
+		d.pending = &req
+		return coord.Moment{}, coord.ErrReplicaUnavailable
+	}
+	time.Sleep(d.by)
+	return d.Replica.HoldCommits(context.WithoutCancel(ctx), req)
+}
+
+func (d *delayedHold) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Lineage, error) {
+	if req := d.pending; req != nil {
+		d.pending = nil
+		time.Sleep(d.by)
+		if _, err := d.Replica.HoldCommits(ctx, *req); err != nil {
+			return 0, err
+		}
+	}
+	return d.Replica.ReleaseCommits(ctx, id, base)
+}
+
+// delayHold delays the first hold of n2.
+func delayHold(delay holdDelay) func(*engine.Options) {
+	return func(o *engine.Options) {
+		connect := o.Connect
+		o.Connect = func(n coord.StorageNode) (coord.Replica, error) {
+			r, err := connect(n)
+			if n.ID == "n2" {
+				r = &delayedHold{Replica: r, holdDelay: delay}
+			}
+			return r, err
+		}
+	}
+}
+
+// backupKeepsOrder writes a number to a key on n1, and then to a key on n2, whose snapshot is taken later.
+func backupKeepsOrder(delay holdDelay) scenario {
+	return scenario{cluster.Config{Nodes: 2, ReplicationFactor: 1, Latency: time.Millisecond, Options: delayHold(delay)}, func(c *cluster.Cluster) {
+		on, round := map[string]string{}, 0
+		for _, key := range c.Fill("k", 20, "0") {
+			on[replicasOf(c, key)[0].ID] = key
+		}
+		c.Client(time.Millisecond, func() {
+			round++
+			c.Put(on["n1"], strconv.Itoa(round))
+			c.Put(on["n2"], strconv.Itoa(round))
+		})
+		time.Sleep(20 * time.Millisecond)
+		values := takeBackup(c, nil).Values()
+		first, _ := strconv.Atoi(values[on["n1"]])
+		second, _ := strconv.Atoi(values[on["n2"]])
+		if first == 0 || first != second && first != second+1 {
+			c.Errorf("the backup has round %d of the first key, and round %d of the second", first, second)
+		}
+	}}
+}
+
+func TestBackupKeepsTheOrderOfWrites(t *testing.T) {
+	for name, delay := range map[string]holdDelay{"slow": slowHold, "late": lateHold, "paused": pausedHold} {
+		t.Run(name, backupKeepsOrder(delay).run)
+	}
+}
+
+func TestSilentNodeDoesNotLengthenTheHold(t *testing.T) {
+	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
+		c.Put("k", "v")
+		c.Node("n3").SetReach(cluster.Silent)
+		expect(c, "value", takeBackup(c, nil).Values()["k"], "v")
+		expect(c, "snapshots of n1", c.Node("n1").Store().Stats().Snapshots, coord.SnapshotStats{Taken: 1, Paused: 2 * time.Millisecond})
+	}}.run(t)
+}
+
+var backupCoversTheRing = scenario{cluster.Config{Nodes: 5, Options: withoutHealing}, func(c *cluster.Cluster) {
+	holders := replicasOf(c, "k")[:2]
+	giveVersion(c, "k", "v", time.Now().UnixNano(), holders...)
+	holders[0].Crash()
+	expect(c, "value without one replica", takeBackup(c, nil).Values()["k"], "v")
+	holders[1].Crash()
+	_, err := cluster.TakeBackup(c.Context(), c.Engine(), nil)
+	expectError(c, "backup without two replicas", err, coord.ErrNoQuorum)
+}}
+
+func TestBackupCoversTheRing(t *testing.T) { backupCoversTheRing.run(t) }
+
+func TestBackupPassesATenantWithoutReplicas(t *testing.T) {
+	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
+		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "single", 1)
+		c.Must(err)
+		c.Put("k", "v")
+		c.Node("n1").Crash()
+		b := beginBackup(c, nil)
+		err = c.Engine().Backups.Export(c.Context(), coord.ExportRequest{Tenant: "single", Snapshot: b.Snapshot}, func(coord.ExportPage) error { return nil })
+		expectError(c, "export of the tenant with one replica", err, coord.ErrNotInSnapshot)
+		c.Must(b.Finish(c.Context(), c.Engine()))
+		expect(c, "value of the other tenant", b.Values()["k"], "v")
+		expect(c, "the next backup is incremental", takeBackup(c, b).Incremental, true)
+	}}.run(t)
+}
+
+// A node that is left out would stay out of the whole chain.
+func TestNodeThatWasSlowOnceIsInTheBackup(t *testing.T) {
+	scenario{cluster.Config{Latency: time.Millisecond, Options: delayHold(lateHold)}, func(c *cluster.Cluster) {
+		expect(c, "nodes in the snapshot", len(takeBackup(c, nil).Snapshot.Nodes), 3)
+	}}.run(t)
+}
+
+var backupUsesItsRing = scenario{cluster.Config{Latency: time.Millisecond, Options: func(o *engine.Options) { o.CleanupDelay = 1000 * time.Hour }}, func(c *cluster.Cluster) {
+	c.Fill("k", 20, "v")
+	c.Converge()
+	b := beginBackup(c, nil)
+	n4 := c.NewNode()
+	c.Await(c.Add(n4))
+	c.Await(c.Add(c.NewNode()))
+	c.Fill("k", 20, "")
+	c.Must(b.Finish(c.Context(), c.Engine()))
+	expect(c, "keys from before the nodes joined", len(b.Values()), 20)
+	c.Until("the tombstones are collected", func() bool { return total(c, keysCollected) >= 20 })
+	expect(c, "deleted keys that former owners bring back", len(takeBackup(c, nil).Values()), 0)
+
+	b = beginBackup(c, nil)
+	c.Await(c.Resize(2))
+	expectError(c, "export with another replication factor", b.Finish(c.Context(), c.Engine()), coord.ErrSnapshotLost)
+}}
+
+func TestBackupUsesTheRingOfItsMoment(t *testing.T) { backupUsesItsRing.run(t) }
+
+var chainFindsLateVersions = scenario{cluster.Config{Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
+	n1, n2, n3, now := c.Node("n1"), c.Node("n2"), c.Node("n3"), time.Now().UnixNano()
+	giveVersion(c, "k", "new", now, n1, n2)
+	b := takeBackup(c, nil)
+	giveVersion(c, "k", "old", now-1, n3)
+	b = takeBackup(c, b)
+	expect(c, "after a change of a stale replica", fmt.Sprint(b.Incremental, b.Values()), "true map[k:new]")
+
+	giveVersion(c, "k", "late", now+1, n1)
+	b = beginBackup(c, b)
+	n1.Intercept(cluster.OnlyCatalog{Replica: n1.Store()})
+	c.Must(b.Finish(c.Context(), c.Engine()))
+	expect(c, "without the only replica of a version", b.Values()["k"], "new")
+	n1.Intercept(n1.Store())
+	giveVersion(c, "k", "late", now+1, n2)
+	n2.Crash()
+	expect(c, "after that version has reached a majority", takeBackup(c, b).Values()["k"], "late")
+}}
+
+func TestChainFindsLateVersions(t *testing.T) { chainFindsLateVersions.run(t) }
+
+var restartsEndSnapshots = scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
+	c.Fill("k", 10, "v")
+	first, second := beginBackup(c, nil), beginBackup(c, nil)
+	c.Node("n1").Restart()
+	c.Must(first.Finish(c.Context(), c.Engine()))
+	expect(c, "keys after one restart", len(first.Values()), 10)
+	c.Node("n2").Restart()
+	expectError(c, "export after two restarts", second.Finish(c.Context(), c.Engine()), coord.ErrSnapshotLost)
+}}
+
+func TestRestartsEndSnapshots(t *testing.T) { restartsEndSnapshots.run(t) }
+
+var healingEndsSnapshots = scenario{cluster.Config{Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
+	n1, n3 := c.Node("n1"), c.Node("n3")
+	n1.Pad(40)
+	n3.SetReach(cluster.Rejected) // The healing waits for this node.
+	n1.Damage(middle)
+	b := beginBackup(c, nil)
+	n3.SetReach(cluster.Up)
+	c.AwaitHealthy()
+	expectError(c, "export from a node that has dropped a range", b.Finish(c.Context(), c.Engine()), coord.ErrSnapshotLost)
+}}
+
+func TestHealingEndsSnapshots(t *testing.T) { healingEndsSnapshots.run(t) }
+
+var chainEndsWhenAllGoesBack = scenario{cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
+	c.Put("kept", "v")
+	full := takeBackup(c, nil)
+	dump, disks := c.DumpMetadata(), map[*cluster.Node]cluster.Snapshot{}
+	for _, n := range c.Nodes() {
+		disks[n] = n.CopyDisk()
+	}
+	c.Put("lost", "v")
+	second := takeBackup(c, full)
+	c.Coordinators[0].Crash()
+	c.RevertMetadata(dump)
+	for n, disk := range disks {
+		n.Revert(disk)
+	}
+	c.Heal()
+	b := takeBackup(c, second)
+	expect(c, "values", fmt.Sprint(b.Values()), "map[kept:v]")
+	expect(c, "the reason is given: "+b.Full, strings.Contains(b.Full, "not from the past"), true)
+	expect(c, "a backup from before the copy is continued", takeBackup(c, full).Incremental, true)
+}}
+
+func TestChainEndsWhenAllGoesBack(t *testing.T) { chainEndsWhenAllGoesBack.run(t) }
+
+var chainEndsWithItsTombstones = scenario{cluster.Config{Latency: time.Millisecond, Coordinators: 1}, func(c *cluster.Cluster) {
+	giveVersion(c, "k", "undecided", time.Now().UnixNano(), c.Node("n1"))
+	full := takeBackup(c, nil)
+	expect(c, "the version is undecided", full.Undecided["k"], true)
+	c.Put("k", "")
+	awaitEmpty(c, c.Nodes()...)
+	c.Coordinators[0].Shutdown()
+	for _, n := range c.Nodes() {
+		n.Restart()
+	}
+	c.AddCoordinator(func(o *engine.Options) { o.TombstoneGrace = 24 * time.Hour })
+	b := takeBackup(c, full)
+	expect(c, "keys after tombstone_grace was raised", len(b.Values()), 0)
+	expect(c, "the reason is given: "+b.Full, strings.Contains(b.Full, "has forgotten keys"), true)
+
+	// The tenant is empty, and the low-water mark of the key's range is above the undecided version.
+	_, err := full.Restore(c.Context(), c.Engine(), cluster.Tenant)
+	c.Must(err)
+	expect(c, "restored value", c.Get("k"), "undecided")
+}}
+
+func TestChainEndsWithItsTombstones(t *testing.T) { chainEndsWithItsTombstones.run(t) }
 
 // salvage exports without a quorum. It returns the live values, and the nodes that were missing.
 func salvage(c *cluster.Cluster) (values map[string]string, missing string, err error) {

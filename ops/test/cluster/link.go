@@ -190,7 +190,8 @@ func (l *link) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage,
 	if req.After != nil {
 		req.After = new(*req.After)
 	}
-	return exchange(ctx, l, access{everything: true}, func(ctx context.Context, r coord.Replica) (coord.ScanPage, error) {
+	// A snapshot has only synced data.
+	return exchange(ctx, l, access{everything: req.Snapshot == 0}, func(ctx context.Context, r coord.Replica) (coord.ScanPage, error) {
 		return r.Scan(ctx, req)
 	})
 }

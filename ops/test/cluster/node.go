@@ -136,13 +136,16 @@ func (n *Node) LoseDisk() {
 // Snapshot is a copy of a node's disk.
 type Snapshot struct{ files *vfs.MemFS }
 
+// CopyDisk copies what the node has synced. Unlike Snapshot, it does nothing that makes the copy recognisable as older.
+func (n *Node) CopyDisk() Snapshot { return Snapshot{n.files.CrashClone(vfs.CrashCloneCfg{})} }
+
 // Snapshot copies the node's disk. It then restarts the node, which makes the
 // cluster raise the disk's generation, and waits until every coordinator would
 // recognise the copy as older.
 func (n *Node) Snapshot() Snapshot {
 	c := n.cluster
 	n.Crash()
-	s := Snapshot{n.files.CrashClone(vfs.CrashCloneCfg{})}
+	s := n.CopyDisk()
 	n.Start()
 	who, err := n.Store().Describe(c.ctx)
 	c.Must(err)

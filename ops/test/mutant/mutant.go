@@ -104,6 +104,18 @@ const (
 	LoadOverwrites
 	EvictedIsAbsent
 	MinorityIsCopied
+	NoHold
+	CountsLate
+	CountsExpired
+	AnyMajority
+	CurrentRing
+	FormerOwners
+	MarksAbsent
+	ChangedIsHighest
+	OutlivesExcise
+	UnknownIsEmpty
+	ConfirmsAnyMark
+	ForgetsDrops
 	LockRenames
 	LockTicksClock
 	BatchHidesLock
@@ -145,4 +157,12 @@ const (
 	OneWaitsLikeQuorum
 	TokenPassesLock
 	RestoreOverLock
+	LiveKeys
+	ReadsCache
+	IgnoresRecord
+	LiveRecord
+	VerdictTwice
+	SkipsLocked
+	DropsEmpty
+	TrustsUndecided
 )

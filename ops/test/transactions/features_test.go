@@ -71,7 +71,7 @@ var featureScenarios = []scenario{
 		for key, v := range backup.Versions {
 			got[key] = fmt.Sprint(string(v.Value), v.Tombstone, v.Lock)
 		}
-		expect(w, "the backup", fmt.Sprint(backup.Incremental, got), "true map[created:newfalse <nil> x:true <nil> y:newfalse <nil>]")
+		expect(w, "the backup", fmt.Sprint(backup.Incremental, got), "true map[created:newfalse <nil> never:true <nil> x:true <nil> y:newfalse <nil>]")
 	}},
 	{"a restore leaves the change under a lock", finds(mutant.RestoreOverLock), func(w *world) {
 		expect(w, "the restore", restoreUnderLock(w, w.dieAfterCommit), coord.ImportResult{Kept: 1, Newer: 1})

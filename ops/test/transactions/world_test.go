@@ -25,7 +25,7 @@ type scenario struct {
 func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
 
 func scenarios() (all []scenario) {
-	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, featureScenarios, limitScenarios, fullDiskScenarios} {
+	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios} {
 		all = append(all, of...)
 	}
 	return all
