@@ -322,6 +322,9 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		case d.Name() == "AcquireLeaseRequest" && f.Name() == "fencing_token": // not a renewal
 		case f.ContainingOneof() != nil && d.Name() == "Comparison":
 			m.Set(d.Fields().ByName("absent"), protoreflect.ValueOfBool(true))
+		case f.Name() == "verdicts": // none
+		case f.Name() == "snapshot" && f.Kind() == protoreflect.BytesKind:
+			m.Set(f, protoreflect.ValueOfBytes([]byte(`{"mark":{"snapshot":1},"ring":[{}]}`)))
 		case f.Name() == "fencing_token":
 			m.Set(f, protoreflect.ValueOfInt64(1))
 		case f.IsList() && f.Message() != nil:

@@ -112,6 +112,7 @@ func goodRequests() map[string]proto.Message {
 		"GetUpgradeStatus":        &coordinatorpb.GetUpgradeStatusRequest{},
 		"FinishUpgrade":           &coordinatorpb.FinishUpgradeRequest{},
 		"BeginBackup":             &coordinatorpb.BeginBackupRequest{},
+		"EndBackup":               &coordinatorpb.EndBackupRequest{Snapshot: []byte(`{"mark":{"snapshot":1},"ring":[{}]}`)},
 		"RecordBackup":            &coordinatorpb.RecordBackupRequest{ClusterId: "c"},
 		"ExportVersions":          &coordinatorpb.ExportVersionsRequest{TenantId: "t"},
 		"ImportVersions":          &coordinatorpb.ImportVersionsRequest{TenantId: "t", Versions: []*coordinatorpb.StoredVersion{storedExample()}},
@@ -194,6 +195,8 @@ func badRequests() []badRequest {
 	}
 	for _, mark := range []string{"mark", "{}", `{"at":-1,"epoch":1}`, `{"at":1,"epoch":1,"nodes":{"n":[-1,0]}}`} {
 		add("mark "+mark, "BeginBackup", invalid, func(m proto.Message) { m.(*coordinatorpb.BeginBackupRequest).PreviousMark = []byte(mark) })
+		add("snapshot "+mark, "EndBackup", invalid, func(m proto.Message) { m.(*coordinatorpb.EndBackupRequest).Snapshot = []byte(mark) })
+		add("snapshot "+mark, "ExportVersions", invalid, func(m proto.Message) { m.(*coordinatorpb.ExportVersionsRequest).Snapshot = []byte(mark) })
 		add("mark "+mark, "ExportVersions", invalid, func(m proto.Message) { m.(*coordinatorpb.ExportVersionsRequest).Since = []byte(mark) })
 	}
 	for name, nodes := range map[string][]*coordinatorpb.NodeAddress{"no nodes": nil, "no host": {{Port: 1}}, "no port": {{Host: "h"}}} {
