@@ -65,7 +65,7 @@ type LockStatus struct {
 	Err   error
 }
 
-// Internal keys belong to leases and transactions. Clients cannot name internal keys, and listings, watches
+// Internal keys belong to leases, transactions and Lua scripts. Clients cannot name internal keys, and listings, watches
 // and backups omit internal keys.
 const (
 	leasePrefix   = "\x01lease\x02"
@@ -73,7 +73,7 @@ const (
 	receiptPrefix = "\x01once\x02"
 )
 
-// IsInternalKey reports whether a key belongs to a lease or a transaction.
+// IsInternalKey reports whether a key belongs to a lease, a transaction or Lua scripts.
 func IsInternalKey(key string) bool {
 	return key != "" && key[0] == '\x01' && (IsLeaseKey(key) || IsRecordKey(key) || strings.HasPrefix(key, receiptPrefix))
 }
@@ -87,9 +87,16 @@ func IsRecordKey(key string) bool { return strings.HasPrefix(key, recordPrefix) 
 // ReceiptKey returns the key that holds the response of a transaction with an idempotency key.
 func ReceiptKey(idempotencyKey string) string { return receiptPrefix + idempotencyKey }
 
+// ScriptsKey returns the key that holds the Lua scripts whose SHA begins with a hexadecimal digit. Only a cluster with
+// ClusterVersion2 stores such keys. The key has the prefix of receipts, which release 0.1.0 has reserved, and is padded
+// so that no idempotency key is long enough to collide. Other kinds of keys can use another word before the padding.
+func ScriptsKey(digit byte) string {
+	return ReceiptKey("scripts" + strings.Repeat(".", MaxIDBytes) + string(rune(digit)))
+}
+
 // ReceiptType is the value type of the stored transaction responses (see ReceiptKey) that count towards a tenant's
 // storage quota. Release 0.1.0 ignores the type, and stores responses as strings without any limit. Those responses
-// must not use up the quota after an upgrade.
+// must not use up the quota after an upgrade. Stored scripts (see ScriptsKey) have the type too, and count alike.
 const ReceiptType = TypeList
 
 // RecordLifetime is how long an unchanged transaction record is kept.

@@ -80,6 +80,11 @@ func (c *Coordinator) pollNodes(ctx context.Context, interval time.Duration) {
 	c.Cluster.Repeat(ctx, interval, "describe storage nodes", poll)
 }
 
+// ClusterVersion returns the cluster version that this coordinator knows, without waiting.
+func (c *Coordinator) ClusterVersion() coord.ClusterVersion {
+	return c.Cluster.View().Topology.ClusterVersion()
+}
+
 // Upgrade returns the cluster version, and the build of every process.
 func (c *Coordinator) Upgrade(ctx context.Context) (coord.Upgrade, error) {
 	return upgrade.Status(ctx, c.Cluster)

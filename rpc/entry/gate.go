@@ -100,6 +100,7 @@ func (o Options) withDefaults() (Options, error) {
 type Gate struct {
 	Traffic *Traffic
 	Checker *Checker
+	Scripts Scripts
 
 	opts          Options
 	opened        atomic.Pointer[Engine]
@@ -129,6 +130,7 @@ func New(opts Options) (*Gate, error) {
 		Stored: g.storedSizes,
 	})
 	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
+	g.Scripts.gate = g
 	g.audit.open(opts.Audit)
 	g.blocked.New = func() any { return &blocked{done: make(chan struct{}, 1)} }
 	if opts.Engine != nil {

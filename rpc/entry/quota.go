@@ -16,7 +16,7 @@ func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Ne
 		return need // No change costs nothing. A lease renewal is free even if a few bytes longer, because it must not fail.
 	}
 	size, name := limit.Data, len(key)
-	if lease {
+	if coord.IsInternalKey(key) {
 		size, name = limit.Records, coord.HeadBytes+len(key)
 	}
 	if found.Exists {

@@ -239,7 +239,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	t = cmd.Parse(c, args)
 	switch usesKeys := len(t.Steps) > 0 || t.Serial != nil; {
 	case !usesKeys:
-		if t.Fault != command.NoFault {
+		if t.Fault != command.NoFault && t.Fault != command.StoreFault {
 			c.count(rejections.InvalidRequest)
 		}
 	case c.noDatabase:

@@ -58,7 +58,7 @@ func New(opts Options) (*Server, error) {
 		return nil, errors.New("options for Redis clients: no gate, or a negative limit")
 	}
 	opts.MaxConnections, opts.MaxMembers = cmp.Or(opts.MaxConnections, entry.DefaultMaxConnections), cmp.Or(opts.MaxMembers, collection.MaxMembers)
-	runner := scripts.NewRunner(opts.NoScripts)
+	runner := scripts.NewRunner(opts.NoScripts, newScriptStore)
 	return &Server{
 		opts: opts, started: time.Now(), commands: newTable(runner), scripts: runner, open: map[*connection]struct{}{},
 		connections: opts.Gate.NewPool(rejections.Redis, opts.MaxConnections, entry.AuthenticationTimeout),

@@ -48,7 +48,7 @@ func TestClients(t *testing.T) {
 }
 
 // TestScriptsOnAnotherCoordinator shows that the libraries which send EVALSHA recover from NOSCRIPT.
-// Coordinators share no scripts, so a library may load one on the first and call it on the second.
+// The scripts are loaded on a coordinator of another cluster, as if they had been flushed.
 func TestScriptsOnAnotherCoordinator(t *testing.T) {
 	installNode(t)
 	other := startCoordinator(t).address("redis")

@@ -21,8 +21,8 @@ type relay struct {
 	t       *testing.T
 	address string // for the program
 	server  string
-	// other, unless it is nil, receives the scripts that a program loads before their first use. That
-	// happens behind a load balancer, and the server then responds to EVALSHA with NOSCRIPT.
+	// other, unless it is nil, receives the scripts that a program loads before their first use. The
+	// server then responds to EVALSHA with NOSCRIPT.
 	other *driver.Client
 
 	mu     sync.Mutex

@@ -35,6 +35,7 @@ const (
 	NoFault       Fault = iota
 	ArgumentFault       // The arguments are wrong or unsupported.
 	MultiFault          // The command is invalid, and makes the enclosing MULTI block fail.
+	StoreFault          // A request that the parser made has failed, which makes the enclosing MULTI block fail too.
 )
 
 // Step is one operation of a command.

@@ -4,6 +4,8 @@ import (
 	"container/list"
 	"sync"
 
+	"golang.org/x/time/rate"
+
 	"github.com/pairdb/coordinator/rpc/redis/internal/script"
 )
 
@@ -28,7 +30,11 @@ type tenantCache struct {
 	byName map[string]*list.Element
 	recent list.List // recent holds *script.Script values, most recently used first.
 	bytes  int
+	stores *rate.Limiter
 }
+
+// EVAL stores storeBurst new scripts of a tenant, and then one each second, so that generated scripts cause few writes.
+const storeBurst = 500
 
 func newCache(tenantLimit, limit int) *cache {
 	return &cache{tenantLimit: tenantLimit, limit: limit, tenants: map[string]*tenantCache{}}
@@ -51,7 +57,7 @@ func (c *cache) put(tenant string, s *script.Script) {
 	defer c.mu.Unlock()
 	t := c.tenants[tenant]
 	if t == nil {
-		t = &tenantCache{name: tenant, byName: map[string]*list.Element{}}
+		t = &tenantCache{name: tenant, byName: map[string]*list.Element{}, stores: rate.NewLimiter(1, storeBurst)}
 		c.tenants[tenant] = t
 	}
 	if t.byName[s.SHA] != nil {
@@ -70,6 +76,14 @@ func (c *cache) put(tenant string, s *script.Script) {
 		}
 		c.evict(t)
 	}
+}
+
+// mayStore reports whether EVAL may store a script that the tenant has just added to the cache.
+func (c *cache) mayStore(tenant string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	t := c.tenants[tenant]
+	return t != nil && t.stores.Allow()
 }
 
 func (c *cache) evict(t *tenantCache) {

@@ -41,12 +41,14 @@ const (
 type Runner struct {
 	off      bool
 	cache    *cache
+	stored   func(Client) Store
 	outcomes [Unknown + 1]atomic.Uint64
 }
 
 // NewRunner returns a runner. If off is set, the runner refuses all scripting commands.
-func NewRunner(off bool) *Runner {
-	return &Runner{off: off, cache: newCache(tenantCacheBytes, cacheBytes)}
+// The function stored returns the stored scripts of a client's tenant.
+func NewRunner(off bool, stored func(Client) Store) *Runner {
+	return &Runner{off: off, stored: stored, cache: newCache(tenantCacheBytes, cacheBytes)}
 }
 
 // Count returns how many calls have had an outcome.
@@ -54,7 +56,6 @@ func (r *Runner) Count(o Outcome) uint64 { return r.outcomes[o].Load() }
 
 // Family returns the scripting commands.
 func (r *Runner) Family() command.Family {
-	const unknown = "Each coordinator has its own cache of scripts, so expect `NOSCRIPT` at any time."
 	eval := func(name string, flags command.Flags, differs string) command.Command {
 		bySHA, readOnly := strings.HasPrefix(name, "evalsha"), flags == command.ReadOnly
 		return command.Command{Name: name, Arity: -3, Keys: command.Keys{Count: 2, Names: true}, Flags: flags | command.NoScript, Differs: differs,
@@ -63,10 +64,10 @@ func (r *Runner) Family() command.Family {
 	return command.Family{Name: "scripting", Commands: []command.Command{
 		eval("eval", command.Write, "Scripts have [bounds and a few differences](redis.md#scripts)."),
 		eval("eval_ro", command.ReadOnly, ""),
-		eval("evalsha", command.Write, unknown),
+		eval("evalsha", command.Write, ""),
 		eval("evalsha_ro", command.ReadOnly, ""),
 		{Name: "script", Arity: -2, Flags: command.NoScript, Parser: r.parser(r.parseScript),
-			Differs: "`LOAD`, `EXISTS` and `FLUSH` concern the tenant's scripts on one coordinator, and take effect at once within `MULTI`. `KILL` never finds a script."},
+			Differs: "`LOAD`, `EXISTS` and `FLUSH` concern the tenant's [stored scripts](redis.md#stored-scripts), and take effect at once within `MULTI`. After `FLUSH`, other coordinators still run the scripts that they have cached. `KILL` never finds a script."},
 	}}
 }
 
@@ -84,7 +85,6 @@ func (r *Runner) parser(parse func(Client, [][]byte) command.Task) command.Parse
 }
 
 func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) command.Task {
-	const shaBytes = 40
 	keys, valid := entry.ParseNumber(args[2])
 	switch {
 	case bySHA && len(args[1]) != shaBytes:
@@ -96,8 +96,11 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 	case keys < 0:
 		return command.BadArguments("ERR Number of keys can't be negative")
 	}
-	s, err := r.find(c, args[1], bySHA)
+	s, failed, err := r.find(c, args[1], bySHA)
 	switch {
+	case failed != nil:
+		r.outcomes[Failed].Add(1)
+		return storeFault(failed)
 	case err != nil:
 		r.outcomes[outcomeOf(err)].Add(1)
 		return command.Replied(failure(err))
@@ -126,22 +129,38 @@ func (r *Runner) noScript() command.Task {
 	return command.Replied(resp.Error("NOSCRIPT No matching script. Please use EVAL."))
 }
 
-// find looks up a script by SHA, or else compiles the source text. The result is nil for an unknown SHA.
-func (r *Runner) find(c Client, text []byte, bySHA bool) (s *script.Script, err error) {
-	tenant := c.Tenant()
+// find returns the script of EVALSHA or EVAL, or nil for an unknown SHA. The reply failed says why the stored scripts
+// could not be read. A cached script needs no request.
+func (r *Runner) find(c Client, text []byte, bySHA bool) (s *script.Script, failed *resp.Reply, err error) {
 	if bySHA {
-		return r.cache.get(tenant, strings.ToLower(string(text))), nil
+		sha := strings.ToLower(string(text))
+		if s = r.cache.get(c.Tenant(), sha); s != nil {
+			return s, nil, nil
+		}
+		sources, failed := fetch(r.stored(c), sha)
+		if text = sources[sha]; text == nil {
+			return nil, failed, nil
+		}
 	}
-	if s := r.cache.get(tenant, script.SHA(text)); s != nil {
-		return s, nil
+	s, isNew, err := r.compile(c, text)
+	if isNew && !bySHA && r.cache.mayStore(c.Tenant()) {
+		store(r.stored(c), s.SHA, fromEval, text, evalTimeout) // The script runs even if storing fails, because the client has the source.
+	}
+	return s, nil, err
+}
+
+// compile returns the script with a source, and whether the script is new in the cache.
+func (r *Runner) compile(c Client, text []byte) (s *script.Script, isNew bool, err error) {
+	if s := r.cache.get(c.Tenant(), script.SHA(text)); s != nil {
+		return s, false, nil
 	}
 	if failed := c.Compute(func() { s, err = script.Compile(text, fullBudget()) }); failed != nil {
-		return nil, errors.New(strings.TrimPrefix(failed.Text(), "ERR "))
+		return nil, false, errors.New(strings.TrimPrefix(failed.Text(), "ERR "))
 	}
 	if err == nil {
-		r.cache.put(tenant, s)
+		r.cache.put(c.Tenant(), s)
 	}
-	return s, err
+	return s, err == nil, err
 }
 
 func outcomeOf(err error) Outcome {
@@ -169,21 +188,23 @@ func failure(err error) resp.Reply {
 func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 	switch sub := strings.ToLower(resp.Printable(args[1])); {
 	case sub == "load" && len(args) == 3:
-		s, err := r.find(c, args[2], false)
+		s, _, err := r.compile(c, args[2])
 		if err != nil {
 			return command.Replied(failure(err))
 		}
+		// A cached script is stored too, because another coordinator may have flushed the stored scripts.
+		if failed := store(r.stored(c), s.SHA, fromLoad, args[2], storeTimeout); failed != nil {
+			return storeFault(failed)
+		}
 		return command.Replied(resp.String(s.SHA))
 	case sub == "exists" && len(args) > 2:
-		known := make([]resp.Reply, len(args)-2)
-		for i, name := range args[2:] {
-			s, _ := r.find(c, name, true) // A lookup by SHA compiles nothing, and so cannot fail.
-			known[i] = resp.Boolean(s != nil)
-		}
-		return command.Replied(resp.Array(known...))
+		return r.exists(c, args[2:])
 	case sub == "flush":
 		if mode := strings.ToLower(resp.Printable(args[len(args)-1])); len(args) > 3 || len(args) == 3 && mode != "sync" && mode != "async" {
 			return command.BadArguments("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+		}
+		if failed := r.stored(c).Update(digits, 0, storeTimeout, func([]byte) []byte { return nil }); failed != nil {
+			return storeFault(failed)
 		}
 		r.cache.flush(c.Tenant())
 		return command.Replied(resp.OK())

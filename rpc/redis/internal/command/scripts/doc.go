@@ -16,5 +16,7 @@
 // A script that calls KEYS or SCAN repeats stage 3 for each such listing.
 // A MULTI block takes the same stages as a whole, even if the block has no scripts.
 //
+// Sources are stored in internal keys of the tenant, which a coordinator reads when a SHA is not in the cache.
+//
 // The command "go test ./rpc/redis/internal/command/scripts ./ops/test/protocols" tests this package.
 package scripts
