@@ -206,8 +206,8 @@ func (g *backupCommands) restoreCommand() *cli.Command {
 unless -tenant names one, and creates missing tenants with their replication
 factor and limits. Needs the admin role if tokens are required.
 
-From a bucket or a directory, it restores the last backup, or the last one that
-had ended at the time of -at:
+From a bucket or a directory, it restores the last backup, or the last one whose
+moment is not later than -at:
 
   coordinator restore s3://backups/pairdb/ -identity key.txt
 
@@ -233,7 +233,7 @@ With -deleted, keys that exist now are left alone, whatever their value is.
 A tenant that fails does not stop the others; the exit code is then 1. If a
 restore was interrupted, run the command again to continue it.`,
 		Flags: g.conn.flags("", onlyTenant(&g.restoring.Tenant),
-			&cli.StringFlag{Name: "at", Destination: &g.at, Usage: "restore the last backup that had ended at this `TIME`, such as 2026-03-01T04:00:00Z"},
+			&cli.StringFlag{Name: "at", Destination: &g.at, Usage: "restore the last backup whose moment is not later than this `TIME`, such as 2026-03-01T04:00:00Z"},
 			&cli.StringFlag{Name: "into", Destination: &g.restoring.Into, Usage: "with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, into any that exists"},
 			&cli.GenericFlag{Name: "identity", Value: (*texts)(&g.restoring.IdentityFiles), Usage: "`FILE` with a secret key of age or SSH, for encrypted backups; can be repeated"},
 			&cli.StringFlag{Name: "cluster", Destination: &g.restoring.Cluster, Usage: "choose among the backups of the cluster with this `ID`"},
@@ -391,6 +391,11 @@ func printCheck(w io.Writer, c backup.CheckResult) error {
 	state := "complete"
 	if c.DataLoss {
 		state, what = "undamaged", what+"\nit was "+remote.DataLoss
+	}
+	for _, t := range c.Totals {
+		if t.Missing != "" {
+			state, what = "undamaged", what+fmt.Sprintf("\nit lacks tenant %q, which could not be read", t.ID)
+		}
 	}
 	if _, err := fmt.Fprintf(w, "%s is %s: %s of %s, %s\nbacked up at %s by coordinator %s from %s%s\n\n",
 		c.Path, state, human.Count(c.Versions, "version"), human.Count(int64(len(c.Tenants)), "tenant"), human.Size(c.Bytes), human.Time(c.CreatedAt), c.Version,

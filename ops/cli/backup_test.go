@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -257,7 +259,6 @@ func TestFailedBackupLeavesNoEmptyFile(t *testing.T) {
 type origin struct {
 	cluster, keyspace string
 	value             string      // of both keys
-	broken            bool        // the second message fails
 	since             atomic.Bool // an export was incremental
 }
 
@@ -294,8 +295,6 @@ func (o *origin) server() *server {
 				return nil, failure(codes.NotFound, "TENANT_NOT_FOUND", "", "another keyspace")
 			case q.GetResumeToken() == "":
 				return &pb.ExportVersionsResponse{Versions: []*pb.StoredVersion{v}, ResumeToken: "a"}, nil
-			case o.broken:
-				return nil, failure(codes.Internal, "INTERNAL", "", "broken")
 			}
 			v.Key = "b"
 			return &pb.ExportVersionsResponse{Versions: []*pb.StoredVersion{v}}, nil
@@ -341,5 +340,208 @@ func TestMissingQuorumNamesTheWayOut(t *testing.T) {
 		if o.code == ExitDone || strings.Contains(o.stderr, "-accept-data-loss reads what is left") == strings.HasSuffix(line, "loss") {
 			t.Errorf("%s: exit %d, %s", line, o.code, o.stderr)
 		}
+	}
+}
+
+// snapshots is an origin with the tenants cache and shop, whose exports can fail between their two messages.
+type snapshots struct {
+	fail   func(tenant string, snapshot int) error // The function fail is called with mu held.
+	absent bool                                    // The field absent makes the origin a cluster that cannot take snapshots.
+
+	mu       sync.Mutex
+	begun    int
+	ended    []string // Each element of ended is a snapshot with the missing nodes that EndBackup has received.
+	recorded int
+	resumed  *pb.ExportVersionsRequest // The field resumed is the last request for a second message.
+}
+
+func (s *snapshots) start(t *testing.T) string {
+	server := (&origin{cluster: "c1"}).server()
+	other, export := server.other, server.export
+	server.other = func(request any) (any, error) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		switch q := request.(type) {
+		case *pb.BeginBackupRequest:
+			if s.absent || !q.GetSnapshot() {
+				return &pb.BeginBackupResponse{ClusterId: "c1", Mark: []byte("m")}, nil
+			}
+			s.begun++
+			return &pb.BeginBackupResponse{ClusterId: "c1", Snapshot: []byte{'0' + byte(s.begun)}, MomentMs: 1_700_000_000_000}, nil
+		case *pb.EndBackupRequest:
+			s.ended = append(s.ended, fmt.Sprintf("%s%v", q.GetSnapshot(), q.GetMissingNodes()))
+		case *pb.RecordBackupRequest:
+			s.recorded++
+		case *pb.ListTenantsRequest:
+			return &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{{TenantId: "cache"}, {TenantId: "shop"}}}, nil
+		}
+		return other(request)
+	}
+	server.export = func(q *pb.ExportVersionsRequest) (*pb.ExportVersionsResponse, error) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		m, err := export(q)
+		if q.GetResumeToken() == "" {
+			m.Versions[0].Key = fmt.Sprintf("%s%d", q.GetTenantId(), s.begun)
+			m.Versions[0].Undecided, m.MissingNodes = !s.absent, []string{"n1"}
+			m.Verdicts = []*pb.TransactionVerdict{{TransactionId: []byte(q.GetTenantId()), Committed: true}}
+		} else if s.resumed = q; s.fail != nil {
+			err = s.fail(q.GetTenantId(), s.begun)
+		}
+		return m, err
+	}
+	return server.start(t)
+}
+
+// expect compares how many backups were recorded, and which snapshots were closed.
+func (s *snapshots) expect(t *testing.T, recorded int, ended ...string) {
+	t.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.recorded != recorded || !slices.Equal(s.ended, ended) {
+		t.Errorf("recorded %d and closed %v, want %d and %v", s.recorded, s.ended, recorded, ended)
+	}
+}
+
+// keysOf returns what the restore of files would import for a tenant. An undecided version ends with a question mark.
+func keysOf(t *testing.T, tenant string, paths ...string) string {
+	t.Helper()
+	var files []io.Reader
+	for _, path := range paths {
+		file, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files = append(files, bytes.NewReader(file))
+	}
+	chain, err := backup.NewChain(files...)
+	if err == nil {
+		_, err = chain.Tenant(tenant)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	versions, err := chain.Next()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var keys []string
+	for _, v := range versions {
+		if v.Undecided {
+			v.Key += "?"
+		}
+		keys = append(keys, v.Key)
+	}
+	slices.Sort(keys)
+	return strings.Join(keys, " ")
+}
+
+func TestBrokenExportContinuesWithItsVerdicts(t *testing.T) {
+	t.Chdir(t.TempDir())
+	broken := false
+	s := &snapshots{fail: func(tenant string, _ int) error {
+		if tenant == "cache" || broken {
+			return nil
+		}
+		broken = true
+		return failure(codes.Unavailable, "SHUTTING_DOWN", "", "shutting down")
+	}}
+	run(t, s.start(t), "", "backup", "-out", "f").expect(t, ExitDone, "backed up 4 versions of 2 tenants, 13 bytes, as of 2023-11-14T22:13:20Z, to f\n", "")
+	s.expect(t, 1, "1[n1]")
+	if v := s.resumed.GetVerdicts(); len(v) != 1 || string(v[0].GetTransactionId()) != "shop" || string(s.resumed.GetSnapshot()) != "1" {
+		t.Errorf("continued with %v", s.resumed)
+	}
+}
+
+func TestBackupBeginsAgainTwice(t *testing.T) {
+	for _, c := range []struct {
+		out            string
+		lost, code     int
+		again, counted int
+		ended          []string
+	}{
+		{"f", 2, ExitDone, 2, 1, []string{"1[]", "2[]", "3[n1]"}},
+		{"dir/", 1, ExitDone, 1, 1, []string{"1[]", "2[n1]"}},
+		{"f", 9, ExitFailed, 2, 0, []string{"1[]", "2[]", "3[]"}},
+		{"-", 1, ExitFailed, 0, 0, []string{"1[]"}},
+	} {
+		t.Chdir(t.TempDir())
+		s := &snapshots{fail: func(_ string, snapshot int) error {
+			if snapshot > c.lost {
+				return nil
+			}
+			return failure(codes.FailedPrecondition, "SNAPSHOT_LOST", "", "two nodes have restarted")
+		}}
+		o := run(t, s.start(t), "", "backup", "-out", c.out)
+		if o.code != c.code || strings.Count(o.stderr, `beginning again: back up tenant "cache": two nodes have restarted`) != c.again {
+			t.Errorf("%+v: exit %d, %s", c, o.code, o.stderr)
+		}
+		s.expect(t, c.counted, c.ended...)
+		if _, err := os.Stat("f"); err == nil && (c.code != ExitDone || keysOf(t, "cache", "f") != "b cache3?") {
+			t.Errorf("%+v: the file has %s", c, keysOf(t, "cache", "f"))
+		}
+	}
+}
+
+func TestChainAfterAMissingTenant(t *testing.T) {
+	t.Chdir(t.TempDir())
+	s := &snapshots{fail: func(tenant string, snapshot int) error {
+		if tenant == "cache" && snapshot == 2 {
+			return failure(codes.FailedPrecondition, "QUORUM_NOT_REACHED", "", "a node is down")
+		}
+		return nil
+	}}
+	addr := s.start(t)
+	run(t, addr, "", "backup", "-out", "1")
+	if o := run(t, addr, "", "backup", "-out", "2", "-since", "1"); o.code != ExitFailed || !strings.Contains(o.stderr, "lacks 1 tenant") {
+		t.Errorf("%+v", o)
+	}
+	run(t, addr, "", "backup", "-out", "3", "-since", "2")
+	s.expect(t, 2, "1[n1]", "2[n1]", "3[n1]")
+	if got := keysOf(t, "cache", "1", "2", "3"); got != "b cache3?" {
+		t.Errorf("the tenant that was missing has %s", got)
+	}
+	if got := keysOf(t, "shop", "1", "2", "3"); !strings.Contains(got, "shop1? shop2? shop3?") {
+		t.Errorf("the other tenant has %s", got)
+	}
+	if o := run(t, "", "", "restore", "-check", "1", "2"); o.code != ExitFailed || !strings.Contains(o.stderr, "a node is down") {
+		t.Errorf("%+v", o)
+	}
+	for _, args := range [][]string{{"1", "2", "3"}, {"-tenant", "shop", "1", "2"}} {
+		if o := run(t, "", "", append([]string{"restore", "-check"}, args...)...); o.code != ExitDone {
+			t.Errorf("%v: %+v", args, o)
+		}
+	}
+}
+
+// Until the upgrade is finished, every backup is a full one in the format of release 0.1.0.
+func TestBackupWithoutASnapshot(t *testing.T) {
+	t.Chdir(t.TempDir())
+	addr := (&snapshots{absent: true}).start(t)
+	for range 2 {
+		if o := run(t, addr, "", "backup", "-out", "dir/"); o.code != ExitDone || !strings.Contains(o.stderr, "not of one moment") || strings.Contains(o.out, "since") {
+			t.Errorf("%+v", o)
+		}
+	}
+	files, err := os.ReadDir("dir")
+	if err != nil || len(files) != 4 {
+		t.Fatal(files, err)
+	}
+	for _, f := range files {
+		data, err := os.ReadFile("dir/" + f.Name())
+		if err != nil || !bytes.HasPrefix(data, []byte("PairDBbk\x02")) && !bytes.HasPrefix(data, []byte(`{"format":1,`)) {
+			t.Errorf("%s begins with %.12q: %v", f.Name(), data, err)
+		}
+	}
+}
+
+func TestPartialFileIsReplacedOnlyIfItIsABackup(t *testing.T) {
+	t.Chdir(t.TempDir())
+	addr := new(snapshots).start(t)
+	stored(t, "f.partial", []byte("something that somebody needs"))
+	run(t, addr, "", "backup", "-out", "f").expect(t, ExitFailed, "", "error: f.partial is not a backup; choose another file, or remove it\n")
+	stored(t, "f.partial", saved(t, "1", "old")[:200])
+	if o := run(t, addr, "", "backup", "-out", "f"); o.code != ExitDone || keysOf(t, "shop", "f") != "b shop1?" {
+		t.Errorf("%+v", o)
 	}
 }

@@ -157,7 +157,7 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 				refused[tenant] = fmt.Errorf("%s: %w", path, err)
 			}
 		case KindTenantEnd:
-			if id := b.TenantEnd.ID; (r.opts.Tenant == "" || r.opts.Tenant == id) && !b.TenantEnd.Gone {
+			if id := b.TenantEnd.ID; (r.opts.Tenant == "" || r.opts.Tenant == id) && !b.TenantEnd.Gone && b.TenantEnd.Missing == "" {
 				r.versions += selected
 			}
 		}

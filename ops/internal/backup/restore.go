@@ -35,7 +35,7 @@ type RestoreOptions struct {
 
 	IdentityFiles []string // IdentityFiles hold the secret keys for encrypted backups.
 	// At and Cluster choose among the backups in a directory or bucket (see IsLocation).
-	At      time.Time     // The last backup that ended by this time is chosen; zero chooses the newest.
+	At      time.Time     // The last backup whose Manifest.Time is not later is chosen; zero chooses the newest.
 	Cluster string        // Cluster selects by cluster id. An empty Cluster accepts any cluster.
 	Timeout time.Duration // Timeout is how long an S3 request may transfer no byte; see OpenStore.
 
@@ -82,6 +82,7 @@ type restoreJob struct {
 	identities []age.Identity
 	store      Store                // store is nil if the paths name plain files.
 	manifests  map[string]*Manifest // manifests maps the paths of the store's backups to the manifests.
+	others     []*Entry             // others has the store's other backups of the chosen cluster: the earlier backups, nearest first, and then the later ones.
 	opened     []io.Closer
 	conn       *remote.Conn
 	reporter   progress.Reporter
@@ -152,6 +153,14 @@ func Check(ctx context.Context, paths []string, opts RestoreOptions, reporter pr
 		}
 		results[i] = b.checked()
 	}
+	for _, id := range r.last().contents.Tenants {
+		if !r.chosen(id) {
+			continue
+		}
+		if err := r.unread(ctx, id); err != nil {
+			return nil, err
+		}
+	}
 	return results, nil
 }
 
@@ -165,7 +174,7 @@ func Restore(ctx context.Context, conn *remote.Conn, paths []string, opts Restor
 	if err := r.readAll(ctx); err != nil {
 		return nil, err
 	}
-	if err := r.checkSelection(); err != nil {
+	if err := r.checkSelection(ctx); err != nil {
 		return nil, err
 	}
 	if last := r.last(); last.contents.DataLoss {
@@ -208,10 +217,16 @@ func (r *restoreJob) close() {
 }
 
 // checkSelection fails if the files lack the selected tenant or prefixes.
-func (r *restoreJob) checkSelection() error {
+func (r *restoreJob) checkSelection(ctx context.Context) error {
 	last := r.last()
-	if r.opts.Tenant != "" && !slices.Contains(last.contents.Tenants, r.opts.Tenant) {
-		return fmt.Errorf("%s does not contain tenant %q; it contains %s", last.path, r.opts.Tenant, cmp.Or(human.Enumerate("and", last.contents.Tenants...), "no tenant"))
+	switch id := r.opts.Tenant; {
+	case id == "" || last.has(id):
+	case last.tenants[id] == nil:
+		return r.suggestTenant(ctx, id, fmt.Errorf("%s does not contain tenant %q; it contains %s", last.path, id, cmp.Or(human.Enumerate("and", last.contents.Tenants...), "no tenant")))
+	case last.tenants[id].Gone:
+		return r.suggestTenant(ctx, id, fmt.Errorf("%s lacks tenant %q, which was deleted during the backup", last.path, id))
+	default:
+		return r.unread(ctx, id)
 	}
 	if r.versions == 0 && len(r.opts.Prefixes) > 0 {
 		contain := "contains"
@@ -262,7 +277,7 @@ func (r *restoreJob) interrupted(err error) error {
 
 // chosen reports whether to restore a tenant.
 func (r *restoreJob) chosen(id string) bool {
-	return (r.opts.Tenant == "" || r.opts.Tenant == id) && r.last().has(id)
+	return (r.opts.Tenant == "" || r.opts.Tenant == id) && !r.last().tenants[id].Gone
 }
 
 // selected returns the versions whose keys begin with one of RestoreOptions.Prefixes, if any prefix is given.

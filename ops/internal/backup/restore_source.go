@@ -71,6 +71,9 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 	if name := l.orphanAfter(chosen.Time, r.opts.At); name != "" {
 		r.reporter.Printf("warning: %s is newer, but has no manifest: that backup is running or has failed, or its manifest was lost", name)
 	}
+	at := slices.Index(l.entries, chosen)
+	slices.Reverse(l.entries[:at])
+	r.others = slices.DeleteFunc(l.entries, func(e *Entry) bool { return e == chosen || e.Cluster != chosen.Cluster })
 	r.paths, r.manifests = nil, map[string]*Manifest{}
 	for _, e := range chosen.chain() {
 		path := r.store.Path(e.object())

@@ -17,6 +17,9 @@ import (
 
 // restoreTenant restores the settings and the versions of one of the backup's tenants.
 func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain) error {
+	if err := r.unread(ctx, id); err != nil {
+		return err
+	}
 	for _, b := range r.files {
 		if err := b.refused[id]; err != nil {
 			return fmt.Errorf("tenant %q cannot be restored: %w", id, err)

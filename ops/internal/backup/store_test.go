@@ -19,11 +19,12 @@ const day = 24 * time.Hour
 type history struct {
 	*testing.T
 	directory
-	now time.Time
+	now      time.Time
+	released bool // The field released makes the next backups those of release 0.1.0, which have no Place.
 }
 
 func newHistory(t *testing.T) *history {
-	return &history{t, directory(t.TempDir()), time.Date(2026, 3, 1, 3, 0, 0, 5e8, time.UTC)}
+	return &history{t, directory(t.TempDir()), time.Date(2026, 3, 1, 3, 0, 0, 5e8, time.UTC), false}
 }
 
 func (h *history) must(err error) {
@@ -38,6 +39,9 @@ func (h *history) add(m Manifest, previous *Manifest) *Manifest {
 	h.now = h.now.Add(day)
 	m.Name = h.now.Format(nameTime) + "-aaaaaaaaaaaa"
 	m.Time, m.Base, m.Size, m.Cluster = h.now, new(Base), 1, cmp.Or(m.Cluster, "a")
+	if !h.released {
+		m.Place = h.list().next()
+	}
 	if m.Chain = m.Name; previous != nil {
 		m.Chain, m.Previous = previous.Chain, previous.Name
 	}
@@ -83,6 +87,87 @@ func TestBackupsAtOnceDoNotRemoveEachOther(t *testing.T) {
 	for _, own := range []*Entry{l.entries[0], l.entries[2]} {
 		if old := policy.expired(l, own, h.now.Add(day)); len(old) > 0 {
 			t.Errorf("%s removes %s", own.Name, old[0].Name)
+		}
+	}
+}
+
+// addAhead adds a full backup from a clock that is wrong by an offset.
+func (h *history) addAhead(offset time.Duration) *Manifest {
+	h.now = h.now.Add(offset)
+	defer func() { h.now = h.now.Add(-offset) }()
+	return h.add(Manifest{}, nil)
+}
+
+// expectAfterPrune removes what has expired after the last backup, and compares the remaining backups, oldest first.
+func (h *history) expectAfterPrune(policy Policy, want ...*Manifest) {
+	h.Helper()
+	l := h.list()
+	_, err := policy.prune(h.Context(), h.directory, l, l.last((*Entry).readable), h.now)
+	h.must(err)
+	if got := h.list().entries; !slices.EqualFunc(got, want, func(e *Entry, m *Manifest) bool { return e.Name == m.Name }) {
+		for _, e := range got {
+			h.Errorf("left %s", e.Name)
+		}
+		h.Fatalf("want %d other backups", len(want))
+	}
+}
+
+func TestWrongClocksAndOlderReleasesKeepTheOrder(t *testing.T) {
+	h := newHistory(t)
+	h.released = true
+	first := h.add(Manifest{}, nil)
+	h.released = false
+	ahead, behind, right := h.addAhead(1000*day), h.addAhead(-1000*day), h.add(Manifest{}, nil)
+	h.released = true
+	rolledBack, stuck := h.add(Manifest{}, nil), h.addAhead(2000*day)
+	h.released = false
+	again, last := h.add(Manifest{}, nil), h.add(Manifest{}, nil)
+	h.expectAfterPrune(Policy{}, first, ahead, behind, right, rolledBack, stuck, again, last)
+	for at, want := range map[time.Time]*Manifest{{}: last, first.Time: first, again.Time: again, ahead.Time: ahead, behind.Time: behind} {
+		if got, err := h.list().choose(&RestoreOptions{At: at}); err != nil || got.Name != want.Name {
+			t.Errorf("at %v: %+v, %v", at, got, err)
+		}
+	}
+	h.expectAfterPrune(Policy{Keep: day}, stuck, again, last)
+	h.expectAfterPrune(Policy{Keep: 1}, last)
+}
+
+func TestRetentionKeepsTheLastCompleteBackups(t *testing.T) {
+	h := newHistory(t)
+	lacking := func(ids ...string) *Manifest { return h.add(Manifest{Missing: ids}, nil) }
+	lacking()
+	complete, broken := lacking(), lacking()
+	h.must(os.Remove(h.Path(broken.object())))
+	lacking("b")
+	withA := lacking("b")
+	lacking("a", "b")
+	last := lacking("a", "b")
+	h.expectAfterPrune(Policy{Keep: 1}, complete, withA, last)
+	h.expectAfterPrune(Policy{Keep: 1}, lacking())
+}
+
+// An impossible manifest is not restored, and does not hide later backups.
+func TestImpossibleManifestsAreRejected(t *testing.T) {
+	for name, change := range map[string]func(*Manifest){
+		"its own predecessor": func(m *Manifest) { m.Previous = m.Name },
+		"full, in a chain":    func(m *Manifest) { m.Previous = "" },
+		"another chain":       func(m *Manifest) { m.Chain = "other" },
+		"another cluster":     func(m *Manifest) { m.Cluster = "b" },
+		"another format":      func(m *Manifest) { m.OneMoment = true },
+		"no time":             func(m *Manifest) { m.Time = time.Time{} },
+		"the last number":     func(m *Manifest) { m.Number = 1<<63 - 1 },
+		"negative versions":   func(m *Manifest) { m.Versions = -1 },
+	} {
+		h := newHistory(t)
+		m := h.add(Manifest{}, h.add(Manifest{}, nil))
+		change(m)
+		h.must(writeManifest(t.Context(), h.directory, m))
+		if got, err := h.list().choose(new(RestoreOptions)); err == nil || !strings.Contains(err.Error(), "use -at") {
+			t.Errorf("%s: %+v, %v", name, got, err)
+		}
+		next := h.add(Manifest{}, nil)
+		if got, err := h.list().choose(&RestoreOptions{Cluster: "a"}); err != nil || got.Name != next.Name {
+			t.Errorf("after %s: %+v, %v", name, got, err)
 		}
 	}
 }

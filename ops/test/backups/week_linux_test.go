@@ -83,6 +83,8 @@ func TestWeekOfBackups(t *testing.T) {
 	}
 }
 
+func TestTwentyBackupsHaveTheRightTotal(t *testing.T) { testTotals(t, 20) }
+
 // change makes the changes of a day.
 func change(s shell, client pb.CoordinatorServiceClient, day int) {
 	load := s.command("load", "-")

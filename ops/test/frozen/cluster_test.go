@@ -27,7 +27,8 @@ func testCluster(t *testing.T, kind string) {
 		s := emptyStores(t, kind, unpack(t, filepath.Join(release, kind+".zip")))
 		s.load(t)
 		wantHint(t, s)
-		client := s.startCoordinator(t).Dial()
+		coordinator := s.startCoordinator(t)
+		client := coordinator.Dial()
 		for _, id := range nodeIDs() {
 			register(t, client, id, harness.StartStorage(t, id, s.path(id), "-sync=false").GRPC)
 		}
@@ -49,6 +50,9 @@ func testCluster(t *testing.T, kind string) {
 			t.Errorf("a repeated increment returns %v", got)
 		}
 		wantTokens(t, client, was)
+		if kind == withBadger {
+			wantNewChain(t, coordinator, release)
+		}
 	})
 }
 
