@@ -200,7 +200,7 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 		return err
 	})
-	if _, stderr, code := b.Command("restore", "-create=false", file); code != 3 || !strings.Contains(stderr, `tenant "brief" of the backup does not exist here, and -create=false`) {
+	if _, stderr, code := b.Command("restore", "-create=false", file); code != 1 || !strings.Contains(stderr, `tenant "brief" of the backup does not exist here, and -create=false`) {
 		t.Errorf("restore of tenants that do not exist: %d, %s", code, stderr)
 	}
 	if _, stderr, code := b.Command("restore", "-tenant", "default", file); code != 1 || !strings.Contains(stderr, `tenant "default" has replication factor 3 in the backup`) {
