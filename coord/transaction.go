@@ -35,6 +35,9 @@ type TransactionRequest struct {
 	// An undeclared key costs further round trips.
 	Reads, Writes []string
 	Run           TransactionFunc
+	// Versions are the keys whose State.Change may become a part of the response. For any other key, State.Change
+	// may only be compared with versions from before the request.
+	Versions []string
 	// LockLate locks a key only after a call of Run has changed the key. That costs further round trips, but spares
 	// absent keys that stay unchanged the tombstone that a lock leaves behind.
 	LockLate bool
@@ -67,6 +70,9 @@ type TransactionStats struct {
 	// The first four fields count transactions by outcome. An Unchanged transaction has succeeded without a commit.
 	Committed, Unchanged, NotApplied, InDoubt uint64
 
+	Queued   int64  // Queued is the number of transactions that wait in this coordinator now.
+	Commits  uint64 // Commits counts the commits in records. A commit contains a group of one or more transactions.
+	Grouped  uint64 // Grouped counts the commits of more than one transaction.
 	Attempts uint64
 	Aborts   uint64 // Aborts counts the transactions aborted because they held locks too long, or their commit was in doubt.
 	Waits    uint64 // Waits counts the requests that have waited for a locked key, or for an earlier request that wanted the key.

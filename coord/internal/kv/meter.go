@@ -33,8 +33,11 @@ func (o *operation) chargeProposal(v *coord.Version) {
 	}
 }
 
-func (o *operation) charge(bytes int) {
-	if charge := o.x.charge.Load(); charge != nil && bytes > 0 {
-		(*charge)(o.tenantID, bytes)
+func (o *operation) charge(bytes int) { o.x.Charge(o.tenantID, bytes) }
+
+// Charge bills a tenant for bytes of values (see ChargeTo).
+func (x *Executor) Charge(tenant string, bytes int) {
+	if charge := x.charge.Load(); charge != nil && bytes > 0 {
+		(*charge)(tenant, bytes)
 	}
 }

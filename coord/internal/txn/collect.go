@@ -3,7 +3,6 @@ package txn
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -29,73 +28,101 @@ type finding struct {
 }
 
 // gather starts an operation for each key, and passes each result to take. window is the initial number of operations
-// in flight. If gather fails, the operations in flight continue, and their results are dropped.
-func (t *transaction) gather(keys []*key, window int, start func(*key, chan<- finding), take func(*finding) error) error {
-	most := max(window, maxWindow)
-	findings := make(chan finding, min(len(keys), most))
-	for started, ended := 0, 0; ended < len(keys); ended++ {
-		for ; started < len(keys) && started-ended < window; started++ {
-			start(keys[started], findings)
+// in flight. A key's error ends the members that use the key. gather stops waiting for a key that has no member left,
+// and the result is dropped. The error is that of the group's deadline.
+func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding), take func(*finding)) error {
+	most, inFlight := max(window, maxWindow), 0
+	findings := make(chan finding, len(keys))
+	for _, k := range keys {
+		k.pending = true
+	}
+	slow := time.NewTimer(g.tolerance())
+	defer slow.Stop()
+	for started, awaited := 0, len(keys); awaited > 0; {
+		for ; started < len(keys) && inFlight < window; started++ {
+			if keys[started].pending {
+				inFlight++
+				start(keys[started], findings)
+			}
 		}
 		select {
 		case f := <-findings:
-			if err := take(&f); err != nil {
-				return err
-			}
 			if window = min(window+2, most); len(f.state.Value) > largeValue {
 				window = max(window/2, minWindow)
 			}
-		case <-t.ctx.Done():
-			return cluster.AbandonError(t.ctx)
+			if inFlight--; f.key.pending {
+				f.key.pending, awaited = false, awaited-1
+				take(&f)
+			}
+			continue
+		case <-g.left:
+			g.prune()
+		case <-slow.C:
+			g.separate(func(k *key) bool { return k.pending })
+		case <-g.ctx.Done():
+			return cluster.AbandonError(g.ctx)
+		}
+		for _, k := range keys {
+			if k.pending && (len(g.members) == 0 || len(k.users) == 0 && !coord.IsRecordKey(k.name)) {
+				k.pending, awaited = false, awaited-1
+			}
 		}
 	}
 	return nil
 }
 
+// failKey ends the members that use a key which cannot be read or locked. An error at the group's deadline is left to
+// the members' own deadlines, which may be later.
+func (g *group) failKey(k *key, err error) {
+	k.collected = false
+	for _, r := range k.users {
+		if time.Now().Before(g.deadline) || !r.Deadline.After(g.deadline) {
+			r.fail(err)
+		}
+	}
+}
+
 // collect locks the writable keys and reads the others, unless already done. A key that another request holds is left
 // for a later call.
-func (t *transaction) collect() error {
-	began, size := time.Now(), 0
-	defer func() { t.collectTook = time.Since(began) }()
-	missing := slices.DeleteFunc(slices.Clone(t.keys), func(k *key) bool { return k.collected })
+func (g *group) collect() error {
+	began := time.Now()
+	defer func() { g.collectTook = time.Since(began) }()
+	missing := slices.DeleteFunc(slices.Clone(g.keys), func(k *key) bool { return k.collected })
 	for _, k := range missing {
+		for _, r := range k.users {
+			r.size -= len(k.state.Value)
+		}
 		k.state = coord.State{}
 	}
-	for _, k := range t.keys {
-		size += len(k.state.Value)
-	}
-	options := t.claiming(protocol.ReadOptions{})
-	return t.gather(missing, firstWindow, func(k *key, to chan<- finding) {
+	options := g.claiming(protocol.ReadOptions{})
+	return g.gather(missing, firstWindow, func(k *key, to chan<- finding) {
 		if k.writable {
-			t.startLock(k, to)
+			g.startLock(k, to)
 		} else {
-			t.startRead(k, t.Deadline, options, to)
+			g.startRead(k, g.deadline, options, to)
 		}
-	}, func(f *finding) error {
+	}, func(f *finding) {
+		k := f.key
 		if f.err != nil {
-			return f.err
+			g.failKey(k, f.err)
+		} else if k.collected = g.notice(k, &f.state); k.collected {
+			k.state = f.state
+			for _, r := range k.users {
+				if len(k.state.Value) > 0 {
+					r.grow(len(k.state.Value))
+				}
+			}
 		}
-		if f.key.collected = t.notice(f.key, &f.state); f.key.collected {
-			f.key.state = f.state
-			size += len(f.state.Value)
-		}
-		if size > coord.MaxCollectedBytes {
-			return fmt.Errorf("%w: want keys whose values have at most %d bytes (%d MiB)", coord.ErrTransactionLimit, coord.MaxCollectedBytes, coord.MaxCollectedBytes>>20)
-		}
-		if t.Collected != nil {
-			return t.Collected(size)
-		}
-		return nil
 	})
 }
 
 // startLock locks a key, unless the key has another lock or an earlier request has claimed it (coord.Priority).
 // The channel receives the key's state after the operation.
-func (t *transaction) startLock(k *key, to chan<- finding) {
-	k.tried = true
-	lock := t.record.lock
-	t.m.store.StartUpdate(context.Background(), coord.UpdateRequest{
-		Tenant: t.Tenant, Key: k.name, Locking: true, NeedsValue: true,
+func (g *group) startLock(k *key, to chan<- finding) {
+	g.tried[k.name] = true
+	lock := g.record.lock
+	g.m.store.StartUpdate(context.Background(), coord.UpdateRequest{
+		Tenant: g.tenant, Key: k.name, Locking: true, NeedsValue: true,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if found.Lock != nil || found.Priority.Before(lock.Since) {
 				return coord.Mutation{}, found
@@ -109,8 +136,8 @@ func (t *transaction) startLock(k *key, to chan<- finding) {
 	})
 }
 
-func (t *transaction) startRead(k *key, deadline time.Time, options protocol.ReadOptions, to chan<- finding) {
-	t.m.store.StartRead(context.Background(), coord.ReadRequest{Tenant: t.Tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}, options, &finder{k, to})
+func (g *group) startRead(k *key, deadline time.Time, options protocol.ReadOptions, to chan<- finding) {
+	g.m.store.StartRead(context.Background(), coord.ReadRequest{Tenant: g.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}, options, &finder{k, to})
 }
 
 // finder receives the result of a read.
@@ -137,17 +164,17 @@ func unlessAbsent(err error) error {
 
 // notice records any lock, and any other request's claim, that was found on a key. The result reports whether the
 // transaction can use the key: a writable key must have the transaction's own lock, and any other key no lock.
-func (t *transaction) notice(k *key, found *coord.State) bool {
+func (g *group) notice(k *key, found *coord.State) bool {
 	lock := found.Lock
-	k.locked, k.obstacle = lock != nil && t.record != nil && lock.ID == t.record.lock.ID, 0
+	k.locked, k.obstacle = lock != nil && g.record != nil && lock.ID == g.record.lock.ID, 0
 	if k.locked || !k.writable && lock == nil {
 		return true
 	}
 	if lock != nil {
 		k.obstacle = lock.Since
-		t.m.Follow(t.Tenant, k.name, lock.ID)
+		g.m.Follow(g.tenant, k.name, lock.ID)
 	}
-	if k.writable && found.Priority.Before(t.since) && found.Priority.Before(k.obstacle) {
+	if k.writable && found.Priority.Before(g.since) && found.Priority.Before(k.obstacle) {
 		k.obstacle = found.Priority.Since
 	}
 	return false
@@ -155,41 +182,41 @@ func (t *transaction) notice(k *key, found *coord.State) bool {
 
 // check reads the versions of all keys and of the transaction record again, without values, and checks expiry at now.
 // Changed keys must be locked or read anew. If the record shows that the transaction was aborted, the attempt ends.
-func (t *transaction) check(now time.Time) error {
+func (g *group) check(now time.Time) error {
 	began := time.Now()
-	defer func() { t.checkTook = time.Since(began) }()
+	defer func() { g.checkTook = time.Since(began) }()
 	heads := protocol.ReadOptions{HeadOnly: true, At: now}
-	claiming := t.claiming(heads)
-	keys, record := t.keys, finding{}
-	if t.record != nil {
-		record.key = &key{name: t.record.key}
+	claiming := g.claiming(heads)
+	keys, record := g.keys, finding{}
+	if g.record != nil {
+		record.key = &key{name: g.record.key}
 		keys = append(slices.Clip(keys), record.key)
 	}
-	err := t.gather(keys, len(keys), func(k *key, to chan<- finding) {
+	err := g.gather(keys, len(keys), func(k *key, to chan<- finding) {
 		if k == record.key {
-			t.startRead(k, t.recordDeadline(), heads, to)
+			g.startRead(k, g.recordDeadline(), heads, to)
 		} else {
-			t.startRead(k, t.Deadline, claiming, to)
+			g.startRead(k, g.deadline, claiming, to)
 		}
-	}, func(f *finding) error {
+	}, func(f *finding) {
 		switch k := f.key; {
 		case k == record.key:
 			record = *f
 		case f.err != nil:
-			return f.err
+			g.failKey(k, f.err)
 		default:
 			same := f.state.Change == k.state.Change
-			k.collected = t.notice(k, &f.state) && same && k.collected
+			k.collected = g.notice(k, &f.state) && same && k.collected
 		}
-		return nil
 	})
+	g.prune()
 	switch {
-	case err != nil || t.record == nil:
+	case err != nil || g.record == nil || len(g.members) == 0:
 		return err
 	case record.err != nil:
-		return t.distrustRecord(record.err)
-	case record.state.Change != t.record.change:
-		t.release(nil)
+		return g.distrustRecord(record.err)
+	case record.state.Change != g.record.change:
+		g.release(nil)
 	}
 	return nil
 }

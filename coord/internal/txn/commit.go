@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -13,51 +15,54 @@ import (
 const maxBadRecords = 3
 
 // open begins an attempt by taking a transaction record from the pool. The record usually is marked as open already.
-func (t *transaction) open() error {
-	r, err := t.m.pools.take(t.ctx, t.Tenant, t.m.options.NodeID)
+func (g *group) open() error {
+	r, err := g.m.pools.take(g.ctx, g.tenant, g.m.options.NodeID)
 	if err != nil {
-		t.heldUp = true
 		return err
 	}
-	t.m.count(&t.m.stats.Attempts, 1)
-	t.record = r
+	g.m.count(&g.m.stats.Attempts, 1)
+	g.record = r
 	if !r.open {
-		ctx, cancel := context.WithDeadline(t.ctx, t.recordDeadline())
+		ctx, cancel := context.WithDeadline(g.ctx, g.recordDeadline())
 		defer cancel()
-		if err := t.m.open(ctx, r); err != nil {
-			return t.distrustRecord(err)
+		if err := g.m.open(ctx, r); err != nil {
+			return g.distrustRecord(err)
 		}
 	}
-	r.lock = &coord.Lock{ID: r.id, Record: r.name, Since: t.since}
+	r.lock = &coord.Lock{ID: r.id, Record: r.name, Since: g.since}
 	return nil
 }
 
 // recordDeadline returns the deadline of an operation on the transaction record. Half of the remaining time is kept
 // for trying another record, in case this record's replicas do not respond.
-func (t *transaction) recordDeadline() time.Time {
-	return time.Now().Add(time.Until(t.Deadline) / 2)
+func (g *group) recordDeadline() time.Time {
+	return time.Now().Add(time.Until(g.deadline) / 2)
 }
 
 // distrustRecord ends an attempt whose transaction record has failed with err. The result is nil if the transaction
 // may try again with another record.
-func (t *transaction) distrustRecord(err error) error {
-	t.record.failure = err
-	t.release(nil)
-	if t.badRecords++; t.badRecords == maxBadRecords || errors.Is(err, coord.ErrTenantNotFound) {
+func (g *group) distrustRecord(err error) error {
+	g.record.failure = err
+	g.release(nil)
+	if g.badRecords++; g.badRecords == maxBadRecords || errors.Is(err, coord.ErrTenantNotFound) {
 		return err
 	}
 	return nil
 }
 
-var errCommitInDoubt = errors.New("commit")
-
 // commit stores the changes in the transaction record, and ends the attempt. The result is false without an error if
 // the transaction was aborted.
-func (t *transaction) commit(changes map[string]coord.Mutation) (committed bool, err error) {
-	m, r := t.m, t.record
-	id, value, adds := r.id, encodeCommit(r.id, changes), t.adds(changes)
-	result, err := m.store.Update(t.ctx, coord.UpdateRequest{
-		Tenant: t.Tenant, Key: r.key, NeedsValue: true, Prepaid: t.Prepaid,
+func (g *group) commit(d *decision) (committed bool, err error) {
+	m, r, began := g.m, g.record, time.Now()
+	id, value, adds := r.id, encodeCommit(r.id, d.changes), d.adds()
+	prepaid, writers, receipts := 0, 0, 0
+	for _, o := range d.outcomes {
+		if o.result.Committed {
+			prepaid, writers, receipts = prepaid+o.member.Prepaid, writers+1, receipts+len(o.changes[o.member.receipt].Value)
+		}
+	}
+	result, err := m.store.Update(g.ctx, coord.UpdateRequest{
+		Tenant: g.tenant, Key: r.key, NeedsValue: true, Prepaid: prepaid,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if held, _ := decodeEntry(&found); !held.openFor(id) {
 				return coord.Mutation{}, false
@@ -66,42 +71,43 @@ func (t *transaction) commit(changes map[string]coord.Mutation) (committed bool,
 		},
 	})
 	if failure, ok := errors.AsType[*coord.WriteError](err); ok && failure.Outcome == coord.InDoubt {
-		t.releaseInDoubt()
+		g.releaseInDoubt()
 		return false, fmt.Errorf("%w: %w", errCommitInDoubt, failure.Err)
 	}
 	if result.Response != true {
-		t.heldUp = t.heldUp || err == nil
-		t.release(nil)
+		g.release(nil)
 		return false, err
 	}
-	m.count(&m.stats.RecordBytes, len(value))
-	if t.receipt != nil {
-		m.count(&m.stats.ReceiptBytes, len(changes[t.receipt.name].Value))
-	}
-	t.release(changes)
+	g.commitTook = time.Since(began)
+	m.mu.Lock()
+	m.stats.Commits++
+	m.stats.Grouped += uint64(min(writers-1, 1))
+	m.stats.RecordBytes += uint64(len(value))
+	m.stats.ReceiptBytes += uint64(receipts)
+	m.mu.Unlock()
+	g.release(d.changes)
 	return true, nil
 }
 
 // detach ends the attempt, and returns its transaction record, or nil, and the keys that the attempt tried to lock.
-func (t *transaction) detach() (r *record, tried []string) {
-	r, t.record = t.record, nil
-	for _, k := range t.keys {
-		if k.tried {
-			tried = append(tried, k.name)
-		}
-		k.tried, k.locked, k.collected = false, false, k.collected && !k.writable
+func (g *group) detach() (r *record, tried []string) {
+	r, g.record = g.record, nil
+	tried = slices.Sorted(maps.Keys(g.tried))
+	clear(g.tried)
+	for _, k := range g.keys {
+		k.locked, k.collected = false, k.collected && !k.writable
 	}
 	return r, tried
 }
 
 // release ends the current attempt, if any, and unlocks the keys. changes is nil unless the attempt has committed.
 // The unlocks are queued before release returns, and so precede this coordinator's later operations on the keys.
-func (t *transaction) release(changes map[string]coord.Mutation) {
-	r, keys := t.detach()
+func (g *group) release(changes map[string]coord.Mutation) {
+	r, keys := g.detach()
 	if r == nil {
 		return
 	}
-	m := t.m
+	m := g.m
 	if r.failure != nil && len(keys) == 0 {
 		m.recycle(r, false, nil) // recycle does no I/O for a transaction record that has failed.
 		return
@@ -113,12 +119,12 @@ func (t *transaction) release(changes map[string]coord.Mutation) {
 }
 
 // releaseInDoubt ends an attempt whose commit may have taken effect. An abort in the background decides the outcome.
-func (t *transaction) releaseInDoubt() {
-	r, keys := t.detach()
+func (g *group) releaseInDoubt() {
+	r, keys := g.detach()
 	if r == nil {
 		return
 	}
-	m := t.m
+	m := g.m
 	m.active.Go(func() {
 		changes, err := m.abort(m.life, r.tenant, r.lock)
 		if err == nil {

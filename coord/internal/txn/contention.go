@@ -17,13 +17,15 @@ const (
 	graceTrips = 8
 	// claimTrips is the least number of round trips for which replicas remember a waiting request's claim on a key.
 	claimTrips = 4
+	// commitTrips is how many round trips a delayed transaction keeps in reserve for the commit and the response.
+	commitTrips = 4
 	// minTrip is the shortest result of Store.Trip.
 	minTrip = 2 * time.Millisecond
 )
 
-// obstacle returns the start time of the oldest request that has locked one of t's keys or waits ahead of t, or 0.
-func (t *transaction) obstacle() (oldest coord.Since) {
-	for _, k := range t.keys {
+// obstacle returns the start time of the oldest request that has locked a key of g or waits ahead of g, or 0.
+func (g *group) obstacle() (oldest coord.Since) {
+	for _, k := range g.keys {
 		if k.obstacle != 0 && (oldest == 0 || k.obstacle < oldest) {
 			oldest = k.obstacle
 		}
@@ -31,32 +33,89 @@ func (t *transaction) obstacle() (oldest coord.Since) {
 	return oldest
 }
 
-// wait pauses, and then reads the keys again. A transaction that waits for a request that began earlier first unlocks
-// all keys, because that request may be waiting for this transaction.
-func (t *transaction) wait() error {
-	if !t.waited {
-		t.m.count(&t.m.stats.Waits, 1)
+// wait pauses, and then reads the keys again. A group that waits for a request that began earlier first unlocks all
+// keys, because that request may be waiting for this group.
+func (g *group) wait() error {
+	if g.waited.IsZero() {
+		g.waited = time.Now()
+		g.m.count(&g.m.stats.Waits, len(g.members))
 	}
-	t.waited, t.heldUp = true, true
-	if t.obstacle() <= t.since && slices.ContainsFunc(t.keys, func(k *key) bool { return k.locked }) {
-		t.release(nil)
+	blocked := func(k *key) bool { return k.obstacle != 0 }
+	stuck := g.using(blocked)
+	// A few blocked members make way for the others, but only once: the next group waits for them.
+	if 2*len(stuck) <= len(g.members) && !slices.ContainsFunc(g.members, func(r *member) bool { return stuck[r] && r.deferred }) {
+		g.postpone(func(r *member) bool { return stuck[r] }, maxMembers)
+		return nil
 	}
-	if !backoff.Sleep(t.ctx, rand.N(t.trip())) {
-		return cluster.AbandonError(t.ctx)
+	if time.Since(g.waited) > g.tolerance() && g.separate(blocked) {
+		return nil
 	}
-	return t.check(time.Time{})
+	g.holdUp()
+	if g.obstacle() <= g.since && g.mayHoldLocks() {
+		g.release(nil)
+	}
+	if !backoff.Sleep(g.ctx, rand.N(g.trip())) {
+		return cluster.AbandonError(g.ctx)
+	}
+	g.invite(false)
+	return g.check(time.Time{})
+}
+
+// mayHoldLocks reports whether a key has the lock of the current attempt. The keys of former members are not read any more.
+func (g *group) mayHoldLocks() bool {
+	for name := range g.tried {
+		if k := g.byName[name]; k == nil || k.locked {
+			return true
+		}
+	}
+	return false
+}
+
+// using returns the members that use a matching key.
+func (g *group) using(matches func(*key) bool) map[*member]bool {
+	users := map[*member]bool{}
+	for _, k := range g.keys {
+		if matches(k) {
+			for _, r := range k.users {
+				users[r] = true
+			}
+		}
+	}
+	return users
+}
+
+// separate moves the members that use a stuck key to a group of their own, unless that would be all members or none.
+// Nobody queues behind that group, which competes for its locks like a group of another coordinator.
+func (g *group) separate(stuck func(*key) bool) bool {
+	users := g.using(stuck)
+	if len(users) == 0 || len(users) == len(g.members) {
+		return false
+	}
+	if members := g.remove(func(r *member) bool { return users[r] }); len(members) > 0 {
+		g.queue.detach(members)
+	}
+	return true
+}
+
+// tolerance returns how long members wait for the keys of other members: a fraction of the shortest timeout.
+func (g *group) tolerance() time.Duration {
+	shortest := g.m.options.WriteTimeout
+	for _, r := range g.members {
+		shortest = min(shortest, r.Deadline.Sub(r.began))
+	}
+	return shortest / 8
 }
 
 // claiming makes a read claim its key ahead of later requests (coord.Priority), once the transaction has run for
 // graceTrips round trips. The claim must last until the next read, however many keys there are.
-func (t *transaction) claiming(options protocol.ReadOptions) protocol.ReadOptions {
-	age := time.Since(t.began)
+func (g *group) claiming(options protocol.ReadOptions) protocol.ReadOptions {
+	age := time.Since(g.began)
 	if age < graceTrips*minTrip {
 		return options
 	}
-	if trip := t.trip(); age >= graceTrips*trip {
-		options.Priority = coord.Priority{Since: t.since, Exclusive: true}
-		options.PriorityFor = max(claimTrips*trip, 2*(t.collectTook+t.checkTook))
+	if trip := g.trip(); age >= graceTrips*trip {
+		options.Priority = coord.Priority{Since: g.since, Exclusive: true}
+		options.PriorityFor = max(claimTrips*trip, 2*(g.collectTook+g.checkTook))
 	}
 	return options
 }

@@ -43,6 +43,17 @@
 // record, and unlocks the key unless the record is open. After a second the coordinator aborts the transaction by
 // deleting the open record. An abort is safe even if the owner is alive, because the owner's commit then fails.
 //
+// # Groups
+//
+// The transactions of one coordinator do not compete on the storage nodes. They wait in a queue, and those that have
+// waited run as one transaction of the protocol, a group. The members' functions run one after another, each on the
+// changes of the earlier members, and one commit has all changes and receipts. This is group commit (DeWitt et al.,
+// "Implementation Techniques for Main Memory Database Systems", 1984). The invariants:
+//
+//   - A member joins before the check, so all members take place between their request and their response.
+//   - No response leaves before the commit, because even a refusal may depend on an earlier member's change.
+//   - A member that fails, leaves or is postponed has no change in the commit.
+//
 // # Contention
 //
 // Only progress depends on the following rules. A transaction that holds locks waits only for younger transactions,

@@ -2,137 +2,196 @@ package txn
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"maps"
+	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/keyname"
 )
 
-// declare adds the request's Reads and Writes to the transaction's keys.
-func (t *transaction) declare() error {
-	t.byName = make(map[string]*key, len(t.Writes)+len(t.Reads))
-	for _, name := range t.Writes {
-		if err := t.add(name, !t.LockLate); err != nil {
-			return err
+// maxDecideTime is how long a group runs functions before leaving the remaining members for a later group.
+const maxDecideTime = 100 * time.Millisecond
+
+// decision is the result of running the functions of a group's members, one after another.
+type decision struct {
+	g        *group
+	now      time.Time
+	outcomes []outcome
+	changes  map[string]coord.Mutation // changes has the last change of each key.
+	size     int                       // size is at least the size of the commit.
+	// provisional has the version of each changed key. The real version is chosen only when the key is unlocked.
+	// A provisional version differs from all real versions, which is all that a comparison needs.
+	provisional map[string]coord.ChangeID
+	read        map[*key]bool // read has the keys that a member has used.
+}
+
+// outcome is what one member gets once the changes before it are committed.
+type outcome struct {
+	member  *member
+	result  coord.TransactionResult
+	err     error
+	changes map[string]coord.Mutation
+	missing keySet // missing has the keys that the function needs and the group has not read or locked.
+	shared  int    // shared is the size of the values that were fetched, and charged, for an earlier member too.
+}
+
+// decide runs the members' functions. The result is nil if the group must go on without a commit. A member that needs
+// further keys, or does not fit into the commit, has no outcome. That never happens to the first member, so no member starves.
+func (g *group) decide(now time.Time) *decision {
+	d := &decision{g: g, now: now, changes: map[string]coord.Mutation{}, provisional: map[string]coord.ChangeID{}, read: map[*key]bool{}}
+	began, writer := time.Now(), rand.Uint32()
+	for _, r := range g.members {
+		first := len(d.outcomes) == 0
+		if !time.Now().Before(g.deadline) || !first && time.Since(began) > maxDecideTime {
+			break
+		}
+		o := outcome{member: r}
+		if r.grow(0); !r.do(func() error { d.run(&o); return nil }) {
+			continue
+		}
+		if len(o.missing) > 0 {
+			// Keys that were not foreseen may depend on the changes of earlier members, and then differ in the next run.
+			maps.DeleteFunc(o.missing, func(name string, _ bool) bool { return !first && !r.foreseen(name) })
+			if r.do(func() error { return r.discover(o.missing) }) && first {
+				g.index()
+				return nil
+			}
+		} else if first || d.fits(&o) {
+			d.add(o, coord.ChangeID{Timestamp: now.UnixNano(), Writer: writer, Part: uint32(len(d.outcomes))})
 		}
 	}
-	for _, name := range t.Reads {
-		if err := t.add(name, false); err != nil {
-			return err
+	if !d.seal() {
+		return nil
+	}
+	return d
+}
+
+// seal marks the members with changes as committing, so that they can no longer leave without doubt. seal fails if
+// such a member has left, or lacks the time for the commit: later members may have seen that member's changes.
+func (d *decision) seal() bool {
+	g, sealed := d.g, len(d.outcomes) > 0
+	for _, o := range d.outcomes {
+		if r := o.member; o.result.Committed {
+			sealed = r.do(func() error {
+				err := r.inTime(g.checkTook)
+				r.committing = err == nil
+				return err
+			}) && sealed
 		}
 	}
-	if len(t.Writes) > 0 && t.IdempotencyKey != "" {
-		t.receipt = &key{name: coord.ReceiptKey(t.IdempotencyKey), writable: !t.LockLate}
-		t.keys = append(t.keys, t.receipt)
+	if !sealed {
+		g.holdUp()
 	}
-	return nil
+	return sealed
 }
 
-// add adds a client's key to the transaction, or makes a known key writable.
-func (t *transaction) add(name string, writable bool) error {
-	k := t.byName[name]
-	switch {
-	case k != nil:
-	case name == "" || len(name) > keyname.MaxBytes: // A key that the TransactionFunc has computed was never validated.
-		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), keyname.MaxBytes)
-	case coord.IsInternalKey(name):
-		return fmt.Errorf("%w: a key begins like those of leases and transactions", coord.ErrInvalidRequest)
-	case len(t.byName) == coord.MaxTransactionKeys:
-		return fmt.Errorf("%w: want at most %d keys", coord.ErrTransactionLimit, coord.MaxTransactionKeys)
-	default:
-		k = &key{name: name}
-		t.keys, t.byName[name] = append(t.keys, k), k
+// get returns the state of a collected key after the changes so far, as of d.now, by when a value may have expired.
+func (d *decision) get(k *key) coord.State {
+	found := k.state
+	if change, changed := d.changes[k.name]; changed {
+		found = change.State()
+		found.Change = d.provisional[k.name]
 	}
-	if writable {
-		t.makeWritable(k)
-	}
-	return nil
-}
-
-// makeWritable marks a key as one that the transaction may change, so that transaction.collect locks the key.
-func (t *transaction) makeWritable(k *key) {
-	if !k.writable {
-		k.writable, k.collected, t.locks = true, false, true
-	}
-}
-
-// discover adds a key that the transaction's function has read or changed, and enforces the limit of undeclared keys.
-func (t *transaction) discover(name string, writable bool) error {
-	if t.byName[name] == nil && (t.Expected == nil || !t.Expected(name)) {
-		if t.undeclared++; t.undeclared > coord.MaxUndeclaredKeys {
-			return fmt.Errorf("%w: want at most %d keys that it has not declared", coord.ErrTransactionLimit, coord.MaxUndeclaredKeys)
-		}
-	}
-	return t.add(name, writable)
-}
-
-// at returns the state that was read for the key, as of the time now, by when the value may have expired.
-func (k *key) at(now time.Time) coord.State {
-	s := coord.State{Change: k.state.Change}
-	if k.state.Exists && (k.state.Expires == 0 || now.UnixNano() < k.state.Expires) {
-		s.Exists, s.Value, s.Type, s.Expires = true, k.state.Value, k.state.Type, k.state.Expires
+	s := coord.State{Change: found.Change}
+	if found.Exists && (found.Expires == 0 || d.now.UnixNano() < found.Expires) {
+		s.Exists, s.Value, s.Type, s.Expires = true, found.Value, found.Type, found.Expires
 	}
 	return s
 }
 
-// decide runs the transaction's function on the keys, unless the response is already stored under the idempotency
-// key. If the function needs further keys or locks, t.complete is false afterwards.
-func (t *transaction) decide(now time.Time) (changes map[string]coord.Mutation, result coord.TransactionResult, err error) {
-	if t.receipt != nil {
-		if stored := t.receipt.at(now); stored.Exists {
-			result, err = t.recall(stored.Value)
-			return nil, result, err
+// run runs a member's function, unless the response is already stored under the idempotency key.
+func (d *decision) run(o *outcome) {
+	r := o.member
+	o.missing = keySet{}
+	if r.receipt != "" {
+		if stored := d.get(d.g.byName[r.receipt]); stored.Exists {
+			o.result, o.err = r.recall(stored.Value)
+			return
 		}
 	}
-	var rejected error
-	changes, result.Response, err = t.Run(func(name string) (coord.State, bool) {
-		if k := t.byName[name]; k != nil && k.collected {
-			return k.at(now), true
+	changes, response, err := r.Run(func(name string) (coord.State, bool) {
+		if _, known := r.keys[name]; known && name != r.receipt && d.g.byName[name] != nil {
+			return d.get(d.g.byName[name]), true
 		}
-		rejected = cmp.Or(rejected, t.discover(name, false))
+		o.missing[name] = false
 		return coord.State{}, false
-	}, now)
-	if rejected != nil || !t.complete() {
-		return nil, result, rejected
+	}, d.now)
+	if o.err = err; err != nil || len(o.missing) > 0 {
+		return
 	}
-	if err != nil {
-		return nil, result, err
-	}
-	changes = maps.Collect(maps.All(changes)) // The changes are copied, as the TransactionFunc may return nil or a shared map.
-	size := 0
+	own, size := make(map[string]coord.Mutation, len(changes)+1), 0
 	for name, change := range changes {
 		if change.Kind == coord.MutationNone {
-			delete(changes, name)
-		} else if err := t.discover(name, true); err != nil {
-			return nil, result, err
+			continue
+		}
+		if coord.IsInternalKey(name) {
+			o.err = r.add(name, true)
+			return
 		}
 		// A key name that escaping has made longer than MaxKeyBytes counts towards the size limit with its excess.
-		size += len(change.Value) + max(len(name)-coord.MaxKeyBytes, 0)
+		own[name], size = change, size+len(change.Value)+max(len(name)-coord.MaxKeyBytes, 0)
 	}
 	if size > coord.MaxChangedBytes {
-		return nil, result, fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)", coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)
+		o.err = fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)", coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)
+		return
 	}
-	if t.receipt != nil {
-		t.makeWritable(t.receipt)
-		changes[t.receipt.name], err = t.remember(result.Response, now)
+	if r.receipt != "" {
+		if own[r.receipt], o.err = r.remember(response, d.now.Add(d.g.m.options.IdempotencyTTL)); o.err != nil {
+			return
+		}
 	}
-	return changes, result, err
+	for name := range own {
+		if _, known := r.keys[name]; !known || d.g.byName[name] == nil || !d.g.byName[name].writable {
+			o.missing[name] = true
+		}
+	}
+	o.changes, o.result = own, coord.TransactionResult{Response: response, Committed: len(own) > 0}
 }
 
-// adds reports whether changes store new data, which full disks reject. The response that is stored for an idempotency
-// key (t.receipt) counts only if it exceeds what the changes remove by more than coord.ShortValueBytes.
-func (t *transaction) adds(changes map[string]coord.Mutation) bool {
-	growth := 0
-	for _, k := range t.keys {
-		if change, changed := changes[k.name]; changed {
-			if k != t.receipt && change.Adds(&k.state) {
-				return true
+// fits reports whether an outcome can be a part of the decision. The response must not reveal the provisional version
+// of a key that may end with that version, because a later comparison with the real version would fail.
+func (d *decision) fits(o *outcome) bool {
+	return d.size+sizeOf(o.changes) <= coord.MaxChangedBytes && !slices.ContainsFunc(o.member.Versions, func(name string) bool {
+		_, changed := d.changes[name]
+		_, replaced := o.changes[name]
+		return changed && !replaced
+	})
+}
+
+func sizeOf(changes map[string]coord.Mutation) (size int) {
+	for name, change := range changes {
+		size += len(name) + len(change.Value)
+	}
+	return size
+}
+
+func (d *decision) add(o outcome, version coord.ChangeID) {
+	for name := range o.member.keys {
+		if k := d.g.byName[name]; k != nil {
+			if d.read[k] {
+				o.shared += len(d.get(k).Value)
 			}
-			growth += len(change.Value) - len(k.state.Value)
+			d.read[k] = true
 		}
+	}
+	for name, change := range o.changes {
+		d.changes[name], d.provisional[name] = change, version
+	}
+	d.outcomes, d.size = append(d.outcomes, o), d.size+sizeOf(o.changes)
+}
+
+// adds reports whether the changes store new data, which full disks reject. The responses that are stored for idempotency
+// keys count only if they exceed what the changes remove by more than coord.ShortValueBytes.
+func (d *decision) adds() bool {
+	growth := 0
+	for name, change := range d.changes {
+		before := &d.g.byName[name].state
+		if !coord.IsInternalKey(name) && change.Adds(before) {
+			return true
+		}
+		growth += len(change.Value) - len(before.Value)
 	}
 	return growth > coord.ShortValueBytes
 }
@@ -141,23 +200,23 @@ func (t *transaction) adds(changes map[string]coord.Mutation) bool {
 // transaction, and so is committed together with the changes. The receipt's value is the fingerprint of the request,
 // followed by the response.
 
-// remember returns the change that stores the response under the transaction's idempotency key.
-func (t *transaction) remember(response any, now time.Time) (coord.Mutation, error) {
-	encoded := t.Encode(response)
+// remember returns the change that stores the response under the member's idempotency key.
+func (r *member) remember(response any, expires time.Time) (coord.Mutation, error) {
+	encoded := r.Encode(response)
 	if len(encoded) > coord.MaxReceiptBytes {
 		return coord.Mutation{}, fmt.Errorf("%w: its response has %d bytes, want at most %d with an idempotency key", coord.ErrTransactionLimit, len(encoded), coord.MaxReceiptBytes)
 	}
-	value := append(bytes.Clone(t.Fingerprint[:]), encoded...)
-	return coord.Mutation{Kind: coord.MutationSet, Value: value, Type: coord.ReceiptType, Expires: now.Add(t.m.options.IdempotencyTTL).UnixNano()}, nil
+	value := append(bytes.Clone(r.Fingerprint[:]), encoded...)
+	return coord.Mutation{Kind: coord.MutationSet, Value: value, Type: coord.ReceiptType, Expires: expires.UnixNano()}, nil
 }
 
 // recall decodes the response that an earlier request with the same idempotency key has stored.
-func (t *transaction) recall(receipt []byte) (coord.TransactionResult, error) {
-	encoded, same := bytes.CutPrefix(receipt, t.Fingerprint[:])
+func (r *member) recall(receipt []byte) (coord.TransactionResult, error) {
+	encoded, same := bytes.CutPrefix(receipt, r.Fingerprint[:])
 	if !same {
 		return coord.TransactionResult{}, coord.ErrIdempotencyConflict
 	}
-	response, err := t.Decode(encoded)
+	response, err := r.Decode(encoded)
 	if err != nil {
 		return coord.TransactionResult{}, fmt.Errorf("response in the receipt of a transaction: %w", err)
 	}

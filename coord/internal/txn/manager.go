@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -20,6 +21,8 @@ type Store interface {
 	Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error)
 	// Trip returns the usual round trip to the replicas of a key.
 	Trip(tenant, key string) time.Duration
+	// Charge bills a tenant for bytes of values, in addition to what the operations have billed.
+	Charge(tenant string, bytes int)
 }
 
 // Options configures a Manager. All fields are required.
@@ -39,6 +42,8 @@ type Options struct {
 type Manager struct {
 	options Options
 	store   Store
+	queues  queues
+	queued  atomic.Int64 // queued counts the members that wait in all queues.
 	pools   pools
 	waits   waits
 	readers sync.Pool // readers holds *reader values.
@@ -56,7 +61,7 @@ type Manager struct {
 func New(store Store, options Options) *Manager {
 	m := &Manager{options: options, store: store, readers: sync.Pool{New: func() any { return new(reader) }}}
 	m.life, m.stop = context.WithCancel(context.Background())
-	m.pools.byTenant = map[string]*pool{}
+	m.pools.byTenant, m.queues.byTenant = map[string]*pool{}, map[string]*queue{}
 	m.waits.byKey, m.waits.ofTenant, m.waits.verdicts = map[address]*wait{}, map[string]int{}, map[coord.TransactionID]*verdict{}
 	return m
 }
@@ -104,7 +109,9 @@ func (m *Manager) admit() error {
 func (m *Manager) Stats() coord.TransactionStats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.stats
+	stats := m.stats
+	stats.Queued = m.queued.Load()
+	return stats
 }
 
 // count adds to a field of m.stats.

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
@@ -61,18 +60,6 @@ var limitScenarios = []scenario{
 			w.expectFailure(fmt.Sprint("a key of ", len(key), " bytes"), err, coord.ErrInvalidRequest, coord.NotApplied)
 		}
 		w.expectValues(values{"x": "10"})
-	}},
-	{"transactions beyond the records wait", nil, func(w *world) {
-		const records = 256
-		held := make(chan struct{})
-		for i := range records + 10 {
-			start(w, func() values {
-				return w.a.mustTransact(afterCheck(writing(values{fmt.Sprint("k", i): "v"}), func() { <-held }))
-			})
-		}
-		time.Sleep(moment)
-		expect(w, "attempts at once", w.a.stats().Attempts, records)
-		close(held)
 	}},
 	{"an unknown tenant", nil, func(w *world) {
 		req := transfer()

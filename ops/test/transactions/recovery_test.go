@@ -3,6 +3,7 @@ package transactions
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -94,7 +95,7 @@ var recoveryScenarios = []scenario{
 	}},
 	{"a function that panics leaves no lock, and returns its record", nil, func(w *world) {
 		func() {
-			defer func() { expect(w, "the panic", recover(), any("a bug")) }()
+			defer func() { expect(w, "the panic", strings.Split(fmt.Sprint(recover()), "\n")[0], "a bug") }()
 			w.a.mustTransact(afterCheck(transfer(), func() { panic("a bug") }))
 		}()
 		time.Sleep(moment)

@@ -69,7 +69,7 @@ func (p *Program) compileSteps(branch string, messages []*pb.Step) ([]step, erro
 			return nil, fmt.Errorf("%s[%d]: %w", branch, i, err)
 		}
 		if steps[i] = (step{m.Key, change}); change == nil {
-			p.Reads = append(p.Reads, m.Key)
+			p.Reads, p.Versions = append(p.Reads, m.Key), append(p.Versions, m.Key)
 		} else {
 			p.Writes, p.Bytes = append(p.Writes, m.Key), p.Bytes+len(m.Value)
 		}

@@ -40,6 +40,12 @@ func (p *Page) transactions(read func() coord.TransactionStats) {
 		w.count(total, `outcome="not_applied"`, s.NotApplied)
 		w.count(total, `outcome="in_doubt"`, s.InDoubt)
 	}})
+	p.Gauge("coordinator_transactions_queued", "Transactions that wait in this coordinator for their keys or for a group.",
+		func() float64 { return float64(read().Queued) })
+	p.Counter("coordinator_transaction_commits_total", "Commits. Transactions that have waited for each other share one.",
+		func() uint64 { return read().Commits })
+	p.Counter("coordinator_transaction_group_commits_total", "Commits that contain more than one transaction.",
+		func() uint64 { return read().Grouped })
 	p.Counter("coordinator_transaction_attempts_total", "Attempts of transactions. One begins again if it yields to an older one, or is aborted.",
 		func() uint64 { return read().Attempts })
 	p.Counter("coordinator_transaction_aborts_total", "Transactions that this coordinator has aborted, because their locks lasted a second or their commit was in doubt.",

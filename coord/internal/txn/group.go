@@ -1,0 +1,284 @@
+package txn
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// group runs the transactions of its members as one transaction of the protocol: with one set of locks, one check and
+// one commit. The members' functions run one after another. Only the group's goroutine uses the state.
+type group struct {
+	m      *Manager
+	queue  *queue
+	tenant string
+	// ctx ends at the deadline, which is the latest one of the first members. Members that join do not extend the
+	// deadline, because a late check could miss a write and delete whose tombstone is already gone.
+	ctx      context.Context
+	deadline time.Time
+	began    time.Time
+	since    coord.Since
+
+	members    []*member
+	unfinished []*member     // unfinished are the members that the group has left for a later group.
+	left       chan struct{} // left is signalled when a member has ended.
+
+	keys   []*key // keys are the keys of the members.
+	byName map[string]*key
+	tried  map[string]bool // tried has the keys that the current attempt has tried to lock, even for former members.
+
+	record     *record   // record is the internal key that the attempt commits in, or nil between attempts or without writes.
+	badRecords int       // badRecords counts the transaction records that could not be used.
+	waited     time.Time // waited is when the group first waited for another request's lock or claim, or zero.
+	// These durations are how long it last took to lock and read the keys, to verify the keys, and to commit.
+	collectTook, checkTook, commitTook time.Duration
+}
+
+// key is a key of a group.
+type key struct {
+	name      string
+	users     []*member
+	writable  bool
+	state     coord.State
+	collected bool        // collected is set if k.state was read and is not known to be stale, and a writable key is locked.
+	locked    bool        // locked is set if the key had this attempt's lock at the last read.
+	pending   bool        // pending is set while the group waits for an operation on the key.
+	obstacle  coord.Since // obstacle is the start time of the oldest request that blocks the key, or 0.
+}
+
+func newGroup(q *queue, members []*member) *group {
+	g := &group{
+		m: q.m, queue: q, tenant: q.tenant, began: time.Now(), since: members[0].since, members: members,
+		left: make(chan struct{}, 1), byName: map[string]*key{}, tried: map[string]bool{},
+	}
+	for _, r := range members {
+		if g.since = min(g.since, r.since); r.Deadline.After(g.deadline) {
+			g.deadline = r.Deadline
+		}
+	}
+	return g
+}
+
+// run works until no member is left or the deadline has passed, and returns the members that must run again.
+func (g *group) run() (unfinished []*member) {
+	ctx, cancel := context.WithDeadline(context.Background(), g.deadline)
+	defer cancel()
+	g.ctx = ctx
+	first := g.members
+	g.members = nil
+	g.admit(first)
+	if !g.locks() {
+		g.m.count(&g.m.stats.Attempts, 1)
+	}
+	for g.prune(); len(g.members) > 0 && time.Now().Before(g.deadline); g.prune() {
+		var err error
+		switch {
+		case g.obstacle() != 0:
+			err = g.phase("wait", g.wait)
+		case g.record == nil && g.locks():
+			err = g.phase("open", g.open)
+		case !g.complete():
+			err = g.phase("collect", g.collect)
+		default:
+			err = g.conclude()
+		}
+		if err != nil && time.Now().Before(g.deadline) {
+			for _, r := range g.members {
+				r.fail(err)
+			}
+		}
+	}
+	g.release(nil)
+	return slices.DeleteFunc(append(g.unfinished, g.members...), func(r *member) bool { return r.ended() || !time.Now().Before(r.Deadline) })
+}
+
+// admit adds members to the group.
+func (g *group) admit(members []*member) {
+	if len(members) == 0 {
+		return
+	}
+	for _, r := range members {
+		r.do(func() error {
+			r.left = g.signal
+			return nil
+		})
+		if r.heldUp {
+			r.trace("queue", r.began, nil)
+		}
+	}
+	g.members = append(g.members, members...)
+	g.index()
+}
+
+func (g *group) signal() {
+	select {
+	case g.left <- struct{}{}:
+	default:
+	}
+}
+
+// prune removes the members that have ended.
+func (g *group) prune() { g.remove((*member).ended) }
+
+// remove takes members out of the group, and returns those that have not ended.
+func (g *group) remove(leaves func(*member) bool) (removed []*member) {
+	before := len(g.members)
+	g.members = slices.DeleteFunc(g.members, func(r *member) bool {
+		goes := leaves(r)
+		if goes && !r.ended() {
+			removed = append(removed, r)
+		}
+		return goes
+	})
+	if len(g.members) < before {
+		g.index()
+	}
+	return removed
+}
+
+// index derives the group's keys from the members. A key that no member uses any more keeps its lock until the end.
+func (g *group) index() {
+	for _, k := range g.keys {
+		k.users = k.users[:0]
+	}
+	for _, r := range g.members {
+		r.size = 0
+		for name := range r.keys {
+			if g.byName[name] == nil {
+				g.byName[name] = &key{name: name}
+			}
+			k := g.byName[name]
+			k.users, r.size = append(k.users, r), r.size+len(k.state.Value)
+		}
+	}
+	maps.DeleteFunc(g.byName, func(_ string, k *key) bool { return len(k.users) == 0 })
+	g.keys = g.keys[:0:0] // A running gather keeps the former slice.
+	for _, name := range slices.Sorted(maps.Keys(g.byName)) {
+		k := g.byName[name]
+		writable := slices.ContainsFunc(k.users, func(r *member) bool { return r.keys[name] })
+		k.collected, k.writable = k.collected && (k.writable || !writable), writable
+		g.keys = append(g.keys, k)
+	}
+}
+
+// invite admits waiting members. If collected is set, only members that need no further key or lock join.
+// A member may join only before the check, or the member would take place before it has begun.
+func (g *group) invite(collected bool) {
+	g.admit(g.queue.join(g, g.members[0].room-len(g.members), func(r *member) bool {
+		for name, writable := range r.keys {
+			if k := g.byName[name]; collected && (k == nil || writable && !k.writable) {
+				return false
+			}
+		}
+		return true
+	}))
+}
+
+// conclude verifies that no key has changed, runs the members' functions, and commits the changes.
+func (g *group) conclude() error {
+	g.invite(true)
+	// The time is taken before the keys are read again. With a later time, a value that is renewed just after that
+	// read would count as expired.
+	now := g.m.options.Wall()
+	if err := g.phase("check", func() error { return g.check(now) }); err != nil {
+		return err
+	}
+	if !g.complete() {
+		g.holdUp()
+		return nil
+	}
+	d := g.decide(now)
+	if d == nil {
+		return nil
+	}
+	if len(d.changes) == 0 {
+		g.respond(d)
+		return nil
+	}
+	var committed bool
+	err := g.phase("commit", func() (err error) {
+		committed, err = g.commit(d)
+		return err
+	})
+	switch {
+	case committed:
+		g.respond(d)
+	case errors.Is(err, errCommitInDoubt):
+		// A member without changes has had no effect, but its response may depend on the commit, and is dropped.
+		for _, o := range d.outcomes {
+			if o.result.Committed {
+				o.member.fail(err)
+			}
+		}
+	case err != nil && len(g.members) > 1:
+		// The reason may be one member's change, for example on a full disk, so each member tries alone.
+		g.holdUp()
+		g.postpone(func(*member) bool { return true }, 1)
+	default:
+		g.holdUp()
+		return err
+	}
+	return nil
+}
+
+// respond ends the members whose functions have run, and leaves the other members for a later group.
+func (g *group) respond(d *decision) {
+	for _, o := range d.outcomes {
+		if o.err != nil {
+			o.member.fail(o.err)
+		} else {
+			g.m.store.Charge(g.tenant, o.shared)
+			o.member.succeed(o.result)
+		}
+	}
+	// The next group is hardly larger than this one was of use, or each group would lock the keys of all members in vain.
+	g.postpone(func(*member) bool { return true }, min(2*len(d.outcomes), maxMembers))
+}
+
+// postpone leaves members for a later group, which has at most room members.
+func (g *group) postpone(leaves func(*member) bool, room int) {
+	for _, r := range g.remove(leaves) {
+		r.deferred, r.room = true, room
+		r.holdUp()
+		g.unfinished = append(g.unfinished, r)
+	}
+}
+
+func (g *group) holdUp() {
+	for _, r := range g.members {
+		r.holdUp()
+	}
+}
+
+// complete reports whether all keys have been read, and all writable keys locked.
+func (g *group) complete() bool {
+	return !slices.ContainsFunc(g.keys, func(k *key) bool { return !k.collected })
+}
+
+// locks reports whether the group may write, and so must lock, at least one key.
+func (g *group) locks() bool {
+	return slices.ContainsFunc(g.keys, func(k *key) bool { return k.writable })
+}
+
+// trip returns the usual round-trip time to the replicas of the first key, as an estimate for all keys.
+func (g *group) trip() time.Duration {
+	name := ""
+	if len(g.keys) > 0 {
+		name = g.keys[0].name
+	}
+	return g.m.store.Trip(g.tenant, name)
+}
+
+// phase runs a part of the protocol, and records the duration in the members' traces.
+func (g *group) phase(name string, run func() error) error {
+	began := time.Now()
+	err := run()
+	for _, r := range g.members {
+		r.trace(name, began, err)
+	}
+	return err
+}

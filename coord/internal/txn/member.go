@@ -1,0 +1,232 @@
+package txn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/keyname"
+)
+
+// member is one client's transaction. The member waits in a queue, and then runs in a group.
+//
+// The client's goroutine only waits, and may leave at any time. The goroutine of the member's group does the work.
+type member struct {
+	coord.TransactionRequest
+	began  time.Time
+	since  coord.Since
+	margin time.Duration // margin is how long before the deadline a delayed member gives up.
+
+	// The following fields belong to the queue or the group that has the member.
+	keys       keySet // keys has the keys to read, and tells which of them to lock.
+	undeclared int
+	receipt    string // receipt is the internal key that stores the response, or empty without an idempotency key.
+	size       int    // size is the total size of the values that were collected for the member.
+	room       int    // room limits the members of a group that this member leads.
+	deferred   bool   // deferred is set once a group has gone on without the member.
+
+	mu         sync.Mutex // mu guards the fields below, and is held while a function of the request runs.
+	heldUp     bool       // heldUp is set once other requests have delayed the member.
+	committing bool       // committing is set while a commit with the member's changes may take effect.
+	left       func()     // left tells the member's group that the member has ended, and may be nil.
+	done       chan struct{}
+	result     coord.TransactionResult
+	err        error
+}
+
+// keySet maps keys to whether the keys are written.
+type keySet map[string]bool
+
+var (
+	errHeldUp        = fmt.Errorf("%w: other requests have held the keys of the transaction until its deadline", coord.ErrContention)
+	errTooLate       = fmt.Errorf("%w: too little time was left for the commit", coord.ErrDeadlineExceeded)
+	errCommitInDoubt = errors.New("commit")
+)
+
+// declare adds the request's Reads and Writes to the member's keys.
+func (r *member) declare() error {
+	r.keys = make(keySet, len(r.Writes)+len(r.Reads)+1)
+	for _, name := range r.Writes {
+		if err := r.add(name, !r.LockLate); err != nil {
+			return err
+		}
+	}
+	for _, name := range r.Reads {
+		if err := r.add(name, false); err != nil {
+			return err
+		}
+	}
+	if len(r.Writes) > 0 && r.IdempotencyKey != "" {
+		r.receipt = coord.ReceiptKey(r.IdempotencyKey)
+		r.keys[r.receipt] = !r.LockLate
+	}
+	return nil
+}
+
+// add adds a client's key to the member, or makes a known key writable.
+func (r *member) add(name string, writable bool) error {
+	was, known := r.keys[name]
+	switch {
+	case coord.IsInternalKey(name):
+		return fmt.Errorf("%w: a key begins like those of leases and transactions", coord.ErrInvalidRequest)
+	case known:
+	case name == "" || len(name) > keyname.MaxBytes: // A key that the TransactionFunc has computed was never validated.
+		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), keyname.MaxBytes)
+	case len(r.keys)-min(len(r.receipt), 1) == coord.MaxTransactionKeys:
+		return fmt.Errorf("%w: want at most %d keys", coord.ErrTransactionLimit, coord.MaxTransactionKeys)
+	}
+	r.keys[name] = was || writable
+	return nil
+}
+
+// foreseen reports whether the request has declared a key, or expects the key.
+func (r *member) foreseen(name string) bool {
+	_, known := r.keys[name]
+	return known || r.Expected != nil && r.Expected(name)
+}
+
+// discover adds keys that the member's function has read or changed, and enforces the limit of undeclared keys.
+func (r *member) discover(found keySet) error {
+	for name, writable := range found {
+		if r.receipt != "" && name == r.receipt && writable {
+			r.keys[name] = true
+			continue
+		}
+		if !r.foreseen(name) {
+			if r.undeclared++; r.undeclared > coord.MaxUndeclaredKeys {
+				return fmt.Errorf("%w: want at most %d keys that it has not declared", coord.ErrTransactionLimit, coord.MaxUndeclaredKeys)
+			}
+		}
+		if err := r.add(name, writable); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// await waits on the client's goroutine until the member has ended. A member that others have delayed gives up a little
+// before the deadline, so that the client learns that the transaction has had no effect.
+func (r *member) await(ctx context.Context) {
+	early := time.NewTimer(time.Until(r.Deadline) - r.margin)
+	defer early.Stop()
+	for !r.ended() {
+		select {
+		case <-r.done:
+		case <-early.C:
+			r.do(func() error { return r.inTime(0) })
+		case <-ctx.Done():
+			r.do(func() error {
+				switch err := cluster.AbandonError(ctx); {
+				case r.committing:
+					return fmt.Errorf("%w: %w", errCommitInDoubt, err)
+				case r.heldUp && errors.Is(err, context.DeadlineExceeded):
+					return errHeldUp
+				default:
+					return err
+				}
+			})
+		}
+	}
+}
+
+// inTime fails unless the member is committing or has more time left than need. The caller holds r.mu.
+func (r *member) inTime(need time.Duration) error {
+	switch left := time.Until(r.Deadline); {
+	case r.committing:
+	case r.heldUp && left <= max(need, r.margin):
+		return errHeldUp
+	case left <= need && need > 0:
+		return errTooLate
+	}
+	return nil
+}
+
+// panicked carries the panic of a request's function from the group's goroutine to the client's goroutine.
+type panicked struct{ text string }
+
+func (p *panicked) Error() string { return p.text }
+
+// do calls work under r.mu, unless the member has ended, and reports whether the member goes on. An error or a panic
+// of work ends the member, and no other member.
+func (r *member) do(work func() error) (alive bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.ended() {
+		return false
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			r.end(coord.TransactionResult{}, &panicked{fmt.Sprintf("%v\n%s", p, debug.Stack())})
+		}
+	}()
+	if err := work(); err != nil {
+		r.end(coord.TransactionResult{}, err)
+	}
+	return !r.ended()
+}
+
+// fail ends the member with an error, unless the member has ended.
+func (r *member) fail(err error) { r.do(func() error { return err }) }
+
+// succeed ends the member with a result, unless the member has ended.
+func (r *member) succeed(result coord.TransactionResult) {
+	r.do(func() error {
+		r.end(result, nil)
+		return nil
+	})
+}
+
+// end wakes the client's goroutine. The caller holds r.mu.
+func (r *member) end(result coord.TransactionResult, err error) {
+	r.result, r.err = result, err
+	close(r.done)
+	if r.left != nil {
+		r.left()
+	}
+}
+
+func (r *member) ended() bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// holdUp notes that other requests have delayed the member, and that no commit of the member is in flight.
+func (r *member) holdUp() {
+	r.do(func() error {
+		r.heldUp, r.committing = true, false
+		return r.inTime(0)
+	})
+}
+
+// grow adds to the size of the member's collected values, and ends a member that exceeds a limit.
+func (r *member) grow(bytes int) {
+	r.size += bytes
+	r.do(func() error {
+		if r.size > coord.MaxCollectedBytes {
+			return fmt.Errorf("%w: want keys whose values have at most %d bytes (%d MiB)", coord.ErrTransactionLimit, coord.MaxCollectedBytes, coord.MaxCollectedBytes>>20)
+		}
+		if r.Collected != nil {
+			return r.Collected(r.size)
+		}
+		return nil
+	})
+}
+
+// trace records a phase that has just ended, if the request is traced.
+func (r *member) trace(name string, began time.Time, err error) {
+	if r.Trace != nil {
+		r.do(func() error {
+			r.Trace.Record(coord.TraceStep{At: began.Sub(r.began), Kind: coord.TraceTransaction, What: name, Took: time.Since(began), Err: err})
+			return nil
+		})
+	}
+}

@@ -1,0 +1,224 @@
+package txn
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+const (
+	// maxMembers and maxGroupKeys limit a group. The first member may have any number of keys.
+	maxMembers   = 256
+	maxGroupKeys = coord.MaxTransactionKeys
+	// maxQueued limits the transactions of one tenant that wait in a coordinator.
+	maxQueued = 4096
+	// While usualGroups groups of a tenant run, even transactions on other keys wait, so that many share the cost of one
+	// record. These transactions wait for at most gatherTrips round trips, because the running groups may be stuck.
+	usualGroups = 4
+	gatherTrips = 4
+)
+
+// queue orders the transactions of one tenant on one coordinator, so that they do not fight for their keys on the
+// storage nodes. No two groups of a queue conflict, and no member overtakes an earlier member that it conflicts with.
+// Members wait only while a group is running.
+type queue struct {
+	m      *Manager
+	tenant string
+	users  int // users counts the members and groups of the queue. queues.mu guards users.
+
+	mu      sync.Mutex
+	running map[*group]keySet // running has the declared keys of each running group.
+	waiting []*member
+	wanted  keySet      // wanted has the declared keys of the waiting members.
+	timer   *time.Timer // timer starts a group beyond usualGroups, and is nil unless a member waits only for that.
+	// took is how long the last group needed for a commit, without waiting for others.
+	took time.Duration
+}
+
+// queues holds the queues of the tenants that have transactions in progress.
+type queues struct {
+	mu       sync.Mutex
+	byTenant map[string]*queue
+}
+
+// enter returns a tenant's queue, which exists until the caller calls leave.
+func (qs *queues) enter(m *Manager, tenant string) *queue {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	q := qs.byTenant[tenant]
+	if q == nil {
+		q = &queue{m: m, tenant: strings.Clone(tenant), running: map[*group]keySet{}, wanted: keySet{}}
+		qs.byTenant[q.tenant] = q
+	}
+	q.users++
+	return q
+}
+
+func (qs *queues) leave(q *queue) {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	if q.users--; q.users == 0 {
+		delete(qs.byTenant, q.tenant)
+	}
+}
+
+// conflicts reports whether a member declares a key of the set, and the member or the set writes that key.
+func (s keySet) conflicts(r *member) bool {
+	return slices.ContainsFunc(r.Writes, func(name string) bool { _, used := s[name]; return used }) ||
+		slices.ContainsFunc(r.Reads, func(name string) bool { return s[name] }) || s[r.receipt]
+}
+
+// include adds the keys that a member declares.
+func (s keySet) include(r *member) {
+	for _, name := range r.Reads {
+		if !s[name] {
+			s[name] = false
+		}
+	}
+	for _, name := range r.Writes {
+		s[name] = true
+	}
+	if r.receipt != "" {
+		s[r.receipt] = true
+	}
+}
+
+// busy reports whether a member conflicts with a running group other than except. The caller holds q.mu.
+func (q *queue) busy(r *member, except *group) bool {
+	for g, keys := range q.running {
+		if g != except && keys.conflicts(r) {
+			return true
+		}
+	}
+	return false
+}
+
+// add starts a member or makes the member wait, or fails if the member could not end in time.
+func (q *queue) add(r *member) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	conflicts := q.wanted.conflicts(r) || q.busy(r, nil)
+	switch ahead := time.Duration(len(q.waiting)/maxMembers+1) * q.took; {
+	case !conflicts && len(r.Writes) == 0:
+		q.start([]*member{r}, nil) // A reader needs no record, and so gains nothing from a group.
+		return nil
+	case !conflicts && (len(q.running) < usualGroups || time.Until(r.Deadline) < 2*q.took+r.margin):
+		keys := keySet{}
+		keys.include(r)
+		q.start([]*member{r}, keys)
+		return nil
+	case len(q.waiting) >= maxQueued:
+		return fmt.Errorf("%w: %d transactions of the tenant are waiting", coord.ErrOverloaded, len(q.waiting))
+	case conflicts && time.Until(r.Deadline) < ahead:
+		return fmt.Errorf("%w: the transaction would have to wait for others beyond its deadline", coord.ErrContention)
+	case !conflicts:
+		q.startSoon()
+	}
+	r.heldUp = conflicts
+	q.waiting = append(q.waiting, r)
+	q.wanted.include(r)
+	q.m.queued.Add(1)
+	return nil
+}
+
+// start runs a group. Other members wait for the keys, which may be nil. The caller holds q.mu.
+func (q *queue) start(members []*member, keys keySet) {
+	g := newGroup(q.m.queues.enter(q.m, q.tenant), members)
+	if keys != nil {
+		q.running[g] = keys
+	}
+	q.m.active.Go(func() {
+		defer q.m.queues.leave(q)
+		q.finish(g, g.run())
+	})
+}
+
+// detach runs members as a group for which no other member waits.
+func (q *queue) detach(members []*member) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.start(members, nil)
+}
+
+// finish removes a group, puts its unfinished members at the front of the queue, and starts further groups.
+func (q *queue) finish(g *group, unfinished []*member) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if _, queued := q.running[g]; !queued && len(unfinished) == 0 {
+		return
+	}
+	delete(q.running, g)
+	if g.commitTook > 0 {
+		q.took = g.collectTook + g.checkTook + g.commitTook
+	}
+	q.waiting = append(unfinished, q.waiting...)
+	q.m.queued.Add(int64(len(unfinished)))
+	q.schedule(usualGroups)
+}
+
+// schedule starts groups of waiting members, until limit groups run. A full group always starts. The caller holds q.mu.
+func (q *queue) schedule(limit int) {
+	for full := false; len(q.waiting) > 0; {
+		if len(q.running) >= limit && !full {
+			q.startSoon()
+			return
+		}
+		keys := keySet{}
+		members := q.take(nil, keys, maxMembers, func(*member) bool { return true })
+		if len(members) == 0 {
+			return
+		}
+		full = len(members) == maxMembers
+		q.start(members, keys)
+	}
+}
+
+// startSoon makes sure that one more group is started after gatherTrips round trips. The caller holds q.mu.
+func (q *queue) startSoon() {
+	if q.timer != nil {
+		return
+	}
+	q.timer = time.AfterFunc(gatherTrips*q.m.store.Trip(q.tenant, ""), func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.timer = nil
+		q.schedule(len(q.running) + 1)
+	})
+}
+
+// take removes up to room waiting members that fit and that conflict with no group but g, which may be nil.
+// The members' keys are added to keys. The caller holds q.mu.
+func (q *queue) take(g *group, keys keySet, room int, fits func(*member) bool) (taken []*member) {
+	before := len(q.waiting)
+	clear(q.wanted)
+	q.waiting = slices.DeleteFunc(q.waiting, func(r *member) bool {
+		if r.ended() {
+			return true
+		}
+		large := len(keys) > 0 && len(keys)+len(r.keys) > maxGroupKeys
+		if len(taken) >= min(room, r.room) && len(taken) > 0 || room <= 0 || large || q.wanted.conflicts(r) || q.busy(r, g) || !fits(r) {
+			q.wanted.include(r)
+			return false
+		}
+		taken, room = append(taken, r), min(room, r.room)
+		keys.include(r)
+		return true
+	})
+	q.m.queued.Add(int64(len(q.waiting) - before))
+	return taken
+}
+
+// join returns up to room waiting members that conflict with a running group and fit, and assigns the members to the group.
+func (q *queue) join(g *group, room int, fits func(*member) bool) []*member {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	keys := q.running[g]
+	if keys == nil || room <= 0 || len(q.waiting) == 0 {
+		return nil
+	}
+	return q.take(g, keys, room, func(r *member) bool { return r.room == maxMembers && keys.conflicts(r) && fits(r) })
+}
