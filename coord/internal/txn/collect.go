@@ -30,18 +30,21 @@ type finding struct {
 // gather starts an operation for each key, and passes each result to take. window is the initial number of operations
 // in flight. A key's error ends the members that use the key. gather stops waiting for a key that has no member left,
 // and the result is dropped. The error is that of the group's deadline.
+//
+// When results stop arriving, the members with silent keys are separated from all others, including those in the queue.
 func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding), take func(*finding)) error {
 	most, inFlight := max(window, maxWindow), 0
 	findings := make(chan finding, len(keys))
 	for _, k := range keys {
-		k.pending = true
+		k.pending, k.sent = true, false
 	}
-	slow := time.NewTimer(g.tolerance())
+	patience := max(g.tolerance(), graceTrips*g.trip())
+	slow := time.NewTimer(patience)
 	defer slow.Stop()
 	for started, awaited := 0, len(keys); awaited > 0; {
 		for ; started < len(keys) && inFlight < window; started++ {
 			if keys[started].pending {
-				inFlight++
+				inFlight, keys[started].sent = inFlight+1, true
 				start(keys[started], findings)
 			}
 		}
@@ -50,21 +53,25 @@ func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding)
 			if window = min(window+2, most); len(f.state.Value) > largeValue {
 				window = max(window/2, minWindow)
 			}
-			if inFlight--; f.key.pending {
-				f.key.pending, awaited = false, awaited-1
+			if slow.Reset(patience); f.key.pending {
+				f.key.pending, awaited, inFlight = false, awaited-1, inFlight-1
 				take(&f)
 			}
 			continue
 		case <-g.left:
 			g.prune()
 		case <-slow.C:
-			g.separate(func(k *key) bool { return k.pending })
+			if slow.Reset(patience); !g.separate(func(k *key) bool { return k.pending && k.sent }) {
+				g.stepAside()
+			}
 		case <-g.ctx.Done():
 			return cluster.AbandonError(g.ctx)
 		}
 		for _, k := range keys {
 			if k.pending && (len(g.members) == 0 || len(k.users) == 0 && !coord.IsRecordKey(k.name)) {
-				k.pending, awaited = false, awaited-1
+				if k.pending, awaited = false, awaited-1; k.sent {
+					inFlight--
+				}
 			}
 		}
 	}

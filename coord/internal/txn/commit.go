@@ -34,9 +34,10 @@ func (g *group) open() error {
 }
 
 // recordDeadline returns the deadline of an operation on the transaction record. Half of the remaining time is kept
-// for trying another record, in case this record's replicas do not respond.
+// for trying another record, in case this record's replicas do not respond. A short deadline alone does not put a
+// record out of use.
 func (g *group) recordDeadline() time.Time {
-	return time.Now().Add(time.Until(g.deadline) / 2)
+	return time.Now().Add(max(time.Until(g.latest())/2, graceTrips*g.trip()))
 }
 
 // distrustRecord ends an attempt whose transaction record has failed with err. The result is nil if the transaction
@@ -61,7 +62,10 @@ func (g *group) commit(d *decision) (committed bool, err error) {
 			prepaid, writers, receipts = prepaid+o.member.Prepaid, writers+1, receipts+len(o.changes[o.member.receipt].Value)
 		}
 	}
-	result, err := m.store.Update(g.ctx, coord.UpdateRequest{
+	// The check was in time, so the commit may outlast the group's deadline for a member that has joined late.
+	ctx, cancel := context.WithDeadline(context.Background(), g.latest())
+	defer cancel()
+	result, err := m.store.Update(ctx, coord.UpdateRequest{
 		Tenant: g.tenant, Key: r.key, NeedsValue: true, Prepaid: prepaid,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if held, _ := decodeEntry(&found); !held.openFor(id) {

@@ -3,7 +3,6 @@ package txn
 import (
 	"bytes"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -47,14 +46,13 @@ func (g *group) decide(now time.Time) *decision {
 		if !time.Now().Before(g.deadline) || !first && time.Since(began) > maxDecideTime {
 			break
 		}
-		o := outcome{member: r}
+		o, started := outcome{member: r}, time.Now()
 		if r.grow(0); !r.do(func() error { d.run(&o); return nil }) {
 			continue
 		}
+		r.slow = time.Since(started) > maxDecideTime
 		if len(o.missing) > 0 {
-			// Keys that were not foreseen may depend on the changes of earlier members, and then differ in the next run.
-			maps.DeleteFunc(o.missing, func(name string, _ bool) bool { return !first && !r.foreseen(name) })
-			if r.do(func() error { return r.discover(o.missing) }) && first {
+			if r.do(func() error { return r.discover(o.missing, first) }) && first {
 				g.index()
 				return nil
 			}
@@ -72,10 +70,12 @@ func (g *group) decide(now time.Time) *decision {
 // such a member has left, or lacks the time for the commit: later members may have seen that member's changes.
 func (d *decision) seal() bool {
 	g, sealed := d.g, len(d.outcomes) > 0
+	// A commit takes two round trips and a synced write. A check takes one round trip, but may have been delayed.
+	need := g.checkTook + min(2*g.checkTook, commitTrips*g.trip())
 	for _, o := range d.outcomes {
 		if r := o.member; o.result.Committed {
 			sealed = r.do(func() error {
-				err := r.inTime(g.checkTook)
+				err := r.inTime(need)
 				r.committing = err == nil
 				return err
 			}) && sealed

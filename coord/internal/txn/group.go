@@ -16,8 +16,8 @@ type group struct {
 	m      *Manager
 	queue  *queue
 	tenant string
-	// ctx ends at the deadline, which is the latest one of the first members. Members that join do not extend the
-	// deadline, because a late check could miss a write and delete whose tombstone is already gone.
+	// ctx ends at the deadline, which is a write timeout after the group began, whatever the members' deadlines are.
+	// A later check could miss a write and delete whose tombstone is already gone.
 	ctx      context.Context
 	deadline time.Time
 	began    time.Time
@@ -47,6 +47,7 @@ type key struct {
 	collected bool        // collected is set if k.state was read and is not known to be stale, and a writable key is locked.
 	locked    bool        // locked is set if the key had this attempt's lock at the last read.
 	pending   bool        // pending is set while the group waits for an operation on the key.
+	sent      bool        // sent is set once the pending operation has started.
 	obstacle  coord.Since // obstacle is the start time of the oldest request that blocks the key, or 0.
 }
 
@@ -56,11 +57,20 @@ func newGroup(q *queue, members []*member) *group {
 		left: make(chan struct{}, 1), byName: map[string]*key{}, tried: map[string]bool{},
 	}
 	for _, r := range members {
-		if g.since = min(g.since, r.since); r.Deadline.After(g.deadline) {
-			g.deadline = r.Deadline
+		g.since = min(g.since, r.since)
+	}
+	g.deadline = g.began.Add(g.m.options.WriteTimeout)
+	return g
+}
+
+// latest returns the latest deadline of the members.
+func (g *group) latest() (deadline time.Time) {
+	for _, r := range g.members {
+		if r.Deadline.After(deadline) {
+			deadline = r.Deadline
 		}
 	}
-	return g
+	return deadline
 }
 
 // run works until no member is left or the deadline has passed, and returns the members that must run again.
@@ -220,9 +230,19 @@ func (g *group) conclude() error {
 		g.postpone(func(*member) bool { return true }, 1)
 	default:
 		g.holdUp()
+		// A slow function may be why the attempt was aborted, and would cause the next abort too.
+		if slow := g.remove(func(r *member) bool { return r.slow && err == nil }); len(slow) > 0 {
+			g.queue.detach(slow)
+		}
 		return err
 	}
 	return nil
+}
+
+// stepAside lets the waiting members start without waiting for the group, as if the group were another coordinator's.
+func (g *group) stepAside() {
+	g.queue.finish(g, g.unfinished)
+	g.unfinished = nil
 }
 
 // respond ends the members whose functions have run, and leaves the other members for a later group.

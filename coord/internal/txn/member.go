@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
-	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -28,12 +27,15 @@ type member struct {
 	receipt    string // receipt is the internal key that stores the response, or empty without an idempotency key.
 	size       int    // size is the total size of the values that were collected for the member.
 	room       int    // room limits the members of a group that this member leads.
+	slow       bool   // slow is set if the last run of the function took longer than maxDecideTime.
 	deferred   bool   // deferred is set once a group has gone on without the member.
 
-	mu         sync.Mutex // mu guards the fields below, and is held while a function of the request runs.
-	heldUp     bool       // heldUp is set once other requests have delayed the member.
-	committing bool       // committing is set while a commit with the member's changes may take effect.
-	left       func()     // left tells the member's group that the member has ended, and may be nil.
+	// turn is a lock that guards the fields below, and is held while a function of the request runs. The lock is a
+	// channel, because virtual time (testing/synctest) stands still while a goroutine waits for a mutex.
+	turn       chan struct{}
+	heldUp     bool   // heldUp is set once other requests have delayed the member.
+	committing bool   // committing is set while a commit with the member's changes may take effect.
+	left       func() // left tells the member's group that the member has ended, and may be nil.
 	done       chan struct{}
 	result     coord.TransactionResult
 	err        error
@@ -91,13 +93,18 @@ func (r *member) foreseen(name string) bool {
 }
 
 // discover adds keys that the member's function has read or changed, and enforces the limit of undeclared keys.
-func (r *member) discover(found keySet) error {
+// Only the first member of a decision gets keys that were not foreseen: for a later member, such keys may depend on
+// the changes of earlier members, and then differ in the next run.
+func (r *member) discover(found keySet, first bool) error {
 	for name, writable := range found {
 		if r.receipt != "" && name == r.receipt && writable {
 			r.keys[name] = true
 			continue
 		}
 		if !r.foreseen(name) {
+			if !first {
+				continue
+			}
 			if r.undeclared++; r.undeclared > coord.MaxUndeclaredKeys {
 				return fmt.Errorf("%w: want at most %d keys that it has not declared", coord.ErrTransactionLimit, coord.MaxUndeclaredKeys)
 			}
@@ -134,7 +141,7 @@ func (r *member) await(ctx context.Context) {
 	}
 }
 
-// inTime fails unless the member is committing or has more time left than need. The caller holds r.mu.
+// inTime fails unless the member is committing or has more time left than need. The caller holds r.turn.
 func (r *member) inTime(need time.Duration) error {
 	switch left := time.Until(r.Deadline); {
 	case r.committing:
@@ -151,11 +158,11 @@ type panicked struct{ text string }
 
 func (p *panicked) Error() string { return p.text }
 
-// do calls work under r.mu, unless the member has ended, and reports whether the member goes on. An error or a panic
+// do calls work under r.turn, unless the member has ended, and reports whether the member goes on. An error or a panic
 // of work ends the member, and no other member.
 func (r *member) do(work func() error) (alive bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	r.turn <- struct{}{}
+	defer func() { <-r.turn }()
 	if r.ended() {
 		return false
 	}
@@ -181,7 +188,7 @@ func (r *member) succeed(result coord.TransactionResult) {
 	})
 }
 
-// end wakes the client's goroutine. The caller holds r.mu.
+// end wakes the client's goroutine. The caller holds r.turn.
 func (r *member) end(result coord.TransactionResult, err error) {
 	r.result, r.err = result, err
 	close(r.done)

@@ -21,7 +21,8 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
 	defer cancel()
 	wall := m.options.Wall()
-	r := &member{TransactionRequest: req, began: time.Now(), since: coord.NewSince(wall), room: maxMembers, done: make(chan struct{})}
+	r := &member{TransactionRequest: req, began: time.Now(), since: coord.NewSince(wall), room: maxMembers}
+	r.turn, r.done = make(chan struct{}, 1), make(chan struct{})
 	r.Deadline, _ = ctx.Deadline()
 	r.margin = min(r.Deadline.Sub(r.began)/4, commitTrips*m.store.Trip(r.Tenant, "")+responseTime)
 	if r.Trace != nil {
