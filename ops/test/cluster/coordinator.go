@@ -24,6 +24,8 @@ type Coordinator struct {
 	clock   clock
 	routes  sync.Map                           // *Route by node id
 	running atomic.Pointer[coordinatorProcess] // nil while the coordinator is down
+	// Commits and Grouped add up coord.TransactionStats of the processes that have stopped.
+	Commits, Grouped uint64
 }
 
 type coordinatorProcess struct {
@@ -119,6 +121,8 @@ func (co *Coordinator) stop(how string, before func(*process)) {
 	}
 	p.kill()
 	p.calls.Wait()
+	stats := p.engine.Counters().Transactions
+	co.Commits, co.Grouped = co.Commits+stats.Commits, co.Grouped+stats.Grouped
 }
 
 // SetSkew sets how far the coordinator's wall clock is ahead.

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +19,8 @@ import (
 var (
 	runs      = flag.Int("cluster.runs", 12, "number of runs of each test with random faults")
 	firstSeed = flag.Uint64("cluster.seed", 1, "seed of the directed tests, and of the first run of TestRandomFaults")
+
+	onlyTransactions = flag.Bool("cluster.only-transactions", false, "leave watches and backups out of TestRandomFaultsWithTransactions")
 )
 
 // maxSkew is how far a random fault sets a clock ahead or back.
@@ -33,7 +36,27 @@ func TestRandomFaultsWithTransactions(t *testing.T) {
 		o.IdempotencyTTL += 2 * maxSkew
 		o.TombstoneGrace += 2 * maxSkew
 	}
-	eachSeed(t, longerReceipts, cluster.Transactions(4), cluster.Transfers(2, 4), sometimes(cluster.Watch()), cluster.Backups())
+	var commits, grouped atomic.Uint64
+	t.Cleanup(func() {
+		t.Logf("%d of %d commits had more than one transaction", grouped.Load(), commits.Load())
+		if commits.Load() >= 2000 && 2*grouped.Load() <= commits.Load() {
+			t.Error("invalid runs: most commits must have more than one transaction")
+		}
+	})
+	count := func(c *cluster.Cluster) func() {
+		return func() {
+			for _, co := range c.Coordinators {
+				co.Crash()
+				commits.Add(co.Commits)
+				grouped.Add(co.Grouped)
+			}
+		}
+	}
+	workloads := []cluster.Workload{cluster.Transactions(2), cluster.Transfers(2, 4)}
+	if !*onlyTransactions {
+		workloads = append(workloads, sometimes(cluster.Watch()), cluster.Backups())
+	}
+	eachSeed(t, longerReceipts, append(workloads, count)...)
 }
 
 // sometimes runs a workload in every fourth run.

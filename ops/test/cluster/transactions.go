@@ -67,34 +67,96 @@ func number(value string) int {
 	return n
 }
 
-// transact sends a transaction, with an idempotency key for half of those that write. Some do not
-// declare all their keys, and some oversleep between their check and their commit.
-func (c *Cluster) transact(req coord.TransactionRequest) (found Values, a attempt) {
-	const timeout = 2 * time.Second // long enough to be aborted
+// transactionTimeout is long enough for a transaction to be aborted.
+const transactionTimeout = 2 * time.Second
+
+// burstPause is the longest pause of a client between two bursts.
+const burstPause = 1500 * time.Millisecond
+
+// burst calls send several times at once with the same coordinator, so that the transactions share a commit. They queue
+// behind a transaction that may change all keys, and changes none.
+func burst(c *Cluster, keys []string, send func(coordinator int)) {
+	first := c.Rand.IntN(len(c.Coordinators))
+	if c.Coordinators[first].running.Load() == nil { // Retries would arrive one by one.
+		first = (first + 1) % len(c.Coordinators)
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() {
+		req := Transaction(nil, keys, func(Values) Values { return nil })
+		req.LockLate = true
+		c.sendFrom(first, transactionTimeout, false, func(ctx context.Context, e *engine.Coordinator) error {
+			_, err := e.Transactions.Transact(ctx, req)
+			return err
+		})
+	})
+	for range 5 + c.Rand.IntN(4) {
+		pause := 10 * time.Microsecond
+		if c.Rand.IntN(16) == 0 { // This transaction meets the others in any phase.
+			pause = 20 * time.Millisecond
+		}
+		running.Go(func() {
+			time.Sleep(1 + upTo(c.Rand, pause))
+			send(first)
+		})
+	}
+}
+
+// transact sends a transaction, with an idempotency key for half of those that write. Some do not declare all their
+// keys, lock late, oversleep between their check and their commit, have little time, are canceled, or are sent twice at once.
+func (c *Cluster) transact(coordinator int, req coord.TransactionRequest) (found Values, a attempt) {
 	if len(req.Writes) > 0 {
 		req.IdempotencyKey = c.idempotencyKey(c.uniqueID())
 	}
-	if c.Rand.IntN(8) == 0 {
+	timeout, patience := transactionTimeout, time.Hour
+	switch short := upTo(c.Rand, 30*time.Millisecond); c.Rand.IntN(32) {
+	case 1:
 		req.Reads, req.Writes = nil, req.Writes[:min(len(req.Writes), 1)]
+	case 2:
+		req.LockLate = true
+	case 3:
+		timeout = short
+	case 4:
+		patience = short
 	}
-	if run, nap := req.Run, upTo(c.Rand, timeout); c.Rand.IntN(30) == 0 {
+	if run, naps := req.Run, make(chan time.Duration, 1); c.Rand.IntN(60) == 0 {
+		naps <- upTo(c.Rand, transactionTimeout)
+		close(naps)
 		req.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-			time.Sleep(nap)
-			nap = 0
+			time.Sleep(<-naps)
 			return run(get, now)
 		}
 	}
-	a = c.sendWithin(timeout, req.IdempotencyKey != "", func(ctx context.Context, e *engine.Coordinator) error {
-		result, err := e.Transactions.Transact(ctx, req)
-		if err != nil {
-			return err
-		}
-		if found != nil && !maps.Equal(found, result.Response.(Values)) {
-			c.Errorf("transaction %s has found %v, and its retry %v", req.IdempotencyKey, found, result.Response)
-		}
-		found = result.Response.(Values)
-		return nil
-	})
+	var mu sync.Mutex
+	send := func() attempt {
+		return c.sendFrom(coordinator, timeout, req.IdempotencyKey != "", func(ctx context.Context, e *engine.Coordinator) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			defer time.AfterFunc(patience, cancel).Stop()
+			result, err := e.Transactions.Transact(ctx, req)
+			if err != nil {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if found != nil && !maps.Equal(found, result.Response.(Values)) {
+				c.Errorf("transaction %s has found %v, and its retry %v", req.IdempotencyKey, found, result.Response)
+			}
+			found = result.Response.(Values)
+			return nil
+		})
+	}
+	twin := make(chan attempt, 1)
+	if req.IdempotencyKey != "" && c.Rand.IntN(6) == 0 {
+		go func() { twin <- send() }()
+	} else {
+		twin <- attempt{outcome: notApplied}
+	}
+	a = send()
+	other := <-twin
+	if a.returned, a.path = c.Now(), a.path+other.path; a.outcome == notApplied || other.outcome == succeeded {
+		a.outcome = other.outcome
+	}
 	return found, a
 }
 
@@ -102,8 +164,8 @@ func (c *Cluster) transact(req coord.TransactionRequest) (found Values, a attemp
 func Transfers(clients, accounts int) Workload {
 	return func(c *Cluster) func() {
 		names := numbered("account/", accounts)
-		audit := func() attempt {
-			found, a := c.transact(Transaction(names, nil, func(Values) Values { return nil }))
+		audit := func(coordinator int) attempt {
+			found, a := c.transact(coordinator, Transaction(names, nil, func(Values) Values { return nil }))
 			total := 0
 			for _, value := range found {
 				total += number(value)
@@ -124,17 +186,19 @@ func Transfers(clients, accounts int) Workload {
 			return nil
 		})
 		for range clients {
-			c.Client(400*time.Millisecond, func() {
-				if order := c.Rand.Perm(accounts); c.Rand.IntN(3) > 0 {
-					c.transact(Transfer(names[order[0]], names[order[1]], 1+c.Rand.IntN(1000)))
-				} else {
-					audit()
-				}
+			c.Client(burstPause, func() {
+				burst(c, names, func(coordinator int) {
+					if order := c.Rand.Perm(accounts); c.Rand.IntN(4) > 0 {
+						c.transact(coordinator, Transfer(names[order[0]], names[order[1]], 1+c.Rand.IntN(1000)))
+					} else {
+						audit(c.Rand.IntN(len(c.Coordinators)))
+					}
+				})
 			})
 		}
 		return func() {
 			c.AwaitUnlocked()
-			c.Until("an audit succeeds", func() bool { return audit().outcome == succeeded })
+			c.Until("an audit succeeds", func() bool { return audit(0).outcome == succeeded })
 		}
 	}
 }
@@ -168,7 +232,7 @@ func (o jointOperation) String() string {
 }
 
 // Transactions runs transactions, plain reads and writes, and compare-and-swaps on the same keys.
-// Their one history must be strictly serializable.
+// Their one history must be strictly serializable, and each value must have one version.
 func Transactions(clients int) Workload {
 	return func(c *Cluster) func() {
 		names := numbered("joint/", jointKeys)
@@ -179,13 +243,19 @@ func Transactions(clients int) Workload {
 			defer mu.Unlock()
 			history = append(history, o)
 		}
+		versions := new(sync.Map)
 		for range clients {
-			known := Values{}
-			c.Client(250*time.Millisecond, func() {
-				o := c.operateJointly(names, known)
-				record(o)
-				maps.Copy(known, o.found)
-				maps.Copy(known, o.written)
+			latest := Values{}
+			c.Client(burstPause, func() {
+				known := maps.Clone(latest)
+				burst(c, names, func(coordinator int) {
+					o := c.operateJointly(coordinator, names, known, versions)
+					record(o)
+					mu.Lock()
+					defer mu.Unlock()
+					maps.Copy(latest, o.found)
+					maps.Copy(latest, o.written)
+				})
 			})
 		}
 		c.checkBackups(func(moment time.Duration, values Values) error {
@@ -220,7 +290,7 @@ func Transactions(clients int) Workload {
 	}
 }
 
-func (c *Cluster) operateJointly(names []string, known Values) jointOperation {
+func (c *Cluster) operateJointly(coordinator int, names []string, known Values, versions *sync.Map) jointOperation {
 	var keys []string
 	for _, i := range c.Rand.Perm(len(names))[:2+c.Rand.IntN(len(names)-1)] {
 		keys = append(keys, names[i])
@@ -233,7 +303,7 @@ func (c *Cluster) operateJointly(names []string, known Values) jointOperation {
 	}
 	key, o := keys[0], jointOperation{written: Values{}}
 	writes := keys[:1+c.Rand.IntN(len(keys))]
-	switch n := c.Rand.IntN(12); {
+	switch n := c.Rand.IntN(18); {
 	case n < 2:
 		r := c.readRegister(key)
 		return jointOperation{attempt: r.attempt, found: Values{key: r.found}}
@@ -245,20 +315,64 @@ func (c *Cluster) operateJointly(names []string, known Values) jointOperation {
 		return jointOperation{r.attempt, Values{key: r.expected}, Values{key: r.written}, Values{key: r.found}}
 	case n < 7:
 		writes = nil
-	case n < 9:
+	case n < 10:
 		key = pick(c.Rand, keys)
 		o.expected = Values{key: known[key]}
 	}
 	for _, key := range writes {
 		o.written[key] = value()
 	}
-	o.found, o.attempt = c.transact(Transaction(keys[len(writes):], writes, func(found Values) Values {
+	req := Transaction(keys[len(writes):], writes, func(found Values) Values {
 		if !found.contains(o.expected) {
 			return nil
 		}
 		return o.written
-	}))
+	})
+	if c.Rand.IntN(5) == 0 {
+		req.Versions = req.Reads
+	}
+	o.found, o.attempt = c.transact(coordinator, withVersions(c, req, o.expected, versions))
+	for _, key := range req.Versions {
+		value, version := o.found[key], o.found[versionOf+key]
+		if delete(o.found, versionOf+key); value != "" {
+			if earlier, _ := versions.LoadOrStore(value, version); earlier != version {
+				c.Errorf("the value %s of key %s has the versions %s and %s", value, key, earlier, version)
+			}
+		}
+	}
 	return o
+}
+
+// versionOf precedes a key in a response, where the key's version is revealed.
+const versionOf = "version of "
+
+// withVersions makes a Transaction reveal its Versions. If the version of an expected value is known, comparing
+// the versions must give the same result as comparing the values.
+func withVersions(c *Cluster, req coord.TransactionRequest, expected Values, versions *sync.Map) coord.TransactionRequest {
+	run, compared := req.Run, Values{}
+	for key, value := range expected {
+		if version, ok := versions.Load(value); ok {
+			compared[key] = version.(string)
+		}
+	}
+	req.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+		changes, response, err := run(get, now)
+		found, complete := response.(Values)
+		if !complete {
+			return changes, response, err
+		}
+		for key, version := range compared {
+			if state, _ := get(key); (state.Change.String() == version) != (found[key] == expected[key]) {
+				c.Errorf("key %s has %q in version %v, and %q had version %s", key, found[key], state.Change, expected[key], version)
+			}
+		}
+		for _, key := range req.Versions {
+			state, _ := get(key)
+			found[versionOf+key] = state.Change.String()
+		}
+		return changes, found, err
+	}
+	return req
 }
 
 func (v Values) contains(part Values) bool {

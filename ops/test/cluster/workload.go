@@ -149,12 +149,11 @@ func backupAt(moment time.Duration) attempt { return attempt{moment, moment, suc
 // send sends a request to a random coordinator. If it is idempotent, send
 // retries it through the next ones.
 func (c *Cluster) send(idempotent bool, request func(context.Context, *engine.Coordinator) error) attempt {
-	return c.sendWithin(requestTimeout, idempotent, request)
+	return c.sendFrom(c.Rand.IntN(len(c.Coordinators)), requestTimeout, idempotent, request)
 }
 
-func (c *Cluster) sendWithin(timeout time.Duration, idempotent bool, request func(context.Context, *engine.Coordinator) error) attempt {
+func (c *Cluster) sendFrom(first int, timeout time.Duration, idempotent bool, request func(context.Context, *engine.Coordinator) error) attempt {
 	a := attempt{called: c.Now(), outcome: notApplied}
-	first := c.Rand.IntN(len(c.Coordinators))
 	for i := range maxAttempts {
 		co := c.Coordinators[(first+i)%len(c.Coordinators)]
 		ctx, cancel := context.WithTimeout(c.ctx, timeout)

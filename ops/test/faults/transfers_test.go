@@ -28,6 +28,9 @@ type bank struct {
 	transfers, audits int
 	deaths            []death
 	locksLeft         int // deaths after which an account was locked
+
+	highest         [accounts]int64 // highest has the highest serial number of each account.
+	owners, serials sync.Map        // These map accounts with serial numbers to the ids of transfers, and ids to serial numbers.
 }
 
 // death is a read of all accounts just after a coordinator was killed.
@@ -42,32 +45,85 @@ func (r *round) coordinators() []*server {
 	return r.servers[first : first+2]
 }
 
+// burstSize is how many requests on the same accounts are sent at once, so that transfers share commits.
+const burstSize = 16
+
 // bankThrough moves amounts between accounts through gRPC and Redis until ctx ends, and checks
 // that their total stays 0.
 func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
-	for ; ctx.Err() == nil; harness.Pause(ctx, time.Duration(rng.Float64()*2*faultClients/float64(*faultsRate)*float64(time.Second))) {
+	for ; ctx.Err() == nil; harness.Pause(ctx, time.Duration(rng.Float64()*burstSize*faultClients/float64(*faultsRate)*float64(time.Second))) {
 		order, amount, began := rng.Perm(accounts), 1+rng.Int64N(1000), time.Now()
-		from, to := account(order[0]), account(order[1])
-		switch rng.IntN(6) {
-		case 0, 1:
-			req := client.TransactRequest{Then: []client.Step{{Kind: client.StepIncrement, Key: from, Delta: -amount}, {Kind: client.StepIncrement, Key: to, Delta: amount}}}
-			if rng.IntN(2) == 0 {
-				req.IdempotencyKey = fmt.Sprint(rng.Uint64())
+		from, to, shared := order[0], order[1], fmt.Sprint(rng.Uint64())
+		r.mu.Lock()
+		earlier := r.bank.highest[from]
+		r.mu.Unlock()
+		var running sync.WaitGroup
+		for range burstSize {
+			kind, own, short := rng.IntN(16), fmt.Sprint(rng.Uint64()), time.Duration(rng.Int64N(int64(100*time.Millisecond)))
+			t := transfer{from: from, to: to, amount: amount, id: own, earlier: earlier}
+			switch rng.IntN(6) {
+			case 0:
+				t.keyed = true
+			case 1:
+				t.keyed, t.id = true, shared
 			}
-			_, err := r.client.Commit(context.Background(), req)
-			r.count(failure{what: "transfer", from: began, write: true, err: err})
-			r.transferred(err)
-		case 2, 3:
-			r.transferred(transferWithRedis(ctx, s, from, to, amount))
-		case 4:
-			r.count(failure{what: "audit", from: began, err: r.audit()})
-		default:
-			var balances *driver.SliceCmd
-			if withRedis(ctx, s, func(p driver.Pipeliner) { balances = p.MGet(ctx, allAccounts()...) }) == nil {
-				r.checkTotal(len(balances.Val()), func(i int) string { text, _ := balances.Val()[i].(string); return text })
-			}
+			running.Go(func() {
+				switch {
+				case kind < 7:
+					r.count(failure{what: "transfer", from: began, write: true, err: r.commit(context.Background(), t)})
+				case kind < 8:
+					hurried, cancel := context.WithTimeout(ctx, short)
+					defer cancel()
+					_ = r.commit(hurried, t) // A short deadline is reason enough to fail.
+				case kind < 14:
+					r.transferred(transferWithRedis(ctx, s, account(from), account(to), amount))
+				case kind < 15:
+					r.count(failure{what: "audit", from: began, err: r.audit()})
+				default:
+					var balances *driver.SliceCmd
+					if withRedis(ctx, s, func(p driver.Pipeliner) { balances = p.MGet(ctx, allAccounts()...) }) == nil {
+						r.checkTotal(len(balances.Val()), func(i int) string { text, _ := balances.Val()[i].(string); return text })
+					}
+				}
+			})
 		}
+		running.Wait()
 	}
+}
+
+// transfer is a transaction that also draws the next serial number of the account that pays.
+type transfer struct {
+	from, to int
+	amount   int64
+	id       string
+	keyed    bool  // keyed is set if id is the idempotency key.
+	earlier  int64 // earlier is a serial number that was drawn before the transfer was first sent.
+}
+
+// commit sends a transfer, which must get one serial number of its own, above those of all earlier transfers.
+func (r *round) commit(ctx context.Context, t transfer) error {
+	req := client.TransactRequest{Then: []client.Step{
+		{Kind: client.StepIncrement, Key: "serial-of-" + account(t.from), Delta: 1},
+		{Kind: client.StepIncrement, Key: account(t.from), Delta: -t.amount},
+		{Kind: client.StepIncrement, Key: account(t.to), Delta: t.amount},
+	}}
+	if t.keyed {
+		req.IdempotencyKey = t.id
+	}
+	result, err := r.client.Commit(ctx, req)
+	if r.transferred(err); err != nil {
+		return err
+	}
+	serial, _ := strconv.ParseInt(string(result.Results[0].Value), 10, 64)
+	owner, _ := r.bank.owners.LoadOrStore([2]int64{int64(t.from), serial}, t.id)
+	first, _ := r.bank.serials.LoadOrStore(t.id, serial)
+	if owner != t.id || first != serial || serial <= t.earlier {
+		r.t.Errorf("the transfer %+v got the serial number %d, which %s has; its first response had %d", t, serial, owner, first)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.bank.highest[t.from] = max(r.bank.highest[t.from], serial)
+	return nil
 }
 
 func allAccounts() (names []string) {
@@ -133,7 +189,8 @@ func (r *round) checkTotal(count int, balance func(i int) string) {
 func (r *round) beforeDeath(s *server) (dead func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	for i := 0; i < accounts; i += 2 {
+	for n := range burstSize {
+		i := 2 * n % accounts
 		running.Go(func() {
 			for ctx.Err() == nil && transferWithRedis(ctx, s, account(i), account(i+1), 1) == nil {
 			}
@@ -193,6 +250,12 @@ func (r *round) judgeBank() {
 	}
 	r.t.Logf("%d transfers, %d audits; %d coordinators killed, %d with locks; %d times the accounts were read, within %v",
 		r.bank.transfers, r.bank.audits, len(r.bank.deaths), r.bank.locksLeft, judged, slowest.Round(time.Millisecond))
+	var commits, grouped float64
+	for _, s := range r.coordinators() {
+		commits += harness.Metric(r.t, s.process, "coordinator_transaction_commits_total")
+		grouped += harness.Metric(r.t, s.process, "coordinator_transaction_group_commits_total")
+	}
+	r.t.Logf("%.0f of the %.0f commits since the coordinators last started had more than one transaction", grouped, commits)
 	if r.bank.transfers == 0 {
 		r.t.Error("no transfer has succeeded")
 	}
