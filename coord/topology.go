@@ -201,3 +201,6 @@ type StorageNode struct {
 
 // Address returns HOST:PORT.
 func (n StorageNode) Address() string { return net.JoinHostPort(n.Host, strconv.Itoa(n.Port)) }
+
+// Founding reports whether the cluster is new, and has yet to rise to the version FoundedFor.
+func (t *Topology) Founding() bool { return t.FoundedFor > t.ClusterVersion() }

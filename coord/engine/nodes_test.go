@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
@@ -206,5 +207,25 @@ func TestGenerationsAreRecordedBesideAHangingNode(t *testing.T) {
 			topology, err := c.Metadata.Topology(t.Context())
 			return err == nil && len(topology.Nodes) == 3 && topology.Nodes[1].Generation > 0 && topology.Nodes[2].Generation > 0
 		})
+	})
+}
+
+// A tenant's first backup and scripts need the newest version, also if a node of the configuration starts a little late.
+func TestNewClusterHasItsVersionWithTheFirstTenant(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e, late := c.AddCoordinator(nil).Engine(), c.Nodes()[2]
+		late.Crash()
+		for _, n := range c.Nodes() {
+			_, err := e.Members.RegisterNode(t.Context(), n.Registration())
+			c.Must(err)
+		}
+		time.Sleep(time.Minute)
+		late.Start()
+		_, err := e.Tenants.CreateTenant(t.Context(), cluster.Tenant, 3)
+		c.Must(err)
+		if got := e.ClusterVersion(); got != coord.NewestClusterVersion {
+			t.Errorf("the cluster has version %d, want %d", got, coord.NewestClusterVersion)
+		}
 	})
 }

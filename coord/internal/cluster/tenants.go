@@ -60,8 +60,22 @@ func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor
 		}
 		if err == nil {
 			t.cache.Invalidate(id)
+			t.awaitFounding(ctx)
 		}
 		return tenant, err
+	}
+}
+
+// awaitFounding gives a new cluster the time to identify its nodes and to rise to its version. Otherwise the first
+// backups of a tenant would not be of one moment, and the first scripts would not be stored.
+func (t *Tenants) awaitFounding(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 3*learnInterval)
+	defer cancel()
+	for v := t.view.Load(); v.Topology.Founding() && ctx.Err() == nil; v = t.view.Load() {
+		select {
+		case <-v.Superseded():
+		case <-ctx.Done():
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
@@ -13,7 +14,7 @@ import (
 // supports that version by now. A new cluster cannot simply begin with that version: an empty metadata store may be a
 // lost one, and the epoch would upgrade the nodes of the old cluster. Such nodes are never identified, and block Finish.
 func FinishFounding(ctx context.Context, c *cluster.Cluster) {
-	if !founding(&c.View().Topology) {
+	if !c.View().Topology.Founding() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
@@ -23,21 +24,22 @@ func FinishFounding(ctx context.Context, c *cluster.Cluster) {
 	}
 }
 
-func founding(t *coord.Topology) bool { return t.FoundedFor > t.ClusterVersion() }
-
 // Found calls FinishFounding after each change of the topology, and periodically, until ctx ends.
+// The first retries come quickly, because the connection to a node that was just identified is still being established.
 func Found(ctx context.Context, c *cluster.Cluster) {
+	pause := backoff.Backoff{First: 10 * time.Millisecond, Limit: migrateRetry}
 	for {
 		v := c.View()
 		var retry <-chan time.Time
-		if founding(&v.Topology) {
+		if v.Topology.Founding() {
 			FinishFounding(ctx, c)
-			retry = time.After(migrateRetry)
+			retry = time.After(pause.Next())
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-v.Superseded():
+			pause.Reset()
 		case <-retry:
 		}
 	}
