@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/backup"
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -347,6 +348,7 @@ func TestMissingQuorumNamesTheWayOut(t *testing.T) {
 type snapshots struct {
 	fail   func(tenant string, snapshot int) error // The function fail is called with mu held.
 	absent bool                                    // The field absent makes the origin a cluster that cannot take snapshots.
+	busy   int                                     // The field busy is how many requests for a snapshot are still refused.
 
 	mu       sync.Mutex
 	begun    int
@@ -365,6 +367,9 @@ func (s *snapshots) start(t *testing.T) string {
 		case *pb.BeginBackupRequest:
 			if s.absent || !q.GetSnapshot() {
 				return &pb.BeginBackupResponse{ClusterId: "c1", Mark: []byte("m")}, nil
+			}
+			if s.busy--; s.busy >= 0 {
+				return nil, failure(codes.ResourceExhausted, "OVERLOADED", "not_applied", "4 backups are in progress")
 			}
 			s.begun++
 			return &pb.BeginBackupResponse{ClusterId: "c1", Snapshot: []byte{'0' + byte(s.begun)}, MomentMs: 1_700_000_000_000}, nil
@@ -480,6 +485,14 @@ func TestBackupBeginsAgainTwice(t *testing.T) {
 		if _, err := os.Stat("f"); err == nil && (c.code != ExitDone || keysOf(t, "cache", "f") != "b cache3?") {
 			t.Errorf("%+v: the file has %s", c, keysOf(t, "cache", "f"))
 		}
+	}
+}
+
+func TestBackupOutwaitsTheSnapshotsOfKilledCommands(t *testing.T) {
+	t.Chdir(t.TempDir())
+	s := &snapshots{busy: remote.DefaultAttempts}
+	if o := run(t, s.start(t), "", "backup", "-out", "f", "-timeout", "1m"); o.code != ExitDone {
+		t.Errorf("%+v", o)
 	}
 }
 

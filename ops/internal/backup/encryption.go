@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -24,14 +25,23 @@ const (
 
 var errNoIdentity = errors.New("it is encrypted; name the file with its secret key with -identity")
 
+var resemblesKey = regexp.MustCompile(`age1|ssh-|[[:alnum:]+/]{40}`)
+
 // publicKeys splits lists of keys at commas, and returns each key once, in order.
 func publicKeys(lists []string) (keys []string) {
 	for _, list := range lists {
+		inComment := false
 		for key := range strings.SplitSeq(list, ",") {
-			if words := strings.Fields(key); len(words) > 2 && strings.HasPrefix(words[0], "ssh-") && !strings.Contains(strings.TrimSpace(key), "\n") {
+			key = strings.TrimSpace(key)
+			// A comment may contain commas. Anything that resembles a key is not skipped, but parsed.
+			if inComment && !resemblesKey.MatchString(key) {
+				continue
+			}
+			words := strings.Fields(key)
+			if inComment = len(words) > 2 && strings.HasPrefix(key, "ssh-") && !strings.Contains(key, "\n"); inComment {
 				key = words[0] + " " + words[1] // The comment of an SSH key must neither show in a manifest nor begin a new chain.
 			}
-			keys = append(keys, strings.TrimSpace(key))
+			keys = append(keys, key)
 		}
 	}
 	slices.Sort(keys)

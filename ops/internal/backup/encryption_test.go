@@ -48,12 +48,15 @@ func TestSSHKeysAndArmor(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "id_ed25519")
 	must(os.WriteFile(path, pem.EncodeToMemory(block), 0o600))
 	line := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key)))
-	keys := publicKeys([]string{line + " me@host\n", line})
+	keys := publicKeys([]string{line + " me@host\n", line + " Doe, Jane," + line})
 	if len(keys) != 1 {
 		t.Errorf("a comment makes another key: %q", keys)
 	}
 	if _, err := encrypt(io.Discard, publicKeys([]string{line + " me@host\n" + line})); err == nil {
 		t.Error("the second line of a recipient is ignored")
+	}
+	if _, err := encrypt(io.Discard, publicKeys([]string{line + " me@host, age1mistyped"})); err == nil {
+		t.Error("a mistyped key counts as a comment")
 	}
 	identities, err := readIdentities(path)
 	must(err)

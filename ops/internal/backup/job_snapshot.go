@@ -39,6 +39,10 @@ func (b *backupJob) begin(ctx context.Context) error {
 		req.PreviousMark = b.previous.end.Mark
 	}
 	begun, err := beginBackup(ctx, b.conn, req)
+	// Killed commands may have left as many snapshots as a node keeps. These give way later than the usual retries end.
+	for ends := time.Now().Add(b.conn.Timeout); hasReason(err, "OVERLOADED") && time.Now().Before(ends); {
+		begun, err = beginBackup(ctx, b.conn, req)
+	}
 	if err != nil {
 		return b.suggest(err)
 	}
@@ -123,8 +127,13 @@ func (b *backupJob) repeat(write func() error) error {
 }
 
 func (b *backupJob) beginsAgain(err error) bool {
+	return hasReason(err, "SNAPSHOT_LOST") && b.restarts > 0
+}
+
+// hasReason reports whether err is an error of the API with the reason want.
+func hasReason(err error, want string) bool {
 	reason, _ := remote.Details(status.Convert(err))
-	return reason == "SNAPSHOT_LOST" && b.restarts > 0
+	return reason == want
 }
 
 // suggest adds a hint about -accept-data-loss to an error, unless the backup already has that flag.

@@ -204,7 +204,7 @@ func (r *restoreJob) readAll(ctx context.Context) error {
 		}
 		r.files = append(r.files, b)
 	}
-	if r.opts.check && len(r.files) == 1 {
+	if r.opts.check && len(r.files) == 1 && r.store == nil { // A single file may be checked without its predecessors.
 		return nil
 	}
 	return belongTogether(r.files)

@@ -104,7 +104,7 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb
 			}
 			return err
 		})
-		if reason, _ := remote.Details(status.Convert(err)); reason == "INVALID_REPLICATION_FACTOR" {
+		if hasReason(err, "INVALID_REPLICATION_FACTOR") {
 			return nil, Limits{}, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
 				id, t.ReplicationFactor, id, err)
 		}
@@ -202,8 +202,7 @@ func (r *restoreJob) importVersions(ctx context.Context, tenant string, versions
 			done, err = r.conn.ImportVersions(ctx, req)
 			return err
 		})
-		reason, _ := remote.Details(status.Convert(err))
-		return reason == "RATE_LIMIT_EXCEEDED", err // A coordinator of release 0.1.0 applies the tenant's byte rate, which must only slow the restore down.
+		return hasReason(err, "RATE_LIMIT_EXCEEDED"), err // A coordinator of release 0.1.0 applies the tenant's byte rate, which must only slow the restore down.
 	})
 	return done, err
 }

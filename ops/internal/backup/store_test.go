@@ -172,6 +172,21 @@ func TestImpossibleManifestsAreRejected(t *testing.T) {
 	}
 }
 
+func TestCheckNoticesAnIncrementalBackupThatPassesForAFullOne(t *testing.T) {
+	h, stored := newHistory(t), newDigest()
+	m := h.add(Manifest{}, nil)
+	h.must(h.Put(t.Context(), m.object(), func(object io.Writer) error {
+		w, err := NewWriter(io.MultiWriter(object, stored), &Contents{ID: "b", Cluster: "a", Previous: &Previous{ID: "a"}})
+		h.must(err)
+		return w.End(nil)
+	}))
+	m.Size, m.SHA256 = stored.size, stored.String()
+	h.must(writeManifest(t.Context(), h.directory, m))
+	if _, err := Check(t.Context(), []string{string(h.directory)}, RestoreOptions{}, unreported{}); err == nil || !strings.Contains(err.Error(), "only what has changed") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestObjectsOutliveLostManifests(t *testing.T) {
 	h, policy := newHistory(t), Policy{Keep: 4 * day}
 	failed, full := h.add(Manifest{}, nil), h.add(Manifest{}, nil)

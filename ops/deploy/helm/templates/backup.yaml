@@ -12,8 +12,9 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      # A failed attempt leaves the earlier backups as they were.
-      backoffLimit: 3
+      # A failed attempt leaves the earlier backups as they were. One retry is enough: the command has retries of its own,
+      # and also fails after a backup that lacks a tenant, which each attempt would write again.
+      backoffLimit: 1
       activeDeadlineSeconds: {{ int $backup.deadlineSeconds }}
       template:
         metadata:
