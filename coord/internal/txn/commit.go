@@ -117,8 +117,12 @@ func (g *group) release(changes map[string]coord.Mutation) {
 		return
 	}
 	unlocks := m.startUnlocks(r.tenant, r.id, keys, changes)
+	unlocked := make(chan struct{})
+	g.unlocked = unlocked
 	m.active.Go(func() {
-		m.recycle(r, changes != nil, unlocks.await(m.life))
+		err := unlocks.await(m.life)
+		close(unlocked)
+		m.recycle(r, changes != nil, err)
 	})
 }
 

@@ -36,14 +36,15 @@ func (g *group) obstacle() (oldest coord.Since) {
 // wait pauses, and then reads the keys again. A group that waits for a request that began earlier first unlocks all
 // keys, because that request may be waiting for this group.
 func (g *group) wait() error {
-	if g.waited.IsZero() {
+	first := g.waited.IsZero()
+	if first {
 		g.waited = time.Now()
 		g.m.count(&g.m.stats.Waits, len(g.members))
 	}
 	blocked := func(k *key) bool { return k.obstacle != 0 }
 	stuck := g.using(blocked)
 	// A few blocked members make way for the others, but only once: the next group waits for them.
-	if 2*len(stuck) <= len(g.members) && !slices.ContainsFunc(g.members, func(r *member) bool { return stuck[r] && r.deferred }) {
+	if first && !g.wary && 2*len(stuck) <= len(g.members) && !slices.ContainsFunc(g.members, func(r *member) bool { return stuck[r] && r.deferred }) {
 		g.postpone(func(r *member) bool { return stuck[r] }, maxMembers)
 		return nil
 	}
@@ -51,12 +52,22 @@ func (g *group) wait() error {
 		return nil
 	}
 	g.holdUp()
+	for _, k := range g.keys {
+		if blocked(k) && len(g.contested) < maxGroupKeys {
+			g.contested[k.name] = true
+		}
+	}
 	if g.obstacle() <= g.since && g.mayHoldLocks() {
 		g.release(nil)
 	}
 	if !backoff.Sleep(g.ctx, rand.N(g.trip())) {
 		return cluster.AbandonError(g.ctx)
 	}
+	return g.look()
+}
+
+// look admits the members that wait for the group's keys, and reads which keys other requests hold or claim.
+func (g *group) look() error {
 	g.invite(false)
 	return g.check(time.Time{})
 }
@@ -107,13 +118,13 @@ func (g *group) tolerance() time.Duration {
 }
 
 // claiming makes a read claim its key ahead of later requests (coord.Priority), once the transaction has run for
-// graceTrips round trips. The claim must last until the next read, however many keys there are.
+// graceTrips round trips, or at once if the group is wary. The claim must last until the next read, however many keys there are.
 func (g *group) claiming(options protocol.ReadOptions) protocol.ReadOptions {
 	age := time.Since(g.began)
-	if age < graceTrips*minTrip {
+	if age < graceTrips*minTrip && !g.wary {
 		return options
 	}
-	if trip := g.trip(); age >= graceTrips*trip {
+	if trip := g.trip(); age >= graceTrips*trip || g.wary {
 		options.Priority = coord.Priority{Since: g.since, Exclusive: true}
 		options.PriorityFor = max(claimTrips*trip, 2*(g.collectTook+g.checkTook))
 	}

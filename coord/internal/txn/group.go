@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // group runs the transactions of its members as one transaction of the protocol: with one set of locks, one check and
@@ -34,6 +35,12 @@ type group struct {
 	record     *record   // record is the internal key that the attempt commits in, or nil between attempts or without writes.
 	badRecords int       // badRecords counts the transaction records that could not be used.
 	waited     time.Time // waited is when the group first waited for another request's lock or claim, or zero.
+	contested  keySet    // contested has the keys that the group has waited for.
+	// wary is set if an earlier group had to wait for the keys. The group then takes its place in line before it locks
+	// any key, because the locks of several groups at once would only cancel each other.
+	wary     bool
+	hot      bool          // hot is set once the group has committed changes of several members to one key.
+	unlocked chan struct{} // unlocked is closed once the last attempt has unlocked its keys.
 	// These durations are how long it last took to lock and read the keys, to verify the keys, and to commit.
 	collectTook, checkTook, commitTook time.Duration
 }
@@ -54,7 +61,7 @@ type key struct {
 func newGroup(q *queue, members []*member) *group {
 	g := &group{
 		m: q.m, queue: q, tenant: q.tenant, began: time.Now(), since: members[0].since, members: members,
-		left: make(chan struct{}, 1), byName: map[string]*key{}, tried: map[string]bool{},
+		left: make(chan struct{}, 1), byName: map[string]*key{}, tried: map[string]bool{}, contested: keySet{},
 	}
 	for _, r := range members {
 		g.since = min(g.since, r.since)
@@ -84,9 +91,11 @@ func (g *group) run() (unfinished []*member) {
 	if !g.locks() {
 		g.m.count(&g.m.stats.Attempts, 1)
 	}
-	for g.prune(); len(g.members) > 0 && time.Now().Before(g.deadline); g.prune() {
+	for looked := !g.wary; len(g.members) > 0 && time.Now().Before(g.deadline); g.prune() {
 		var err error
 		switch {
+		case !looked:
+			looked, err = true, g.phase("wait", g.look)
 		case g.obstacle() != 0:
 			err = g.phase("wait", g.wait)
 		case g.record == nil && g.locks():
@@ -103,6 +112,10 @@ func (g *group) run() (unfinished []*member) {
 		}
 	}
 	g.release(nil)
+	if g.hot {
+		// The next group could not lock the keys any earlier, and so gets the clients that have just had their responses.
+		backoff.Wait(g.ctx, gatherTrips*g.m.store.Trip(g.tenant, ""), g.unlocked)
+	}
 	return slices.DeleteFunc(append(g.unfinished, g.members...), func(r *member) bool { return r.ended() || !time.Now().Before(r.Deadline) })
 }
 
@@ -216,6 +229,7 @@ func (g *group) conclude() error {
 	})
 	switch {
 	case committed:
+		g.hot = slices.ContainsFunc(g.keys, func(k *key) bool { return k.writable && len(k.users) > 1 })
 		g.respond(d)
 	case errors.Is(err, errCommitInDoubt):
 		// A member without changes has had no effect, but its response may depend on the commit, and is dropped.

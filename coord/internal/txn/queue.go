@@ -2,6 +2,7 @@ package txn
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -20,6 +21,8 @@ const (
 	// record. These transactions wait for at most gatherTrips round trips, because the running groups may be stuck.
 	usualGroups = 4
 	gatherTrips = 4
+	// contestTime is how long an idle queue remembers its contested keys.
+	contestTime = time.Second
 )
 
 // queue orders the transactions of one tenant on one coordinator, so that they do not fight for their keys on the
@@ -37,6 +40,8 @@ type queue struct {
 	timer   *time.Timer // timer starts a group beyond usualGroups, and is nil unless a member waits only for that.
 	// took is how long the last group needed for a commit, without waiting for others.
 	took time.Duration
+	// contested has the keys for which the last such group had to wait. Other coordinators probably still want these keys.
+	contested keySet
 }
 
 // queues holds the queues of the tenants that have transactions in progress.
@@ -129,6 +134,10 @@ func (q *queue) add(r *member) error {
 func (q *queue) start(members []*member, keys keySet) {
 	g := newGroup(q.m.queues.enter(q.m, q.tenant), members)
 	if keys != nil {
+		// One group takes all contested keys, so that all their users share this coordinator's turn.
+		if g.wary = slices.ContainsFunc(members, q.contested.conflicts); g.wary {
+			maps.Copy(keys, q.contested)
+		}
 		q.running[g] = keys
 	}
 	q.m.active.Go(func() {
@@ -152,12 +161,24 @@ func (q *queue) finish(g *group, unfinished []*member) {
 		return
 	}
 	delete(q.running, g)
+	if g.wary || len(g.contested) > 0 {
+		q.contest(g.contested)
+	}
 	if g.commitTook > 0 {
 		q.took = g.collectTook + g.checkTook + g.commitTook
 	}
 	q.waiting = append(unfinished, q.waiting...)
 	q.m.queued.Add(int64(len(unfinished)))
 	q.schedule(usualGroups)
+}
+
+// contest replaces the contested keys. The queue outlasts its members for a moment, because all clients of a group
+// get their responses at once, and then send their next transactions. The caller holds q.mu.
+func (q *queue) contest(keys keySet) {
+	if q.contested = keys; len(keys) > 0 {
+		q.m.queues.enter(q.m, q.tenant)
+		time.AfterFunc(contestTime, func() { q.m.queues.leave(q) })
+	}
 }
 
 // schedule starts groups of waiting members, until limit groups run. A full group always starts. The caller holds q.mu.

@@ -17,7 +17,7 @@ const (
 	maxHold   = time.Second
 )
 
-// Table holds the earliest waiting transaction of each key. The zero Table is empty. Table is safe for concurrent use.
+// Table holds the earliest waiting transactions of each key. The zero Table is empty. Table is safe for concurrent use.
 type Table struct {
 	size atomic.Int64 // size is len(byKey), and lets callers skip the mutex while the table is empty.
 
@@ -26,13 +26,27 @@ type Table struct {
 	pruned time.Time
 }
 
-type held struct {
+// held has the two earliest claims on a key. The second claim keeps its place while the first transaction runs, so that
+// no later transaction finds the key free of claims when the first one ends.
+type held [2]entry
+
+type entry struct {
 	claim coord.Priority
 	ends  time.Time
 }
 
-// Meet records for a limited time (hold) that a transaction waits for a key, unless the priority is zero or a
-// transaction that began earlier waits too. Meet returns the priority that is recorded for the key afterwards.
+// keep removes the claims that fail a test.
+func (h *held) keep(valid func(entry) bool) {
+	if !valid(h[1]) {
+		h[1] = entry{}
+	}
+	if !valid(h[0]) {
+		*h = held{h[1]}
+	}
+}
+
+// Meet records for a limited time (hold) that a transaction waits for a key, unless the priority is zero or two
+// transactions that began earlier wait too. Meet returns the earliest priority that is recorded for the key afterwards.
 func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Duration) coord.Priority {
 	if claim.Since == 0 && t.size.Load() == 0 {
 		return coord.Priority{}
@@ -41,22 +55,22 @@ func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Durati
 	defer t.mu.Unlock()
 	now := time.Now()
 	if now.Sub(t.pruned) > maxHold {
-		maps.DeleteFunc(t.byKey, func(_ coord.Position, h held) bool { return !now.Before(h.ends) })
+		maps.DeleteFunc(t.byKey, func(_ coord.Position, h held) bool { return !now.Before(h[0].ends) && !now.Before(h[1].ends) })
 		t.pruned = now
 	}
 	h, known := t.byKey[*key]
-	if !now.Before(h.ends) {
-		h = held{}
-	}
-	if claim.Since != 0 && !h.claim.Before(claim.Since) && (known || len(t.byKey) < maxClaims) {
+	h.keep(func(e entry) bool { return now.Before(e.ends) && e.claim.Since != claim.Since })
+	if claim.Since != 0 && !h[1].claim.Before(claim.Since) && (known || len(t.byKey) < maxClaims) {
 		if t.byKey == nil {
 			t.byKey = map[coord.Position]held{}
 		}
-		h = held{claim, now.Add(min(hold, maxHold))}
+		if h[1] = (entry{claim, now.Add(min(hold, maxHold))}); !h[0].claim.Before(claim.Since) {
+			h = held{h[1], h[0]}
+		}
 		t.byKey[coord.Position{Token: key.Token, Keyspace: strings.Clone(key.Keyspace), Key: strings.Clone(key.Key)}] = h
 	}
 	t.size.Store(int64(len(t.byKey)))
-	return h.claim
+	return h[0].claim
 }
 
 // End forgets the transaction that waits for a key, if that transaction has the given start time.
@@ -66,7 +80,10 @@ func (t *Table) End(key *coord.Position, of coord.Since) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.byKey[*key].claim.Since == of {
+	h, known := t.byKey[*key]
+	if h.keep(func(e entry) bool { return e.claim.Since != of }); h == (held{}) {
 		delete(t.byKey, *key)
+	} else if known {
+		t.byKey[*key] = h
 	}
 }

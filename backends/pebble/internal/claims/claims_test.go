@@ -29,6 +29,15 @@ func TestClaimsEnd(t *testing.T) {
 		meet(7, 7, time.Hour)
 		table.End(key, 7)
 		meet(0, 0, 0)
+
+		// The second claim keeps its place, and a third claim has none.
+		meet(9, 9, time.Hour)
+		meet(8, 8, time.Hour)
+		meet(10, 8, time.Hour)
+		table.End(key, 8)
+		meet(0, 9, 0)
+		table.End(key, 9)
+		meet(0, 0, 0)
 	})
 }
 

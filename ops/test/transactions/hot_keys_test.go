@@ -1,0 +1,59 @@
+package transactions
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// transfersPerClient lets clients move money among ten keys for 200 round trips of virtual time, and returns how many
+// transfers each client has made. The clients are spread over the coordinators.
+func transfersPerClient(t *testing.T, coordinators, clients int) []int {
+	const latency = 2 * time.Millisecond
+	done := make([]int, clients)
+	err := cluster.Try(t, cluster.Config{Seed: 1, Coordinators: coordinators, Latency: latency}, func(c *cluster.Cluster) {
+		keys := c.Fill("account", 10, "1000000")
+		ends := time.Now().Add(400 * latency)
+		var all sync.WaitGroup
+		for i := range clients {
+			all.Go(func() {
+				e, random := c.Coordinators[i%coordinators].Engine(), rand.New(rand.NewPCG(1, uint64(i)))
+				for ; time.Now().Before(ends); done[i]++ {
+					pair := random.Perm(len(keys))
+					if _, err := e.Transactions.Transact(c.Context(), cluster.Transfer(keys[pair[0]], keys[pair[1]], 1)); err != nil {
+						c.Errorf("client %d: %v", i, err)
+					}
+					time.Sleep(latency/4 + time.Duration(random.Int64N(int64(latency/4))))
+				}
+			})
+		}
+		all.Wait()
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return done
+}
+
+func sum(numbers []int) (total int) {
+	for _, n := range numbers {
+		total += n
+	}
+	return total
+}
+
+// Round trips decide here, which is the worst case for several coordinators. The groups take turns, and each has a third
+// of the clients, so a third of the throughput is the most that is possible.
+func TestHotKeysWithSeveralCoordinators(t *testing.T) {
+	t.Parallel()
+	one, three := transfersPerClient(t, 1, 63), transfersPerClient(t, 3, 63)
+	report := fmt.Sprintf("%d transfers with one coordinator, %d with three, from %d to %d for each client", sum(one), sum(three), slices.Min(three), slices.Max(three))
+	if t.Log(report); 4*sum(three) < sum(one) || 2*slices.Min(three) < slices.Max(three) {
+		t.Error(report)
+	}
+}
