@@ -150,6 +150,12 @@ const (
 	DropsRecord
 	NoSweep
 	ReceiptAfter
+	RespondsEarly
+	KeepsFailedChanges
+	KeepsLeaversChanges
+	JoinsAfterCheck
+	ReceiptMissing
+	RevealsProvisional
 	HoldsOn
 	NoClaims
 	ShortClaims

@@ -25,7 +25,7 @@ type scenario struct {
 func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
 
 func scenarios() (all []scenario) {
-	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios} {
+	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios} {
 		all = append(all, of...)
 	}
 	return all
@@ -60,7 +60,9 @@ func (s *scenario) try(t *testing.T, seed uint64) error {
 	w := new(world)
 	w.a, w.b = &side{w: w}, &side{w: w}
 	config := cluster.Config{Seed: seed, Nodes: 4, Latency: 200 * time.Microsecond, Options: func(o *engine.Options) {
-		map[string]*side{"c1": w.a, "c2": w.b}[o.Identity.Writer.ID].install(o)
+		if tapped := map[string]*side{"c1": w.a, "c2": w.b}[o.Identity.Writer.ID]; tapped != nil {
+			tapped.install(o)
+		}
 	}}
 	return cluster.Try(t, config, func(c *cluster.Cluster) {
 		w.Cluster, w.a.Coordinator, w.b.Coordinator = c, c.Coordinators[0], c.Coordinators[1]
