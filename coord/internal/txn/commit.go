@@ -74,7 +74,18 @@ func (g *group) commit(d *decision) (committed bool, err error) {
 			return coord.Mutation{Kind: coord.MutationSet, Value: value, Auxiliary: !adds}, true
 		},
 	})
-	if failure, ok := errors.AsType[*coord.WriteError](err); ok && failure.Outcome == coord.InDoubt {
+	failure, _ := errors.AsType[*coord.WriteError](err)
+	inDoubt := failure != nil && failure.Outcome == coord.InDoubt
+	if inDoubt && len(g.members) > 1 {
+		// One member's change may be why replicas refuse the commit, so an abort settles the outcome for the others.
+		if changes, unsettled := m.abort(ctx, g.tenant, r.lock); unsettled == nil && changes == nil {
+			g.release(nil)
+			return false, err
+		} else if unsettled == nil {
+			result.Response, inDoubt = true, false
+		}
+	}
+	if inDoubt {
 		g.releaseInDoubt()
 		return false, fmt.Errorf("%w: %w", errCommitInDoubt, failure.Err)
 	}

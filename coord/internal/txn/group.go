@@ -256,7 +256,7 @@ func (g *group) conclude() error {
 // stepAside lets the waiting members start without waiting for the group, as if the group were another coordinator's.
 func (g *group) stepAside() {
 	g.queue.finish(g, g.unfinished)
-	g.unfinished = nil
+	g.unfinished, g.contested = nil, keySet{} // The queue owns both now.
 }
 
 // respond ends the members whose functions have run, and leaves the other members for a later group.

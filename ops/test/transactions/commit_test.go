@@ -14,17 +14,22 @@ func keyed(req coord.TransactionRequest, idempotencyKey string) coord.Transactio
 	return req
 }
 
+// loseCommitResponses lets the next change of a record take effect without a response.
+func loseCommitResponses(w *world) {
+	var first coord.Ballot
+	w.a.loseResponses(func(c *coord.Call) bool {
+		if onRecord(c) && c.Kind == coord.CallApply && first == (coord.Ballot{}) {
+			first = c.Version.Ballot()
+		}
+		return c.Kind == coord.CallApply && c.Version.Ballot() == first
+	})
+}
+
 // commitInDoubt runs a transfer whose commit takes effect without a response.
 func commitInDoubt(w *world, meanwhile func()) {
 	_, err := w.a.transact(afterCheck(transfer(), func() {
 		meanwhile()
-		var first coord.Ballot
-		w.a.loseResponses(func(c *coord.Call) bool {
-			if onRecord(c) && c.Kind == coord.CallApply && first == (coord.Ballot{}) {
-				first = c.Version.Ballot()
-			}
-			return c.Kind == coord.CallApply && c.Version.Ballot() == first
-		})
+		loseCommitResponses(w)
 	}))
 	w.expectFailure("the transfer", err, coord.ErrNoQuorum, coord.InDoubt)
 	w.expectValues(values{"x": "9", "y": "11"})

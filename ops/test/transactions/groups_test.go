@@ -172,6 +172,10 @@ var groupScenarios = []scenario{
 		w.expectFull("the member that adds", replies[0].err)
 		w.expectX("10", replies[1])
 	}},
+	{"a group learns that its commit has taken effect", nil, func(w *world) {
+		w.expectX("10 9", together(w, transfer(), afterCheck(transfer(), func() { loseCommitResponses(w) }))...)
+		w.expectValues(values{"x": "8", "y": "12"})
+	}},
 	{"a member's key without a quorum fails no other member", nil, func(w *world) {
 		w.a.reject(on("z"))
 		w.expectFailure("the member", besideZ(w, time.Second), coord.ErrNoQuorum, coord.NotApplied)
