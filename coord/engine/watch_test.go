@@ -1,6 +1,7 @@
 package engine_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -271,6 +272,84 @@ func TestWatchesShareReads(t *testing.T) {
 		}
 		for _, w := range watchers {
 			w.end()
+		}
+	})
+}
+
+// requestCounter counts the requests of watches that have fallen behind the coordinator's copy of a change log.
+type requestCounter struct {
+	coord.Replica
+	behind *atomic.Int64
+}
+
+func (r requestCounter) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
+	if req.After != 0 && req.Wait == 0 {
+		r.behind.Add(1)
+	}
+	return r.Replica.Changes(ctx, req)
+}
+
+// quietWatches opens a watch for each prefix, and waits until all have nothing to do.
+func quietWatches(t *testing.T, e *engine.Coordinator, prefixes ...string) (watchers []*watcher) {
+	for _, prefix := range prefixes {
+		w := watch(t, e, coord.WatchRequest{FromNow: true, Prefix: prefix})
+		t.Cleanup(w.end)
+		w.next()
+		watchers = append(watchers, w)
+	}
+	time.Sleep(time.Second)
+	return watchers
+}
+
+// A watch sleeps while other keys change, and then passes more changes than the coordinator keeps, without the nodes.
+func TestWatchPassesOtherKeys(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		var behind atomic.Int64
+		for _, n := range c.Nodes() {
+			n.Intercept(requestCounter{n.Store(), &behind})
+		}
+		e := start(c, nil)
+		w := quietWatches(t, e, "own")[0]
+		// The watch sleeps through the last replica's report.
+		c.Node("n3").StallDisk()
+		put(t, e, "own", "1", coord.Quorum)
+		w.sees(map[string]string{"own": "1"})
+		c.Node("n3").ResumeDisk()
+		time.Sleep(time.Second)
+		steps, token := e.Watches.Stats().Steps, w.token
+		behind.Store(0)
+		c.Fill("other", 4500, "v")
+		if steps = e.Watches.Stats().Steps - steps; steps != 0 {
+			t.Errorf("the watch took %d steps for other keys", steps)
+		}
+		if u := w.next(); len(u.Keys) != 0 || len(u.Token) < len(token) || bytes.Equal(u.Token, token) {
+			t.Errorf("the heartbeat is %+v, after the token %v", u, token)
+		}
+		put(t, e, "own", "2", coord.Quorum)
+		w.sees(map[string]string{"own": "2"})
+		if behind.Load() != 0 || w.resyncs != 0 {
+			t.Errorf("the watch sent %d requests to nodes, and %d messages of a resync", behind.Load(), w.resyncs)
+		}
+	})
+}
+
+func TestChangeWakesEachOfItsWatchesOnce(t *testing.T) {
+	run(t, func(t *testing.T) {
+		const changes = 50
+		e := start(newCluster(t, 3), nil)
+		quietWatches(t, e, "b", "abc")
+		watchers := quietWatches(t, e, "", "a", "ab", "ab", "ab")
+		steps := e.Watches.Stats().Steps
+		for i := range changes {
+			put(t, e, "ab", fmt.Sprint(i), coord.Quorum)
+			for _, w := range watchers {
+				w.sees(map[string]string{"ab": fmt.Sprint(i)})
+			}
+			time.Sleep(20 * time.Millisecond) // All replicas report the change.
+		}
+		if steps = e.Watches.Stats().Steps - steps; steps > uint64(changes*len(watchers)*11/10) {
+			t.Errorf("%d watches took %d steps for %d changes", len(watchers), steps, changes)
 		}
 	})
 }

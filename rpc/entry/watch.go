@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -68,6 +69,7 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 	if err := g.limiter.Prepay(req.Tenant, 0); err != nil {
 		return err
 	}
+	var sending sendTimer
 	forward := func(u coord.WatchUpdate) error {
 		account, bytes := g.limiter.Account(req.Tenant), sizeOf(&u, true)
 		if bytes > limit.Large && !account.HasRoom(bytes) {
@@ -83,15 +85,19 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 		} else if err := g.Compute(ctx, req.Tenant, time.Now(), show); err != nil {
 			return err
 		}
-		return within(watchSendTimeout, func() error { return send(update) })
+		sending.set(time.Now())
+		defer sending.set(time.Time{})
+		return send(update)
 	}
 	return g.Traffic.UntilDrain(ctx, func(ctx context.Context) error {
-		return g.engine().Watch(ctx, r, func(u coord.WatchUpdate) error {
-			err := forward(u)
-			if err == nil && len(u.Keys) > 0 {
-				err = g.awaitRate(ctx, req.Tenant, func() error { return forward(coord.WatchUpdate{Token: u.Token, Resync: u.Resync}) })
-			}
-			return err
+		return sending.supervise(func() error {
+			return g.engine().Watch(ctx, r, func(u coord.WatchUpdate) error {
+				err := forward(u)
+				if err == nil && len(u.Keys) > 0 {
+					err = g.awaitRate(ctx, req.Tenant, func() error { return forward(coord.WatchUpdate{Token: u.Token, Resync: u.Resync}) })
+				}
+				return err
+			})
 		})
 	})
 }
@@ -113,23 +119,46 @@ func (g *Gate) awaitRate(ctx context.Context, tenant string, heartbeat func() er
 
 func isCollection(k coord.KeyVersion) bool { return k.Version.Type != coord.TypeString }
 
-// within runs send, and fails if send does not return before the timeout.
-func within(timeout time.Duration, send func() error) error {
-	sent := make(chan error, 1)
+// sendTimer limits how long each send of a watch may take, without a goroutine or a timer for each message.
+type sendTimer struct {
+	mu    sync.Mutex
+	began time.Time // began is when the send in progress began, or zero.
+}
+
+func (s *sendTimer) set(began time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.began = began
+}
+
+// left returns the shortest time after which a send can have exceeded watchSendTimeout.
+func (s *sendTimer) left() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.began.IsZero() {
+		return watchSendTimeout
+	}
+	return watchSendTimeout - time.Since(s.began)
+}
+
+// supervise runs a watch in another goroutine, because only the return of its handler interrupts a gRPC send.
+// supervise returns the watch's error, or fails as soon as a send has taken too long.
+func (s *sendTimer) supervise(watch func() error) error {
+	ended := make(chan error, 1)
 	go func() {
 		var err error
-		defer func() { sent <- err }()
+		defer func() { ended <- err }()
 		defer catch(&err)
-		err = send()
+		err = watch()
 	}()
-	slow := time.NewTimer(timeout)
-	defer slow.Stop()
-	select {
-	case err := <-sent:
-		return err
-	case <-slow.C:
-		return fmt.Errorf("%w: the client has not received an update within %v", coord.ErrOverloaded, timeout)
+	for left := watchSendTimeout; left > 0; left = s.left() {
+		select {
+		case err := <-ended:
+			return err
+		case <-time.After(left):
+		}
 	}
+	return fmt.Errorf("%w: the client has not received an update within %v", coord.ErrOverloaded, watchSendTimeout)
 }
 
 // sizeOf returns the bytes of the keys in an update, and optionally of the values.

@@ -13,5 +13,6 @@
 // A key that a transaction has locked is sent with the value from before the transaction.
 // The token does not pass the key's change until the lock is gone.
 //
-// The watches of a keyspace share reads, and a slow client delays no other client.
+// The watches of a keyspace share a feed, which sorts the logs' changes by watched prefix, reads
+// each changed key once, and then wakes only that key's watches. A slow client delays no other client.
 package watch

@@ -2,7 +2,6 @@ package watch
 
 import (
 	"context"
-	"sort"
 	"sync"
 	"time"
 
@@ -26,7 +25,7 @@ const (
 )
 
 // feed is what the watches of a keyspace share: the newest entries of each node's change log, and reads of changed
-// keys. So the work for a change does not grow with the number of watches.
+// keys. So a change is fetched and read once, and costs nothing for the watches of other keys.
 type feed struct {
 	hub      *Hub
 	tenant   string
@@ -34,44 +33,45 @@ type feed struct {
 	ctx      context.Context
 	stop     context.CancelFunc
 
-	mu       sync.Mutex
-	version  uint64 // version identifies the topology whose nodes' change logs are read.
-	watches  map[*watch]struct{}
-	tails    map[uint64]*tail    // tails has each node's newest changes, by the hash of the node's disk UUID (diskKey).
-	reads    map[string]*keyRead // reads has the running or cached read of each changed key.
-	finished []*keyRead          // finished contains the cached reads of changed keys, oldest first.
-	bytes    int                 // bytes is the total size of the values in the cached reads (f.finished).
-	reading  int
+	mu        sync.Mutex
+	version   uint64        // version identifies the topology whose nodes' change logs are read.
+	quorum    int           // quorum is the least number of replicas that store a committed version.
+	seen      *cluster.View // seen is the newest view for which all watches have been woken.
+	audiences audiences
+	announced map[string]*announced // announced has the changed keys that the feed is about to read.
+	tails     map[uint64]*tail      // tails has each node's newest changes, by the hash of the node's disk UUID (diskKey).
+	reads     map[string]*keyRead   // reads has the running or cached read of each changed key.
+	finished  []*keyRead            // finished contains the cached reads of changed keys, oldest first.
+	bytes     int                   // bytes is the total size of the values in the cached reads (f.finished).
+	reading   int
+	queue     []*watch // queue contains the watches that wait for a free read (maxReading), oldest first.
 }
 
-func (f *feed) wake() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.wakeAll()
-}
-
-// wakeAll tells all watches that there is something new. The caller holds mu.
-func (f *feed) wakeAll() {
-	for w := range f.watches {
-		select {
-		case w.wake <- struct{}{}:
-		default:
-		}
+func newFeed(h *Hub, tenant, keyspace string) *feed {
+	f := &feed{
+		hub: h, tenant: tenant, keyspace: keyspace,
+		audiences: audiences{byPrefix: map[string]*audience{}, lengths: map[int]int{}},
+		announced: map[string]*announced{}, tails: map[uint64]*tail{}, reads: map[string]*keyRead{},
 	}
+	f.ctx, f.stop = context.WithCancel(h.life)
+	return f
 }
 
 // follow starts to fetch the change log of each of the peers (see tail), and stops fetching all other logs.
-func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer) {
+func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer, quorum int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if v.Topology.Version < f.version {
 		return // The caller's topology is older than the one whose change logs are already being fetched.
 	}
-	f.version = v.Topology.Version
+	f.version, f.quorum = v.Topology.Version, quorum
 	for id, t := range f.tails {
 		if peers[id] != t.peer {
 			t.stop()
 			delete(f.tails, id)
+			for _, a := range f.audiences.byPrefix {
+				delete(a.windows, t)
+			}
 		}
 	}
 	for id, p := range peers {
@@ -85,19 +85,21 @@ func (f *feed) follow(v *cluster.View, peers map[uint64]*cluster.Peer) {
 	}
 }
 
-// read returns the entries of a node's change log after a position, from memory or else from the node. The page's Next
-// is 0 if the log cannot be read that far yet. If othersSuffice is set, read gives up on a node that does not respond.
-func (f *feed) read(ctx context.Context, id, after uint64, othersSuffice bool) (coord.ChangesPage, error) {
+// read returns the entries of a node's change log after a position, from memory or else from the node. The page may
+// omit keys that the audience does not watch. The page's Next is 0 if the log cannot be read that far yet.
+// If othersSuffice is set, read gives up on a node that does not respond.
+func (f *feed) read(ctx context.Context, a *audience, id, after uint64, othersSuffice bool) (coord.ChangesPage, error) {
 	f.mu.Lock()
 	t := f.tails[id]
 	if t == nil || t.begin == 0 || after > t.end { // A watch that resumes from another coordinator may be ahead of the cached log.
 		f.mu.Unlock()
 		return coord.ChangesPage{}, nil
 	}
-	if after >= t.begin {
-		defer f.mu.Unlock()
-		i := sort.Search(len(t.news), func(i int) bool { return t.news[i].At > after })
-		return coord.ChangesPage{Changes: t.news[i:len(t.news):len(t.news)], Next: t.end, Epoch: t.epoch}, nil
+	for _, w := range [...]*window{a.windows[t], &t.window} {
+		if after >= w.begin {
+			defer f.mu.Unlock()
+			return coord.ChangesPage{Changes: w.after(after), Next: t.end, Epoch: t.epoch}, nil
+		}
 	}
 	f.mu.Unlock()
 	enough := func([]*cluster.Peer) bool { return othersSuffice }
@@ -107,14 +109,15 @@ func (f *feed) read(ctx context.Context, id, after uint64, othersSuffice bool) (
 	return pages[0], errs[0]
 }
 
-// current reports whether a watch, at the positions in logs, has read all changes that were committed more than
-// coord.WatchLag ago. That is the case if every quorum includes a node whose change log was read to the end.
-func (f *feed) current(logs map[uint64]*followedLog, quorum int) bool {
+// current reports whether a watch, at the positions in logs, has read all changes of its keys that were committed
+// more than coord.WatchLag ago. That is the case if every quorum includes a node whose log has no more such changes.
+func (f *feed) current(a *audience, logs map[uint64]*followedLog, quorum int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	missing := 0
 	for id, t := range f.tails {
-		if l := logs[id]; l == nil || t.begin == 0 || l.at < t.end || time.Since(t.respondedAt) > coord.WatchLag {
+		l, w := logs[id], a.windows[t]
+		if l == nil || t.begin == 0 || l.at < w.begin || len(w.after(l.at)) > 0 || time.Since(t.respondedAt) > coord.WatchLag {
 			missing++
 		}
 	}

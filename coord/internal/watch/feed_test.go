@@ -39,3 +39,24 @@ func TestReadCoversNothingLater(t *testing.T) {
 		}
 	}
 }
+
+func TestFreeReadWakesAWaitingWatch(t *testing.T) {
+	f := newFeed(New(nil, nil, nil), "shop", "shop")
+	f.reading = maxReading
+	var watches [3]*watch
+	for i := range watches {
+		watches[i] = &watch{wake: make(chan struct{}, 1)}
+		f.newest(watches[i], "a", pendingKey{})
+		f.newest(watches[i], "b", pendingKey{})
+	}
+	woken := func() [3]int { return [3]int{len(watches[0].wake), len(watches[1].wake), len(watches[2].wake)} }
+	f.readOf("c").Found(coord.ReadResult{}, nil)
+	if woken() != [3]int{1, 0, 0} || len(f.queue) != 2 {
+		t.Errorf("one free read has woken %v, and %d watches wait", woken(), len(f.queue))
+	}
+	f.reading = 1
+	f.readOf("d").Found(coord.ReadResult{}, nil)
+	if woken() != [3]int{1, 1, 1} {
+		t.Errorf("the end of the last read has woken %v", woken())
+	}
+}

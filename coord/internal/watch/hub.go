@@ -24,6 +24,7 @@ type Hub struct {
 
 	open    atomic.Int64 // open counts the open watches.
 	resyncs atomic.Uint64
+	steps   atomic.Uint64
 
 	mu    sync.Mutex
 	feeds map[string]*feed // feeds is indexed by keyspace.
@@ -63,10 +64,13 @@ func (h *Hub) spawn(f func()) {
 type Stats struct {
 	Open    int64  // Open is the number of open watches.
 	Resyncs uint64 // Resyncs counts how often a watch has missed changes.
+	Steps   uint64 // Steps counts how often a watch has woken and looked for changes.
 }
 
 // Stats returns the current figures.
-func (h *Hub) Stats() Stats { return Stats{Open: h.open.Load(), Resyncs: h.resyncs.Load()} }
+func (h *Hub) Stats() Stats {
+	return Stats{Open: h.open.Load(), Resyncs: h.resyncs.Load(), Steps: h.steps.Load()}
+}
 
 func (h *Hub) join(w *watch) *feed {
 	h.open.Add(1)
@@ -74,12 +78,11 @@ func (h *Hub) join(w *watch) *feed {
 	defer h.mu.Unlock()
 	f := h.feeds[w.keyspace]
 	if f == nil {
-		f = &feed{hub: h, tenant: w.req.Tenant, keyspace: w.keyspace, watches: map[*watch]struct{}{}, tails: map[uint64]*tail{}, reads: map[string]*keyRead{}}
-		f.ctx, f.stop = context.WithCancel(h.life)
+		f = newFeed(h, w.req.Tenant, w.keyspace)
 		h.feeds[w.keyspace] = f
 	}
 	f.mu.Lock()
-	f.watches[w] = struct{}{}
+	f.audiences.add(w, f.tails)
 	f.mu.Unlock()
 	return f
 }
@@ -91,8 +94,8 @@ func (h *Hub) leave(w *watch) {
 	f := w.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	delete(f.watches, w)
-	if len(f.watches) == 0 {
+	f.audiences.remove(w)
+	if len(f.audiences.byPrefix) == 0 {
 		f.stop()
 		delete(h.feeds, f.keyspace)
 	}

@@ -33,40 +33,63 @@ func (l *keyRead) covers(pending pendingKey) bool {
 }
 
 // newest returns the result of the last read of a key, if that read is recent enough (keyRead.covers) and did not
-// begin before the time "since": the client may have seen newer versions than an earlier read. Otherwise newest starts
-// a read, unless one is running. The read is briefly delayed if the wanted version is not known to be committed.
-func (f *feed) newest(key string, pending pendingKey, committed bool, since time.Time) (found coord.Version, ok bool) {
+// begin before the watch did: the client may have seen newer versions than an earlier read. Otherwise newest starts
+// a read if it can (keyRead.begin), and the watch is woken when a read of the key has ended or another read is free.
+func (f *feed) newest(w *watch, key string, pending pendingKey) (found coord.Version, ok bool) {
 	f.mu.Lock()
+	l := f.readOf(key)
+	if !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) && l.covers(pending) {
+		defer f.mu.Unlock()
+		w.lastKey, w.lastVersion, w.repeats = key, l.Version.Ballot(), 0
+		return l.Version, true
+	}
+	begun := l.begin(pending.least, pending.reports >= w.quorum || pending.least == coord.Ballot{})
+	if !l.running && f.reading >= maxReading && !w.queued {
+		w.queued, f.queue = true, append(f.queue, w)
+	}
+	f.mu.Unlock()
+	if begun {
+		l.start()
+	}
+	return coord.Version{}, false
+}
+
+// readOf returns the running or cached read of a key, or else a read that has not begun. The caller holds mu.
+func (f *feed) readOf(key string) *keyRead {
 	l := f.reads[key]
 	if l == nil {
 		l = &keyRead{feed: f, key: key}
 		f.reads[key] = l
 	}
-	now := time.Now()
+	return l
+}
+
+// begin reports whether a read for the version least may start now. The caller holds feed.mu, and must then call
+// start after releasing feed.mu. The read is briefly delayed if the version is not known to be committed.
+func (l *keyRead) begin(least coord.Ballot, committed bool) bool {
 	if l.running {
-		f.mu.Unlock()
-		return coord.Version{}, false
+		return false
 	}
-	if !l.began.IsZero() && l.err == nil && !l.began.Before(since) && l.covers(pending) {
-		defer f.mu.Unlock()
-		return l.Version, true
-	}
-	if l.least.Compare(pending.least) < 0 {
-		l.least, l.tries, l.wanted = pending.least, 0, now
+	f, now := l.feed, time.Now()
+	if l.least.Compare(least) < 0 {
+		l.least, l.tries, l.wanted = least, 0, now
 		if !committed {
-			time.AfterFunc(l.pause(), f.wake)
+			time.AfterFunc(l.pause(), l.wake)
 		}
 	}
 	if f.reading >= maxReading || !committed && now.Sub(l.wanted) < l.pause() || l.tries > 0 && now.Sub(l.began) < l.pause() {
-		f.mu.Unlock()
-		return coord.Version{}, false
+		return false
 	}
 	f.forget(l)
 	f.reading++
 	l.running, l.began, l.err, l.Transfer = true, now, nil, protocol.Transfer{Awaited: true}
-	f.mu.Unlock()
-	l.start()
-	return coord.Version{}, false
+	return true
+}
+
+func (l *keyRead) wake() {
+	l.feed.mu.Lock()
+	defer l.feed.mu.Unlock()
+	l.feed.audiences.wake(l.key)
 }
 
 // start begins to read a changed key. If the first read missed the reported version, further reads ask all replicas.
@@ -103,9 +126,20 @@ func (l *keyRead) Found(_ coord.ReadResult, err error) {
 		f.forget(oldest)
 		delete(f.reads, oldest.key)
 	}
-	f.wakeAll()
-	if l.err != nil || !l.Complete && l.Version.Ballot().Compare(l.least) < 0 {
-		time.AfterFunc(l.pause(), f.wake)
+	f.audiences.wake(l.key)
+	f.wakeQueued()
+	if l.err != nil || l.Version.Ballot().Compare(l.least) < 0 {
+		time.AfterFunc(l.pause(), l.wake)
+	}
+}
+
+// wakeQueued offers a free read to the watch that has waited longest. That watch may no longer need a read,
+// so the end of the last read wakes all waiting watches. The caller holds mu.
+func (f *feed) wakeQueued() {
+	for first := true; len(f.queue) > 0 && (first || f.reading == 0); first = false {
+		f.queue[0].queued = false
+		f.queue[0].signal()
+		f.queue[0], f.queue = nil, f.queue[1:]
 	}
 }
 

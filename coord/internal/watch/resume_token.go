@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -24,7 +25,7 @@ func diskKey(uuid string) uint64 {
 }
 
 func (f *follower) appendToken(dst []byte, keyspace string) []byte {
-	dst = append(dst, tokenFormat)
+	dst = append(slices.Grow(dst, 20*(1+len(f.logs))), tokenFormat) // A header or a log takes about 20 bytes at most.
 	dst = binary.BigEndian.AppendUint64(dst, diskKey(keyspace))
 	dst = binary.AppendUvarint(dst, f.epoch)
 	logs := f.logs

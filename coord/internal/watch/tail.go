@@ -16,11 +16,10 @@ type tail struct {
 	feed        *feed
 	peer        *cluster.Peer
 	stop        context.CancelFunc
-	begin       uint64 // begin is the position in the node's change log that precedes t.news, or 0 before any response.
+	window      // window has the changes of all keys. Its begin is 0 before the first response.
 	end         uint64
 	epoch       uint64 // epoch is the node's ring epoch when its change log was last read to the end.
 	respondedAt time.Time
-	news        []coord.KeyChange
 }
 
 // run fetches new changes from the node until ctx ends.
@@ -37,21 +36,9 @@ func (t *tail) run(ctx context.Context) {
 			page, err = t.peer.Changes(ctx, f.keyspace, 0, 0)
 			end = 0
 		}
-		if ctx.Err() != nil {
+		if !t.take(ctx, &page, err == nil, end == 0) {
 			return
 		}
-		f.mu.Lock()
-		if err == nil {
-			t.respondedAt = time.Now()
-		}
-		switch {
-		case err == nil && end == 0:
-			t.begin, t.end, t.epoch, t.news = page.Next, page.Next, page.Epoch, nil
-			f.wakeAll()
-		case err == nil:
-			t.add(&page)
-		}
-		f.mu.Unlock()
 		if again {
 			if !backoff.Sleep(ctx, protocol.PollMax) {
 				return
@@ -60,18 +47,67 @@ func (t *tail) run(ctx context.Context) {
 	}
 }
 
-// add appends a page of a node's changes to t.news. The caller holds feed.mu.
-func (t *tail) add(page *coord.ChangesPage) {
-	if len(page.Changes) > 0 || page.Epoch != t.epoch {
-		t.feed.wakeAll()
+// take handles the outcome of a request for changes, and returns false once the tail has been stopped.
+func (t *tail) take(ctx context.Context, page *coord.ChangesPage, responded, first bool) bool {
+	f := t.feed
+	f.mu.Lock()
+	if ctx.Err() != nil { // The check needs the lock, because feed.follow removes the windows of a stopped tail.
+		f.mu.Unlock()
+		return false
 	}
-	t.news = append(t.news, page.Changes...)
-	t.end = page.Next
-	if !page.More {
+	// A watch must follow a change of the ring even if none of its keys changes.
+	if v := f.hub.cluster.View(); v != f.seen {
+		f.seen = v
+		f.audiences.wakeAll()
+	}
+	var due []string
+	if responded {
+		if t.respondedAt = time.Now(); first {
+			t.reset(page)
+		} else {
+			due = t.add(page)
+		}
+	}
+	f.mu.Unlock()
+	for _, key := range due {
+		f.prefetch(key)
+	}
+	return true
+}
+
+// reset makes the tail begin at the end of the node's change log. The caller holds feed.mu.
+func (t *tail) reset(page *coord.ChangesPage) {
+	t.window, t.end, t.epoch = window{begin: page.Next}, page.Next, page.Epoch
+	for _, a := range t.feed.audiences.byPrefix {
+		a.windows[t] = &window{begin: page.Next}
+	}
+	t.feed.audiences.wakeAll()
+}
+
+// add appends a page of a node's changes, and returns the keys for feed.prefetch. The caller holds feed.mu.
+func (t *tail) add(page *coord.ChangesPage) (due []string) {
+	f := t.feed
+	if !page.More && page.Epoch != t.epoch {
 		t.epoch = page.Epoch
+		f.audiences.wakeAll()
 	}
-	if extra := len(t.news) - maxTail; extra > 0 {
-		t.begin = t.news[extra-1].At
-		t.news = t.news[extra:] // Reslicing avoids a copy for each change. A later append frees the dropped changes.
+	t.news, t.end = append(t.news, page.Changes...), page.Next
+	for i := range page.Changes {
+		c := &page.Changes[i]
+		for a := range f.audiences.of(c.Key) {
+			w := a.windows[t]
+			w.news = append(w.news, *c)
+		}
+		if f.report(c) {
+			due = append(due, c.Key)
+		}
 	}
+	for len(t.news) > maxTail {
+		oldest := &t.news[0]
+		for a := range f.audiences.of(oldest.Key) {
+			a.windows[t].dropThrough(oldest.At)
+		}
+		t.dropThrough(oldest.At)
+	}
+	return due
 }

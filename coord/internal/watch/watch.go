@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
-	"github.com/pairdb/coordinator/coord/keyname"
 )
 
 const (
@@ -37,7 +37,14 @@ type watch struct {
 	keyspace string
 	began    time.Time // began is the time before which other watches' cached reads are too old for this watch.
 	feed     *feed
-	wake     chan struct{} // wake (capacity 1) signals that nodes have logged changes, or that key reads have finished.
+	wake     chan struct{} // wake (capacity 1) makes the watch take another step.
+	audience *audience
+
+	// feed.mu guards the next four fields.
+	lastKey     string // lastKey is the key whose read the watch has used last. Further reports of lastVersion wake nobody.
+	lastVersion coord.Ballot
+	repeats     int  // repeats counts those reports.
+	queued      bool // queued is set while the watch is in feed.queue.
 
 	follower   *follower
 	view       *cluster.View // view contains the nodes whose change logs are read.
@@ -91,10 +98,21 @@ func (w *watch) resync() error {
 	return nil
 }
 
+// signal wakes the watch, and never blocks.
+func (w *watch) signal() {
+	select {
+	case w.wake <- struct{}{}:
+	default:
+	}
+}
+
 func (w *watch) run(ctx context.Context) error {
-	idle, soon := time.NewTimer(watchIdle), time.NewTimer(0)
+	var quiet atomic.Bool
+	idle := time.AfterFunc(watchIdle, func() { quiet.Store(true); w.signal() })
+	soon := time.AfterFunc(watchComplete, w.signal)
 	defer idle.Stop()
 	defer soon.Stop()
+	defer context.AfterFunc(ctx, w.signal)()
 	for {
 		if err := w.step(ctx); err != nil {
 			if ctx.Err() != nil {
@@ -105,25 +123,27 @@ func (w *watch) run(ctx context.Context) error {
 		switch {
 		case len(w.follower.pending) > 0 || w.listing:
 			soon.Reset(watchRetry)
-		case w.incomplete || w.unread > 0 || len(w.follower.locked) > 0:
+		case w.due || w.incomplete || w.unread > 0 || len(w.follower.locked) > 0:
 			soon.Reset(watchComplete)
 		default:
 			soon.Stop()
 		}
-		select {
-		case <-w.wake:
-		case <-soon.C:
-		case <-idle.C:
+		for <-w.wake; len(w.wake) > 0; {
+			<-w.wake // The next step also serves a signal that has arrived while the goroutine waited for a processor.
+		}
+		if ctx.Err() != nil {
+			return cluster.AbandonError(ctx)
+		}
+		if quiet.Swap(false) {
 			w.due = true
 			idle.Reset(watchIdle)
-		case <-ctx.Done():
-			return cluster.AbandonError(ctx)
 		}
 	}
 }
 
 // step reads the nodes' change logs and sends the new changes to the client.
 func (w *watch) step(ctx context.Context) error {
+	w.hub.steps.Add(1)
 	if w.hub.cluster.InFlight.Draining() {
 		return coord.ErrShuttingDown
 	}
@@ -201,7 +221,7 @@ func (w *watch) follow(ctx context.Context) error {
 		}
 		w.quorum = ring.quorum
 		w.view, w.incomplete, w.checked = v, len(w.follower.logs) < len(peers), time.Now()
-		w.feed.follow(v, peers)
+		w.feed.follow(v, peers, ring.quorum)
 		return nil
 	}
 }
@@ -250,13 +270,11 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 
 // read passes new entries of the nodes' change logs to follower.read, until maxPending keys wait to be read.
 func (w *watch) read(ctx context.Context) error {
-	wanted := func(key string) bool {
-		return strings.HasPrefix(key, w.req.Prefix) && !coord.IsInternalKey(key) && keyname.Database(key) == 0
-	}
+	wanted := func(key string) bool { return strings.HasPrefix(key, w.req.Prefix) && watchable(key) }
 	w.unread = 0
 	for id, l := range w.follower.logs {
 		for len(w.follower.pending) < maxPending {
-			page, err := w.feed.read(ctx, id, l.at, w.unread+1 < w.quorum)
+			page, err := w.feed.read(ctx, w.audience, id, l.at, w.unread+1 < w.quorum)
 			if errors.Is(err, coord.ErrChangesForgotten) {
 				return err
 			}
@@ -297,8 +315,7 @@ func (w *watch) update() error {
 	var keys []coord.KeyVersion
 	size := 0
 	for key, pending := range f.pending {
-		committed := pending.reports >= w.quorum || pending.least == coord.Ballot{}
-		found, ok := w.feed.newest(key, pending, committed, w.began)
+		found, ok := w.feed.newest(w, key, pending)
 		if !ok || !f.found(key, &found.Head, time.Now()) {
 			continue
 		}
@@ -324,7 +341,7 @@ func (w *watch) update() error {
 			return err
 		}
 	}
-	if !w.due || len(f.pending) > 0 || overdue || !w.feed.current(f.logs, w.quorum) {
+	if !w.due || len(f.pending) > 0 || overdue || !w.feed.current(w.audience, f.logs, w.quorum) {
 		return nil
 	}
 	w.due = false

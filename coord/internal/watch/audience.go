@@ -1,0 +1,112 @@
+package watch
+
+import (
+	"iter"
+	"slices"
+	"sort"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
+)
+
+// minWindow is how many changes a window keeps however old they are. A watch may sleep
+// through that many reports of a version that it has sent, and still finds its position in the window.
+const minWindow = 8
+
+// audience is the set of a keyspace's watches that have the same prefix. feed.mu guards an audience.
+type audience struct {
+	watches map[*watch]struct{}
+	// windows has the part of each tail that concerns the prefix. A watch that reads a window passes
+	// the changes of other keys without visiting them, even after the tail has dropped them.
+	windows map[*tail]*window
+}
+
+// window holds changes from one node's change log, oldest first.
+type window struct {
+	begin uint64 // begin is the position after which no change is missing from news.
+	news  []coord.KeyChange
+}
+
+// after returns the changes that follow a position. Later changes of the window do not affect the result.
+func (w *window) after(position uint64) []coord.KeyChange {
+	i := sort.Search(len(w.news), func(i int) bool { return w.news[i].At > position })
+	return w.news[i:len(w.news):len(w.news)]
+}
+
+// dropThrough forgets the changes up to a position, except for the newest minWindow changes.
+func (w *window) dropThrough(position uint64) {
+	for len(w.news) > minWindow && w.news[0].At <= position {
+		// Reslicing avoids a copy for each change. A later append frees the dropped changes, unless the keys fall quiet.
+		if w.begin, w.news = w.news[0].At, w.news[1:]; len(w.news) == minWindow {
+			w.news = slices.Clone(w.news)
+		}
+	}
+}
+
+// audiences finds the watches of a key, with one lookup for each length of prefix that is in use.
+type audiences struct {
+	byPrefix map[string]*audience
+	lengths  map[int]int // lengths counts the prefixes of each length.
+}
+
+// add enters a watch into the audience of its prefix. The windows of a new audience begin at the ends of the tails.
+func (s *audiences) add(w *watch, tails map[uint64]*tail) {
+	prefix := w.req.Prefix
+	if w.audience = s.byPrefix[prefix]; w.audience == nil {
+		w.audience = &audience{watches: map[*watch]struct{}{}, windows: map[*tail]*window{}}
+		for _, t := range tails {
+			w.audience.windows[t] = &window{begin: t.end}
+		}
+		s.byPrefix[prefix] = w.audience
+		s.lengths[len(prefix)]++
+	}
+	w.audience.watches[w] = struct{}{}
+}
+
+func (s *audiences) remove(w *watch) {
+	prefix := w.req.Prefix
+	if delete(w.audience.watches, w); len(w.audience.watches) > 0 {
+		return
+	}
+	delete(s.byPrefix, prefix)
+	if s.lengths[len(prefix)]--; s.lengths[len(prefix)] == 0 {
+		delete(s.lengths, len(prefix))
+	}
+}
+
+// of yields the audiences that watch a key.
+func (s *audiences) of(key string) iter.Seq[*audience] {
+	return func(yield func(*audience) bool) {
+		if !watchable(key) {
+			return
+		}
+		for length := range s.lengths {
+			if length > len(key) {
+				continue
+			}
+			if a := s.byPrefix[key[:length]]; a != nil && !yield(a) {
+				return
+			}
+		}
+	}
+}
+
+// wake tells the watches of a key that there is something new.
+func (s *audiences) wake(key string) {
+	for a := range s.of(key) {
+		for w := range a.watches {
+			w.signal()
+		}
+	}
+}
+
+// wakeAll makes each watch look at the ring and the change logs again.
+func (s *audiences) wakeAll() {
+	for _, a := range s.byPrefix {
+		for w := range a.watches {
+			w.signal()
+		}
+	}
+}
+
+func watchable(key string) bool { return !coord.IsInternalKey(key) && keyname.Database(key) == 0 }

@@ -1,0 +1,74 @@
+package watch
+
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// announced is a version that waits for reports from a quorum, or for readPause, before the key is read.
+type announced struct {
+	version coord.Ballot
+	reports int
+	pause   *time.Timer
+}
+
+// report takes a change from a node's log, and returns true if the caller must now call prefetch.
+//
+// Each replica reports a change, but a watch can send nothing before the key has been read. So the feed starts the
+// read, and the end of the read wakes the watches. The caller holds mu.
+func (f *feed) report(c *coord.KeyChange) bool {
+	l, awaited := f.reads[c.Key], false
+	if l != nil && l.running {
+		return false
+	}
+	cached := l != nil && l.Version.Ballot().Compare(c.Version) >= 0
+	for a := range f.audiences.of(c.Key) {
+		for w := range a.watches {
+			switch {
+			case w.lastKey == c.Key && w.lastVersion.Compare(c.Version) >= 0 && w.repeats < minWindow:
+				w.repeats++
+			case cached:
+				w.signal()
+			case len(w.wake) == 0: // The feed reads no keys for a watch that has not reacted to its last signal.
+				awaited = true
+			}
+		}
+	}
+	if !awaited {
+		return false
+	}
+	a := f.announced[c.Key]
+	if a == nil {
+		key := c.Key
+		a = &announced{pause: time.AfterFunc(readPause, func() { f.prefetch(key) })}
+		f.announced[key] = a
+	}
+	switch order := c.Version.Compare(a.version); {
+	case order > 0:
+		a.version, a.reports = c.Version, 1
+	case order == 0:
+		a.reports++
+	}
+	return a.reports >= f.quorum && a.pause.Stop()
+}
+
+// prefetch starts to read an announced key. If no read can start now, the key's watches take over.
+func (f *feed) prefetch(key string) {
+	f.mu.Lock()
+	version := f.announced[key].version
+	delete(f.announced, key)
+	begun := false
+	if f.reading < maxReading {
+		l := f.readOf(key)
+		begun = l.Version.Ballot().Compare(version) < 0 && l.begin(version, true)
+	}
+	l := f.reads[key]
+	if l == nil || !l.running {
+		f.audiences.wake(key)
+	}
+	f.mu.Unlock()
+	if begun {
+		l.start()
+	}
+}
