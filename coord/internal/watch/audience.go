@@ -9,7 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord/keyname"
 )
 
-// minWindow is how many changes a window keeps however old they are. A watch may sleep
+// minWindow is how many changes a window keeps at any age. A watch may sleep
 // through that many reports of a version that it has sent, and still finds its position in the window.
 const minWindow = 8
 

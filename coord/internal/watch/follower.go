@@ -21,6 +21,8 @@ type follower struct {
 	locked  map[string]*lockedKey    // locked contains the keys that were locked at the last read.
 	settled []byte                   // settled is the resume token as of the last time when all keys in f.pending had been read.
 	token   []byte                   // token is the resume token for the client, or nil if there is none yet.
+
+	keyspace uint64 // keyspace is the keyspace's hash in resume tokens, or 0 before the first token.
 }
 
 // lockedKey is a key whose lock holds the resume token back. The lock's transaction may have committed a change,

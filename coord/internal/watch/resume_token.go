@@ -26,7 +26,10 @@ func diskKey(uuid string) uint64 {
 
 func (f *follower) appendToken(dst []byte, keyspace string) []byte {
 	dst = append(slices.Grow(dst, 20*(1+len(f.logs))), tokenFormat) // A header or a log takes about 20 bytes at most.
-	dst = binary.BigEndian.AppendUint64(dst, diskKey(keyspace))
+	if f.keyspace == 0 {
+		f.keyspace = diskKey(keyspace)
+	}
+	dst = binary.BigEndian.AppendUint64(dst, f.keyspace)
 	dst = binary.AppendUvarint(dst, f.epoch)
 	logs := f.logs
 	// With a quorum of 1, a joining node may hold the only copy of a version that the watch has missed. The token omits

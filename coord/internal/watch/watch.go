@@ -167,6 +167,12 @@ func (w *watch) step(ctx context.Context) error {
 
 // follow switches the watch to the change logs of the current ring's nodes.
 func (w *watch) follow(ctx context.Context) error {
+	// Tenants.Await takes a lock that all watches of the tenant share, and is needed only for a new view.
+	if v := w.hub.cluster.View(); v == w.view && !w.incomplete {
+		if tenant, err := w.hub.cluster.Tenants.Cached(ctx, w.req.Tenant, v.Topology.TenantsEpoch); err != nil || tenant.Keyspace == w.keyspace {
+			return err
+		}
+	}
 	for {
 		v, tenant, err := w.hub.cluster.Tenants.Await(ctx, w.req.Tenant, time.Time{})
 		if err != nil {
