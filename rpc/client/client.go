@@ -31,6 +31,7 @@ type Client struct {
 	next   atomic.Uint32
 	budget budget
 	calls  sync.Pool
+	queues queues
 
 	monitor monitor
 
@@ -61,7 +62,7 @@ func New(conns []*grpc.ClientConn, opts Options) (*Client, error) {
 }
 
 func newClient(opts Options) *Client {
-	c := &Client{opts: opts, calls: sync.Pool{New: newCall}}
+	c := &Client{opts: opts, calls: sync.Pool{New: newCall}, queues: queues{byKey: map[probe]*queue{}}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.conns.Store(new([]*conn))
 	c.caches.Store(new([]*Cache))

@@ -6,10 +6,8 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"time"
 
-	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -46,6 +44,7 @@ const emptyVersion = "version is empty, want one that a read or write has return
 // meantime, Update calls change again with the newer value, so no change is lost. A nil old or new value stands
 // for an absent key. An error from change ends Update and is returned. The key's expiry time is kept.
 // A key that holds a collection causes ErrInvalidRequest, because the result would be stored as a string.
+// Calls on a busy key take turns and give up as in Transact.
 func (c *Client) Update(ctx context.Context, key string, change func(old []byte) (new []byte, err error)) error {
 	if change == nil {
 		return invalid(true, "change is nil, want a function")
@@ -59,44 +58,44 @@ func notAString(key, collection string) *Error {
 	return invalid(true, fmt.Sprintf("the value of %q is a %s, want a string; change it with the Redis protocol", key, collection))
 }
 
-// maxUpdateBackoff limits the pause before Client.Update tries again after another client has changed the key.
-const maxUpdateBackoff = 100 * time.Millisecond
-
 func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
 	change, keepTTL, idempotencyKey := req.Update, req.KeepTTL, req.IdempotencyKey
 	req.Update = nil
-	current := &Current{Omitted: true}
+	call, keys := c.queues.contend(ctx, cmp.Or(req.Tenant, c.opts.Tenant)), []string{req.Key}
+	defer func() { call.leave() }()
+	read := ReadRequest{Key: req.Key, Tenant: req.Tenant, Level: req.Level, Raw: req.Raw}
 	for round := 1; ; round++ {
-		if current.Omitted {
-			found, err := c.Read(ctx, ReadRequest{Key: req.Key, Tenant: req.Tenant, Level: req.Level, Raw: req.Raw})
-			if err != nil && !errors.Is(err, ErrKeyNotFound) {
-				return WriteResult{}, err
-			}
-			current = &Current{Absent: err != nil, Value: found.Value, Type: found.Type, Version: found.Version}
+		if (round > 1 || call.mustQueue(keys)) && !call.await(ctx, keys) {
+			return WriteResult{}, call.giveUp(ctx)
+		}
+		current, err := c.Read(ctx, read)
+		absent := errors.Is(err, ErrKeyNotFound)
+		if err != nil && !absent {
+			return WriteResult{}, err
 		}
 		if current.Type != "" {
 			return WriteResult{}, notAString(req.Key, current.Type)
 		}
 		value, err := change(current.Value)
-		if err != nil || value == nil && current.Absent {
+		if err != nil || value == nil && absent {
 			return WriteResult{}, err
 		}
 		req.Value, req.Delete, req.KeepTTL = value, value == nil, keepTTL && value != nil
-		req.IfAbsent, req.IfVersion = current.Absent, current.Version
+		req.IfAbsent, req.IfVersion = absent, current.Version
 		if idempotencyKey != "" && round > 1 { // Each retry after a conflict needs its own idempotency key, or it would get the stored rejection.
 			req.IdempotencyKey = fmt.Sprintf("%x-%d", sha256.Sum256([]byte(idempotencyKey)), round)
 		}
-		result, err := c.Write(ctx, req)
-		var failed *Error
-		if !errors.As(err, &failed) || !errors.Is(err, ErrConditionNotMet) || failed.Current == nil {
+		var result WriteResult
+		err = call.commit(ctx, func() (err error) {
+			result, err = c.Write(ctx, req)
+			return err
+		})
+		if failed, _ := errors.AsType[*Error](err); !errors.Is(err, ErrConditionNotMet) || failed.Current == nil {
 			return result, err
 		}
-		if !backoff.Sleep(ctx, rand.N(backoff.Ceiling(round, time.Millisecond, maxUpdateBackoff))) {
-			return WriteResult{}, err
-		}
-		current = failed.Current
+		read.Level = Quorum // The rejection's value is outdated after a wait, and so may be that of a single replica.
 	}
 }
 

@@ -63,6 +63,8 @@ func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 		return false
 	case call.mutates() && e.Outcome != NotApplied && !call.repeatable():
 		return false
+	case call.mutates() && e.Reason == "CONTENTION" && time.Until(call.due) < 2*commitReserve:
+		return false // The coordinator gives up early to report a certain outcome, which a hasty attempt would put in doubt.
 	}
 	return e.Code != codes.ResourceExhausted || c.budget.take()
 }

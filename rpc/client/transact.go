@@ -4,17 +4,16 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"math/rand/v2"
+	"slices"
 	"time"
-
-	"google.golang.org/grpc/codes"
-
-	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // Transact runs f as an optimistic transaction: the changes take effect together, and only if no key that f
-// read has changed since. Otherwise f runs again, so f must have no other effects. When ctx or
-// Options.Timeout ends the retries, Transact fails with ErrContention.
+// read has changed since. Otherwise f runs again, so f must have no other effects.
+//
+// After a conflict, the calls of one Client that read and change the same key take turns, in the order of arrival.
+// Shortly before ctx or Options.Timeout ends, a call stops trying, and fails with ErrContention and NotApplied.
+// That error also matches ErrConditionNotMet.
 //
 // A run of f may see keys at different moments. So Transact returns an error from f only after
 // verifying that the run's reads were consistent. The run's changes are then discarded.
@@ -26,7 +25,9 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
-	for round := 1; ; round++ {
+	call := c.queues.contend(ctx, c.opts.Tenant)
+	defer func() { call.leave() }()
+	for {
 		tx := &Tx{client: c, ctx: ctx, values: map[string][]byte{}, types: map[string]string{}}
 		rejection := f(tx)
 		switch {
@@ -38,18 +39,33 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 		if len(tx.request.Then) == 0 && len(tx.request.Compare) <= 1 {
 			return rejection
 		}
-		if result, err := c.Commit(ctx, tx.request); err != nil {
-			return err
-		} else if result.Matched {
-			return rejection
-		}
-		if !backoff.Sleep(ctx, rand.N(backoff.Ceiling(round, time.Millisecond, maxUpdateBackoff))) {
-			return &Error{
-				Code: codes.Aborted, Reason: "CONTENTION", Message: "others have changed the keys of the transaction in every round",
-				Outcome: NotApplied, Attempts: round, cause: ctx.Err(),
+		// Calls that only read a key can all succeed together, and so take turns on that key only after two conflicts.
+		keys := tx.readKeys(call.rounds > 0)
+		if !call.mustQueue(keys) {
+			var result TransactResult
+			if err := call.commit(ctx, func() (err error) {
+				result, err = c.Commit(ctx, tx.request)
+				return err
+			}); err != nil {
+				return err
+			} else if result.Matched {
+				return rejection
 			}
 		}
+		if !call.await(ctx, keys) {
+			return call.giveUp(ctx)
+		}
 	}
+}
+
+// readKeys returns the keys that the run has read: all of these keys, or only those that the run changes.
+func (tx *Tx) readKeys(all bool) (keys []string) {
+	for _, c := range tx.request.Compare {
+		if all || slices.ContainsFunc(tx.request.Then, func(s Step) bool { return s.Key == c.message.Key }) {
+			keys = append(keys, c.message.Key)
+		}
+	}
+	return keys
 }
 
 // Tx is one run of the function of Client.Transact, on the keys of Options.Tenant. A Tx is not safe for

@@ -1,0 +1,145 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/pairdb/coordinator/coord/backoff"
+)
+
+const (
+	// maxConflictBackoff limits the pause before a call tries again after another client has changed a key.
+	maxConflictBackoff = 100 * time.Millisecond
+	// maxTurn is how long a call may keep others waiting, because the call's function or coordinator may be stuck.
+	maxTurn = time.Second
+	// commitReserve is the time before a long deadline in which no commit begins, as the outcome might stay unknown.
+	commitReserve = 250 * time.Millisecond
+)
+
+// queues makes the calls of Update and Transact take turns on the keys that have had a conflict. Of all calls that have
+// read one version, only one can commit, so the cost of a commit would otherwise grow with the number of calls.
+// Only progress depends on the turns. A key's queue exists until no call holds or awaits the turn.
+type queues struct {
+	mu    sync.Mutex
+	byKey map[probe]*queue
+}
+
+type queue struct {
+	turn  chan struct{} // turn is full while a call has the turn.
+	users int           // queues.mu guards users and took.
+	took  time.Duration // took is the duration of the last commit.
+}
+
+// contender is one call of Update or Transact.
+type contender struct {
+	*queues
+	tenant  string
+	due     time.Time
+	reserve time.Duration // reserve is the least time that the call keeps for a commit.
+	took    time.Duration // took is the duration of the last commit on the call's keys, or 0. Writers hold queues.mu.
+	rounds  int           // rounds counts the commits that the call has sent.
+	held    []string      // held has the keys whose turns the call has got.
+	leave   func()        // leave passes on the turns, and may be called again.
+}
+
+// contend begins a call whose context has a deadline. The caller must call leave.
+func (qs *queues) contend(ctx context.Context, tenant string) *contender {
+	due, _ := ctx.Deadline()
+	return &contender{queues: qs, tenant: tenant, due: due, reserve: min(time.Until(due)/8, commitReserve), leave: func() {}}
+}
+
+// mustQueue reports whether the call has had no turn, and other calls take turns on one of the keys.
+func (c *contender) mustQueue(keys []string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.held == nil && slices.ContainsFunc(keys, func(key string) bool { return c.byKey[probe{c.tenant, key}] != nil })
+}
+
+// await waits for the turns on the keys, or pauses if the call has had these turns: the conflict was then with another
+// client. The result reports whether there is still time to read and commit.
+func (c *contender) await(ctx context.Context, keys []string) bool {
+	if !slices.ContainsFunc(keys, func(key string) bool { return !slices.Contains(c.held, key) }) {
+		return backoff.Sleep(ctx, rand.N(backoff.Ceiling(c.rounds, time.Millisecond, maxConflictBackoff))) && c.hasTime(3)
+	}
+	c.leave()
+	c.held = slices.Compact(slices.Sorted(slices.Values(keys))) // A common order prevents deadlocks.
+	var releases []func()
+	release := sync.OnceFunc(func() {
+		for _, release := range releases {
+			release()
+		}
+	})
+	for _, key := range c.held {
+		releases = append(releases, c.acquire(ctx, probe{c.tenant, key}))
+	}
+	timer := time.AfterFunc(maxTurn, release)
+	c.leave = func() { timer.Stop(); release() }
+	return c.hasTime(3) && ctx.Err() == nil
+}
+
+// acquire waits for the turn on one key, or for the end of ctx.
+func (c *contender) acquire(ctx context.Context, key probe) (release func()) {
+	c.mu.Lock()
+	q := c.byKey[key]
+	if q == nil {
+		q = &queue{turn: make(chan struct{}, 1), took: c.took}
+		c.byKey[key] = q
+	}
+	q.users++
+	c.mu.Unlock()
+	acquired := false
+	select {
+	case q.turn <- struct{}{}:
+		acquired = true
+	case <-ctx.Done():
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.took = q.took
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if acquired {
+			q.took = c.took
+			<-q.turn
+		}
+		if q.users--; q.users == 0 {
+			delete(c.byKey, key)
+		}
+	}
+}
+
+// hasTime reports whether the deadline leaves time for a number of commits like the last one.
+func (c *contender) hasTime(commits time.Duration) bool {
+	return time.Until(c.due) > commits*max(c.took, c.reserve/2)
+}
+
+// commit calls send, unless the response might come after the deadline.
+func (c *contender) commit(ctx context.Context, send func() error) error {
+	if !c.hasTime(2) {
+		return c.giveUp(ctx)
+	}
+	began := time.Now()
+	err := send()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.rounds, c.took = c.rounds+1, min(time.Since(began), maxTurn)
+	return err
+}
+
+// giveUp returns the error of a call that has run out of time without an effect.
+func (c *contender) giveUp(ctx context.Context) *Error {
+	e := timedOut(true, false, cmp.Or(ctx.Err(), context.DeadlineExceeded))
+	if e.Attempts = c.rounds; c.rounds > 0 || c.held != nil {
+		e.Code, e.Reason, e.Message, e.kind = codes.Aborted, "CONTENTION", "others kept changing the keys", ErrConditionNotMet
+	} else if ctx.Err() == nil {
+		e.Message = "too little time was left for the commit"
+	}
+	return e
+}
