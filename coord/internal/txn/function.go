@@ -24,6 +24,7 @@ type decision struct {
 	// A provisional version differs from all real versions, which is all that a comparison needs.
 	provisional map[string]coord.ChangeID
 	read        map[*key]bool // read has the keys that a member has used.
+	advanced    int           // advanced counts the members without an outcome that have found further keys.
 }
 
 // outcome is what one member gets once the changes before it are committed.
@@ -51,11 +52,14 @@ func (g *group) decide(now time.Time) *decision {
 			continue
 		}
 		r.slow = time.Since(started) > maxDecideTime
-		if len(o.missing) > 0 {
+		if known := len(r.Reads) + len(r.Writes); len(o.missing) > 0 {
 			if r.do(func() error { return r.discover(o.missing, first) }) && first {
-				g.index()
+				if g.index(); len(r.Writes) > 0 && !g.queue.extend(g, r) {
+					g.postpone(func(*member) bool { return true }, r.room)
+				}
 				return nil
 			}
+			d.advanced += min(len(r.Reads)+len(r.Writes)-known, 1)
 		} else if first || d.fits(&o) {
 			d.add(o, coord.ChangeID{Timestamp: now.UnixNano(), Writer: writer, Part: uint32(len(d.outcomes))})
 		}

@@ -270,7 +270,7 @@ func (g *group) respond(d *decision) {
 		}
 	}
 	// The next group is hardly larger than this one was of use, or each group would lock the keys of all members in vain.
-	g.postpone(func(*member) bool { return true }, min(2*len(d.outcomes), maxMembers))
+	g.postpone(func(*member) bool { return true }, min(2*len(d.outcomes)+d.advanced, maxMembers))
 }
 
 // postpone leaves members for a later group, which has at most room members.

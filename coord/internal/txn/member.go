@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -93,7 +94,7 @@ func (r *member) foreseen(name string) bool {
 }
 
 // discover adds keys that the member's function has read or changed, and enforces the limit of undeclared keys.
-// Only the first member of a decision gets keys that were not foreseen: for a later member, such keys may depend on
+// A member that is not the first of a decision gets only one key that was not foreseen: such keys may depend on
 // the changes of earlier members, and then differ in the next run.
 func (r *member) discover(found keySet, first bool) error {
 	for name, writable := range found {
@@ -102,7 +103,7 @@ func (r *member) discover(found keySet, first bool) error {
 			continue
 		}
 		if !r.foreseen(name) {
-			if !first {
+			if !first && r.undeclared > 0 {
 				continue
 			}
 			if r.undeclared++; r.undeclared > coord.MaxUndeclaredKeys {
@@ -111,6 +112,11 @@ func (r *member) discover(found keySet, first bool) error {
 		}
 		if err := r.add(name, writable); err != nil {
 			return err
+		}
+		if writable { // The queue orders members by Reads and Writes, whose arrays belong to the caller.
+			r.Writes = append(slices.Clip(r.Writes), name)
+		} else {
+			r.Reads = append(slices.Clip(r.Reads), name)
 		}
 	}
 	return nil

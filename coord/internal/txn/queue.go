@@ -153,6 +153,20 @@ func (q *queue) detach(members []*member) {
 	q.start(members, nil)
 }
 
+// extend assigns the keys that a member has discovered to the member's group, unless another group conflicts with them.
+func (q *queue) extend(g *group, r *member) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.busy(r, g) {
+		return false
+	}
+	if q.running[g] == nil {
+		q.running[g] = keySet{}
+	}
+	q.running[g].include(r)
+	return true
+}
+
 // finish removes a group, puts its unfinished members at the front of the queue, and starts further groups.
 func (q *queue) finish(g *group, unfinished []*member) {
 	q.mu.Lock()
