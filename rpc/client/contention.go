@@ -33,7 +33,7 @@ type queues struct {
 type queue struct {
 	turn  chan struct{} // turn is full while a call has the turn.
 	users int           // queues.mu guards users and took.
-	took  time.Duration // took is the duration of the last commit.
+	took  time.Duration // took is the duration of the slowest recent commit.
 }
 
 // contender is one call of Update or Transact.
@@ -42,7 +42,7 @@ type contender struct {
 	tenant  string
 	due     time.Time
 	reserve time.Duration // reserve is the least time that the call keeps for a commit.
-	took    time.Duration // took is the duration of the last commit on the call's keys, or 0. Writers hold queues.mu.
+	took    time.Duration // took is the duration of the slowest recent commit on the call's keys, or 0. Writers hold queues.mu.
 	rounds  int           // rounds counts the commits that the call has sent.
 	held    []string      // held has the keys whose turns the call has got.
 	leave   func()        // leave passes on the turns, and may be called again.
@@ -115,7 +115,7 @@ func (c *contender) acquire(ctx context.Context, key probe) (release func()) {
 	}
 }
 
-// hasTime reports whether the deadline leaves time for a number of commits like the last one.
+// hasTime reports whether the deadline leaves time for a number of commits.
 func (c *contender) hasTime(commits time.Duration) bool {
 	return time.Until(c.due) > commits*max(c.took, c.reserve/2)
 }
@@ -129,7 +129,7 @@ func (c *contender) commit(ctx context.Context, send func() error) error {
 	err := send()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.rounds, c.took = c.rounds+1, min(time.Since(began), maxTurn)
+	c.rounds, c.took = c.rounds+1, max(min(time.Since(began), maxTurn), c.took*7/8) // A rejection is quicker than a commit.
 	return err
 }
 

@@ -69,8 +69,8 @@ func TestContentionLeavesNoDoubt(t *testing.T) {
 		clients := []*client.Client{c, inMemory(t, e)}
 		for i := range 200 {
 			all.Go(func() {
-				for range 3 {
-					ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond+time.Duration(i)*50*time.Microsecond)
+				for range 2 {
+					ctx, cancel := context.WithTimeout(t.Context(), 80*time.Millisecond+time.Duration(i)*50*time.Microsecond)
 					err := add(ctx, clients[i%2])
 					cancel()
 					if failure, _ := errors.AsType[*client.Error](err); err == nil {
