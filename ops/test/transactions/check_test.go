@@ -41,7 +41,7 @@ var checkScenarios = []scenario{
 	{"a late check does not count", finds(mutant.ChecksLate), func(w *world) {
 		createAndDelete(w, func() {
 			w.Until("the deletion is collected", func() bool {
-				found, _ := w.b.read("new", coord.Quorum, time.Second)
+				found, _ := w.b.read("z", coord.Quorum, time.Second)
 				return found.Change == coord.ChangeID{}
 			})
 		})
@@ -84,25 +84,25 @@ var checkScenarios = []scenario{
 	}},
 }
 
-// createAndDelete lets a snapshot find a key absent twice, and y as it was only while that key existed.
+// createAndDelete lets a snapshot find z absent twice, and y as it was only while z existed. Keys are read in sorted order.
 func createAndDelete(w *world, afterDeletion func()) {
 	held := w.a.hold(on("y"))
 	seen := start(w, func() values {
-		found, _ := w.a.transact(snapshot("y", "new"))
+		found, _ := w.a.transact(snapshot("y", "z"))
 		return found
 	})
 	held.await()
-	w.b.put("new", "1")
+	w.b.put("z", "1")
 	w.b.put("y", "while it exists")
 	time.Sleep(moment)
 	between := w.a.stall(on("y", coord.CallHead), 2) // the checks of the two keys
 	held.lift()
 	between.await()
 	w.b.put("y", "later")
-	w.b.put("new", "")
+	w.b.put("z", "")
 	afterDeletion()
 	between.lift()
-	if found := seen(); found["y"] == "while it exists" && found["new"] == "" {
+	if found := seen(); found["y"] == "while it exists" && found["z"] == "" {
 		w.Errorf("the snapshot has %v", found)
 	}
 }
