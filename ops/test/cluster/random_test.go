@@ -20,7 +20,7 @@ var (
 	runs      = flag.Int("cluster.runs", 12, "number of runs of each test with random faults")
 	firstSeed = flag.Uint64("cluster.seed", 1, "seed of the directed tests, and of the first run of TestRandomFaults")
 
-	onlyTransactions = flag.Bool("cluster.only-transactions", false, "leave watches and backups out of TestRandomFaultsWithTransactions")
+	onlyTransactions = flag.Bool("cluster.only-transactions", false, "leave watches, backups and damaged files, which cost most, out of TestRandomFaultsWithTransactions")
 )
 
 // maxSkew is how far a random fault sets a clock ahead or back.
@@ -227,7 +227,7 @@ func (n *nemesis) changeTopology() (await func()) {
 		topology := c.Topology()
 		node.Revert(snapshot)
 		return func() { c.AwaitRebuild(*topology.Node(node.ID)) }
-	case kind == 6:
+	case kind == 6 && !*onlyTransactions:
 		node.Pad(24)
 		node.Damage(ring.Token(n.rand.Uint64()))
 		n.pause(time.Second)

@@ -71,7 +71,7 @@ func number(value string) int {
 const transactionTimeout = 2 * time.Second
 
 // burstPause is the longest pause of a client between two bursts.
-const burstPause = 1500 * time.Millisecond
+const burstPause = 2500 * time.Millisecond
 
 // burst calls send several times at once with the same coordinator, so that the transactions share a commit. They queue
 // behind a transaction that may change all keys, and changes none.

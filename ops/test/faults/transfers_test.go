@@ -13,6 +13,7 @@ import (
 	"time"
 
 	driver "github.com/redis/go-redis/v9"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -45,21 +46,22 @@ func (r *round) coordinators() []*server {
 	return r.servers[first : first+2]
 }
 
-// burstSize is how many requests on the same accounts are sent at once, so that transfers share commits.
-const burstSize = 16
+// A burst is burstLength requests on the same accounts, burstSize at a time, so that transfers share commits.
+const burstLength, burstSize = 64, 16
 
 // bankThrough moves amounts between accounts through gRPC and Redis until ctx ends, and checks
 // that their total stays 0.
 func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
-	for ; ctx.Err() == nil; harness.Pause(ctx, time.Duration(rng.Float64()*burstSize*faultClients/float64(*faultsRate)*float64(time.Second))) {
-		order, amount, began := rng.Perm(accounts), 1+rng.Int64N(1000), time.Now()
+	for ; ctx.Err() == nil; harness.Pause(ctx, time.Duration(rng.Float64()*burstLength*faultClients/float64(*faultsRate)*float64(time.Second))) {
+		order, amount := rng.Perm(accounts), 1+rng.Int64N(1000)
 		from, to, shared := order[0], order[1], fmt.Sprint(rng.Uint64())
 		r.mu.Lock()
 		earlier := r.bank.highest[from]
 		r.mu.Unlock()
-		var running sync.WaitGroup
-		for range burstSize {
-			kind, own, short := rng.IntN(16), fmt.Sprint(rng.Uint64()), time.Duration(rng.Int64N(int64(100*time.Millisecond)))
+		var running errgroup.Group
+		running.SetLimit(burstSize)
+		for i := 0; i < burstLength && ctx.Err() == nil; i++ {
+			kind, own, short := rng.IntN(40), fmt.Sprint(rng.Uint64()), time.Duration(rng.Int64N(int64(100*time.Millisecond)))
 			t := transfer{from: from, to: to, amount: amount, id: own, earlier: earlier}
 			switch rng.IntN(6) {
 			case 0:
@@ -67,17 +69,17 @@ func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
 			case 1:
 				t.keyed, t.id = true, shared
 			}
-			running.Go(func() {
-				switch {
-				case kind < 7:
+			running.Go(func() error {
+				switch began := time.Now(); {
+				case kind < 17:
 					r.count(failure{what: "transfer", from: began, write: true, err: r.commit(context.Background(), t)})
-				case kind < 8:
+				case kind < 19:
 					hurried, cancel := context.WithTimeout(ctx, short)
 					defer cancel()
 					_ = r.commit(hurried, t) // A short deadline is reason enough to fail.
-				case kind < 14:
+				case kind < 38:
 					r.transferred(transferWithRedis(ctx, s, account(from), account(to), amount))
-				case kind < 15:
+				case kind < 39:
 					r.count(failure{what: "audit", from: began, err: r.audit()})
 				default:
 					var balances *driver.SliceCmd
@@ -85,9 +87,10 @@ func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
 						r.checkTotal(len(balances.Val()), func(i int) string { text, _ := balances.Val()[i].(string); return text })
 					}
 				}
+				return nil
 			})
 		}
-		running.Wait()
+		_ = running.Wait()
 	}
 }
 
