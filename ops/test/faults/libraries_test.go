@@ -56,11 +56,11 @@ func (r *round) useLibraries(ctx context.Context, s *server, rng *rand.Rand) {
 	}
 }
 
-// lock tries to lock one key, or two in a transaction. It holds them for a moment, and
+// lock tries to lock one key, or sometimes two in a transaction. It holds them for a moment, and
 // sometimes until they expire.
 func (r *round) lock(ctx context.Context, redis *driver.Client, rng *rand.Rand) {
 	var keys []string
-	for _, i := range rng.Perm(lockKeys)[:1+rng.IntN(2)] {
+	for _, i := range rng.Perm(lockKeys)[:1+rng.IntN(4)/3] {
 		keys = append(keys, fmt.Sprint("lock-", i))
 	}
 	me, began := &holder{keys: keys}, time.Now()

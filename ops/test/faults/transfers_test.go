@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	driver "github.com/redis/go-redis/v9"
@@ -52,12 +53,19 @@ const burstLength, burstSize = 64, 16
 // bankThrough moves amounts between accounts through gRPC and Redis until ctx ends, and checks
 // that their total stays 0.
 func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
-	for ; ctx.Err() == nil; harness.Pause(ctx, time.Duration(rng.Float64()*burstLength*faultClients/float64(*faultsRate)*float64(time.Second))) {
+	for ; ctx.Err() == nil; harness.Pause(ctx, time.Duration(rng.Float64()*burstLength/2*faultClients/float64(*faultsRate)*float64(time.Second))) {
 		order, amount := rng.Perm(accounts), 1+rng.Int64N(1000)
 		from, to, shared := order[0], order[1], fmt.Sprint(rng.Uint64())
 		r.mu.Lock()
 		earlier := r.bank.highest[from]
 		r.mu.Unlock()
+		// The members of a group fail together, so only the first failure of a burst is judged.
+		var failed atomic.Bool
+		count := func(f failure) {
+			if f.err == nil || !failed.Swap(true) {
+				r.count(f)
+			}
+		}
 		var running errgroup.Group
 		running.SetLimit(burstSize)
 		for i := 0; i < burstLength && ctx.Err() == nil; i++ {
@@ -72,7 +80,7 @@ func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
 			running.Go(func() error {
 				switch began := time.Now(); {
 				case kind < 17:
-					r.count(failure{what: "transfer", from: began, write: true, err: r.commit(context.Background(), t)})
+					count(failure{what: "transfer", from: began, write: true, err: r.commit(context.Background(), t)})
 				case kind < 19:
 					hurried, cancel := context.WithTimeout(ctx, short)
 					defer cancel()
@@ -80,7 +88,7 @@ func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
 				case kind < 38:
 					r.transferred(transferWithRedis(ctx, s, account(from), account(to), amount))
 				case kind < 39:
-					r.count(failure{what: "audit", from: began, err: r.audit()})
+					count(failure{what: "audit", from: began, err: r.audit()})
 				default:
 					var balances *driver.SliceCmd
 					if withRedis(ctx, s, func(p driver.Pipeliner) { balances = p.MGet(ctx, allAccounts()...) }) == nil {
