@@ -18,7 +18,9 @@ type Counters struct {
 	Catalog        CatalogStats
 	WatchResyncs   uint64 // WatchResyncs counts how often a watch sent all keys again after possibly missing changes.
 	Transactions   TransactionStats
-	LastBackup     int64 // LastBackup is when the last verified backup of all tenants began, in Unix seconds, or 0.
+	BackupPause    time.Duration // BackupPause is how long the last snapshot of this coordinator has made writes wait.
+	LostSnapshots  uint64        // LostSnapshots counts the exports that have failed with ErrSnapshotLost.
+	LastBackup     int64         // LastBackup is when the last verified backup of all tenants began, in Unix seconds, or 0.
 }
 
 // MaintenanceStats counts the maintenance work of this coordinator.

@@ -11,11 +11,12 @@ import (
 // Counters returns the engine's totals, without I/O.
 func (c *Coordinator) Counters() coord.Counters {
 	state, hints, watches := c.Cluster.Stats(), c.handoff.Stats(), c.Watches.Stats()
+	pause, lost := c.Backups.Stats()
 	return coord.Counters{
 		HintsReplayed: hints.Replayed, HintsGivenUp: hints.Dropped, HintsInMemory: hints.MemoryBytes,
 		CachedTenants: state.CachedTenants, EvictedTenants: state.EvictedTenants,
 		Catalog: c.Cluster.Catalog().Stats(), Watches: watches.Open, WatchResyncs: watches.Resyncs,
-		Transactions: c.Transactions.Stats(), LastBackup: c.Backups.Last(),
+		Transactions: c.Transactions.Stats(), LastBackup: c.Backups.Last(), BackupPause: pause, LostSnapshots: lost,
 	}
 }
 

@@ -59,7 +59,8 @@ func (s *Service) BeginBackup(ctx context.Context, req coord.BackupRequest) (coo
 type cut struct {
 	coord.Snapshot
 	view    *cluster.View
-	factors []int // factors are the replication factors of the tenants that the snapshots must cover.
+	pause   time.Duration // pause is the time from the hold until the release was sent.
+	factors []int         // factors are the replication factors of the tenants that the snapshots must cover.
 
 	// The following slices have one element for each member that is asked.
 	asked   []*cluster.Peer
@@ -79,6 +80,7 @@ func (s *Service) cut(ctx context.Context, previous *coord.BackupMark) (*cut, er
 		}
 		limit := min(min(max(holdPings*slowest, minHold), maxHold)<<(try-1), coord.MaxHoldTime)
 		held := c.take(ctx, limit, previous, s.cluster.Clock.Wall)
+		s.pause.Store(int64(c.pause))
 		err := c.check()
 		if err != nil && try == maxCuts {
 			err = c.narrow(ctx)
@@ -180,12 +182,14 @@ func (c *cut) narrow(ctx context.Context) error {
 func (c *cut) take(ctx context.Context, limit time.Duration, previous *coord.BackupMark, wall func() time.Time) []*cluster.Peer {
 	t, id := &c.view.Topology, coord.SnapshotID(1+rand.Uint64N(math.MaxUint64))
 	nodes := cluster.Succeeded(c.asked, c.errs)
+	began := time.Now()
 	holding, cancel := context.WithTimeout(ctx, limit/2)
 	defer cancel()
 	moments, holdErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Moment, error) {
 		return p.Replica.HoldCommits(holding, coord.HoldRequest{Snapshot: id, Limit: limit, Epoch: t.Epoch, Generation: p.Disk.Generation()})
 	})
 	mark := coord.BackupMark{Snapshot: id, At: wall(), Epoch: t.Epoch, Nodes: map[string]coord.Moment{}}
+	c.pause = time.Since(began)
 	// The nodes are released even if the client has gone away, because writes are waiting.
 	releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit+protocol.RequestStragglerWait)
 	defer cancel()

@@ -82,6 +82,9 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 	for {
 		began := time.Now()
 		page, err := x.page(ctx)
+		if errors.Is(err, coord.ErrSnapshotLost) {
+			s.lost.Add(1)
+		}
 		if err == nil && page.After != nil && s.cluster.InFlight.Yield(ctx, time.Since(began)) {
 			x.limit = min(x.limit, busyExportPage)
 		}

@@ -27,6 +27,13 @@ type Service struct {
 	kv      *kv.Executor
 	locks   kv.Locks
 	last    atomic.Int64 // last is when the last recorded backup began, in Unix seconds.
+	pause   atomic.Int64 // pause is the time.Duration for which the last cut has held the commits.
+	lost    atomic.Uint64
+}
+
+// Stats returns how long the last snapshot has made writes wait, and how many exports have found their snapshot lost.
+func (s *Service) Stats() (pause time.Duration, lost uint64) {
+	return time.Duration(s.pause.Load()), s.lost.Load()
 }
 
 // New returns a Service that reads and writes keys through x.

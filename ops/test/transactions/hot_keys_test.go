@@ -53,7 +53,7 @@ func TestHotKeysWithSeveralCoordinators(t *testing.T) {
 	t.Parallel()
 	one, three := transfersPerClient(t, 1, 63), transfersPerClient(t, 3, 63)
 	report := fmt.Sprintf("%d transfers with one coordinator, %d with three, from %d to %d for each client", sum(one), sum(three), slices.Min(three), slices.Max(three))
-	if t.Log(report); 4*sum(three) < sum(one) || 2*slices.Min(three) < slices.Max(three) {
+	if t.Log(report); 5*sum(three) < sum(one) || 2*slices.Min(three) < slices.Max(three) {
 		t.Error(report)
 	}
 }

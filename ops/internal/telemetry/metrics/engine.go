@@ -22,6 +22,10 @@ func (p *Page) Engine(read func() coord.Counters) {
 		func() float64 { return float64(len(read().Catalog.Unrecorded)) })
 	p.Gauge("coordinator_last_backup_timestamp_seconds", "When the last verified backup of all tenants began, in Unix time; 0 if none is known.",
 		func() float64 { return float64(read().LastBackup) })
+	p.Gauge("coordinator_snapshot_pause_seconds", "How long this coordinator's last backup has made the storage nodes hold their commits.",
+		func() float64 { return read().BackupPause.Seconds() })
+	p.Counter("coordinator_snapshots_lost_total", "Exports that have failed because too few storage nodes still had the snapshot.",
+		func() uint64 { return read().LostSnapshots })
 	p.add(family{"coordinator_cache_entries", "gauge", "Entries in a cache.", func(w *writer) {
 		w.sample("coordinator_cache_entries", `cache="tenant"`, float64(read().CachedTenants))
 	}})
