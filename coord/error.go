@@ -36,6 +36,10 @@ var (
 	ErrClusterVersion = errors.New("unsupported cluster version")
 	// ErrUpgradeBlocked means that the cluster version cannot be raised yet.
 	ErrUpgradeBlocked = errors.New("the upgrade cannot be finished")
+	// ErrUpgradeUnfinished means that a request needs a higher cluster version than the cluster has.
+	ErrUpgradeUnfinished = errors.New("the upgrade of the cluster is not finished")
+	// ErrIndexIncomplete means that a storage node cannot scan by name yet, and may respond later.
+	ErrIndexIncomplete = fmt.Errorf("%w: it is still building its index by name", ErrReplicaUnavailable)
 	// ErrSnapshotLost means that a storage node no longer has a snapshot, or that too few nodes have the snapshot.
 	ErrSnapshotLost = errors.New("snapshot lost")
 	// ErrNotInSnapshot means that too few replicas of a tenant have taken part in a snapshot. A retry cannot help.

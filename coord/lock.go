@@ -78,6 +78,9 @@ func IsInternalKey(key string) bool {
 	return key != "" && key[0] == '\x01' && (IsLeaseKey(key) || IsRecordKey(key) || strings.HasPrefix(key, receiptPrefix))
 }
 
+// InternalPrefixes returns the prefixes of all internal keys.
+func InternalPrefixes() []string { return []string{leasePrefix, receiptPrefix, recordPrefix} }
+
 // RecordKey returns the key of the transaction record with a name.
 func RecordKey(name string) string { return recordPrefix + name }
 

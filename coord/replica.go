@@ -162,7 +162,7 @@ type NodeReporter interface {
 
 // Scanner is the role of a storage node that reads many keys at once.
 type Scanner interface {
-	// Scan lists keys in the order of Position.
+	// Scan lists keys in the order that the request asks for.
 	Scan(context.Context, ScanRequest) (ScanPage, error)
 	// Checksums returns a checksum of each span, so that nodes can be compared without listing keys. To limit the
 	// work, a replica may respond for the first spans only, but always for at least one span.
@@ -275,7 +275,30 @@ func (p Position) Compare(q Position) int {
 	return cmp.Or(cmp.Compare(p.Token, q.Token), cmp.Compare(p.Keyspace, q.Keyspace), cmp.Compare(p.Key, q.Key))
 }
 
-// ScanRequest asks for the keys in a span of tokens, after a position.
+// Order is the order of a scan or a listing.
+type Order uint8
+
+const (
+	// ByToken is the order of Position.Compare, in which replicas store keys.
+	ByToken Order = iota
+	// ByName is the ascending order of the keys' bytes, within one keyspace. ByName needs ClusterVersion2.
+	ByName
+	// ByNameReversed is ByName from the end.
+	ByNameReversed
+)
+
+// Compare returns a negative number if p comes before q in this order, and 0 if both are the same.
+func (o Order) Compare(p, q Position) int {
+	switch o {
+	case ByName:
+		return cmp.Compare(p.Key, q.Key)
+	case ByNameReversed:
+		return cmp.Compare(q.Key, p.Key)
+	}
+	return p.Compare(q)
+}
+
+// ScanRequest asks for the keys in a span of tokens, or in a range of names, after a position.
 type ScanRequest struct {
 	// Epoch is the epoch of the caller's ring, or 0 to skip the check of the epoch. The page includes the effects of
 	// all calls with lower epochs, and no call with a lower epoch takes effect afterwards.
@@ -285,6 +308,11 @@ type ScanRequest struct {
 	Keyspace   string    // An empty Keyspace selects all keyspaces.
 	Prefix     string    // Prefix limits the scan to keys with this prefix.
 	After      *Position // A nil After starts at the beginning of Span.
+	// An Order other than ByToken needs a Keyspace, excludes Snapshot, Since and DeadFor, and ignores Span. The scan then
+	// costs only as much as its result, or fails with ErrIndexIncomplete. The next three fields apply only to such a scan.
+	Order      Order
+	Start, End string   // Start is the lowest key to list, and End the key above the highest. An empty End means no limit.
+	Skip       []string // Skip has the prefixes of keys that are not listed.
 	// A nonzero DeadFor limits the scan to the candidates for garbage collection:
 	//   - tombstones and expired versions that the node has held for at least DeadFor by Heartbeat.Clock, and whose
 	//     timestamps are before the node's wall clock,

@@ -114,8 +114,13 @@ type KeysRequest struct {
 	// Database selects the keys of one Redis database (see package keyname), or is AllDatabases.
 	Database int
 	Prefix   string // Prefix limits the escaped key names (keyname.Stored), or the lease names if Leases is set.
-	// After is KeysPage.Next of the previous page, or nil for the first page.
-	After  *Position
+	// Start is the lowest name to list, and End the name above the highest. An empty End means no limit.
+	Start, End string
+	Reverse    bool // Reverse lists the same names from the highest.
+	// After is KeysPage.Next of the previous page, or nil for the first page. The listing keeps the order of After.
+	// A first page is ordered by name. If the cluster cannot list by name yet, a request without Start, End and Reverse
+	// is ordered by token instead, and any other request fails.
+	After  *Cursor
 	Limit  int  // Limit is the maximum number of keys, from 1 to MaxScanPage.
 	Leases bool // Leases lists the held leases instead of keys.
 	// Undecided makes the listing include deleted or expired keys that are locked, or whose last version may be uncommitted.
@@ -123,13 +128,24 @@ type KeysRequest struct {
 	Values    bool // Values asks for small values along with the keys (see KeysPage.Values).
 }
 
-// KeysPage is a page of keys, in the order of tokens. Next is nil at the end.
+// Ranged reports whether the request makes sense only in the order of names.
+func (r *KeysRequest) Ranged() bool { return r.Start != "" || r.End != "" || r.Reverse }
+
+// Cursor is the place after which a listing continues. The zero Cursor is the start of a listing by token, which reads
+// a whole tenant at less cost than a listing by name.
+type Cursor struct {
+	Order Order
+	Position
+}
+
+// KeysPage is a page of keys. Next is nil at the end.
 type KeysPage struct {
+	Ordered  bool // Ordered is set if the listing is ordered by name.
 	Keys     []string
 	Types    []ValueType // Types[i] is the type of Keys[i].
 	Expiring []bool      // Expiring[i] is set if Keys[i] has an expiry.
 	Leases   []HeldLease // Leases replaces Keys if KeysRequest.Leases is set.
-	Next     *Position
+	Next     *Cursor
 	// Values has the committed values of up to ShortValueBytes each, in the order of Keys and up to a total size.
 	Values []ListedValue
 }

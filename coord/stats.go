@@ -34,10 +34,15 @@ type NodeStats struct {
 	BlockCacheBytes                  int64
 	BlockCacheHits, BlockCacheMisses uint64
 
-	KeyCacheBytes                int64
-	KeyCacheHits, KeyCacheMisses uint64
-	// KeyCacheComplete is the share of the key space, from 0 to 1, in which the cache has the metadata of every key.
-	KeyCacheComplete float64
+	KeyCache      KeyCacheStats
+	IndexedByName bool // IndexedByName is set once the node can list keys by name.
+}
+
+// KeyCacheStats describes a storage node's cache of versions and short values.
+type KeyCacheStats struct {
+	Bytes        int64
+	Hits, Misses uint64
+	Complete     float64 // Complete is the share of the key space, from 0 to 1, in which the cache has the metadata of every key.
 }
 
 // PoolStats describes the use of a pool of database connections. Counters begin at 0 when the pool opens.

@@ -20,7 +20,7 @@ const (
 )
 
 // ClusterVersion2 is the cluster version of release 0.2.0. In that version, storage nodes take snapshots,
-// and coordinators share Lua scripts.
+// and keep an index of the keys by name, and coordinators share Lua scripts.
 const ClusterVersion2 ClusterVersion = 2
 
 const epochsPerVersion = 1_000_000_000

@@ -404,6 +404,7 @@ func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 		b.Remove(c.key)
 	}
 	if created != 0 {
+		n.names.Update(b, key, created > 0)
 		if c.key = layout.AppendIndexKey(c.key[:0], key); created > 0 {
 			b.Put(c.key, nil)
 		} else {

@@ -187,6 +187,10 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 		n.records.unindexed.Store(true)
 		n.records.reindexFrom = nil
 	}
+	if touches(keys, layout.Name) {
+		n.names.Rebuild(b)
+		n.names.signal()
+	}
 	if touches(keys, layout.Change) || touches(keys, layout.Watch) {
 		b.RemoveAll(layout.Change, layout.Watch)
 		n.changes.Clear()
@@ -211,6 +215,7 @@ func (n *Node) saveState(b *layout.Batch) {
 	if n.records.unindexed.Load() {
 		b.PutNumber(layout.UnindexedKey, 1)
 	}
+	n.names.Save(b)
 	b.PutJSON([]byte(layout.CatalogKey), n.catalog.topology)
 	for _, r := range n.catalog.tenants {
 		b.PutJSON(append([]byte{layout.Tenant}, r.ID...), r)

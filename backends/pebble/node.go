@@ -41,6 +41,7 @@ type Node struct {
 	disk      *diskstate.Disk
 	space     *space.Monitor
 	scrubber  *scrub.Scrubber
+	names     nameIndex
 	snapshotter
 
 	epoch         epochState
@@ -97,7 +98,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		space:  space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
 		failed: make(chan error, 1),
 	}
-	n.snapshotter.node = n
+	n.snapshotter.node, n.names.node, n.names.wake = n, n, make(chan struct{}, 1)
 	files := newFiles(opts.FS, opts.Dir, opts.Sync)
 	log := &logger{files: files, warn: n.warn}
 	files.full = func(err error) {
@@ -154,7 +155,7 @@ func (n *Node) loadState() error {
 	n.promises = acceptor.NewPromises(int64(promised), n.opts.Wall, n.opts.MaxClockOffset)
 	n.epoch.promised.Store(int64(promised))
 	n.tree.MoveHorizon(expiry.After(n.opts.Wall()), nil)
-	if err := cmp.Or(n.catalog.load(db), n.lowWaterMarks.load(db), n.history.Load(db)); err != nil {
+	if err := cmp.Or(n.catalog.load(db), n.lowWaterMarks.load(db), n.history.Load(db), n.names.Load(db)); err != nil {
 		return err
 	}
 	if n.disk, err = diskstate.Load(db, n.opts.ID, uuid, incarnation); err != nil {
@@ -167,6 +168,8 @@ func (n *Node) loadState() error {
 		return err
 	}
 	b.PutNumber(layout.IncarnationKey, incarnation)
+	n.beginFormats(n.epoch.current.Load(), b) // The stored state of the index may have been lost with a damaged table.
+	defer n.names.Publish()
 	return n.db.commit(b)
 }
 
@@ -187,6 +190,7 @@ func (n *Node) start(m memory) {
 	n.running.Go(n.countTree)
 	n.running.Go(n.reclaim)
 	n.running.Go(n.scrub)
+	n.running.Go(n.names.build)
 	n.db.files.running.Store(true)
 }
 
@@ -355,9 +359,10 @@ func (n *Node) Stats() coord.NodeStats {
 		s.TableBytesWritten += level.TableBytesFlushed + level.TableBytesCompacted // Pebble's total would include the write-ahead log.
 	}
 	cached := n.records.cache.Stats()
-	s.KeyCacheBytes, s.KeyCacheComplete, s.KeyCacheHits, s.KeyCacheMisses = cached.Bytes, cached.Complete, n.records.cache.hits.Load(), n.records.cache.misses.Load()
+	s.KeyCache.Bytes, s.KeyCache.Complete, s.KeyCache.Hits, s.KeyCache.Misses = cached.Bytes, cached.Complete, n.records.cache.hits.Load(), n.records.cache.misses.Load()
 	s.DiskStalled = n.committer.stalled()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
+	s.IndexedByName = n.names.Complete()
 	s.Snapshots = n.snapshots.Stats()
 	var bytes int64
 	s.QueuedReads, bytes = n.calls.reads.length()

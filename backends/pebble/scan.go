@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -111,6 +112,9 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return page, fmt.Errorf("%w: %w: limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Limit)
 	}
+	if req.Order != coord.ByToken && (req.Order > coord.ByNameReversed || req.Keyspace == "" || req.Snapshot != 0 || req.DeadFor != 0 || req.Since != coord.Moment{}) {
+		return page, fmt.Errorf("%w: %w: a scan by name needs a keyspace, and reads all current keys", coord.ErrReplicaRejected, coord.ErrInvalidRequest)
+	}
 	if req.Snapshot != 0 {
 		req.Epoch = 0
 	}
@@ -127,7 +131,9 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 			return err
 		})
 	}
-	if err != nil {
+	if errors.Is(err, coord.ErrIndexIncomplete) {
+		return coord.ScanPage{}, err
+	} else if err != nil {
 		return coord.ScanPage{}, fmt.Errorf("%w: scan: %w", coord.ErrReplicaUnavailable, err)
 	}
 	return page, nil
@@ -141,13 +147,13 @@ func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coo
 	}
 	page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
 	visits, size, values := 0, 0, 0
-	err = n.records.walk(ctx, r, keyspace, req.Span, req.After, func(at coord.Position, rec *record) (bool, error) {
+	add := func(at coord.Position, rec *record) (bool, error) {
 		if len(page.Items) == req.Limit || size > maxScanBytes || values >= max(req.ValueBytes, 1) {
 			page.Next = &page.Items[len(page.Items)-1].Position
 			return false, nil
 		}
 		unchanged := !rec.stored.exported().After(req.Since) && rec.head.Lock == nil
-		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) {
+		if rec.head.Exists() && (req.Keyspace == "" || at.Keyspace == req.Keyspace) && strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) {
 			item, listed := coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged}, true
 			held := max(now-n.clock.heldSince(rec.stored), 0)
 			if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
@@ -168,11 +174,16 @@ func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coo
 			}
 		}
 		if visits++; visits == maxScanVisits {
-			page.Next = &at
+			page.Next = new(at)
 			return false, nil
 		}
 		return true, nil
-	})
+	}
+	if req.Order == coord.ByToken {
+		err = n.records.walk(ctx, r, keyspace, req.Span, req.After, add)
+	} else {
+		err = n.names.walk(ctx, req, add)
+	}
 	return page, err
 }
 

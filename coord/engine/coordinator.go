@@ -126,7 +126,7 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	return errors.Join(err, c.Cluster.Disconnect(), c.Cluster.Identity.Release())
 }
 
-// Keys lists a page of a tenant's keys, ordered by ring token.
+// Keys lists a page of a tenant's keys.
 func (c *Coordinator) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysPage, error) {
 	return c.KV.Keys(ctx, req, c.Transactions)
 }

@@ -33,7 +33,7 @@ func TestKeysAcrossNodes(t *testing.T) {
 		}
 		for _, limit := range []int{7, 1000} {
 			got := map[string]bool{}
-			for after := (*coord.Position)(nil); ; {
+			for after := (*coord.Cursor)(nil); ; {
 				page, err := e.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Prefix: "user:", After: after, Limit: limit})
 				if err != nil {
 					t.Fatal(err)
@@ -79,7 +79,7 @@ func TestKeysOfARecreatedTenant(t *testing.T) {
 		}
 		for _, limit := range []int{1, 7, 1000} {
 			got := map[string]bool{}
-			for after := (*coord.Position)(nil); ; {
+			for after := (*coord.Cursor)(nil); ; {
 				page, err := e.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, After: after, Limit: limit})
 				if err != nil {
 					t.Fatal(err)
@@ -125,11 +125,11 @@ func TestPagePositionsHideOtherTenants(t *testing.T) {
 					return coord.ScanPage{Next: end}, nil
 				}})
 			}
-			page, err := coordinator.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Limit: 10})
+			page, err := coordinator.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, After: new(coord.Cursor), Limit: 10})
 			if err != nil || page.Next == nil {
 				t.Fatalf("%+v: %+v, %v", *end, page, err)
 			}
-			next := *page.Next
+			next := page.Next.Position
 			switch {
 			case end.Keyspace == cluster.Tenant:
 				if next != *end {
@@ -150,7 +150,7 @@ func TestListingOfManyNodes(t *testing.T) {
 		c := newCluster(t, nodes)
 		var sent, continued atomic.Int64
 		var failing atomic.Bool
-		var from atomic.Pointer[coord.Position] // of the page
+		var from atomic.Pointer[coord.Cursor] // of the page
 		for _, n := range c.Nodes() {
 			store := n.Store()
 			n.Intercept(scanner{store, func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
@@ -158,7 +158,7 @@ func TestListingOfManyNodes(t *testing.T) {
 				if r.Prefix == "" { // maintenance
 					return page, err
 				}
-				if r.After != nil && (from.Load() == nil || *r.After != *from.Load()) {
+				if r.After != nil && (from.Load() == nil || *r.After != from.Load().Position) {
 					if continued.Add(1); failing.Load() {
 						return coord.ScanPage{}, coord.ErrReplicaUnavailable
 					}

@@ -92,7 +92,7 @@ func TestClusterAdoptsZones(t *testing.T) {
 		// Without one zone, each key has a majority. Without two, some have none.
 		list := func() ([]string, error) {
 			var keys []string
-			for after := (*coord.Position)(nil); ; {
+			for after := (*coord.Cursor)(nil); ; {
 				page, err := e.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, After: after, Limit: 7})
 				keys = append(keys, page.Keys...)
 				if after = page.Next; err != nil || after == nil {

@@ -201,7 +201,7 @@ func TestScanEndsWithItsToken(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		engine := &script{keys: func(coord.KeysRequest) (coord.KeysPage, error) {
 			time.Sleep(10 * time.Millisecond)
-			return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Position{Token: 1, Keyspace: "shop", Key: "k"}}, nil
+			return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Cursor{Position: coord.Position{Token: 1, Keyspace: "shop", Key: "k"}}}, nil
 		}}
 		_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t)})
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

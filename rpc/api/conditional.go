@@ -83,12 +83,12 @@ func (s *service) ReleaseLease(ctx context.Context, req *coordinatorpb.ReleaseLe
 }
 
 func (s *service) ListLeases(ctx context.Context, req *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error) {
-	leases, next, err := s.gate.Leases(ctx, req.TenantId, req.Prefix, req.PageSize, req.PageToken)
+	page, next, err := s.gate.Leases(ctx, rangeOf(req, req.PageToken), req.PageSize)
 	if err != nil {
 		return nil, err
 	}
-	resp := &coordinatorpb.ListLeasesResponse{Leases: make([]*coordinatorpb.HeldLease, len(leases)), NextPageToken: next}
-	for i, l := range leases {
+	resp := &coordinatorpb.ListLeasesResponse{Leases: make([]*coordinatorpb.HeldLease, len(page.Leases)), NextPageToken: next, Ordered: page.Ordered}
+	for i, l := range page.Leases {
 		resp.Leases[i] = &coordinatorpb.HeldLease{Name: l.Name, Holder: l.Holder, FencingToken: l.Token, LeftMs: max(l.Left.Milliseconds(), 1)}
 	}
 	return resp, nil

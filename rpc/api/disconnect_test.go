@@ -48,7 +48,7 @@ func TestClientThatLeaves(t *testing.T) {
 				return coord.KeysPage{}, abandoned(ctx)
 			}
 			once.Do(func() { close(reached) })
-			return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Position{Key: "k"}}, nil
+			return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Cursor{Position: coord.Position{Key: "k"}}}, nil
 		},
 	}
 	scan := func(ctx context.Context, conn *grpc.ClientConn) {

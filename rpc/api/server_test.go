@@ -220,7 +220,7 @@ func TestListKeys(t *testing.T) {
 	client := startClient(t, &script{keys: func(r coord.KeysRequest) (coord.KeysPage, error) {
 		asked = append(asked, r)
 		if r.After == nil {
-			return coord.KeysPage{Keys: []string{"a", "b"}, Next: &coord.Position{Token: 9, Keyspace: "t", Key: "b"}}, nil
+			return coord.KeysPage{Keys: []string{"a", "b"}, Next: &coord.Cursor{Position: coord.Position{Token: 9, Keyspace: "t", Key: "b"}}}, nil
 		}
 		return coord.KeysPage{Keys: []string{"c"}}, nil
 	}})
@@ -236,7 +236,7 @@ func TestListKeys(t *testing.T) {
 		t.Errorf("pages %v and %v", first, second)
 	}
 	if asked[0].Limit != 2 || asked[0].Prefix != "p" || asked[1].Limit != check.DefaultPageSize ||
-		*asked[1].After != (coord.Position{Token: 9, Keyspace: "t", Key: "b"}) {
+		asked[1].After.Position != (coord.Position{Token: 9, Keyspace: "t", Key: "b"}) {
 		t.Errorf("the engine was asked for %+v", asked)
 	}
 }
@@ -451,8 +451,8 @@ func TestPlanAndRepair(t *testing.T) {
 
 func TestScanKeys(t *testing.T) {
 	pages := []coord.KeysPage{
-		{Keys: []string{"a", "b"}, Next: &coord.Position{Token: 5, Keyspace: "acme", Key: "b"}},
-		{Next: &coord.Position{Token: 9, Keyspace: "other", Key: "x"}}, // nothing of the tenant's
+		{Keys: []string{"a", "b"}, Next: &coord.Cursor{Position: coord.Position{Token: 5, Keyspace: "acme", Key: "b"}}},
+		{Next: &coord.Cursor{Position: coord.Position{Token: 9, Keyspace: "other", Key: "x"}}}, // nothing of the tenant's
 		{Keys: []string{"c"}},
 	}
 	engine := &script{keys: func(r coord.KeysRequest) (coord.KeysPage, error) {

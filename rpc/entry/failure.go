@@ -81,6 +81,7 @@ var verdicts = [...]verdict{
 	{coord.ErrMigrationNotFound, NotFound, "MIGRATION_NOT_FOUND", "migration"},
 	{coord.ErrMigrationConflict, FailedPrecondition, "MIGRATION_CONFLICT", ""},
 	{coord.ErrUpgradeBlocked, FailedPrecondition, "UPGRADE_BLOCKED", ""},
+	{coord.ErrUpgradeUnfinished, FailedPrecondition, "UPGRADE_UNFINISHED", ""},
 	{coord.ErrNotInSnapshot, FailedPrecondition, "QUORUM_NOT_REACHED", ""},
 	{coord.ErrSnapshotLost, FailedPrecondition, "SNAPSHOT_LOST", ""},
 	{coord.ErrIdempotencyConflict, AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", "idempotency"},

@@ -8,7 +8,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry/check"
-	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -74,18 +73,9 @@ func (g *Gate) ReleaseLease(ctx context.Context, r *LeaseRequest) error {
 	return err
 }
 
-// Leases returns a page of the held leases whose names begin with prefix. The token next is empty after the last page.
-func (g *Gate) Leases(ctx context.Context, tenant, prefix string, pageSize int32, token string) (leases []coord.HeldLease, next string, err error) {
-	request, err := checkListing(tenant, prefix, token)
-	if err != nil {
-		return nil, "", err
-	}
-	if request.Limit, err = check.PageSize(pageSize); err != nil {
-		return nil, "", err
-	}
-	request.Leases = true
-	page, err := g.keys(ctx, request, 0)
-	return page.Leases, pagetoken.ForKeys(tenant, page.Next), err
+// Leases returns a page of the held leases. The token next is empty after the last page.
+func (g *Gate) Leases(ctx context.Context, r Range, pageSize int32) (page coord.KeysPage, next string, err error) {
+	return g.list(ctx, r, pageSize, true)
 }
 
 // updateLease runs an UpdateFunc on a lease, and returns the fencing token.

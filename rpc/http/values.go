@@ -182,10 +182,11 @@ var errPageTooLarge = fmt.Errorf("%w: the values of this page have more than %d 
 func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) {
 	out := new(listOutput)
 	return out, s.serve(ctx, &in.Request, "ListKeys", about{tenant: in.Tenant}, func(ctx context.Context) error {
-		keys, next, err := s.gate.Keys(ctx, in.Tenant, in.Prefix, in.PageSize, in.PageToken)
+		page, next, err := s.gate.Keys(ctx, entry.Range{Tenant: in.Tenant, Prefix: in.Prefix, Token: in.PageToken}, in.PageSize)
 		if err != nil {
 			return err
 		}
+		keys := page.Keys
 		out.Body.Keys, out.Body.NextPageToken = append([]string{}, keys...), next
 		if !in.IncludeValues {
 			return nil

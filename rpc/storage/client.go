@@ -254,7 +254,7 @@ func (c *Client) DropExpiredValues(ctx context.Context, before int64) (more bool
 	return resp.GetMore(), err
 }
 
-// Scan lists a page of keys, ordered by coord.Position.
+// Scan lists a page of keys.
 func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return coord.ScanPage{}, notSent("scan %s: limit is %d, want 1 to %d", c.opts.name(), req.Limit, coord.MaxScanPage)
@@ -263,6 +263,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		Keyspace: req.Keyspace, Prefix: req.Prefix, After: positionMessage(req.After), Limit: uint32(req.Limit),
 		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span), DeadFor: int64(req.DeadFor),
 		Since: momentMessage(req.Since), Unchanged: req.Unchanged, ValueBytes: uint32(req.ValueBytes), Snapshot: uint64(req.Snapshot),
+		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
 	})
 	if err != nil {
 		return coord.ScanPage{}, err

@@ -53,6 +53,8 @@ func unaryError(ctx context.Context, what string, err error) error {
 		kinds = append(kinds, coord.ErrCorrupt)
 	case codes.NotFound:
 		kinds = append(kinds, coord.ErrSnapshotLost)
+	case codes.FailedPrecondition:
+		kinds = append(kinds, coord.ErrIndexIncomplete)
 	case codes.Aborted:
 		kinds = append(kinds, coord.ErrOverloaded)
 	}
@@ -69,6 +71,8 @@ func unaryStatus(err error) error {
 		code = codes.DataLoss
 	case errors.Is(err, coord.ErrSnapshotLost):
 		code = codes.NotFound
+	case errors.Is(err, coord.ErrIndexIncomplete):
+		code = codes.FailedPrecondition
 	case errors.Is(err, coord.ErrOverloaded):
 		code = codes.Aborted // gRPC itself uses ResourceExhausted, for messages that are too large.
 	}

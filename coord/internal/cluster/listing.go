@@ -78,22 +78,22 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	if err := s.View.CheckCoverage("list keys", s.ReplicationFactor, s.Nodes, errs); err != nil {
 		return nil, err
 	}
-	extendScans(ctx, responses, share, req.Limit, scan)
+	extendScans(ctx, req.Order, responses, share, req.Limit, scan)
 	return responses, nil
 }
 
 // extendScans continues scans that were asked for too few keys, until the responses together cover the first
 // limit keys. Asking every node for limit keys at once would mostly fetch keys of later pages in a large cluster.
 // If a node fails or is silent, that node's response stays unchanged, and the page is shorter.
-func extendScans(ctx context.Context, responses []ScanResponse, asked, limit int, scan func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error)) {
+func extendScans(ctx context.Context, order coord.Order, responses []ScanResponse, asked, limit int, scan func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error)) {
 	for asked < limit {
-		end, more := nthPosition(responses, limit), min(3*asked, limit-asked)
+		end, more := nthPosition(order, responses, limit), min(3*asked, limit-asked)
 		var peers []*Peer
 		short := map[*Peer]*coord.ScanPage{}
 		for i := range responses {
 			page := &responses[i].Page
 			// A node that sent fewer keys than requested has reached its limit of work for one scan, and is not asked for more.
-			if page.Next == nil || len(page.Items) < asked || end != nil && page.Next.Compare(*end) >= 0 {
+			if page.Next == nil || len(page.Items) < asked || end != nil && order.Compare(*page.Next, *end) >= 0 {
 				continue
 			}
 			peers, short[responses[i].Peer] = append(peers, responses[i].Peer), page
@@ -114,14 +114,14 @@ func extendScans(ctx context.Context, responses []ScanResponse, asked, limit int
 }
 
 // nthPosition returns the position of the nth distinct key (from 1) in the responses, or nil if there are fewer.
-func nthPosition(responses []ScanResponse, n int) *coord.Position {
+func nthPosition(order coord.Order, responses []ScanResponse, n int) *coord.Position {
 	var all []coord.Position
 	for _, a := range responses {
 		for i := range a.Page.Items {
 			all = append(all, a.Page.Items[i].Position)
 		}
 	}
-	slices.SortFunc(all, coord.Position.Compare)
+	slices.SortFunc(all, order.Compare)
 	if all = slices.Compact(all); len(all) < n {
 		return nil
 	}

@@ -50,11 +50,16 @@ type FoundKey struct {
 	Holders []*Peer // Holders are the nodes that responded with the newest version.
 }
 
-// MergeScans merges the responses to one scan, in order, up to the last position that all responses cover.
-// The scan continues after next, or is complete if next is nil.
+// MergeScans merges the responses to one scan by token (see MergeInOrder).
 func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Position) {
+	return MergeInOrder(coord.ByToken, responses)
+}
+
+// MergeInOrder merges the responses to one scan, up to the last position that all responses cover.
+// The scan continues after next, or is complete if next is nil.
+func MergeInOrder(order coord.Order, responses []ScanResponse) (found []FoundKey, next *coord.Position) {
 	for i := range responses {
-		if n := responses[i].Page.Next; n != nil && (next == nil || n.Compare(*next) < 0) {
+		if n := responses[i].Page.Next; n != nil && (next == nil || order.Compare(*n, *next) < 0) {
 			next = n
 		}
 	}
@@ -67,12 +72,12 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 		var least *coord.Position
 		for i := range responses {
 			if items := responses[i].Page.Items; at[i] < len(items) {
-				if p := &items[at[i]].Position; least == nil || p.Compare(*least) < 0 {
+				if p := &items[at[i]].Position; least == nil || order.Compare(*p, *least) < 0 {
 					least = p
 				}
 			}
 		}
-		if least == nil || next != nil && least.Compare(*next) > 0 {
+		if least == nil || next != nil && order.Compare(*least, *next) > 0 {
 			return found, next
 		}
 		k := FoundKey{Position: *least, Holders: make([]*Peer, 0, min(len(responses), protocol.MaxTargets))}

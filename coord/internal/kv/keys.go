@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -19,7 +20,7 @@ type Locks interface {
 	Settle(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error
 }
 
-// Keys lists a page of a tenant's keys or leases in the order of tokens. Deleted and expired keys are omitted. Keys
+// Keys lists a page of a tenant's keys or leases, in the order that coord.KeysRequest.After describes. Deleted and expired keys are omitted. Keys
 // asks every node, and works as long as every majority of each key's replicas includes a node that responds. A key
 // that is written or deleted at the same time may or may not be listed. locks may be nil with req.Undecided, which
 // lists all locked keys.
@@ -34,6 +35,10 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 			return coord.KeysPage{}, err
 		}
 		page, err := x.keys(ctx, v, tenant, req, locks)
+		if req.After == nil && !req.Ranged() && lacksIndex(err) {
+			req.After = new(coord.Cursor)
+			continue
+		}
 		stale := (*coord.StaleRingError)(nil)
 		if !errors.As(err, &stale) {
 			return page, err
@@ -44,9 +49,19 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 	}
 }
 
+// lacksIndex reports whether a listing by name has failed because the cluster has no complete index yet.
+func lacksIndex(err error) bool {
+	quorum, ok := errors.AsType[*coord.QuorumError](err)
+	return errors.Is(err, errNoIndex) ||
+		ok && slices.ContainsFunc(quorum.Replicas, func(r coord.ReplicaError) bool { return errors.Is(r.Err, coord.ErrIndexIncomplete) })
+}
+
+var errNoIndex = fmt.Errorf("%w: start, end and reverse need cluster version %d; an operator must run: coordinator upgrade finish",
+	coord.ErrUpgradeUnfinished, coord.ClusterVersion2)
+
 // Only the responses of several nodes together show that a key is deleted or expired, so the coordinator skips such
-// keys, not the nodes. Keys of other Redis databases are skipped, too. A page that is not full because of skipped keys
-// continues with further scans, until maxSkipped keys were skipped or skipTime has passed.
+// keys, not the nodes. A page that is not full continues with further scans, until maxSkipped keys were skipped or
+// skipTime has passed.
 const (
 	maxSkipped  = 10_000
 	skipTime    = 250 * time.Millisecond
@@ -57,38 +72,65 @@ const (
 // newer ring.
 func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
 	l := listing{KeysRequest: req, view: v, tenant: tenant, room: min(max(req.Limit, 1), coord.MaxScanPage)}
-	scan := coord.ScanRequest{
-		Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: tenant.Keyspace, Prefix: req.Prefix,
-		After: insideKeyspace(tenant, req.After), Limit: l.room,
+	scan := l.firstScan()
+	if l.page.Ordered = scan.Order != coord.ByToken; l.page.Ordered && v.Topology.ClusterVersion() < coord.ClusterVersion2 {
+		return coord.KeysPage{}, errNoIndex
 	}
-	if req.Values {
-		scan.ValueBytes = maxListedBytes / 2
-	}
-	if req.Leases {
-		scan.Prefix = coord.LeaseKey(req.Prefix)
-	}
-	for began := time.Now(); ; {
+	for began, first := time.Now(), true; ; first = false {
 		responses, err := v.ScanMembers(tenant.ReplicationFactor).Page(ctx, scan)
-		found, next := cluster.MergeScans(responses)
+		found, next := cluster.MergeInOrder(scan.Order, responses)
 		if err == nil && !req.Undecided {
 			err = settle(ctx, tenant, found, locks)
 		}
-		skipped := l.skipped
-		if err != nil && skipped == 0 {
+		if err != nil && first {
 			return coord.KeysPage{}, err
 		} else if err != nil {
 			break // An extra scan has failed, so the keys listed so far are returned as a smaller page.
 		}
-		scan.After = l.add(found, next, responses, x.cluster.Clock.Wall())
-		if scan.After == nil || l.room == 0 || l.skipped == skipped || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
+		skipped := l.skipped
+		scan.After = l.add(found, next, scan.Order, responses, x.cluster.Clock.Wall())
+		// A scan by token also stops early at the keys of other tenants, whose number nothing bounds.
+		stalled := !l.page.Ordered && l.skipped == skipped
+		if scan.After == nil || l.room == 0 || stalled || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}
 		// Skipped keys, such as deleted ones, left room. The next scan asks for twice the keys expected to fill the page.
 		listed := len(l.page.Keys) + len(l.page.Leases)
 		scan.Limit = min(2*l.room*(1+l.skipped/(listed+1)), maxSkipScan)
 	}
-	l.page.Next = outsideKeyspace(tenant, scan.After)
+	if scan.After != nil {
+		l.page.Next = &coord.Cursor{Order: scan.Order, Position: *outsideKeyspace(tenant, scan.After)}
+	}
 	return l.page, nil
+}
+
+// firstScan returns the scan with which the page begins.
+func (l *listing) firstScan() coord.ScanRequest {
+	scan := coord.ScanRequest{
+		Epoch: l.view.Topology.Epoch, Span: ring.Everything(), Keyspace: l.tenant.Keyspace, Prefix: l.Prefix, Limit: l.room,
+		Order: coord.ByName, Start: l.Start, End: l.End,
+	}
+	if l.Reverse {
+		scan.Order = coord.ByNameReversed
+	}
+	if l.After != nil {
+		scan.Order, scan.After = l.After.Order, insideKeyspace(l.tenant, &l.After.Position)
+	}
+	if l.Values {
+		scan.ValueBytes = maxListedBytes / 2
+	}
+	switch {
+	case l.Leases:
+		scan.Prefix, scan.Start = coord.LeaseKey(l.Prefix), coord.LeaseKey(l.Start)
+		if l.End != "" {
+			scan.End = coord.LeaseKey(l.End)
+		}
+	case l.Database == 0:
+		scan.Skip = append(coord.InternalPrefixes(), keyname.OtherDatabases)
+	default:
+		scan.Skip = coord.InternalPrefixes()
+	}
+	return scan
 }
 
 // settle waits for transactions' locks on the found keys, and then updates each such key's version metadata.
@@ -124,14 +166,14 @@ const maxListedBytes = 512 << 10
 
 // add adds the live entries of a scan, as far as there is room. The result is the position after which the listing
 // continues, or nil at the end of the listing.
-func (l *listing) add(found []cluster.FoundKey, next *coord.Position, responses []cluster.ScanResponse, now time.Time) *coord.Position {
+func (l *listing) add(found []cluster.FoundKey, next *coord.Position, order coord.Order, responses []cluster.ScanResponse, now time.Time) *coord.Position {
 	for i := range found {
 		key := &found[i]
 		var lease *coord.LeaseState
 		listed := key.Newest.Live(now) || l.Undecided && (key.Newest.Lock != nil || !key.Committed(l.view, l.tenant))
 		listed = listed && coord.IsInternalKey(key.Key) == l.Leases && (l.Database == coord.AllDatabases || l.Database == keyname.Database(key.Key))
 		if listed && l.Leases {
-			lease = leaseOf(key, responses)
+			lease = leaseOf(key, order, responses)
 			listed = lease != nil && lease.Left > 0
 		}
 		switch {
@@ -157,10 +199,10 @@ func (l *listing) add(found []cluster.FoundKey, next *coord.Position, responses 
 
 // leaseOf returns the state of the newest version of a lease, with the shortest remaining time that any replica reports,
 // because one replica is enough to end a lease. The result is nil if no replica can read the lease.
-func leaseOf(key *cluster.FoundKey, responses []cluster.ScanResponse) (lease *coord.LeaseState) {
+func leaseOf(key *cluster.FoundKey, order coord.Order, responses []cluster.ScanResponse) (lease *coord.LeaseState) {
 	for i := range responses {
 		items := responses[i].Page.Items
-		at, ok := slices.BinarySearchFunc(items, key.Position, func(item coord.ScanItem, p coord.Position) int { return item.Position.Compare(p) })
+		at, ok := slices.BinarySearchFunc(items, key.Position, func(item coord.ScanItem, p coord.Position) int { return order.Compare(item.Position, p) })
 		if !ok || items[at].Head.Compare(&key.Newest) != 0 {
 			continue
 		}
@@ -178,7 +220,7 @@ const behindTenant = "\x00"
 // insideKeyspace converts a position among a tenant's keys to the replicas' form, which contains the keyspace.
 func insideKeyspace(t *coord.Tenant, p *coord.Position) *coord.Position {
 	switch {
-	case p == nil || p.Keyspace < t.ID:
+	case p.Keyspace < t.ID:
 		return p
 	case p.Keyspace == t.ID:
 		return &coord.Position{Token: p.Token, Keyspace: t.Keyspace, Key: p.Key}
@@ -191,8 +233,6 @@ func insideKeyspace(t *coord.Tenant, p *coord.Position) *coord.Position {
 // belong to a deleted tenant with the same id.
 func outsideKeyspace(t *coord.Tenant, p *coord.Position) *coord.Position {
 	switch {
-	case p == nil:
-		return nil
 	case p.Keyspace == t.Keyspace:
 		return &coord.Position{Token: p.Token, Keyspace: t.ID, Key: p.Key}
 	case p.Keyspace < t.Keyspace:

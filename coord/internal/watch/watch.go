@@ -53,11 +53,11 @@ type watch struct {
 	checked    time.Time
 	unread     int // unread counts the nodes' change logs whose last read failed.
 
-	listing  bool            // listing is set while the existing keys are being sent.
-	after    *coord.Position // The sending of all existing keys continues after this position.
-	listed   bool            // listed is set once the listing of all existing keys has reached the last key.
-	inResync bool            // inResync is set until the client has been told that all existing keys were sent.
-	due      bool            // due is set if the client must get a message, even without keys, once the watch catches up.
+	listing  bool          // listing is set while the existing keys are being sent.
+	after    *coord.Cursor // The sending of all existing keys continues after this position.
+	listed   bool          // listed is set once the listing of all existing keys has reached the last key.
+	inResync bool          // inResync is set until the client has been told that all existing keys were sent.
+	due      bool          // due is set if the client must get a message, even without keys, once the watch catches up.
 }
 
 // Watch sends the newest state of each key that changes, until ctx ends, send fails, or the tenant

@@ -80,7 +80,7 @@ func (e *engine) Keys(_ context.Context, r coord.KeysRequest) (coord.KeysPage, e
 		}
 	}
 	if to < len(e.keys) {
-		page.Next = &coord.Position{Token: ring.Token(float64(to) / float64(len(e.keys)) * (1 << 64))}
+		page.Next = &coord.Cursor{Position: coord.Position{Token: ring.Token(float64(to) / float64(len(e.keys)) * (1 << 64))}}
 	}
 	return page, nil
 }

@@ -24,7 +24,7 @@ var loadYieldsToCommits = scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1
 	time.Sleep(time.Microsecond)
 	last.Head.Timestamp++
 	callDirectly(c, n, coord.CallApply, last.Position, coord.Version{Head: last.Head, Value: []byte("new")})
-	c.Until("the cache is complete", func() bool { return n.Store().Stats().KeyCacheComplete == 1 })
+	c.Until("the cache is complete", func() bool { return n.Store().Stats().KeyCache.Complete == 1 })
 	expect(c, "value", c.Get(last.Position.Key), "new")
 }}
 
@@ -55,7 +55,7 @@ func TestBulkWorkNeedsNoReads(t *testing.T) {
 		const keys = 100
 		c.Fill("k", keys, "v")
 		c.Converge()
-		lookups := func(n *cluster.Node) uint64 { s := n.Store().Stats(); return s.KeyCacheHits + s.KeyCacheMisses }
+		lookups := func(n *cluster.Node) uint64 { s := n.Store().Stats(); return s.KeyCache.Hits + s.KeyCache.Misses }
 		n1 := c.Node("n1")
 		before := lookups(n1)
 		var versions []coord.KeyVersion

@@ -140,11 +140,11 @@ func (e *engine) Keys(ctx context.Context, r coord.KeysRequest) (coord.KeysPage,
 	if err := e.begin(nil, false, true, r.Prefix); err != nil {
 		return coord.KeysPage{}, err
 	}
-	rename := func(p *coord.Position, keyspace string) *coord.Position {
+	rename := func(p *coord.Cursor, keyspace string) *coord.Cursor {
 		if p == nil {
 			return nil
 		}
-		return &coord.Position{Token: p.Token, Keyspace: keyspace, Key: p.Key}
+		return &coord.Cursor{Order: p.Order, Position: coord.Position{Token: p.Token, Keyspace: keyspace, Key: p.Key}}
 	}
 	asked := r.Tenant
 	r.Tenant, r.After = e.tenant, rename(r.After, e.tenant)

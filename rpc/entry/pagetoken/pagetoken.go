@@ -2,10 +2,12 @@
 package pagetoken
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
@@ -23,6 +25,7 @@ const (
 	tokenKey       = 'K' // The payload is a ring token and a key. The listing continues after the key.
 	tokenBeforeKey = 'B' // The payload is a ring token. The listing continues before the tenant's keys with that token.
 	tokenBehindKey = 'E' // The payload is a ring token. The listing continues after the tenant's keys with that token.
+	tokenName      = 'N' // The payload is a checksum of the request's range, and a key. The listing by name continues after the key.
 	tokenExport    = 'V' // The payload is the keyspace's length, the keyspace, and a page token of a key listing.
 )
 
@@ -47,12 +50,21 @@ func ParseTenants(token string) (after string, err error) {
 	return string(raw[1:]), nil
 }
 
-// ForKeys returns the page token that continues a key listing after the position next, or "" at the end (next is nil).
-func ForKeys(tenant string, next *coord.Position) string {
-	if next == nil {
+// ForKeys returns the page token that continues the listing of a request after next, or "" at the end (next is nil).
+func ForKeys(r *coord.KeysRequest, next *coord.Cursor) string {
+	switch {
+	case next == nil:
 		return ""
+	case next.Order == coord.ByToken:
+		return base64.RawURLEncoding.EncodeToString(appendPosition(nil, r.Tenant, &next.Position))
 	}
-	return base64.RawURLEncoding.EncodeToString(appendPosition(make([]byte, 0, 1+ringTokenBytes+len(next.Key)), tenant, next))
+	return base64.RawURLEncoding.EncodeToString(append(rangeOf(r), next.Key...))
+}
+
+// rangeOf returns the bytes with which all page tokens of a request's listing by name begin.
+func rangeOf(r *coord.KeysRequest) []byte {
+	text := fmt.Appendf(nil, "%q %q %q %q %t %t", r.Tenant, r.Prefix, r.Start, r.End, r.Reverse, r.Leases)
+	return binary.BigEndian.AppendUint32([]byte{tokenName}, crc32.ChecksumIEEE(text))
 }
 
 // appendPosition appends a page token's form of the position after which a tenant's or keyspace's listing continues.
@@ -71,7 +83,9 @@ func appendPosition(raw []byte, tenant string, next *coord.Position) []byte {
 	return raw
 }
 
-func ParseKeys(tenant, token string) (*coord.Position, error) {
+// ParseKeys returns where a page token continues the listing of a request, or nil for an empty token.
+// A token of release 0.1.0 continues in the order of ring tokens.
+func ParseKeys(r *coord.KeysRequest, token string) (*coord.Cursor, error) {
 	if token == "" {
 		return nil, nil
 	}
@@ -79,7 +93,22 @@ func ParseKeys(tenant, token string) (*coord.Position, error) {
 	if err != nil {
 		return nil, err
 	}
-	return parsePosition(tenant, raw)
+	if raw[0] != tokenName && !r.Ranged() {
+		position, err := parsePosition(r.Tenant, raw)
+		if err != nil {
+			return nil, err
+		}
+		return &coord.Cursor{Position: *position}, nil
+	}
+	key, same := bytes.CutPrefix(raw, rangeOf(r))
+	if !same || check.Text("key", string(key), 1, keyname.MaxBytes) != nil {
+		return nil, fmt.Errorf("%w: the page token is not from a listing with the same prefix, start, end and reverse", coord.ErrInvalidRequest)
+	}
+	after := &coord.Cursor{Order: coord.ByName, Position: coord.Position{Keyspace: r.Tenant, Key: string(key)}}
+	if r.Reverse {
+		after.Order = coord.ByNameReversed
+	}
+	return after, nil
 }
 
 func parsePosition(tenant string, raw []byte) (*coord.Position, error) {

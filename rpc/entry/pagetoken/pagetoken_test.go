@@ -18,8 +18,8 @@ func TestKeysTokens(t *testing.T) {
 		{Token: 1<<64 - 1, Keyspace: "mm", Key: "k"},
 		{Token: 0, Keyspace: "z", Key: "secret"},
 	} {
-		token := ForKeys(tenant, &next)
-		got, err := ParseKeys(tenant, token)
+		token := ForKeys(&coord.KeysRequest{Tenant: tenant}, &coord.Cursor{Position: next})
+		got, err := ParseKeys(&coord.KeysRequest{Tenant: tenant}, token)
 		if err != nil {
 			t.Fatalf("%+v: %v", next, err)
 		}
@@ -27,7 +27,7 @@ func TestKeysTokens(t *testing.T) {
 		// not contain anything from another tenant.
 		for _, key := range []string{"", "a", "k", "l"} {
 			at := coord.Position{Token: next.Token, Keyspace: tenant, Key: key}
-			if (at.Compare(next) > 0) != (at.Compare(*got) > 0) {
+			if (at.Compare(next) > 0) != (at.Compare(got.Position) > 0) {
 				t.Errorf("%+v: key %q is on another side of %+v", next, key, got)
 			}
 		}
@@ -35,11 +35,11 @@ func TestKeysTokens(t *testing.T) {
 			t.Errorf("%+v: the token carries another tenant's key", next)
 		}
 	}
-	if token := ForKeys(tenant, nil); token != "" {
+	if token := ForKeys(&coord.KeysRequest{Tenant: tenant}, nil); token != "" {
 		t.Errorf("the end of a listing has the token %q", token)
 	}
 	for _, bad := range []string{"!", "AA", ForTenants("m"), strings.Repeat("A", 4000)} {
-		if _, err := ParseKeys(tenant, bad); !errors.Is(err, coord.ErrInvalidRequest) {
+		if _, err := ParseKeys(&coord.KeysRequest{Tenant: tenant}, bad); !errors.Is(err, coord.ErrInvalidRequest) {
 			t.Errorf("token %q: got %v, want an invalid request", bad, err)
 		}
 	}
@@ -47,12 +47,12 @@ func TestKeysTokens(t *testing.T) {
 
 // An accepted page token survives decoding and encoding unchanged.
 func FuzzPageTokens(f *testing.F) {
-	f.Add(ForKeys("t", &coord.Position{Token: 1, Keyspace: "t", Key: "k"}))
+	f.Add(ForKeys(&coord.KeysRequest{Tenant: "t"}, &coord.Cursor{Position: coord.Position{Token: 1, Keyspace: "t", Key: "k"}}))
 	f.Add(ForTenants("t"))
 	f.Add(ForExport("t", &coord.Position{Token: 1, Keyspace: "t", Key: "k"}))
 	f.Add("")
 	f.Fuzz(func(t *testing.T, token string) {
-		if p, err := ParseKeys("acme", token); err == nil && p != nil && p.Compare(coord.Position{Token: p.Token}) < 0 {
+		if p, err := ParseKeys(&coord.KeysRequest{Tenant: "acme"}, token); err == nil && p != nil && p.Compare(coord.Position{Token: p.Token}) < 0 {
 			t.Errorf("page token %q gave the position %+v", token, p)
 		}
 		if after, err := ParseTenants(token); err == nil && after != "" && check.Tenant(after) != nil {
@@ -68,8 +68,8 @@ func FuzzPageTokens(f *testing.F) {
 				t.Errorf("%q, %+v comes back as %q, %+v, %v", keyspace, after, s, again, err)
 			}
 		}
-		if after, err := ParseKeys("t", token); err == nil && after != nil {
-			again, err := ParseKeys("t", ForKeys("t", after))
+		if after, err := ParseKeys(&coord.KeysRequest{Tenant: "t"}, token); err == nil && after != nil {
+			again, err := ParseKeys(&coord.KeysRequest{Tenant: "t"}, ForKeys(&coord.KeysRequest{Tenant: "t"}, after))
 			if err != nil || *again != *after {
 				t.Errorf("%+v comes back as %+v, %v", after, again, err)
 			}

@@ -21,6 +21,7 @@ const (
 	Record   = 'r' // Record holds each key's version metadata, and the value if at most 4 KiB.
 	Value    = 'v' // Value holds the values above 4 KiB.
 	Index    = 'k' // Index lists the keys of each keyspace, so that one tenant can be scanned alone.
+	Name     = 'n' // Name lists the keys of each keyspace in the order of names.
 	Expiry   = 'e' // Expiry lists the values by expiry time.
 	Watch    = 'w' // Watch holds the sequence number at which the change log of each watched keyspace begins.
 	Change   = 'c' // Change holds the change logs.
@@ -41,6 +42,7 @@ const (
 	DeletedKey        = "mdeleted"
 	SyncedKey         = "msynced"
 	UnindexedKey      = "munindexed"
+	NamedKey          = "mnamed"
 )
 
 // ErrUnreleased is the error for a data directory whose format no release has used.

@@ -56,16 +56,17 @@ func (p *Page) Storage(read func() coord.NodeStats) {
 		}
 	})
 	gauge("storage_tree_bytes", "Size of the tables in use.", func(s coord.NodeStats) float64 { return float64(s.TableBytes) })
+	gauge("storage_name_index_complete", "1 once the node can list keys in the order of their names, else 0.", func(s coord.NodeStats) float64 { return oneIf(s.IndexedByName) })
 	gauge("storage_snapshots_open", "Snapshots that backups are reading.", func(s coord.NodeStats) float64 { return float64(s.Snapshots.Open) })
 	counter("storage_snapshots_total", "Snapshots taken for backups.", func(s coord.NodeStats) uint64 { return s.Snapshots.Taken })
 	each("storage_snapshot_pause_seconds_total", "counter", "Time for which writes have waited while snapshots were taken.",
 		func(w *writer, name string, s coord.NodeStats) { w.sample(name, "", s.Snapshots.Paused.Seconds()) })
 	counter("storage_snapshots_lost_total", "Snapshots that the node has ended before their backup did.", func(s coord.NodeStats) uint64 { return s.Snapshots.Lost })
-	gauge("storage_key_cache_bytes", "Memory of cached heads and short values.", func(s coord.NodeStats) float64 { return float64(s.KeyCacheBytes) })
+	gauge("storage_key_cache_bytes", "Memory of cached heads and short values.", func(s coord.NodeStats) float64 { return float64(s.KeyCache.Bytes) })
 	gauge("storage_key_cache_complete_ratio", "Part of the key cache that has all its heads, 0 to 1. Below 1, writes read from tables.",
-		func(s coord.NodeStats) float64 { return s.KeyCacheComplete })
-	counter("storage_key_cache_hits_total", "Lookups of keys that the key cache answered.", func(s coord.NodeStats) uint64 { return s.KeyCacheHits })
-	counter("storage_key_cache_misses_total", "Lookups of keys that went to the memtables and tables.", func(s coord.NodeStats) uint64 { return s.KeyCacheMisses })
+		func(s coord.NodeStats) float64 { return s.KeyCache.Complete })
+	counter("storage_key_cache_hits_total", "Lookups of keys that the key cache answered.", func(s coord.NodeStats) uint64 { return s.KeyCache.Hits })
+	counter("storage_key_cache_misses_total", "Lookups of keys that went to the memtables and tables.", func(s coord.NodeStats) uint64 { return s.KeyCache.Misses })
 	gauge("storage_memtable_bytes", "Memory of the memtables that are not flushed yet.", func(s coord.NodeStats) float64 { return float64(s.MemTableBytes) })
 	gauge("storage_block_cache_bytes", "Memory of cached blocks.", func(s coord.NodeStats) float64 { return float64(s.BlockCacheBytes) })
 	counter("storage_block_cache_hits_total", "Blocks found in memory.", func(s coord.NodeStats) uint64 { return s.BlockCacheHits })

@@ -1,0 +1,97 @@
+package pebble
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/names"
+	"github.com/pairdb/coordinator/coord"
+)
+
+// nameIndex connects the index by name to a Node.
+type nameIndex struct {
+	names.Index
+	node *Node
+	wake chan struct{} // wake is signalled when the index may need to be built.
+}
+
+func (x *nameIndex) signal() {
+	select {
+	case x.wake <- struct{}{}:
+	default:
+	}
+}
+
+// build adds the missing entries whenever the index is incomplete, until the node is closed.
+func (x *nameIndex) build() {
+	n := x.node
+	for {
+		began := time.Now()
+		more := make(chan bool, 1)
+		err := n.calls.run(n.background, 0, func() error {
+			defer func() { more <- x.Building() }()
+			return x.step()
+		})
+		var pause <-chan time.Time
+		switch {
+		case err != nil && n.Unavailable() == nil && n.background.Err() == nil:
+			n.warn(fmt.Errorf("build the index by name: %w", err))
+			pause = time.After(warnEvery)
+		case err == nil && <-more:
+			pause = time.After(time.Since(began)) // Writes get at least half of the committer's time.
+		}
+		select {
+		case <-n.background.Done():
+			return
+		case <-x.wake:
+		case <-pause:
+		}
+	}
+}
+
+// step commits the next part of the index. step runs on the committer goroutine.
+func (x *nameIndex) step() error {
+	if !x.Building() {
+		return nil
+	}
+	n := x.node
+	if err := n.space.Check(); err != nil {
+		return err
+	}
+	b := n.db.newBatch()
+	defer b.Close()
+	if err := x.Build(n.db, b); err != nil {
+		return err
+	}
+	if err := n.db.commit(b); err != nil {
+		return err
+	}
+	x.Publish()
+	return nil
+}
+
+// walk passes the records of a scan by name to a visitor, and takes the records from the cache where possible.
+// A record whose index entry is stale has the zero head.
+func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visitor) error {
+	n := x.node
+	var buffer []byte
+	var e entry
+	var rec record
+	visits := 0
+	return x.Walk(n.db, req, func(at coord.Position) (bool, error) {
+		if visits++; visits%checkEvery == 0 && ctx.Err() != nil {
+			return false, ctx.Err()
+		}
+		wanted := headOnly
+		if req.ValueBytes > 0 || coord.IsLeaseKey(at.Key) {
+			wanted = inlineBytes
+		}
+		e = entry{key: at}
+		if err := n.records.load(&e, &buffer, wanted); err != nil {
+			return false, err
+		}
+		rec = record{stored: moment{n.clock.incarnation, e.changed}, size: e.size, head: e.head, inline: e.value}
+		return each(at, &rec)
+	})
+}
