@@ -3307,6 +3307,7 @@ type ScanKeysRequest struct {
 	Start         string `protobuf:"bytes,6,opt,name=start,proto3" json:"start,omitempty"`
 	End           string `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
 	Reverse       bool   `protobuf:"varint,8,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	AnyOrder      bool   `protobuf:"varint,9,opt,name=any_order,json=anyOrder,proto3" json:"any_order,omitempty"` // The keys may come in any order, which costs less for a whole tenant. A range overrides this field.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3393,6 +3394,13 @@ func (x *ScanKeysRequest) GetEnd() string {
 func (x *ScanKeysRequest) GetReverse() bool {
 	if x != nil {
 		return x.Reverse
+	}
+	return false
+}
+
+func (x *ScanKeysRequest) GetAnyOrder() bool {
+	if x != nil {
+		return x.AnyOrder
 	}
 	return false
 }
@@ -9143,7 +9151,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
 	"\aordered\x18\x03 \x01(\bR\aordered\x12;\n" +
-	"\x06values\x18\x04 \x03(\v2#.pairdb.coordinator.v1.ScannedValueR\x06values\"\xe4\x01\n" +
+	"\x06values\x18\x04 \x03(\v2#.pairdb.coordinator.v1.ScannedValueR\x06values\"\x81\x02\n" +
 	"\x0fScanKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12!\n" +
@@ -9152,7 +9160,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x03raw\x18\x05 \x01(\bR\x03raw\x12\x14\n" +
 	"\x05start\x18\x06 \x01(\tR\x05start\x12\x10\n" +
 	"\x03end\x18\a \x01(\tR\x03end\x12\x18\n" +
-	"\areverse\x18\b \x01(\bR\areverse\"r\n" +
+	"\areverse\x18\b \x01(\bR\areverse\x12\x1b\n" +
+	"\tany_order\x18\t \x01(\bR\banyOrder\"r\n" +
 	"\fScannedValue\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\"\n" +

@@ -96,7 +96,7 @@ type CoordinatorServiceClient interface {
 	AcquireLease(ctx context.Context, in *AcquireLeaseRequest, opts ...grpc.CallOption) (*AcquireLeaseResponse, error)
 	// ReleaseLease ends a lease early. It succeeds if nobody holds the lease.
 	ReleaseLease(ctx context.Context, in *ReleaseLeaseRequest, opts ...grpc.CallOption) (*ReleaseLeaseResponse, error)
-	// ListLeases lists the leases of a tenant that are held, in no useful order. One that is
+	// ListLeases lists the leases of a tenant that are held, in the order of their names. One that is
 	// acquired or ends during the listing may be included or not.
 	ListLeases(ctx context.Context, in *ListLeasesRequest, opts ...grpc.CallOption) (*ListLeasesResponse, error)
 	// Pipeline carries many requests and responses on one stream. Each request gets
@@ -121,9 +121,9 @@ type CoordinatorServiceClient interface {
 	BatchWrite(ctx context.Context, in *BatchWriteRequest, opts ...grpc.CallOption) (*BatchWriteResponse, error)
 	// BatchRead reads up to 1000 keys of a tenant. Each read succeeds or fails on its own.
 	BatchRead(ctx context.Context, in *BatchReadRequest, opts ...grpc.CallOption) (*BatchReadResponse, error)
-	// ListKeys lists a tenant's keys, in the order of their tokens.
+	// ListKeys lists a page of a tenant's keys, in the order of their bytes.
 	ListKeys(ctx context.Context, in *ListKeysRequest, opts ...grpc.CallOption) (*ListKeysResponse, error)
-	// ScanKeys lists all of a tenant's keys, in the order of their tokens. If the
+	// ScanKeys lists all of a tenant's keys, in the order of their bytes. If the
 	// stream breaks, continue with the resume_token of the last message.
 	ScanKeys(ctx context.Context, in *ScanKeysRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanKeysResponse], error)
 	// WatchKeys sends the newest state of each key that changes, at least once and in
@@ -693,7 +693,7 @@ type CoordinatorServiceServer interface {
 	AcquireLease(context.Context, *AcquireLeaseRequest) (*AcquireLeaseResponse, error)
 	// ReleaseLease ends a lease early. It succeeds if nobody holds the lease.
 	ReleaseLease(context.Context, *ReleaseLeaseRequest) (*ReleaseLeaseResponse, error)
-	// ListLeases lists the leases of a tenant that are held, in no useful order. One that is
+	// ListLeases lists the leases of a tenant that are held, in the order of their names. One that is
 	// acquired or ends during the listing may be included or not.
 	ListLeases(context.Context, *ListLeasesRequest) (*ListLeasesResponse, error)
 	// Pipeline carries many requests and responses on one stream. Each request gets
@@ -718,9 +718,9 @@ type CoordinatorServiceServer interface {
 	BatchWrite(context.Context, *BatchWriteRequest) (*BatchWriteResponse, error)
 	// BatchRead reads up to 1000 keys of a tenant. Each read succeeds or fails on its own.
 	BatchRead(context.Context, *BatchReadRequest) (*BatchReadResponse, error)
-	// ListKeys lists a tenant's keys, in the order of their tokens.
+	// ListKeys lists a page of a tenant's keys, in the order of their bytes.
 	ListKeys(context.Context, *ListKeysRequest) (*ListKeysResponse, error)
-	// ScanKeys lists all of a tenant's keys, in the order of their tokens. If the
+	// ScanKeys lists all of a tenant's keys, in the order of their bytes. If the
 	// stream breaks, continue with the resume_token of the last message.
 	ScanKeys(*ScanKeysRequest, grpc.ServerStreamingServer[ScanKeysResponse]) error
 	// WatchKeys sends the newest state of each key that changes, at least once and in
