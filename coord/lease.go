@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"strings"
@@ -9,6 +10,9 @@ import (
 
 // MaxLeaseNameBytes is the maximum size of a lease's name.
 const MaxLeaseNameBytes = MaxKeyBytes - len(leasePrefix)
+
+// MaxLeaseValueBytes is the maximum size of the value that a holder stores with a lease.
+const MaxLeaseValueBytes = 1 << 10
 
 // LeaseKey returns the key under which a lease is stored.
 func LeaseKey(name string) string { return leasePrefix + name }
@@ -22,6 +26,7 @@ func LeaseName(key string) string { return strings.TrimPrefix(key, leasePrefix) 
 // LeaseState is a lease according to one replica.
 type LeaseState struct {
 	Holder string
+	Value  string // Value is what the holder has published with the lease, such as an address.
 	Token  int64
 	// Left is how long the lease lasts at most without a renewal. Left is not positive if the lease has run out.
 	Left time.Duration
@@ -35,12 +40,17 @@ type HeldLease struct {
 
 // ReadLease decodes the lease in a version. The argument age is how long a replica has held the version.
 func ReadLease(v *Version, age time.Duration) (*LeaseState, error) {
-	found := State{Exists: true, Value: v.Value, Change: v.Change(), Age: age}
-	l, err := leaseOf(&found)
+	l, err := LeaseIn(&State{Exists: true, Value: v.Value, Change: v.Change(), Age: age})
 	if err != nil {
 		return nil, err
 	}
-	return &LeaseState{Holder: l.holder, Token: l.token, Left: l.left(&found)}, nil
+	return &l, nil
+}
+
+// LeaseIn decodes the lease that an UpdateFunc has found. Left is not positive if the key is absent.
+func LeaseIn(found *State) (LeaseState, error) {
+	l, err := leaseOf(found)
+	return LeaseState{Holder: l.holder, Value: l.value, Token: l.token, Left: l.left(found)}, err
 }
 
 // LeaseResponse is the response of the UpdateFuncs of leases.
@@ -56,18 +66,19 @@ type LeaseResponse struct {
 }
 
 // AcquireLease returns the UpdateFunc that gives or renews a lease for holder, unless another holder has the lease.
-func AcquireLease(holder string, ttl time.Duration) UpdateFunc {
+// A renewal with an empty value keeps the lease's value. Any other value needs ClusterVersion2.
+func AcquireLease(holder, value string, ttl time.Duration) UpdateFunc {
 	return func(found State, _ time.Time) (Mutation, any) {
 		held, err := leaseOf(&found)
 		if err != nil {
 			return Mutation{}, LeaseResponse{Err: err}
 		}
-		next := lease{holder: holder, ttl: ttl}
+		next := lease{holder: holder, value: value, ttl: ttl}
 		if left := held.left(&found); left > 0 {
 			if held.holder != holder {
 				return Mutation{}, LeaseResponse{Left: left, Holder: held.holder}
 			}
-			next.token = held.token
+			next.token, next.value = held.token, cmp.Or(value, held.value)
 		}
 		return Mutation{Kind: MutationSet, Value: next.encode()}, LeaseResponse{Token: next.token}
 	}
@@ -75,8 +86,8 @@ func AcquireLease(holder string, ttl time.Duration) UpdateFunc {
 
 // RenewLease returns the UpdateFunc that extends the lease with the given holder and fencing token.
 // Unlike AcquireLease, RenewLease never begins a new lease.
-func RenewLease(holder string, token int64, ttl time.Duration) UpdateFunc {
-	acquire := AcquireLease(holder, ttl)
+func RenewLease(holder, value string, token int64, ttl time.Duration) UpdateFunc {
+	acquire := AcquireLease(holder, value, ttl)
 	return func(found State, now time.Time) (Mutation, any) {
 		mutation, response := acquire(found, now)
 		if mutation.Kind == MutationSet && response.(LeaseResponse).Token != token {
@@ -115,6 +126,7 @@ func DeleteEndedLease(found State, _ time.Time) (Mutation, any) {
 // lease is the value that is stored for a lease.
 type lease struct {
 	holder string
+	value  string
 	ttl    time.Duration
 	token  int64 // A token of 0 stands for the timestamp of the change that stored the lease.
 }
@@ -134,18 +146,26 @@ func leaseOf(found *State) (l lease, err error) {
 // count, because a coordinator whose clock is ahead must not end a lease.
 func (l *lease) left(found *State) time.Duration { return l.ttl - found.Age }
 
-// leaseFormat is the first byte of an encoded lease.
-const leaseFormat = 1
+// The first byte of an encoded lease is the format. The lifetime, the token and the holder follow.
+const (
+	leaseFormat = 1
+	// valuedLeaseFormat has the value's size and the value before the holder. Release 0.1.0 cannot read this format.
+	valuedLeaseFormat = 2
+)
 
 func (l *lease) encode() []byte {
-	b := binary.AppendVarint([]byte{leaseFormat}, int64(l.ttl))
-	return append(binary.AppendVarint(b, l.token), l.holder...)
+	b := binary.AppendVarint(binary.AppendVarint([]byte{leaseFormat}, int64(l.ttl)), l.token)
+	if l.value != "" {
+		b[0] = valuedLeaseFormat
+		b = append(binary.AppendUvarint(b, uint64(len(l.value))), l.value...)
+	}
+	return append(b, l.holder...)
 }
 
 var errLeaseFormat = errors.New("stored lease: unknown format")
 
 func decodeLease(b []byte) (l lease, err error) {
-	if len(b) == 0 || b[0] != leaseFormat {
+	if len(b) == 0 || b[0] != leaseFormat && b[0] != valuedLeaseFormat {
 		return lease{}, errLeaseFormat
 	}
 	ttl, n := binary.Varint(b[1:])
@@ -156,5 +176,13 @@ func decodeLease(b []byte) (l lease, err error) {
 	if m <= 0 {
 		return lease{}, errLeaseFormat
 	}
-	return lease{string(b[1+n+m:]), time.Duration(ttl), token}, nil
+	rest := b[1+n+m:]
+	if b[0] == valuedLeaseFormat {
+		size, k := binary.Uvarint(rest)
+		if k <= 0 || size > uint64(len(rest)-k) {
+			return lease{}, errLeaseFormat
+		}
+		l.value, rest = string(rest[k:k+int(size)]), rest[k+int(size):]
+	}
+	return lease{string(rest), l.value, time.Duration(ttl), token}, nil
 }

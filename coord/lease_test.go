@@ -35,7 +35,7 @@ func TestLease(t *testing.T) {
 			t.Fatalf("%s: token %d, %+v; want token %d, or %v left for %q", what, got, response, token, left, holder)
 		}
 	}
-	a, b := AcquireLease("a", ttl), AcquireLease("b", ttl)
+	a, b := AcquireLease("a", "", ttl), AcquireLease("b", "", ttl)
 	expect("a acquires", a, 0, 100, "", 0)
 	expect("b is too early", b, ttl-1, 0, "a", 1)
 	expect("a renews in time", a, 0, 100, "", 0)
@@ -64,20 +64,20 @@ func TestRenewalBeginsNoLease(t *testing.T) {
 			t.Fatalf("%s: token %d, %+v; want token %d, %+v", what, got, response, token, want)
 		}
 	}
-	renew, ended := RenewLease("a", 100, ttl), LeaseResponse{Ended: true}
+	renew, ended := RenewLease("a", "", 100, ttl), LeaseResponse{Ended: true}
 	expect("there is no lease", renew, 0, 0, ended)
-	expect("a acquires", AcquireLease("a", ttl), 0, 100, LeaseResponse{})
+	expect("a acquires", AcquireLease("a", "", ttl), 0, 100, LeaseResponse{})
 	expect("in time", renew, ttl-1, 100, LeaseResponse{Token: 100})
 	expect("in time again", renew, ttl-1, 100, LeaseResponse{Token: 100})
-	expect("another token", RenewLease("a", 99, ttl), 0, 0, ended)
-	expect("another holder", RenewLease("b", 100, ttl), 0, 0, LeaseResponse{Left: ttl, Holder: "a"})
+	expect("another token", RenewLease("a", "", 99, ttl), 0, 0, ended)
+	expect("another holder", RenewLease("b", "", 100, ttl), 0, 0, LeaseResponse{Left: ttl, Holder: "a"})
 	expect("too late", renew, ttl, 0, ended)
 }
 
 func TestUnknownLeaseFormats(t *testing.T) {
 	for _, stored := range []string{"", "\x02", "\x01", "\x01\x80", "\x01\x02", "\x01\x02\xff"} {
 		found := State{Exists: true, Value: []byte(stored)}
-		for name, update := range map[string]UpdateFunc{"acquire": AcquireLease("a", time.Minute), "release": ReleaseLease(1)} {
+		for name, update := range map[string]UpdateFunc{"acquire": AcquireLease("a", "", time.Minute), "release": ReleaseLease(1)} {
 			if next, response := update(found, time.Now()); next.Kind != MutationNone || response.(LeaseResponse).Err == nil {
 				t.Errorf("%s accepts %q", name, stored)
 			}

@@ -54,6 +54,8 @@ type WatchRequest struct {
 	Token  []byte // Token resumes after an earlier WatchUpdate. Without it, all existing keys are sent first.
 	// FromNow makes a watch without a Token skip the existing keys, and send only changes.
 	FromNow bool
+	// Lease makes Prefix the key of the one lease to watch (see LeaseKey). A resync does not send the lease.
+	Lease bool
 }
 
 // WatchLag is the longest delay of a watch: an update without keys confirms that all changes that were committed

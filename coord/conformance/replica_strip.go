@@ -91,7 +91,7 @@ func scanLeases(c *replicaCase) {
 	c.open()
 	at := now()
 	for name, ttl := range map[string]time.Duration{"held": time.Hour, "ended": 0} {
-		lease, _ := coord.AcquireLease("holder", ttl)(coord.State{}, time.Now())
+		lease, _ := coord.AcquireLease("holder", "", ttl)(coord.State{}, time.Now())
 		c.apply("t", coord.LeaseKey(name), version(at, "c1", string(lease.Value)))
 	}
 	c.apply("t", "gone", deletion(at, "c1"))

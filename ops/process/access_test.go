@@ -50,6 +50,8 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"IncrementKeyValue":       {tenant: true},
 	"Transact":                {tenant: true},
 	"AcquireLease":            {tenant: true},
+	"GetLease":                {tenant: true},
+	"WatchLease":              {tenant: true},
 	"ListLeases":              {tenant: true},
 	"ReleaseLease":            {tenant: true},
 	"DeleteKeyValue":          {tenant: true},

@@ -82,6 +82,8 @@ func goodRequests() map[string]proto.Message {
 		"Transact":                &coordinatorpb.TransactRequest{TenantId: "t", Then: []*coordinatorpb.Step{{Kind: coordinatorpb.Step_KIND_WRITE, Key: "k"}}},
 		"AcquireLease":            &coordinatorpb.AcquireLeaseRequest{TenantId: "t", Name: "n"},
 		"ReleaseLease":            &coordinatorpb.ReleaseLeaseRequest{TenantId: "t", Name: "n", FencingToken: 1},
+		"GetLease":                &coordinatorpb.GetLeaseRequest{TenantId: "t", Name: "l"},
+		"WatchLease":              &coordinatorpb.GetLeaseRequest{TenantId: "t", Name: "l"},
 		"ListLeases":              &coordinatorpb.ListLeasesRequest{TenantId: "t"},
 		"BatchWrite":              &coordinatorpb.BatchWriteRequest{TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{{Key: "k"}}},
 		"BatchRead":               &coordinatorpb.BatchReadRequest{TenantId: "t", Keys: []string{"k"}},

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"unsafe"
 
+	"google.golang.org/grpc"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -67,29 +69,53 @@ func (s *service) Transact(ctx context.Context, req *coordinatorpb.TransactReque
 	return response, err
 }
 
-func (s *service) AcquireLease(ctx context.Context, req *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error) {
-	lease, err := s.gate.AcquireLease(ctx, &entry.LeaseRequest{Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, TTLms: req.TtlMs, Token: req.FencingToken})
+// leaseService has the handlers of the RPCs for leases.
+type leaseService struct{ gate *entry.Gate }
+
+func (s leaseService) AcquireLease(ctx context.Context, req *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error) {
+	lease, err := s.gate.AcquireLease(ctx, &entry.LeaseRequest{
+		Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, TTLms: req.TtlMs, Token: req.FencingToken, Value: req.Value, WaitMs: req.WaitMs,
+	})
 	if err != nil {
 		return nil, err
 	}
-	return &coordinatorpb.AcquireLeaseResponse{Success: true, FencingToken: lease.Token, TtlMs: lease.TTL.Milliseconds()}, nil
+	return &coordinatorpb.AcquireLeaseResponse{Success: true, FencingToken: lease.Token, TtlMs: lease.TTL.Milliseconds(), WaitedMs: lease.Waited.Milliseconds()}, nil
 }
 
-func (s *service) ReleaseLease(ctx context.Context, req *coordinatorpb.ReleaseLeaseRequest) (*coordinatorpb.ReleaseLeaseResponse, error) {
+func (s leaseService) ReleaseLease(ctx context.Context, req *coordinatorpb.ReleaseLeaseRequest) (*coordinatorpb.ReleaseLeaseResponse, error) {
 	if err := s.gate.ReleaseLease(ctx, &entry.LeaseRequest{Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, Token: req.FencingToken}); err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.ReleaseLeaseResponse{Success: true}, nil
 }
 
-func (s *service) ListLeases(ctx context.Context, req *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error) {
+func (s leaseService) ListLeases(ctx context.Context, req *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error) {
 	page, next, err := s.gate.Leases(ctx, rangeOf(req, req.PageToken), req.PageSize)
 	if err != nil {
 		return nil, err
 	}
 	resp := &coordinatorpb.ListLeasesResponse{Leases: make([]*coordinatorpb.HeldLease, len(page.Leases)), NextPageToken: next, Ordered: page.Ordered}
 	for i, l := range page.Leases {
-		resp.Leases[i] = &coordinatorpb.HeldLease{Name: l.Name, Holder: l.Holder, FencingToken: l.Token, LeftMs: max(l.Left.Milliseconds(), 1)}
+		resp.Leases[i] = heldLease(l.Name, l.LeaseState)
 	}
 	return resp, nil
+}
+
+func (s leaseService) GetLease(ctx context.Context, req *coordinatorpb.GetLeaseRequest) (*coordinatorpb.GetLeaseResponse, error) {
+	l, err := s.gate.Holders.Read(ctx, req.TenantId, req.Name)
+	return &coordinatorpb.GetLeaseResponse{Lease: heldLease(req.Name, l)}, err
+}
+
+func (s leaseService) WatchLease(req *coordinatorpb.GetLeaseRequest, stream grpc.ServerStreamingServer[coordinatorpb.GetLeaseResponse]) error {
+	return s.gate.Holders.Follow(stream.Context(), req.TenantId, req.Name, func(l coord.LeaseState) error {
+		return stream.Send(&coordinatorpb.GetLeaseResponse{Lease: heldLease(req.Name, l)})
+	})
+}
+
+// heldLease returns the message for a lease, or nil if nobody holds the lease.
+func heldLease(name string, l coord.LeaseState) *coordinatorpb.HeldLease {
+	if l.Left <= 0 {
+		return nil
+	}
+	return &coordinatorpb.HeldLease{Name: name, Holder: l.Holder, Value: l.Value, FencingToken: l.Token, LeftMs: max(l.Left.Milliseconds(), 1)}
 }

@@ -39,6 +39,8 @@ const (
 	CoordinatorService_AcquireLease_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/AcquireLease"
 	CoordinatorService_ReleaseLease_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/ReleaseLease"
 	CoordinatorService_ListLeases_FullMethodName              = "/pairdb.coordinator.v1.CoordinatorService/ListLeases"
+	CoordinatorService_GetLease_FullMethodName                = "/pairdb.coordinator.v1.CoordinatorService/GetLease"
+	CoordinatorService_WatchLease_FullMethodName              = "/pairdb.coordinator.v1.CoordinatorService/WatchLease"
 	CoordinatorService_Pipeline_FullMethodName                = "/pairdb.coordinator.v1.CoordinatorService/Pipeline"
 	CoordinatorService_BatchWrite_FullMethodName              = "/pairdb.coordinator.v1.CoordinatorService/BatchWrite"
 	CoordinatorService_BatchRead_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/BatchRead"
@@ -99,6 +101,11 @@ type CoordinatorServiceClient interface {
 	// ListLeases lists the leases of a tenant that are held, in the order of their names. One that is
 	// acquired or ends during the listing may be included or not.
 	ListLeases(ctx context.Context, in *ListLeasesRequest, opts ...grpc.CallOption) (*ListLeasesResponse, error)
+	// GetLease returns who holds a lease. The read is linearizable.
+	GetLease(ctx context.Context, in *GetLeaseRequest, opts ...grpc.CallOption) (*GetLeaseResponse, error)
+	// WatchLease sends who holds a lease: at once, when the holder, the fencing token or the value changes,
+	// and at least every 15 s. A short tenure may be skipped. If the stream breaks, call again at any coordinator.
+	WatchLease(ctx context.Context, in *GetLeaseRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetLeaseResponse], error)
 	// Pipeline carries many requests and responses on one stream. Each request gets
 	// one response with a status of its own. Responses are sent in the order in which
 	// the requests end. Requests for the same key that are in flight together take
@@ -293,9 +300,38 @@ func (c *coordinatorServiceClient) ListLeases(ctx context.Context, in *ListLease
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) GetLease(ctx context.Context, in *GetLeaseRequest, opts ...grpc.CallOption) (*GetLeaseResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetLeaseResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_GetLease_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) WatchLease(ctx context.Context, in *GetLeaseRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetLeaseResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[0], CoordinatorService_WatchLease_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[GetLeaseRequest, GetLeaseResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type CoordinatorService_WatchLeaseClient = grpc.ServerStreamingClient[GetLeaseResponse]
+
 func (c *coordinatorServiceClient) Pipeline(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PipelineRequest, PipelineResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[0], CoordinatorService_Pipeline_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[1], CoordinatorService_Pipeline_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -338,7 +374,7 @@ func (c *coordinatorServiceClient) ListKeys(ctx context.Context, in *ListKeysReq
 
 func (c *coordinatorServiceClient) ScanKeys(ctx context.Context, in *ScanKeysRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanKeysResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[1], CoordinatorService_ScanKeys_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[2], CoordinatorService_ScanKeys_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -357,7 +393,7 @@ type CoordinatorService_ScanKeysClient = grpc.ServerStreamingClient[ScanKeysResp
 
 func (c *coordinatorServiceClient) WatchKeys(ctx context.Context, in *WatchKeysRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchKeysResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[2], CoordinatorService_WatchKeys_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[3], CoordinatorService_WatchKeys_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -546,7 +582,7 @@ func (c *coordinatorServiceClient) PlanNodeChange(ctx context.Context, in *PlanN
 
 func (c *coordinatorServiceClient) RepairReplicas(ctx context.Context, in *RepairReplicasRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RepairReplicasResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[3], CoordinatorService_RepairReplicas_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[4], CoordinatorService_RepairReplicas_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -645,7 +681,7 @@ func (c *coordinatorServiceClient) RecordBackup(ctx context.Context, in *RecordB
 
 func (c *coordinatorServiceClient) ExportVersions(ctx context.Context, in *ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportVersionsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[4], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[5], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -696,6 +732,11 @@ type CoordinatorServiceServer interface {
 	// ListLeases lists the leases of a tenant that are held, in the order of their names. One that is
 	// acquired or ends during the listing may be included or not.
 	ListLeases(context.Context, *ListLeasesRequest) (*ListLeasesResponse, error)
+	// GetLease returns who holds a lease. The read is linearizable.
+	GetLease(context.Context, *GetLeaseRequest) (*GetLeaseResponse, error)
+	// WatchLease sends who holds a lease: at once, when the holder, the fencing token or the value changes,
+	// and at least every 15 s. A short tenure may be skipped. If the stream breaks, call again at any coordinator.
+	WatchLease(*GetLeaseRequest, grpc.ServerStreamingServer[GetLeaseResponse]) error
 	// Pipeline carries many requests and responses on one stream. Each request gets
 	// one response with a status of its own. Responses are sent in the order in which
 	// the requests end. Requests for the same key that are in flight together take
@@ -832,6 +873,12 @@ func (UnimplementedCoordinatorServiceServer) ReleaseLease(context.Context, *Rele
 }
 func (UnimplementedCoordinatorServiceServer) ListLeases(context.Context, *ListLeasesRequest) (*ListLeasesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListLeases not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) GetLease(context.Context, *GetLeaseRequest) (*GetLeaseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetLease not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) WatchLease(*GetLeaseRequest, grpc.ServerStreamingServer[GetLeaseResponse]) error {
+	return status.Error(codes.Unimplemented, "method WatchLease not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) Pipeline(grpc.BidiStreamingServer[PipelineRequest, PipelineResponse]) error {
 	return status.Error(codes.Unimplemented, "method Pipeline not implemented")
@@ -1098,6 +1145,35 @@ func _CoordinatorService_ListLeases_Handler(srv interface{}, ctx context.Context
 	}
 	return interceptor(ctx, in, info, handler)
 }
+
+func _CoordinatorService_GetLease_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetLeaseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).GetLease(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_GetLease_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).GetLease(ctx, req.(*GetLeaseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_WatchLease_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(GetLeaseRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(CoordinatorServiceServer).WatchLease(m, &grpc.GenericServerStream[GetLeaseRequest, GetLeaseResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type CoordinatorService_WatchLeaseServer = grpc.ServerStreamingServer[GetLeaseResponse]
 
 func _CoordinatorService_Pipeline_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(CoordinatorServiceServer).Pipeline(&grpc.GenericServerStream[PipelineRequest, PipelineResponse]{ServerStream: stream})
@@ -1712,6 +1788,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _CoordinatorService_ListLeases_Handler,
 		},
 		{
+			MethodName: "GetLease",
+			Handler:    _CoordinatorService_GetLease_Handler,
+		},
+		{
 			MethodName: "BatchWrite",
 			Handler:    _CoordinatorService_BatchWrite_Handler,
 		},
@@ -1829,6 +1909,11 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "WatchLease",
+			Handler:       _CoordinatorService_WatchLease_Handler,
+			ServerStreams: true,
+		},
 		{
 			StreamName:    "Pipeline",
 			Handler:       _CoordinatorService_Pipeline_Handler,

@@ -148,15 +148,20 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 	return c.mayReach(tenant)
 }
 
-// callerKey is the context key of the *Caller in a request to add a storage node.
-type callerKey struct{}
+// callKey is the context key of the *Call in a request to add a storage node or to acquire a lease.
+type callKey struct{}
+
+// callOf returns the Call in a context, or else a Call that needs no token.
+func callOf(ctx context.Context) *Call {
+	if c, ok := ctx.Value(callKey{}).(*Call); ok {
+		return c
+	}
+	return new(Call)
+}
 
 // IsAdmin reports whether the caller of AddStorageNode has the role admin, or needs no token.
 // The context must come from the Serve call of that request.
-func IsAdmin(ctx context.Context) bool {
-	caller, _ := ctx.Value(callerKey{}).(*Caller)
-	return caller.admin()
-}
+func IsAdmin(ctx context.Context) bool { return callOf(ctx).Caller.admin() }
 
 // admin reports whether the caller has the role admin, or needs no token.
 func (c *Caller) admin() bool { return c == nil || c.principal.Admin() }

@@ -138,8 +138,8 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 			return err
 		}
 	}
-	if c.Method.access == accessJoin {
-		ctx = context.WithValue(ctx, callerKey{}, c.Caller)
+	if c.Method.access == accessJoin || c.Method == acquireLease {
+		ctx = context.WithValue(ctx, callKey{}, c)
 	}
 	if c.Method.long && c.Caller != nil {
 		return c.Caller.whileValid(ctx, handle)

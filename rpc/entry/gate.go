@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry/leasewait"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -101,6 +102,7 @@ type Gate struct {
 	Traffic *Traffic
 	Checker *Checker
 	Scripts Scripts
+	Holders Holders
 
 	opts          Options
 	opened        atomic.Pointer[Engine]
@@ -131,6 +133,7 @@ func New(opts Options) (*Gate, error) {
 	})
 	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
 	g.Scripts.gate = g
+	g.Holders = Holders{g, leasewait.New(leaseSource{g})}
 	g.audit.open(opts.Audit)
 	g.blocked.New = func() any { return &blocked{done: make(chan struct{}, 1)} }
 	if opts.Engine != nil {

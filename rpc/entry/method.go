@@ -39,9 +39,11 @@ var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: a
 
 var methods = []*Method{
 	WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys,
-	{Name: "AcquireLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
+	acquireLease,
 	{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
 	{Name: "ListLeases", Operation: OperationRead, access: accessTenant, readOnly: true},
+	{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},
+	{Name: "WatchLease", Operation: OperationRead, access: accessTenant, readOnly: true, long: true},
 	{Name: "Pipeline", access: accessEachTenant},
 	{Name: "BatchWrite", Operation: OperationWrite, access: accessTenant, deadlines: true},
 	{Name: "BatchRead", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},
@@ -79,6 +81,8 @@ var methods = []*Method{
 	{Name: "FinishUpgrade", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "ListCoordinators", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 }
+
+var acquireLease = &Method{Name: "AcquireLease", Operation: OperationWrite, access: accessTenant, deadlines: true}
 
 var importVersions = &Method{Name: "ImportVersions", Operation: OperationAdmin, access: accessAdmin}
 

@@ -12,7 +12,7 @@ import (
 // growth returns how many bytes a change of a key adds to each part of a tenant's quota, negative for freed space.
 func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Need) {
 	lease := coord.IsLeaseKey(key)
-	if next.Kind == coord.MutationNone || lease && found.Exists && next.Kind == coord.MutationSet {
+	if next.Kind == coord.MutationNone || lease && found.Exists && next.Kind == coord.MutationSet && !leaseValueGrows(found, next) {
 		return need // No change costs nothing. A lease renewal is free even if a few bytes longer, because it must not fail.
 	}
 	size, name := limit.Data, len(key)
@@ -28,6 +28,14 @@ func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Ne
 		need[size] += int64(name + len(next.Value))
 	}
 	return need
+}
+
+// leaseValueGrows reports whether a change makes the value longer that the holder has published with a lease.
+func leaseValueGrows(found *coord.State, next *coord.Mutation) bool {
+	// Errors are ignored, because an UpdateFunc changes only a lease that the function has decoded.
+	before, _ := coord.LeaseIn(found)
+	after, _ := coord.LeaseIn(new(next.State()))
+	return len(after.Value) > len(before.Value)
 }
 
 // mostGrowth returns how much a write or delete adds to a tenant's storage at most. The argument bytes is the value's size.

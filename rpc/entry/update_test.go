@@ -162,8 +162,8 @@ func TestContentionHasNoEffect(t *testing.T) {
 }
 
 func TestHeldLeaseNamesItsHolder(t *testing.T) {
-	stored, _ := coord.AcquireLease("a", time.Minute)(coord.State{}, updateTime)
-	_, response := leaseUpdate(coord.AcquireLease("b", time.Minute))(coord.State{Exists: true, Value: stored.Value, Age: time.Second}, updateTime)
+	stored, _ := coord.AcquireLease("a", "", time.Minute)(coord.State{}, updateTime)
+	_, response := leaseUpdate(coord.AcquireLease("b", "", time.Minute))(coord.State{Exists: true, Value: stored.Value, Age: time.Second}, updateTime)
 	f := Explain(response.(error), "")
 	if f.Reason != "LEASE_HELD" || f.Code != FailedPrecondition || f.Holder != "a" || f.RetryAfter != 59*time.Second {
 		t.Errorf("%+v", f)

@@ -126,14 +126,14 @@ func leaseMessage(l *coord.LeaseState) *storagepb.Lease {
 	if l == nil {
 		return nil
 	}
-	return &storagepb.Lease{Holder: l.Holder, FencingToken: l.Token, Left: int64(l.Left)}
+	return &storagepb.Lease{Holder: l.Holder, Value: l.Value, FencingToken: l.Token, Left: int64(l.Left)}
 }
 
 func readLease(m *storagepb.Lease) *coord.LeaseState {
 	if m == nil {
 		return nil
 	}
-	return &coord.LeaseState{Holder: strings.Clone(m.Holder), Token: m.FencingToken, Left: time.Duration(m.Left)}
+	return &coord.LeaseState{Holder: strings.Clone(m.Holder), Value: strings.Clone(m.Value), Token: m.FencingToken, Left: time.Duration(m.Left)}
 }
 
 func momentMessage(m coord.Moment) *storagepb.Moment {

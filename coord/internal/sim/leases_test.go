@@ -35,7 +35,7 @@ func (c *simClient) prepareLease(r *simRequest) {
 func (r *simRequest) lease(found coord.State, now time.Time) (coord.Mutation, any) {
 	update := coord.ReleaseLease(r.token)
 	if r.kind == requestLease {
-		update = coord.AcquireLease(strconv.Itoa(r.client.id), simLeaseTTL)
+		update = coord.AcquireLease(strconv.Itoa(r.client.id), "", simLeaseTTL)
 	}
 	mutation, response := update(found, now)
 	return mutation, updateResponse{found: found, changed: mutation.Kind != coord.MutationNone, lease: response.(coord.LeaseResponse)}

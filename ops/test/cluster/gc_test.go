@@ -141,7 +141,7 @@ func putFor(c *cluster.Cluster, key string, value []byte, ttl time.Duration) err
 // acquire returns the fencing token, or 0 if another holder has the lease.
 func acquire(c *cluster.Cluster, name, holder string, ttl time.Duration) int64 {
 	result, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
-		Tenant: cluster.Tenant, Key: name, Lease: true, NeedsValue: true, Update: coord.AcquireLease(holder, ttl),
+		Tenant: cluster.Tenant, Key: name, Lease: true, NeedsValue: true, Update: coord.AcquireLease(holder, "", ttl),
 	})
 	c.Must(err)
 	if result.Response.(coord.LeaseResponse).Left > 0 {

@@ -27,7 +27,7 @@ func Leases(clients int) Workload {
 		for range clients {
 			c.Client(600*time.Millisecond, func() {
 				holder := c.uniqueID()
-				token, a := c.updateLease(coord.AcquireLease(holder, ttl))
+				token, a := c.updateLease(coord.AcquireLease(holder, "", ttl))
 				if token == 0 {
 					return
 				}

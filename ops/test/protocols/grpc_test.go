@@ -73,7 +73,7 @@ func (c *grpcClient) requests() (all []request) {
 		operation := entry.MethodNamed(name).Operation
 		r := request{
 			name: name, writes: operation == entry.OperationWrite || operation == entry.OperationDelete || name == "Pipeline" || name == "Transact",
-			stores:  fields.ByName("value") != nil || fields.ByName("items") != nil || name == "Pipeline" || name == "Transact",
+			stores:  fields.ByName("value") != nil && name != "AcquireLease" || fields.ByName("items") != nil || name == "Pipeline" || name == "Transact",
 			several: fields.ByName("items") != nil || fields.ByName("keys") != nil,
 			send:    func(keys []string, value string) []result { return c.call(m, keys, value) },
 		}
@@ -137,7 +137,9 @@ func fill(m protoreflect.Message, keys []string, value string) {
 		case "key", "name":
 			m.Set(f, text(keys[0]))
 		case "value":
-			m.Set(f, protoreflect.ValueOfBytes([]byte(value)))
+			if f.Kind() == protoreflect.BytesKind { // The value of a lease is text, and has a limit of its own.
+				m.Set(f, protoreflect.ValueOfBytes([]byte(value)))
+			}
 		case "holder":
 			m.Set(f, text("holder"))
 		case "fencing_token":

@@ -100,7 +100,7 @@ func (q *quietCluster) liveDay() {
 			Tenant: cluster.Tenant, Key: key, Value: make([]byte, 100), TTL: 5 * time.Minute, IdempotencyKey: key,
 		})
 		q.Must(err)
-		if got := q.updateLease(coord.RenewLease("a", q.token, leaseTTL)).Response; got != (coord.LeaseResponse{Token: q.token}) {
+		if got := q.updateLease(coord.RenewLease("a", "", q.token, leaseTTL)).Response; got != (coord.LeaseResponse{Token: q.token}) {
 			q.Fatalf("the renewal of the lease responded %+v", got)
 		}
 		time.Sleep(time.Until(next))
@@ -177,7 +177,7 @@ func TestQuietMonth(t *testing.T) {
 		o.ReplayInterval, o.RepairInterval = time.Minute, 5*time.Minute
 	}}, func(c *cluster.Cluster) {
 		q := &quietCluster{Cluster: c}
-		q.token = q.updateLease(coord.AcquireLease("a", leaseTTL)).Change.Timestamp
+		q.token = q.updateLease(coord.AcquireLease("a", "", leaseTTL)).Change.Timestamp
 		for _, n := range c.Nodes() {
 			n.Intercept(countedNode{n.Store(), &q.calls, &q.keys})
 		}

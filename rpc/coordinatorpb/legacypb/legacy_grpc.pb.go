@@ -31,6 +31,8 @@ const (
 	CoordinatorService_AcquireLease_FullMethodName            = "/proto.CoordinatorService/AcquireLease"
 	CoordinatorService_ReleaseLease_FullMethodName            = "/proto.CoordinatorService/ReleaseLease"
 	CoordinatorService_ListLeases_FullMethodName              = "/proto.CoordinatorService/ListLeases"
+	CoordinatorService_GetLease_FullMethodName                = "/proto.CoordinatorService/GetLease"
+	CoordinatorService_WatchLease_FullMethodName              = "/proto.CoordinatorService/WatchLease"
 	CoordinatorService_Pipeline_FullMethodName                = "/proto.CoordinatorService/Pipeline"
 	CoordinatorService_BatchWrite_FullMethodName              = "/proto.CoordinatorService/BatchWrite"
 	CoordinatorService_BatchRead_FullMethodName               = "/proto.CoordinatorService/BatchRead"
@@ -79,6 +81,8 @@ type CoordinatorServiceClient interface {
 	AcquireLease(ctx context.Context, in *coordinatorpb.AcquireLeaseRequest, opts ...grpc.CallOption) (*coordinatorpb.AcquireLeaseResponse, error)
 	ReleaseLease(ctx context.Context, in *coordinatorpb.ReleaseLeaseRequest, opts ...grpc.CallOption) (*coordinatorpb.ReleaseLeaseResponse, error)
 	ListLeases(ctx context.Context, in *coordinatorpb.ListLeasesRequest, opts ...grpc.CallOption) (*coordinatorpb.ListLeasesResponse, error)
+	GetLease(ctx context.Context, in *coordinatorpb.GetLeaseRequest, opts ...grpc.CallOption) (*coordinatorpb.GetLeaseResponse, error)
+	WatchLease(ctx context.Context, in *coordinatorpb.GetLeaseRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.GetLeaseResponse], error)
 	Pipeline(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse], error)
 	BatchWrite(ctx context.Context, in *coordinatorpb.BatchWriteRequest, opts ...grpc.CallOption) (*coordinatorpb.BatchWriteResponse, error)
 	BatchRead(ctx context.Context, in *coordinatorpb.BatchReadRequest, opts ...grpc.CallOption) (*coordinatorpb.BatchReadResponse, error)
@@ -203,9 +207,38 @@ func (c *coordinatorServiceClient) ListLeases(ctx context.Context, in *coordinat
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) GetLease(ctx context.Context, in *coordinatorpb.GetLeaseRequest, opts ...grpc.CallOption) (*coordinatorpb.GetLeaseResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.GetLeaseResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_GetLease_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) WatchLease(ctx context.Context, in *coordinatorpb.GetLeaseRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.GetLeaseResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[0], CoordinatorService_WatchLease_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[coordinatorpb.GetLeaseRequest, coordinatorpb.GetLeaseResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type CoordinatorService_WatchLeaseClient = grpc.ServerStreamingClient[coordinatorpb.GetLeaseResponse]
+
 func (c *coordinatorServiceClient) Pipeline(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[0], CoordinatorService_Pipeline_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[1], CoordinatorService_Pipeline_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -248,7 +281,7 @@ func (c *coordinatorServiceClient) ListKeys(ctx context.Context, in *coordinator
 
 func (c *coordinatorServiceClient) ScanKeys(ctx context.Context, in *coordinatorpb.ScanKeysRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.ScanKeysResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[1], CoordinatorService_ScanKeys_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[2], CoordinatorService_ScanKeys_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -267,7 +300,7 @@ type CoordinatorService_ScanKeysClient = grpc.ServerStreamingClient[coordinatorp
 
 func (c *coordinatorServiceClient) WatchKeys(ctx context.Context, in *coordinatorpb.WatchKeysRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.WatchKeysResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[2], CoordinatorService_WatchKeys_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[3], CoordinatorService_WatchKeys_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -456,7 +489,7 @@ func (c *coordinatorServiceClient) PlanNodeChange(ctx context.Context, in *coord
 
 func (c *coordinatorServiceClient) RepairReplicas(ctx context.Context, in *coordinatorpb.RepairReplicasRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.RepairReplicasResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[3], CoordinatorService_RepairReplicas_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[4], CoordinatorService_RepairReplicas_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -555,7 +588,7 @@ func (c *coordinatorServiceClient) RecordBackup(ctx context.Context, in *coordin
 
 func (c *coordinatorServiceClient) ExportVersions(ctx context.Context, in *coordinatorpb.ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.ExportVersionsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[4], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[5], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -594,6 +627,8 @@ type CoordinatorServiceServer interface {
 	AcquireLease(context.Context, *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error)
 	ReleaseLease(context.Context, *coordinatorpb.ReleaseLeaseRequest) (*coordinatorpb.ReleaseLeaseResponse, error)
 	ListLeases(context.Context, *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error)
+	GetLease(context.Context, *coordinatorpb.GetLeaseRequest) (*coordinatorpb.GetLeaseResponse, error)
+	WatchLease(*coordinatorpb.GetLeaseRequest, grpc.ServerStreamingServer[coordinatorpb.GetLeaseResponse]) error
 	Pipeline(grpc.BidiStreamingServer[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse]) error
 	BatchWrite(context.Context, *coordinatorpb.BatchWriteRequest) (*coordinatorpb.BatchWriteResponse, error)
 	BatchRead(context.Context, *coordinatorpb.BatchReadRequest) (*coordinatorpb.BatchReadResponse, error)
@@ -660,6 +695,12 @@ func (UnimplementedCoordinatorServiceServer) ReleaseLease(context.Context, *coor
 }
 func (UnimplementedCoordinatorServiceServer) ListLeases(context.Context, *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListLeases not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) GetLease(context.Context, *coordinatorpb.GetLeaseRequest) (*coordinatorpb.GetLeaseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetLease not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) WatchLease(*coordinatorpb.GetLeaseRequest, grpc.ServerStreamingServer[coordinatorpb.GetLeaseResponse]) error {
+	return status.Error(codes.Unimplemented, "method WatchLease not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) Pipeline(grpc.BidiStreamingServer[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse]) error {
 	return status.Error(codes.Unimplemented, "method Pipeline not implemented")
@@ -926,6 +967,35 @@ func _CoordinatorService_ListLeases_Handler(srv interface{}, ctx context.Context
 	}
 	return interceptor(ctx, in, info, handler)
 }
+
+func _CoordinatorService_GetLease_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.GetLeaseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).GetLease(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_GetLease_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).GetLease(ctx, req.(*coordinatorpb.GetLeaseRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_WatchLease_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(coordinatorpb.GetLeaseRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(CoordinatorServiceServer).WatchLease(m, &grpc.GenericServerStream[coordinatorpb.GetLeaseRequest, coordinatorpb.GetLeaseResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type CoordinatorService_WatchLeaseServer = grpc.ServerStreamingServer[coordinatorpb.GetLeaseResponse]
 
 func _CoordinatorService_Pipeline_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(CoordinatorServiceServer).Pipeline(&grpc.GenericServerStream[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse]{ServerStream: stream})
@@ -1540,6 +1610,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _CoordinatorService_ListLeases_Handler,
 		},
 		{
+			MethodName: "GetLease",
+			Handler:    _CoordinatorService_GetLease_Handler,
+		},
+		{
 			MethodName: "BatchWrite",
 			Handler:    _CoordinatorService_BatchWrite_Handler,
 		},
@@ -1657,6 +1731,11 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "WatchLease",
+			Handler:       _CoordinatorService_WatchLease_Handler,
+			ServerStreams: true,
+		},
 		{
 			StreamName:    "Pipeline",
 			Handler:       _CoordinatorService_Pipeline_Handler,

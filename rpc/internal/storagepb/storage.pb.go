@@ -1941,6 +1941,7 @@ type Lease struct {
 	Holder        string                 `protobuf:"bytes,1,opt,name=holder,proto3" json:"holder,omitempty"`
 	FencingToken  int64                  `protobuf:"fixed64,2,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
 	Left          int64                  `protobuf:"zigzag64,3,opt,name=left,proto3" json:"left,omitempty"` // nanoseconds by the node's own clock; not positive if it has run out
+	Value         string                 `protobuf:"bytes,4,opt,name=value,proto3" json:"value,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1994,6 +1995,13 @@ func (x *Lease) GetLeft() int64 {
 		return x.Left
 	}
 	return 0
+}
+
+func (x *Lease) GetValue() string {
+	if x != nil {
+		return x.Value
+	}
+	return ""
 }
 
 type ChecksumsRequest struct {
@@ -3764,11 +3772,12 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\tunchanged\x18\x03 \x01(\bR\tunchanged\x12\x12\n" +
 	"\x04dead\x18\x04 \x01(\x03R\x04dead\x12.\n" +
 	"\x05lease\x18\x05 \x01(\v2\x18.pairdb.storage.v1.LeaseR\x05lease\x12\x16\n" +
-	"\x06valued\x18\x06 \x01(\bR\x06valued\"X\n" +
+	"\x06valued\x18\x06 \x01(\bR\x06valued\"n\n" +
 	"\x05Lease\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x10R\ffencingToken\x12\x12\n" +
-	"\x04left\x18\x03 \x01(\x12R\x04left\"s\n" +
+	"\x04left\x18\x03 \x01(\x12R\x04left\x12\x14\n" +
+	"\x05value\x18\x04 \x01(\tR\x05value\"s\n" +
 	"\x10ChecksumsRequest\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12-\n" +
 	"\x05spans\x18\x02 \x03(\v2\x17.pairdb.storage.v1.SpanR\x05spans\x12\x1a\n" +

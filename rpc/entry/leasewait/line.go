@@ -1,0 +1,104 @@
+package leasewait
+
+import (
+	"container/list"
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Place is one waiter's place in the line for a lease. A Place is not safe for concurrent use.
+type Place struct {
+	room      *room
+	element   *list.Element
+	holder    string
+	wake      chan struct{}
+	sightings int // sightings is room.sightings as of the waiter's last turn.
+}
+
+// Join puts a holder at the end of the line for a lease, and reports whether the holder has to wait for a turn.
+// The caller must call Leave.
+func (h *Hub) Join(id ID, holder string) (p *Place, behind bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	p = &Place{room: h.enter(id), holder: holder, wake: make(chan struct{}, 1)}
+	p.element = p.room.line.PushBack(p)
+	return p, !p.hasTurn()
+}
+
+// hasTurn reports whether an attempt is likely to succeed. The lease's own holder need not wait. The caller holds mu.
+func (p *Place) hasTurn() bool {
+	if r := p.room; time.Now().Before(r.taken) {
+		return r.holder == p.holder
+	}
+	return p.element.Prev() == nil
+}
+
+// Wait returns the zero state when the waiter should try to acquire the lease. At the time end, Wait returns the
+// holder and the remaining time instead, if another holder is known to have the lease.
+func (p *Place) Wait(ctx context.Context, end time.Time) (other coord.LeaseState, err error) {
+	r := p.room
+	for {
+		r.hub.mu.Lock()
+		turn, pause := p.hasTurn(), time.Until(end)
+		p.sightings, other = r.sightings, coord.LeaseState{Holder: r.holder, Left: time.Until(r.taken)}
+		if !turn {
+			r.observe() // The observer starts only now, so that a free lease costs no watch.
+		}
+		if p.element.Prev() == nil {
+			pause = min(pause, other.Left)
+		}
+		r.hub.mu.Unlock()
+		switch {
+		case ctx.Err() != nil:
+			return coord.LeaseState{}, ctx.Err()
+		case r.ctx.Err() != nil:
+			return coord.LeaseState{}, context.Cause(r.ctx)
+		case turn:
+			return coord.LeaseState{}, nil
+		case !time.Now().Before(end):
+			return other, nil
+		}
+		select {
+		case <-p.wake:
+		case <-time.After(pause):
+		case <-r.ctx.Done():
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Found tells the line who has the lease after the waiter's attempt, and for how long.
+func (p *Place) Found(holder string, left time.Duration) {
+	r := p.room
+	r.hub.mu.Lock()
+	defer r.hub.mu.Unlock()
+	if r.sightings == p.sightings { // Otherwise the observer may already have reported the end of that lease.
+		r.assume(holder, time.Now().Add(left))
+	}
+}
+
+// Leave gives up the place.
+func (p *Place) Leave() {
+	r := p.room
+	r.hub.mu.Lock()
+	r.line.Remove(p.element)
+	r.assume(r.holder, r.taken)
+	r.hub.mu.Unlock()
+	r.leave()
+}
+
+// assume records who has the lease, and wakes the first waiter and a new holder's waiters. The caller holds mu.
+func (r *room) assume(holder string, until time.Time) {
+	all := holder != r.holder && holder != ""
+	r.holder, r.taken = holder, until
+	for e := r.line.Front(); e != nil && (all || e.Prev() == nil); e = e.Next() {
+		if p := e.Value.(*Place); e.Prev() == nil || p.holder == holder {
+			select {
+			case p.wake <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
