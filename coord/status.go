@@ -17,6 +17,7 @@ type Counters struct {
 	Watches        int64  // Watches is the number of open watches.
 	Catalog        CatalogStats
 	WatchResyncs   uint64 // WatchResyncs counts how often a watch sent all keys again after possibly missing changes.
+	WatchExpiries  uint64 // WatchExpiries counts the expired keys that watches have sent.
 	Transactions   TransactionStats
 	BackupPause    time.Duration // BackupPause is how long the last snapshot of this coordinator has made writes wait.
 	LostSnapshots  uint64        // LostSnapshots counts the exports that have failed with ErrSnapshotLost.

@@ -75,6 +75,9 @@ type Version struct {
 // Exists reports whether there is a version, which may be a tombstone.
 func (h *Head) Exists() bool { return h.Timestamp != 0 }
 
+// HasValue reports whether the version is a value that is not Stripped. The result depends on no clock.
+func (h *Head) HasValue() bool { return h.Exists() && !h.Tombstone && !h.Stripped }
+
 // Live reports whether the version is a value that has not expired by now.
 func (h *Head) Live(now time.Time) bool { return h.Exists() && !h.Tombstone && !h.Expired(now) }
 

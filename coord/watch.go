@@ -20,6 +20,9 @@ type ChangesRequest struct {
 	After uint64
 	Limit int           // Limit is the maximum number of changes, from 1 to MaxScanPage.
 	Wait  time.Duration // Wait is how long the replica waits for the first change.
+	// Now is the coordinator's wall clock in Unix nanoseconds, or 0. The replica logs a version again when the value
+	// has expired by that clock.
+	Now int64
 }
 
 // ChangesPage is a part of a change log, in the order in which the replica stored the versions.
@@ -33,7 +36,8 @@ type ChangesPage struct {
 	Epoch uint64
 }
 
-// KeyChange says that a replica has stored a version of a key. The version may not be committed.
+// KeyChange says that a replica has stored a version of a key, or that the version's expiry is due. The version may not
+// be committed.
 type KeyChange struct {
 	Key     string
 	Version Ballot
@@ -65,9 +69,9 @@ const WatchLag = 10 * time.Second
 // WatchUpdate is one message of a watch. An update without keys arrives at least every 15 s (see WatchLag).
 type WatchUpdate struct {
 	// Keys contains the newest committed version of each key. The version of a deleted key is zero, a tombstone or
-	// expired. The versions of a key arrive in order, possibly with gaps. The receiver must not change the versions.
+	// Stripped. Stripped means that a quorum read has found the value expired; no clock may be used to decide that.
+	// The versions of a key arrive in order, possibly with gaps. The receiver must not change the versions.
 	Keys []KeyVersion
-	Now  time.Time // Now is the coordinator's time of the update.
 	// Token continues the watch after this update, at any coordinator. Token is nil while Resync is set.
 	Token []byte
 	// Resync is set while all existing keys are sent: at the beginning, and if changes may have been missed.

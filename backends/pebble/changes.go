@@ -15,6 +15,9 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage || req.Keyspace == "" || strings.IndexByte(req.Keyspace, 0) >= 0 {
 		return page, fmt.Errorf("%w: %w: changes of keyspace %q, limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Keyspace, req.Limit)
 	}
+	if req.Now != 0 {
+		n.reporter.Hear(time.Unix(0, req.Now), n.opts.Wall())
+	}
 	timeout := time.NewTimer(req.Wait)
 	defer timeout.Stop()
 	for known := n.epoch.current.Load(); ; {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
@@ -413,6 +414,8 @@ func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	}
 	if before.head.Expires != 0 || after.head.Expires != 0 {
 		n.expiries.Update(b, key, &before.head, &after.head, after.size)
+		// A copy that arrives after its expiry is logged now, because reportExpired does not return to the copy.
+		ch.reported = ch.reported || expiry.Indexed(&after.head) && n.reporter.Passed(expiry.Position{At: after.head.Expires, Key: *key})
 	}
 	if ch.reported && after.head.Exists() {
 		n.changes.Add(b, key, &after.head)

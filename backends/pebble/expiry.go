@@ -35,6 +35,52 @@ func (n *Node) countExpired() {
 	}
 }
 
+// reportExpired adds the values whose expiry is due to the change logs, in commits between which writes can run.
+func (c *committer) reportExpired() {
+	n := c.node
+	for more := true; more; {
+		from, to := n.reporter.Due(n.opts.Wall())
+		if from.At > n.expiries.Last() || from.Compare(to) >= 0 || n.space.CheckSmall() != nil {
+			return
+		}
+		step := func() error {
+			if !n.changes.Watching() {
+				from = to
+			}
+			b := n.db.newBatch()
+			defer b.Close()
+			// Pebble's event listener already reports a damaged file, and the other replicas log the expiry.
+			more, _ = n.expiries.Visit(&from, to, func(e expiry.Position) error { return c.logExpiry(b, e.Key) })
+			n.changes.Trim(b)
+			err := n.db.commit(b)
+			if err == nil {
+				n.reporter.Advance(from)
+				n.changes.Publish()
+			}
+			return err
+		}
+		if n.calls.run(context.Background(), 0, step) != nil {
+			return
+		}
+	}
+}
+
+// logExpiry makes a batch log the stored version of a key again, if clients watch the keyspace.
+func (c *committer) logExpiry(b *layout.Batch, key coord.Position) (err error) {
+	n, current := c.node, entry{key: key}
+	if coord.IsInternalKey(key.Key) || !n.changes.Watches(key.Keyspace) {
+		return nil
+	}
+	if !n.records.cache.lookUp(&current, headOnly) {
+		c.progress()
+		err = n.records.load(&current, &c.key, headOnly)
+	}
+	if err == nil && current.head.Exists() {
+		n.changes.Add(b, &key, &current.head)
+	}
+	return err
+}
+
 // DropExpiredValues implements coord.Replica.
 func (n *Node) DropExpiredValues(ctx context.Context, before int64) (more bool, err error) {
 	if n.expiries.Last() < 0 {
@@ -67,7 +113,8 @@ func (c *committer) strip(end expiry.Position) (more bool, err error) {
 }
 
 // stageStrip adds the removal of an expired value's bytes to the batch. The key's record keeps the time at which it
-// was stored, so the record does not look new to garbage collection or to an incremental backup.
+// was stored, so the record does not look new to garbage collection or to an incremental backup. The removal also
+// deletes the index entry, and so logs an expiry that reportExpired has not reached.
 func (c *committer) stageStrip(e expiry.Position) error {
 	n := c.node
 	c.key = layout.AppendKey(c.key[:0], layout.Record, e.Key.Token, e.Key.Keyspace, e.Key.Key)
@@ -85,7 +132,7 @@ func (c *committer) stageStrip(e expiry.Position) error {
 	before := &entry{key: e.Key, held: held{head: rec.head, size: rec.size}, changed: n.clock.heldSince(rec.stored)}
 	stripped := &entry{key: e.Key, held: held{head: rec.head, known: true}, changed: before.changed}
 	stripped.head.Stripped = true
-	c.changes = append(c.changes, change{before: before, after: stripped, stored: rec.stored})
+	c.changes = append(c.changes, change{before: before, after: stripped, stored: rec.stored, reported: !n.reporter.Passed(e)})
 	return nil
 }
 

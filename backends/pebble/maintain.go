@@ -91,7 +91,7 @@ func (n *Node) saveProgress() error {
 	return n.db.commit(b)
 }
 
-// keepTime periodically subtracts expired values from the keyspaces' sizes, and stores the node's running time.
+// keepTime periodically logs expired values, subtracts them from the keyspaces' sizes, and stores the node's running time.
 // After a failure, the next tick tries again.
 func (n *Node) keepTime() {
 	count, save := time.NewTicker(countExpiredEvery), time.NewTicker(saveEvery)
@@ -102,6 +102,7 @@ func (n *Node) keepTime() {
 		case <-n.background.Done():
 			return
 		case <-count.C:
+			n.committer.reportExpired()
 			n.countExpired()
 		case <-save.C:
 			_ = n.calls.run(context.Background(), 0, n.saveProgress)

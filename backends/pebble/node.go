@@ -38,6 +38,7 @@ type Node struct {
 	tree      *hashtree.Tree
 	changes   *changelog.Log
 	expiries  *expiry.Index
+	reporter  expiry.Reporter
 	disk      *diskstate.Disk
 	space     *space.Monitor
 	scrubber  *scrub.Scrubber

@@ -18,7 +18,7 @@ func WatchMessage(u *entry.WatchUpdate) *coordinatorpb.WatchKeysResponse {
 	resp := &coordinatorpb.WatchKeysResponse{Changes: make([]*coordinatorpb.KeyChange, len(u.Keys)), ResumeToken: u.Token, Resync: u.Resync}
 	for i := range u.Keys {
 		k := &u.Keys[i]
-		resp.Changes[i] = &coordinatorpb.KeyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, ValueOmitted: k.Omitted}
+		resp.Changes[i] = &coordinatorpb.KeyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, Expired: k.Expired, ValueOmitted: k.Omitted}
 		if !k.UpdatedAt.IsZero() {
 			resp.Changes[i].UpdatedAt = k.UpdatedAt.UnixMilli()
 		}

@@ -15,12 +15,13 @@ func TestWatchKeys(t *testing.T) {
 	now := time.Unix(1000, 0)
 	alive, gone, absent := keyVersion("alive", 3), keyVersion("gone", 3), coord.KeyVersion{Key: "absent"}
 	alive.Version.Expires, gone.Version.Expires = now.Add(time.Hour).UnixNano(), now.UnixNano()
+	gone.Version.Stripped = true
 	large := keyVersion("large", 3<<20)
 	large.Version.Expires = 0
 	sent := make(chan coord.WatchRequest, 1)
 	client := startClient(t, &script{watch: func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 		sent <- r
-		if err := send(coord.WatchUpdate{Keys: []coord.KeyVersion{alive, gone, absent, large}, Now: now, Token: []byte("next")}); err != nil {
+		if err := send(coord.WatchUpdate{Keys: []coord.KeyVersion{alive, gone, absent, large}, Token: []byte("next")}); err != nil {
 			return err
 		}
 		<-ctx.Done()
@@ -40,7 +41,7 @@ func TestWatchKeys(t *testing.T) {
 	}
 	c := m.Changes
 	if string(c[0].Value) != "vvv" || c[0].Version == "" || c[0].Deleted || c[0].ExpiresAtMs != now.Add(time.Hour).UnixMilli() ||
-		!c[1].Deleted || c[1].Value != nil || !c[2].Deleted || c[2].Version != "" || !c[3].ValueOmitted || c[3].Value != nil {
+		!c[1].Deleted || !c[1].Expired || c[0].Expired || c[2].Expired || c[1].Value != nil || !c[2].Deleted || c[2].Version != "" || !c[3].ValueOmitted || c[3].Value != nil {
 		t.Errorf("got %v", c)
 	}
 	cancel()

@@ -49,9 +49,10 @@ type Change struct {
 	Type      string // Type is empty for a string, or else hash, set, zset or list.
 	Omitted   bool   // Omitted is set if the value is too large for an update and must be read separately.
 	Deleted   bool
+	Expired   bool      // Expired is set with Deleted if the time to live of this Version has ended, normally within 3 s.
 	Version   string    // Version is empty if the key was never written, or was deleted long ago.
 	UpdatedAt time.Time // UpdatedAt has millisecond precision, and is zero if Version is empty.
-	ExpiresAt time.Time // ExpiresAt is zero if the value never expires. A watch does not report the expiry itself.
+	ExpiresAt time.Time // ExpiresAt is zero if the value never expires.
 }
 
 // Watch returns the newest state of each key that changes, usually within a second. Each change is
@@ -166,7 +167,7 @@ func (w *watchCall) receive(ctx context.Context, yield func(WatchUpdate, error) 
 func changesOf(m *coordinatorpb.WatchKeysResponse, values bool) []Change {
 	changes := make([]Change, len(m.Changes))
 	for i, k := range m.Changes {
-		c := Change{Key: strings.Clone(k.Key), Type: strings.Clone(k.Type), Omitted: k.ValueOmitted, Deleted: k.Deleted, Version: strings.Clone(k.Version), ExpiresAt: expiry(k.ExpiresAtMs)}
+		c := Change{Key: strings.Clone(k.Key), Type: strings.Clone(k.Type), Omitted: k.ValueOmitted, Deleted: k.Deleted, Expired: k.Expired, Version: strings.Clone(k.Version), ExpiresAt: expiry(k.ExpiresAtMs)}
 		if values && !k.Deleted && !k.ValueOmitted {
 			c.Value = append([]byte{}, k.Value...)
 		}

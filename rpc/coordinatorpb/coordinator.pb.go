@@ -3824,7 +3824,7 @@ type KeyChange struct {
 	Deleted       bool                   `protobuf:"varint,4,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	UpdatedAt     int64                  `protobuf:"varint,5,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`          // Unix milliseconds
 	ValueOmitted  bool                   `protobuf:"varint,6,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"` // the value is too large for the message: read it
-	ExpiresAtMs   int64                  `protobuf:"varint,7,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`  // Unix milliseconds; 0: never. The expiry itself is not sent
+	ExpiresAtMs   int64                  `protobuf:"varint,7,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`  // Unix milliseconds; 0: never
 	Type          string                 `protobuf:"bytes,8,opt,name=type,proto3" json:"type,omitempty"`                                      // as in ReadKeyValueResponse
 	Expired       bool                   `protobuf:"varint,9,opt,name=expired,proto3" json:"expired,omitempty"`                               // The key is deleted because its time to live has ended.
 	unknownFields protoimpl.UnknownFields

@@ -49,6 +49,7 @@ type KeyState struct {
 	Omitted   bool   // Omitted means that the value is too large for a watch message.
 	Version   string
 	Deleted   bool
+	Expired   bool // Expired means that the key is Deleted because its time to live has ended.
 	UpdatedAt time.Time
 	Expires   time.Time // The zero time means that the value does not expire.
 }
@@ -180,7 +181,7 @@ func watchUpdate(u *coord.WatchUpdate, values bool) *WatchUpdate {
 		if v.Exists() {
 			state.Version, state.UpdatedAt = v.Change().String(), v.UpdatedAt()
 		}
-		if state.Deleted = !v.Live(u.Now); state.Deleted {
+		if state.Deleted, state.Expired = !v.HasValue(), v.Stripped; state.Deleted {
 			continue
 		}
 		if v.Expires != 0 {

@@ -41,8 +41,9 @@ type keyChange struct {
 	Deleted      bool   `json:"deleted"`
 	UpdatedAt    int64  `json:"updated_at" doc:"in milliseconds since 1970"`
 	ValueOmitted bool   `json:"value_omitted" doc:"the value is too large for an event: get it"`
-	ExpiresAt    int64  `json:"expires_at_ms" doc:"in milliseconds since 1970; 0: never. The expiry itself is not sent."`
+	ExpiresAt    int64  `json:"expires_at_ms" doc:"in milliseconds since 1970; 0: never"`
 	Type         string `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
+	Expired      bool   `json:"expired" doc:"the key is deleted because its time to live has ended"`
 }
 
 func (s *service) watches(api huma.API) {
@@ -194,7 +195,7 @@ func encode(u *entry.WatchUpdate, idle bool) ([]byte, error) {
 	m := watchKeysResponse{Changes: make([]keyChange, len(u.Keys)), Resync: u.Resync}
 	for i := range u.Keys {
 		k := &u.Keys[i]
-		m.Changes[i] = keyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, ValueOmitted: k.Omitted}
+		m.Changes[i] = keyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, Expired: k.Expired, ValueOmitted: k.Omitted}
 		if k.Value == nil {
 			m.Changes[i].Value = []byte{} // An empty value must be encoded as "", not as null.
 		}

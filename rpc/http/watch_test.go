@@ -118,10 +118,10 @@ func TestWatch(t *testing.T) {
 	w := serveWatch(t, 0, time.Nanosecond, func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 		asked <- r
 		for _, u := range []coord.WatchUpdate{
-			{Keys: []coord.KeyVersion{value}, Now: now, Resync: true},
-			{Now: now, Token: []byte("one")},
-			{Now: now, Token: []byte("two")},
-			{Keys: []coord.KeyVersion{{Key: "gone"}}, Now: now, Token: []byte("three")},
+			{Keys: []coord.KeyVersion{value}, Resync: true},
+			{Token: []byte("one")},
+			{Token: []byte("two")},
+			{Keys: []coord.KeyVersion{{Key: "gone"}}, Token: []byte("three")},
 		} {
 			if err := send(u); err != nil {
 				return err
@@ -153,7 +153,7 @@ func TestWatch(t *testing.T) {
 	for _, want := range []string{
 		"id: b25l\ndata: {\"changes\":[],\"resync\":false}\n\n",
 		"id: dHdv\ndata:\n\n",
-		"id: dGhyZWU\ndata: {\"changes\":[{\"key\":\"gone\",\"value\":\"\",\"version\":\"\",\"deleted\":true,\"updated_at\":0,\"value_omitted\":false,\"expires_at_ms\":0}],\"resync\":false}\n\n",
+		"id: dGhyZWU\ndata: {\"changes\":[{\"key\":\"gone\",\"value\":\"\",\"version\":\"\",\"deleted\":true,\"updated_at\":0,\"value_omitted\":false,\"expires_at_ms\":0,\"expired\":false}],\"resync\":false}\n\n",
 	} {
 		if got := event(t, events); got != want {
 			t.Errorf("got %q\nwant %q", got, want)

@@ -329,7 +329,7 @@ func (c *Client) Changes(ctx context.Context, req coord.ChangesRequest) (coord.C
 		return coord.ChangesPage{}, notSent("changes of %s: limit is %d, want 1 to %d", c.opts.name(), req.Limit, coord.MaxScanPage)
 	}
 	resp, err := unary(ctx, c, "changes of", c.waits(), c.stub.Changes, &storagepb.ChangesRequest{
-		Keyspace: req.Keyspace, After: req.After, Limit: uint32(req.Limit), WaitMs: uint32(req.Wait.Milliseconds()), Generation: req.Generation,
+		Keyspace: req.Keyspace, After: req.After, Limit: uint32(req.Limit), WaitMs: uint32(req.Wait.Milliseconds()), Generation: req.Generation, Now: req.Now,
 	})
 	if err != nil {
 		return coord.ChangesPage{}, err

@@ -316,7 +316,7 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	stop := context.AfterFunc(s.server.life, cancel) // A shutdown ends this long poll, instead of waiting for a key to change.
 	defer stop()
 	page, err := s.server.opts.Replica.Changes(ctx, coord.ChangesRequest{
-		Keyspace: req.Keyspace, After: req.After, Limit: int(req.Limit), Wait: time.Duration(req.WaitMs) * time.Millisecond, Generation: req.Generation,
+		Keyspace: req.Keyspace, After: req.After, Limit: int(req.Limit), Wait: time.Duration(req.WaitMs) * time.Millisecond, Generation: req.Generation, Now: req.Now,
 	})
 	switch {
 	case errors.Is(err, coord.ErrChangesForgotten):

@@ -15,6 +15,7 @@ import (
 type Peer struct {
 	Node    coord.StorageNode
 	Replica coord.Replica
+	clock   *Clock
 	far     atomic.Bool // far is set if the node is in another zone than the coordinator.
 
 	Outstanding atomic.Int64
@@ -232,7 +233,9 @@ func (p *Peer) NodeClock() NodeClock {
 func (p *Peer) Changes(ctx context.Context, keyspace string, after uint64, wait time.Duration) (coord.ChangesPage, error) {
 	ctx, cancel := context.WithTimeout(ctx, wait+changesTimeout)
 	defer cancel()
-	return p.Replica.Changes(ctx, coord.ChangesRequest{Keyspace: keyspace, After: after, Limit: ChangesPage, Wait: wait, Generation: p.Disk.Generation()})
+	return p.Replica.Changes(ctx, coord.ChangesRequest{
+		Keyspace: keyspace, After: after, Limit: ChangesPage, Wait: wait, Generation: p.Disk.Generation(), Now: p.clock.Wall().UnixNano(),
+	})
 }
 
 // changesTimeout limits how long a node that does not respond delays a watch.

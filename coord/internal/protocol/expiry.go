@@ -3,7 +3,8 @@ package protocol
 // mayBeExtended reports whether the read has found an expired value whose lifetime an unfinished Paxos update may have
 // extended. See "Expiry" in the package comment.
 func (r *Read) mayBeExtended() bool {
-	return r.undecided > r.best.Timestamp && r.best.Expired(r.wall) && r.mode == ModeRead && r.transfer == nil
+	forClient := r.transfer == nil && r.mode == ModeRead || r.transfer != nil && r.transfer.Awaited
+	return r.undecided > r.best.Timestamp && r.best.Expired(r.wall) && forClient
 }
 
 // mayBeExtended reports whether a Paxos round that changes nothing has found an expired value whose lifetime another,

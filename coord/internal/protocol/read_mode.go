@@ -7,8 +7,8 @@ type Transfer struct {
 	Restored *coord.Version // Restored is the version to import from a backup, or nil.
 	// Undecided is set if Restored may never have taken effect. Like a delayed write, Restored then yields to higher ballots.
 	Undecided bool
-	// Awaited marks a read that a client waits for, such as a watch's. In any ReadMode, such a read may write back into
-	// the disk space that a full replica keeps free (see reserveFor).
+	// Awaited marks a read that a client waits for, such as a watch's. In any ReadMode, such a read settles an expiry,
+	// and may write back into the disk space that a full replica keeps free (see reserveFor).
 	Awaited  bool
 	Version  coord.Version
 	Sent     bool // Sent is set if the read has written the version that it found to a replica, or has run Paxos.

@@ -13,6 +13,10 @@
 // A key that a transaction has locked is sent with the value from before the transaction.
 // The token does not pass the key's change until the lock is gone.
 //
+// A node logs a version again when the version's expiry is due. A watch that has sent the version as live then reads
+// the key again. Only that read decides whether the value has expired, because a renewal may be under way (see
+// "Expiry" in package protocol). The expiry of a locked key waits for the end of the lock.
+//
 // The watches of a keyspace share a feed, which sorts the logs' changes by watched prefix, reads
 // each changed key once, and then wakes only that key's watches. A slow client delays no other client.
 package watch

@@ -22,7 +22,8 @@ type follower struct {
 	settled []byte                   // settled is the resume token as of the last time when all keys in f.pending had been read.
 	token   []byte                   // token is the resume token for the client, or nil if there is none yet.
 
-	keyspace uint64 // keyspace is the keyspace's hash in resume tokens, or 0 before the first token.
+	wall     func() time.Time // wall reads the coordinator's clock.
+	keyspace uint64           // keyspace is the keyspace's hash in resume tokens, or 0 before the first token.
 }
 
 // lockedKey is a key whose lock holds the resume token back. The lock's transaction may have committed a change,
@@ -129,7 +130,7 @@ func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key stri
 // markPending notes that the key must be read and sent to the client, in the version given by "least" or a higher one.
 func (f *follower) markPending(key string, least coord.Ballot, now time.Time) {
 	for _, sent := range f.sent {
-		if head, ok := sent[key]; ok && head.Ballot().Compare(least) >= 0 {
+		if head, ok := sent[key]; ok && includes(&head, least, f.wall) {
 			return
 		}
 	}
@@ -151,10 +152,13 @@ func (f *follower) markPending(key string, least coord.Ballot, now time.Time) {
 func (f *follower) found(key string, version *coord.Head, now time.Time) (send bool) {
 	f.noteLock(key, version.Lock, now)
 	delete(f.pending, key)
+	if version.Stripped && version.Lock != nil {
+		return false // The lock's transaction may have renewed the value. The logs report the end of the lock.
+	}
 	// A key that a transaction locked but never wrote has a tombstone with a zero ChangeID, and is not sent.
 	send = !version.Exists() || version.Change() != coord.ChangeID{}
 	for _, sent := range f.sent {
-		if head, ok := sent[key]; ok && head.Change() == version.Change() {
+		if head, ok := sent[key]; ok && head.Change() == version.Change() && (head.Stripped || !version.Stripped) {
 			send = false
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -21,10 +22,12 @@ type Hub struct {
 	cluster *cluster.Cluster
 	kv      *kv.Executor
 	locks   Locks
+	wall    func() time.Time
 
-	open    atomic.Int64 // open counts the open watches.
-	resyncs atomic.Uint64
-	steps   atomic.Uint64
+	open     atomic.Int64 // open counts the open watches.
+	resyncs  atomic.Uint64
+	expiries atomic.Uint64
+	steps    atomic.Uint64
 
 	mu    sync.Mutex
 	feeds map[string]*feed // feeds is indexed by keyspace.
@@ -37,7 +40,7 @@ type Hub struct {
 
 // New returns a Hub that reads changed keys through x.
 func New(c *cluster.Cluster, x *kv.Executor, locks Locks) *Hub {
-	h := &Hub{cluster: c, kv: x, locks: locks, feeds: map[string]*feed{}}
+	h := &Hub{cluster: c, kv: x, locks: locks, wall: c.Clock.Wall, feeds: map[string]*feed{}}
 	h.life, h.stop = context.WithCancel(context.Background())
 	return h
 }
@@ -62,14 +65,15 @@ func (h *Hub) spawn(f func()) {
 
 // Stats contains the figures of a Hub.
 type Stats struct {
-	Open    int64  // Open is the number of open watches.
-	Resyncs uint64 // Resyncs counts how often a watch has missed changes.
-	Steps   uint64 // Steps counts how often a watch has woken and looked for changes.
+	Open     int64  // Open is the number of open watches.
+	Resyncs  uint64 // Resyncs counts how often a watch has missed changes.
+	Expiries uint64 // Expiries counts the expired keys that watches have sent.
+	Steps    uint64 // Steps counts how often a watch has woken and looked for changes.
 }
 
 // Stats returns the current figures.
 func (h *Hub) Stats() Stats {
-	return Stats{Open: h.open.Load(), Resyncs: h.resyncs.Load(), Steps: h.steps.Load()}
+	return Stats{Open: h.open.Load(), Resyncs: h.resyncs.Load(), Expiries: h.expiries.Load(), Steps: h.steps.Load()}
 }
 
 func (h *Hub) join(w *watch) *feed {

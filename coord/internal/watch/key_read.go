@@ -32,15 +32,26 @@ func (l *keyRead) covers(pending pendingKey) bool {
 		l.Complete && l.began.After(pending.reported)
 }
 
+// overtaken reports whether a value that a read has found live has since reached its expiry by the coordinator's clock.
+// The key must then be read again. Only a value with an expiry makes overtaken read the clock.
+func overtaken(found *coord.Head, wall func() time.Time) bool {
+	return found.Expires != 0 && !found.Stripped && found.Expired(wall())
+}
+
+// includes reports whether the result of a read makes the report of a version needless.
+func includes(found *coord.Head, reported coord.Ballot, wall func() time.Time) bool {
+	return found.Ballot().Compare(reported) >= 0 && !overtaken(found, wall)
+}
+
 // newest returns the result of the last read of a key, if that read is recent enough (keyRead.covers) and did not
 // begin before the watch did: the client may have seen newer versions than an earlier read. Otherwise newest starts
 // a read if it can (keyRead.begin), and the watch is woken when a read of the key has ended or another read is free.
 func (f *feed) newest(w *watch, key string, pending pendingKey) (found coord.Version, ok bool) {
 	f.mu.Lock()
 	l := f.readOf(key)
-	if !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) && l.covers(pending) {
+	if !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) && l.covers(pending) && !overtaken(&l.Version.Head, f.hub.wall) {
 		defer f.mu.Unlock()
-		w.lastKey, w.lastVersion, w.repeats = key, l.Version.Ballot(), 0
+		w.lastKey, w.lastVersion, w.repeats = key, l.Version.Head, 0
 		return l.Version, true
 	}
 	begun := l.begin(pending.least, pending.reports >= w.quorum || pending.least == coord.Ballot{})
@@ -71,6 +82,9 @@ func (l *keyRead) begin(least coord.Ballot, committed bool) bool {
 		return false
 	}
 	f, now := l.feed, time.Now()
+	if overtaken(&l.Version.Head, f.hub.wall) {
+		l.tries = 0
+	}
 	if l.least.Compare(least) < 0 {
 		l.least, l.tries, l.wanted = least, 0, now
 		if !committed {
@@ -109,12 +123,15 @@ func (l *keyRead) pause() time.Duration { return readPause << min(l.tries, 10) }
 func (l *keyRead) Written(coord.WriteResult, error) {}
 
 // Found implements coord.Waiter.
-func (l *keyRead) Found(_ coord.ReadResult, err error) {
+func (l *keyRead) Found(result coord.ReadResult, err error) {
 	f := l.feed
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !errors.Is(err, coord.ErrKeyNotFound) {
 		l.err = err
+	}
+	if l.err == nil && l.Version.Expired(result.Now) {
+		l.Version.Stripped, l.Version.Value = true, nil
 	}
 	l.running = false
 	l.tries++

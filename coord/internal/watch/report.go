@@ -22,11 +22,11 @@ func (f *feed) report(c *coord.KeyChange) bool {
 	if l != nil && l.running {
 		return false
 	}
-	cached := l != nil && l.Version.Ballot().Compare(c.Version) >= 0
+	cached := l != nil && includes(&l.Version.Head, c.Version, f.hub.wall)
 	for a := range f.audiences.of(c.Key) {
 		for w := range a.watches {
 			switch {
-			case w.lastKey == c.Key && w.lastVersion.Compare(c.Version) >= 0 && w.repeats < minWindow:
+			case w.lastKey == c.Key && includes(&w.lastVersion, c.Version, f.hub.wall) && w.repeats < minWindow:
 				w.repeats++
 			case cached:
 				w.signal()
@@ -61,7 +61,7 @@ func (f *feed) prefetch(key string) {
 	begun := false
 	if f.reading < maxReading {
 		l := f.readOf(key)
-		begun = l.Version.Ballot().Compare(version) < 0 && l.begin(version, true)
+		begun = !l.running && !includes(&l.Version.Head, version, f.hub.wall) && l.begin(version, true)
 	}
 	l := f.reads[key]
 	if l == nil || !l.running {

@@ -42,7 +42,7 @@ type watch struct {
 
 	// feed.mu guards the next four fields.
 	lastKey     string // lastKey is the key whose read the watch has used last. Further reports of lastVersion wake nobody.
-	lastVersion coord.Ballot
+	lastVersion coord.Head
 	repeats     int  // repeats counts those reports.
 	queued      bool // queued is set while the watch is in feed.queue.
 
@@ -76,14 +76,14 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 	if w.follower == nil {
 		w.restart(req.Token == nil && req.FromNow)
 	}
-	w.feed = h.join(w)
+	w.follower.wall, w.feed = h.wall, h.join(w)
 	defer h.leave(w)
 	return w.run(ctx)
 }
 
 // restart forgets the positions in the nodes' change logs. The watch then sends all existing keys, unless fromNow is set.
 func (w *watch) restart(fromNow bool) {
-	w.follower, w.view = new(follower), nil
+	w.follower, w.view = &follower{wall: w.hub.wall}, nil
 	w.listing, w.after, w.listed = !fromNow, nil, false
 }
 
@@ -326,6 +326,9 @@ func (w *watch) update() error {
 			continue
 		}
 		keys = append(keys, coord.KeyVersion{Key: key, Version: found})
+		if found.Stripped {
+			w.hub.expiries.Add(1)
+		}
 		if size += len(key) + len(found.Value); size >= updateBytes {
 			if err := w.emit(keys); err != nil {
 				return err
@@ -368,7 +371,7 @@ func (w *watch) followLocks() (overdue bool) {
 }
 
 func (w *watch) emit(keys []coord.KeyVersion) error {
-	u := coord.WatchUpdate{Keys: keys, Now: w.hub.cluster.Clock.Wall(), Resync: w.listing}
+	u := coord.WatchUpdate{Keys: keys, Resync: w.listing}
 	if !w.listing {
 		u.Token = append([]byte{}, w.follower.token...)
 	}

@@ -34,7 +34,7 @@ func (m *mirror) apply(u coord.WatchUpdate) (begins bool) {
 		into = m.resync
 	}
 	for _, k := range u.Keys {
-		if into[k.Key] = string(k.Version.Value); !k.Version.Live(u.Now) {
+		if into[k.Key] = string(k.Version.Value); !k.Version.HasValue() {
 			delete(into, k.Key)
 		}
 	}

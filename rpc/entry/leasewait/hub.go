@@ -165,7 +165,7 @@ func (r *room) track(updates <-chan coord.WatchUpdate) error {
 			}
 		case len(u.Keys) > 0 && later(u.Keys[0].Version.Change(), last.change):
 			v := &u.Keys[0].Version // The version is new, so an age of 0 overestimates Left only slightly.
-			next, err = Sight(&coord.State{Exists: v.Live(u.Now), Value: v.Value, Change: v.Change()})
+			next, err = Sight(&coord.State{Exists: v.HasValue(), Value: v.Value, Change: v.Change()})
 		default:
 			continue
 		}

@@ -2842,6 +2842,7 @@ type ChangesRequest struct {
 	Limit         uint32                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                 // maximum number of changes in the response, 1 to 10000
 	WaitMs        uint32                 `protobuf:"varint,4,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // how long to wait for the first change
 	Generation    uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`       // as in Operation
+	Now           int64                  `protobuf:"varint,6,opt,name=now,proto3" json:"now,omitempty"`                     // The node logs expiries by this clock of the coordinator, in Unix nanoseconds; 0: not given.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2907,6 +2908,13 @@ func (x *ChangesRequest) GetWaitMs() uint32 {
 func (x *ChangesRequest) GetGeneration() uint64 {
 	if x != nil {
 		return x.Generation
+	}
+	return 0
+}
+
+func (x *ChangesRequest) GetNow() int64 {
+	if x != nil {
+		return x.Now
 	}
 	return 0
 }
@@ -2987,7 +2995,7 @@ func (x *ChangesResponse) GetEpoch() uint64 {
 	return 0
 }
 
-// KeyChange says that the node has stored a version of a key.
+// KeyChange says that the node has stored a version of a key, or that the version's expiry is due.
 type KeyChange struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Key               string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -3851,7 +3859,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x0fAdvanceResponse\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
-	"generation\"\x91\x01\n" +
+	"generation\"\xa3\x01\n" +
 	"\x0eChangesRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\x12\x14\n" +
@@ -3859,7 +3867,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\await_ms\x18\x04 \x01(\rR\x06waitMs\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x05 \x01(\x04R\n" +
-	"generation\"\xa5\x01\n" +
+	"generation\x12\x10\n" +
+	"\x03now\x18\x06 \x01(\x03R\x03now\"\xa5\x01\n" +
 	"\x0fChangesResponse\x126\n" +
 	"\achanges\x18\x01 \x03(\v2\x1c.pairdb.storage.v1.KeyChangeR\achanges\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12\x12\n" +

@@ -120,6 +120,16 @@ func (l *Log) lastChange(keyspace string, since, upTo uint64) (uint64, error) {
 	return positionOf(it.Key()), nil
 }
 
+// Watching reports whether any keyspace has a log.
+func (l *Log) Watching() bool { return l.watching.Load() != 0 }
+
+// Watches reports whether a keyspace has a log.
+func (l *Log) Watches(keyspace string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.keyspaces[keyspace] != nil
+}
+
 // Add makes a batch append a change to the log of the key's keyspace, if the keyspace is watched.
 func (l *Log) Add(b *layout.Batch, key *coord.Position, head *coord.Head) {
 	if l.watching.Load() == 0 {

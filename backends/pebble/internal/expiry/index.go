@@ -10,6 +10,7 @@
 // Two positions move through the index. The horizon follows the node's wall clock, also backwards, and values
 // before the horizon do not count as live in the sizes of keyspaces. A wrong clock therefore loses nothing.
 // Dropping a value cannot be undone, so Drain follows later, and only as far as a coordinator says.
+// A Reporter has a third position, for watches.
 package expiry
 
 import (
@@ -26,7 +27,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// One call of Move or Drain handles a limited number of entries, so that waiting writes can run in between.
+// One call of Move or Visit handles a limited number of entries, so that waiting writes can run in between.
 const (
 	MovedAtOnce   = 4096
 	DrainedAtOnce = 1024
@@ -182,13 +183,19 @@ func (x *Index) Move(from, to Position) (reached Position, growth map[string]coo
 	return to, growth, layout.Explain(it.Error())
 }
 
-// Drain passes the next index entries before the position end to the callback, and reports whether more are left. Drain
-// returns the first error, but continues: an entry for which the callback fails is skipped until the next Open.
+// Drain is Visit for the entries whose values have not been dropped yet. An entry for which drop fails is skipped
+// until the next Open.
 func (x *Index) Drain(end Position, drop func(Position) error) (more bool, failure error) {
-	if x.first.Compare(end) >= 0 {
+	return x.Visit(&x.first, end, drop)
+}
+
+// Visit passes the next entries from a cursor up to end to the callback, advances the cursor, and reports whether
+// more entries are left. Visit returns the callback's first error, but continues.
+func (x *Index) Visit(cursor *Position, end Position, visit func(Position) error) (more bool, failure error) {
+	if cursor.Compare(end) >= 0 {
 		return false, nil
 	}
-	it, err := x.db.NewIter(&pebble.IterOptions{LowerBound: x.first.Append(nil), UpperBound: end.Append(nil)})
+	it, err := x.db.NewIter(&pebble.IterOptions{LowerBound: cursor.Append(nil), UpperBound: end.Append(nil)})
 	if err != nil {
 		return false, layout.Explain(err)
 	}
@@ -200,13 +207,13 @@ func (x *Index) Drain(end Position, drop func(Position) error) (more bool, failu
 			break
 		}
 		if err == nil {
-			err = drop(p)
+			err = visit(p)
 		}
 		failure = cmp.Or(failure, err)
 	}
 	if err := it.Error(); err != nil {
 		return more, layout.Explain(err)
 	}
-	x.first = end
+	*cursor = end
 	return more, failure
 }

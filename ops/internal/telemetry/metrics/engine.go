@@ -13,6 +13,7 @@ func (p *Page) Engine(read func() coord.Counters) {
 	p.Gauge("coordinator_watches", "Clients that watch keys.", func() float64 { return float64(read().Watches) })
 	p.Counter("coordinator_watch_resyncs_total", "Watches that began again with all keys, because changes may have been missed.",
 		func() uint64 { return read().WatchResyncs })
+	p.Counter("coordinator_watch_expiries_total", "Expired keys that were sent to watching clients.", func() uint64 { return read().WatchExpiries })
 	p.Counter("coordinator_metadata_restorations_total", "Times that the metadata store had gone back in time, and was restored from the storage nodes.",
 		func() uint64 { return read().Catalog.Restorations })
 	p.Gauge("coordinator_metadata_diverged", "1 while the metadata store contradicts the storage nodes, so that changes are rejected.", func() float64 {

@@ -43,7 +43,7 @@ func TestHealthAndEngineOnThePage(t *testing.T) {
 		return []Dependency{{Name: "metadata", Up: true, Seconds: 0.25}, {Name: "idempotency"}}
 	})
 	p.Engine(func() coord.Counters {
-		return coord.Counters{HintsReplayed: 1, HintsGivenUp: 2, HintsInMemory: 3, CachedTenants: 4, EvictedTenants: 5, Watches: 6, WatchResyncs: 7}
+		return coord.Counters{HintsReplayed: 1, HintsGivenUp: 2, HintsInMemory: 3, CachedTenants: 4, EvictedTenants: 5, Watches: 6, WatchResyncs: 7, WatchExpiries: 8}
 	})
 	expect(t, scrape(t, &p), map[string]float64{
 		"coordinator_ready": 1,
@@ -56,6 +56,7 @@ func TestHealthAndEngineOnThePage(t *testing.T) {
 		`coordinator_cache_entries{cache="tenant"}`:                     4,
 		`coordinator_cache_evictions_total{cache="tenant"}`:             5,
 		"coordinator_watches":                                           6,
+		"coordinator_watch_expiries_total":                              8,
 		"coordinator_watch_resyncs_total":                               7,
 	})
 }
