@@ -41,15 +41,3 @@ func showRead(found coord.ReadResult) (_ coord.ReadResult, err error) {
 	}
 	return found, nil
 }
-
-// showPage converts a page's collections to JSON. Values that would grow much are dropped, so that the page fits a message.
-func showPage(page *coord.KeysPage) {
-	shown := page.Values[:0]
-	for _, v := range page.Values {
-		var omitted bool
-		if v.Value, omitted = Show(page.Types[v.Index], v.Value, 2*len(v.Value)+32); !omitted {
-			shown = append(shown, v)
-		}
-	}
-	page.Values = shown
-}

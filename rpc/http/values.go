@@ -3,9 +3,8 @@ package http
 import (
 	"bytes"
 	"context"
-	"errors"
-	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -159,9 +158,12 @@ type listInput struct {
 	Request
 	Tenant        string `path:"tenant"`
 	Prefix        string `query:"prefix"`
+	Start         string `query:"start" doc:"the lowest key to list, in the order of bytes"`
+	End           string `query:"end" doc:"only keys below this one; empty: no limit"`
+	Reverse       bool   `query:"reverse" doc:"list the same range from its end"`
 	PageSize      int32  `query:"page_size" doc:"1 to 1000; default 100"`
 	PageToken     string `query:"page_token" doc:"next_page_token of the page before"`
-	IncludeValues bool   `query:"include_values"`
+	IncludeValues bool   `query:"include_values" doc:"large values make a page shorter"`
 }
 
 type listOutput struct {
@@ -170,46 +172,28 @@ type listOutput struct {
 		Values        [][]byte `json:"values,omitempty" doc:"with include_values: in the order of keys"`
 		Types         []string `json:"types,omitempty" doc:"of the values: string, hash, set, zset or list; absent if all are strings. The value of a collection is its members as JSON."`
 		NextPageToken string   `json:"next_page_token,omitempty" doc:"absent on the last page"`
+		Ordered       bool     `json:"ordered" doc:"the keys are in the order of bytes; false until the upgrade from 0.1.0 is complete"`
 	}
 }
-
-// maxListed limits the total size of the values on one page of a key listing.
-const maxListed = 16 << 20
-
-var errPageTooLarge = fmt.Errorf("%w: the values of this page have more than %d bytes; ask for a smaller page_size", coord.ErrInvalidRequest, maxListed)
 
 // list returns a page of keys.
 func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) {
 	out := new(listOutput)
 	return out, s.serve(ctx, &in.Request, "ListKeys", about{tenant: in.Tenant}, func(ctx context.Context) error {
-		page, next, err := s.gate.Keys(ctx, entry.Range{Tenant: in.Tenant, Prefix: in.Prefix, Token: in.PageToken}, in.PageSize)
+		page, next, err := s.gate.Keys(ctx, entry.Range{
+			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse, Token: in.PageToken, Values: in.IncludeValues,
+		}, in.PageSize)
 		if err != nil {
 			return err
 		}
-		keys := page.Keys
-		out.Body.Keys, out.Body.NextPageToken = append([]string{}, keys...), next
-		if !in.IncludeValues {
-			return nil
-		}
-		out.Body.Keys = out.Body.Keys[:0]
-		account, bytes := s.gate.Limiter().Account(in.Tenant), 0
-		defer func() { account.Hold(-bytes) }()
-		var types []string
-		for _, key := range keys {
-			found, err := s.gate.Read(ctx, &entry.KeyRequest{Tenant: in.Tenant, Key: key})
-			if errors.Is(err, coord.ErrKeyNotFound) {
-				continue // The key was deleted after the listing.
+		out.Body.Keys, out.Body.NextPageToken, out.Body.Ordered = append([]string{}, page.Keys...), next, page.Ordered
+		typed := slices.ContainsFunc(page.Types, func(t coord.ValueType) bool { return t != coord.TypeString })
+		for _, v := range page.Values {
+			if v.Value == nil {
+				v.Value = []byte{} // JSON would show nil as null.
 			}
-			if err != nil {
-				return err
-			}
-			account.Hold(len(found.Value))
-			if bytes += len(found.Value); bytes > maxListed {
-				return errPageTooLarge
-			}
-			out.Body.Keys, out.Body.Values = append(out.Body.Keys, key), append(out.Body.Values, found.Value)
-			if types = append(types, found.Type.String()); found.Type != coord.TypeString || out.Body.Types != nil {
-				out.Body.Types = types
+			if out.Body.Values = append(out.Body.Values, v.Value); typed {
+				out.Body.Types = append(out.Body.Types, page.Types[v.Index].String())
 			}
 		}
 		return nil

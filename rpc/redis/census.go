@@ -88,7 +88,7 @@ func (c *connection) countKeys(fresh bool) census {
 	var counted census
 	pages, began := 0, time.Now()
 	failed := c.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, censusTimeout, func(ctx context.Context) error {
-		return c.eachPage(ctx, coord.AllDatabases, "", func(page *coord.KeysPage) (bool, error) {
+		return c.eachPage(ctx, coord.AllDatabases, "", false, func(page *coord.KeysPage) (bool, error) {
 			counted.add(page)
 			if pages++; pages == 1 && page.Next == nil {
 				known.forget(c.tenant)

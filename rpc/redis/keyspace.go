@@ -74,7 +74,7 @@ func (c *connection) Walk(db int, prefix string, visit func(key string) (kept in
 	held := 0
 	defer func() { c.memory.Hold(-held) }()
 	return c.serveCall(&entry.Call{Method: entry.MethodNamed("ScanKeys")}, walkTimeout, func(ctx context.Context) error {
-		return c.eachPage(ctx, db, prefix, func(page *coord.KeysPage) (bool, error) {
+		return c.eachPage(ctx, db, prefix, prefix != "", func(page *coord.KeysPage) (bool, error) {
 			bytes, kept, more := 0, 0, true
 			err := c.server.opts.Gate.Compute(ctx, c.tenant, time.Now(), func() {
 				for i := 0; more && i < len(page.Keys); i++ {
@@ -125,7 +125,9 @@ func (c *connection) Flush(db int) resp.Reply {
 	defer c.server.censuses.forget(c.tenant)
 	if failed := c.serveCall(&call, walkTimeout, func(ctx context.Context) error {
 		var changed atomic.Bool
-		err := c.eachPage(ctx, db, "", func(page *coord.KeysPage) (bool, error) { return true, c.deleteKeys(ctx, page.Keys, &changed) })
+		err := c.eachPage(ctx, db, "", db != coord.AllDatabases, func(page *coord.KeysPage) (bool, error) {
+			return true, c.deleteKeys(ctx, page.Keys, &changed)
+		})
 		switch call.NoEffect = !changed.Load(); {
 		case err == nil:
 			return nil
@@ -160,8 +162,12 @@ func (c *connection) deleteKeys(ctx context.Context, keys []string, changed *ato
 
 // eachPage passes each page of a database's keys to visit, until visit returns false or an error.
 // The tenant's rate limits may reject the first page, but only delay later pages.
-func (c *connection) eachPage(ctx context.Context, db int, prefix string, visit func(*coord.KeysPage) (more bool, err error)) error {
+// With byName, the cost grows only with the selected keys. The order of tokens is cheaper for most of a tenant's keys.
+func (c *connection) eachPage(ctx context.Context, db int, prefix string, byName bool, visit func(*coord.KeysPage) (more bool, err error)) error {
 	var page coord.KeysPage
+	if !byName {
+		page.Next = new(coord.Cursor)
+	}
 	gate := c.server.opts.Gate
 	next := func() error {
 		if err := gate.Traffic.Closed(); err != nil {

@@ -68,7 +68,7 @@ func TestHTTP(t *testing.T) {
 		{line: "PUT " + key + "a?b", body: "2", status: 400, says: "unknown query parameter"},
 		{line: "PUT " + key + "user:42", header: "If-Match: 1", body: "2", status: 400, says: "ETag"},
 		{line: "GET " + key + "none", status: 404, says: "KEY_NOT_FOUND"},
-		{line: "GET /v1/tenants/default/keys?prefix=user", status: 200, says: `{"keys":["user:42"]}`},
+		{line: "GET /v1/tenants/default/keys?prefix=user", status: 200, says: `{"keys":["user:42"],"ordered":true}`},
 		{line: "GET /v1/tenants/default/keys?prefix=user&include_values=true", status: 200, says: `"values":["Mg=="]`},
 		{line: "GET /v1/tenants/default/keys?page_size=1", status: 200, says: `"next_page_token":"`},
 		{line: "GET /v1/tenants/none/watch", status: 404, says: "TENANT_NOT_FOUND"},

@@ -287,6 +287,9 @@ func (c *grpcClient) costliest() []request {
 		costly("BatchRead", func(key string) result {
 			return call(c.stub.BatchRead(c.ctx, &pb.BatchReadRequest{TenantId: tenant, Keys: slices.Repeat([]string{key}, repeats)}))
 		}),
+		costly("ListKeys", func(key string) result {
+			return call(c.stub.ListKeys(c.ctx, &pb.ListKeysRequest{TenantId: tenant, Start: key, IncludeValues: true}))
+		}),
 		costly("ReadKeyValue that is cancelled", func(key string) result {
 			ctx, cancel := context.WithTimeout(c.ctx, 150*time.Microsecond) // The replica has received the call by then.
 			defer cancel()
@@ -306,7 +309,11 @@ func (c *grpcClient) costliest() []request {
 }
 
 func (c *httpClient) costliest() []request {
-	return []request{costly("transact", func(key string) result {
+	list := costly("list-keys", func(key string) result {
+		r, _, _ := c.do(http.MethodGet, "/v1/tenants/"+cluster.Tenant+"/keys?include_values=true&start="+key, "")
+		return r
+	})
+	return []request{list, costly("transact", func(key string) result {
 		steps := strings.Repeat(`{"kind":"KIND_READ","key":"`+key+`"},`, 3)
 		r, _, _ := c.do(http.MethodPost, "/v1/tenants/"+cluster.Tenant+"/transactions", `{"then":[`+steps+`{"kind":"KIND_DELETE","key":"`+key+`"}]}`,
 			"Content-Type", "application/json", "Idempotency-Key", "once")

@@ -1,0 +1,114 @@
+package entry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+const (
+	// maxPageBytes limits the keys and values of a page with more than one key, so that gRPC clients accept the page.
+	maxPageBytes = 3 << 20
+	// maxPageReads limits the concurrent reads for one page.
+	maxPageReads = 16
+)
+
+// showPage converts a page's collections to JSON. Values that would grow much are dropped, so that the page fits a message.
+func showPage(ctx context.Context, g *Gate, tenant string, page *coord.KeysPage) error {
+	if !slices.ContainsFunc(page.Values, func(v coord.ListedValue) bool { return page.Types[v.Index] != coord.TypeString }) {
+		return nil
+	}
+	return g.Compute(ctx, tenant, time.Now(), func() {
+		shown := page.Values[:0]
+		for _, v := range page.Values {
+			var omitted bool
+			if v.Value, omitted = Show(page.Types[v.Index], v.Value, 2*len(v.Value)+32); !omitted {
+				shown = append(shown, v)
+			}
+		}
+		page.Values = shown
+	})
+}
+
+// pageValue is the value of a listed key, or the error of the key's read.
+type pageValue struct {
+	coord.ReadResult
+	err error
+}
+
+// withAllValues reads the values that a listed page lacks, and drops the keys that were deleted meanwhile. The page
+// ends early at maxPageBytes, after half of the timeout, or before a failed read. Only the first key can fail the page.
+func withAllValues(ctx context.Context, g *Gate, r *coord.KeysRequest, listed coord.KeysPage) (coord.KeysPage, error) {
+	if err := showPage(ctx, g, r.Tenant, &listed); err != nil {
+		return coord.KeysPage{}, err
+	}
+	values := make([]*pageValue, len(listed.Keys))
+	for _, v := range listed.Values {
+		values[v.Index] = &pageValue{ReadResult: coord.ReadResult{Value: v.Value, Type: listed.Types[v.Index], Expires: v.Expires}}
+	}
+	page := coord.KeysPage{Ordered: listed.Ordered, Next: listed.Next}
+	late := time.Now().Add(time.Until(earlier(ctx, time.Now().Add(g.opts.ReadTimeout))) / 2)
+	room, largest, width := maxPageBytes, 1, 1
+	for i, key := range listed.Keys {
+		if values[i] == nil && (i == 0 || room >= largest && time.Now().Before(late)) {
+			// A value's size is unknown before the read, so the number of concurrent reads begins at 1 and doubles.
+			release := readValues(ctx, g, r.Tenant, listed.Keys[i:], values[i:], min(width, room/largest))
+			defer release()
+			width = min(2*width, maxPageReads)
+		}
+		v := values[i]
+		switch {
+		case v != nil && errors.Is(v.err, coord.ErrKeyNotFound):
+			continue
+		case i > 0 && (v == nil || v.err != nil || len(key)+len(v.Value) > room):
+			page.Next = cursorAt(r, listed.Ordered, listed.Keys[i-1])
+			return page, nil
+		case v.err != nil:
+			return coord.KeysPage{}, fmt.Errorf("read the value of %q: %w", key, v.err)
+		}
+		room, largest = room-len(key)-len(v.Value), max(largest, len(v.Value))
+		page.Values = append(page.Values, coord.ListedValue{Index: len(page.Keys), Value: v.Value, Expires: v.Expires})
+		page.Keys, page.Types, page.Expiring = append(page.Keys, key), append(page.Types, v.Type), append(page.Expiring, v.Expires != 0)
+	}
+	return page, nil
+}
+
+// readValues reads the first n missing values concurrently. The values count as the tenant's memory until release is called.
+func readValues(ctx context.Context, g *Gate, tenant string, keys []string, values []*pageValue, n int) (release func()) {
+	account := g.limiter.Account(tenant)
+	var reads sync.WaitGroup
+	var read []*pageValue
+	for i := 0; i < len(keys) && len(read) < n; i++ {
+		if values[i] == nil {
+			v := new(pageValue)
+			values[i], read = v, append(read, v)
+			reads.Go(func() {
+				v.ReadResult, v.err = g.Read(ctx, &KeyRequest{Tenant: tenant, Key: keys[i], Consistency: coord.Quorum.String()})
+				account.Hold(len(v.Value))
+			})
+		}
+	}
+	reads.Wait()
+	return func() {
+		for _, v := range read {
+			account.Hold(-len(v.Value))
+		}
+	}
+}
+
+// cursorAt returns the cursor that continues a listing after a key.
+func cursorAt(r *coord.KeysRequest, ordered bool, key string) *coord.Cursor {
+	at := &coord.Cursor{Position: coord.Position{Token: ring.KeyToken(r.Tenant, key), Keyspace: r.Tenant, Key: key}}
+	if r.Reverse {
+		at.Order = coord.ByNameReversed
+	} else if ordered {
+		at.Order = coord.ByName
+	}
+	return at
+}
