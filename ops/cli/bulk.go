@@ -35,7 +35,7 @@ type bulkCommands struct {
 func (g *bulkCommands) dumpCommand() *cli.Command {
 	return &cli.Command{
 		Name: "dump", Usage: "Print all keys and values of a tenant as JSON lines",
-		Description: `The command load reads these lines. They are in the order of the keys' tokens.
+		Description: `The command load reads these lines. They are in no fixed order.
 They cover all databases of the Redis protocol, with their collections.
 Each value is read at -consistency, and keeps the time when it expires. A dump
 is not a snapshot: it may include writes made during the dump, and omits keys

@@ -240,6 +240,8 @@ func mayBeEmpty(command, flag string) bool {
 	switch flag {
 	case "prefix": // An empty prefix selects all keys, which is harmless for commands that only read.
 		return slices.Contains([]string{"keys", "watch", "dump", "list"}, command)
+	case "start", "end":
+		return command == "keys"
 	case "zone": // Kubernetes passes an empty zone for a machine without a zone.
 		return command == "coordinator" || command == "storage"
 	case "ops-listen", "trace-endpoint": // An empty address turns the feature off.

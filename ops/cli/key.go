@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/bulk"
 	"github.com/pairdb/coordinator/ops/internal/ctxio"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
@@ -30,6 +32,8 @@ type keyCommands struct {
 	version      string
 	least, most  int64
 	prefix       string
+	yes          bool
+	listRequest  client.ListRequest
 	watchRequest client.WatchRequest
 }
 
@@ -119,13 +123,22 @@ func (g *keyCommands) get(ctx context.Context, cmd *cli.Command) error {
 
 func (g *keyCommands) deleteCommand() *cli.Command {
 	return &cli.Command{
-		Name: "delete", ArgsUsage: "KEY", Usage: "Delete a key; succeeds if it does not exist",
-		Flags:  g.conn.flags("tenant consistency idempotency-key", versionFlag(&g.version), g.conn.traceFlag()),
+		Name: "delete", ArgsUsage: "[KEY]", Usage: "Delete a key, or all keys with a prefix",
+		Description: `Succeeds if nothing exists. With -prefix, the keys are deleted one by one, after
+a confirmation. If that was interrupted, run the command again to continue it.`,
+		Flags: g.conn.flags("tenant consistency idempotency-key", versionFlag(&g.version), g.conn.traceFlag(), yesFlag(&g.yes),
+			&cli.StringFlag{Name: "prefix", Destination: &g.prefix, Usage: "instead of KEY: all keys with this `PREFIX`"}),
 		Action: g.delete,
 	}
 }
 
 func (g *keyCommands) delete(ctx context.Context, cmd *cli.Command) error {
+	if (g.prefix == "") == (len(args(cmd)) == 0) {
+		return wrongUsage("delete takes either the argument KEY or -prefix")
+	}
+	if g.prefix != "" {
+		return g.conn.connected(g.deletePrefix)(ctx, cmd)
+	}
 	a, err := callTraced(ctx, g.conn, pb.CoordinatorServiceClient.DeleteKeyValue, &pb.DeleteKeyValueRequest{
 		TenantId: g.conn.tenant, Key: args(cmd)[0], Consistency: g.conn.consistency, IdempotencyKey: g.conn.idempotencyKey, Condition: ifVersion(g.version),
 	})
@@ -133,6 +146,24 @@ func (g *keyCommands) delete(ctx context.Context, cmd *cli.Command) error {
 		return err
 	}
 	return g.out.message(a, printf("deleted %s at %s: %s%s\n", a.GetKey(), a.GetConsistency(), human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
+}
+
+func (g *keyCommands) deletePrefix(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
+	switch {
+	case g.version != "" || g.conn.trace:
+		return wrongUsage("-if-version and -trace need KEY instead of -prefix")
+	case !g.yes && !g.out.isTerminal(g.out.stdin):
+		return wrongUsage("-prefix needs -yes if there is no terminal for a confirmation")
+	}
+	if err := g.out.confirm(ctx, g.yes, fmt.Sprintf("Delete all keys of tenant %s that begin with %q?", g.conn.tenant, g.prefix)); err != nil {
+		return err
+	}
+	each := client.WriteRequest{Tenant: g.conn.tenant, Level: client.Level(g.conn.consistency), IdempotencyKey: g.conn.idempotencyKey}
+	n, err := bulk.DeletePrefix(ctx, conn, g.prefix, each, g.out)
+	if err != nil {
+		return err
+	}
+	return g.out.object(map[string]int64{"deleted": n}, printf("deleted %s\n", human.Count(n, "key")))
 }
 
 func (g *keyCommands) incrementCommand() *cli.Command {
@@ -174,12 +205,25 @@ func duplicate(is bool) string {
 }
 
 func (g *keyCommands) keysCommand() *cli.Command {
+	r := &g.listRequest
 	return &cli.Command{
 		Name: "keys", Usage: "Print the keys of a tenant, one per line",
-		Description: `Keys are listed in the order of their tokens. If keys may contain newlines or
-other control characters, use -json, which prints one JSON string per line.`,
-		Flags:  g.conn.flags("tenant", prefixFlag(&g.prefix)),
-		Action: g.conn.connected(g.list),
+		Description: `Keys are listed in the order of their bytes. With -values, a tab and the value
+follow each key. If keys or values may contain newlines or other control
+characters, use -json: it prints one JSON string per line, or with -values one
+object.`,
+		Flags: g.conn.flags("tenant", prefixFlag(&r.Prefix),
+			&cli.StringFlag{Name: "start", Destination: &r.Start, Usage: "only this `KEY` and higher keys"},
+			&cli.StringFlag{Name: "end", Destination: &r.End, Usage: "only keys below this `KEY`"},
+			&cli.BoolFlag{Name: "reverse", Destination: &r.Reverse, Usage: "list the same keys from the highest"},
+			&cli.BoolFlag{Name: "values", Destination: &r.Values, Usage: "print values, too"},
+			&cli.IntFlag{Name: "limit", Destination: &r.Limit, HideDefault: true, Usage: "at most this `NUMBER` of keys", Validator: func(n int) error {
+				if n < 1 {
+					return errors.New("must be at least 1")
+				}
+				return nil
+			}}),
+		Action: g.list,
 	}
 }
 
@@ -187,23 +231,40 @@ func prefixFlag(prefix *string) cli.Flag {
 	return &cli.StringFlag{Name: "prefix", Destination: prefix, Usage: "only keys with this `PREFIX`"}
 }
 
-func (g *keyCommands) list(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
-	out := bufio.NewWriterSize(g.out.stdout, 1<<16)
-	err := conn.EachKey(ctx, &pb.ScanKeysRequest{TenantId: g.conn.tenant, Prefix: g.prefix}, func(key string, _ *pb.ScannedValue) error {
-		if g.out.json {
-			quoted, err := json.Marshal(key)
-			if err != nil {
-				return fmt.Errorf("print %q: %w", key, err)
-			}
-			key = string(quoted)
-		} else {
-			key = g.out.printable(key)
-		}
-		_, err := fmt.Fprintln(out, key)
+func (g *keyCommands) list(ctx context.Context, _ *cli.Command) error {
+	c, err := g.conn.endpoint.Client(client.Options{Tenant: g.conn.tenant, MaxAttempts: remote.DefaultAttempts})
+	if err != nil {
 		return err
-	})
-	if flushed := out.Flush(); err == nil {
-		err = flushed
+	}
+	defer c.Close()
+	out := bufio.NewWriterSize(g.out.stdout, 1<<16)
+	for e, err := range c.List(ctx, g.listRequest) {
+		if err == nil {
+			err = g.printEntry(out, &e)
+		}
+		if err != nil {
+			return cmp.Or(err, out.Flush())
+		}
+	}
+	return out.Flush()
+}
+
+// printEntry prints a listed key in one line.
+func (g *keyCommands) printEntry(w io.Writer, e *client.Entry) (err error) {
+	switch values := g.listRequest.Values; {
+	case g.out.json && values:
+		err = json.NewEncoder(w).Encode(struct {
+			Key     string `json:"key"`
+			Value   []byte `json:"value"`
+			Type    string `json:"type,omitempty"`
+			Expires int64  `json:"expires_at_ms"`
+		}{e.Key, e.Value, e.Type, max(e.ExpiresAt.UnixMilli(), 0)}) // The zero Time is negative in Unix milliseconds.
+	case g.out.json:
+		err = json.NewEncoder(w).Encode(e.Key)
+	case values:
+		_, err = fmt.Fprintf(w, "%s\t%s\n", g.out.printable(e.Key), g.out.printable(string(e.Value)))
+	default:
+		_, err = fmt.Fprintln(w, g.out.printable(e.Key))
 	}
 	return err
 }

@@ -41,6 +41,8 @@ var (
 	ErrDeadlineExceeded       = errors.New("deadline exceeded")
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
+	// ErrUpgradeUnfinished means that a request needs release 0.2.0 on all processes, and "coordinator upgrade finish".
+	ErrUpgradeUnfinished = errors.New("upgrade not finished")
 	// ErrUnavailable means that the coordinator could not be reached, is silent, or is starting.
 	ErrUnavailable = errors.New("coordinator unavailable")
 	// ErrClosed means that the Client was closed.
@@ -69,6 +71,7 @@ var kinds = map[string]error{
 	"DEADLINE_EXCEEDED":        ErrDeadlineExceeded,
 	"IDEMPOTENCY_UNAVAILABLE":  ErrIdempotencyUnavailable,
 	"METADATA_UNAVAILABLE":     ErrMetadataUnavailable,
+	"UPGRADE_UNFINISHED":       ErrUpgradeUnfinished,
 }
 
 // Outcome says whether a failed write or delete has taken effect.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"slices"
 	"sync"
 	"time"
 
@@ -114,9 +113,31 @@ func ExampleClient_Keys() {
 		}
 		users = append(users, key)
 	}
-	slices.Sort(users)
 	fmt.Println(users)
 	// Output: [user/alice user/bob]
+}
+
+// The two latest events of a time line, with their values.
+func ExampleClient_List() {
+	c, err := client.Dial("127.0.0.1:50051", client.Options{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+	ctx := context.Background()
+
+	if err := c.PutMany(ctx, map[string][]byte{"event/08": []byte("ordered"), "event/09": []byte("paid"), "event/10": []byte("sent")}); err != nil {
+		log.Fatal(err)
+	}
+	for e, err := range c.List(ctx, client.ListRequest{Prefix: "event/", Reverse: true, Limit: 2, Values: true}) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Printf("%s %s\n", e.Key, e.Value)
+	}
+	// Output:
+	// event/10 sent
+	// event/09 paid
 }
 
 // Clients that change a cart at the same time lose nothing.

@@ -66,7 +66,9 @@ func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 	case call.mutates() && e.Reason == "CONTENTION" && time.Until(call.due) < 2*commitReserve:
 		return false // The coordinator gives up early to report a certain outcome, which a hasty attempt would put in doubt.
 	}
-	return e.Code != codes.ResourceExhausted || c.budget.take()
+	// A listing that has begun needs no budget, because a tenant's rate limit may reject each of many pages once.
+	page, listing := call.unary.(*keysPage)
+	return e.Code != codes.ResourceExhausted || listing && page.response != nil || c.budget.take()
 }
 
 // failure returns the final error of an operation. The argument last is the error of the last attempt, and

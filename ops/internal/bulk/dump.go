@@ -33,7 +33,7 @@ type DumpOptions struct {
 }
 
 // Dump writes the keys, values and expiry times of a tenant, from all numbered Redis databases, as JSON lines in
-// token order, and returns the totals. A dump is not a snapshot.
+// no fixed order, and returns the totals. A dump is not a snapshot.
 func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter) (*progress.Tally, error) {
 	d := &dumper{conn: conn, opts: opts}
 	d.Start = time.Now()
@@ -101,9 +101,11 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 	var listing error
 	go func() {
 		defer close(slots)
-		prefix := keyname.Prefix(0, d.opts.Prefix)
-		if listing = d.list(ctx, prefix, slots); listing == nil && prefix != "" {
-			listing = d.list(ctx, keyname.OtherDatabases, slots)
+		for db := 0; db < keyname.Databases && listing == nil; db++ {
+			prefix := keyname.Prefix(db, d.opts.Prefix)
+			if listing = d.list(ctx, prefix, slots); prefix == "" {
+				break // The empty prefix has covered all databases.
+			}
 		}
 	}()
 	err := d.print(slots, w)
@@ -120,7 +122,7 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 // list scans the keys with a prefix, which includes the encoded database number (see keyname), and queues a result
 // channel for each key. Values that the scan does not deliver are read in the background.
 func (d *dumper) list(ctx context.Context, prefix string, slots chan<- slot) error {
-	req := &pb.ScanKeysRequest{TenantId: d.opts.Tenant, Prefix: prefix, Raw: true}
+	req := &pb.ScanKeysRequest{TenantId: d.opts.Tenant, Prefix: prefix, Raw: true, AnyOrder: prefix == ""}
 	req.IncludeValues = slices.Contains([]client.Level{"", client.One, client.Quorum}, client.Level(d.opts.Consistency))
 	return d.conn.EachKey(ctx, req, func(key string, listed *pb.ScannedValue) error {
 		e := storedEntry(key)

@@ -37,7 +37,7 @@ func TestKeys(t *testing.T) {
 		}
 		got = append(got, key)
 	}
-	if slices.Sort(got); !slices.Equal(got, want) || asked != 4 {
+	if !slices.Equal(got, want) || asked != 4 {
 		t.Errorf("%d keys from %d requests, want %d from 3 and a retry", len(got), asked, len(want))
 	}
 	for range c.Keys(ctx, "a") {
