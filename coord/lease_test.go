@@ -84,3 +84,17 @@ func TestUnknownLeaseFormats(t *testing.T) {
 		}
 	}
 }
+
+// Release 0.1.0 reads only format 1, which every lease without a value must therefore keep.
+func TestLeaseFormats(t *testing.T) {
+	for stored, l := range map[string]lease{"\x01\x02\x04h": {"h", "", 1, 2}, "\x02\x02\x04\x03abch": {"h", "abc", 1, 2}} {
+		if got, err := decodeLease([]byte(stored)); err != nil || got != l || string(l.encode()) != stored {
+			t.Errorf("%q is %+v, %v; %+v is %q", stored, got, err, l, l.encode())
+		}
+	}
+	for _, damaged := range []string{"\x02\x02\x04", "\x02\x02\x04\x03ab", "\x03\x02\x04"} {
+		if l, err := decodeLease([]byte(damaged)); err == nil {
+			t.Errorf("%q is %+v", damaged, l)
+		}
+	}
+}

@@ -658,8 +658,11 @@ func TestAdministration(t *testing.T) {
 			`tenant_id:"default" key:"k" delta:-5 min:0 max:9 ttl_seconds:60`, "3\n"},
 		{"lease acquire n -ttl 2s", &pb.AcquireLeaseResponse{FencingToken: 1 << 60}, `tenant_id:"default" name:"n" ttl_ms:2000`, "1152921504606846976\n"},
 		{"lease list -prefix j", &pb.ListLeasesResponse{Leases: []*pb.HeldLease{
-			{Name: "job2", Holder: "b", FencingToken: 8, LeftMs: 61_000}, {Name: "job1", Holder: "a", FencingToken: 7, LeftMs: 1500},
-		}}, `tenant_id:"default" prefix:"j" page_size:1000`, "NAME  HOLDER  TOKEN  LEFT\njob1  a       7      1.5s\njob2  b       8      1m1s\n"},
+			{Name: "job2", Holder: "b", FencingToken: 8, LeftMs: 61_000}, {Name: "job1", Holder: "a", FencingToken: 7, LeftMs: 1500, Value: "x:1"},
+		}}, `tenant_id:"default" prefix:"j" page_size:1000`, "NAME  HOLDER  TOKEN  LEFT  VALUE\njob1  a       7      1.5s  x:1\njob2  b       8      1m1s  -\n"},
+		{"lease acquire n -value x:1", &pb.AcquireLeaseResponse{FencingToken: 7}, `tenant_id:"default" name:"n" ttl_ms:15000 value:"x:1"`, "7\n"},
+		{"lease get n", &pb.GetLeaseResponse{}, `tenant_id:"default" name:"n"`, "free\n"},
+		{"lease get n", &pb.GetLeaseResponse{Lease: &pb.HeldLease{Holder: "a", FencingToken: 7, Value: "x:1"}}, `tenant_id:"default" name:"n"`, "held 7 a x:1\n"},
 		{"lease release n -token 5", &pb.ReleaseLeaseResponse{}, `tenant_id:"default" name:"n" fencing_token:5`, "released n\n"},
 		{"tenant delete t", &pb.DeleteTenantResponse{}, `tenant_id:"t"`, "deleted tenant t\n"},
 		{"node add n 10.0.0.1:7000 -virtual-nodes 9", &pb.AddStorageNodeResponse{NodeId: "n", MigrationId: "m1"},

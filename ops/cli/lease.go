@@ -27,7 +27,9 @@ type leaseCommands struct {
 	ttl    time.Duration
 	token  int64
 	prefix string
+	value  string
 	wait   bool
+	follow bool
 }
 
 // stopTime returns how long before the end of a lease "lease run" stops the child process.
@@ -35,8 +37,8 @@ func stopTime(ttl time.Duration) time.Duration { return min(5*time.Second, ttl/3
 
 func (g *leaseCommands) command() *cli.Command {
 	return &cli.Command{
-		Name: "lease", Usage: "Acquire, release, hold and list leases",
-		Commands: []*cli.Command{g.acquireCommand(), g.releaseCommand(), g.runCommand(), g.listCommand()},
+		Name: "lease", Usage: "Acquire, release, hold, read and list leases",
+		Commands: []*cli.Command{g.acquireCommand(), g.releaseCommand(), g.runCommand(), g.getCommand(), g.listCommand()},
 	}
 }
 
@@ -52,15 +54,19 @@ func leaseTime(ttl *time.Duration) cli.Flag {
 	}
 }
 
+func (g *leaseCommands) valueFlag() cli.Flag {
+	return &cli.StringFlag{Name: "value", Destination: &g.value, Usage: "`TEXT` that readers of the lease see, such as an address"}
+}
+
 func (g *leaseCommands) acquireCommand() *cli.Command {
 	return &cli.Command{
 		Name: "acquire", ArgsUsage: "NAME", Usage: "Acquire a lease and print its fencing token",
 		Description: `The lease ends by itself after -ttl. It is not renewed: see lease run. If
 another holder has the lease, the exit code is 4.`,
-		Flags: g.conn.flags("tenant", leaseTime(&g.ttl)),
+		Flags: g.conn.flags("tenant", leaseTime(&g.ttl), g.valueFlag()),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AcquireLease, &pb.AcquireLeaseRequest{
-				TenantId: g.conn.tenant, Name: args(cmd)[0], TtlMs: g.ttl.Milliseconds(),
+				TenantId: g.conn.tenant, Name: args(cmd)[0], TtlMs: g.ttl.Milliseconds(), Value: g.value,
 			})
 			if err != nil {
 				return err
@@ -89,6 +95,43 @@ func (g *leaseCommands) releaseCommand() *cli.Command {
 	}
 }
 
+func (g *leaseCommands) getCommand() *cli.Command {
+	return &cli.Command{
+		Name: "get", ArgsUsage: "NAME", Usage: "Print who holds a lease",
+		Description: `The line is "free", or "held" with the fencing token, the holder and the value.`,
+		Flags:       g.conn.flags("tenant", &cli.BoolFlag{Name: "follow", Destination: &g.follow, Usage: "print another line after each change, until interrupted"}),
+		Action:      g.get,
+	}
+}
+
+func (g *leaseCommands) get(ctx context.Context, cmd *cli.Command) error {
+	c, err := g.conn.endpoint.Client(client.Options{Tenant: g.conn.tenant, MaxAttempts: remote.DefaultAttempts})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	name := args(cmd)[0]
+	show := func(h client.LeaseHolder, err error) error {
+		if err != nil {
+			return err
+		}
+		if h.Token == 0 {
+			return g.out.message(&pb.GetLeaseResponse{}, printf("free\n"))
+		}
+		held := &pb.HeldLease{Name: name, Holder: h.Holder, Value: h.Value, FencingToken: h.Token, LeftMs: h.Left.Milliseconds()}
+		return g.out.message(&pb.GetLeaseResponse{Lease: held}, printf("held %d %s %s\n", h.Token, g.out.printable(h.Holder), cmp.Or(g.out.printable(h.Value), "-")))
+	}
+	if !g.follow {
+		return show(c.LeaseHolder(ctx, "", name))
+	}
+	for h, err := range c.FollowLease(ctx, "", name) {
+		if err := show(h, err); err != nil && ctx.Err() == nil { // An interrupt is the normal end.
+			return err
+		}
+	}
+	return nil
+}
+
 func (g *leaseCommands) listCommand() *cli.Command {
 	return &cli.Command{
 		Name: "list", Usage: "List the leases that are held",
@@ -104,10 +147,10 @@ func (g *leaseCommands) list(ctx context.Context, _ *cli.Command, conn *remote.C
 		return err
 	}
 	slices.SortFunc(leases, func(a, b *pb.HeldLease) int { return cmp.Compare(a.GetName(), b.GetName()) })
-	rows := [][]string{{"NAME", "HOLDER", "TOKEN", "LEFT"}}
+	rows := [][]string{{"NAME", "HOLDER", "TOKEN", "LEFT", "VALUE"}}
 	for _, l := range leases {
 		left := time.Duration(l.GetLeftMs()) * time.Millisecond
-		rows = append(rows, []string{g.out.printable(l.GetName()), g.out.printable(l.GetHolder()), strconv.FormatInt(l.GetFencingToken(), 10), left.String()})
+		rows = append(rows, []string{g.out.printable(l.GetName()), g.out.printable(l.GetHolder()), strconv.FormatInt(l.GetFencingToken(), 10), left.String(), cmp.Or(g.out.printable(l.GetValue()), "-")})
 	}
 	return g.out.message(&pb.ListLeasesResponse{Leases: leases}, func(w io.Writer) error { return table(w, rows) })
 }
@@ -133,7 +176,7 @@ everything that the lease protects, so that tokens lower than an earlier one can
 be rejected there: if this program gets SIGSTOP, COMMAND continues. If this
 program is killed, COMMAND gets SIGTERM on Linux, but not the processes that it
 has started. On other systems all continue.`,
-		Flags: g.conn.flags("tenant", leaseTime(&g.ttl),
+		Flags: g.conn.flags("tenant", leaseTime(&g.ttl), g.valueFlag(),
 			&cli.BoolFlag{Name: "wait", Destination: &g.wait, Usage: "wait while another holder has the lease, and during outages; -timeout does not limit this"}),
 		Action: g.run,
 	}
@@ -141,7 +184,7 @@ has started. On other systems all continue.`,
 
 func (g *leaseCommands) run(ctx context.Context, cmd *cli.Command) error {
 	name := args(cmd)[0]
-	request := client.LeaseRequest{Name: name, TTL: g.ttl, Wait: g.wait, UntilRelease: true, Margin: stopTime(g.ttl), OnWait: g.reportWaiting(name)}
+	request := client.LeaseRequest{Name: name, TTL: g.ttl, Value: g.value, Wait: g.wait, UntilRelease: true, Margin: stopTime(g.ttl), OnWait: g.reportWaiting(name)}
 	c, err := g.conn.endpoint.Client(client.Options{Tenant: g.conn.tenant})
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package pairdbtest_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"iter"
@@ -140,6 +141,27 @@ func TestAdvance(t *testing.T) {
 		db.Advance(time.Hour)
 		wantValue(t, db.Client, "k", "")
 		db.Advance(23 * time.Hour)
+	}
+}
+
+func TestAdvanceEndsALeaseForItsFollowers(t *testing.T) {
+	t.Parallel()
+	db := pairdbtest.Start(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	request := &pb.AcquireLeaseRequest{TenantId: "default", Name: "l", Holder: "h", TtlMs: time.Hour.Milliseconds()}
+	// The second value reaches the follower only through the coordinator's observer, which then counts on an hour.
+	for h, err := range db.Client.FollowLease(ctx, "", "l") {
+		switch must(t, err); {
+		case h.Value == "vv":
+			db.Advance(time.Hour)
+		case h.Value != request.Value:
+			return
+		default:
+			request.Value += "v"
+			_, err = pb.NewCoordinatorServiceClient(db.Client.Conn()).AcquireLease(ctx, request)
+			must(t, err)
+		}
 	}
 }
 

@@ -69,14 +69,15 @@ func (s *avoidance) leaves(p probe, began, now time.Time, repeatable bool) bool 
 
 // guard returns a context for a unary RPC. The context ends with the cause errAvoided when the RPC should stop
 // waiting for a coordinator that is silent or has no quorum. The caller must call the returned function after the RPC.
-func (s *avoidance) guard(ctx context.Context, p probe, repeatable bool) (context.Context, func()) {
+// The RPC does not count as slow during the time wait.
+func (s *avoidance) guard(ctx context.Context, p probe, repeatable bool, wait time.Duration) (context.Context, func()) {
 	if !s.monitor.enabled.Load() {
 		return ctx, func() {}
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	began := time.Now()
+	began := time.Now().Add(wait)
 	go func() {
-		for backoff.Sleep(ctx, expiryInterval) {
+		for backoff.Sleep(ctx, max(time.Until(began), expiryInterval)) {
 			if s.leaves(p, began, time.Now(), repeatable) {
 				cancel(errAvoided)
 			}

@@ -25,7 +25,8 @@ type call struct {
 	idempotencyKey string
 	began          time.Time // began is when the current attempt started.
 	due            time.Time
-	full           bool // full is set if the caller wants the response's metadata, such as the clock.
+	wait           time.Duration // wait is how long the coordinator may hold the response back on request, on top of the timeout.
+	full           bool          // full is set if the caller wants the response's metadata, such as the clock.
 	ttl            time.Duration
 	condition      *coordinatorpb.Condition
 	keepTTL        bool

@@ -32,6 +32,7 @@ type Client struct {
 	budget budget
 	calls  sync.Pool
 	queues queues
+	waits  atomic.Int64 // waits counts the requests that wait for a lease.
 
 	monitor monitor
 
@@ -248,7 +249,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	}
 	call.traceparent = traceparent(ctx)
 	call.began = time.Now()
-	call.due = call.began.Add(c.opts.Timeout)
+	call.due = call.began.Add(c.opts.Timeout + call.wait)
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(call.due) {
 		call.due = deadline
 	}

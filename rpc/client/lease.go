@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,6 +21,17 @@ import (
 // The cause says why, and wraps the *Error of a failed renewal.
 var ErrLeaseLost = errors.New("lease lost")
 
+const (
+	// A request waits at the coordinator for the lease's TTL, within these bounds. A silent coordinator is noticed only
+	// after the wait, and the next request goes to the end of the coordinator's line.
+	minLeaseWait, maxLeaseWait = 5 * time.Second, 45 * time.Second
+	// firstLeaseWait is how long the first request waits if LeaseRequest.OnWait must learn why the lease is not available.
+	firstLeaseWait = 100 * time.Millisecond
+	// maxLeaseWaits limits a client's requests that wait at coordinators, so that a connection has streams left for
+	// renewals. Further requests poll.
+	maxLeaseWaits = 512
+)
+
 // LeaseRequest is a request for a lease.
 type LeaseRequest struct {
 	Name string
@@ -29,9 +42,11 @@ type LeaseRequest struct {
 	Margin time.Duration
 	// Holder identifies the holder (default: a random name). Two clients that use the same name have the lease together.
 	Holder string
+	// Value is what readers of the lease see, such as the holder's address. Value is text of at most 1 KiB.
+	Value string
 	// Wait makes the request wait while another holder has the lease, and while
 	// coordinators are unreachable, overloaded or without a quorum. Only the context
-	// limits this time.
+	// limits this time. A released lease passes on at once.
 	Wait bool
 	// OnWait, if not nil, is called with the error of each attempt after which the request waits.
 	OnWait func(reason error)
@@ -83,8 +98,20 @@ func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
 
 // acquire requests the lease. With req.Wait, acquire repeats the request after errors that may pass.
 func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Error) {
-	for {
-		acquired, err := l.send(ctx, l.call)
+	for first, polls := true, !req.Wait; ; first = false {
+		request, began := l.call, time.Now()
+		request.value = req.Value
+		if l.client.waits.Add(1) <= maxLeaseWaits && !polls {
+			if request.wait = min(max(l.call.ttl, minLeaseWait), maxLeaseWait); first && req.OnWait != nil {
+				request.wait = firstLeaseWait
+			}
+		}
+		acquired, err := l.send(ctx, request)
+		l.client.waits.Add(-1)
+		if err != nil && err.Code == codes.InvalidArgument && request.wait > 0 {
+			polls = true // A coordinator of release 0.1.0 rejects the field wait_ms.
+			continue
+		}
 		if err == nil && req.Wait && time.Since(acquired.sent) >= l.usable {
 			err = timedOut(true, true, nil) // The response came so late that another holder may have the lease by now.
 		}
@@ -93,6 +120,9 @@ func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Err
 		}
 		if req.OnWait != nil {
 			req.OnWait(err)
+		}
+		if errors.Is(err, ErrLeaseHeld) && request.wait > 0 && time.Since(began) >= request.wait/2 {
+			continue
 		}
 		// Poll at least every maxBackoff, because the current holder may release the lease before it expires.
 		if !backoff.Sleep(ctx, backoff.Jitter(min(cmp.Or(err.RetryDelay, maxBackoff), maxBackoff))) {
@@ -108,7 +138,7 @@ func worthWaiting(e *Error) bool {
 	case codes.InvalidArgument, codes.NotFound, codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
 		return false
 	}
-	return !errors.Is(e, ErrClosed)
+	return !errors.Is(e, ErrClosed) && e.Reason != "UPGRADE_UNFINISHED"
 }
 
 // Token returns the fencing token. Send the token with every request that the lease protects, and let the
@@ -194,7 +224,7 @@ func (l *Lease) keep(began time.Time) {
 // send sends a request for the lease, with retries.
 func (l *Lease) send(ctx context.Context, request leaseCall) (leaseCall, *Error) {
 	call := l.client.take(coordinatorpb.PipelineOperation_KIND_UNSPECIFIED, l.tenant, l.name, "")
-	call.unary = &request
+	call.unary, call.wait = &request, request.wait
 	err := l.client.do(ctx, call)
 	l.client.release(call)
 	return request, err
@@ -204,9 +234,11 @@ func (l *Lease) send(ctx context.Context, request leaseCall) (leaseCall, *Error)
 type leaseCall struct {
 	release bool
 	holder  string
+	value   string
+	wait    time.Duration
 	ttl     time.Duration
 	token   int64     // token is the fencing token to renew or release. The response replaces the token.
-	sent    time.Time // sent is when the last attempt began.
+	sent    time.Time // sent is when the last attempt began, plus the time that the attempt waited at the coordinator.
 }
 
 func (r *leaseCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) error {
@@ -217,9 +249,62 @@ func (r *leaseCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServ
 	r.sent = time.Now()
 	a, err := stub.AcquireLease(ctx, &coordinatorpb.AcquireLeaseRequest{
 		TenantId: c.tenant, Name: c.key, Holder: r.holder, TtlMs: r.ttl.Milliseconds(), FencingToken: r.token,
+		Value: r.value, WaitMs: c.wait.Milliseconds(),
 	}, options...)
+	c.wait = max(c.wait-time.Since(r.sent), 0) // A retry waits only for the rest of the time.
 	if err == nil {
-		r.token = a.FencingToken
+		r.token, r.sent = a.FencingToken, r.sent.Add(time.Duration(a.WaitedMs)*time.Millisecond)
 	}
 	return err
+}
+
+// LeaseHolder describes who holds a lease. The zero value means that nobody does.
+type LeaseHolder struct {
+	Holder string
+	Value  string // Value is the holder's LeaseRequest.Value.
+	Token  int64
+	Left   time.Duration // Left is how long the holder has the lease at most without a renewal.
+}
+
+func holderOf(m *coordinatorpb.GetLeaseResponse) LeaseHolder {
+	l := m.GetLease()
+	return LeaseHolder{strings.Clone(l.GetHolder()), strings.Clone(l.GetValue()), l.GetFencingToken(), time.Duration(l.GetLeftMs()) * time.Millisecond}
+}
+
+// LeaseHolder returns who holds a lease. An empty tenant stands for Options.Tenant.
+func (c *Client) LeaseHolder(ctx context.Context, tenant, name string) (LeaseHolder, error) {
+	var read holderCall
+	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, cmp.Or(tenant, c.opts.Tenant), name, "")
+	defer c.release(call)
+	call.unary = &read
+	err := c.do(ctx, call)
+	return holderOf(read.response), asError(err)
+}
+
+// holderCall is a request to read a lease.
+type holderCall struct {
+	response *coordinatorpb.GetLeaseResponse
+}
+
+func (r *holderCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) (err error) {
+	r.response, err = stub.GetLease(ctx, &coordinatorpb.GetLeaseRequest{TenantId: c.tenant, Name: c.key}, options...)
+	return err
+}
+
+// FollowLease returns what LeaseHolder does: at once, and whenever the holder, the token or the value changes.
+// A short tenure may be skipped. FollowLease reconnects and ends as Watch does.
+func (c *Client) FollowLease(ctx context.Context, tenant, name string) iter.Seq2[LeaseHolder, error] {
+	return func(yield func(LeaseHolder, error) bool) {
+		request := &coordinatorpb.GetLeaseRequest{TenantId: cmp.Or(tenant, c.opts.Tenant), Name: name}
+		w := watchCall[coordinatorpb.GetLeaseRequest, coordinatorpb.GetLeaseResponse]{open: coordinatorpb.CoordinatorServiceClient.WatchLease, request: request}
+		last := LeaseHolder{Token: -1}
+		err := w.run(ctx, c, request.TenantId, func(m *coordinatorpb.GetLeaseResponse, _ bool) bool {
+			before := last
+			last = holderOf(m)
+			return last.Token == before.Token && last.Value == before.Value || yield(last, nil)
+		})
+		if err != nil {
+			yield(LeaseHolder{}, err)
+		}
+	}
 }

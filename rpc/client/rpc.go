@@ -38,7 +38,7 @@ var sizeLimits = []grpc.CallOption{grpc.MaxCallRecvMsgSize(maxMessage), grpc.Max
 func (f *failover) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
 	p, reads := probeOf(request), onlyReads(method)
 	return f.send(ctx, p, func(cn *conn) (sent, repeat bool, err error) {
-		guarded, done := cn.avoidance.guard(ctx, p, true)
+		guarded, done := cn.avoidance.guard(ctx, p, true, 0)
 		defer done()
 		limit := ctx // A write keeps waiting for a faulty coordinator, which may yet report that the write had no effect.
 		if reads {
@@ -98,7 +98,7 @@ func (cn *conn) connect(ctx context.Context, p probe) error {
 	if !cn.avoidance.monitor.enabled.Load() {
 		return nil
 	}
-	ctx, done := cn.avoidance.guard(ctx, p, true)
+	ctx, done := cn.avoidance.guard(ctx, p, true, 0)
 	defer done()
 	for state := cn.cc.GetState(); state == connectivity.Idle || state == connectivity.Connecting; state = cn.cc.GetState() {
 		cn.cc.Connect()

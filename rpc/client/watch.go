@@ -63,38 +63,22 @@ type Change struct {
 // rejects the watch, for example because the tenant was deleted.
 func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpdate, error] {
 	return func(yield func(WatchUpdate, error) bool) {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		defer context.AfterFunc(c.ctx, cancel)()
-		w := watchCall{request: &coordinatorpb.WatchKeysRequest{
+		request := &coordinatorpb.WatchKeysRequest{
 			TenantId: cmp.Or(req.Tenant, c.opts.Tenant), Prefix: req.Prefix, IncludeValues: req.Values, FromNow: req.FromNow, ResumeToken: req.Token,
-		}}
-		redial := stream.NewRedial(reopenMin, reopenMax)
-		for begun := false; ; {
-			call := c.take(coordinatorpb.PipelineOperation_KIND_READ, w.request.TenantId, "", "")
-			call.unary = &w
-			err := c.do(ctx, call)
-			c.release(call)
-			opened := time.Now()
-			if err == nil {
-				begun = true
-				broken := w.receive(ctx, yield)
-				if broken == nil {
-					return
-				}
-				err = callError(broken, false)
+		}
+		var update WatchUpdate
+		w := watchCall[coordinatorpb.WatchKeysRequest, coordinatorpb.WatchKeysResponse]{open: coordinatorpb.CoordinatorServiceClient.WatchKeys, request: request}
+		err := w.run(ctx, c, request.TenantId, func(m *coordinatorpb.WatchKeysResponse, first bool) bool {
+			update = WatchUpdate{
+				Changes: changesOf(m, req.Values), Token: strings.Clone(m.ResumeToken),
+				Resync: m.Resync, Reset: m.Resync && (first || !update.Resync),
 			}
-			switch {
-			case c.ctx.Err() != nil:
-				err = closed(false, true)
-			case ctx.Err() != nil:
-				err = timedOut(false, true, ctx.Err())
-			case begun && err.resumable():
-				redial.Pause(ctx, time.Since(opened))
-				continue
-			}
+			// An update has no resume token while all existing keys are being sent, so an interrupted listing begins again.
+			request.ResumeToken, request.FromNow = update.Token, false
+			return yield(update, nil)
+		})
+		if err != nil {
 			yield(WatchUpdate{}, err)
-			return
 		}
 	}
 }
@@ -110,19 +94,53 @@ func (e *Error) resumable() bool {
 	return e.temporary()
 }
 
-// watchCall is a request to watch keys. A successful send sets stream and first.
-type watchCall struct {
-	request *coordinatorpb.WatchKeysRequest // request opens the watch, and is updated with each message's resume token for a reconnect.
-	stream  grpc.ServerStreamingClient[coordinatorpb.WatchKeysResponse]
-	first   *coordinatorpb.WatchKeysResponse
+// watchCall is a request to watch keys or a lease, with a stream of messages M. A successful send sets stream and first.
+type watchCall[R, M any] struct {
+	open    func(coordinatorpb.CoordinatorServiceClient, context.Context, *R, ...grpc.CallOption) (grpc.ServerStreamingClient[M], error)
+	request *R // request is sent again after a reconnect.
+	stream  grpc.ServerStreamingClient[M]
+	first   *M
 	end     context.CancelFunc // end cancels stream.
 }
 
-func (w *watchCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, _ *call, options []grpc.CallOption) (err error) {
+// run passes each message to handle, and reconnects if the stream breaks. The argument first of handle marks the first
+// message of a stream. The result is nil if handle has returned false.
+func (w *watchCall[R, M]) run(ctx context.Context, c *Client, tenant string, handle func(m *M, first bool) bool) *Error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(c.ctx, cancel)()
+	redial := stream.NewRedial(reopenMin, reopenMax)
+	for begun := false; ; {
+		call := c.take(coordinatorpb.PipelineOperation_KIND_READ, tenant, "", "")
+		call.unary = w
+		err := c.do(ctx, call)
+		c.release(call)
+		opened := time.Now()
+		if err == nil {
+			begun = true
+			broken := w.receive(ctx, handle)
+			if broken == nil {
+				return nil
+			}
+			err = callError(broken, false)
+		}
+		switch {
+		case c.ctx.Err() != nil:
+			return closed(false, true)
+		case ctx.Err() != nil:
+			return timedOut(false, true, ctx.Err())
+		case !begun || !err.resumable():
+			return err
+		}
+		redial.Pause(ctx, time.Since(opened))
+	}
+}
+
+func (w *watchCall[R, M]) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, _ *call, options []grpc.CallOption) (err error) {
 	// The watch's stream must outlive ctx, which only limits the time until the first message.
 	streaming, end := context.WithCancel(context.WithoutCancel(ctx))
 	late := context.AfterFunc(ctx, end)
-	if w.stream, err = stub.WatchKeys(streaming, w.request, options...); err == nil {
+	if w.stream, err = w.open(stub, streaming, w.request, options...); err == nil {
 		w.first, err = w.stream.Recv()
 	}
 	if !late() {
@@ -135,24 +153,17 @@ func (w *watchCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServ
 	return err
 }
 
-// receive passes the messages of the stream to yield, and returns nil if yield stops the iteration.
-func (w *watchCall) receive(ctx context.Context, yield func(WatchUpdate, error) bool) error {
+// receive passes the messages of the stream to handle, and returns nil if handle returns false.
+func (w *watchCall[R, M]) receive(ctx context.Context, handle func(m *M, first bool) bool) error {
 	defer w.end()
 	defer context.AfterFunc(ctx, w.end)()
 	silence := time.AfterFunc(watchSilence, w.end)
 	defer silence.Stop()
-	var update WatchUpdate
 	m := w.first
 	w.first = nil
-	for {
-		update = WatchUpdate{
-			Changes: changesOf(m, w.request.IncludeValues), Token: strings.Clone(m.ResumeToken),
-			Resync: m.Resync, Reset: m.Resync && !update.Resync,
-		}
-		// An update has no resume token while all existing keys are being sent, so an interrupted listing begins again.
-		w.request.ResumeToken, w.request.FromNow = update.Token, false
+	for first := true; ; first = false {
 		silence.Stop() // Pause the timer that detects a silent coordinator while the application handles the update.
-		if !yield(update, nil) {
+		if !handle(m, first) {
 			return nil
 		}
 		silence.Reset(watchSilence)

@@ -109,6 +109,12 @@ func (h *Holders) await(ctx context.Context, r *LeaseRequest, holder string, att
 			return Lease{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
 		case other.Left > 0:
 			return Lease{}, leaseHeld(other.Holder, other.Left)
+		case !place.First() && time.Now().Before(end):
+			// A holder that has just released the lease must not pass the line. After a failed read, the holder waits too.
+			if seen, _ := h.read(ctx, r.Tenant, r.Name); seen.Holder != holder {
+				place.Found(seen.Holder, seen.Left)
+				continue
+			}
 		}
 		// The attempt outlives the client, because only a lease that is known to be acquired can be given back.
 		lease, err := attempt(context.WithoutCancel(ctx))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 var (
@@ -167,5 +168,16 @@ func TestHeldLeaseNamesItsHolder(t *testing.T) {
 	f := Explain(response.(error), "")
 	if f.Reason != "LEASE_HELD" || f.Code != FailedPrecondition || f.Holder != "a" || f.RetryAfter != 59*time.Second {
 		t.Errorf("%+v", f)
+	}
+}
+
+func TestOnlyTheValueOfALeaseMakesARenewalCostSpace(t *testing.T) {
+	stored, _ := coord.AcquireLease("a", "abc", time.Minute)(coord.State{}, updateTime)
+	found := coord.State{Exists: true, Value: stored.Value, Change: coord.ChangeID{Timestamp: 1 << 60}}
+	for value, costs := range map[string]bool{"": false, "xyz": false, "abcd": true} {
+		next, _ := coord.AcquireLease("a", value, time.Hour)(found, updateTime)
+		if need := growth(coord.LeaseKey("n"), &found, &next); (need != limit.Need{}) != costs {
+			t.Errorf("the value %q needs %v", value, need)
+		}
 	}
 }

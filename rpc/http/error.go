@@ -23,6 +23,7 @@ type failure struct {
 	RequestID   string `json:"request_id"`
 	Outcome     string `json:"outcome,omitempty" enum:"not_applied,in_doubt" doc:"of a failed write"`
 	Step        *int   `json:"step,omitempty" doc:"index of the step that has ended a transaction"`
+	Holder      string `json:"holder,omitempty" doc:"with LEASE_HELD: who has the lease"`
 	IsDuplicate bool   `json:"is_duplicate,omitempty" doc:"the error is the stored response of an earlier request with the same idempotency key"`
 
 	status  int
@@ -86,7 +87,7 @@ func rejection(f *entry.Failure, requestID string) *failure {
 	}
 	return &failure{
 		Status: "error", ErrorCode: code, Message: f.Message, RequestID: requestID, Outcome: f.Outcome, Step: f.Step,
-		IsDuplicate: f.Duplicate, status: status, headers: headers,
+		Holder: f.Holder, IsDuplicate: f.Duplicate, status: status, headers: headers,
 	}
 }
 

@@ -19,16 +19,16 @@ func newRouter() router {
 	return t
 }
 
-// HandleFunc adds a route, and makes {key} match the rest of the path, for which OpenAPI has no notation.
+// HandleFunc adds a route, and makes {key} and {name} match the rest of the path, for which OpenAPI has no notation.
 func (t router) HandleFunc(pattern string, handler func(http.ResponseWriter, *http.Request)) {
-	t.mux.HandleFunc(strings.Replace(pattern, "{key}", "{key...}", 1), handler)
+	t.mux.HandleFunc(strings.NewReplacer("{key}", "{key...}", "{name}", "{name...}").Replace(pattern), handler)
 }
 
 func (t router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// no-transform forbids compression by proxies, which would weaken ETags and delay events.
 	w.Header().Set("Cache-Control", "no-store, no-transform")
 	// Escape slashes and dots, or the mux would redirect the keys a//b and a/../b to other keys.
-	if parts := strings.SplitN(r.URL.EscapedPath(), "/", 6); len(parts) == 6 && parts[4] == "keys" {
+	if parts := strings.SplitN(r.URL.EscapedPath(), "/", 6); len(parts) == 6 && (parts[4] == "keys" || parts[4] == "leases") {
 		parts[5] = strings.ReplaceAll(strings.ReplaceAll(parts[5], "/", "%2F"), ".", "%2E")
 		r.URL.RawPath = strings.Join(parts, "/")
 	}

@@ -99,6 +99,7 @@ func New(opts Options) (*Server, error) {
 	s.values(api)
 	s.transactions(api)
 	s.watches(api)
+	s.leases(api)
 	s.tenants(api)
 	s.nodes(api)
 	if opts.Live != nil {

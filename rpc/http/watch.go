@@ -62,10 +62,26 @@ func (s *service) watches(api huma.API) {
 }
 
 func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) {
+	listing := in.LastEventID == "" // listing is true while the existing keys are being sent.
+	s.events(w, r, &in.Request, entry.WatchKeys.Name, about{tenant: in.Tenant}, func(ctx context.Context, send func([]byte) error) error {
+		return s.gate.Watch(ctx, &entry.WatchRequest{
+			Tenant: in.Tenant, Prefix: in.Prefix, Token: in.LastEventID, IncludeValues: in.IncludeValues, FromNow: in.FromNow,
+		}, func(u *entry.WatchUpdate) error {
+			// The first update after the listing of existing keys needs data even without changes, to mark the listing's end.
+			event, err := encode(u, len(u.Keys) == 0 && !u.Resync && !listing)
+			if listing = u.Resync; err != nil {
+				return err
+			}
+			return send(event)
+		})
+	})
+}
+
+// events is like serve, for a response of server-sent events. The function produce passes each encoded event to send.
+func (s *service) events(w http.ResponseWriter, r *http.Request, in *Request, rpc string, a about, produce func(ctx context.Context, send func([]byte) error) error) {
 	stream := &eventStream{w: w, control: http.NewResponseController(w), timeout: s.eventTimeout, draining: s.gate.Traffic.Draining()}
 	defer stream.hurry()()
-	listing := in.LastEventID == "" // listing is true while the existing keys are being sent.
-	err := s.serveCall(r.Context(), &in.Request, entry.WatchKeys.Name, about{tenant: in.Tenant}, func(ctx context.Context, call *entry.Call) error {
+	err := s.serveCall(r.Context(), in, rpc, a, func(ctx context.Context, call *entry.Call) error {
 		defer func() {
 			if stream.end(); !stream.began.IsZero() {
 				call.Took = stream.began.Sub(call.Began)
@@ -76,16 +92,11 @@ func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) 
 			return err
 		}
 		defer conn.EndStream()
-		return s.gate.Watch(ctx, &entry.WatchRequest{
-			Tenant: in.Tenant, Prefix: in.Prefix, Token: in.LastEventID, IncludeValues: in.IncludeValues, FromNow: in.FromNow,
-		}, func(u *entry.WatchUpdate) error {
+		return produce(ctx, func(event []byte) error {
 			if err := call.Caller.StillValid(); err != nil {
 				return err
 			}
-			// The first update after the listing of existing keys needs data even without changes, to mark the listing's end.
-			idle := len(u.Keys) == 0 && !u.Resync && !listing
-			listing = u.Resync
-			if err := stream.send(u, idle); err != nil || r.Method != http.MethodHead {
+			if err := stream.send(event); err != nil || r.Method != http.MethodHead {
 				return err
 			}
 			return context.Canceled // A HEAD request needs only the headers.
@@ -96,7 +107,7 @@ func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) 
 		return // A stream that has begun cannot report an error. The client gets the error on reconnecting.
 	}
 	// Browsers reconnect after a stream ends, but give up after an error status. So send an empty stream instead.
-	if in.LastEventID != "" && failed.temporary() {
+	if r.Header.Get("Last-Event-ID") != "" && failed.temporary() {
 		stream.header()
 		_, _ = io.WriteString(w, "retry: 1000\n\n") // The write fails only if the client is gone.
 		return
@@ -123,19 +134,15 @@ func (s *eventStream) header() {
 	h.Set("X-Accel-Buffering", "no") // This header stops nginx from buffering events.
 }
 
-// send sends an update as one event. If idle is set, the event has only an id.
-func (s *eventStream) send(u *entry.WatchUpdate, idle bool) error {
-	event, err := encode(u, idle)
-	if err != nil {
-		return err
-	}
+// send sends one encoded event.
+func (s *eventStream) send(event []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended {
 		return context.Canceled
 	}
 	// Replace the server's write deadline, which would cover the whole stream.
-	err = s.control.SetWriteDeadline(time.Now().Add(s.timeout))
+	err := s.control.SetWriteDeadline(time.Now().Add(s.timeout))
 	select {
 	case <-s.draining: // Check for a shutdown only after SetWriteDeadline, which may have undone the shutdown's short deadline.
 		return coord.ErrShuttingDown

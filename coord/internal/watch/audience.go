@@ -4,6 +4,7 @@ import (
 	"iter"
 	"slices"
 	"sort"
+	"strings"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
@@ -78,6 +79,9 @@ func (s *audiences) remove(w *watch) {
 func (s *audiences) of(key string) iter.Seq[*audience] {
 	return func(yield func(*audience) bool) {
 		if !watchable(key) {
+			if a := s.byPrefix[key]; a != nil && coord.IsLeaseKey(key) {
+				yield(a)
+			}
 			return
 		}
 		for length := range s.lengths {
@@ -110,3 +114,11 @@ func (s *audiences) wakeAll() {
 }
 
 func watchable(key string) bool { return !coord.IsInternalKey(key) && keyname.Database(key) == 0 }
+
+// wants reports whether the watch's client gets the changes of a key.
+func (w *watch) wants(key string) bool {
+	if w.req.Lease {
+		return key == w.req.Prefix
+	}
+	return strings.HasPrefix(key, w.req.Prefix) && watchable(key)
+}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -276,7 +275,6 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 
 // read passes new entries of the nodes' change logs to follower.read, until maxPending keys wait to be read.
 func (w *watch) read(ctx context.Context) error {
-	wanted := func(key string) bool { return strings.HasPrefix(key, w.req.Prefix) && watchable(key) }
 	w.unread = 0
 	for id, l := range w.follower.logs {
 		for len(w.follower.pending) < maxPending {
@@ -290,7 +288,7 @@ func (w *watch) read(ctx context.Context) error {
 			if err != nil || page.Next == 0 {
 				break // The node is unreachable, or its change log has no new entries.
 			}
-			w.follower.read(id, &page, wanted, time.Now())
+			w.follower.read(id, &page, w.wants, time.Now())
 			if !page.More {
 				break
 			}

@@ -92,9 +92,32 @@ func (e *engine) Watch(ctx context.Context, req coord.WatchRequest, send func(co
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(e.faults.life, cancel)()
+	if req.Lease {
+		go e.faults.resyncOnAdvance(ctx, e.faults.nextAdvance(), send)
+	}
 	err := e.inner.Watch(ctx, req, send)
 	if e.faults.life.Err() != nil {
 		return coord.ErrShuttingDown
 	}
 	return err
+}
+
+// resyncOnAdvance makes the observer of a lease read the lease again after each Advance, which may have ended the lease.
+func (f *Injector) resyncOnAdvance(ctx context.Context, advanced <-chan struct{}, send func(coord.WatchUpdate) error) {
+	for {
+		select {
+		case <-advanced:
+		case <-ctx.Done():
+			return
+		}
+		if advanced = f.nextAdvance(); send(coord.WatchUpdate{Resync: true}) != nil || send(coord.WatchUpdate{}) != nil {
+			return
+		}
+	}
+}
+
+func (f *Injector) nextAdvance() <-chan struct{} {
+	f.advancing.Lock()
+	defer f.advancing.Unlock()
+	return f.advanced
 }

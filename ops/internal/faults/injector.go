@@ -39,13 +39,14 @@ type Injector struct {
 	stopped map[string]*atomic.Bool
 
 	advancing sync.Mutex
+	advanced  chan struct{} // advanced is closed and replaced when the clocks move forward. advancing guards the field.
 	life      context.Context
 	end       context.CancelFunc
 }
 
 // New returns an Injector without faults, for storage nodes with these ids.
 func New(nodes []string) *Injector {
-	f := &Injector{started: time.Now(), stopped: map[string]*atomic.Bool{}}
+	f := &Injector{started: time.Now(), advanced: make(chan struct{}), stopped: map[string]*atomic.Bool{}}
 	f.life, f.end = context.WithCancel(context.Background())
 	for _, id := range nodes {
 		f.stopped[id] = new(atomic.Bool)
@@ -98,6 +99,8 @@ func (f *Injector) Advance(by time.Duration) error {
 		return fmt.Errorf("%w: advance is %v, want 0s to %v: clocks only move forward, by at most 100 years in all", ErrArgument, by, left)
 	}
 	f.offset.Add(int64(by))
+	close(f.advanced)
+	f.advanced = make(chan struct{})
 	return nil
 }
 

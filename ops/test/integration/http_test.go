@@ -231,7 +231,7 @@ func TestHTTPRoutesIgnoreNoSafeguard(t *testing.T) {
 			t.Errorf("the document lacks %s %s", method, path)
 		}
 	}
-	names := strings.NewReplacer("{tenant}", "TENANT", "{key}", "k", "{id}", "none")
+	names := strings.NewReplacer("{tenant}", "TENANT", "{key}", "k", "{name}", "n", "{id}", "none")
 	for path, methods := range document.Paths {
 		for method := range methods {
 			if !strings.HasPrefix(path, "/v1/") || method == "head" {

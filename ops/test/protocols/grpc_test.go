@@ -35,13 +35,18 @@ type grpcClient struct {
 	stub pb.CoordinatorServiceClient
 }
 
-func connectGRPC(s *site, token string) client {
-	conn, err := grpc.NewClient("passthrough:///localhost", grpc.WithTransportCredentials(insecure.NewCredentials()),
+func dialGRPC(s *site, options ...grpc.DialOption) *grpc.ClientConn {
+	conn, err := grpc.NewClient("passthrough:///localhost", append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return s.listeners[rejections.GRPC].DialContext(ctx)
-		}))
+		}))...)
 	must(s.t, err)
 	s.t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+func connectGRPC(s *site, token string) client {
+	conn := dialGRPC(s)
 	c := &grpcClient{s, s.Context(), conn, pb.NewCoordinatorServiceClient(conn)}
 	if token != "" {
 		c.ctx = metadata.AppendToOutgoingContext(c.ctx, "authorization", "Bearer "+token)

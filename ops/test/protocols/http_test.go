@@ -94,6 +94,11 @@ var httpExamples = map[string]struct {
 	"delete-value":           {ofKeys, "", ""},
 	"transact":               {ofKeys, "", `{"then":[{"kind":"KIND_WRITE","key":"{key}","value":"{value in base64}"}]}`},
 	"list-keys":              {ofKeys, "", ""},
+	"acquire-lease":          {ofKeys, "", `{"holder":"holder"}`},
+	"renew-lease":            {ofTenant, "", `{"holder":"holder","fencing_token":"1"}`}, // Renewals have their own allowance.
+	"release-lease":          {ofKeys, "?fencing_token=1", ""},
+	"get-lease":              {ofKeys, "", ""},
+	"list-leases":            {ofKeys, "", ""},
 	"watch-keys":             {ofTenant, "", ""},
 	"get-tenant":             {ofTenant, "", ""},
 	"create-tenant":          {ofCluster, "", `{"tenant_id":"{tenant}"}`},
@@ -124,7 +129,7 @@ func (c *httpClient) requests() (all []request) {
 				name: name, scope: example.scope, stores: strings.Contains(example.body, "{value"),
 				writes: example.scope == ofKeys && method != "get" && method != "head",
 				send: func(keys []string, value string) []result {
-					fill := strings.NewReplacer("{tenant}", cluster.Tenant, "{key}", keys[0], "{value}", value, "{id}", "n9",
+					fill := strings.NewReplacer("{tenant}", cluster.Tenant, "{key}", keys[0], "{name}", keys[0], "{value}", value, "{id}", "n9",
 						"{value in base64}", base64.StdEncoding.EncodeToString([]byte(value))).Replace
 					r, _, _ := c.do(strings.ToUpper(method), fill(path+example.query), fill(example.body), "Content-Type", "application/json")
 					return []result{r}

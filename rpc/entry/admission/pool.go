@@ -24,7 +24,7 @@ import (
 // The methods of Conn return these errors, which wrap coord.ErrOverloaded.
 var (
 	ErrConnections = fmt.Errorf("%w: too many connections are open", coord.ErrOverloaded)
-	ErrStreams     = fmt.Errorf("%w: too many connections are used by watches", coord.ErrOverloaded)
+	ErrStreams     = fmt.Errorf("%w: too many connections are used by watches and waits for leases", coord.ErrOverloaded)
 )
 
 const (

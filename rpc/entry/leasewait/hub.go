@@ -24,7 +24,7 @@ type ID struct{ Tenant, Name string }
 type Source interface {
 	// Read returns the newest committed state of a lease.
 	Read(context.Context, ID) (Sighting, error)
-	// Watch passes changed keys to send until ctx ends, and always returns an error.
+	// Watch passes changed keys to send until ctx ends, and always returns an error. Concurrent calls of send are safe.
 	Watch(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
 }
 
@@ -89,7 +89,7 @@ type room struct {
 
 	seen      Sighting      // seen is the observer's last result.
 	sightings int           // sightings counts the observer's results.
-	changed   chan struct{} // changed is closed and replaced when followers must look at seen.
+	changed   chan struct{} // changed is closed and replaced with each sighting.
 
 	line list.List // line has a *Place for each waiter, in the order of arrival.
 	// The waiters assume that holder has the lease until the time taken. Attempts update these fields too.
@@ -182,11 +182,8 @@ func (r *room) track(updates <-chan coord.WatchUpdate) error {
 func (r *room) publish(s Sighting) {
 	r.hub.mu.Lock()
 	defer r.hub.mu.Unlock()
-	// A follower may have read a state that the observer skips, so each change of a free lease is announced.
-	if s.differs(&r.seen) || s.Left == 0 {
-		close(r.changed)
-		r.changed = make(chan struct{})
-	}
+	close(r.changed)
+	r.changed = make(chan struct{})
 	r.seen = s
 	r.sightings++
 	r.assume(s.Holder, s.end)

@@ -69,6 +69,13 @@ func (p *Place) Wait(ctx context.Context, end time.Time) (other coord.LeaseState
 	}
 }
 
+// First reports whether the waiter is the first in the line. Another waiter may only renew a lease.
+func (p *Place) First() bool {
+	p.room.hub.mu.Lock()
+	defer p.room.hub.mu.Unlock()
+	return p.element.Prev() == nil
+}
+
 // Found tells the line who has the lease after the waiter's attempt, and for how long.
 func (p *Place) Found(holder string, left time.Duration) {
 	r := p.room

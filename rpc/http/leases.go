@@ -1,0 +1,202 @@
+package http
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"reflect"
+	"strconv"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admission"
+)
+
+const leasePath = "/v1/tenants/{tenant}/leases/{name}"
+
+// LeaseInput names a lease in the path of a request.
+type LeaseInput struct {
+	TenantInput
+	Name string `path:"name" doc:"the rest of the path, percent-decoded"`
+}
+
+func (in *LeaseInput) about() about { return about{tenant: in.Tenant, key: in.Name} }
+
+// LeaseTerms are the fields that the bodies of an acquisition and a renewal have in common.
+type LeaseTerms struct {
+	Holder string `json:"holder,omitempty" doc:"up to 256 bytes, and different for each process; default: a random name"`
+	TTLms  int64  `json:"ttl_ms,omitempty" doc:"100 ms to 24 h; default 15 s"`
+	Value  string `json:"value,omitempty" doc:"up to 1 KiB that readers of the lease see, such as an address; a renewal without a value keeps the value"`
+}
+
+type acquireLeaseInput struct {
+	LeaseInput
+	Body struct {
+		LeaseTerms
+		WaitMs int64 `json:"wait_ms,omitempty" doc:"up to 60000: wait this long for the lease before failing with LEASE_HELD"`
+	}
+}
+
+type renewLeaseInput struct {
+	LeaseInput
+	Body struct {
+		LeaseTerms
+		FencingToken string `json:"fencing_token"`
+	}
+}
+
+type acquiredLease struct {
+	Holder       string `json:"holder"`
+	FencingToken string `json:"fencing_token" doc:"a 64-bit number that is greater than that of every earlier holder"`
+	TTLms        int64  `json:"ttl_ms" doc:"how long the holder has the lease, from the time before it sent the request plus waited_ms"`
+	WaitedMs     int64  `json:"waited_ms"`
+}
+
+type acquireLeaseOutput struct{ Body acquiredLease }
+
+type releaseLeaseInput struct {
+	LeaseInput
+	FencingToken string `query:"fencing_token" required:"true"`
+}
+
+type getLeaseInput struct {
+	LeaseInput
+	Follow bool `query:"follow" doc:"send events: at once, when the holder, the token or the value changes, and at least every 15 s"`
+}
+
+type leaseState struct {
+	Name         string `json:"name"`
+	Held         bool   `json:"held" doc:"if false, the other fields but name are absent"`
+	Holder       string `json:"holder,omitempty"`
+	Value        string `json:"value,omitempty"`
+	FencingToken int64  `json:"fencing_token,omitempty,string"`
+	LeftMs       int64  `json:"left_ms,omitempty" doc:"how long the holder has the lease at most, unless it renews it"`
+}
+
+func stateOf(name string, l coord.LeaseState) leaseState {
+	if l.Left <= 0 {
+		return leaseState{Name: name}
+	}
+	return leaseState{name, true, l.Holder, l.Value, l.Token, max(l.Left.Milliseconds(), 1)}
+}
+
+type listLeasesInput struct {
+	TenantInput
+	Prefix    string `query:"prefix"`
+	Start     string `query:"start" doc:"the lowest name to list, in the order of bytes"`
+	End       string `query:"end" doc:"only names below this one; empty: no limit"`
+	Reverse   bool   `query:"reverse" doc:"list the same range from its end"`
+	PageSize  int32  `query:"page_size" doc:"1 to 1000; default 100"`
+	PageToken string `query:"page_token" doc:"next_page_token of the page before"`
+}
+
+type listLeasesOutput struct {
+	Body struct {
+		Leases        []leaseState `json:"leases"`
+		NextPageToken string       `json:"next_page_token,omitempty" doc:"absent on the last page"`
+		Ordered       bool         `json:"ordered" doc:"the names are in the order of bytes; false until the upgrade from 0.1.0 is complete"`
+	}
+}
+
+// leases adds the routes of leases. The method selects the operation, because a name may end in any suffix.
+func (s *service) leases(api huma.API) {
+	huma.Register(api, route("acquire-lease", http.MethodPost, leasePath, "Acquire a lease", 0), func(ctx context.Context, in *acquireLeaseInput) (*acquireLeaseOutput, error) {
+		return s.acquireLease(ctx, &in.LeaseInput, in.Body.LeaseTerms, in.Body.WaitMs, nil)
+	})
+	huma.Register(api, route("renew-lease", http.MethodPut, leasePath, "Renew a lease", 0), func(ctx context.Context, in *renewLeaseInput) (*acquireLeaseOutput, error) {
+		return s.acquireLease(ctx, &in.LeaseInput, in.Body.LeaseTerms, 0, &in.Body.FencingToken)
+	})
+	huma.Register(api, route("release-lease", http.MethodDelete, leasePath, "Release a lease", http.StatusNoContent), s.releaseLease)
+	huma.Register(api, route("list-leases", http.MethodGet, "/v1/tenants/{tenant}/leases", "List the leases that are held", 0), s.listLeases)
+	get := route("get-lease", http.MethodGet, leasePath, "Read or follow the holder of a lease", 0)
+	state := &huma.MediaType{Schema: api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[leaseState](), true, "")}
+	get.Responses = map[string]*huma.Response{"200": {Content: map[string]*huma.MediaType{"application/json": state, "text/event-stream": state}}}
+	huma.Register(api, get, s.getLease)
+}
+
+func parseFencingToken(text string) (int64, error) {
+	token, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || token <= 0 {
+		return 0, invalid("fencing_token is %.40q, want that of the lease", text)
+	}
+	return token, nil
+}
+
+// acquireLease acquires a lease, or renews the lease if token is not nil.
+func (s *service) acquireLease(ctx context.Context, in *LeaseInput, terms LeaseTerms, waitMs int64, token *string) (*acquireLeaseOutput, error) {
+	out := new(acquireLeaseOutput)
+	return out, s.serve(ctx, &in.Request, "AcquireLease", in.about(), func(ctx context.Context) (err error) {
+		r := &entry.LeaseRequest{Tenant: in.Tenant, Name: in.Name, Holder: terms.Holder, TTLms: terms.TTLms, Value: terms.Value, WaitMs: waitMs}
+		if token != nil {
+			if r.Token, err = parseFencingToken(*token); err != nil {
+				return err
+			}
+		}
+		if conn := admission.From(ctx); waitMs > 0 { // Waiters must leave connections for the holder's renewals.
+			if err := conn.BeginStream(); err != nil {
+				return err
+			}
+			defer conn.EndStream()
+		}
+		lease, err := s.gate.AcquireLease(ctx, r)
+		out.Body = acquiredLease{lease.Holder, strconv.FormatInt(lease.Token, 10), lease.TTL.Milliseconds(), lease.Waited.Milliseconds()}
+		return err
+	})
+}
+
+func (s *service) releaseLease(ctx context.Context, in *releaseLeaseInput) (*struct{}, error) {
+	return nil, s.serve(ctx, &in.Request, "ReleaseLease", in.about(), func(ctx context.Context) error {
+		token, err := parseFencingToken(in.FencingToken)
+		if err != nil {
+			return err
+		}
+		return s.gate.ReleaseLease(ctx, &entry.LeaseRequest{Tenant: in.Tenant, Name: in.Name, Token: token})
+	})
+}
+
+func (s *service) listLeases(ctx context.Context, in *listLeasesInput) (*listLeasesOutput, error) {
+	out := new(listLeasesOutput)
+	return out, s.serve(ctx, &in.Request, "ListLeases", about{tenant: in.Tenant}, func(ctx context.Context) error {
+		page, next, err := s.gate.Leases(ctx, entry.Range{
+			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse, Token: in.PageToken,
+		}, in.PageSize)
+		out.Body.Leases, out.Body.NextPageToken, out.Body.Ordered = make([]leaseState, len(page.Leases)), next, page.Ordered
+		for i, l := range page.Leases {
+			out.Body.Leases[i] = stateOf(l.Name, l.LeaseState)
+		}
+		return err
+	})
+}
+
+func (s *service) getLease(ctx context.Context, in *getLeaseInput) (*huma.StreamResponse, error) {
+	if in.Follow {
+		return &huma.StreamResponse{Body: func(ctx huma.Context) { s.followLease(ctx, &in.LeaseInput) }}, nil
+	}
+	var l coord.LeaseState
+	err := s.serve(ctx, &in.Request, "GetLease", in.about(), func(ctx context.Context) (err error) {
+		l, err = s.gate.Holders.Read(ctx, in.Tenant, in.Name)
+		return err
+	})
+	return &huma.StreamResponse{Body: func(ctx huma.Context) {
+		ctx.SetHeader("Content-Type", "application/json")
+		_ = json.NewEncoder(ctx.BodyWriter()).Encode(stateOf(in.Name, l)) // Encode fails only if the client is gone.
+	}}, err
+}
+
+// followLease sends events with the fencing token as the id, by which service.events recognizes a reconnecting browser.
+func (s *service) followLease(ctx huma.Context, in *LeaseInput) {
+	r, w := humago.Unwrap(ctx)
+	s.events(w, r, &in.Request, "WatchLease", in.about(), func(ctx context.Context, send func([]byte) error) error {
+		return s.gate.Holders.Follow(ctx, in.Tenant, in.Name, func(l coord.LeaseState) error {
+			data, err := json.Marshal(stateOf(in.Name, l))
+			if err != nil {
+				return err
+			}
+			return send(fmt.Appendf(nil, "id: %d\ndata: %s\n\n", l.Token, data))
+		})
+	})
+}
