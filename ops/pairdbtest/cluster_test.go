@@ -1,6 +1,7 @@
 package pairdbtest_test
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -192,6 +193,53 @@ func TestAdvanceDisturbsNothing(t *testing.T) {
 		if err != nil || update.Resync {
 			t.Fatalf("the watch returns %+v, %v", update, err)
 		}
+	}
+}
+
+func TestWatchersSeeExpiry(t *testing.T) {
+	t.Parallel()
+	db := pairdbtest.Start(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	written, err := db.Client.Write(ctx, client.WriteRequest{Key: "k", Value: []byte("v"), TTL: time.Hour})
+	must(t, err)
+	cache := db.Client.Cache(client.CacheOptions{})
+	defer cache.Close()
+	next, stop := iter.Pull2(db.Client.Watch(ctx, client.WatchRequest{FromNow: true}))
+	defer stop()
+	update, err, _ := next()
+	must(t, err)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+db.HTTP+"/v1/tenants/default/watch?from_now=true", nil)
+	must(t, err)
+	response, err := http.DefaultClient.Do(request)
+	must(t, err)
+	defer response.Body.Close()
+	events := bufio.NewScanner(response.Body)
+	for events.Scan() && !strings.HasPrefix(events.Text(), "id:") {
+	}
+	for cache.Age() > time.Minute && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+
+	db.Advance(time.Hour + time.Second)
+	for len(update.Changes) == 0 {
+		update, err, _ = next()
+		must(t, err)
+	}
+	if c := update.Changes[0]; !c.Deleted || !c.Expired || c.Version != written.Version {
+		t.Errorf("the Go client gets %+v", c)
+	}
+	for events.Scan() && !strings.Contains(events.Text(), `"key":"k"`) {
+	}
+	if event := events.Text(); !strings.Contains(event, `"deleted":true`) || !strings.Contains(event, `"expired":true`) {
+		t.Errorf("the HTTP event is %q, %v", event, events.Err())
+	}
+	// The client's own clock has not advanced, so only the watch can remove the value from the cache.
+	for _, err = cache.Get(ctx, "k"); err == nil && ctx.Err() == nil; _, err = cache.Get(ctx, "k") {
+		time.Sleep(time.Millisecond)
+	}
+	if !errors.Is(err, client.ErrKeyNotFound) {
+		t.Errorf("the cache returns %v", err)
 	}
 }
 

@@ -22,7 +22,6 @@ type Hub struct {
 	cluster *cluster.Cluster
 	kv      *kv.Executor
 	locks   Locks
-	wall    func() time.Time
 
 	open     atomic.Int64 // open counts the open watches.
 	resyncs  atomic.Uint64
@@ -40,10 +39,13 @@ type Hub struct {
 
 // New returns a Hub that reads changed keys through x.
 func New(c *cluster.Cluster, x *kv.Executor, locks Locks) *Hub {
-	h := &Hub{cluster: c, kv: x, locks: locks, wall: c.Clock.Wall, feeds: map[string]*feed{}}
+	h := &Hub{cluster: c, kv: x, locks: locks, feeds: map[string]*feed{}}
 	h.life, h.stop = context.WithCancel(context.Background())
 	return h
 }
+
+// wall reads the coordinator's corrected clock.
+func (h *Hub) wall() time.Time { return h.cluster.Clock.Wall() }
 
 // Run waits until ctx ends, and then stops following the logs of storage nodes.
 func (h *Hub) Run(ctx context.Context) {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -73,6 +74,7 @@ type Cluster struct {
 	idempotency *badger.Idempotency
 	network     network
 	clients     clients
+	wasAhead    atomic.Bool // wasAhead is set once any clock has been set ahead.
 
 	metadataPath  string
 	emptyMetadata Dump

@@ -127,6 +127,7 @@ func (co *Coordinator) stop(how string, before func(*process)) {
 
 // SetSkew sets how far the coordinator's wall clock is ahead.
 func (co *Coordinator) SetSkew(skew time.Duration) {
+	co.cluster.wasAhead.CompareAndSwap(false, skew > 0)
 	if co.clock.set(skew) {
 		co.cluster.Logf("%s has clock skew %v", co.ID, skew)
 	}

@@ -100,6 +100,7 @@ func (n *Node) SetReach(reach Reach) {
 
 // SetSkew sets how far the node's wall clock is ahead.
 func (n *Node) SetSkew(skew time.Duration) {
+	n.cluster.wasAhead.CompareAndSwap(false, skew > 0)
 	if n.clock.set(skew) {
 		n.cluster.Logf("%s has clock skew %v", n.ID, skew)
 	}

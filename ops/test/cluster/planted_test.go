@@ -59,6 +59,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"DiscardWithoutSources", mutant.DiscardWithoutSources, damageWaitsForSources},
 		{"OwnClock", mutant.OwnClock, coordinatorUsesMedianClock},
 		{"ProposalUnreported", mutant.ProposalUnreported, watchSeesUpdates},
+		{"ExpiryByClock", mutant.ExpiryByClock, expiryOutlivesFailedRenewal},
 		{"TokenAhead", mutant.TokenAhead, tokenCoversOnlySentChanges},
 		{"ReadCoversLaterReports", mutant.ReadCoversLaterReports, watchSeesLateCommit},
 		{"NewestIsCommitted", mutant.NewestIsCommitted, resyncOutlivesFailedDelete},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -134,3 +135,73 @@ var resyncOutlivesFailedDelete = scenario{cluster.Config{Nodes: 4, Options: with
 }}
 
 func TestResyncAgreesWithFailedDelete(t *testing.T) { resyncOutlivesFailedDelete.run(t) }
+
+// noProposals is a wrapper for Intercept. The node promises ballots, but stores no proposal.
+type noProposals struct{ coord.Replica }
+
+func (n noProposals) Do(call *coord.Call) {
+	if call.Kind == coord.CallApply {
+		call.Finish(coord.ErrReplicaUnavailable)
+		return
+	}
+	n.Replica.Do(call)
+}
+
+// A renewal has reached only n3, which the watch cannot reach. Once the watch has sent the expiry, the renewal is void.
+var expiryOutlivesFailedRenewal = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: 20 * time.Second, Level: coord.All})
+	c.Must(err)
+	c.Coordinators[0].Route(n3).Set(cluster.Rejected)
+	renew := sync.OnceFunc(func() {
+		n1.Intercept(noProposals{n1.Store()})
+		n2.Intercept(noProposals{n2.Store()})
+		_, err := c.Coordinators[1].Engine().Transactions.Update(c.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("renewed")}, nil
+		}})
+		expectOutcome(c, err, coord.InDoubt)
+		c.Coordinators[1].Crash()
+		n1.Intercept(n1.Store())
+		n2.Intercept(n2.Store())
+	})
+	watchUntil(c, nil, "the expiry arrives", func(u coord.WatchUpdate) bool {
+		renew()
+		return len(u.Keys) > 0 && u.Keys[0].Version.Stripped
+	})
+	c.Coordinators[0].Route(n3).Set(cluster.Up)
+	n1.Crash()
+	time.Sleep(time.Second)
+	expect(c, "value after the expiry", c.Get("k"), "")
+}}
+
+func TestWatchSettlesRenewalBeforeExpiry(t *testing.T) { expiryOutlivesFailedRenewal.run(t) }
+
+// A node logs an expiry even if a migration or repair brings the value too late for the node's pass over its index.
+func TestLateCopyIsLoggedAsExpired(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		n1, n3 := c.Node("n1"), c.Node("n3")
+		write := func(key string, ttl time.Duration) {
+			_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("v"), TTL: ttl})
+			c.Must(err)
+		}
+		write("lasting", time.Hour)
+		time.Sleep(time.Second)
+		n3.SetReach(cluster.Rejected)
+		write("k", time.Second)
+		time.Sleep(10 * time.Second)
+		items := n1.Contents()
+		item := items[slices.IndexFunc(items, func(item coord.ScanItem) bool { return item.Position.Key == "k" })]
+		at, done := item.Position, make(received)
+		req := coord.ChangesRequest{Keyspace: at.Keyspace, Limit: 10}
+		end, err := n3.Store().Changes(c.Context(), req)
+		c.Must(err)
+		repair := &coord.Call{Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: at.Keyspace, Key: at.Key, Token: at.Token, Version: coord.Version{Head: item.Head}, Caller: done}
+		n3.Store().Do(repair)
+		<-done
+		c.Must(repair.Err)
+		req.After = end.Next
+		page, err := n3.Store().Changes(c.Context(), req)
+		c.Must(err)
+		expect(c, "entries in the log", len(page.Changes), 1)
+	}}.run(t)
+}

@@ -57,16 +57,27 @@ func (m *mirror) snapshot() map[string]string {
 }
 
 // Watch mirrors Tenant with a watch that often moves to another coordinator.
-// The mirror must end at the tenant's final state. No value may expire during the run.
+// The mirror reads no clock, and must end at the tenant's final state. A client writes values that expire soon, and
+// renews some at the last moment. The watch must never send the expiry of a renewed value, unless a clock was ahead.
 func Watch() Workload {
 	return func(c *Cluster) func() {
 		m := &mirror{values: map[string]string{}}
+		var expired sync.Map
+		c.Client(time.Second, func() { c.writeBeacon("beacon/" + c.uniqueID()) })
 		c.observe(func(ctx context.Context) {
 			for sleep(ctx, upTo(c.Rand, 200*time.Millisecond)) {
 				connection, cancel := context.WithTimeout(ctx, upTo(c.Rand, 8*time.Second))
 				co := pick(c.Rand, c.Coordinators)
 				err := co.Call(connection, func(ctx context.Context, e *engine.Coordinator) error {
 					return e.Watches.Watch(ctx, coord.WatchRequest{Tenant: Tenant, Token: m.reconnect()}, func(u coord.WatchUpdate) error {
+						for _, k := range u.Keys {
+							if k.Version.Stripped && !c.wasAhead.Load() {
+								expired.Store(k.Key, true)
+								if time.Now().UnixNano() < k.Version.Expires {
+									c.Errorf("the watch via %s sends the expiry of %s too early", co.ID, k.Key)
+								}
+							}
+						}
 						if m.apply(u) {
 							c.Logf("the watch via %s begins a resync", co.ID)
 						}
@@ -78,12 +89,16 @@ func Watch() Workload {
 			}
 		})
 		return func() {
+			time.Sleep(beaconTTL)
 			c.Eventually("the watch reaches the final state", func() error {
 				keys, err := list(c.ctx, c.Engine(), Tenant, "")
 				c.Must(err)
 				final := map[string]string{}
 				for _, key := range keys {
 					final[key] = c.Get(key)
+					if _, sent := expired.Load(key); sent && final[key] == "renewed" {
+						c.Fatalf("the watch has sent the expiry of %s, which was renewed in time", key)
+					}
 				}
 				if got := m.snapshot(); !maps.Equal(got, final) {
 					return fmt.Errorf("it has %v, want %v", got, final)
@@ -91,5 +106,28 @@ func Watch() Workload {
 				return nil
 			})
 		}
+	}
+}
+
+const beaconTTL = 500 * time.Millisecond
+
+// writeBeacon creates a value that expires, and in half of the calls removes the expiry just in time.
+func (c *Cluster) writeBeacon(key string) {
+	expires := time.Now().Add(beaconTTL)
+	set := func(value string, expires int64, when func(coord.State) bool) {
+		c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
+			_, err := e.Transactions.Update(ctx, coord.UpdateRequest{Tenant: Tenant, Key: key, Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+				if !when(found) {
+					return coord.Mutation{}, nil
+				}
+				return coord.Mutation{Kind: coord.MutationSet, Value: []byte(value), Expires: expires}, nil
+			}})
+			return err
+		})
+	}
+	set("new", expires.UnixNano(), func(found coord.State) bool { return found.Change == coord.ChangeID{} })
+	if c.Rand.IntN(2) == 0 {
+		time.Sleep(time.Until(expires) - upTo(c.Rand, 50*time.Millisecond))
+		set("renewed", 0, func(found coord.State) bool { return found.Exists && time.Now().Before(expires) })
 	}
 }

@@ -85,6 +85,7 @@ const (
 	OwnClock
 	ProposalUnreported
 	TokenAhead
+	ExpiryByClock
 	GapsIgnored
 	WriteBackUnhedged
 	AwaitsSilentNodes

@@ -98,6 +98,19 @@ var featureScenarios = []scenario{
 		sent, token := w.b.watch(nil, 4*moment)
 		expect(w, fmt.Sprintf("%v has the key, and ends with a token", sent), slices.Contains(sent, "created=new") && len(token) > 0, true)
 	}},
+	{"a watch sends no expiry of a value that is renewed under a lock", nil, func(w *world) {
+		_, err := w.a.Engine().KV.Write(w.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("old"), TTL: 2 * time.Second})
+		w.Must(err)
+		w.b.reject(onRecord)
+		watched := start(w, func() []string { sent, _ := w.b.watch(nil, 10*time.Second); return sent })
+		time.Sleep(4 * moment)
+		w.dieAfterCommit(writing(values{"k": "renewed"}))
+		time.Sleep(5 * time.Second)
+		expect(w, "k is locked", w.locked("k"), true)
+		w.b.heal()
+		sent := slices.DeleteFunc(watched(), func(s string) bool { return s[0] != 'k' })
+		expect(w, "the watch", fmt.Sprint(sent), "[k=old k=renewed]")
+	}},
 	{"a resume token stays before a lock", finds(mutant.TokenPassesLock), func(w *world) {
 		_, token := w.b.watch(nil, 4*moment)
 		w.b.reject(onRecord)
