@@ -64,6 +64,7 @@ func (x *nameIndex) step() error {
 	if err := x.Build(n.db, b); err != nil {
 		return err
 	}
+	n.space.Write(int64(b.Len()))
 	if err := n.db.commit(b); err != nil {
 		return err
 	}

@@ -136,7 +136,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	} else if err != nil {
 		return coord.ScanPage{}, fmt.Errorf("%w: scan: %w", coord.ErrReplicaUnavailable, err)
 	}
-	return page, nil
+	return page, n.epoch.check(req.Epoch) // Keys may have left the node during the scan, if the ring has changed.
 }
 
 // scan reads a page from the database or a snapshot. The argument indexed allows the use of the index by keyspace.
@@ -164,7 +164,9 @@ func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coo
 				item.Dead, listed = deadFor(&item, held, wall, req.DeadFor)
 			}
 			if item.Valued = req.ValueBytes > 0 && !unchanged && rec.size <= min(inlineBytes, coord.ShortValueBytes); item.Valued && rec.size > 0 {
-				item.Value = bytes.Clone(rec.inline)
+				if item.Value = rec.inline; req.Order == coord.ByToken { // A scan by name has copied the value already.
+					item.Value = bytes.Clone(rec.inline)
+				}
 			}
 			if listed {
 				page.Items, values = append(page.Items, item), values+len(item.Value)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -20,6 +21,8 @@ type MemberScan struct {
 	Nodes             []*Peer       // Nodes are the members of View to ask.
 	SilentAfter       time.Duration // SilentAfter is how long a node is waited for if enough other nodes have responded.
 	Ask               func(*Peer, context.Context, coord.ScanRequest) (coord.ScanPage, error)
+	// CanFallBack makes Page fail with coord.ErrIndexIncomplete, instead of waiting until enough nodes have their index.
+	CanFallBack bool
 }
 
 // ScanMembers returns a scan of the current keys, for a tenant with the replication factor rf.
@@ -59,9 +62,14 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 		return s.Ask(p, ctx, req)
 	}
 	share := shareOf(req.Limit)
-	covered := func(responded []*Peer) bool { return s.View.Covers(s.ReplicationFactor, responded) }
+	var fallBack atomic.Bool
+	covered := func(responded []*Peer) bool { return fallBack.Load() || s.View.Covers(s.ReplicationFactor, responded) }
 	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-		return scan(ctx, p, req.After, share)
+		page, err := scan(ctx, p, req.After, share)
+		if s.CanFallBack && errors.Is(err, coord.ErrIndexIncomplete) {
+			fallBack.Store(true)
+		}
+		return page, err
 	})
 	var responses []ScanResponse
 	for i, err := range errs {
@@ -75,7 +83,9 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	if ctx.Err() != nil {
 		return nil, AbandonError(ctx)
 	}
-	if err := s.View.CheckCoverage("list keys", s.ReplicationFactor, s.Nodes, errs); err != nil {
+	if err := s.View.CheckCoverage("list keys", s.ReplicationFactor, s.Nodes, errs); err != nil && fallBack.Load() {
+		return nil, coord.ErrIndexIncomplete
+	} else if err != nil {
 		return nil, err
 	}
 	extendScans(ctx, req.Order, responses, share, req.Limit, scan)

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,10 +21,10 @@ type Locks interface {
 	Settle(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error
 }
 
-// Keys lists a page of a tenant's keys or leases, in the order that coord.KeysRequest.After describes. Deleted and expired keys are omitted. Keys
-// asks every node, and works as long as every majority of each key's replicas includes a node that responds. A key
-// that is written or deleted at the same time may or may not be listed. locks may be nil with req.Undecided, which
-// lists all locked keys.
+// Keys lists a page of a tenant's keys or leases, in the order that coord.KeysRequest.After describes. Deleted and
+// expired keys are omitted. Keys asks every node, and works as long as every majority of each key's replicas includes
+// a node that responds. A key that is written or deleted at the same time may or may not be listed. locks may be nil
+// with req.Undecided, which lists all locked keys.
 func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		return coord.KeysPage{}, err
@@ -35,9 +36,10 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 			return coord.KeysPage{}, err
 		}
 		page, err := x.keys(ctx, v, tenant, req, locks)
-		if req.After == nil && !req.Ranged() && lacksIndex(err) {
-			req.After = new(coord.Cursor)
-			continue
+		if acceptsAnyOrder(&req) && errors.Is(err, coord.ErrIndexIncomplete) {
+			byToken := req
+			byToken.After = new(coord.Cursor)
+			page, err = x.keys(ctx, v, tenant, byToken, locks)
 		}
 		stale := (*coord.StaleRingError)(nil)
 		if !errors.As(err, &stale) {
@@ -49,12 +51,7 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 	}
 }
 
-// lacksIndex reports whether a listing by name has failed because the cluster has no complete index yet.
-func lacksIndex(err error) bool {
-	quorum, ok := errors.AsType[*coord.QuorumError](err)
-	return errors.Is(err, errNoIndex) ||
-		ok && slices.ContainsFunc(quorum.Replicas, func(r coord.ReplicaError) bool { return errors.Is(r.Err, coord.ErrIndexIncomplete) })
-}
+func acceptsAnyOrder(req *coord.KeysRequest) bool { return req.After == nil && !req.Ranged() }
 
 var errNoIndex = fmt.Errorf("%w: start, end and reverse need cluster version %d; an operator must run: coordinator upgrade finish",
 	coord.ErrUpgradeUnfinished, coord.ClusterVersion2)
@@ -72,20 +69,26 @@ const (
 // newer ring.
 func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
 	l := listing{KeysRequest: req, view: v, tenant: tenant, room: min(max(req.Limit, 1), coord.MaxScanPage)}
-	scan := l.firstScan()
-	if l.page.Ordered = scan.Order != coord.ByToken; l.page.Ordered && v.Topology.ClusterVersion() < coord.ClusterVersion2 {
-		return coord.KeysPage{}, errNoIndex
+	scan, members := l.firstScan(), v.ScanMembers(tenant.ReplicationFactor)
+	members.CanFallBack, l.page.Ordered = acceptsAnyOrder(&req), scan.Order != coord.ByToken
+	if l.page.Ordered && v.Topology.ClusterVersion() < coord.ClusterVersion2 {
+		if members.CanFallBack {
+			return coord.KeysPage{}, coord.ErrIndexIncomplete
+		}
+		// Another coordinator may just have finished the upgrade. The nodes then reject the epoch of this empty scan.
+		_, err := members.Page(ctx, coord.ScanRequest{Epoch: scan.Epoch, Keyspace: scan.Keyspace, Limit: 1})
+		return coord.KeysPage{}, cmp.Or(err, errNoIndex)
 	}
 	for began, first := time.Now(), true; ; first = false {
-		responses, err := v.ScanMembers(tenant.ReplicationFactor).Page(ctx, scan)
+		responses, err := members.Page(ctx, scan)
 		found, next := cluster.MergeInOrder(scan.Order, responses)
 		if err == nil && !req.Undecided {
 			err = settle(ctx, tenant, found, locks)
 		}
-		if err != nil && first {
+		if err != nil && (first || time.Since(began) <= skipTime) {
 			return coord.KeysPage{}, err
 		} else if err != nil {
-			break // An extra scan has failed, so the keys listed so far are returned as a smaller page.
+			break // An extra scan has failed and the time is up, so the keys listed so far are returned as a smaller page.
 		}
 		skipped := l.skipped
 		scan.After = l.add(found, next, scan.Order, responses, x.cluster.Clock.Wall())

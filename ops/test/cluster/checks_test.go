@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -67,5 +68,24 @@ func TestFailedRunReportsSeedHistoryAndLog(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the report lacks %q: %v", want, err)
 		}
+	}
+}
+
+func TestExistence(t *testing.T) {
+	write := func(value string, called, returned time.Duration, o outcome) operation {
+		return operation{attempt: attempt{called: called, returned: returned, outcome: o}, kind: opWrite, written: value}
+	}
+	created := write("a", 3, 5, succeeded)
+	h := history{byKey: map[string][]operation{
+		"created":            {write("", 1, 2, succeeded), created, write("", 6, 7, notApplied), write("", 21, 22, succeeded)},
+		"deleted":            {created, write("", 6, 7, succeeded)},
+		"created later":      {write("a", 21, 22, succeeded)},
+		"created meanwhile":  {write("a", 9, 11, succeeded)},
+		"concurrent writes":  {write("", 1, 4, succeeded), created},
+		"a deletion is open": {write("", 1, 2, inDoubt), created},
+	}}
+	want := map[string]bool{"known": true, "created": true, "deleted": false, "created later": false}
+	if got := h.existence(map[string]bool{"known": true}, attempt{called: 10, returned: 20}); !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

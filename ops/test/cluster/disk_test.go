@@ -337,6 +337,7 @@ var damageIsHealed = scenario{cluster.Config{Options: withoutHealing}, func(c *c
 	time.Sleep(time.Second)
 	expect(c, "n1 is being rebuilt", nodeState(c, n1).Rebuilding, true)
 	expectNoStaleRead(c, lost)
+	n1.CheckIndex()
 	for _, item := range n1.Contents() { // it still votes for the others
 		expect(c, "the value is intact", c.Get(item.Position.Key) == values[item.Position.Key], true)
 	}
@@ -456,3 +457,40 @@ func TestOlderDiskOutlivesAllWitnesses(t *testing.T) {
 		})
 	}).run(t)
 }
+
+// Two nodes cannot build their index after an upgrade, because their disks are full.
+var listingsAvoidIncompleteIndex = scenario{cluster.Config{Supports: coord.ClusterVersions{Oldest: 1, Newest: 1}}, func(c *cluster.Cluster) {
+	keys := c.Fill("k", 10, "v")
+	for _, n := range c.Nodes() {
+		n.Supports = coord.SupportedVersions()
+		if n.Restart(); n.ID != "n3" {
+			n.SetFree(0.5)
+		}
+		time.Sleep(2 * time.Second) // A node measures its disk every second.
+	}
+	_, _, err := c.Engine().FinishUpgrade(c.Context())
+	c.Must(err)
+	list := func(start string, timeout time.Duration) (coord.KeysPage, error) {
+		ctx, cancel := context.WithTimeout(c.Context(), timeout)
+		defer cancel()
+		return c.Engine().Keys(ctx, coord.KeysRequest{Tenant: cluster.Tenant, Start: start, Limit: 100})
+	}
+	expectAllKeys := func(when string, ordered bool) {
+		page, err := list("", 900*time.Millisecond)
+		c.Must(err)
+		expect(c, "keys "+when, len(page.Keys), len(keys))
+		expect(c, "the page is ordered "+when, page.Ordered, ordered)
+	}
+	expectAllKeys("with one index", false)
+	if _, err := list("k5", 5*time.Second); !errors.Is(err, coord.ErrNoQuorum) || !strings.Contains(err.Error(), "still building its index") {
+		c.Errorf("a range with one index: got error %v", err)
+	}
+	c.Node("n3").SetReach(cluster.Silent)
+	expectAllKeys("with a silent node", false)
+	c.Node("n3").SetReach(cluster.Up)
+	c.Node("n2").SetFree(100)
+	c.Node("n2").CheckIndex()
+	expectAllKeys("with two indexes", true)
+}}
+
+func TestListingsAvoidIncompleteIndex(t *testing.T) { listingsAvoidIncompleteIndex.run(t) }

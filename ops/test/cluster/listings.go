@@ -10,33 +10,158 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ring"
 )
 
-// Listings writes keys once, deletes some of them, and lists them again and
-// again. Every listing must contain exactly the keys that exist. It needs a
-// quorum to start.
+const listedPrefix = "listed/"
+
+// Listings writes keys once, deletes some of them, and lists random ranges of Tenant in small pages, each through a
+// random coordinator. Every page must agree with the history of these keys and of the other workloads' registers.
+// In the end, each node's index by name must agree with the node's records. Listings needs a quorum to start.
 func Listings(keys int) Workload {
-	const prefix = "listed/"
 	return func(c *Cluster) func() {
-		want := c.Fill(prefix, keys, "listed")
-		want = want[len(c.Fill(prefix, keys/4, "")):]
-		slices.Sort(want)
-		compare := func(ctx context.Context, e *engine.Coordinator) error {
-			got, err := list(ctx, e, Tenant, prefix)
-			if err == nil && !slices.Equal(got, want) {
-				c.Errorf("a listing has %v, want %v", got, want)
+		names := c.Fill(listedPrefix, keys, "listed")
+		exists := map[string]bool{}
+		for i, key := range names {
+			if exists[key] = i%4 > 0; !exists[key] {
+				c.Put(key, "")
 			}
-			return err
 		}
 		c.checkBackups(func(_ time.Duration, values Values) error {
-			got := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), func(key string) bool { return !strings.HasPrefix(key, prefix) })
-			if !slices.Equal(got, want) {
-				return fmt.Errorf("it has the keys %v, want %v", got, want)
+			for key, want := range exists {
+				if _, got := values[key]; got != want {
+					return fmt.Errorf("it has the key %s: %t, want %t", key, got, want)
+				}
 			}
 			return nil
 		})
-		c.Client(2*time.Second, func() { c.send(false, compare) })
-		return func() { c.Must(compare(c.ctx, c.Engine())) }
+		var pages []listedPage
+		next := func(req *coord.KeysRequest) attempt {
+			p := listedPage{request: *req}
+			p.attempt = c.send(false, func(ctx context.Context, e *engine.Coordinator) (err error) {
+				p.KeysPage, err = e.Keys(ctx, p.request)
+				return err
+			})
+			if p.outcome == succeeded {
+				pages = append(pages, p)
+				if req.After = p.Next; p.Next == nil {
+					*req = c.randomListing(names)
+				}
+			}
+			return p.attempt
+		}
+		req := c.randomListing(names)
+		c.Client(time.Second, func() { next(&req) })
+		return func() {
+			if a := next(&coord.KeysRequest{Tenant: Tenant, Limit: coord.MaxScanPage}); a.outcome != succeeded {
+				c.Errorf("the final listing failed: %v", a)
+			}
+			for _, p := range pages {
+				if err := p.check(c.clients.history.existence(exists, p.attempt)); err != nil {
+					c.Errorf("listing %+v after %+v, %v: %q up to %+v: %v", p.request, p.request.After, p.attempt, p.Keys, p.Next, err)
+				}
+			}
+			for _, n := range c.Members() {
+				n.CheckIndex()
+			}
+		}
+	}
+}
+
+// randomListing returns the request for a first page, whose bounds are often keys.
+func (c *Cluster) randomListing(names []string) coord.KeysRequest {
+	req := coord.KeysRequest{Tenant: Tenant, Limit: 2 + c.Rand.IntN(6), Prefix: pick(c.Rand, []string{"", "", "", listedPrefix, registerPrefix})}
+	if c.Rand.IntN(8) == 0 {
+		req.After, req.Limit = new(coord.Cursor), 3*req.Limit
+		return req
+	}
+	bound := func() string {
+		return pick(c.Rand, []string{"", "", pick(c.Rand, names), fmt.Sprint(registerPrefix, c.Rand.IntN(6))})
+	}
+	if req.Start, req.End, req.Reverse = bound(), bound(), c.Rand.IntN(2) == 0; req.End != "" && req.Start > req.End {
+		req.Start, req.End = req.End, req.Start
+	}
+	return req
+}
+
+// listedPage is a page that a client has received.
+type listedPage struct {
+	attempt
+	request coord.KeysRequest
+	coord.KeysPage
+}
+
+// fillTime is how long a coordinator tries to fill a page.
+const fillTime = 250 * time.Millisecond
+
+// check compares a page with the keys that certainly existed, or were certainly absent, while the page was made.
+func (p *listedPage) check(exists map[string]bool) error {
+	req, order := &p.request, coord.ByToken
+	if p.Ordered {
+		if order = coord.ByName; req.Reverse {
+			order = coord.ByNameReversed
+		}
+	}
+	position := func(key string) coord.Position {
+		return coord.Position{Token: ring.KeyToken(Tenant, key), Keyspace: Tenant, Key: key}
+	}
+	covers := func(key string) bool {
+		return strings.HasPrefix(key, req.Prefix) && key >= req.Start && (req.End == "" || key < req.End) &&
+			(req.After == nil || order.Compare(position(key), req.After.Position) > 0) &&
+			(p.Next == nil || order.Compare(position(key), p.Next.Position) <= 0)
+	}
+	switch {
+	case req.Ranged() && !p.Ordered, req.After != nil && req.After.Order != order, p.Next != nil && p.Next.Order != order:
+		return fmt.Errorf("the page has the order %d", order)
+	case len(p.Keys) > req.Limit, p.Ordered && p.Next != nil && len(p.Keys) < req.Limit && p.returned-p.called <= fillTime:
+		return fmt.Errorf("the page has %d keys", len(p.Keys))
+	}
+	for i, key := range p.Keys {
+		if !covers(key) || i > 0 && order.Compare(position(p.Keys[i-1]), position(key)) >= 0 {
+			return fmt.Errorf("key %s is out of place", key)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(exists)) {
+		if listed := slices.Contains(p.Keys, key); covers(key) && listed != exists[key] {
+			return fmt.Errorf("key %s exists: %t, and is listed: %t", key, exists[key], listed)
+		}
+	}
+	return nil
+}
+
+// existence returns the given keys, and for each register whose state was certain throughout a request, whether the
+// register existed. A state is certain after a write, unless a write with the opposite effect may have come later.
+func (h *history) existence(known map[string]bool, during attempt) map[string]bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	exists := maps.Clone(known)
+	for key, ops := range h.byKey {
+		last := operation{attempt: attempt{called: -1}} // A register is absent at first.
+		for _, o := range ops {
+			if o.kind == opWrite && o.outcome == succeeded && o.returned < during.called && o.called > last.called {
+				last = o
+			}
+		}
+		if !slices.ContainsFunc(ops, func(o operation) bool {
+			opposite := o.kind != opRead && o.outcome != notApplied && (o.written == "") != (last.written == "")
+			return opposite && o.called <= during.returned && (o.outcome == inDoubt || o.returned >= last.called)
+		}) {
+			exists[key] = last.written != ""
+		}
+	}
+	return exists
+}
+
+// CheckIndex fails the run unless a scan by name has exactly the node's records of Tenant. No key may change meanwhile.
+func (n *Node) CheckIndex() {
+	c := n.cluster
+	c.Until(n.ID+" has its index by name", func() bool { return n.Store().Stats().IndexedByName })
+	page, err := n.Store().Scan(c.ctx, coord.ScanRequest{Keyspace: Tenant, Order: coord.ByName, Limit: coord.MaxScanPage})
+	c.Must(err)
+	want := slices.DeleteFunc(n.Contents(), func(item coord.ScanItem) bool { return item.Position.Keyspace != Tenant })
+	slices.SortFunc(want, func(a, b coord.ScanItem) int { return coord.ByName.Compare(a.Position, b.Position) })
+	if !slices.EqualFunc(page.Items, want, func(a, b coord.ScanItem) bool { return a.Position == b.Position }) {
+		c.Errorf("the index of %s lists %d keys, which are not the node's %d records", n.ID, len(page.Items), len(want))
 	}
 }
 

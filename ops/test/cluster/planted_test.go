@@ -72,6 +72,11 @@ func TestPlantedBugs(t *testing.T) {
 		{"GapsIgnored", mutant.GapsIgnored, watchResyncsAfterGap},
 		{"WriteBackUnhedged", mutant.WriteBackUnhedged, silenceCostsLittle(silences["stalled disk"], false)},
 		{"AwaitsSilentNodes", mutant.AwaitsSilentNodes, silenceCostsLittle(silences["silent node"], false)},
+		{"MergesBeyondLastKey", mutant.MergesBeyondLastKey, listingsOutvoteStaleReplica},
+		{"NodesFilterTombstones", mutant.NodesFilterTombstones, listingsOutvoteStaleReplica},
+		{"ReverseRepeatsBoundary", mutant.ReverseRepeatsBoundary, listingsOutvoteStaleReplica},
+		{"IncompleteIndexAnswers", mutant.IncompleteIndexAnswers, listingsAvoidIncompleteIndex},
+		{"StaleEntryFailsScan", mutant.StaleEntryFailsScan, damageIsHealed},
 		{"IsolationIgnored", mutant.IsolationIgnored, isolatedCoordinatorStepsDown},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -117,6 +117,11 @@ const (
 	UnknownIsEmpty
 	ConfirmsAnyMark
 	ForgetsDrops
+	MergesBeyondLastKey
+	NodesFilterTombstones
+	ReverseRepeatsBoundary
+	IncompleteIndexAnswers
+	StaleEntryFailsScan
 	LockRenames
 	LockTicksClock
 	BatchHidesLock

@@ -356,3 +356,33 @@ func TestOtherStoresFollowTheVersion(t *testing.T) {
 		c.Until("the second version", func() bool { return coord.ClusterVersion(migrated.Load()) == second })
 	})
 }
+
+func TestListingsAreOrderedAfterTheFinish(t *testing.T) {
+	run(t, func(c mixed) {
+		keys := c.Fill("k", 10, "v")
+		c.install(newBuild, "c1", "c2", "n1", "n2", "n3")
+		// The second coordinator does not run the finish, so it hears of the new version only later.
+		list := func(req coord.KeysRequest) (coord.KeysPage, error) {
+			req.Tenant = cluster.Tenant
+			return c.Coordinators[1].Engine().Keys(c.Context(), req)
+		}
+		for _, req := range []coord.KeysRequest{{Start: "k"}, {End: "l"}, {Reverse: true}, {Start: "k", Leases: true}} {
+			_, err := list(req)
+			c.wantError(err, coord.ErrUpgradeUnfinished, "coordinator upgrade finish")
+		}
+		before, err := list(coord.KeysRequest{Limit: 4})
+		c.Must(err)
+
+		_, err = c.finish()
+		c.Must(err)
+		ranged, err := list(coord.KeysRequest{Start: "k3", End: "k6", Limit: 10})
+		if err != nil || !ranged.Ordered || !slices.Equal(ranged.Keys, keys[3:6]) {
+			c.Errorf("a range after the finish: %+v, %v", ranged, err)
+		}
+		rest, err := list(coord.KeysRequest{After: before.Next, Limit: 10})
+		c.Must(err)
+		if all := slices.Sorted(slices.Values(append(before.Keys, rest.Keys...))); before.Ordered || rest.Ordered || !slices.Equal(all, keys) {
+			c.Errorf("a listing from before the finish has the pages %+v and %+v", before, rest)
+		}
+	})
+}
