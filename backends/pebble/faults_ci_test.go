@@ -30,7 +30,7 @@ func storedState(t *testing.T, n *Node) map[string]string {
 	defer it.Close()
 	state := map[string]string{}
 	for it.First(); it.Valid(); it.Next() {
-		if ns := it.Key()[0]; !slices.Contains([]byte{layout.Record, layout.Value, layout.Index, layout.Expiry, layout.Change, layout.Watch}, ns) {
+		if ns := it.Key()[0]; !slices.Contains([]byte{layout.Record, layout.Value, layout.Index, layout.Name, layout.Expiry, layout.Change, layout.Watch}, ns) {
 			state[string(it.Key())] = string(it.Value())
 		}
 	}
@@ -50,6 +50,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 		_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(b)
 		return b
 	}
+	epoch := byName().Epoch
 	var shares []float64
 	for at, size := int64(0), int64(1); at < size && !t.Failed(); at = min(at+4000, max(size-100, at+100)) {
 		virtualtime.Test(t, func(t *testing.T) {
@@ -60,8 +61,8 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 					t.Fatalf("damage at byte %d: %v", at, err)
 				}
 			}
-			check(n.Catalog(t.Context(), coord.CatalogRequest{Stamp: coord.TopologyStamp{Epoch: 2}, Topology: []byte("topology"), Tenants: []coord.TenantRecord{{ID: "t"}}}))
-			check(n.LowWaterMarks(t.Context(), 2, 0, []coord.LowWaterMark{{Range: 7, Timestamp: 1}}))
+			check(n.Catalog(t.Context(), coord.CatalogRequest{Stamp: coord.TopologyStamp{Epoch: epoch}, Topology: []byte("topology"), Tenants: []coord.TenantRecord{{ID: "t"}}}))
+			check(n.LowWaterMarks(t.Context(), epoch, 0, []coord.LowWaterMark{{Range: 7, Timestamp: 1}}))
 			check(n.Changes(t.Context(), coord.ChangesRequest{Keyspace: "t", Limit: 1}))
 			check(n.RaiseGeneration(t.Context(), 0, 0))
 			for i := range keys {
@@ -83,6 +84,9 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			check(nil, err)
 			check(f.WriteAt([]byte("damaged"), at))
 			check(nil, f.Close())
+			if page, err := n.Scan(t.Context(), byName()); err == nil && len(page.Items) != keys {
+				t.Errorf("damage at byte %d: a scan by name has %d keys and no error", at, len(page.Items))
+			}
 
 			time.Sleep(period + time.Second)
 			who, err := n.Describe(t.Context())
@@ -91,11 +95,11 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			if err := n.DropDamaged(t.Context(), 1, who.Damaged); !errors.As(err, new(*coord.StaleRingError)) {
 				t.Errorf("discard at a former epoch: got error %v", err)
 			}
-			check(nil, n.DropDamaged(t.Context(), 2, nil))
+			check(nil, n.DropDamaged(t.Context(), epoch, nil))
 			if got := n.Probe(); (got != nil) != (who.Damaged != nil) {
 				t.Errorf("damage at byte %d: the node reports %v, and the probe %v", at, who.Damaged, got)
 			}
-			check(nil, n.DropDamaged(t.Context(), 2, who.Damaged))
+			check(nil, n.DropDamaged(t.Context(), epoch, who.Damaged))
 			time.Sleep(period + time.Second)
 			check(nil, n.Probe())
 			after := storedState(t, n)
@@ -122,6 +126,9 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			}
 			if got := n.records.count.Load(); got != left {
 				t.Errorf("damage at byte %d: the node counts %d keys, and has %d", at, got, left)
+			}
+			if named, _ := scanToEnd(t, n, byName()); int64(len(named)) != left {
+				t.Errorf("damage at byte %d: a scan by name has %d of %d keys", at, len(named), left)
 			}
 			time.Sleep(2 * period)
 			if sizes, err := n.Sizes(t.Context(), []string{"t"}); err != nil || sizes[0].Live != live {

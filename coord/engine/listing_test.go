@@ -7,8 +7,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -144,63 +147,199 @@ func TestPagePositionsHideOtherTenants(t *testing.T) {
 	})
 }
 
+// scanCost counts the scans of listings that have a prefix, and the keys that the nodes send.
+type scanCost struct{ calls, keys atomic.Int64 }
+
+// countScans intercepts all nodes. The optional function chooses the scans that fail.
+func countScans(c *cluster.Cluster, fails func(coord.ScanRequest) bool) *scanCost {
+	cost := new(scanCost)
+	for _, n := range c.Nodes() {
+		store := n.Store()
+		n.Intercept(scanner{store, func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
+			page, err := store.Scan(ctx, r)
+			if r.Prefix == "" && r.Order == coord.ByToken { // The scan belongs to maintenance.
+				return page, err
+			}
+			if fails != nil && fails(r) {
+				return coord.ScanPage{}, coord.ErrReplicaUnavailable
+			}
+			cost.calls.Add(1)
+			cost.keys.Add(int64(len(page.Items)))
+			return page, err
+		}})
+	}
+	return cost
+}
+
+func (s *scanCost) take() (calls, keys int) { return int(s.calls.Swap(0)), int(s.keys.Swap(0)) }
+
+func listPage(t *testing.T, e *engine.Coordinator, req coord.KeysRequest) coord.KeysPage {
+	t.Helper()
+	req.Tenant = cluster.Tenant
+	page, err := e.Keys(t.Context(), req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return page
+}
+
 func TestListingOfManyNodes(t *testing.T) {
 	run(t, func(t *testing.T) {
-		const nodes, limit = 24, 24
+		const nodes, limit = 30, 30
 		c := newCluster(t, nodes)
-		var sent, continued atomic.Int64
+		var continued atomic.Int64
 		var failing atomic.Bool
-		var from atomic.Pointer[coord.Cursor] // of the page
-		for _, n := range c.Nodes() {
-			store := n.Store()
-			n.Intercept(scanner{store, func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
-				page, err := store.Scan(ctx, r)
-				if r.Prefix == "" { // maintenance
-					return page, err
-				}
-				if r.After != nil && (from.Load() == nil || *r.After != from.Load().Position) {
-					if continued.Add(1); failing.Load() {
-						return coord.ScanPage{}, coord.ErrReplicaUnavailable
-					}
-				}
-				sent.Add(int64(len(page.Items)))
-				return page, err
-			}})
-		}
+		var from atomic.Pointer[coord.Cursor] // from is the start of the current page.
+		cost := countScans(c, func(r coord.ScanRequest) bool {
+			if r.After == nil || from.Load() != nil && *r.After == from.Load().Position {
+				return false
+			}
+			return continued.Add(1)%4 == 0 && failing.Load()
+		})
 		e := start(c, nil)
 		// Half of the keys are so close together that a few nodes have whole pages.
 		var want []string
-		for i := 0; len(want) < 40*limit; i++ {
+		for i := 0; len(want) < 8*limit; i++ {
 			if key := fmt.Sprint("k", i); len(want)%2 == 0 || ring.KeyToken(cluster.Tenant, key) < 1<<56 {
 				put(t, e, key, "value", coord.All)
 				want = append(want, key)
 			}
 		}
-		slices.Sort(want)
-		list := func() (pages int) {
-			t.Helper()
-			var keys []string
-			for ; pages == 0 || from.Load() != nil; pages++ {
-				page, err := e.Keys(t.Context(), coord.KeysRequest{Tenant: cluster.Tenant, Prefix: "k", After: from.Load(), Limit: limit})
-				if err != nil {
-					t.Fatal(err)
+		for _, order := range []coord.Order{coord.ByToken, coord.ByName, coord.ByNameReversed} {
+			position := func(key string) coord.Position {
+				return coord.Position{Token: ring.KeyToken(cluster.Tenant, key), Key: key}
+			}
+			slices.SortFunc(want, func(a, b string) int { return order.Compare(position(a), position(b)) })
+			list := func() (pages int) {
+				t.Helper()
+				if order == coord.ByToken {
+					from.Store(new(coord.Cursor))
 				}
-				keys = append(keys, page.Keys...)
-				from.Store(page.Next)
+				var keys []string
+				for ; pages == 0 || from.Load() != nil; pages++ {
+					page := listPage(t, e, coord.KeysRequest{Prefix: "k", Reverse: order == coord.ByNameReversed, After: from.Load(), Limit: limit})
+					keys = append(keys, page.Keys...)
+					from.Store(page.Next)
+				}
+				if !slices.Equal(keys, want) {
+					t.Errorf("order %d: %d keys are listed, want each of %d once, in order", order, len(keys), len(want))
+				}
+				return pages
 			}
-			if slices.Sort(keys); !slices.Equal(keys, want) {
-				t.Errorf("%d keys are listed, want each of %d once", len(keys), len(want))
+			continued.Store(0)
+			if pages := list(); pages != len(want)/limit || continued.Load() == 0 {
+				t.Errorf("order %d: %d pages with %d continued scans, want %d full ones", order, pages, continued.Load(), len(want)/limit)
 			}
-			return pages
+			if _, sent := cost.take(); sent/len(want) > nodes/2 {
+				t.Errorf("order %d: the nodes sent %d keys for each one that was listed", order, sent/len(want))
+			}
+			failing.Store(true)
+			list()
+			failing.Store(false)
+			cost.take()
 		}
-		if pages := list(); pages != len(want)/limit || continued.Load() == 0 {
-			t.Errorf("%d pages with %d continued scans, want %d full ones", pages, continued.Load(), len(want)/limit)
+
+		for i := range 2200 {
+			put(t, e, fmt.Sprintf("n%04d", i), "value", coord.All)
 		}
-		if perKey := int(sent.Load()) / len(want); perKey > nodes/2 {
-			t.Errorf("the nodes sent %d keys for each one that was listed", perKey)
+		for _, tc := range []struct {
+			prefix             string
+			limit, calls, keys int
+		}{{"n001", 10, 45, 30}, {"n", 10, 45, 150}, {"n1", 1000, 30, 3000}, {"n", 1000, 30, 6500}} {
+			listed := len(listPage(t, e, coord.KeysRequest{Prefix: tc.prefix, Limit: tc.limit}).Keys)
+			calls, keys := cost.take()
+			t.Logf("%d keys with the prefix %s cost %d calls, which fetch %d keys", listed, tc.prefix, calls, keys)
+			if listed != tc.limit || calls > tc.calls || keys > tc.keys {
+				t.Errorf("want at most %+v", tc)
+			}
 		}
-		failing.Store(true)
-		list()
+	})
+}
+
+func TestOtherKindsOfKeysCostAListingNothing(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		cost, e := countScans(c, nil), start(c, nil)
+		others := []string{coord.LeaseKey(""), coord.ReceiptKey(""), coord.RecordKey(""), keyname.Prefix(1, ""), keyname.Prefix(15, "")}
+		for _, prefix := range others {
+			applyToAll(t, c, coord.CallApply, prefix, 20)
+		}
+		want := []string{"\x01a", "\x01m", "\x01z", "key"}
+		for _, key := range want {
+			put(t, e, key, "v", coord.All)
+		}
+		for _, reverse := range []bool{false, true} {
+			page := listPage(t, e, coord.KeysRequest{Reverse: reverse, Limit: 10})
+			if calls, keys := cost.take(); !slices.Equal(page.Keys, want) || calls != 3 || keys != 3*len(want) {
+				t.Errorf("%d calls fetch %d keys for the page %q", calls, keys, page.Keys)
+			}
+			slices.Reverse(want)
+		}
+	})
+}
+
+func queueKey(prefix string, i int) string { return fmt.Sprintf("%s%07d", prefix, i) }
+
+// applyToAll stores or drops the tombstones of numbered keys on every node, without a coordinator.
+func applyToAll(t *testing.T, c *cluster.Cluster, kind coord.CallKind, prefix string, count int) {
+	const batch = 2000
+	tombstone := coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}, Tombstone: true}}
+	done := make(finishedCall, batch)
+	for first := 0; first < count; first += batch {
+		for _, n := range c.Nodes() {
+			size := min(batch, count-first)
+			for i := range size {
+				key := queueKey(prefix, first+i)
+				n.Store().Do(&coord.Call{
+					Kind: kind, Intent: coord.IntentWrite, Keyspace: cluster.Tenant, Key: key, Token: ring.KeyToken(cluster.Tenant, key), Version: tombstone, Caller: done,
+				})
+			}
+			for range size {
+				if call := <-done; call.Err != nil {
+					t.Fatal(call.Err)
+				}
+			}
+		}
+		time.Sleep(10 * time.Millisecond) // Compactions wait for a timer.
+	}
+}
+
+func TestQueueKeepsItsCost(t *testing.T) { testQueue(t, 20_000) }
+
+// testQueue lists the head of a queue behind its deleted entries, before and after their tombstones are collected.
+// Every replica has the same work, so one node is enough.
+func testQueue(t *testing.T, deletions int) {
+	run(t, func(t *testing.T) {
+		const prefix, limit = "queue/", 10
+		c := cluster.New(t, cluster.Config{
+			Nodes: 1, ReplicationFactor: 1, MemoryBytes: 512 << 20, ScrubPeriod: 1000 * time.Hour, Latency: 100 * time.Microsecond,
+			Options: func(o *engine.Options) { o.TombstoneGrace, o.RepairInterval = 0, 0 },
+		})
+		e, n := start(c, nil), c.Node("n1")
+		var want []string
+		for i := range 2 * limit {
+			want = append(want, queueKey(prefix, deletions+i))
+			put(t, e, want[i], "job", coord.All)
+		}
+		blocks := func() uint64 { s := n.Store().Stats(); return s.BlockCacheHits + s.BlockCacheMisses }
+		wantConstantCost := func(when string) {
+			n.Restart() // The restart moves everything to tables, whose reads are counted.
+			time.Sleep(time.Minute)
+			cost, before := countScans(c, nil), blocks()
+			page := listPage(t, e, coord.KeysRequest{Prefix: prefix, Start: queueKey(prefix, deletions-1), Limit: limit})
+			calls, keys := cost.take()
+			t.Logf("%s: %d calls fetch %d keys from %d blocks", when, calls, keys, blocks()-before)
+			if !slices.Equal(page.Keys, want[:limit]) || calls > 2 || keys > 2*limit || blocks()-before > 40 {
+				t.Errorf("%s: the page is %v", when, page.Keys)
+			}
+		}
+		applyToAll(t, c, coord.CallApply, prefix, deletions)
+		wantConstantCost("with tombstones")
+		if page := listPage(t, e, coord.KeysRequest{Prefix: prefix, Limit: limit}); len(page.Keys) > 0 || page.Next == nil {
+			t.Errorf("without start, the first page is %+v, want it to end among the tombstones", page)
+		}
+		applyToAll(t, c, coord.CallDrop, prefix, deletions)
+		wantConstantCost("after their collection")
 	})
 }
 

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/backends/badger"
+	"github.com/pairdb/coordinator/backends/pebble"
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
@@ -46,6 +47,8 @@ type Config struct {
 	VirtualNodes      int // of each node; default 4
 	Coordinators      int // that Run starts, named c1, c2, ...; default 2
 	ReplicationFactor int // of Tenant; default 3
+	// MemoryBytes is the memory of each node; default: the least possible.
+	MemoryBytes int64
 	// KeyCacheBytes is the size of each node's cache of keys; default: enough for every test.
 	KeyCacheBytes int64
 	// ScrubPeriod is how often a node checks each table; default: the constant ScrubPeriod.
@@ -149,6 +152,7 @@ func newCluster(ctx context.Context, config Config, abort func()) *Cluster {
 	config.VirtualNodes = cmp.Or(config.VirtualNodes, 4)
 	config.Coordinators = cmp.Or(config.Coordinators, 2)
 	config.ReplicationFactor = cmp.Or(config.ReplicationFactor, 3)
+	config.MemoryBytes = cmp.Or(config.MemoryBytes, pebble.MinMemoryBytes)
 	config.ScrubPeriod = cmp.Or(config.ScrubPeriod, ScrubPeriod)
 	c := &Cluster{config: config, ctx: ctx, began: time.Now(), abort: abort}
 	c.Rand = rand.New(&lockedSource{source: rand.NewPCG(config.Seed, 0)})

@@ -60,7 +60,7 @@ func (n *Node) Start() {
 	n.cluster.Logf("%s starts", n.ID)
 	d := &disk{FS: n.files}
 	store, err := pebble.OpenNode(pebble.NodeOptions{
-		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: pebble.MinMemoryBytes, Wall: n.clock.now, ScrubPeriod: n.cluster.config.ScrubPeriod,
+		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: n.cluster.config.MemoryBytes, Wall: n.clock.now, ScrubPeriod: n.cluster.config.ScrubPeriod,
 		KeyCacheBytes: n.cluster.config.KeyCacheBytes, Supports: n.Supports,
 		Warn: func(message string) { n.cluster.Logf("%s: %s", n.ID, message) },
 	})
@@ -123,7 +123,7 @@ func (n *Node) ResumeDisk() {
 
 // SetFree sets the free disk space, as a share of the node's reserve, until the node crashes.
 func (n *Node) SetFree(share float64) {
-	n.files.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: uint64(share * 2 * pebble.MinMemoryBytes)})
+	n.files.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: uint64(share * 2 * float64(n.cluster.config.MemoryBytes))})
 }
 
 // LoseDisk restarts the node with an empty disk. Cluster.Add rebuilds it.

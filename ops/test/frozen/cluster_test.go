@@ -131,3 +131,27 @@ func headsOf(t *testing.T, node coord.Replica) map[string]coord.Head {
 	}
 	return heads
 }
+
+func TestDataDirectoryGetsItsIndexByName(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, func(t *testing.T, release string) {
+		dir := unpack(t, filepath.Join(release, withBadger+".zip"))
+		node := must(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
+		defer node.Close()
+		want := map[string][]string{}
+		for _, item := range must(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(t).Items {
+			want[item.Position.Keyspace] = append(want[item.Position.Keyspace], item.Position.Key)
+		}
+		epoch := max(must(node.Describe(t.Context()))(t).Epoch, coord.ClusterVersion2.FirstEpoch())
+		for keyspace, keys := range want {
+			var page coord.ScanPage
+			harness.Eventually(t, harness.StartTimeout, func() (err error) {
+				page, err = node.Scan(t.Context(), coord.ScanRequest{Epoch: epoch, Keyspace: keyspace, Order: coord.ByName, Limit: 1000})
+				return err
+			})
+			if slices.Sort(keys); !slices.EqualFunc(page.Items, keys, func(item coord.ScanItem, key string) bool { return item.Position.Key == key }) {
+				t.Errorf("keyspace %q lists %v, want %q", keyspace, page.Items, keys)
+			}
+		}
+	})
+}

@@ -1,0 +1,222 @@
+package pebble
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// byName returns a scan of the keyspace "t", whose epoch gives a node cluster version 2.
+func byName() coord.ScanRequest {
+	return coord.ScanRequest{Epoch: coord.ClusterVersion2.FirstEpoch(), Keyspace: "t", Order: coord.ByName, Limit: coord.MaxScanPage}
+}
+
+// openIndexedNode opens an empty node, whose index is complete at once.
+func openIndexedNode(t *testing.T) *Node {
+	n := openTestNode(t, NodeOptions{})
+	scanToEnd(t, n, byName())
+	return n
+}
+
+func nameEntries(t *testing.T, n *Node) (entries int) {
+	t.Helper()
+	if err := layout.Each(n.db, layout.Name, func(_, _ []byte) error { entries++; return nil }); err != nil {
+		t.Fatal(err)
+	}
+	return entries
+}
+
+// wantNames checks that the index has exactly the records of the keyspace "t".
+func wantNames(t *testing.T, n *Node, count int) {
+	t.Helper()
+	want, _ := scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: coord.MaxScanPage})
+	slices.SortFunc(want, coord.ByName.Compare)
+	if got, _ := scanToEnd(t, n, byName()); !slices.Equal(got, want) || len(got) != count || nameEntries(t, n) != count {
+		t.Fatalf("%d entries list %d of %d records, want %d", nameEntries(t, n), len(got), len(want), count)
+	}
+}
+
+// Release 0.1.0 would not maintain an index that it found after a rollback.
+func TestNoNameIndexBeforeVersion2(t *testing.T) {
+	n := openTestNode(t, NodeOptions{})
+	if err := n.reach(t.Context(), coord.ClusterVersion2.FirstEpoch()-1); err != nil {
+		t.Fatal(err)
+	}
+	fillKeyspace(t, n, "t", 10)
+	n = reopen(t, n)
+	if state, err := layout.Get(n.db, []byte(layout.NamedKey)); state != nil || err != nil || nameEntries(t, n) > 0 || n.Stats().IndexedByName {
+		t.Errorf("the index has the state %q and %d entries, error %v", state, nameEntries(t, n), err)
+	}
+}
+
+func TestNameIndexChangesOnlyWithCreationAndRemoval(t *testing.T) {
+	n, entry := openIndexedNode(t), []byte("nt\x00k")
+	wantEntry := func(when string, want []byte) {
+		t.Helper()
+		if got, err := layout.Get(n.db, entry); err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: the entry is %q, want %q; error %v", when, got, want, err)
+		}
+	}
+	mustApply(t, n, "k", testVersion(1, nil))
+	wantEntry("after the creation", binary.BigEndian.AppendUint64(nil, uint64(ring.KeyToken("t", "k"))))
+	storeRaw(t, n, entry, []byte("mark"))
+	mustApply(t, n, "k", testVersion(2, make([]byte, 2*inlineBytes)))
+	mustApply(t, n, "k", deletion(3))
+	wantEntry("after an overwrite and a deletion", []byte("mark"))
+	if _, err := n.Scan(t.Context(), byName()); !errors.Is(err, coord.ErrCorrupt) {
+		t.Errorf("a scan of a malformed entry: got error %v", err)
+	}
+	do(n, &coord.Call{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: deletion(3)})
+	wantEntry("after the removal", nil)
+
+	fillKeyspace(t, n, "t", 10)
+	if _, err := n.Wipe(t.Context(), 1, "new"); err != nil {
+		t.Fatal(err)
+	}
+	wantNames(t, n, 0)
+	fillKeyspace(t, n, "t", 3)
+	wantNames(t, reopen(t, n), 3)
+}
+
+// A full disk makes the node pause its build, so the test can take single steps until virtual time passes.
+func TestNameIndexIsBuiltInSteps(t *testing.T) {
+	const keys, reserve = 2500, 1 << 30
+	for _, wiped := range []bool{false, true} {
+		virtualtime.Test(t, func(t *testing.T) {
+			var warnings atomic.Int64
+			disk := vfs.NewCrashableMem()
+			opts := NodeOptions{FS: disk, Sync: true, MinFreeBytes: reserve, Warn: func(message string) {
+				if strings.Contains(message, "build the index by name") {
+					warnings.Add(1)
+				}
+			}}
+			n := openTestNode(t, opts)
+			setFree := func(bytes uint64) {
+				disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: bytes})
+				if err := n.space.Measure(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			wantIncomplete := func(when string) {
+				t.Helper()
+				if page, err := n.Scan(t.Context(), byName()); !errors.Is(err, coord.ErrIndexIncomplete) || n.Stats().IndexedByName {
+					t.Fatalf("%s: %d items, error %v", when, len(page.Items), err)
+				}
+				synctest.Wait()
+			}
+			step := func() {
+				if err := n.calls.run(t.Context(), 0, n.names.step); err != nil {
+					t.Fatal(err)
+				}
+			}
+			all := fillKeyspace(t, n, "t", keys)
+			later := slices.Concat(all[:10], all[keys-10:])
+			mutate(t, n, coord.CallDrop, later)
+			setFree(reserve / 2)
+			wantIncomplete("on a full disk")
+			if nameEntries(t, n) != 0 || warnings.Load() != 1 {
+				t.Fatalf("on a full disk: %d entries and %d warnings", nameEntries(t, n), warnings.Load())
+			}
+
+			setFree(2 * reserve)
+			step()
+			// Keys come and go before and behind the place that the build has reached.
+			mutate(t, n, coord.CallApply, later)
+			mutate(t, n, coord.CallDrop, slices.Concat(all[10:15], all[keys-15:keys-10]))
+			wantIncomplete("after one step")
+
+			disk = disk.CrashClone(vfs.CrashCloneCfg{})
+			disk.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: reserve / 2})
+			opts.FS = disk
+			n = openTestNode(t, opts)
+			wantIncomplete("after a power loss")
+			setFree(2 * reserve)
+			before := nameEntries(t, n)
+			if step(); nameEntries(t, n) < before+keys/3 {
+				t.Errorf("the build was not resumed: a step led from %d to %d entries", before, nameEntries(t, n))
+			}
+			want := keys - 10
+			if wiped {
+				if _, err := n.Wipe(t.Context(), 1, "new"); err != nil {
+					t.Fatal(err)
+				}
+				want = len(fillKeyspace(t, n, "t", 20))
+			}
+			time.Sleep(warnEvery + time.Second)
+			wantNames(t, n, want)
+		})
+	}
+}
+
+// interruption is a context that calls a function whenever a scan checks whether the context has ended.
+type interruption struct {
+	context.Context
+	do func()
+}
+
+func (i interruption) Err() error {
+	i.do()
+	return nil
+}
+
+func TestScanByNameFailsIfAKeyMovesAway(t *testing.T) {
+	n := openIndexedNode(t)
+	last := slices.MaxFunc(fillKeyspace(t, n, "t", checkEvery+10), coord.ByName.Compare)
+	page, err := n.Scan(interruption{t.Context(), func() {
+		do(n, &coord.Call{Kind: coord.CallDrop, Epoch: byName().Epoch + 1, Keyspace: "t", Key: last.Key, Version: testVersion(1, nil)})
+	}}, byName())
+	if !errors.As(err, new(*coord.StaleRingError)) {
+		t.Errorf("got %d keys and error %v, want a stale ring", len(page.Items), err)
+	}
+}
+
+// The work for a page is limited, so a single page shows that the other keys were not visited.
+func TestWorkOfAScanByName(t *testing.T) {
+	n := openIndexedNode(t)
+	fillKeyspace(t, n, "t", maxScanVisits+1000)
+	mustApply(t, n, "a", testVersion(1, nil))
+	mustApply(t, n, "z", testVersion(1, nil))
+	for _, order := range []coord.Order{coord.ByName, coord.ByNameReversed} {
+		for _, req := range []coord.ScanRequest{{Skip: []string{"k"}}, {Prefix: "k999", End: "k9991"}, {Start: "k9999"}, {End: "k1"}} {
+			req.Keyspace, req.Order, req.Limit = "t", order, 10
+			if found, pages := scanToEnd(t, n, req); len(found) != 2 || pages != 1 {
+				t.Errorf("%+v: %d keys in %d pages, want 2 in 1", req, len(found), pages)
+			}
+		}
+	}
+}
+
+// A cached key needs memory only for its name, its clock and its value.
+func TestAllocationsOfAScanByName(t *testing.T) {
+	const keys = 1000
+	n := openIndexedNode(t)
+	for i := range keys {
+		mustApply(t, n, fmt.Sprint("key", i), testVersion(1, []byte("value")))
+	}
+	for valueBytes, perKey := range map[int]float64{0: 2, 1 << 20: 3} {
+		req := byName()
+		req.ValueBytes = valueBytes
+		allocs := testing.AllocsPerRun(20, func() {
+			if page, err := n.Scan(t.Context(), req); err != nil || len(page.Items) != keys {
+				t.Fatalf("%d items, error %v", len(page.Items), err)
+			}
+		})
+		if allocs > (perKey+0.2)*keys {
+			t.Errorf("with %d bytes for values, %d keys need %v allocations, want %v for each", valueBytes, keys, allocs, perKey)
+		}
+	}
+}

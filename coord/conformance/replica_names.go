@@ -1,0 +1,165 @@
+package conformance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// nameCases are the cases about scans by name.
+var nameCases = []struct {
+	name string
+	run  func(*replicaCase)
+}{
+	{"a scan by name keeps to its range, in both directions and in pages", scanRanges},
+	{"a scan by name needs cluster version 2, and then finds the older keys", scanOlderNames},
+	{"a scan by name has the current versions and short values", scanNamedVersions},
+	{"a scan by name rejects what only a scan by token can do", scanNamesRejected},
+}
+
+// byName returns a scan of a whole keyspace, whose epoch gives the replica cluster version 2.
+func byName(keyspace string) coord.ScanRequest {
+	return coord.ScanRequest{Epoch: coord.ClusterVersion2.FirstEpoch(), Keyspace: keyspace, Order: coord.ByName, Limit: coord.MaxScanPage}
+}
+
+// scanNames returns the items of all pages of a scan by name, once the index is complete. Each page but the last must be full.
+func (c *replicaCase) scanNames(req coord.ScanRequest) (items []coord.ScanItem) {
+	c.t.Helper()
+	for deadline := time.Now().Add(responseTimeout); ; {
+		page, err := c.r.Scan(context.Background(), req)
+		if errors.Is(err, coord.ErrIndexIncomplete) && time.Now().Before(deadline) {
+			time.Sleep(time.Millisecond)
+			continue
+		}
+		if err != nil || len(page.Items) > req.Limit || page.Next != nil && len(page.Items) < req.Limit {
+			c.t.Fatalf("scan %+v: %d items, continues at %v, error %v", req, len(page.Items), page.Next, err)
+		}
+		if items = append(items, page.Items...); page.Next == nil {
+			return items
+		}
+		if req.After != nil && req.Order.Compare(*page.Next, *req.After) <= 0 {
+			c.t.Fatalf("the next page would start at %+v, not after %+v", *page.Next, *req.After)
+		}
+		req.After = page.Next
+	}
+}
+
+func positionsOf(items []coord.ScanItem) (positions []coord.Position) {
+	for _, item := range items {
+		positions = append(positions, item.Position)
+	}
+	return positions
+}
+
+// scanRanges uses keys, and keyspaces, that are prefixes of each other and have the lowest and the highest byte.
+func scanRanges(c *replicaCase) {
+	c.open()
+	c.scanNames(byName("t"))
+	random := rand.New(rand.NewPCG(1, 2))
+	name := func(least, most int) (s string) {
+		for range least + random.IntN(most-least+1) {
+			s += []string{"\x01", "a", "b", "\xff"}[random.IntN(4)]
+		}
+		return s
+	}
+	var all []coord.Position
+	for range 80 {
+		key := name(1, 3)
+		c.apply("t", key, []coord.Version{version(now(), "c1", "v"), deletion(now(), "c1")}[random.IntN(2)])
+		all = append(all, coord.Position{Token: ring.KeyToken("t", key), Keyspace: "t", Key: key})
+	}
+	for _, neighbour := range []string{"s", "t\x01", "ta"} {
+		c.fill(neighbour, "a", 3)
+	}
+	for range 300 {
+		req := byName("t")
+		req.Order += coord.Order(random.IntN(2))
+		req.Prefix, req.Start, req.End, req.Limit = name(0, random.IntN(3)), name(0, random.IntN(4)), name(0, random.IntN(4)), 1+random.IntN(8)
+		for range random.IntN(3) {
+			req.Skip = append(req.Skip, name(1, 2))
+		}
+		want := slices.DeleteFunc(slices.Clone(all), func(p coord.Position) bool {
+			begins := func(prefix string) bool { return strings.HasPrefix(p.Key, prefix) }
+			return !begins(req.Prefix) || p.Key < req.Start || req.End != "" && p.Key >= req.End || slices.ContainsFunc(req.Skip, begins)
+		})
+		slices.SortFunc(want, req.Order.Compare)
+		if got, want := positionsOf(c.scanNames(req)), slices.Compact(want); !slices.Equal(got, want) {
+			c.t.Fatalf("scan %#v:\n got %#v\nwant %#v", req, got, want)
+		}
+	}
+}
+
+func scanOlderNames(c *replicaCase) {
+	c.open()
+	want := c.fill("t", "key", 100)
+	slices.SortFunc(want, coord.ByName.Compare)
+	early := byName("t")
+	early.Epoch = 1
+	if _, err := c.r.Scan(context.Background(), early); !errors.Is(err, coord.ErrIndexIncomplete) {
+		c.t.Errorf("before cluster version 2: got error %v, want ErrIndexIncomplete", err)
+	}
+	c.wantPositions(positionsOf(c.scanNames(byName("t"))), want)
+	c.drop("t", want[0].Key, c.head("t", want[0].Key))
+	c.r = c.suite.Reopen(c.t, c.r)
+	page, err := c.r.Scan(context.Background(), byName("t"))
+	if err != nil {
+		c.t.Fatalf("after reopening: %v", err)
+	}
+	c.wantPositions(positionsOf(page.Items), want[1:])
+}
+
+func scanNamedVersions(c *replicaCase) {
+	c.open()
+	at := now()
+	held := map[string]coord.Version{
+		"deleted": deletion(at, "c1"), "empty": version(at, "c1", ""),
+		"short": version(at, "c1", strings.Repeat("s", coord.ShortValueBytes)), "long": version(at, "c1", strings.Repeat("l", coord.ShortValueBytes+1)),
+	}
+	for key, v := range held {
+		c.apply("t", key, version(at-1, "c1", "replaced"))
+		c.apply("t", key, v)
+	}
+	for _, bytes := range []int{1 << 20, 0, 1 << 20} {
+		req := byName("t")
+		req.ValueBytes = bytes
+		items := c.scanNames(req)
+		for _, item := range items {
+			key := item.Position.Key
+			want, valued := held[key], bytes > 0 && key != "long"
+			if !valued {
+				want.Value = nil
+			}
+			if !sameHead(item.Head, want.Head) || item.Valued != valued || !slices.Equal(item.Value, want.Value) {
+				c.t.Errorf("with %d bytes for values, key %s has %s and %d bytes, valued: %t", bytes, key, &item.Head, len(item.Value), item.Valued)
+			}
+		}
+		if len(items) != len(held) {
+			c.t.Errorf("%d items, want %d", len(items), len(held))
+		}
+		c.r = c.suite.Reopen(c.t, c.r)
+	}
+}
+
+func scanNamesRejected(c *replicaCase) {
+	c.open()
+	for i, spoil := range []func(*coord.ScanRequest){
+		func(r *coord.ScanRequest) { r.Keyspace = "" },
+		func(r *coord.ScanRequest) { r.Order = coord.ByNameReversed + 1 },
+		func(r *coord.ScanRequest) { r.Snapshot = 1 },
+		func(r *coord.ScanRequest) { r.DeadFor = time.Second },
+		func(r *coord.ScanRequest) { r.Since.Incarnation = 1 },
+	} {
+		req := byName("t")
+		spoil(&req)
+		if _, err := c.r.Scan(context.Background(), req); !strings.Contains(fmt.Sprint(err), "a scan by name needs") {
+			c.t.Errorf("request %d: got error %v", i, err)
+		}
+	}
+}
