@@ -57,7 +57,7 @@ type KeyState struct {
 // Watch passes the state of each changed key to send, until ctx ends, the coordinator begins to shut down, or the
 // client is too slow. With a slow client, Watch may return while send is still running.
 func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpdate) error) error {
-	if _, err := (&Range{Tenant: req.Tenant, Prefix: req.Prefix}).check(false); err != nil {
+	if _, err := (&Range{Tenant: req.Tenant, Prefix: req.Prefix}).Check(false); err != nil {
 		return err
 	}
 	r := coord.WatchRequest{Tenant: req.Tenant, Prefix: req.Prefix, FromNow: req.FromNow}

@@ -1,6 +1,6 @@
 // Package console serves a web page for operators. The page begins with a summary of the cluster's health, and
-// shows the nodes, the load, recent events and the replicas of a key. The page loads no external resources,
-// and reads a stream of server-sent events from this process.
+// shows the nodes, the load, recent events, keys, leases and the replicas of a key. The page loads no external
+// resources, and reads a stream of server-sent events from this process.
 package console
 
 import (
@@ -118,6 +118,7 @@ var page embed.FS
 var files = map[string]string{
 	"/{$}":               "index.html",
 	"/console/app.js":    "app.js",
+	"/console/browse.js": "browse.js",
 	"/console/chart.js":  "chart.js",
 	"/console/key.js":    "key.js",
 	"/console/login.js":  "login.js",

@@ -47,7 +47,6 @@ type engine struct {
 	readErr error
 
 	tenants   []coord.Tenant
-	keys      []string // of the tenant shop
 	migration coord.MigrationState
 	watch     func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error
 }
@@ -61,28 +60,6 @@ func (e *engine) Coordinators(context.Context) ([]coord.RunningCoordinator, erro
 }
 func (e *engine) Migration(context.Context, string) (coord.MigrationState, error) {
 	return e.migration, nil
-}
-
-// Keys returns pages whose ends divide the ring equally.
-func (e *engine) Keys(_ context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
-	if r.Tenant != "shop" {
-		return coord.KeysPage{}, fmt.Errorf("%w: %q", coord.ErrTenantNotFound, r.Tenant)
-	}
-	from := 0
-	if r.After != nil {
-		from = int(fraction(r.After.Token)*float64(len(e.keys)) + 0.5)
-	}
-	to := min(from+max(r.Limit/2, 1), len(e.keys))
-	page := coord.KeysPage{}
-	for _, k := range e.keys[from:to] {
-		if strings.HasPrefix(k, r.Prefix) {
-			page.Keys = append(page.Keys, k)
-		}
-	}
-	if to < len(e.keys) {
-		page.Next = &coord.Cursor{Position: coord.Position{Token: ring.Token(float64(to) / float64(len(e.keys)) * (1 << 64))}}
-	}
-	return page, nil
 }
 
 func (e *engine) Watch(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
@@ -382,6 +359,11 @@ func TestKeysAreHiddenFromStrangers(t *testing.T) {
 	if status, text := ask(t, base, "application/json", `{"tenant":"shop","key":"cart"}`); status != http.StatusForbidden {
 		t.Errorf("a key: %d %s", status, text)
 	}
+	for _, body := range []string{`{"tenant":"shop"}`, `{"tenant":"shop","leases":true}`} {
+		if status, text := askAt(t, base+"/console/keys", "application/json", body); status != http.StatusForbidden {
+			t.Errorf("%s: %d %s", body, status, text)
+		}
+	}
 	s := follow(t, base, "")()
 	if s.ShowsKeys || len(s.Requests) != 1 || s.Requests[0].Key != "" || s.Requests[0].Error != "" || s.Requests[0].Tenant != "shop" {
 		t.Errorf("shows keys: %t, requests %+v", s.ShowsKeys, s.Requests)
@@ -584,5 +566,5 @@ func TestStreamReportsLargeCollections(t *testing.T) {
 }
 
 func (e *engine) parts() *Engine {
-	return &Engine{Status: e, Replicas: e, Cluster: e, Migrations: e, Read: e.Read, Keys: e.Keys, Watch: e.Watch, Tenants: e.Tenants}
+	return &Engine{Status: e, Replicas: e, Cluster: e, Migrations: e, Read: e.Read, Watch: e.Watch, Tenants: e.Tenants}
 }

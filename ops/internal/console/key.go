@@ -24,9 +24,10 @@ const (
 	maxShownBytes = 4 << 10
 )
 
-// keyRequest is the page's request for a key.
+// keyRequest is the page's request for a key, or for a listing. Only a listing uses more of Range than the tenant.
 type keyRequest struct {
-	Tenant string `json:"tenant"`
+	entry.Range
+	Leases bool   `json:"leases"` // Leases lists the held leases instead of keys.
 	Key    string `json:"key"`
 	// Consistency is the level of a traced read; empty means the default.
 	Consistency string `json:"consistency"`
@@ -66,9 +67,9 @@ type shownCopy struct {
 	Relation   string  `json:"relation"` // Relation compares this replica's version with the other replicas': "highest", "outdated" or "concurrent".
 }
 
-// readKeyRequest decodes the page's request for a key, or for a key prefix if the argument prefix is true. If the
+// readKeyRequest decodes the page's request for a key, or for a listing if the argument listing is true. If the
 // request is forbidden or invalid, the error response is sent and ok is false.
-func (c *Console) readKeyRequest(w http.ResponseWriter, r *http.Request, prefix bool) (q keyRequest, ok bool) {
+func (c *Console) readKeyRequest(w http.ResponseWriter, r *http.Request, listing bool) (q keyRequest, ok bool) {
 	if !c.options.showsKeys() {
 		writeError(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")
 		return q, false
@@ -82,7 +83,7 @@ func (c *Console) readKeyRequest(w http.ResponseWriter, r *http.Request, prefix 
 		writeError(w, http.StatusBadRequest, fmt.Sprintf("the request is not valid JSON of at most %d bytes: %v", maxRequestBytes, err))
 		return q, false
 	}
-	if q.Tenant == "" || q.Key == "" && !prefix || strings.Contains(q.Tenant, ":") {
+	if q.Tenant == "" || q.Key == "" && !listing || strings.Contains(q.Tenant, ":") {
 		writeError(w, http.StatusBadRequest, "a tenant without a colon and a key are required")
 		return q, false
 	}
@@ -195,7 +196,7 @@ func writeEngineError(w http.ResponseWriter, err error) {
 	switch {
 	case errors.Is(err, coord.ErrTenantNotFound):
 		status = http.StatusNotFound
-	case errors.Is(err, coord.ErrInvalidRequest):
+	case errors.Is(err, coord.ErrInvalidRequest), errors.Is(err, coord.ErrUpgradeUnfinished):
 		status = http.StatusBadRequest
 	}
 	writeError(w, status, err.Error())

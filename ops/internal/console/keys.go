@@ -3,54 +3,89 @@ package console
 import (
 	"context"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 )
 
 const (
-	// maxKeys limits the keys that the page offers to choose from, and listTimeout limits the search.
-	maxKeys     = 50
-	listTimeout = 2 * time.Second
+	pageRows = 20
+	// fillTime is how long a page that is not full is continued. The engine's pages are short
+	// behind many deleted keys, and in a listing by prefix that is not ordered.
+	fillTime = time.Second
+	// maxListedBytes limits the text of a value in a row.
+	maxListedBytes = 120
 )
 
-type keyList struct {
-	Keys []string `json:"keys"`
-	More bool     `json:"more"`
+// listPage is a page of the key browser.
+type listPage struct {
+	Rows    []listRow `json:"rows"`
+	Ordered bool      `json:"ordered"`
+	Next    string    `json:"next"` // Next is the token of the next page, or empty at the end.
 }
 
-// serveKeys lists the keys that begin with the requested prefix.
+// listRow is a key or a held lease.
+type listRow struct {
+	Name        string  `json:"name"`
+	Type        string  `json:"type,omitempty"`
+	Value       string  `json:"value"`
+	Binary      bool    `json:"binary,omitempty"` // Binary is set if Value is in hexadecimal.
+	Size        *int    `json:"size,omitempty"`   // Size is nil if the listing lacks the value (see coord.KeysPage.Values).
+	Holder      string  `json:"holder,omitempty"`
+	LeftSeconds float64 `json:"left_s,omitempty"`
+}
+
+// serveKeys responds with a page of a tenant's keys in all Redis databases, or of the held leases.
 func (c *Console) serveKeys(w http.ResponseWriter, r *http.Request, engine *Engine) {
 	q, ok := c.readKeyRequest(w, r, true)
 	if !ok {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), listTimeout)
-	defer cancel()
-	list, err := listKeys(ctx, engine, coord.KeysRequest{Tenant: q.Tenant, Prefix: q.Key, Limit: maxKeys})
+	req, err := q.Check(q.Leases)
 	if err != nil {
 		writeEngineError(w, err)
 		return
 	}
+	req.Database, req.Values = coord.AllDatabases, !q.Leases
+	ctx, cancel := context.WithTimeout(r.Context(), keyTimeout)
+	defer cancel()
+	list := listPage{Rows: []listRow{}}
+	for began, more := time.Now(), true; more; {
+		req.Limit = pageRows - len(list.Rows)
+		page, err := engine.Keys(ctx, req)
+		if err != nil {
+			writeEngineError(w, err)
+			return
+		}
+		list = listPage{append(list.Rows, listRows(&page)...), page.Ordered, pagetoken.ForKeys(&req, page.Next)}
+		req.After, more = page.Next, page.Next != nil && len(list.Rows) < pageRows && time.Since(began) < fillTime
+	}
 	writeJSON(w, list)
 }
 
-// listKeys returns the first keys of a tenant, sorted. Pages may be empty before the
-// end of the keys. If ctx ends first, the list contains what was found by then.
-func listKeys(ctx context.Context, engine *Engine, req coord.KeysRequest) (keyList, error) {
-	list := keyList{Keys: []string{}}
-	for list.More = true; list.More && len(list.Keys) < maxKeys; {
-		page, err := engine.Keys(ctx, req)
-		if err != nil {
-			if ctx.Err() != nil {
-				break
-			}
-			return keyList{}, err
-		}
-		list.Keys = append(list.Keys, page.Keys...)
-		req.After, list.More = page.Next, page.Next != nil
+func listRows(page *coord.KeysPage) (rows []listRow) {
+	for i, key := range page.Keys {
+		rows = append(rows, listRow{Name: key, Type: page.Types[i].String()})
 	}
-	slices.Sort(list.Keys)
-	return list, nil
+	for _, v := range page.Values {
+		rows[v.Index].setValue(page.Types[v.Index], v.Value)
+	}
+	for _, l := range page.Leases {
+		row := listRow{Name: l.Name, Holder: l.Holder, LeftSeconds: short(l.Left.Seconds())}
+		row.setValue(coord.TypeString, []byte(l.Value))
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+func (r *listRow) setValue(t coord.ValueType, value []byte) {
+	r.Size = new(len(value))
+	readable, err := collection.Readable(t, value)
+	if err != nil {
+		readable = value // A damaged collection is shown as stored. The view of the key names the damage.
+	}
+	r.Value, r.Binary = showValue(readable)
+	r.Value = cut(r.Value, maxListedBytes)
 }

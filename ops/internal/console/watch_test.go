@@ -134,24 +134,6 @@ func TestRates(t *testing.T) {
 	}
 }
 
-func TestKeysToChooseFrom(t *testing.T) {
-	e := threeNodes()
-	for i := range 300 {
-		e.keys = append(e.keys, fmt.Sprintf("%s/%03d", []string{"user", "cart"}[i%2], 299-i))
-	}
-	base, _ := serve(t, options(), e)
-	status, text := askAt(t, base+"/console/keys", "application/json", `{"tenant":"shop","key":"cart/00"}`)
-	if want := `{"keys":["cart/000","cart/002","cart/004","cart/006","cart/008"],"more":false}`; status != 200 || strings.TrimSpace(text) != want {
-		t.Errorf("%d %s, want %s", status, text, want)
-	}
-	if status, text = askAt(t, base+"/console/keys", "application/json", `{"tenant":"shop","key":""}`); status != 200 || !strings.Contains(text, `"more":true`) {
-		t.Errorf("%d %s", status, text)
-	}
-	if status, text = askAt(t, base+"/console/keys", "application/json", `{"tenant":"nobody"}`); status != 404 {
-		t.Errorf("%d %s", status, text)
-	}
-}
-
 // The page opens quickly on a phone, also after an hour with failures.
 func TestFirstViewIsSmall(t *testing.T) {
 	o := options()

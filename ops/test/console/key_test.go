@@ -100,6 +100,8 @@ func TestUnusualKeys(t *testing.T) {
 	if err := os.WriteFile(file, []byte(`{"key_base64":"/w==","value":"not text"}
 {"key":"a\nb","value":"line break"}
 {"key":"a\\x0ab","value":"backslash"}
+{"key":"a\u202eb","value":"direction"}
+{"key":"a\\u{202e}b","value":"its escape"}
 {"key":"user","type":"hash","members":{"name":"Ada"},"expires_at_ms":4102444800000}
 `), 0o600); err != nil {
 		t.Fatal(err)
@@ -107,10 +109,12 @@ func TestUnusualKeys(t *testing.T) {
 	client(t, "load", "-addr", grpc, file)
 	ctx := browse(t, "http://"+ops+"/", 1280, 800, "light")
 	for label, want := range map[string][]string{
-		`\x01%\x02%FF`: {"not text"},
-		`a\x0ab`:       {"line break"},
-		`a\x5cx0ab`:    {"backslash"},
-		`user`:         {"hash", `{"name":"Ada"}`, "2100-01-01 00:00:00Z"},
+		`\x01%\x02%FF`:  {"not text"},
+		`a\x0ab`:        {"line break"},
+		`a\x5cx0ab`:     {"backslash"},
+		`a\u{202e}b`:    {"direction"},
+		`a\x5cu{202e}b`: {"its escape"},
+		`user`:          {"hash", `{"name":"Ada"}`, "2100-01-01 00:00:00Z"},
 	} {
 		button := fmt.Sprintf(`[...document.querySelectorAll('#keys button')].find((b) => b.textContent === %q)`, label)
 		waitFor(t, ctx, button+`?.dispatchEvent(new Event('click')) === true`)

@@ -74,7 +74,7 @@ maintenance { bytes_per_second = 4000 }
 	waitFor(t, ctx, `document.querySelector('#latency .u-legend').textContent.includes('ms')`)
 	waitFor(t, ctx, `document.getElementById('coordinators').textContent.includes('coordinator-1 (this one)')`)
 	waitFor(t, ctx, `/^[1-9].* kB$/.test(document.querySelector("#tenants td:nth-child(2)").textContent)`)
-	if !evaluate[bool](t, ctx, `document.getElementById('key-form').hidden`) {
+	if !evaluate[bool](t, ctx, `document.getElementById('key-form').hidden && document.getElementById('browse-card').hidden`) {
 		t.Error("keys are shown without a token")
 	}
 	inspect(t, ctx, "healthy")

@@ -1,8 +1,8 @@
 // The console reads a stream of states and shows them.
 import { $, bytes, clock, duration, element, line, number, row, visible } from '/console/dom.js';
+import { showTenantNames } from '/console/browse.js';
 import { addPoints } from '/console/chart.js';
 import { showFaults } from '/console/faults.js';
-import { showTenantNames } from '/console/key.js';
 import { askForToken, headers } from '/console/login.js';
 
 const severities = ['good', 'warn', 'bad'];
@@ -21,7 +21,7 @@ function once(show, data) {
 
 function show(s) {
   document.title = `PairDB ${s.node_id}`;
-  $('key-form').hidden = !s.shows_keys;
+  $('browse-card').hidden = $('key-form').hidden = !s.shows_keys;
   $('key-off').hidden = s.shows_keys;
   $('node').textContent = s.node_id;
   once(showFindings, s.findings);

@@ -23,11 +23,14 @@ export function row(table, cells, attributes) {
 export const line = (table, text, style) =>
   element('tr', { class: 'line' }, element('td', { colspan: table.tHead.rows[0].cells.length, class: style }, text));
 
-// visible writes the control characters of a key as \xNN, and fromVisible is its inverse. Escaped
-// names have such characters. A browser cannot show them, and a text field drops line breaks.
-export const visible = (key) =>
-  key.replace(/[\x00-\x1f\x7f]|\\(?=x[0-7][0-9a-f])/g, (c) => `\\x${c.charCodeAt().toString(16).padStart(2, '0')}`);
-export const fromVisible = (text) => text.replace(/\\x([0-7][0-9a-f])/g, (_, code) => String.fromCharCode(parseInt(code, 16)));
+// visible writes the control characters of a key as \xNN, and other invisible ones as \u{NNNN}. fromVisible is its
+// inverse. A browser hides such characters or lets them reverse the text, and a text field drops line breaks.
+export const visible = (key) => key.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]|\\(?=x[0-7][0-9a-f]|u\{[0-9a-f]{2,5}\})/gu, (c) => {
+  const code = c.codePointAt().toString(16).padStart(2, '0');
+  return c < '\x80' ? `\\x${code}` : `\\u{${code}}`;
+});
+export const fromVisible = (text) =>
+  text.replace(/\\x([0-7][0-9a-f])|\\u\{([0-9a-f]{2,5})\}/g, (_, ascii, other) => String.fromCodePoint(parseInt(ascii ?? other, 16)));
 
 export function number(n) {
   const a = Math.abs(n);

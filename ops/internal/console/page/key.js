@@ -1,4 +1,4 @@
-// "Look at a key": keys to choose from, what each replica holds, and the steps of a read.
+// "Look at a key": what each replica holds, and the steps of a read.
 import { $, duration, element, fromVisible, visible } from '/console/dom.js';
 import { headers } from '/console/login.js';
 import { drawRing, nodeColor } from '/console/ring.js';
@@ -7,67 +7,35 @@ import { drawTrace } from '/console/trace.js';
 const post = (path, question, signal) =>
   fetch(path, { method: 'POST', headers: headers({ 'Content-Type': 'application/json' }), body: JSON.stringify(question), signal });
 
-// inForm returns the tenant and the key in the form.
-const inForm = () => ({ tenant: $('key-tenant').value, key: fromVisible($('key-key').value) });
-
-async function ask(path, question = inForm()) {
-  $('key-error').textContent = '';
-  const response = await post(path, question);
+// ask returns the response to a question, or throws the coordinator's error.
+export async function ask(path, question) {
+  const response = await post(path, question).catch(() => { throw new Error('The coordinator does not respond.'); });
   const body = await response.json();
   if (!response.ok) throw new Error(body.error);
   return body;
 }
 
-let tenants = [], waiting;
-
-// showTenantNames offers the tenants, and the keys of the first one.
-export function showTenantNames(ids) {
-  if (ids.join() === tenants.join()) return;
-  const first = !tenants.length;
-  tenants = ids;
-  $('tenant-names').replaceChildren(...ids.map((id) => element('option', { value: id })));
-  if (!first) return;
-  if (!ids.includes($('key-tenant').value)) $('key-tenant').value = ids[0];
-  listKeys();
-}
-
-// listKeys shows keys that begin with the text in the form.
-async function listKeys() {
-  if ($('key-form').hidden || !tenants.includes($('key-tenant').value)) return;
-  const prefix = $('key-key').value;
-  const { keys, more } = await ask('/console/keys').catch((error) => ({ keys: [], more: error.message }));
-  if (prefix !== $('key-key').value) return; // a later response follows
-  $('keys').replaceChildren(...keys.map(visible).map((key) => {
-    const button = element('button', { type: 'button', class: 'second' }, key);
-    button.addEventListener('click', () => {
-      $('key-key').value = key;
-      lookAt();
-    });
-    return element('li', {}, button);
-  }), ...(more ? [element('li', { class: 'dim' }, more === true ? 'and more; type their beginning' : more)] : keys.length ? [] : [element('li', { class: 'dim' }, 'no such keys')]));
-}
-
-for (const id of ['key-tenant', 'key-key']) {
-  $(id).addEventListener('focus', listKeys); // there may be new ones
-  $(id).addEventListener('input', () => {
-    clearTimeout(waiting);
-    waiting = setTimeout(listKeys, 250);
-  });
-}
-
 let shown, watch; // the question whose response is shown, and what ends the watch of its key
 
-function lookAt() {
-  shown = inForm();
-  showAgain();
+// lookAt shows a key, whose name is in visible form. An empty name closes the view.
+export async function lookAt(tenant, name) {
+  watch?.abort();
+  $('key-key').value = name;
+  $('key-error').textContent = $('trace').textContent = '';
+  shown = name && { tenant, key: fromVisible(name) };
+  $('key-result').hidden ||= !shown;
+  if (!shown) return;
   watchKey();
+  await showAgain();
 }
 
 async function showAgain() {
   const question = shown;
   try {
     const body = await ask('/console/key', question);
-    if (question === shown) showKey(body);
+    if (question !== shown) return;
+    $('key-error').textContent = '';
+    showKey(body);
   } catch (error) {
     if (question !== shown) return;
     $('key-error').textContent = error.message;
@@ -96,16 +64,12 @@ document.addEventListener('visibilitychange', () => {
   else if (shown) watchKey();
 });
 
-$('key-form').addEventListener('submit', (event) => {
-  event.preventDefault();
-  lookAt();
-});
-
 $('key-trace').addEventListener('click', async () => {
   if (!$('key-form').reportValidity()) return;
+  $('key-error').textContent = '';
   try {
-    const level = $('key-level').value;
-    drawTrace($('trace'), await ask('/console/trace', { ...inForm(), consistency: level }), level);
+    const level = $('key-level').value, question = { tenant: $('tenant').value, key: fromVisible($('key-key').value), consistency: level };
+    drawTrace($('trace'), await ask('/console/trace', question), level);
   } catch (error) {
     $('key-error').textContent = error.message;
     $('trace').replaceChildren();
