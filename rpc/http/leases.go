@@ -73,7 +73,7 @@ type leaseState struct {
 	Held         bool   `json:"held" doc:"if false, the other fields but name are absent"`
 	Holder       string `json:"holder,omitempty"`
 	Value        string `json:"value,omitempty"`
-	FencingToken int64  `json:"fencing_token,omitempty,string"`
+	FencingToken string `json:"fencing_token,omitempty"`
 	LeftMs       int64  `json:"left_ms,omitempty" doc:"how long the holder has the lease at most, unless it renews it"`
 }
 
@@ -81,7 +81,7 @@ func stateOf(name string, l coord.LeaseState) leaseState {
 	if l.Left <= 0 {
 		return leaseState{Name: name}
 	}
-	return leaseState{name, true, l.Holder, l.Value, l.Token, max(l.Left.Milliseconds(), 1)}
+	return leaseState{name, true, l.Holder, l.Value, strconv.FormatInt(l.Token, 10), max(l.Left.Milliseconds(), 1)}
 }
 
 type listLeasesInput struct {
