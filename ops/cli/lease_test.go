@@ -90,5 +90,5 @@ func TestIntegersInJSON(t *testing.T) {
 		return &pb.AcquireLeaseResponse{Success: true, FencingToken: 1<<60 + 1, TtlMs: 15000}, nil
 	}}).start(t)
 	run(t, addr, "", "lease", "acquire", "n", "-json").
-		expect(t, 0, "{\n  \"success\": true,\n  \"fencing_token\": \"1152921504606846977\",\n  \"ttl_ms\": 15000\n}\n", "")
+		expect(t, 0, "{\n  \"success\": true,\n  \"fencing_token\": \"1152921504606846977\",\n  \"ttl_ms\": 15000,\n  \"waited_ms\": 0\n}\n", "")
 }
