@@ -20,8 +20,8 @@ func (g *keyCommands) watchCommand() *cli.Command {
 without missing a change, until it is interrupted. If keys may contain newlines
 or other control characters, use -json, which prints one JSON object per line.
 Its field resync is true for keys that exist and may not have changed. Its field
-value_omitted is true if there is a value that is not printed. A key whose time to
-live has ended is printed as expired.`,
+value_omitted is true if there is a value that is not printed. A key whose time
+to live has ended is printed as expired.`,
 		Flags: g.conn.flags("tenant", prefixFlag(&g.watchRequest.Prefix),
 			&cli.BoolFlag{Name: "values", Destination: &g.watchRequest.Values, Usage: "print values, too, except those above 2 MiB"},
 			&cli.BoolFlag{Name: "from-now", Destination: &g.watchRequest.FromNow, Usage: "leave out the keys that exist"}),
