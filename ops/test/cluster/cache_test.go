@@ -49,9 +49,10 @@ var copyHonoursPromises = scenario{cluster.Config{Options: withoutHealing}, func
 
 func TestCopyHonoursPromises(t *testing.T) { copyHonoursPromises.run(t) }
 
-// Backups, restores and rebuilds of short values read no key by itself.
+// Backups, restores and rebuilds of short values read no key by itself. The latency is fixed, because otherwise a call
+// of the last write may arrive after the replicas have converged.
 func TestBulkWorkNeedsNoReads(t *testing.T) {
-	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+	scenario{cluster.Config{Options: withoutHealing, Latency: time.Millisecond}, func(c *cluster.Cluster) {
 		const keys = 100
 		c.Fill("k", keys, "v")
 		c.Converge()
