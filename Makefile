@@ -23,9 +23,10 @@ CLIENTS = ./ops/test/clients
 .PHONY: build release dev test test-ci test-soak test-docs applications soak race lint vuln freeze golden proto fuzz sim cluster month faults \
 	planted mutants overload hostile scale upgrade-test bench many image clean
 
-# The tags leave Go's template packages out of two dependencies. Templates look up methods by name, which stops
-# the linker from dropping unused methods. The tested program and the released programs have the same tags.
-BUILD = $(GO) build -buildvcs=true -trimpath -tags grpcnotrace,urfave_cli_no_template
+# The first two tags leave Go's template packages out of two dependencies. Templates look up methods by name, which
+# stops the linker from dropping unused methods. The third tag omits pgx's table from Go types to Postgres types, which
+# only statements without a description need. The tested program and the released programs have the same tags.
+BUILD = $(GO) build -buildvcs=true -trimpath -tags grpcnotrace,urfave_cli_no_template,nopgxregisterdefaulttypes
 
 build: ## one static binary, ./coordinator
 	$(BUILD) -o coordinator .

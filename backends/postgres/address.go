@@ -36,6 +36,11 @@ func parseAddress(address string) (*pgxpool.Config, error) {
 	if err != nil {
 		return nil, errAddress
 	}
+	// The released program lacks the driver's table of default types (see the Makefile), so the server must describe
+	// the parameters. The mode that replaces the address's choice also works without named prepared statements.
+	if mode := &config.ConnConfig.DefaultQueryExecMode; *mode == pgx.QueryExecModeExec || *mode == pgx.QueryExecModeSimpleProtocol {
+		*mode = pgx.QueryExecModeCacheDescribe
+	}
 	return config, nil
 }
 

@@ -335,3 +335,23 @@ func TestWhatTheSchemaRejectsIsNotAnOutage(t *testing.T) {
 		t.Errorf("after a refused step: %+v", topology)
 	}
 }
+
+// The released program can encode a parameter only if the server describes its type, whichever mode the URL chooses.
+func TestParametersAreDescribedInEveryMode(t *testing.T) {
+	address := postgrestest.Shared(t).Database(t)
+	for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"} {
+		t.Run(mode, func(t *testing.T) {
+			s := opened(t, Options{URL: changed(t, address, func(u *url.URL) {
+				query := u.Query()
+				query.Set("default_query_exec_mode", mode)
+				u.RawQuery = query.Encode()
+			})})
+			// No build of the driver has a default type for a map.
+			var got string
+			err := s.db.pool.QueryRow(t.Context(), "SELECT $1::jsonb ->> 'a'", map[string]int{"a": 1}).Scan(&got)
+			if err != nil || got != "1" {
+				t.Errorf("got %q, %v, want 1", got, err)
+			}
+		})
+	}
+}
