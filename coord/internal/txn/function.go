@@ -24,7 +24,8 @@ type decision struct {
 	// A provisional version differs from all real versions, which is all that a comparison needs.
 	provisional map[string]coord.ChangeID
 	read        map[*key]bool // read has the keys that a member has used.
-	advanced    int           // advanced counts the members without an outcome that have found further keys.
+	advanced    int           // advanced counts the members without an outcome that will probably have one in the next group.
+	need        time.Duration // need is the time that a member must have left for the commit.
 }
 
 // outcome is what one member gets once the changes before it are committed.
@@ -41,6 +42,8 @@ type outcome struct {
 // further keys, or does not fit into the commit, has no outcome. That never happens to the first member, so no member starves.
 func (g *group) decide(now time.Time) *decision {
 	d := &decision{g: g, now: now, changes: map[string]coord.Mutation{}, provisional: map[string]coord.ChangeID{}, read: map[*key]bool{}}
+	// A commit takes two round trips and a synced write. A check takes one round trip, but may have been delayed.
+	d.need = g.checkTook + min(2*g.checkTook, commitTrips*g.trip())
 	began, writer := time.Now(), rand.Uint32()
 	for _, r := range g.members {
 		first := len(d.outcomes) == 0
@@ -48,7 +51,12 @@ func (g *group) decide(now time.Time) *decision {
 			break
 		}
 		o, started := outcome{member: r}, time.Now()
-		if r.grow(0); !r.do(func() error { d.run(&o); return nil }) {
+		if r.grow(0); !r.do(func() error {
+			if d.run(&o); o.result.Committed && len(o.missing) == 0 {
+				return r.inTime(d.need) // A member that fails only in seal makes the whole group check and decide again.
+			}
+			return nil
+		}) {
 			continue
 		}
 		r.slow = time.Since(started) > maxDecideTime
@@ -62,6 +70,8 @@ func (g *group) decide(now time.Time) *decision {
 			d.advanced += min(len(r.Reads)+len(r.Writes)-known, 1)
 		} else if first || d.fits(&o) {
 			d.add(o, coord.ChangeID{Timestamp: now.UnixNano(), Writer: writer, Part: uint32(len(d.outcomes))})
+		} else if sizeOf(o.changes) <= coord.MaxChangedBytes/maxMembers {
+			d.advanced++
 		}
 	}
 	if !d.seal() {
@@ -74,12 +84,10 @@ func (g *group) decide(now time.Time) *decision {
 // such a member has left, or lacks the time for the commit: later members may have seen that member's changes.
 func (d *decision) seal() bool {
 	g, sealed := d.g, len(d.outcomes) > 0
-	// A commit takes two round trips and a synced write. A check takes one round trip, but may have been delayed.
-	need := g.checkTook + min(2*g.checkTook, commitTrips*g.trip())
 	for _, o := range d.outcomes {
 		if r := o.member; o.result.Committed {
 			sealed = r.do(func() error {
-				err := r.inTime(need)
+				err := r.inTime(d.need)
 				r.committing = err == nil
 				return err
 			}) && sealed

@@ -273,10 +273,11 @@ func (g *group) respond(d *decision) {
 	g.postpone(func(*member) bool { return true }, min(2*len(d.outcomes)+d.advanced, maxMembers))
 }
 
-// postpone leaves members for a later group, which has at most room members.
+// postpone leaves members for later groups. The first of these groups has at most room members. Each further group may be
+// as large as all before it, because the reason for a small group is usually a single member.
 func (g *group) postpone(leaves func(*member) bool, room int) {
-	for _, r := range g.remove(leaves) {
-		r.deferred, r.room = true, room
+	for i, r := range g.remove(leaves) {
+		r.deferred, r.room = true, max(room, i)
 		r.holdUp()
 		g.unfinished = append(g.unfinished, r)
 	}

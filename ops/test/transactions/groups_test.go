@@ -90,6 +90,14 @@ func besideZ(w *world, timeout time.Duration) error {
 	return replies[0].err
 }
 
+// behind runs many copies of a transaction in a group that another transaction leads, and returns the number of attempts.
+func behind(w *world, leader, req request) uint64 {
+	for _, r := range together(w, append([]request{leader}, slices.Repeat([]request{req}, 128)...)...) {
+		w.Must(r.err)
+	}
+	return w.a.stats().Attempts
+}
+
 var errRefused = errors.New("refused")
 
 var groupScenarios = []scenario{
@@ -224,6 +232,25 @@ var groupScenarios = []scenario{
 		w.expectFailure("the change in the queue", queued()[0].err, coord.ErrContention, coord.NotApplied)
 		w.expectX("9", replies[2])
 		w.expectValues(values{"x": "8", "y": "12"})
+	}},
+	{"members that lack the time for a commit delay no other member", nil, func(w *world) {
+		const trip = 10 * time.Millisecond
+		w.a.delay(anyCall, trip)
+		patient := w.a.submit(w.Context(), within(30*trip, transfer()))
+		for range 100 {
+			time.Sleep(trip / 3)
+			w.a.submit(w.Context(), within(3*trip, transfer()))
+		}
+		w.expectX("10", patient()...)
+	}},
+	{"members that wait for a real version stay together", nil, func(w *world) {
+		revealing := snapshot("x")
+		revealing.Versions = revealing.Reads
+		expect(w, "attempts", behind(w, transfer(), revealing), 3)
+	}},
+	{"the groups behind a slow member grow again", nil, func(w *world) {
+		attempts := behind(w, afterCheck(transfer(), func() { time.Sleep(3 * moment) }), transfer())
+		expect(w, fmt.Sprintf("%d attempts are at most 10", attempts), attempts <= 10, true)
 	}},
 	{"a member that joins keeps its later deadline", nil, func(w *world) {
 		replies := w.a.submit(w.Context(), within(moment, transfer()), afterCheck(transfer(), func() { w.a.delay(onRecord, moment) }))()
