@@ -49,6 +49,9 @@ func TestFreeReadWakesAWaitingWatch(t *testing.T) {
 		f.newest(watches[i], "a", pendingKey{})
 		f.newest(watches[i], "b", pendingKey{})
 	}
+	if len(f.reads) > 0 {
+		t.Errorf("the feed keeps %d reads that have not begun, and that no watch may ever begin", len(f.reads))
+	}
 	woken := func() [3]int { return [3]int{len(watches[0].wake), len(watches[1].wake), len(watches[2].wake)} }
 	f.readOf("c").Found(coord.ReadResult{}, nil)
 	if woken() != [3]int{1, 0, 0} || len(f.queue) != 2 {

@@ -48,14 +48,18 @@ func includes(found *coord.Head, reported coord.Ballot, wall func() time.Time) b
 // a read if it can (keyRead.begin), and the watch is woken when a read of the key has ended or another read is free.
 func (f *feed) newest(w *watch, key string, pending pendingKey) (found coord.Version, ok bool) {
 	f.mu.Lock()
-	l := f.readOf(key)
-	if !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) && l.covers(pending) && !overtaken(&l.Version.Head, f.hub.wall) {
+	l := f.reads[key]
+	if l != nil && !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) && l.covers(pending) && !overtaken(&l.Version.Head, f.hub.wall) {
 		defer f.mu.Unlock()
 		w.lastKey, w.lastVersion, w.repeats = key, l.Version.Head, 0
 		return l.Version, true
 	}
-	begun := l.begin(pending.least, pending.reports >= w.quorum || pending.least == coord.Ballot{})
-	if !l.running && f.reading >= maxReading && !w.queued {
+	// Only the end of a read frees a key's entry, so a key gets none while no read can begin: the watch may leave.
+	if f.reading < maxReading {
+		l = f.readOf(key)
+	}
+	begun := l != nil && l.begin(pending.least, pending.reports >= w.quorum || pending.least == coord.Ballot{})
+	if (l == nil || !l.running) && f.reading >= maxReading && !w.queued {
 		w.queued, f.queue = true, append(f.queue, w)
 	}
 	f.mu.Unlock()
