@@ -142,6 +142,10 @@ func (r *room) observe() {
 	go func() { r.end(r.track(updates)) }()
 }
 
+// silence is how long the observer trusts a watch that sends nothing, not even its heartbeat. The read that follows
+// fails on a coordinator that is cut off from the storage nodes, and so sends waiters and followers elsewhere.
+const silence = heartbeat + 5*time.Second
+
 // track publishes the states of the lease until the room ends or a read fails.
 func (r *room) track(updates <-chan coord.WatchUpdate) error {
 	var last Sighting
@@ -153,6 +157,7 @@ func (r *room) track(updates <-chan coord.WatchUpdate) error {
 		case <-r.ctx.Done():
 			return nil
 		case <-expiry:
+		case <-time.After(silence):
 		case u = <-updates:
 			read, gap = gap, u.Resync
 		}
