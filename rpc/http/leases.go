@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -28,17 +29,19 @@ func (in *LeaseInput) about() about { return about{tenant: in.Tenant, key: in.Na
 
 // LeaseTerms are the fields that the bodies of an acquisition and a renewal have in common.
 type LeaseTerms struct {
-	Holder string `json:"holder,omitempty" doc:"up to 256 bytes, and different for each process; default: a random name"`
+	Holder string `json:"holder,omitempty" doc:"up to 256 bytes, and different for each process; default: a random name; a renewal needs the lease's holder"`
 	TTLms  int64  `json:"ttl_ms,omitempty" doc:"100 ms to 24 h; default 15 s"`
 	Value  string `json:"value,omitempty" doc:"up to 1 KiB that readers of the lease see, such as an address; a renewal without a value keeps the value"`
 }
 
 type acquireLeaseInput struct {
 	LeaseInput
-	Body struct {
-		LeaseTerms
-		WaitMs int64 `json:"wait_ms,omitempty" doc:"up to 60000: wait this long for the lease before failing with LEASE_HELD"`
-	}
+	Body *acquisition // Body is nil if the request has none.
+}
+
+type acquisition struct {
+	LeaseTerms
+	WaitMs int64 `json:"wait_ms,omitempty" doc:"up to 60000: wait this long for the lease before failing with LEASE_HELD"`
 }
 
 type renewLeaseInput struct {
@@ -105,7 +108,8 @@ type listLeasesOutput struct {
 // leases adds the routes of leases. The method selects the operation, because a name may end in any suffix.
 func (s *service) leases(api huma.API) {
 	huma.Register(api, route("acquire-lease", http.MethodPost, leasePath, "Acquire a lease", 0), func(ctx context.Context, in *acquireLeaseInput) (*acquireLeaseOutput, error) {
-		return s.acquireLease(ctx, &in.LeaseInput, in.Body.LeaseTerms, in.Body.WaitMs, nil)
+		body := cmp.Or(in.Body, &acquisition{})
+		return s.acquireLease(ctx, &in.LeaseInput, body.LeaseTerms, body.WaitMs, nil)
 	})
 	huma.Register(api, route("renew-lease", http.MethodPut, leasePath, "Renew a lease", 0), func(ctx context.Context, in *renewLeaseInput) (*acquireLeaseOutput, error) {
 		return s.acquireLease(ctx, &in.LeaseInput, in.Body.LeaseTerms, 0, &in.Body.FencingToken)
