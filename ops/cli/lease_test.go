@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -33,6 +34,22 @@ func TestLeaseRun(t *testing.T) {
 		}
 	}
 	run(t, addr, "", "lease", "run", "n", "--", "sh", "-c", "kill -9 $$").expect(t, 128+9, "", "")
+}
+
+// WatchLease sends a free lease, a holder, a heartbeat and a new value, and then fails for good.
+func (s *server) WatchLease(_ *pb.GetLeaseRequest, stream grpc.ServerStreamingServer[pb.GetLeaseResponse]) error {
+	held := &pb.HeldLease{Holder: "a", FencingToken: 7}
+	for _, l := range []*pb.HeldLease{nil, held, held, {Holder: "a", FencingToken: 7, Value: "x:1"}} {
+		if err := stream.Send(&pb.GetLeaseResponse{Lease: l}); err != nil {
+			return err
+		}
+	}
+	return failure(codes.NotFound, "TENANT_NOT_FOUND", "", "gone")
+}
+
+func TestLeaseFollow(t *testing.T) {
+	run(t, new(server).start(t), "", "lease", "get", "n", "-follow").
+		expect(t, 3, "free\nheld 7 a -\nheld 7 a x:1\n", "error: gone (TENANT_NOT_FOUND)\n")
 }
 
 func TestLeaseRunWaits(t *testing.T) {

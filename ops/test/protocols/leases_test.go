@@ -179,14 +179,42 @@ func TestLeasePassesOnAfterItsCoordinatorHasDied(t *testing.T) {
 	})
 }
 
+// Without the error, the clients would believe for an hour that the first holder has the lease.
+func TestCutOffCoordinatorSendsLeaseWaitersAndFollowersAway(t *testing.T) {
+	withLeaseSites(t, settings{}, func(t *testing.T, a, b *leaseSite) {
+		held := a.take("first", time.Hour)
+		done := b.wait(b.ctx, "next", time.Hour)
+		ctx, cancel := context.WithTimeout(b.ctx, time.Minute)
+		defer cancel()
+		stream, err := b.stub.WatchLease(ctx, &pb.GetLeaseRequest{TenantId: cluster.Tenant, Name: leaseName})
+		must(t, err)
+		time.Sleep(time.Second)
+		for _, id := range []string{"n1", "n2"} {
+			b.Coordinators[1].Route(b.Node(id)).Set(cluster.Silent)
+		}
+		a.release(held)
+		for err == nil {
+			_, err = stream.Recv()
+		}
+		if waited := (<-done).err; status.Code(err) != codes.Unavailable || status.Code(waited) != codes.Unavailable {
+			t.Errorf("the follower got %v, and the waiter %v", err, waited)
+		}
+	})
+}
+
 func TestFormerLeaseHolderJoinsTheEndOfTheLine(t *testing.T) {
 	withLeaseSites(t, settings{}, func(t *testing.T, a, _ *leaseSite) {
 		held := a.take("greedy", time.Hour)
 		done := a.wait(a.ctx, "patient", time.Hour)
 		time.Sleep(time.Second)
+		released := time.Now()
 		a.release(held)
 		again := a.wait(a.ctx, "greedy", time.Hour)
-		a.release(a.granted(done))
+		next := a.granted(done)
+		if next.at.Sub(released) > handOver {
+			t.Errorf("the lease passed on after %v", next.at.Sub(released))
+		}
+		a.release(next)
 		a.granted(again)
 	})
 }
@@ -375,8 +403,9 @@ func TestLeasesOverHTTP(t *testing.T) {
 		do(http.MethodPut, path, renewal+`,"value":"v2"}`, got["fencing_token"].(string))
 		awaitEvent(`"value":"v2"`)
 		do(http.MethodPut, path, renewal+`}`, "")
+		do(http.MethodPost, path, fmt.Sprintf(`{"holder":%q,"wait_ms":50000}`, got["holder"]), got["fencing_token"].(string))
 		do(http.MethodGet, path, "", `"value":"v2"`)
-		do(http.MethodPost, all+"/z", `{}`, "")
+		do(http.MethodPost, all+"/z", "", `"ttl_ms":15000`)
 		do(http.MethodGet, all+"?reverse=true&page_size=1", "", `[{"name":"z"`)
 		do(http.MethodGet, all+"?start=j&end=k", "", fmt.Sprintf(`[{"name":%q,"held":true,"holder":%q,"value":"v2"`, leaseName, got["holder"]))
 		for _, bad := range [][]string{
