@@ -70,7 +70,7 @@ func (h *History) Add(client int, key string, in Register, call time.Time, retur
 	if !in.Write {
 		h.observed[out.Value] = true
 	}
-	if out.Applied {
+	if in.Conditional { // The client has read the expected value, whatever has become of the write.
 		h.observed[in.Expected] = true
 	}
 	if returned == InDoubt {
