@@ -38,7 +38,7 @@ func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding)
 	for _, k := range keys {
 		k.pending, k.sent = true, false
 	}
-	patience := max(g.tolerance(), graceTrips*g.trip())
+	patience := g.tolerance()
 	slow := time.NewTimer(patience)
 	defer slow.Stop()
 	for started, awaited := 0, len(keys); awaited > 0; {

@@ -48,6 +48,10 @@ func (g *group) wait() error {
 		g.postpone(func(r *member) bool { return stuck[r] }, maxMembers)
 		return nil
 	}
+	// While one request follows another, the group only waits for its turn, and its parts would compete with each other.
+	if obstacle := g.obstacle(); obstacle != g.awaited {
+		g.awaited, g.waited = obstacle, time.Now()
+	}
 	if time.Since(g.waited) > g.tolerance() && g.separate(blocked) {
 		return nil
 	}
@@ -108,13 +112,14 @@ func (g *group) separate(stuck func(*key) bool) bool {
 	return true
 }
 
-// tolerance returns how long members wait for the keys of other members: a fraction of the shortest timeout.
+// tolerance returns how long members wait for the keys of other members: a fraction of the shortest timeout, but
+// longer than a healthy transaction holds its keys.
 func (g *group) tolerance() time.Duration {
 	shortest := g.m.options.WriteTimeout
 	for _, r := range g.members {
 		shortest = min(shortest, r.Deadline.Sub(r.began))
 	}
-	return shortest / 8
+	return max(shortest/8, min(4*graceTrips*g.trip(), g.m.options.WriteTimeout/4))
 }
 
 // claiming makes a read claim its key ahead of later requests (coord.Priority), once the transaction has run for

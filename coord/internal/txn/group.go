@@ -34,8 +34,9 @@ type group struct {
 
 	record     *record   // record is the internal key that the attempt commits in, or nil between attempts or without writes.
 	badRecords int       // badRecords counts the transaction records that could not be used.
-	waited     time.Time // waited is when the group first waited for another request's lock or claim, or zero.
-	contested  keySet    // contested has the keys that the group has waited for.
+	waited     time.Time // waited is since when the request g.awaited has blocked the group, or zero if none ever has.
+	awaited    coord.Since
+	contested  keySet // contested has the keys that the group has waited for.
 	// wary is set if an earlier group had to wait for the keys. The group then takes its place in line before it locks
 	// any key, because the locks of several groups at once would only cancel each other.
 	wary     bool

@@ -21,6 +21,8 @@ type member struct {
 	began  time.Time
 	since  coord.Since
 	margin time.Duration // margin is how long before the deadline a delayed member gives up.
+	// hurried is set if the deadline is the client's, and clear if the deadline is the coordinator's write timeout.
+	hurried bool
 
 	// The following fields belong to the queue or the group that has the member.
 	keys       keySet // keys has the keys to read, and tells which of them to lock.
@@ -48,6 +50,7 @@ type keySet map[string]bool
 var (
 	errHeldUp        = fmt.Errorf("%w: other requests have held the keys of the transaction until its deadline", coord.ErrContention)
 	errTooLate       = fmt.Errorf("%w: too little time was left for the commit", coord.ErrDeadlineExceeded)
+	errSilent        = fmt.Errorf("%w: the replicas of the transaction did not respond within the write timeout", coord.ErrNoQuorum)
 	errCommitInDoubt = errors.New("commit")
 )
 
@@ -134,10 +137,14 @@ func (r *member) await(ctx context.Context) {
 			r.do(func() error { return r.inTime(0) })
 		case <-ctx.Done():
 			r.do(func() error {
-				switch err := cluster.AbandonError(ctx); {
+				err, expired := cluster.AbandonError(ctx), errors.Is(ctx.Err(), context.DeadlineExceeded)
+				if expired && !r.hurried {
+					err = errSilent // The client still has time, and may try another coordinator.
+				}
+				switch {
 				case r.committing:
 					return fmt.Errorf("%w: %w", errCommitInDoubt, err)
-				case r.heldUp && errors.Is(err, context.DeadlineExceeded):
+				case r.heldUp && expired:
 					return errHeldUp
 				default:
 					return err

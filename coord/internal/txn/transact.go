@@ -18,12 +18,14 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		return coord.TransactionResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
 	}
 	defer m.active.Done()
+	began := time.Now()
 	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
 	defer cancel()
 	wall := m.options.Wall()
-	r := &member{TransactionRequest: req, began: time.Now(), since: coord.NewSince(wall), room: maxMembers}
+	r := &member{TransactionRequest: req, began: began, since: coord.NewSince(wall), room: maxMembers}
 	r.turn, r.done = make(chan struct{}, 1), make(chan struct{})
 	r.Deadline, _ = ctx.Deadline()
+	r.hurried = r.Deadline.Sub(began) < m.options.WriteTimeout
 	r.margin = min(r.Deadline.Sub(r.began)/4, commitTrips*m.store.Trip(r.Tenant, "")+responseTime)
 	if r.Trace != nil {
 		r.Trace.Begin(wall)

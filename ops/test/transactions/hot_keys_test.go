@@ -1,6 +1,7 @@
 package transactions
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
@@ -56,4 +58,20 @@ func TestHotKeysWithSeveralCoordinators(t *testing.T) {
 	if t.Log(report); 5*sum(three) < sum(one) || 2*slices.Min(three) < slices.Max(three) {
 		t.Error(report)
 	}
+}
+
+// A client that still has time must learn that replicas are missing, so that the client tries again.
+func TestSilentMajorityIsNoQuorum(t *testing.T) {
+	t.Parallel()
+	cluster.Run(t, cluster.Config{Seed: 1}, func(c *cluster.Cluster) {
+		keys, transactions := c.Fill("account", 2, "1"), c.Engine().Transactions
+		_, err := transactions.Transact(c.Context(), cluster.Transfer(keys[0], keys[1], 1))
+		c.Must(err)
+		c.AwaitUnlocked()
+		c.Node("n2").SetReach(cluster.Silent)
+		c.Node("n3").SetReach(cluster.Silent)
+		if _, err := transactions.Transact(c.Context(), cluster.Transfer(keys[0], keys[1], 1)); !errors.Is(err, coord.ErrNoQuorum) {
+			c.Errorf("got %v, want %v", err, coord.ErrNoQuorum)
+		}
+	})
 }
