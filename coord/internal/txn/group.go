@@ -240,7 +240,7 @@ func (g *group) conclude() error {
 			}
 		}
 	case err != nil && len(g.members) > 1:
-		// The reason may be one member's change, for example on a full disk, so each member tries alone.
+		// The reason may be one member's change, for example on a full disk, so the members try again in smaller groups.
 		g.holdUp()
 		g.postpone(func(*member) bool { return true }, 1)
 	default:
