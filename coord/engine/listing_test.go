@@ -256,6 +256,27 @@ func TestListingOfManyNodes(t *testing.T) {
 	})
 }
 
+// The wait for the silent node is longer than the time for which a page may skip deleted keys.
+func TestPageIsFullDespiteASilentNode(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		applyToAll(t, c, coord.CallApply, "a", 2)
+		want := []string{"b", "c", "d"}
+		for _, key := range want {
+			put(t, e, key, "v", coord.All)
+		}
+		n := c.Node("n3")
+		n.Intercept(scanner{n.Store(), func(ctx context.Context, _ coord.ScanRequest) (coord.ScanPage, error) {
+			<-ctx.Done()
+			return coord.ScanPage{}, ctx.Err()
+		}})
+		if page := listPage(t, e, coord.KeysRequest{Limit: len(want)}); !slices.Equal(page.Keys, want) {
+			t.Errorf("the page has %q, want %q", page.Keys, want)
+		}
+	})
+}
+
 func TestOtherKindsOfKeysCostAListingNothing(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)

@@ -58,7 +58,7 @@ var errNoIndex = fmt.Errorf("%w: start, end and reverse need cluster version %d;
 
 // Only the responses of several nodes together show that a key is deleted or expired, so the coordinator skips such
 // keys, not the nodes. A page that is not full continues with further scans, until maxSkipped keys were skipped or
-// skipTime has passed.
+// skipTime has passed since the first scan. That scan does not count, because it may wait longer for a silent node.
 const (
 	maxSkipped  = 10_000
 	skipTime    = 250 * time.Millisecond
@@ -79,11 +79,15 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 		_, err := members.Page(ctx, coord.ScanRequest{Epoch: scan.Epoch, Keyspace: scan.Keyspace, Limit: 1})
 		return coord.KeysPage{}, cmp.Or(err, errNoIndex)
 	}
-	for began, first := time.Now(), true; ; first = false {
+	var began time.Time
+	for first := true; ; first = false {
 		responses, err := members.Page(ctx, scan)
 		found, next := cluster.MergeInOrder(scan.Order, responses)
 		if err == nil && !req.Undecided {
 			err = settle(ctx, tenant, found, locks)
+		}
+		if first {
+			began = time.Now()
 		}
 		if err != nil && (first || time.Since(began) <= skipTime) {
 			return coord.KeysPage{}, err
