@@ -229,6 +229,8 @@ func TestDeletePrefixCommand(t *testing.T) {
 	run("delete -prefix= -yes", "", 2, "", "-prefix is empty")
 	run("delete -prefix p/ -yes -if-version 1-1", "", 2, "", "need KEY")
 	run("delete -prefix p/", "", 2, "", "needs -yes")
+	run("delete -prefix p\xff -yes", "", 1, "", "not valid UTF-8 (INVALID_REQUEST")
+	run("delete p\xff", "", 1, "", "not valid UTF-8 (INVALID_REQUEST")
 	run("delete -prefix p/", "no\n", 1, "", `Delete all keys of tenant default that begin with "p/"?`)
 	l.reset(func(n int, r *coord.KeysRequest) error {
 		if r.Limit = 2; n == 2 {
