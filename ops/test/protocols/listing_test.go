@@ -238,6 +238,16 @@ func TestWhatUsesTheIndex(t *testing.T) {
 		_, err := g.stub.ListLeases(g.ctx, &pb.ListLeasesRequest{TenantId: cluster.Tenant})
 		must(s.t, err)
 		check("ListLeases", true)
+		watching, stop := context.WithCancel(g.ctx)
+		watch, err := g.stub.WatchKeys(watching, &pb.WatchKeysRequest{TenantId: cluster.Tenant, Prefix: "a"})
+		must(s.t, err)
+		for listed := 0; listed < 3; {
+			update, err := watch.Recv()
+			must(s.t, err)
+			listed += len(update.Changes)
+		}
+		stop()
+		check("WatchKeys", true)
 		for _, r := range []*pb.ScanKeysRequest{{}, {AnyOrder: true}, {AnyOrder: true, Start: "a"}} {
 			r.TenantId = cluster.Tenant
 			stream, err := g.stub.ScanKeys(g.ctx, r)
