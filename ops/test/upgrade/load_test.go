@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,6 +31,7 @@ type load struct {
 	done    atomic.Int64
 	stopped atomic.Bool
 	running sync.WaitGroup
+	listed  []string // listed has the live keys that addListed has written.
 }
 
 func startLoad(t *testing.T, coordinators []*harness.Process) *load {
@@ -98,6 +100,40 @@ func (l *load) register(worker int, key string, in harness.Register) (err error)
 		l.history.Add(worker, key, in, began, time.Since(l.history.Began).Nanoseconds(), harness.Register{Value: string(value)})
 	}
 	return err
+}
+
+// addListed writes keys that the workers do not change, and deletes the oldest such key.
+func (l *load) addListed() {
+	for range 10 {
+		key := fmt.Sprint("listed/", rand.Uint64())
+		must(l.t, l.client.Put(l.t.Context(), key, []byte(key)))
+		l.listed = append(l.listed, key)
+	}
+	must(l.t, l.client.Delete(l.t.Context(), l.listed[0]))
+	l.listed = l.listed[1:]
+}
+
+// checkListings lists the keys of addListed in both directions. A listing may fail while the nodes build their
+// indexes, but must never be wrong.
+func (l *load) checkListings() {
+	want := slices.Sorted(slices.Values(l.listed))
+	for _, reverse := range []bool{false, true} {
+		var got []string
+		harness.Eventually(l.t, time.Minute, func() error {
+			got = nil
+			for e, err := range l.client.List(l.t.Context(), client.ListRequest{Start: "listed/", End: "listed0", Reverse: reverse, Values: true}) {
+				if err != nil {
+					return err
+				}
+				got = append(got, string(e.Value))
+			}
+			return nil
+		})
+		if !slices.Equal(got, want) {
+			l.t.Fatalf("with reverse %t, the listing has %q, want %q", reverse, got, want)
+		}
+		slices.Reverse(want)
+	}
 }
 
 // await waits until more operations have succeeded. It ends the test if one has failed.

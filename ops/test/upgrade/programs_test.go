@@ -32,7 +32,8 @@ func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 const processes = 5
 
 // TestUpgrade replaces every process in a random order, goes back, replaces them again, and
-// finishes the upgrade. No operation fails, and the history is linearizable.
+// finishes the upgrade. No operation fails, and the history is linearizable. After the finish,
+// ordered listings have the keys that any mix of builds has stored.
 func TestUpgrade(t *testing.T) {
 	from, to := *oldProgram, harness.Program()
 	if from == "" || *successor {
@@ -50,11 +51,13 @@ func TestUpgrade(t *testing.T) {
 	d := deploy(t, from)
 	before := d.status().GetClusterVersion()
 	l := startLoad(t, d.Coordinators)
+	l.addListed()
 	share := *operations/(4*processes) + 1
 	roll := func(what, program string, after func(replaced int)) {
 		for n, i := range order.Perm(processes) {
 			d.replace(i, program)
 			after(n + 1)
+			l.addListed()
 			l.await(share)
 		}
 		t.Logf("%s: %d operations so far", what, l.done.Load())
@@ -82,7 +85,8 @@ func TestUpgrade(t *testing.T) {
 	if now := d.status().GetClusterVersion(); now != target {
 		t.Fatalf("the cluster has version %d, want %d", now, target)
 	}
-	roll("restarted", to, func(int) {})
+	l.checkListings()
+	roll("restarted", to, func(int) { l.checkListings() })
 	if target > before {
 		for _, i := range []int{1, processes - 1} {
 			d.stop(i)
