@@ -2,6 +2,7 @@ package coord
 
 import (
 	"errors"
+	"sync"
 	"time"
 )
 
@@ -72,9 +73,27 @@ type WatchUpdate struct {
 	// Stripped. Stripped means that a quorum read has found the value expired; no clock may be used to decide that.
 	// The versions of a key arrive in order, possibly with gaps. The receiver must not change the versions.
 	Keys []KeyVersion
+	// Encodings has an entry for each collection in Keys, by key. All watches that get the same read share the entry.
+	Encodings map[string]*Encoding
 	// Token continues the watch after this update, at any coordinator. Token is nil while Resync is set.
 	Token []byte
 	// Resync is set while all existing keys are sent: at the beginning, and if changes may have been missed.
 	// A key that was not sent by the first update without Resync does not exist.
 	Resync bool
+}
+
+// Encoding holds the form in which clients receive one stored value, so that many watches encode the value once.
+// An Encoding is safe for concurrent use.
+type Encoding struct {
+	once    sync.Once
+	encoded []byte
+}
+
+// Get returns the result of the first caller's encode, which must not be changed. A nil Encoding always calls encode.
+func (e *Encoding) Get(encode func() []byte) []byte {
+	if e == nil {
+		return encode()
+	}
+	e.once.Do(func() { e.encoded = encode() })
+	return e.encoded
 }

@@ -276,6 +276,30 @@ func TestWatchesShareReads(t *testing.T) {
 	})
 }
 
+func TestWatchesShareTheEncodingOfACollection(t *testing.T) {
+	run(t, func(t *testing.T) {
+		e := start(newCluster(t, 3), nil)
+		watchers := quietWatches(t, e, "", "a")
+		for _, value := range []string{"1", "2"} {
+			_, err := e.Transactions.Update(t.Context(), coord.UpdateRequest{Tenant: cluster.Tenant, Key: "a", Level: coord.All, Update: func(coord.State, time.Time) (coord.Mutation, any) {
+				return coord.Mutation{Kind: coord.MutationSet, Type: coord.TypeList, Value: []byte(value)}, nil
+			}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for i, w := range watchers {
+				u := w.next()
+				for w.values["a"] != value {
+					u = w.next()
+				}
+				if got := u.Encodings["a"].Get(func() []byte { return fmt.Append(nil, value, " by ", i) }); string(got) != value+" by 0" {
+					t.Errorf("watch %d has the encoding %q of the value %s", i, got, value)
+				}
+			}
+		}
+	})
+}
+
 // requestCounter counts the requests of watches that have fallen behind the coordinator's copy of a change log.
 type requestCounter struct {
 	coord.Replica

@@ -187,8 +187,13 @@ func watchUpdate(u *coord.WatchUpdate, values bool) *WatchUpdate {
 		if v.Expires != 0 {
 			state.Expires = time.Unix(0, v.Expires)
 		}
-		if state.Type = TypeName(v.Type); values {
+		if state.Type = TypeName(v.Type); values && v.Type == coord.TypeString {
 			state.Value, state.Omitted = Show(v.Type, v.Value, min(maxWatchedValue, room))
+		} else if values {
+			shown := u.Encodings[state.Key].Get(func() []byte { shown, _ := Show(v.Type, v.Value, maxWatchedValue); return shown })
+			if state.Omitted = shown == nil || len(shown) > room; !state.Omitted {
+				state.Value = shown
+			}
 		}
 		room -= len(state.Key) + len(state.Value)
 	}

@@ -19,7 +19,8 @@ type keyRead struct {
 	tries   int          // tries counts the reads of the key since a watch last asked for a higher version.
 	running bool
 	protocol.Transfer
-	err error
+	encoding *coord.Encoding // encoding belongs to the version that was read, and is nil unless that is a collection.
+	err      error
 }
 
 // covers reports whether the finished read is recent enough for the change that the nodes have reported (pending).
@@ -46,13 +47,13 @@ func includes(found *coord.Head, reported coord.Ballot, wall func() time.Time) b
 // newest returns the result of the last read of a key, if that read is recent enough (keyRead.covers) and did not
 // begin before the watch did: the client may have seen newer versions than an earlier read. Otherwise newest starts
 // a read if it can (keyRead.begin), and the watch is woken when a read of the key has ended or another read is free.
-func (f *feed) newest(w *watch, key string, pending pendingKey) (found coord.Version, ok bool) {
+func (f *feed) newest(w *watch, key string, pending pendingKey) (found coord.Version, encoding *coord.Encoding, ok bool) {
 	f.mu.Lock()
 	l := f.reads[key]
 	if l != nil && !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) && l.covers(pending) && !overtaken(&l.Version.Head, f.hub.wall) {
 		defer f.mu.Unlock()
 		w.lastKey, w.lastVersion, w.repeats = key, l.Version.Head, 0
-		return l.Version, true
+		return l.Version, l.encoding, true
 	}
 	// Only the end of a read frees a key's entry, so a key gets none while no read can begin: the watch may leave.
 	if f.reading < maxReading {
@@ -66,7 +67,7 @@ func (f *feed) newest(w *watch, key string, pending pendingKey) (found coord.Ver
 	if begun {
 		l.start()
 	}
-	return coord.Version{}, false
+	return coord.Version{}, nil, false
 }
 
 // readOf returns the running or cached read of a key, or else a read that has not begun. The caller holds mu.
@@ -137,7 +138,9 @@ func (l *keyRead) Found(result coord.ReadResult, err error) {
 	if l.err == nil && l.Version.Expired(result.Now) {
 		l.Version.Stripped, l.Version.Value = true, nil
 	}
-	l.running = false
+	if l.running, l.encoding = false, nil; l.Version.Type != coord.TypeString {
+		l.encoding = new(coord.Encoding)
+	}
 	l.tries++
 	f.reading--
 	f.finished = append(f.finished, l)

@@ -45,6 +45,8 @@ type watch struct {
 	repeats     int  // repeats counts those reports.
 	queued      bool // queued is set while the watch is in feed.queue.
 
+	encodings map[string]*coord.Encoding // encodings belong to the collections of the next message.
+
 	follower   *follower
 	view       *cluster.View // view contains the nodes whose change logs are read.
 	quorum     int           // quorum is the least number of replicas that store a committed version.
@@ -319,11 +321,17 @@ func (w *watch) update() error {
 	var keys []coord.KeyVersion
 	size := 0
 	for key, pending := range f.pending {
-		found, ok := w.feed.newest(w, key, pending)
+		found, encoding, ok := w.feed.newest(w, key, pending)
 		if !ok || !f.found(key, &found.Head, time.Now()) {
 			continue
 		}
 		keys = append(keys, coord.KeyVersion{Key: key, Version: found})
+		if encoding != nil {
+			if w.encodings == nil {
+				w.encodings = map[string]*coord.Encoding{}
+			}
+			w.encodings[key] = encoding
+		}
 		if found.Stripped {
 			w.hub.expiries.Add(1)
 		}
@@ -369,7 +377,8 @@ func (w *watch) followLocks() (overdue bool) {
 }
 
 func (w *watch) emit(keys []coord.KeyVersion) error {
-	u := coord.WatchUpdate{Keys: keys, Resync: w.listing}
+	u := coord.WatchUpdate{Keys: keys, Encodings: w.encodings, Resync: w.listing}
+	w.encodings = nil
 	if !w.listing {
 		u.Token = append([]byte{}, w.follower.token...)
 	}
