@@ -22,7 +22,7 @@ assert.equal(refused.error.error_code, 'CONDITION_NOT_MET')
 assert.equal(new TextDecoder().decode(await read()), 'new')
 
 const listed = await api.listKeys({ path: { tenant: 'default' }, query: { include_values: true }, throwOnError: true })
-assert.deepEqual(listed.data, { keys: [path.key], values: [btoa('new')] })
+assert.deepEqual(listed.data, { keys: [path.key], values: [btoa('new')], ordered: true })
 await api.deleteValue({ path, throwOnError: true })
 const missing = await api.getValue({ path })
 assert.equal(missing.error.error_code, 'KEY_NOT_FOUND')
