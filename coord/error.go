@@ -20,6 +20,9 @@ var (
 	// ErrKeyNotFound has exactly this text and does not name the key, because clients classify errors by the text.
 	ErrKeyNotFound         = errors.New("key not found")
 	ErrIdempotencyConflict = errors.New("idempotency key was used for another operation or value")
+	// ErrOutcomeUnknown means that a conditional write with an idempotency key may have taken effect, and that the
+	// key's History no longer tells. A retry changes nothing, and gets the same error.
+	ErrOutcomeUnknown = errors.New("outcome unknown")
 	// ErrContention means that an operation kept losing against other operations on the same key.
 	ErrContention             = errors.New("contention")
 	ErrNoQuorum               = errors.New("quorum not reached")

@@ -45,6 +45,7 @@ func TestErrorsOverTheWire(t *testing.T) {
 		{coord.ErrMigrationConflict, codes.FailedPrecondition, "MIGRATION_CONFLICT", "topology"},
 		{fmt.Errorf("read acme/k: %w", coord.ErrKeyNotFound), codes.NotFound, "KEY_NOT_FOUND", "key not found"},
 		{coord.ErrIdempotencyConflict, codes.AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", "idempotency"},
+		{coord.ErrOutcomeUnknown, codes.Unknown, "OUTCOME_UNKNOWN", ""},
 		{quorum, codes.Unavailable, "QUORUM_NOT_REACHED", "1 of 2 required replicas responded: storage-2: replica unavailable"},
 		{coord.ErrOverloaded, codes.ResourceExhausted, "OVERLOADED", ""},
 		{coord.ErrShuttingDown, codes.Unavailable, "SHUTTING_DOWN", ""},

@@ -41,6 +41,9 @@ var (
 	ErrDeadlineExceeded       = errors.New("deadline exceeded")
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
+	// ErrOutcomeUnknown means that a conditional write or an increment has taken effect at most once, and that no
+	// retry can tell whether it has.
+	ErrOutcomeUnknown = errors.New("outcome unknown")
 	// ErrUpgradeUnfinished means that a request needs release 0.2.0 on all processes, and "coordinator upgrade finish".
 	ErrUpgradeUnfinished = errors.New("upgrade not finished")
 	// ErrUnavailable means that the coordinator could not be reached, is silent, or is starting.
@@ -55,6 +58,7 @@ var kinds = map[string]error{
 	"KEY_NOT_FOUND":            ErrKeyNotFound,
 	"TENANT_NOT_FOUND":         ErrTenantNotFound,
 	"IDEMPOTENCY_KEY_CONFLICT": ErrIdempotencyKeyConflict,
+	"OUTCOME_UNKNOWN":          ErrOutcomeUnknown,
 	"CONDITION_NOT_MET":        ErrConditionNotMet,
 	"OUT_OF_BOUNDS":            ErrOutOfBounds,
 	"NOT_A_NUMBER":             ErrNotANumber,

@@ -85,6 +85,7 @@ var verdicts = [...]verdict{
 	{coord.ErrNotInSnapshot, FailedPrecondition, "QUORUM_NOT_REACHED", ""},
 	{coord.ErrSnapshotLost, FailedPrecondition, "SNAPSHOT_LOST", ""},
 	{coord.ErrIdempotencyConflict, AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", "idempotency"},
+	{coord.ErrOutcomeUnknown, Unknown, "OUTCOME_UNKNOWN", ""},
 	{errConditionNotMet, FailedPrecondition, "CONDITION_NOT_MET", ""},
 	{errOutOfBounds, FailedPrecondition, "OUT_OF_BOUNDS", ""},
 	{errNotANumber, FailedPrecondition, "NOT_A_NUMBER", ""},

@@ -60,7 +60,7 @@ func rejection(f *entry.Failure, requestID string) *failure {
 		status, code = http.StatusForbidden, f.Reason
 	case entry.NotFound:
 		status, code = http.StatusNotFound, f.Reason
-	case entry.AlreadyExists, entry.Aborted:
+	case entry.AlreadyExists, entry.Aborted, entry.Unknown: // Proxies would retry OUTCOME_UNKNOWN if the status were 5xx.
 		status, code = http.StatusConflict, f.Reason
 	case entry.FailedPrecondition:
 		status, code = http.StatusPreconditionFailed, f.Reason

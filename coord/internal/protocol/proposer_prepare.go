@@ -80,6 +80,9 @@ func (c *proposer) committed() bool {
 	return t.verdict() == won
 }
 
+// errForgotten ends an operation whose proposal is older than all changes in the key's coord.History.
+var errForgotten = fmt.Errorf("%w: the change got no response, and other clients have changed the key since", coord.ErrNoQuorum)
+
 // decide chooses what the Paxos round proposes, after a majority has promised the round's ballot.
 func (c *proposer) decide(now Instant, fx *Effects) {
 	if c.found.Compare(&c.seen.Head) < 0 {
@@ -100,7 +103,7 @@ func (c *proposer) decide(now Instant, fx *Effects) {
 		case coord.FateApplied:
 			c.applied = i
 		case coord.FateUnknown:
-			c.doubt(fmt.Errorf("%w: the change got no response, and other clients have changed the key since", coord.ErrNoQuorum))
+			c.doubt(errForgotten)
 			return
 		}
 	}

@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
@@ -18,6 +19,22 @@ type idempotentUpdate struct {
 	backoff     time.Duration
 	record      coord.IdempotencyRecord // record is the idempotency record, with the version or rejection chosen for the request.
 	busy        bool                    // busy is set while a call on the idempotency record is in progress.
+	// forgotten is set if the key's history no longer shows the fate of record.Version. The attempt that proposed
+	// the version may still complete the record, so the record is polled until pollUntil.
+	forgotten bool
+	pollUntil Instant
+}
+
+// completionWait is how long an update waits for another attempt to record an outcome that the key has forgotten.
+const completionWait = time.Second
+
+var errOutcomeUnknown = fmt.Errorf("%w: the first attempt got no response, and the key has changed too often since to tell whether it took effect;"+
+	" do not retry, but read the key", coord.ErrOutcomeUnknown)
+
+// poll schedules the next read of the idempotency record.
+func (k *idempotentUpdate) poll(now Instant) {
+	k.backoff = min(max(2*k.backoff, recordPollMin), recordPollMax)
+	k.retryAt = now.Add(k.backoff)
 }
 
 // These constants are the first byte of a response in an idempotency record.
@@ -41,6 +58,9 @@ func (e *Update) followRecord(fx *Effects) {
 	k, c := e.idempotent, &e.proposer
 	switch {
 	case k.busy:
+	case c.stage == proposerEnded && errors.Is(c.err, errForgotten):
+		k.forgotten, k.pollUntil = true, Never
+		c.stage, c.err, fx.Store = proposerIdle, nil, StepReserve
 	case c.stage == proposerVoid:
 		k.busy, fx.Store = true, StepRetract
 	case c.stage == proposerDecided && e.requests[0].state.Load() == requestEnded:
@@ -101,8 +121,12 @@ func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 	case record.Fingerprint != k.fingerprint:
 		c.fail(coord.ErrIdempotencyConflict)
 	case record.State == coord.RecordReserved && record.Attempt != k.attempt:
-		k.backoff = min(max(2*k.backoff, recordPollMin), recordPollMax)
-		k.retryAt = now.Add(k.backoff)
+		k.poll(now)
+	case k.forgotten && record.State == coord.RecordAssigned && record.Version.Compare(&k.record.Version) == 0:
+		k.pollUntil = min(k.pollUntil, now.Add(min(completionWait, time.Duration(c.deadline-now)/2)))
+		if k.poll(now); k.retryAt > k.pollUntil {
+			c.doubt(errOutcomeUnknown)
+		}
 	case record.State == coord.RecordDone, record.State == coord.RecordAssigned && len(record.Response) > 0 && record.Response[0] == responseUnchanged:
 		e.respondFrom(&record)
 		record.State = coord.RecordDone
@@ -110,7 +134,7 @@ func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 		// The result comes from the idempotency record. No hints are made, as the versions seen may be uncommitted.
 		c.hinted = FirstN(len(c.Targets))
 	default:
-		c.hold, c.cleared, c.attempts = true, false, nil
+		k.forgotten, c.hold, c.cleared, c.attempts = false, true, false, nil
 		if record.State == coord.RecordAssigned {
 			k.record, c.attempts = record, []coord.Head{record.Version}
 		}

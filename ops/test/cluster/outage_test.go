@@ -523,3 +523,68 @@ func TestListingAsksReturningNode(t *testing.T) {
 		expect(c, "keys", len(page.Keys), 1)
 	}}.run(t)
 }
+
+// interruptedRecords calls assigned after each assignment, and delays each completion.
+type interruptedRecords struct {
+	coord.Idempotency
+	assigned func()
+	delay    time.Duration
+}
+
+func (r interruptedRecords) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	defer r.assigned()
+	return r.Idempotency.AssignVersion(ctx, key, attempt, version, response)
+}
+
+func (r interruptedRecords) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
+	time.Sleep(r.delay)
+	return r.Idempotency.Complete(ctx, key, version, level)
+}
+
+func TestRetryLearnsItsOutcomeOrIsToldToStop(t *testing.T) {
+	for name, test := range map[string]struct {
+		cut    cluster.Reach // cut is what happens to the first attempt's proposal.
+		others int           // others is the number of increments between the first attempt and its retry.
+		want   error
+	}{
+		"lost proposal, few changes":    {cluster.Silent, 3, nil},
+		"lost responses, few changes":   {cluster.OneWay, 3, nil},
+		"lost proposal, many changes":   {cluster.Silent, 12, coord.ErrOutcomeUnknown},
+		"lost responses, many changes":  {cluster.OneWay, 12, coord.ErrOutcomeUnknown},
+		"late completion, many changes": {cluster.Up, 12, nil},
+	} {
+		t.Run(name, scenario{cluster.Config{}, func(c *cluster.Cluster) {
+			increment := func(co *cluster.Coordinator, id string) error {
+				_, err := co.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
+					Tenant: cluster.Tenant, Key: "k", NeedsValue: true, IdempotencyKey: id,
+					Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
+						return coord.Mutation{Kind: coord.MutationSet, Value: fmt.Appendf(nil, "%s+", found.Value)}, nil
+					},
+					Encode: func(any) []byte { return []byte{} }, Decode: func([]byte) (any, error) { return nil, nil },
+				})
+				return err
+			}
+			var first *cluster.Coordinator
+			first = c.AddCoordinator(func(o *engine.Options) {
+				o.Idempotency = interruptedRecords{o.Idempotency, func() {
+					for _, n := range c.Nodes() {
+						first.Route(n).Set(test.cut)
+					}
+				}, 800 * time.Millisecond}
+			})
+			second := c.Coordinators[0]
+			expect(c, "the first attempt succeeds", increment(first, "order") == nil, test.cut == cluster.Up)
+			for range test.others {
+				c.Must(increment(second, ""))
+			}
+			for range 2 {
+				expectError(c, "retry", increment(second, "order"), test.want)
+			}
+			applied := 1
+			if test.want != nil && test.cut == cluster.Silent {
+				applied = 0
+			}
+			expect(c, "increments", len(c.Get("k")), test.others+applied)
+		}}.run)
+	}
+}

@@ -148,6 +148,7 @@ func TestErrorsAndRetries(t *testing.T) {
 		{"shutting down", coord.ErrShuttingDown, coord.NotApplied, client.ErrShuttingDown, codes.Unavailable, 3, 3, 3},
 		{"tenant", coord.ErrTenantNotFound, coord.NotApplied, client.ErrTenantNotFound, codes.NotFound, 1, 1, 1},
 		{"conflict", coord.ErrIdempotencyConflict, coord.NotApplied, client.ErrIdempotencyKeyConflict, codes.AlreadyExists, 1, 1, 1},
+		{"outcome unknown", coord.ErrOutcomeUnknown, coord.InDoubt, client.ErrOutcomeUnknown, codes.Unknown, 1, 1, 1},
 		{"deadline", coord.ErrDeadlineExceeded, coord.InDoubt, client.ErrDeadlineExceeded, codes.DeadlineExceeded, 1, 1, 1},
 		{"internal", errors.New("bug"), coord.InDoubt, nil, codes.Internal, 1, 1, 1},
 	} {
