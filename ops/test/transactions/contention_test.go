@@ -30,12 +30,15 @@ func repeat(w *world, clients int, step func(client int) error) (stop func()) {
 	}
 }
 
-// againstWriters runs a transaction on keys that b writes without a pause.
-func againstWriters(w *world, req coord.TransactionRequest, keys ...string) {
+// againstWriters runs a transaction n times, on keys that b writes without a pause. The runs share n seconds,
+// because each needs a random number of attempts, and only their sum tells starvation from bad luck.
+func againstWriters(w *world, n int, req coord.TransactionRequest, keys ...string) {
 	defer repeat(w, 2*len(keys), func(i int) error { return w.b.write(keys[i/2], "1", 0) })()
 	time.Sleep(moment / 10)
-	req.Deadline = time.Now().Add(time.Second)
-	w.a.mustTransact(req)
+	req.Deadline = time.Now().Add(time.Duration(n) * time.Second)
+	for range n {
+		w.a.mustTransact(req)
+	}
 }
 
 var contentionScenarios = []scenario{
@@ -56,13 +59,13 @@ var contentionScenarios = []scenario{
 	}},
 	{"plain writes yield to a claim", finds(mutant.NoClaims, mutant.WritesPushIn), func(w *world) {
 		w.a.delay(on("x"), time.Millisecond)
-		againstWriters(w, transfer(), "x")
-		againstWriters(w, snapshot("x", "y"), "x")
+		againstWriters(w, 1, transfer(), "x")
+		againstWriters(w, 1, snapshot("x", "y"), "x")
 	}},
 	{"a claim lasts as long as a slow transaction needs", finds(mutant.ShortClaims), func(w *world) {
 		w.a.delay(on("x"), 15*time.Millisecond)
-		defer repeat(w, 3, func(int) error { _, err := w.a.read("y", coord.Quorum, time.Second); return err })() // the usual round trip stays short
-		againstWriters(w, transfer(), "x")
+		defer repeat(w, 3, func(int) error { _, err := w.a.read("y", coord.Quorum, 4*time.Second); return err })() // the usual round trip stays short
+		againstWriters(w, 4, transfer(), "x")
 	}},
 	{"the operations that have waited for a key run together", nil, func(w *world) {
 		const waiting = 200
