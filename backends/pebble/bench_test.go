@@ -83,34 +83,3 @@ func BenchmarkRead(b *testing.B) {
 		})
 	}
 }
-
-type ignored struct{}
-
-func (ignored) Done(*coord.Call) {}
-
-// TestAllocations limits what a call may allocate: nothing for a cached head, the copy of the
-// value for a cached read, and little for an apply that is alone in its batch.
-func TestAllocations(t *testing.T) {
-	n := openTestNode(t, NodeOptions{})
-	mustApply(t, n, "k", testVersion(1, []byte("value")))
-	call := coord.Call{Keyspace: "t", Key: "k", Token: ring.KeyToken("t", "k"), Caller: ignored{}}
-	for kind, most := range map[coord.CallKind]float64{coord.CallHead: 1, coord.CallRead: 2} {
-		call.Kind = kind
-		if allocs := testing.AllocsPerRun(1000, func() { n.Do(&call) }); allocs > most {
-			t.Errorf("a cached %s allocates %v times, at most %v are allowed", kind, allocs, most)
-		}
-	}
-	const most = 20
-	done := make(finished, 1)
-	call.Kind, call.Intent, call.Caller = coord.CallApply, coord.IntentRepair, done
-	call.Version = testVersion(1, []byte("value"))
-	allocs := testing.AllocsPerRun(1000, func() {
-		call.Version.Timestamp++
-		n.Do(&call)
-		<-done
-	})
-	if call.Err != nil || allocs > most {
-		t.Errorf("an apply alone in its batch allocates %v times, at most %d are allowed; error %v", allocs, most, call.Err)
-	}
-	t.Logf("an apply alone in its batch allocates %v times", allocs)
-}

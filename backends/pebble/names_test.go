@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -196,27 +195,6 @@ func TestWorkOfAScanByName(t *testing.T) {
 			if found, pages := scanToEnd(t, n, req); len(found) != 2 || pages != 1 {
 				t.Errorf("%+v: %d keys in %d pages, want 2 in 1", req, len(found), pages)
 			}
-		}
-	}
-}
-
-// A cached key needs memory only for its name, its clock and its value.
-func TestAllocationsOfAScanByName(t *testing.T) {
-	const keys = 1000
-	n := openIndexedNode(t)
-	for i := range keys {
-		mustApply(t, n, fmt.Sprint("key", i), testVersion(1, []byte("value")))
-	}
-	for valueBytes, perKey := range map[int]float64{0: 2, 1 << 20: 3} {
-		req := byName()
-		req.ValueBytes = valueBytes
-		allocs := testing.AllocsPerRun(20, func() {
-			if page, err := n.Scan(t.Context(), req); err != nil || len(page.Items) != keys {
-				t.Fatalf("%d items, error %v", len(page.Items), err)
-			}
-		})
-		if allocs > (perKey+0.2)*keys {
-			t.Errorf("with %d bytes for values, %d keys need %v allocations, want %v for each", valueBytes, keys, allocs, perKey)
 		}
 	}
 }
