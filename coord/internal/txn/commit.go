@@ -26,6 +26,9 @@ func (g *group) open() error {
 		ctx, cancel := context.WithDeadline(g.ctx, g.recordDeadline())
 		defer cancel()
 		if err := g.m.open(ctx, r); err != nil {
+			if errors.Is(err, context.DeadlineExceeded) && time.Now().Before(g.deadline) {
+				err = errSilent // Only the record's share of the time has passed, not the deadline of a client.
+			}
 			return g.distrustRecord(err)
 		}
 	}
