@@ -51,6 +51,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	}
 	state, err := cluster.New(ctx, cluster.Options{
 		Identity: o.Identity, AutoNodeID: o.AutoNodeID, Metadata: o.Metadata, Connect: o.Connect,
+		Seeds: o.Seeds, LastTopology: o.LastTopology, KeepTopology: o.KeepTopology,
 		Zone: o.Zone, Version: o.Version, Supports: o.Supports, GRPCAddress: o.GRPCAddress, OpsAddress: o.OpsAddress,
 		OperationTimeout: max(o.WriteTimeout, o.ReadTimeout), MaxClockOffset: o.MaxClockOffset,
 		TenantTTL: o.TenantTTL, TenantCacheSize: o.TenantCacheSize, TopologyInterval: o.TopologyInterval,

@@ -25,6 +25,12 @@ type Options struct {
 	Migrate func(context.Context, coord.ClusterVersion) error
 	// Connect opens a storage node without waiting for a response. The Coordinator closes the replica.
 	Connect func(coord.StorageNode) (coord.Replica, error)
+	// Seeds are the configured storage nodes, and LastTopology is the last topology that KeepTopology has received, or
+	// zero. If Metadata does not respond, New asks the nodes of both for the catalog.
+	Seeds        []coord.StorageNode
+	LastTopology coord.Topology
+	// KeepTopology is called with each new topology in use, in order and never concurrently. KeepTopology may be nil.
+	KeepTopology func(coord.Topology)
 
 	// Zone is this process's availability zone, whose healthy replicas are asked first. An empty Zone prefers none.
 	Zone string

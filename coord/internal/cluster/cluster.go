@@ -21,6 +21,10 @@ type Options struct {
 	Metadata   coord.Metadata
 	Connect    func(coord.StorageNode) (coord.Replica, error)
 
+	Seeds        []coord.StorageNode
+	LastTopology coord.Topology
+	KeepTopology func(coord.Topology)
+
 	Zone        string
 	Version     string
 	Supports    coord.ClusterVersions

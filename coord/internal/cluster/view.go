@@ -80,6 +80,9 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 		close(old.replaced)
 	}
 	c.checkZone(&old.Topology, &t)
+	if keep := c.options.KeepTopology; keep != nil && t.Version > 0 {
+		keep(t)
+	}
 	for id, p := range old.Peers {
 		if next.Peers[id] != p {
 			c.retire(p)
