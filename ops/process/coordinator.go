@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/console"
 	"github.com/pairdb/coordinator/ops/internal/faults"
+	"github.com/pairdb/coordinator/ops/internal/opsserver"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
@@ -226,8 +227,8 @@ func (c *coordinator) authorizeOperator() func(http.Handler) http.Handler {
 	}
 }
 
-func (c *coordinator) opsOptions() opsOptions {
-	o := opsOptions{
+func (c *coordinator) opsOptions() opsserver.Options {
+	o := opsserver.Options{
 		Title: "PairDB coordinator " + c.cfg.NodeID, Console: c.console, OnShutdown: c.console.Close, PProf: c.cfg.Metrics.PProf,
 		Browsers: opsPolicy(c.cfg.Metrics.Listen, c.cfg.Metrics.Path, c.cfg.AllowedHosts), Rejections: c.gate.Rejections(),
 	}

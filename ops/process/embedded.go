@@ -30,7 +30,7 @@ func (c *coordinator) openEmbedded(k *core) error {
 	for _, id := range ids {
 		o := pebble.NodeOptions{
 			ID: id, Version: Version(), Dir: filepath.Join(k.cfg.DataDir, id), Sync: !c.dev, InMemory: c.inMemory, Wall: k.wall,
-			MaxOpenFiles: min(maxTables, c.descriptors.tables/len(ids)),
+			MaxOpenFiles: min(maxTables, c.descriptors.Tables/len(ids)),
 			Warn:         func(message string) { c.log.Warn(message, "node_id", id) },
 		}
 		if !c.inMemory {

@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/opsserver"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/auth"
@@ -91,7 +92,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 		rejected := new(rejections.Counter)
 		page.Counter("storage_cross_site_rejections_total", "Requests to the ops port from a page of another origin, or for an unknown host name.",
 			func() uint64 { return rejected.Of(rejections.Ops, rejections.CrossSite) })
-		s.serveOps(operators, opsOptions{
+		s.serveOps(operators, opsserver.Options{
 			Title: "PairDB storage node " + s.opts.ID, Metrics: page, MetricsPath: config.DefaultMetricsPath, PProf: s.opts.PProf,
 			Browsers: opsPolicy(s.opts.OpsListen, config.DefaultMetricsPath, s.opts.AllowedHosts), Rejections: rejected,
 		})
@@ -128,7 +129,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 
 func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 	node, err := pebble.OpenNode(pebble.NodeOptions{
-		ID: s.opts.ID, Version: Version(), Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes, MaxOpenFiles: min(maxTables, s.descriptors.tables), MaxChangeBytes: s.opts.WatchLog << 20,
+		ID: s.opts.ID, Version: Version(), Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes, MaxOpenFiles: min(maxTables, s.descriptors.Tables), MaxChangeBytes: s.opts.WatchLog << 20,
 		Warn: func(message string) { s.log.Warn(message) },
 	})
 	if err != nil {
