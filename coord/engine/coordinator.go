@@ -50,7 +50,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		return nil, fmt.Errorf("coordinator options: %w", err)
 	}
 	state, err := cluster.New(ctx, cluster.Options{
-		Identity: o.Identity, AutoNodeID: o.AutoNodeID, Metadata: o.Metadata, Connect: o.Connect,
+		Identity: o.Identity, NodeID: o.NodeID, Metadata: o.Metadata, Connect: o.Connect,
 		Seeds: o.Seeds, LastTopology: o.LastTopology, KeepTopology: o.KeepTopology,
 		Zone: o.Zone, Version: o.Version, Supports: o.Supports, GRPCAddress: o.GRPCAddress, OpsAddress: o.OpsAddress,
 		OperationTimeout: max(o.WriteTimeout, o.ReadTimeout), MaxClockOffset: o.MaxClockOffset,
@@ -73,7 +73,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	})
 	c.Transactions = txn.New(c.KV, txn.Options{
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, IdempotencyTTL: o.IdempotencyTTL,
-		NodeID: func() string { return state.Identity.Writer().ID }, Wall: state.Clock.Wall, Report: state.Report,
+		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report,
 	})
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: o.Metadata.ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
@@ -93,7 +93,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	detector := isolation.New(state, o.Metadata, o.Events.Isolated)
 	c.lease = &maintenanceLease{
 		metadata: o.Metadata, report: state.Report, isolated: detector.Isolated,
-		holder: o.Identity.Writer.ID + "/" + rand.Text(),
+		holder: state.Identity.Writer().ID + "/" + rand.Text(),
 		tasks:  []task{c.Members.Run, c.Repairs.Run, c.collector.Run},
 	}
 

@@ -88,7 +88,9 @@ func startWithStolenID(t *testing.T, auto bool) (_ *engine.Coordinator, renamed 
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { stolen.Release() })
-		o.Identity.Lost, o.AutoNodeID = lost, auto
+		if o.Identity.Lost = lost; auto {
+			o.NodeID = coord.AutoNodeID
+		}
 		o.Events.Renamed = func(id string) { renamed <- id }
 	})
 	close(lost)

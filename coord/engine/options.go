@@ -13,9 +13,11 @@ import (
 // Options configures a Coordinator. Fields without a default are required.
 type Options struct {
 	// Identity is what Metadata issued to this process. The Coordinator renews the identity, and Close releases the identity.
+	// With a zero Identity, the Coordinator uses a provisional identity until Metadata grants NodeID.
 	Identity coord.Identity
-	// AutoNodeID permits a new node id if another process has taken the current id.
-	AutoNodeID  bool
+	// NodeID is the configured node id. The value coord.AutoNodeID also permits a new id if another process has taken
+	// the current id. The default is the id of Identity.
+	NodeID      string
 	Metadata    coord.Metadata
 	Idempotency coord.Idempotency
 	// Hints stores the versions that replicas have missed. Without Hints, only reads and anti-entropy repair replicas.
@@ -99,8 +101,8 @@ func (o *Options) LeastTombstoneGrace() time.Duration {
 
 func (o *Options) complete() error {
 	var missing []error
-	if o.Identity.Writer.ID == "" {
-		missing = append(missing, errors.New("no Identity"))
+	if o.NodeID = cmp.Or(o.NodeID, o.Identity.Writer.ID); o.NodeID == "" {
+		missing = append(missing, errors.New("no Identity or NodeID"))
 	}
 	if o.Metadata == nil {
 		missing = append(missing, errors.New("no Metadata"))

@@ -35,7 +35,7 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 		return err
 	}
 	options := c.cfg.Engine
-	options.Identity, options.AutoNodeID = k.stores.Identity, c.cfg.NodeID == coord.AutoNodeID
+	options.Identity, options.NodeID = k.stores.Identity, c.cfg.NodeID
 	options.Metadata, options.Hints = k.stores.Metadata, k.stores.Metadata
 	options.Idempotency, options.Migrate = k.stores.Watched, k.stores.Migrate
 	options.Connect = func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) }
@@ -91,7 +91,7 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 		}
 	}
 	e.Renamed = func(id string) {
-		c.log.Warn("another process holds the node id, so this coordinator has taken another one", "node_id", id)
+		c.log.Warn("this coordinator has taken a new node id, because its id was provisional or another process holds it", "node_id", id)
 	}
 	e.ZoneEmpty = func(others []string) {
 		c.log.Warn("no storage node is in the zone of this coordinator, so no replica counts as near", "zone", c.cfg.Engine.Zone, "zones_of_nodes", others)

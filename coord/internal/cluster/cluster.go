@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -16,10 +17,10 @@ import (
 
 // Options configures a Cluster. The fields mean the same as in engine.Options, and have no defaults.
 type Options struct {
-	Identity   coord.Identity
-	AutoNodeID bool
-	Metadata   coord.Metadata
-	Connect    func(coord.StorageNode) (coord.Replica, error)
+	Identity coord.Identity
+	NodeID   string
+	Metadata coord.Metadata
+	Connect  func(coord.StorageNode) (coord.Replica, error)
 
 	Seeds        []coord.StorageNode
 	LastTopology coord.Topology
@@ -72,7 +73,7 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	}
 	startedAt := options.Wall()
 	c.Clock = newClock(options.Wall, func() []*Peer { return c.View().Members })
-	c.HLC = protocol.NewHLC(versionWriter(options.Identity.Writer), c.Clock.Wall, options.MaxClockOffset)
+	c.HLC = protocol.NewHLC(firstWriter(&c.options), c.Clock.Wall, options.MaxClockOffset)
 	c.view.Store(&View{Ring: &ring.Ring{}})
 	t, err := options.Metadata.Topology(ctx)
 	if err = cmp.Or(err, options.Supports.CheckEpoch(t.Epoch)); err != nil {
@@ -82,7 +83,7 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval, Restored: c.catalogRestored, Report: c.Report,
 		Supports: options.Supports, Outdated: c.fail,
 	})
-	c.Identity = &Identity{options: &c.options, catalog: c.catalog, hlc: c.HLC, report: c.Report, startedAt: startedAt, held: options.Identity}
+	c.Identity = &Identity{options: &c.options, catalog: c.catalog, hlc: c.HLC, report: c.Report, startedAt: startedAt, nonce: rand.Text()[:13], held: c.options.Identity}
 	c.Tenants = newTenants(c.catalog, &c.view, c.Refresh, c.Clock, &c.options)
 	if err := c.applyTopology(t); err != nil {
 		return nil, err
