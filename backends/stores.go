@@ -30,6 +30,8 @@ type Options struct {
 	PostgresIdempotency *postgres.IdempotencyOptions
 	// IdempotencyDatabase is the database for PostgresIdempotency; nil means the metadata database.
 	IdempotencyDatabase *postgres.Options
+	// Previous chooses the idempotency store that the cluster is leaving, with the same metadata store, or is nil.
+	Previous *Options
 	// IdempotencyTTL is the TTL of the idempotency store. Lost receives a message when the store has lost records.
 	IdempotencyTTL time.Duration
 	Lost           func(message string)
@@ -64,6 +66,8 @@ type Stores struct {
 	// Watched wraps the store in the field Idempotency and notices lost records, so requests must go through Watched.
 	Watched  *rollback.Detector
 	Identity coord.Identity
+	// Previous is the watched store of Options.Previous, or nil.
+	Previous coord.Idempotency
 
 	metadataWrites, idempotencyWrites writeProbe
 	stopProbes                        context.CancelFunc // stopProbes ends the periodic test writes to the stores, and is nil until they have started.
@@ -126,13 +130,16 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	if err != nil {
 		return fmt.Errorf("take node id %q (-node-id): %w", o.NodeID, err)
 	}
+	if err := s.openPrevious(ctx, &o); err != nil {
+		return err
+	}
 	o.Opening("idempotency", s.pingIdempotency)
 	s.Idempotency, err = Retry(ctx, o.Waiting, "open the idempotency store", func() (coord.Idempotency, error) { return o.openIdempotency(ctx, s.Metadata) })
 	if err != nil {
 		return fmt.Errorf("open the idempotency store: %w", err)
 	}
 	s.Watched = rollback.Watch(rollback.Options{
-		Store: s.Idempotency, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: s.Identity.Writer.ID, Warn: o.Lost,
+		Store: s.Idempotency, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: s.Identity.Writer.ID + o.samplesOf(&o), Warn: o.Lost,
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -272,6 +279,9 @@ func (s *Stores) Close() error {
 		s.probes.Wait()
 	}
 	var errs []error
+	if s.Previous != nil {
+		errs = append(errs, s.Previous.Close())
+	}
 	if s.open.idempotency != nil {
 		errs = append(errs, s.open.idempotency.Close())
 	}

@@ -87,6 +87,7 @@ func (t *Topology) Stamp() TopologyStamp {
 	if m := t.Current(); m != nil {
 		text = fmt.Appendln(text, m.ID, m.AcceptLoss, m.AlsoLost, m.Damaged, m.Discarding)
 	}
+	text = append(text, t.Idempotency.Current.ID...)
 	return TopologyStamp{Cluster: t.Cluster, Epoch: t.Epoch, Version: t.Version, Ring: hashOf(text)}
 }
 

@@ -31,6 +31,8 @@ var (
 	ErrShuttingDown           = errors.New("shutting down")
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
+	// ErrOtherIdempotencyStore means that a coordinator's configuration lacks a store that the topology names.
+	ErrOtherIdempotencyStore = fmt.Errorf("%w: this coordinator is configured with another store than the cluster", ErrIdempotencyUnavailable)
 	// ErrWritesRefused means that a store responds, but does not commit writes.
 	ErrWritesRefused = errors.New("a write fails")
 	// ErrDiverged means that the metadata store contradicts the storage nodes.

@@ -72,3 +72,25 @@ type Idempotency interface {
 	Ping(ctx context.Context) error
 	Close() error
 }
+
+// ClusterStore is the ID and the Place of the idempotency store on the storage nodes.
+const ClusterStore = "cluster"
+
+// StoreName identifies an idempotency store. The zero value names no store.
+type StoreName struct {
+	// ID is a random id that the store itself keeps, and is the same at every address of the store.
+	ID string `json:"id"`
+	// Place is the product and the address, without credentials, by which the store was reached when it was named.
+	// An empty store at that Place counts as the same store after a loss of its data.
+	Place string `json:"place,omitempty"`
+}
+
+// IdempotencyStores names the stores that all coordinators must use. The value is zero before ClusterVersion2.
+type IdempotencyStores struct {
+	Current StoreName `json:"current"`
+	// Since is the epoch from which Current is the cluster's store.
+	Since uint64 `json:"since"`
+	// Previous is the store before a change, whose records are consulted for at least the time Remaining.
+	Previous  StoreName     `json:"previous,omitzero"`
+	Remaining time.Duration `json:"remaining,omitempty"`
+}

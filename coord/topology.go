@@ -33,6 +33,8 @@ type Topology struct {
 	// Migrations contains the running, the waiting and the most recently ended migrations, oldest first.
 	// At most one migration is in progress.
 	Migrations []Migration `json:"migrations,omitempty"`
+	// Idempotency names the cluster's idempotency store.
+	Idempotency IdempotencyStores `json:"idempotency,omitzero"`
 }
 
 // encodedTopology is the stored form of a Topology. Format is the cluster version of the topology's epoch.

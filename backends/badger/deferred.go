@@ -13,6 +13,10 @@ import (
 
 type recordKey = [idempotency.HashBytes]byte
 
+// maxDeferredLease is the longest reservation that stays in memory. A longer one, such as the reservation that holds
+// the store's name, is meant to outlast the process.
+const maxDeferredLease = 365 * 24 * time.Hour
+
 // deferred holds the idempotency records that are only in memory so far, so that a request needs one sync, not three.
 //
 // A request takes effect at most once because the write's version is durable before any replica receives the version.

@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
 	"github.com/pairdb/coordinator/coord/internal/repair"
+	"github.com/pairdb/coordinator/coord/internal/storename"
 	"github.com/pairdb/coordinator/coord/internal/txn"
 	"github.com/pairdb/coordinator/coord/internal/upgrade"
 	"github.com/pairdb/coordinator/coord/internal/watch"
@@ -33,6 +34,7 @@ type Coordinator struct {
 	Repairs      *repair.Repairer
 	Watches      *watch.Hub
 	Backups      *backup.Service
+	Idempotency  *storename.Selector // Idempotency checks and changes the cluster's idempotency store.
 
 	handoff   *handoff.Handoff
 	collector *gc.Collector
@@ -66,8 +68,13 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		return nil, errors.Join(err, state.Disconnect())
 	}
 	c := &Coordinator{Cluster: state, Tenants: state.Tenants, handoff: hints, level: o.DefaultLevel}
+	stores := storename.Options{Store: storename.NewStore(o.Idempotency, o.IdempotencyPlace), Overlap: o.IdempotencyTTL + o.WriteTimeout}
+	if o.PreviousPlace != "" {
+		stores.Previous = storename.NewStore(o.PreviousIdempotency, o.PreviousPlace)
+	}
+	c.Idempotency = storename.New(state, stores)
 	c.KV = kv.New(state, hints, kv.Options{
-		Idempotency: o.Idempotency, DefaultLevel: o.DefaultLevel,
+		Reserve: c.Idempotency.Reserve, DefaultLevel: o.DefaultLevel,
 		WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
 		TombstoneGrace: o.TombstoneGrace, Events: o.Events,
 	})
@@ -79,7 +86,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		ReplicationFactors: o.Metadata.ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
 	c.Members = rebalance.New(state, c.KV, o.Metadata, rebalance.Options{
-		CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay, Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state) },
+		CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay, Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state, c.Idempotency.NameFirst) },
 	})
 	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
 		StripDelay:     max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset,
@@ -99,11 +106,11 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 
 	running, stop := context.WithCancel(context.Background())
 	c.stop = stop
-	for _, run := range []task{state.Run, hints.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run, c.Backups.Run, detector.Run, c.lease.run} {
+	for _, run := range []task{state.Run, hints.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run, c.Backups.Run, c.Idempotency.Run, detector.Run, c.lease.run} {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })
-	c.background.Go(func() { upgrade.Found(running, state) })
+	c.background.Go(func() { upgrade.Found(running, state, c.Idempotency.NameFirst) })
 	if o.Migrate != nil {
 		c.background.Go(func() { upgrade.Follow(running, state, o.Migrate) })
 	}

@@ -20,6 +20,11 @@ type Options struct {
 	NodeID      string
 	Metadata    coord.Metadata
 	Idempotency coord.Idempotency
+	// IdempotencyPlace says where Idempotency is (see coord.StoreName). PreviousIdempotency and PreviousPlace are the
+	// store that the cluster is leaving, if PreviousPlace is set. The place coord.ClusterStore needs no store.
+	IdempotencyPlace    string
+	PreviousIdempotency coord.Idempotency
+	PreviousPlace       string
 	// Hints stores the versions that replicas have missed. Without Hints, only reads and anti-entropy repair replicas.
 	Hints coord.Hints
 	// Migrate upgrades the stores that do not hold the topology, and may be nil. Migrate runs in the background,

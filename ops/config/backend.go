@@ -203,8 +203,16 @@ func isPostgresURL(s string) bool {
 	return true
 }
 
+// idempotency decodes the blocks idempotency and previous_idempotency. The ttl of the first applies to both.
 func (b *block) idempotency(dst *Idempotency, ttl *time.Duration) {
-	b.backend("idempotency", []string{"redis", "badger", "postgres"}, func(b *block) {
+	b.idempotencyStore("idempotency", dst, func(b *block) { b.duration(ttl, "ttl", time.Second, 30*24*time.Hour) })
+	var previous Idempotency
+	b.idempotencyStore("previous_idempotency", &previous, func(*block) { dst.Previous = &previous })
+}
+
+// idempotencyStore decodes a block that describes an idempotency store, and then passes the block to rest.
+func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block)) {
+	b.backend(kind, []string{"redis", "badger", "postgres"}, func(b *block) {
 		switch b.label {
 		case "redis":
 			r := &redis.Options{MaxRetries: redis.DefaultMaxRetries, PoolSize: redis.DefaultPoolSize, MinIdleConns: 10}
@@ -232,10 +240,10 @@ func (b *block) idempotency(dst *Idempotency, ttl *time.Duration) {
 			b.postgresURL(&dst.Postgres.URL, "url")
 			b.integer(&dst.Postgres.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
 			if t := b.postgresTLS(&dst.Postgres.URL); t != nil && b.attr("url") == nil {
-				b.report(b.opened["idempotency.tls"][0].at, "TLS without url", "idempotency.tls needs idempotency.url; the metadata database is configured by metadata.tls.")
+				b.report(b.opened[kind+".tls"][0].at, "TLS without url", kind+".tls needs "+kind+".url; the metadata database is configured by metadata.tls.")
 			}
 		}
-		b.duration(ttl, "ttl", time.Second, 30*24*time.Hour)
+		rest(b)
 	})
 }
 

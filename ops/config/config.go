@@ -77,6 +77,17 @@ type Idempotency struct {
 	RedisTLS *certs.Files               // Connections to Redis are plain text if RedisTLS is nil.
 	Badger   *badger.IdempotencyOptions // An empty directory selects the folder "idempotency" in the data directory.
 	Postgres *Postgres                  // An empty URL means the database of the metadata store.
+	// Previous is the block previous_idempotency, the store that the cluster is leaving, or nil.
+	Previous *Idempotency
+}
+
+// Blocks returns the configured stores by the name of their block.
+func (i *Idempotency) Blocks() map[string]*Idempotency {
+	blocks := map[string]*Idempotency{"idempotency": i}
+	if i.Previous != nil {
+		blocks["previous_idempotency"] = i.Previous
+	}
+	return blocks
 }
 
 // Postgres is a PostgreSQL database. The URLs are kept outside the field Pool, so that printing a Config shows no password.

@@ -131,9 +131,11 @@ func (d *decoder) finish(c *Config, address postgresAddress) {
 		}
 		c.Metadata.Postgres.URL = url
 	}
-	if p := c.Idempotency.Postgres; p != nil && p.URL.Empty() && c.Metadata.Postgres == nil {
-		for _, b := range d.opened["idempotency"] {
-			d.report(b.at, "Missing url", "idempotency.url may be omitted only if metadata is in postgres, too.")
+	for kind, store := range c.Idempotency.Blocks() {
+		if p := store.Postgres; p != nil && p.URL.Empty() && c.Metadata.Postgres == nil {
+			for _, b := range d.opened[kind] {
+				d.report(b.at, "Missing url", kind+".url may be omitted only if metadata is in postgres, too.")
+			}
 		}
 	}
 	if c.DataDir != "" {
@@ -167,8 +169,13 @@ func (c *Config) InDataDir(dir string) *Config {
 	if out.Metadata.SQLite != nil && out.Metadata.SQLite.Path == "" {
 		out.Metadata.SQLite = &sqlite.Options{Path: filepath.Join(dir, "metadata.db")}
 	}
-	if out.Idempotency.Badger != nil && out.Idempotency.Badger.Dir == "" {
-		out.Idempotency.Badger = &badger.IdempotencyOptions{Dir: filepath.Join(dir, "idempotency")}
+	if previous := out.Idempotency.Previous; previous != nil {
+		out.Idempotency.Previous = new(*previous)
+	}
+	for _, store := range out.Idempotency.Blocks() {
+		if store.Badger != nil && store.Badger.Dir == "" {
+			store.Badger = &badger.IdempotencyOptions{Dir: filepath.Join(dir, "idempotency")}
+		}
 	}
 	return &out
 }

@@ -38,6 +38,10 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	options.Identity, options.NodeID = k.stores.Identity, c.cfg.NodeID
 	options.Metadata, options.Hints = k.stores.Metadata, k.stores.Metadata
 	options.Idempotency, options.Migrate = k.stores.Watched, k.stores.Migrate
+	stores := storeOptions(k.cfg, c.guard, c.health, c.log)
+	if options.IdempotencyPlace = stores.Place(); stores.Previous != nil {
+		options.PreviousIdempotency, options.PreviousPlace = k.stores.Previous, stores.Previous.Place()
+	}
 	options.Connect = func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) }
 	options.Version, options.GRPCAddress, options.OpsAddress = Version(), clients, operators
 	options.Wall, options.Events = k.wall, c.engineEvents(c.server)

@@ -23,8 +23,8 @@ type guard struct {
 	Redis   func(net.Conn) net.Conn          // Redis secures connections from Redis clients.
 	HTTP    func(net.Conn) net.Conn          // HTTP secures connections to the HTTP API.
 	Traces  credentials.TransportCredentials // Traces secures connections to the trace collector.
-	// DialRedis connects with TLS to the Redis server that stores idempotency records.
-	DialRedis func(ctx context.Context, network, address string) (net.Conn, error)
+	// DialRedis connects with TLS to the Redis servers that store idempotency records, by the name of their block.
+	DialRedis map[string]func(ctx context.Context, network, address string) (net.Conn, error)
 
 	// Tokens verifies bearer tokens.
 	Tokens *auth.Verifier
@@ -69,12 +69,15 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 		}
 		g.Storage = c
 	}
-	if t := cfg.Idempotency.RedisTLS; t != nil {
-		c, err := g.client("idempotency.tls", *t)
-		if err != nil {
-			return nil, err
+	g.DialRedis = map[string]func(context.Context, string, string) (net.Conn, error){}
+	for kind, store := range cfg.Idempotency.Blocks() {
+		if t := store.RedisTLS; t != nil {
+			c, err := g.client(kind+".tls", *t)
+			if err != nil {
+				return nil, err
+			}
+			g.DialRedis[kind] = c.DialTLS
 		}
-		g.DialRedis = c.DialTLS
 	}
 	for _, t := range cfg.PostgresTLS() {
 		g.certificates = append(g.certificates, t)

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,7 +14,9 @@ import (
 
 // Options configures an Executor. The fields mean the same as in engine.Options, and have no defaults.
 type Options struct {
-	Idempotency    coord.Idempotency
+	// Reserve is coord.Idempotency.Reserve, and also returns the store in which the attempt takes its further steps.
+	Reserve func(context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration) (coord.IdempotencyRecord, coord.Idempotency, error)
+
 	DefaultLevel   coord.Level
 	WriteTimeout   time.Duration
 	ReadTimeout    time.Duration

@@ -162,6 +162,10 @@ func (j *judgement) judgeCatalog() {
 	if err := s.Catalog.Diverged; err != nil {
 		j.add(Failing, "The metadata store contradicts the storage nodes.", onlyKnownTenants, quote(err.Error()))
 	}
+	if err := s.IdempotencyRejection; err != nil {
+		j.add(Failing, "This coordinator cannot use the cluster's idempotency store.", "Writes with an idempotency key are rejected. All other requests work.",
+			quote(err.Error())+". Correct the configuration, or change the cluster's store: `coordinator idempotency switch`")
+	}
 	for _, keyspace := range s.Catalog.Unrecorded {
 		id := coord.TenantOfKeyspace(keyspace)
 		j.add(Degraded, fmt.Sprintf("Storage nodes hold keys of the unknown tenant %q.", id), "The keys are kept, but cannot be read.",
