@@ -123,10 +123,15 @@ type binding struct {
 	since   uint64 // The field since is coord.IdempotencyStores.Since at the time of the reservation.
 }
 
-// AssignVersion treats a reservation from before a change of the store as expired, so that the attempt reserves again.
+// AssignVersion treats a reservation as expired if the topology or a seal shows that the store was changed since,
+// so that the attempt reserves again.
 func (b *binding) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	if b.cluster.View().Topology.Idempotency.Since != b.since {
 		return coord.IdempotencyRecord{}, nil
 	}
-	return b.Idempotency.AssignVersion(ctx, key, attempt, version, response)
+	record, err := b.Idempotency.AssignVersion(ctx, key, attempt, version, response)
+	if record.Version.Writer.ID == sealWriter {
+		record = coord.IdempotencyRecord{}
+	}
+	return record, err
 }
