@@ -193,6 +193,10 @@ idempotency "redis" {
 #   ttl  = "24h"
 # }
 
+# The store that the cluster is leaving, with the attributes of idempotency except
+# ttl. Needed only around "coordinator idempotency switch". Default: none.
+# previous_idempotency "postgres" {}
+
 # Storage nodes to register at start, one block each, labelled with the node's ID.
 # Nodes that are already members are not changed. Nodes that were removed from the
 # cluster stay removed, with a warning. Nodes can also register themselves

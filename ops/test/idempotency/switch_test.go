@@ -51,6 +51,10 @@ func run(t *testing.T, blocks []string, scenario func(*site)) {
 			}
 		}
 		time.Sleep(time.Second)
+		for _, co := range s.Coordinators { // Plain writes work with any store.
+			_, err := co.Engine().KV.Write(s.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "plain"})
+			s.Must(err)
+		}
 		scenario(s)
 	})
 }
@@ -150,8 +154,6 @@ func eachChange(t *testing.T, test func(t *testing.T, from, to string)) {
 func TestOnlyTheNamedStoreIsUsed(t *testing.T) {
 	run(t, []string{"a", "a/2", "b"}, func(s *site) {
 		for _, co := range s.Coordinators {
-			_, err := co.Engine().KV.Write(s.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "plain"})
-			s.Must(err)
 			co.Metadata.Set(cluster.Silent)
 		}
 		before := s.calls.Load()
