@@ -18,7 +18,7 @@ func (o *Options) Place() string {
 	place, address := coord.ClusterStore, ""
 	switch {
 	case o.Badger != nil:
-		address, _ = filepath.Abs(o.Badger.Dir) // Without a working directory, the store cannot be opened either.
+		address, _ = filepath.Abs(o.Badger.Dir) // A path that cannot be resolved cannot be opened either.
 		place = "Badger in " + address
 	case o.Redis != nil:
 		address = strings.Join(slices.Sorted(slices.Values(o.Redis.Addresses)), ",")

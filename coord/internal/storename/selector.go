@@ -98,7 +98,7 @@ func (s *Selector) Reserve(ctx context.Context, key coord.IdempotentRequest, fp 
 			record, err = store.records.AssignVersion(ctx, key, attempt, coord.Head{Timestamp: int64(since), Writer: coord.Writer{ID: sealWriter}}, nil)
 		}
 		switch epoch := uint64(record.Version.Timestamp); {
-		case err != nil, record.State == 0: // Without an error, the reservation has expired before the seal was stored.
+		case err != nil, record.State == 0: // A missing record means that the reservation expired before the seal was stored.
 		case record.Version.Writer.ID != sealWriter:
 			return record, &binding{store.records, s.cluster, since}, nil
 		case epoch > t.Epoch:
