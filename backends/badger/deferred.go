@@ -7,8 +7,8 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 type recordKey = [idempotency.HashBytes]byte

@@ -8,8 +8,8 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 // Idempotency implements coord.Idempotency in a Badger database, for the one coordinator that has the directory

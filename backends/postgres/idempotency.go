@@ -12,9 +12,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 // Reserve implements coord.Idempotency.

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 const (

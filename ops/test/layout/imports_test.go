@@ -11,7 +11,7 @@ import (
 func TestArrowsPointOneWay(t *testing.T) {
 	const module = "github.com/pairdb/coordinator/"
 	const (
-		contract  = ".coord coord/acceptor coord/backoff coord/headcodec coord/keyname ring"
+		contract  = ".coord coord/acceptor coord/backoff coord/headcodec coord/idempotency coord/keyname ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
 		knowledge = decisions + " coord/internal/catalog coord/internal/cluster"
 		tools     = contract + " rpc/collection rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
