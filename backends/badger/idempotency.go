@@ -52,7 +52,7 @@ func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, 
 }
 
 // AssignVersion implements coord.Idempotency.
-func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	if _, err := idempotency.EncodeAssigned(&version, response); err != nil {
 		return coord.IdempotencyRecord{}, err
 	}

@@ -163,7 +163,7 @@ func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, 
 }
 
 // AssignVersion implements coord.Idempotency.
-func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	assigned, err := idempotency.EncodeAssigned(&version, response)
 	if err != nil {
 		return coord.IdempotencyRecord{}, err

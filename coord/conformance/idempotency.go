@@ -111,7 +111,7 @@ func (c *recordCase) reserve(attempt int) coord.IdempotencyRecord {
 
 func (c *recordCase) assign(attempt int, version coord.Head) coord.IdempotencyRecord {
 	c.t.Helper()
-	record, err := c.store.AssignVersion(c.ctx, recorded, attemptID(attempt), version, responseOf(&version))
+	record, err := c.store.AssignVersion(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), version, responseOf(&version))
 	if err != nil {
 		c.t.Fatalf("assignment: %v", err)
 	}

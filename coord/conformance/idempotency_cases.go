@@ -272,7 +272,7 @@ func concurrentAssignments(c *recordCase) {
 			attempt = n // this attempt has not reserved
 		}
 		version := assigned(n)
-		return c.store.AssignVersion(c.ctx, recorded, attemptID(attempt), version, responseOf(&version))
+		return c.store.AssignVersion(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), version, responseOf(&version))
 	})
 	final := c.reserve(999)
 	if final.State != coord.RecordAssigned || final.Attempt != attemptID(1) {

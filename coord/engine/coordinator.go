@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/isolation"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
+	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/internal/repair"
 	"github.com/pairdb/coordinator/coord/internal/storename"
 	"github.com/pairdb/coordinator/coord/internal/txn"
@@ -35,6 +36,7 @@ type Coordinator struct {
 	Watches      *watch.Hub
 	Backups      *backup.Service
 	Idempotency  *storename.Selector // Idempotency checks and changes the cluster's idempotency store.
+	Records      coord.Idempotency   // Records is the idempotency store on the storage nodes, whether or not requests use that store.
 
 	handoff   *handoff.Handoff
 	collector *gc.Collector
@@ -68,18 +70,18 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		return nil, errors.Join(err, state.Disconnect())
 	}
 	c := &Coordinator{Cluster: state, Tenants: state.Tenants, handoff: hints, level: o.DefaultLevel}
-	stores := storename.Options{Store: storename.NewStore(o.Idempotency, o.IdempotencyPlace), Overlap: o.IdempotencyTTL + o.WriteTimeout}
-	if o.PreviousPlace != "" {
-		stores.Previous = storename.NewStore(o.PreviousIdempotency, o.PreviousPlace)
+	keys := kv.Options{
+		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
+		TombstoneGrace: o.TombstoneGrace, Events: o.Events, Nested: true,
 	}
-	c.Idempotency = storename.New(state, stores)
-	c.KV = kv.New(state, hints, kv.Options{
-		Reserve: c.Idempotency.Reserve, DefaultLevel: o.DefaultLevel,
-		WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
-		TombstoneGrace: o.TombstoneGrace, Events: o.Events,
-	})
+	// The steps on records have their own Executor, which shares no queue with requests, and charges no tenant.
+	steps, receipts := kv.New(state, hints, keys), receipt.Lifetime{TTL: o.IdempotencyTTL, Version: c.ClusterVersion}
+	c.Records = receipt.NewStore(steps, receipts)
+	c.Idempotency = storename.New(state, o.stores(c.Records))
+	keys.Reserve, keys.Nested = c.Idempotency.Reserve, false
+	c.KV = kv.New(state, hints, keys)
 	c.Transactions = txn.New(c.KV, txn.Options{
-		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, IdempotencyTTL: o.IdempotencyTTL,
+		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, Receipts: receipts,
 		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report,
 	})
 	c.Repairs = repair.New(state, c.KV, repair.Options{
@@ -89,6 +91,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay, Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state, c.Idempotency.NameFirst) },
 	})
 	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
+		Receipts:       receipts,
 		StripDelay:     max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset,
 		TombstoneGrace: o.TombstoneGrace, PurgeDelay: o.TenantTTL + o.WriteTimeout + coord.MessageLifetime,
 	})
@@ -106,7 +109,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 
 	running, stop := context.WithCancel(context.Background())
 	c.stop = stop
-	for _, run := range []task{state.Run, hints.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run, c.Backups.Run, c.Idempotency.Run, detector.Run, c.lease.run} {
+	for _, run := range []task{state.Run, hints.Run, steps.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run, c.Backups.Run, c.Idempotency.Run, detector.Run, c.lease.run} {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/storename"
 )
 
 // Options configures a Coordinator. Fields without a default are required.
@@ -17,8 +18,9 @@ type Options struct {
 	Identity coord.Identity
 	// NodeID is the configured node id. The value coord.AutoNodeID also permits a new id if another process has taken
 	// the current id. The default is the id of Identity.
-	NodeID      string
-	Metadata    coord.Metadata
+	NodeID   string
+	Metadata coord.Metadata
+	// Idempotency keeps the idempotency records. The default is the store on the storage nodes, Coordinator.Records.
 	Idempotency coord.Idempotency
 	// IdempotencyPlace says where Idempotency is (see coord.StoreName). PreviousIdempotency and PreviousPlace are the
 	// store that the cluster is leaving, if PreviousPlace is set. The place coord.ClusterStore needs no store.
@@ -65,7 +67,7 @@ type Options struct {
 
 	// RepairInterval is the approximate duration of one round of the continuous anti-entropy. The default is 1 min.
 	RepairInterval time.Duration
-	// IdempotencyTTL is how long the Idempotency store keeps a record. The default is coord.DefaultIdempotencyTTL.
+	// IdempotencyTTL is how long records and receipts are kept. The default is coord.DefaultIdempotencyTTL.
 	IdempotencyTTL time.Duration
 	// TombstoneGrace is how long all replicas must have held a tombstone before garbage collection. The default exceeds
 	// the minimum, LeastTombstoneGrace, by 1/24 and at most an hour, so that daily backups can be incremental.
@@ -104,6 +106,21 @@ func (o *Options) LeastTombstoneGrace() time.Duration {
 	return max(o.HintLifetime, o.IdempotencyTTL) + o.WriteTimeout + coord.MessageLifetime
 }
 
+// stores returns the configured idempotency stores, given the store on the storage nodes.
+func (o *Options) stores(onNodes coord.Idempotency) storename.Options {
+	at := func(store coord.Idempotency, place string) *storename.Store {
+		if store == nil {
+			store, place = onNodes, coord.ClusterStore
+		}
+		return storename.NewStore(store, place)
+	}
+	stores := storename.Options{Store: at(o.Idempotency, o.IdempotencyPlace), Overlap: o.IdempotencyTTL + o.WriteTimeout}
+	if o.PreviousPlace != "" {
+		stores.Previous = at(o.PreviousIdempotency, o.PreviousPlace)
+	}
+	return stores
+}
+
 func (o *Options) complete() error {
 	var missing []error
 	if o.NodeID = cmp.Or(o.NodeID, o.Identity.Writer.ID); o.NodeID == "" {
@@ -111,9 +128,6 @@ func (o *Options) complete() error {
 	}
 	if o.Metadata == nil {
 		missing = append(missing, errors.New("no Metadata"))
-	}
-	if o.Idempotency == nil {
-		missing = append(missing, errors.New("no Idempotency"))
 	}
 	if o.Connect == nil {
 		missing = append(missing, errors.New("no Connect"))

@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/backends/redis"
 	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/backends/sqlite"
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
@@ -212,8 +213,10 @@ func (b *block) idempotency(dst *Idempotency, ttl *time.Duration) {
 
 // idempotencyStore decodes a block that describes an idempotency store, and then passes the block to rest.
 func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block)) {
-	b.backend(kind, []string{"redis", "badger", "postgres"}, func(b *block) {
+	b.backend(kind, []string{coord.ClusterStore, "redis", "badger", "postgres"}, func(b *block) {
 		switch b.label {
+		case coord.ClusterStore:
+			*dst = Idempotency{Cluster: true}
 		case "redis":
 			r := &redis.Options{MaxRetries: redis.DefaultMaxRetries, PoolSize: redis.DefaultPoolSize, MinIdleConns: 10}
 			*dst = Idempotency{Redis: r}

@@ -73,6 +73,7 @@ type Metadata struct {
 
 // Idempotency selects the store of idempotency records: exactly one backend is set.
 type Idempotency struct {
+	Cluster  bool // Cluster keeps the records on the storage nodes.
 	Redis    *redis.Options
 	RedisTLS *certs.Files               // Connections to Redis are plain text if RedisTLS is nil.
 	Badger   *badger.IdempotencyOptions // An empty directory selects the folder "idempotency" in the data directory.

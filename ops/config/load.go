@@ -117,7 +117,7 @@ func (d *decoder) stores(c *Config, present map[string]bool, src Source, end hcl
 			c.Idempotency.Badger = &badger.IdempotencyOptions{}
 		} else {
 			missing("Missing idempotency block",
-				`Configure the store for idempotency keys: idempotency "redis" { ... }, "postgres" or "badger".`)
+				`Configure the store for idempotency keys: idempotency "cluster" {}, "redis", "postgres" or "badger".`)
 		}
 	}
 }
@@ -131,6 +131,7 @@ func (d *decoder) finish(c *Config, address postgresAddress) {
 		}
 		c.Metadata.Postgres.URL = url
 	}
+	c.Gate.RecordsCount = c.Idempotency.Cluster
 	for kind, store := range c.Idempotency.Blocks() {
 		if p := store.Postgres; p != nil && p.URL.Empty() && c.Metadata.Postgres == nil {
 			for _, b := range d.opened[kind] {

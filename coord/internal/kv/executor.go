@@ -23,6 +23,8 @@ type Options struct {
 	AwaitRepair    bool
 	TombstoneGrace time.Duration
 	Events         coord.Events
+	// Nested is set if the operations are steps of another Executor's operations, and so must run during a shutdown too.
+	Nested bool
 }
 
 // Executor runs operations on keys. An Executor is safe for concurrent use.

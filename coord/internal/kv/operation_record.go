@@ -24,7 +24,7 @@ func (o *operation) store(step protocol.StoreStep, records coord.Idempotency) {
 			return err
 		})
 	case protocol.StepAssignVersion:
-		record, err = records.AssignVersion(ctx, o.record, a.Attempt, a.Version, a.Response)
+		record, err = records.AssignVersion(ctx, o.record, a.Fingerprint, a.Attempt, a.Version, a.Response)
 	case protocol.StepComplete:
 		err = records.Complete(ctx, o.record, a.Version, a.Level)
 	case protocol.StepRelease:

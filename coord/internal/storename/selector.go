@@ -95,7 +95,7 @@ func (s *Selector) Reserve(ctx context.Context, key coord.IdempotentRequest, fp 
 		}
 		record, err := store.records.Reserve(ctx, key, fp, attempt, lease)
 		if err == nil && sealing && record.State == coord.RecordReserved && record.Attempt == attempt {
-			record, err = store.records.AssignVersion(ctx, key, attempt, coord.Head{Timestamp: int64(since), Writer: coord.Writer{ID: sealWriter}}, nil)
+			record, err = store.records.AssignVersion(ctx, key, fp, attempt, coord.Head{Timestamp: int64(since), Writer: coord.Writer{ID: sealWriter}}, nil)
 		}
 		switch epoch := uint64(record.Version.Timestamp); {
 		case err != nil, record.State == 0: // A missing record means that the reservation expired before the seal was stored.
@@ -125,11 +125,11 @@ type binding struct {
 
 // AssignVersion treats a reservation as expired if the topology or a seal shows that the store was changed since,
 // so that the attempt reserves again.
-func (b *binding) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (b *binding) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	if b.cluster.View().Topology.Idempotency.Since != b.since {
 		return coord.IdempotencyRecord{}, nil
 	}
-	record, err := b.Idempotency.AssignVersion(ctx, key, attempt, version, response)
+	record, err := b.Idempotency.AssignVersion(ctx, key, fp, attempt, version, response)
 	if record.Version.Writer.ID == sealWriter {
 		record = coord.IdempotencyRecord{}
 	}

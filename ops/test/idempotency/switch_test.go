@@ -82,14 +82,14 @@ func (o observed) Reserve(ctx context.Context, key coord.IdempotentRequest, fp c
 	return o.Idempotency.Reserve(ctx, key, fp, attempt, lease)
 }
 
-func (o observed) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (o observed) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	if key.Tenant != "" {
 		o.site.calls.Add(1)
 		if f := o.site.beforeAssign.Swap(nil); f != nil {
 			(*f)()
 		}
 	}
-	return o.Idempotency.AssignVersion(ctx, key, attempt, version, response)
+	return o.Idempotency.AssignVersion(ctx, key, fp, attempt, version, response)
 }
 
 func (s *site) restart(i int, places string) {
