@@ -24,7 +24,7 @@ type Options struct {
 	SQLite   *sqlite.Options
 	Postgres *postgres.Options
 
-	// Badger, Redis or PostgresIdempotency keeps the idempotency records.
+	// Badger, Redis or PostgresIdempotency keeps the idempotency records. Without any, the storage nodes do.
 	Badger              *badger.IdempotencyOptions
 	Redis               *redis.Options
 	PostgresIdempotency *postgres.IdempotencyOptions
@@ -64,6 +64,7 @@ type Stores struct {
 	Metadata    Metadata
 	Idempotency coord.Idempotency
 	// Watched wraps the store in the field Idempotency and notices lost records, so requests must go through Watched.
+	// Both fields are nil if the storage nodes keep the records.
 	Watched  *rollback.Detector
 	Identity coord.Identity
 	// Previous is the watched store of Options.Previous, or nil.
@@ -133,6 +134,12 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	if err := s.openPrevious(ctx, &o); err != nil {
 		return err
 	}
+	if o.Place() == coord.ClusterStore { // The engine keeps the records, and the storage nodes' health is the store's.
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.startProbes(&o)
+		return nil
+	}
 	o.Opening("idempotency", s.pingIdempotency)
 	s.Idempotency, err = Retry(ctx, o.Waiting, "open the idempotency store", func() (coord.Idempotency, error) { return o.openIdempotency(ctx, s.Metadata) })
 	if err != nil {
@@ -157,7 +164,7 @@ func (s *Stores) startProbes(o *Options) {
 	if o.SQLite == nil || !o.InMemory {
 		s.probes.Go(func() { s.metadataWrites.run(ctx, writeCheckpoint(s.Metadata, id)) })
 	}
-	if o.Badger == nil {
+	if o.Badger == nil && s.Idempotency != nil {
 		s.probes.Go(func() { s.idempotencyWrites.run(ctx, writeRecords(s.Idempotency, id)) })
 	}
 }

@@ -37,7 +37,9 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	options := c.cfg.Engine
 	options.Identity, options.NodeID = k.stores.Identity, c.cfg.NodeID
 	options.Metadata, options.Hints = k.stores.Metadata, k.stores.Metadata
-	options.Idempotency, options.Migrate = k.stores.Watched, k.stores.Migrate
+	if options.Migrate = k.stores.Migrate; k.stores.Watched != nil {
+		options.Idempotency = k.stores.Watched
+	}
 	stores := storeOptions(k.cfg, c.guard, c.health, c.log)
 	if options.IdempotencyPlace = stores.Place(); stores.Previous != nil {
 		options.PreviousIdempotency, options.PreviousPlace = k.stores.Previous, stores.Previous.Place()

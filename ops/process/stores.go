@@ -59,6 +59,8 @@ func products(cfg *config.Config) map[string]string {
 		names["metadata"] = "Postgres"
 	}
 	switch {
+	case cfg.Idempotency.Cluster:
+		delete(names, "idempotency")
 	case cfg.Idempotency.Redis != nil:
 		names["idempotency"] = "Redis"
 	case cfg.Idempotency.Postgres != nil:
@@ -87,7 +89,9 @@ func measureStores(page *metrics.Set, current func() *backends.Stores) {
 		_, bytes := current().Metadata.Traffic()
 		return uint64(bytes)
 	})
-	page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", func() uint64 { return current().Watched.Losses() })
+	if s.Watched != nil {
+		page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", func() uint64 { return current().Watched.Losses() })
+	}
 	if store, ok := s.Metadata.(*postgres.Store); ok {
 		page.Pool("metadata", store.PoolStats)
 	}
