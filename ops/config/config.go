@@ -48,6 +48,7 @@ type Config struct {
 	VirtualNodes  int                 // VirtualNodes is the default number of ring tokens of a storage node.
 	EmbeddedNodes int                 // EmbeddedNodes is the number of storage nodes inside this process.
 	StorageTLS    *certs.Files        // Connections to storage nodes are plain text if StorageTLS is nil.
+	OwnNode       *OwnNode            // OwnNode is nil without the flag -storage-node.
 
 	Auth      *auth.Options // Requests need no token if Auth is nil.
 	AuditFile string        // Administrators' operations go to the process's log if AuditFile is empty.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/badger"
 	"github.com/pairdb/coordinator/backends/sqlite"
+	"github.com/pairdb/coordinator/coord"
 )
 
 // Source says where a configuration comes from. In order of precedence:
@@ -79,6 +80,9 @@ func parse(src Source, text []byte) (*Config, error) {
 		const free = "127.0.0.1:0"
 		c.Server.Listen, c.Metrics.Listen, c.Redis.Listen, c.HTTP.Listen, c.Logging.Level = free, free, free, free, "warn"
 	}
+	if src.Flags.StorageNode != "" {
+		c.NodeID = coord.AutoNodeID // All machines have the same file.
+	}
 	address := top.file(c)
 	d.stores(c, present, src, end)
 	if src.Env != nil {
@@ -87,6 +91,7 @@ func parse(src Source, text []byte) (*Config, error) {
 	d.flags(c, src.Flags)
 	d.finish(c, address)
 	d.exposed(c, src)
+	d.ownNode(c, src.Flags)
 	if len(d.faults) > 0 {
 		d.faults.sort()
 		return nil, d.faults

@@ -46,6 +46,7 @@ type coordinator struct {
 	server             *api.Server
 	stopOthers         func(context.Context) error
 	messages           storage.Messages
+	node               *storageNode // node is nil without the flag -storage-node.
 
 	core      atomic.Pointer[core]
 	replacing sync.Mutex // replacing is held while the stores and the engine are replaced by a reset, or closed.
@@ -74,7 +75,9 @@ func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, 
 	if err != nil {
 		return err
 	}
-	limitMemory(c.log)
+	if c.cfg.OwnNode == nil {
+		limitMemory(c.log)
+	}
 	if ctx = c.handleSignals(ctx, c.dev); source.Test {
 		ctx = untilClosed(ctx, stdin)
 	}
@@ -109,6 +112,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	if err := c.makeDataDir(); err != nil {
 		return err
 	}
+	c.node = newOwnNode(c.process, c.cfg)
 	k := c.newCore(c.cfg)
 	c.core.Store(k)
 	for _, warning := range c.cfg.Warnings {
@@ -133,7 +137,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	}
 	c.protect(c.guard)
 	c.metrics = metrics.New(Version(), Commit())
-	c.measureHealth(&c.metrics.Page, "coordinator")
+	measureHealth(&c.metrics.Page, c.health, "coordinator")
 	c.judge.Observer = verdict.Observer{
 		Health: c.health, Products: products(c.cfg), Failed: func() uint64 { return c.metrics.Snapshot().Failed },
 		Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
@@ -172,6 +176,9 @@ func (c *coordinator) start(ctx context.Context) error {
 	if c.stopOthers, err = c.serveOthers(others, connections); err != nil {
 		return err
 	}
+	if err := c.serveOwnNode(); err != nil {
+		return err
+	}
 	c.onClose("state", c.closeCore)
 	if err := c.openStores(ctx, k, c.health.Check); err != nil {
 		if ctx.Err() != nil {
@@ -186,6 +193,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		}
 		return err
 	}
+	c.joinOwnNode(k)
 	c.server.Ready()
 	where := []any{"node_id", k.stores.Identity.Writer.ID, "grpc", c.addresses.GRPC, "ops", c.addresses.Ops, "version", Version()}
 	if others.redis != nil {
@@ -241,6 +249,9 @@ func (c *coordinator) opsOptions() opsserver.Options {
 		if authorize := c.authorizeOperator(); authorize != nil {
 			o.Dev = authorize(o.Dev)
 		}
+	}
+	if c.node != nil { // Orchestrators probe this port, and must not stop a second node before this one votes again.
+		o.Ready = c.health.ServeReadyWith(c.node.health)
 	}
 	if c.cfg.Metrics.Enabled {
 		o.Metrics, o.MetricsPath = c.metrics, c.cfg.Metrics.Path

@@ -135,11 +135,12 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 	for _, id := range embeddedIDs(k.cfg) {
 		embedded = append(embedded, coord.StorageNode{ID: id, Host: embeddedHost, VirtualNodes: c.cfg.VirtualNodes})
 	}
+	ours := func(t *coord.Topology) error { return k.checkEmbedded(ctx, t) }
 	for _, n := range embedded {
-		_, err := k.engine.Members.AddNode(ctx, n)
+		_, err := k.engine.Members.AddNodeIf(ctx, n, ours)
 		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // The metadata store contradicts the embedded nodes, so its topology is rebuilt from the nodes automatically.
 			if _, failed := k.engine.Cluster.Recover(ctx, embedded, false); failed == nil {
-				_, err = k.engine.Members.AddNode(ctx, n)
+				_, err = k.engine.Members.AddNodeIf(ctx, n, ours)
 			}
 		}
 		if err != nil {

@@ -20,6 +20,7 @@ import (
 type guard struct {
 	Clients credentials.TransportCredentials // Clients secures incoming gRPC connections.
 	Storage credentials.TransportCredentials // Storage secures connections to storage nodes.
+	Node    credentials.TransportCredentials // Node secures incoming connections to the storage node of -storage-node.
 	Redis   func(net.Conn) net.Conn          // Redis secures connections from Redis clients.
 	HTTP    func(net.Conn) net.Conn          // HTTP secures connections to the HTTP API.
 	Traces  credentials.TransportCredentials // Traces secures connections to the trace collector.
@@ -68,6 +69,13 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 			return nil, err
 		}
 		g.Storage = c
+	}
+	if n := cfg.OwnNode; n != nil && n.TLS.Cert != "" {
+		c, err := g.server("storage.tls of the storage node", n.TLS)
+		if err != nil {
+			return nil, err
+		}
+		g.Node = c
 	}
 	g.DialRedis = map[string]func(context.Context, string, string) (net.Conn, error){}
 	for kind, store := range cfg.Idempotency.Blocks() {

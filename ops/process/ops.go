@@ -21,7 +21,9 @@ const opsShutdownTimeout = time.Second
 
 // serveOps starts the HTTP server for operators, with the health endpoints and the routes in o.
 func (p *process) serveOps(l net.Listener, o opsserver.Options) {
-	o.Live, o.Ready = p.health.ServeLive, p.health.ServeReady
+	if o.Live = p.health.ServeLive; o.Ready == nil {
+		o.Ready = p.health.ServeReady
+	}
 	o.ErrorLog = p.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
 	o.Connections = admission.New(admission.Options{
 		Places: min(opsserver.MaxConnections, p.descriptors.Operators), Protocol: rejections.Ops, Rejections: &p.rejections, Warn: p.log.Warn,
@@ -65,9 +67,9 @@ func (p *process) reloads() reloadEvents {
 
 // measureHealth adds readiness and dependencies to the metrics. The prefix is
 // coordinator or storage.
-func (p *process) measureHealth(page *metrics.Page, prefix string) {
-	page.Health(prefix, func() bool { ready, _ := p.health.Ready(); return ready }, func() []metrics.Dependency {
-		return dependencies(p.health)
+func measureHealth(page *metrics.Page, h *health.Health, prefix string) {
+	page.Health(prefix, func() bool { ready, _ := h.Ready(); return ready }, func() []metrics.Dependency {
+		return dependencies(h)
 	})
 }
 

@@ -41,6 +41,12 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 // no vote until the data is rebuilt. AddNode fails with ErrNodeInUse if the id or the data directory belongs to
 // another node.
 func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun coord.Migration, err error) {
+	return r.AddNodeIf(ctx, n, func(*coord.Topology) error { return nil })
+}
+
+// AddNodeIf is like AddNode, but fails with the error that check returns for the topology to be changed. The check
+// and the change are atomic. The function check may be called several times.
+func (r *Rebalancer) AddNodeIf(ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error) (begun coord.Migration, err error) {
 	if err := topology.CheckNode(n); err != nil {
 		return coord.Migration{}, err
 	}
@@ -50,7 +56,7 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 	}
 	n.UUID = who.UUID
 	err = r.admit(ctx, func(t *coord.Topology, direct bool) (step coord.TopologyStep, err error) {
-		if err := topology.CheckDescription(t, n, who); err != nil {
+		if err := cmp.Or(check(t), topology.CheckDescription(t, n, who)); err != nil {
 			return coord.TopologyStep{}, err
 		}
 		begun = coord.Migration{}
