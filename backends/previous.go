@@ -20,7 +20,7 @@ func (s *Stores) openPrevious(ctx context.Context, o *Options) error {
 		return fmt.Errorf("open the previous idempotency store: %w", err)
 	}
 	s.Previous = rollback.Watch(rollback.Options{
-		Store: store, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: s.Identity.Writer.ID + o.samplesOf(&previous), Warn: o.Lost,
+		Store: store, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: s.name(o) + o.samplesOf(&previous), Warn: o.Lost,
 	})
 	return nil
 }

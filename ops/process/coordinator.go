@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/console"
 	"github.com/pairdb/coordinator/ops/internal/faults"
@@ -188,14 +189,14 @@ func (c *coordinator) start(ctx context.Context) error {
 		return err
 	}
 	if err := c.startFirstCore(ctx, k); err != nil {
-		if errors.Is(err, context.Canceled) && ctx.Err() != nil {
+		if ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, coord.ErrMetadataUnavailable)) {
 			return errInterrupted
 		}
 		return err
 	}
 	c.joinOwnNode(k)
 	c.server.Ready()
-	where := []any{"node_id", k.stores.Identity.Writer.ID, "grpc", c.addresses.GRPC, "ops", c.addresses.Ops, "version", Version()}
+	where := []any{"node_id", k.engine.Cluster.Identity.Writer().ID, "grpc", c.addresses.GRPC, "ops", c.addresses.Ops, "version", Version()}
 	if others.redis != nil {
 		where = append(where, "redis", c.addresses.Redis)
 	}

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/backends"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/internal/lasttopology"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/storage"
@@ -25,7 +27,6 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	if c.traces != nil {
 		remote.StatsHandler = c.traces.ClientHandler()
 	}
-	c.health.Opened()
 	clients, err := reachable(c.clients)
 	if err != nil {
 		return err
@@ -47,11 +48,23 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	options.Connect = func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) }
 	options.Version, options.GRPCAddress, options.OpsAddress = Version(), clients, operators
 	options.Wall, options.Events = k.wall, c.engineEvents(c.server)
-	// The start is retried, because the metadata store may have become unreachable after openStores.
-	k.engine, err = backends.Retry(ctx, waitingFor(c.health, c.log), "load the topology", func() (*engine.Coordinator, error) { return engine.New(ctx, options) })
+	options.Seeds = c.cfg.StorageNodes
+	if k.cfg.Metadata.Postgres != nil && k.cfg.DataDir != "" { // A process with SQLite never starts without the store.
+		file, last := lasttopology.Open(k.cfg.DataDir, func(err error) {
+			c.log.Warn("the last topology is not kept, so a start without the metadata store needs storage_node blocks", "error", err)
+		})
+		k.onClose("last topology", file.Close)
+		options.LastTopology, options.KeepTopology = last, file.Keep
+	}
+	what := "open the metadata store"
+	if len(options.Seeds)+len(options.LastTopology.Nodes) > 0 {
+		what = "reach the metadata store or a majority of the storage nodes"
+	}
+	k.engine, err = backends.Retry(ctx, waitingFor(c.health, c.log), what, func() (*engine.Coordinator, error) { return engine.New(ctx, options) })
 	if err != nil {
 		return err
 	}
+	c.health.Opened()
 	k.onCloseWithin(c.cfg.ShutdownTimeout, "engine", k.engine.Close)
 	k.watch(k.engine.Cluster.Failed())
 	return nil
@@ -69,13 +82,39 @@ func (c *coordinator) startFirstCore(ctx context.Context, k *core) error {
 	c.metrics.Engine(func() coord.Counters { return c.core.Load().engine.Counters() })
 	c.metrics.Migrations(c.runningMigrations)
 	c.attachConsole(k.engine)
-	register := func() (struct{}, error) { return struct{}{}, c.register(ctx, k) }
-	if _, err := backends.Retry(ctx, waitingFor(c.health, c.log), "register storage nodes", register); err != nil {
+	if err := c.registerSoon(ctx, k); err != nil {
 		return err
 	}
 	k.engine.Cluster.AwaitNodes(ctx)
 	c.use(k)
 	c.health.RingLoaded()
+	return nil
+}
+
+// registerSoon calls register until the metadata store responds. If the nodes already form a cluster, an unavailable
+// store does not delay the start, and the attempts continue in the background.
+func (c *coordinator) registerSoon(ctx context.Context, k *core) error {
+	retry := func(ctx context.Context, waiting func(string, error)) error {
+		_, err := backends.Retry(ctx, waiting, "register storage nodes", func() (struct{}, error) { return struct{}{}, c.register(ctx, k) })
+		return err
+	}
+	if len(k.engine.Cluster.View().Members) == 0 {
+		return retry(ctx, waitingFor(c.health, c.log))
+	}
+	if !k.engine.Cluster.Identity.Provisional() {
+		if err := c.register(ctx, k); !errors.Is(err, coord.ErrMetadataUnavailable) {
+			return err
+		}
+	}
+	c.log.Warn("starting without the metadata store; tenants and nodes cannot be changed until it is back")
+	later, stop := context.WithCancel(context.Background())
+	var attempts sync.WaitGroup
+	attempts.Go(func() {
+		if err := retry(later, func(string, error) {}); err != nil && later.Err() == nil {
+			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
+		}
+	})
+	k.onClose("registration of storage nodes", func() error { stop(); attempts.Wait(); return nil })
 	return nil
 }
 

@@ -18,6 +18,7 @@ import (
 // Hints wait in memory so that many can be stored together (see restAfter). A newer version replaces an older
 // version of the same key. When memory gets short, hints are stored sooner. Beyond the limits a hint is dropped,
 // and the hint's range is marked as dirty for anti-entropy to repair. Writes never wait for any of this work.
+// While the store fails, hints are replayed from memory.
 type Handoff struct {
 	options Options
 	cluster *cluster.Cluster
@@ -228,6 +229,7 @@ func (h *Handoff) Run(ctx context.Context) {
 		failing = err != nil && ctx.Err() == nil
 		if failing {
 			h.cluster.Report(ctx, "store hints", err)
+			h.replayPending(ctx)
 			due = time.After(retry.Next())
 			continue
 		}

@@ -133,12 +133,15 @@ func (j *judgement) judgeProcess() {
 		case d.State == "up":
 		case starting && !strings.HasPrefix(j.Reason, "starting: cannot"): // No attempt to open the store has failed yet.
 		case starting:
+			if strings.Contains(j.Reason, "storage nodes") && !j.Running {
+				check += ". A majority of the storage nodes would be enough, but does not respond either."
+			}
 			j.add(Failing, "This coordinator cannot start, because "+what, "It rejects all requests until then.", check)
 			return
 		case d.Name == "idempotency":
 			j.add(Failing, what, "Writes with an idempotency key are rejected. All other requests work.", check)
 		default:
-			j.add(Degraded, what, "Keys of known tenants can be read and written. "+onlyKnownTenants, check)
+			j.add(Degraded, what, "All keys can be read and written. Tenants and nodes cannot be changed, and repairs and migrations wait.", check)
 		}
 	}
 	if starting {
