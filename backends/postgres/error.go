@@ -57,7 +57,11 @@ func isRejected(err error) bool {
 }
 
 // isLasting is isRejected for an open store, which creates its tables again if the database has been replaced.
-func isLasting(err error) bool { return isRejected(err) && code(err) != codeNoTable }
+// A table that a migration's script lacks (the error then has a context in Where) will not appear.
+func isLasting(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && isRejected(err) && (e.Code != codeNoTable || e.Where != "")
+}
 
 // isMisdirected reports whether the server knows no such user, password or
 // database, so that another attempt to connect will fail too.
