@@ -80,6 +80,9 @@ func (co *Coordinator) Start() {
 			ClockCorrected:   func(by time.Duration) { c.Logf("%s corrects its clock by %v", co.ID, by) },
 		},
 	}
+	if c.config.ClusterStore {
+		options.Idempotency = nil
+	}
 	if c.config.Options != nil {
 		c.config.Options(&options)
 	}
