@@ -48,7 +48,8 @@ type Coordinator struct {
 	background sync.WaitGroup
 }
 
-// New loads the topology, and starts to connect to the storage nodes. New fails if the metadata store does not respond.
+// New loads the topology, and starts to connect to the storage nodes. If neither the metadata store
+// nor a majority of the nodes responds, the error wraps coord.ErrMetadataUnavailable.
 func New(ctx context.Context, o Options) (*Coordinator, error) {
 	if err := o.complete(); err != nil {
 		return nil, fmt.Errorf("coordinator options: %w", err)
@@ -85,7 +86,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report,
 	})
 	c.Repairs = repair.New(state, c.KV, repair.Options{
-		ReplicationFactors: o.Metadata.ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
+		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
 	c.Members = rebalance.New(state, c.KV, o.Metadata, rebalance.Options{
 		CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay, Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state, c.Idempotency.NameFirst) },
@@ -97,7 +98,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	})
 	c.Watches = watch.New(state, c.KV, c.Transactions)
 	c.Backups = backup.New(state, c.KV, c.Transactions, backup.Options{
-		Metadata: o.Metadata, ReplicationFactors: o.Metadata.ReplicationFactors, Commit: txn.Commit,
+		Metadata: o.Metadata, ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Commit: txn.Commit,
 		CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace,
 	})
 	detector := isolation.New(state, o.Metadata, o.Events.Isolated)

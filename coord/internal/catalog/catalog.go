@@ -20,6 +20,8 @@ type Options struct {
 	Interval time.Duration
 	// Restored is called after the metadata store has been restored from the storage nodes.
 	Restored func(coord.Recovery)
+	// Learned receives the topology after each read without the metadata store, and the ids of the tenants that have changed.
+	Learned func(t coord.Topology, changed []string) error
 	// Supports is the range of cluster versions that this build supports. Outdated is called once if the cluster
 	// turns out to have a newer version.
 	Supports coord.ClusterVersions
@@ -39,14 +41,14 @@ type Catalog struct {
 	wake         chan struct{} // wake (capacity 1) makes Run compare the metadata store with the storage nodes now.
 	escalation   chan struct{} // escalation is a lock (capacity 1) that allows one Catalog.escalate at a time.
 	restorations atomic.Uint64
-	outage       atomic.Bool // outage is set if the last AcquireLease has failed, so the metadata store may be down.
+	outage       atomic.Bool // outage is set if a call has failed since the last successful AcquireLease, so the metadata store may be down.
 }
 
-// New returns a Catalog. loaded is the topology that was just read from the store.
-func New(loaded coord.Topology, options Options) *Catalog {
+// New returns a Catalog, whose first call must be Load.
+func New(options Options) *Catalog {
 	guard := &versionGuard{Metadata: options.Store, supports: options.Supports, outdated: options.Outdated}
 	c := &Catalog{Metadata: guard, guard: guard, options: options, wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1)}
-	c.memory.seen = state{topology: loaded, tenants: map[string]coord.TenantRecord{}}
+	c.memory.seen = state{tenants: map[string]coord.TenantRecord{}}
 	c.memory.replicated = map[string]bool{}
 	return c
 }
@@ -128,7 +130,7 @@ func (c *Catalog) Stats() coord.CatalogStats {
 	return coord.CatalogStats{Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Unrecorded: c.memory.unrecorded}
 }
 
-// memory holds the newest topology and tenant records that this coordinator has seen in the metadata store.
+// memory holds the newest topology and tenant records that this coordinator has seen in the metadata store or on the nodes.
 type memory struct {
 	mu         sync.Mutex
 	seen       state

@@ -200,12 +200,7 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 	for _, m := range next.Migrations {
 		// The topology may show a new replication factor that the tenant's record lacks, so the record is updated to match.
 		k.known.learn(stored.tenants[m.Tenant])
-		record := k.known.tenants[m.Tenant]
-		if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted && record.Since <= m.Joint &&
-			record.Covers(m.Keyspace) && !record.Deletes(m.Keyspace) {
-			record.ReplicationFactor, record.Since = m.To, m.Joint+1
-			k.known.learn(record)
-		}
+		k.known.learn(resized(k.known.tenants[m.Tenant], &m))
 	}
 	return coord.Restoration{Replaces: stored.topology.Version, Topology: next, Tenants: k.known.beyond(stored)}
 }

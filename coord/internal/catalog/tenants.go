@@ -9,10 +9,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// UsableTenant returns a tenant whose keys may be read and written: the storage nodes have the tenant's record,
-// and no node that responded has a later record. The error is a *coord.QuorumError if no node responds, or if the
-// store lacks the tenant and no majority confirms the absence.
-func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, error) {
+// usableTenant is Reader.UsableTenant with the metadata store. The error is a *coord.QuorumError if no node responds,
+// or if the store lacks the tenant and no majority confirms the absence.
+func (c *Catalog) usableTenant(ctx context.Context, id string) (coord.Tenant, error) {
 	for range maxSteps {
 		seen, trusted := c.memory.tenant(id)
 		t, err := c.Metadata.Tenant(ctx, id)
@@ -56,17 +55,6 @@ func (m *memory) tenant(id string) (r coord.TenantRecord, trusted bool) {
 	r = m.seen.tenants[id]
 	replicated, used := m.replicated[id]
 	return r, replicated || !used && r.ID == "" && m.complete
-}
-
-// Record returns the record of a keyspace's tenant id, or the zero record. Record does no I/O if
-// the keyspace is known to be deleted.
-func (c *Catalog) Record(ctx context.Context, keyspace string) (coord.TenantRecord, error) {
-	id := coord.TenantOfKeyspace(keyspace)
-	if seen, _ := c.memory.tenant(id); seen.Deletes(keyspace) {
-		return seen, nil
-	}
-	stored, err := scope{tenant: id}.list(ctx, c.Metadata.TenantRecords)
-	return stored[id], err
 }
 
 // UnrecordedFactor is the replication factor that is assumed for a keyspace without a tenant record.

@@ -65,7 +65,7 @@ type Cluster struct {
 }
 
 // New loads the topology and starts to connect to the storage nodes, without waiting for a connection.
-// New fails if the metadata store does not respond.
+// New fails if neither the metadata store nor a majority of the nodes responds.
 func New(ctx context.Context, options Options) (*Cluster, error) {
 	c := &Cluster{
 		InFlight: InFlight{idle: make(chan struct{}, 1)},
@@ -75,18 +75,22 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	c.Clock = newClock(options.Wall, func() []*Peer { return c.View().Members })
 	c.HLC = protocol.NewHLC(firstWriter(&c.options), c.Clock.Wall, options.MaxClockOffset)
 	c.view.Store(&View{Ring: &ring.Ring{}})
-	t, err := options.Metadata.Topology(ctx)
-	if err = cmp.Or(err, options.Supports.CheckEpoch(t.Epoch)); err != nil {
-		return nil, fmt.Errorf("load topology: %w", err)
-	}
-	c.catalog = catalog.New(t, catalog.Options{
+	c.catalog = catalog.New(catalog.Options{
 		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval, Restored: c.catalogRestored, Report: c.Report,
-		Supports: options.Supports, Outdated: c.fail,
+		Supports: options.Supports, Outdated: c.fail, Learned: c.learned,
 	})
 	c.Identity = &Identity{options: &c.options, catalog: c.catalog, hlc: c.HLC, report: c.Report, startedAt: startedAt, nonce: rand.Text()[:13], held: c.options.Identity}
 	c.Tenants = newTenants(c.catalog, &c.view, c.Refresh, c.Clock, &c.options)
+	t, err := c.catalog.Load(ctx, options.Seeds, options.LastTopology)
+	if err = cmp.Or(err, options.Supports.CheckEpoch(t.Epoch)); err != nil {
+		return nil, fmt.Errorf("load topology: %w", err)
+	}
 	if err := c.applyTopology(t); err != nil {
 		return nil, err
+	}
+	if reader := c.catalog.Reader(); options.Identity.Writer.ID == "" && !reader.StoreDown() {
+		// A store that has issued no identity may be a read-only standby that lags. Run asks again if this fails.
+		_ = reader.CatchUp(ctx)
 	}
 	return c, nil
 }
@@ -94,7 +98,7 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 // Run keeps the topology, the cached tenants, the clock correction and the node id up to date until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
-	for _, task := range []func(context.Context){c.catalog.Run, c.watchTopology, c.watchDisks, c.Identity.announce} {
+	for _, task := range []func(context.Context){c.catalog.Run, c.catalog.Reader().Follow, c.watchTopology, c.watchDisks, c.Identity.announce} {
 		tasks.Go(func() { task(ctx) })
 	}
 	tasks.Go(func() { c.Identity.run(ctx, c.fail) })
@@ -107,7 +111,9 @@ func (c *Cluster) Run(ctx context.Context) {
 
 // Disconnect closes the connections to all storage nodes. Call Disconnect once, after all work has stopped.
 func (c *Cluster) Disconnect() error {
+	c.applying.Lock()
 	close(c.retired)
+	c.applying.Unlock()
 	c.background.Wait()
 	return c.view.Load().close()
 }

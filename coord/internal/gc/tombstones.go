@@ -103,8 +103,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		for i := range responses {
 			left.note(&responses[i].Page, next, removed)
 		}
-		// A disk snapshot could revive keys whose tombstones are dropped. Raising the disks' counters exposes one.
-		if err := k.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Keys(drops))); err != nil {
+		if err := k.exposeSnapshots(ctx, slices.Collect(maps.Keys(drops))); err != nil {
 			return err
 		}
 		for p, items := range drops {
@@ -118,6 +117,17 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 			return nil
 		}
 	}
+}
+
+// exposeSnapshots raises the counters of the peers' disks, because a snapshot of a disk could revive keys whose
+// tombstones are dropped. A majority must have the counters, or a coordinator that starts from the nodes could miss them.
+func (k *Collector) exposeSnapshots(ctx context.Context, peers []*cluster.Peer) error {
+	if err := k.cluster.RaiseDueGenerations(ctx, peers); err != nil || len(peers) == 0 {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	return k.cluster.Catalog().Replicate(ctx)
 }
 
 // collectable reports whether a tombstone or expired value can be dropped. Every replica of the key must have
