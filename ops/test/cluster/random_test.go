@@ -97,6 +97,9 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 				n.dumps = append(n.dumps, c.DumpMetadata())
 				n.pause(time.Second)
 			}
+			if seed/2%2 == 1 {
+				n.restartInOutage()
+			}
 			if n.rand.IntN(3) == 0 {
 				n.revertMetadata()
 			}
@@ -154,6 +157,24 @@ func (n *nemesis) injectFault() {
 			}
 		},
 	)()
+}
+
+// restartInOutage restarts coordinators that cannot reach the metadata store, under the faults that are in effect.
+// The other coordinators may go on changing the catalog.
+func (n *nemesis) restartInOutage() {
+	c := n.c
+	cut := oneOf(n, c.Coordinators, c.Coordinators[:1], c.Coordinators[1:])
+	for _, co := range cut {
+		co.Metadata.Set(oneOf(n, cluster.Rejected, cluster.Silent))
+	}
+	for _, co := range cut {
+		if err := co.RestartInOutage(oneOf(n, nil, c.Nodes())...); errors.Is(err, coord.ErrMetadataUnavailable) {
+			c.Logf("%s stays down: %v", co.ID, err)
+		} else {
+			c.Must(err)
+		}
+	}
+	n.pause(3 * time.Second)
 }
 
 // revertMetadata makes the metadata store go back, under the faults that are in effect. It then
