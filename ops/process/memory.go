@@ -61,10 +61,14 @@ func budgetMemory(log hclog.Logger, budget int64) (total, store int64) {
 }
 
 // budgetBothRoles is like budgetMemory for a process that is a coordinator too, which may hold held bytes of values.
-// Pebble gets at most half, and less if the values would not fit otherwise.
+// Pebble gets between a quarter and a half, depending on the room that the values leave.
 func budgetBothRoles(log hclog.Logger, budget, held int64) (total, store int64) {
 	heap := limitHeap(log, budget, 2)
-	return heap + programBytes, max(min(heap/2, (heap-held)/4*3), pebble.MinMemoryBytes)
+	store = max(min(heap/2, (heap-held)/4*3), heap/4, pebble.MinMemoryBytes)
+	if store+held > heap {
+		log.Warn("large requests can exceed the memory budget; raise -memory, or lower limits.max_held_bytes", "memory_bytes", heap+programBytes, "max_held_bytes", held)
+	}
+	return heap + programBytes, store
 }
 
 // limitHeap sets and returns the runtime's memory limit, for a process with one role or two.

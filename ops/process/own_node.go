@@ -63,6 +63,11 @@ func (c *coordinator) joinOwnNode(k *core) {
 		if n := k.engine.Cluster.View().Topology.Node(own.ID); n != nil && n.UUID == who.UUID && n.Address() == own.Address() && (own.Zone == "" || n.Zone == own.Zone) {
 			return nil
 		}
+		if reached, err := k.engine.Cluster.Identify(ctx, own); err != nil {
+			return err
+		} else if reached.UUID != who.UUID {
+			return fmt.Errorf("the address %s leads to another process with the node %s; each machine needs its own -storage-node", own.Address(), own.ID)
+		}
 		_, err = k.engine.Members.AddNodeIf(ctx, own, func(t *coord.Topology) error {
 			if t.Known(own.ID) && t.Node(own.ID) == nil {
 				return errRemoved
@@ -73,7 +78,7 @@ func (c *coordinator) joinOwnNode(k *core) {
 			return nil // The registration of the blocks has logged the remedy.
 		}
 		return err
-	})
+	}, "storage_node", own.ID)
 }
 
 var errRemoved = errors.New("the storage node was removed")
