@@ -101,6 +101,42 @@ func TestCoordinatorsStartWithFlagsThatExist(t *testing.T) {
 	}
 }
 
+// The combined unit names its node, and loads the files that "coordinator certs" writes for a machine.
+func TestCombinedUnit(t *testing.T) {
+	unit := read(t, "systemd/pairdb.service")
+	line := regexp.MustCompile(`(?m)^ExecStart=\S+/coordinator (.*)$`).FindStringSubmatch(unit)
+	if line == nil {
+		t.Fatal("the unit starts nothing")
+	}
+	for value, want := range map[string]int{"storage-2": cli.ExitDone, "": cli.ExitUsage} {
+		args := strings.Fields(line[1])
+		for i := range args {
+			args[i] = strings.ReplaceAll(args[i], "${STORAGE_NODE}", value)
+		}
+		var said strings.Builder
+		var source config.Source
+		code := cli.Run(t.Context(), args, cli.Env{Stderr: &said, Coordinator: func(_ context.Context, s config.Source) error { source = s; return nil }})
+		if code != want || source.Flags.StorageNode != value {
+			t.Errorf("%q: exit %d with %+v: %s", args, code, source.Flags, &said)
+		}
+	}
+
+	dir := t.TempDir()
+	var said strings.Builder
+	if cli.Run(t.Context(), []string{"certs", "-authority", filepath.Join(dir, "authority"), "-out", dir, "a"}, cli.Env{Stdout: &said, Stderr: &said}) != cli.ExitDone {
+		t.Fatal(&said)
+	}
+	files, err := os.ReadDir(filepath.Join(dir, "a"))
+	if err != nil || len(files) != strings.Count(unit, "\nLoadCredential=") {
+		t.Errorf("a machine has the files %v: %v", files, err)
+	}
+	for _, f := range files {
+		if !strings.Contains(unit, "\nLoadCredential="+f.Name()+":/etc/pairdb/certs/"+f.Name()+"\n") {
+			t.Errorf("the unit does not load %s", f.Name())
+		}
+	}
+}
+
 func TestImageIsCheckedByItsOwnProgram(t *testing.T) {
 	m := regexp.MustCompile(`(?s)HEALTHCHECK .*CMD \["/coordinator", (.*?)\]`).FindStringSubmatch(read(t, "Dockerfile"))
 	if m == nil {
@@ -138,7 +174,7 @@ func TestStorageUnitPassesCertificates(t *testing.T) {
 
 // systemd considers some signals a clean end, after which only "always" restarts.
 func TestUnitsAlwaysRestart(t *testing.T) {
-	for _, unit := range []string{"systemd/pairdb-coordinator.service", "systemd/pairdb-storage@.service"} {
+	for _, unit := range []string{"systemd/pairdb.service", "systemd/pairdb-coordinator.service", "systemd/pairdb-storage@.service"} {
 		for _, line := range []string{"\nRestart=always\n", "\nStartLimitIntervalSec=0\n"} {
 			if !strings.Contains(read(t, unit), line) {
 				t.Errorf("%s lacks %q", unit, strings.TrimSpace(line))
