@@ -10,7 +10,7 @@
 
 # The name of this coordinator in vector clocks. Each running coordinator needs
 # its own name. Starting a second one with the same name fails. "auto" takes the
-# lowest free name of the form coordinator-N.
+# lowest free name of the form coordinator-N, and is the default with -storage-node.
 # Environment: COORDINATOR_NODE_ID. Flag: -node-id.
 node_id = "coordinator-1"
 
@@ -30,7 +30,7 @@ insecure = false
 # Health and metrics at a non-loopback address accept any name. Flag: -allowed-hosts.
 # allowed_hosts = ["pairdb", "*.shop.svc", "*.shop.svc.cluster.local"]
 
-# The directory for SQLite, Badger and embedded storage nodes. Default with -dev: a
+# The directory for SQLite, Badger and this process's storage nodes. Default with -dev: a
 # temporary one. Flag: -data.
 data_dir = "/var/lib/pairdb"
 
@@ -201,6 +201,8 @@ idempotency "redis" {
 # Nodes that are already members are not changed. Nodes that were removed from the
 # cluster stay removed, with a warning. Nodes can also register themselves
 # (coordinator storage -join) or be added with: coordinator node add.
+# With the flag -storage-node ID, this process also runs the node of that block, with
+# its data in data_dir/ID.
 # storage_node "storage-1" {
 #   # HOST:PORT. No default.
 #   address = "10.0.0.11:50061"
@@ -213,12 +215,14 @@ idempotency "redis" {
 storage {
   # Number of storage nodes inside this process, 0 to 64. They are named storage-1,
   # storage-2 and so on. Default with -dev: 3, which then do not sync their writes.
+  # Only one process of a cluster can have them. For a node in each, see storage_node.
   embedded = 0
 
   # TLS for connections to storage nodes. The files are PEM. A storage node's
   # certificate must be valid for the host that it advertises. cert_file and key_file
   # are this coordinator's own certificate. Storage nodes with -tls-client-ca require
-  # one, by default for the DNS name "coordinator". Default: no TLS.
+  # one, by default for the DNS name "coordinator". The node of -storage-node serves
+  # with this certificate too, and requires such a one from ca_file. Default: no TLS.
   # tls {
   #   ca_file   = "/etc/pairdb/storage-ca.pem"
   #   cert_file = "/etc/pairdb/coordinator.pem"
