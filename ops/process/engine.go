@@ -50,7 +50,8 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	options.Wall, options.Events = k.wall, c.engineEvents(c.server)
 	options.Seeds = c.cfg.StorageNodes
 	if k.cfg.Metadata.Postgres != nil && k.cfg.DataDir != "" { // A process with SQLite never starts without the store.
-		file, last := lasttopology.Open(k.cfg.DataDir, func(err error) {
+		owner := lasttopology.Owner{Store: stores.Postgres.Place(), Address: c.addresses.GRPC}
+		file, last := lasttopology.Open(k.cfg.DataDir, owner, func(err error) {
 			c.log.Warn("the last topology is not kept, so a start without the metadata store needs storage_node blocks", "error", err)
 		})
 		k.onClose("last topology", file.Close)

@@ -3,6 +3,8 @@
 package lasttopology
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,10 +15,23 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
+// Owner describes the coordinator that writes a file. Coordinators of different clusters may share a data directory by
+// accident, and must not find each other's nodes. Such coordinators differ in both fields, so one equal field is enough.
+type Owner struct {
+	Store   string `json:"store"`   // Store is the address of the metadata store, without credentials.
+	Address string `json:"address"` // Address is where the coordinator listens for clients.
+}
+
+type contents struct {
+	Owner
+	Topology json.RawMessage `json:"topology"`
+}
+
 // File is the file topology.json in a data directory, and is safe for concurrent use.
 type File struct {
-	path string
-	warn func(error)
+	path  string
+	owner Owner
+	warn  func(error)
 
 	mu      sync.Mutex
 	next    *coord.Topology // next is the newest topology that awaits writing, or nil.
@@ -25,20 +40,29 @@ type File struct {
 }
 
 // Open returns the file of a data directory, and the topology in the file. The topology is zero if the file is
-// missing or damaged. The callback warn gets the errors of reading and writing, none of which stops a coordinator.
-func Open(dir string, warn func(error)) (*File, coord.Topology) {
-	f := &File{path: filepath.Join(dir, "topology.json"), warn: warn}
-	data, err := os.ReadFile(f.path)
+// missing, damaged or another owner's. The callback warn gets the errors of reading and writing.
+func Open(dir string, owner Owner, warn func(error)) (*File, coord.Topology) {
+	f := &File{path: filepath.Join(dir, "topology.json"), owner: owner, warn: warn}
+	t, err := f.read()
 	if err == nil {
-		var t coord.Topology
-		if t, err = coord.DecodeTopology(data); err == nil {
-			return f, t
-		}
+		return f, t
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		warn(fmt.Errorf("ignore %s: %w", f.path, err))
 	}
 	return f, coord.Topology{}
+}
+
+func (f *File) read() (coord.Topology, error) {
+	var c contents
+	data, err := os.ReadFile(f.path)
+	if err = cmp.Or(err, json.Unmarshal(data, &c)); err != nil {
+		return coord.Topology{}, err
+	}
+	if c.Store != f.owner.Store && c.Address != f.owner.Address {
+		return coord.Topology{}, fmt.Errorf("the file belongs to the coordinator at %s with the metadata store %s; give each cluster its own data_dir", c.Address, c.Store)
+	}
+	return coord.DecodeTopology(c.Topology)
 }
 
 // Keep replaces the file in the background, so that a slow disk delays no request. A topology without nodes, such as
@@ -73,13 +97,17 @@ func (f *File) drain() {
 // write replaces the file atomically. The directory is not synced, because the previous file is good enough.
 func (f *File) write(t *coord.Topology) error {
 	data, err := t.Encode()
+	if err == nil {
+		data, err = json.Marshal(contents{f.owner, data})
+	}
 	if err = errors.Join(err, os.MkdirAll(filepath.Dir(f.path), 0o700)); err != nil {
 		return err
 	}
-	out, err := os.OpenFile(f.path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	out, err := os.CreateTemp(filepath.Dir(f.path), "topology-*.new") // Other coordinators may write at the same time.
 	if err != nil {
 		return err
 	}
+	defer os.Remove(out.Name())
 	_, err = out.Write(data)
 	if err = errors.Join(err, out.Sync(), out.Close()); err != nil {
 		return err
