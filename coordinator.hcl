@@ -30,7 +30,8 @@ insecure = false
 # Health and metrics at a non-loopback address accept any name. Flag: -allowed-hosts.
 # allowed_hosts = ["pairdb", "*.shop.svc", "*.shop.svc.cluster.local"]
 
-# The directory for SQLite, Badger and this process's storage nodes. Default with -dev: a
+# The directory for SQLite, Badger, this process's storage nodes, and the last topology,
+# with which a coordinator starts while Postgres is down. Default with -dev: a
 # temporary one. Flag: -data.
 data_dir = "/var/lib/pairdb"
 

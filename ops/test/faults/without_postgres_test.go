@@ -35,6 +35,7 @@ func TestThreeProcessesWithoutPostgres(t *testing.T) {
 	harness.Eventually(t, harness.StartTimeout, func() error { _, err := os.Stat(filepath.Join(m.dirs[3], "topology.json")); return err })
 	m.processes[3].Kill()
 	l := startLedger(t, strings.Join(m.addresses[:3], ","))
+	defer l.stop()
 	l.advance()
 
 	step("Postgres stops")
@@ -156,7 +157,7 @@ func (m *machines) serves(tenant string, which ...int) {
 func (m *machines) rejectsChanges(i int) {
 	m.t.Helper()
 	m.expect(i, 1, "METADATA_UNAVAILABLE", "tenant", "create", "new")
-	m.expect(i, 1, "METADATA_UNAVAILABLE", "node", "add", "storage-9", harness.FreeAddress(m.t))
+	m.expect(i, 1, "METADATA_UNAVAILABLE", "node", "remove", "storage-2")
 	m.expect(i, 0, "Tenants and nodes cannot be changed", "status")
 	m.expect(i, 3, "TENANT_NOT_FOUND", "get", "k", "-tenant", "new")
 }
@@ -201,7 +202,7 @@ func startLedger(t *testing.T, addresses string) *ledger {
 	ctx, cancel := context.WithCancel(t.Context())
 	var workers sync.WaitGroup
 	l.stop = func() { cancel(); workers.Wait() }
-	t.Cleanup(func() { l.stop(); c.Close() })
+	t.Cleanup(func() { c.Close() })
 	for w := range l.done {
 		workers.Go(func() {
 			for ; ctx.Err() == nil; harness.Pause(ctx, 5*time.Millisecond) {
