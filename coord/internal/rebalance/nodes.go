@@ -39,8 +39,14 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 // id if no copy is needed. If the node's id is registered with the same UUID, only the address and the zone are
 // updated; placement uses a new zone after ApplyZones. With another UUID, the node replaces a lost disk, and has
 // no vote until the data is rebuilt. AddNode fails with ErrNodeInUse if the id or the data directory belongs to
-// another node.
+// another node. A node that has only restarted needs no metadata store, and so becomes ready during an outage.
 func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun coord.Migration, err error) {
+	t := &r.cluster.View().Topology
+	if known := t.Node(n.ID); known != nil && r.cluster.Catalog().Reader().StoreDown() && known.Address() == n.Address() && cmp.Or(n.Zone, known.Zone) == known.Zone {
+		if who, err := r.cluster.Identify(ctx, n); err == nil && who.UUID == known.UUID {
+			return coord.Migration{}, topology.CheckDescription(t, *known, who)
+		}
+	}
 	return r.AddNodeIf(ctx, n, func(*coord.Topology) error { return nil })
 }
 

@@ -4,6 +4,7 @@ package faults
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -60,6 +61,8 @@ func TestThreeProcessesWithoutPostgres(t *testing.T) {
 	m.start(0, 1, 2, 3)
 	l.blackouts.Add(1)
 	m.serves("unused", 0, 1, 2, 3)
+	m.sharesLeasesAndWatches(0, 1)
+	m.expect(3, 0, "storage-0", "node", "add", "storage-0", m.nodes[0]) // A node with -join sends this after a restart.
 	l.advance()
 
 	step("backup")
@@ -93,6 +96,7 @@ func TestThreeProcessesWithoutPostgres(t *testing.T) {
 type machines struct {
 	t               *testing.T
 	addresses, dirs [4]string
+	nodes           [3]string
 	args            [4][]string
 	processes       [4]*harness.Process
 }
@@ -100,7 +104,8 @@ type machines struct {
 func newMachines(t *testing.T, database string) *machines {
 	m, blocks := &machines{t: t}, ""
 	for i := range 3 {
-		blocks += fmt.Sprintf("storage_node \"storage-%d\" { address = %q }\n", i, harness.FreeAddress(t))
+		m.nodes[i] = harness.FreeAddress(t)
+		blocks += fmt.Sprintf("storage_node \"storage-%d\" { address = %q }\n", i, m.nodes[i])
 	}
 	for i := range 4 {
 		m.addresses[i], m.dirs[i] = harness.FreeAddress(t), t.TempDir()
@@ -137,16 +142,42 @@ func (m *machines) start(which ...int) {
 	}
 }
 
+// dial returns a client of one process that never retries.
+func (m *machines) dial(i int, tenant string) *client.Client {
+	c, err := client.Dial(m.addresses[i], client.Options{Tenant: tenant, MaxAttempts: 1, IdempotentWrites: true})
+	must(m.t, err)
+	m.t.Cleanup(func() { c.Close() })
+	return c
+}
+
+// sharesLeasesAndWatches checks that one process sees the leases and the writes of another.
+func (m *machines) sharesLeasesAndWatches(i, j int) {
+	m.t.Helper()
+	ctx, cancel := context.WithTimeout(m.t.Context(), harness.StartTimeout)
+	defer cancel()
+	a, b := m.dial(i, "default"), m.dial(j, "default")
+	held, err := a.Lease(ctx, client.LeaseRequest{Name: "leader"})
+	must(m.t, err)
+	if _, err := b.Lease(ctx, client.LeaseRequest{Name: "leader"}); !errors.Is(err, client.ErrLeaseHeld) {
+		m.t.Errorf("a second holder gets %v", err)
+	}
+	must(m.t, held.Release())
+	for update, err := range b.Watch(ctx, client.WatchRequest{Prefix: "watched", FromNow: true}) {
+		if must(m.t, err); len(update.Changes) > 0 {
+			return
+		}
+		must(m.t, a.Put(ctx, "watched", nil))
+	}
+}
+
 // serves checks that each process completes a keyed write, a keyed transaction and a read at the first attempt.
 func (m *machines) serves(tenant string, which ...int) {
 	m.t.Helper()
 	for _, i := range which {
-		c, err := client.Dial(m.addresses[i], client.Options{Tenant: tenant, MaxAttempts: 1, IdempotentWrites: true})
-		must(m.t, err)
-		defer c.Close()
+		c := m.dial(i, tenant)
 		key := fmt.Sprint("probe-", time.Now().UnixNano())
 		must(m.t, c.Put(m.t.Context(), key, []byte("1")))
-		_, err = c.Commit(m.t.Context(), client.TransactRequest{IdempotencyKey: key, Then: []client.Step{{Kind: client.StepIncrement, Key: key, Delta: 1}}})
+		_, err := c.Commit(m.t.Context(), client.TransactRequest{IdempotencyKey: key, Then: []client.Step{{Kind: client.StepIncrement, Key: key, Delta: 1}}})
 		must(m.t, err)
 		if got, err := c.Get(m.t.Context(), key); err != nil || string(got) != "2" {
 			m.t.Fatalf("process %d reads %q, %v", i, got, err)
