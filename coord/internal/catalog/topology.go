@@ -116,9 +116,10 @@ func exempt(now, next *coord.Topology) bool {
 	})
 }
 
-// Replicate returns nil once a majority of the members has the topology that the metadata store has now.
-func (c *Catalog) Replicate(ctx context.Context) error {
-	return c.replicate(ctx, onlyTopology, decisive)
+// Replicate returns nil once a majority of the members has the topology that the metadata store has now,
+// and the record of the given tenant, unless the id is empty.
+func (c *Catalog) Replicate(ctx context.Context, tenant string) error {
+	return c.replicate(ctx, scope{tenant: tenant}, decisive)
 }
 
 func (c *Catalog) replicate(ctx context.Context, s scope, p timeouts) error {

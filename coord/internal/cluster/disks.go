@@ -167,7 +167,7 @@ func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
-	return c.catalog.Replicate(ctx) // An earlier call may have recorded the same counters, and reached no majority.
+	return c.catalog.Replicate(ctx, "") // An earlier call may have recorded the same counters, and reached no majority.
 }
 
 func (c *Cluster) raise(ctx context.Context, peers []*Peer) error {

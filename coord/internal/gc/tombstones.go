@@ -127,7 +127,7 @@ func (k *Collector) exposeSnapshots(ctx context.Context, peers []*cluster.Peer) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
-	return k.cluster.Catalog().Replicate(ctx)
+	return k.cluster.Catalog().Replicate(ctx, "")
 }
 
 // collectable reports whether a tombstone or expired value can be dropped. Every replica of the key must have

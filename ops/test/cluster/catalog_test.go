@@ -550,3 +550,74 @@ func TestEverythingRestartsDuringALongOutage(t *testing.T) {
 		expect(c, "older disks", total(c, olderDisks), 0)
 	}}.run(t)
 }
+
+// withoutCatalog is a node that serves keys, but does not store the catalog.
+type withoutCatalog struct{ coord.Replica }
+
+func (withoutCatalog) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
+	return coord.CatalogResponse{}, coord.ErrReplicaUnavailable
+}
+
+// Only the store and n1 learn of the new generations, and of the deletion of a tenant.
+var collectionNeedsAMajority = scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
+	createTenant(c, "deleted", 3)
+	c.Fill("k", 3, "")
+	c.Converge()
+	for _, n := range c.Nodes()[1:] {
+		n.Intercept(withoutCatalog{n.Store()})
+	}
+	c.Must(c.Metadata.DeleteTenant(c.Context(), "deleted"))
+	time.Sleep(cluster.TombstoneGrace + 15*time.Second)
+	expect(c, "records of n1", len(c.Node("n1").Contents()), 4)
+	for _, n := range c.Nodes()[1:] {
+		n.Restart()
+	}
+	awaitEmpty(c, c.Nodes()...)
+}}
+
+func TestCollectionNeedsAMajority(t *testing.T) { collectionNeedsAMajority.run(t) }
+
+// readOnly is a metadata store that responds to reads, but rejects the writes of a start and of a change.
+type readOnly struct{ coord.Metadata }
+
+var errReadOnly = fmt.Errorf("%w: it is read-only", coord.ErrMetadataUnavailable)
+
+func (readOnly) Restore(context.Context, coord.Restoration) error      { return errReadOnly }
+func (readOnly) SetTopology(context.Context, coord.TopologyStep) error { return errReadOnly }
+
+func (readOnly) AcquireIdentity(context.Context, string) (coord.Identity, error) {
+	return coord.Identity{}, errReadOnly
+}
+
+func (readOnly) AcquireLease(context.Context, string, string, time.Duration) (bool, error) {
+	return false, errReadOnly
+}
+
+func (readOnly) CreateTenant(context.Context, string, int, uint64) (coord.Tenant, error) {
+	return coord.Tenant{}, errReadOnly
+}
+
+// The store is a standby that has missed one change of each kind.
+func TestReadOnlyStoreCountsAsDown(t *testing.T) {
+	standby := func(o *engine.Options) {
+		if o.Identity.Writer.ID == "" {
+			o.Metadata = readOnly{o.Metadata}
+		}
+	}
+	scenario{cluster.Config{Coordinators: 1, Options: standby}, func(c *cluster.Cluster) {
+		dump := changeEverything(c)
+		epoch := c.Topology().Epoch
+		c.Coordinators[0].Crash()
+		c.RevertMetadata(dump)
+		c.Must(c.Coordinators[0].RestartInOutage(c.Node("n1")))
+		expect(c, "epoch", c.Engine().Cluster.View().Topology.Epoch, epoch)
+		expect(c, "a tenant that was created again", getFrom(c, "again"), "second")
+		expect(c, "a new tenant", getFrom(c, "new"), "v")
+		expect(c, "a deleted tenant is gone", strings.Contains(getFrom(c, "deleted"), "tenant not found"), true)
+		expect(c, "value", c.Get("k0"), "v")
+		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "other", 3)
+		expectError(c, "create a tenant", err, coord.ErrMetadataUnavailable)
+		_, err = c.Engine().Members.AddNode(c.Context(), c.NewNode().Registration())
+		expectError(c, "add a node", err, coord.ErrMetadataUnavailable)
+	}}.run(t)
+}
