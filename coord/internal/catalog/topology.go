@@ -109,7 +109,7 @@ func exempt(now, next *coord.Topology) bool {
 	acceptsLoss := func(m *coord.Migration) bool { return m.AcceptLoss }
 	return topology.Unfinished(now, acceptsLoss) != nil || topology.Unfinished(next, func(m *coord.Migration) bool {
 		old := now.Migration(m.ID)
-		return m.AcceptLoss || m.Joining != nil && (old == nil || old.Joining == nil || *old.Joining != *m.Joining)
+		return m.AcceptLoss || m.Kind == coord.MigrationReplace && m.Joining != nil && (old == nil || old.Joining == nil || *old.Joining != *m.Joining)
 	}) != nil || slices.ContainsFunc(next.Nodes, func(n coord.StorageNode) bool {
 		old := now.Node(n.ID)
 		return old == nil && n.UUID == "" || old != nil && now.Epoch == next.Epoch && (old.UUID != n.UUID || old.Address() != n.Address())

@@ -24,14 +24,20 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 	if err := topology.CheckNode(n); err != nil {
 		return false, err
 	}
-	err = r.admit(ctx, func(t *coord.Topology, direct bool) (coord.TopologyStep, error) {
-		if registered = t.Node(n.ID) != nil; registered || t.Known(n.ID) {
-			return coord.TopologyStep{}, cluster.ErrUnchanged
+	// A start must not wait for a majority. Without one, the node cannot become a member at once, so a migration is queued.
+	for _, direct := range []bool{true, false} {
+		err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
+			if registered = t.Node(n.ID) != nil; registered || t.Known(n.ID) {
+				return coord.TopologyStep{}, cluster.ErrUnchanged
+			}
+			registered = true
+			step, _, err := r.join(ctx, t, n, direct)
+			return step, err
+		})
+		if !errors.Is(err, coord.ErrNoQuorum) {
+			break
 		}
-		registered = true
-		step, _, err := r.join(ctx, t, n, direct)
-		return step, err
-	})
+	}
 	return registered && err == nil, err
 }
 
@@ -61,7 +67,7 @@ func (r *Rebalancer) AddNodeIf(ctx context.Context, n coord.StorageNode, check f
 		return coord.Migration{}, err
 	}
 	n.UUID = who.UUID
-	err = r.admit(ctx, func(t *coord.Topology, direct bool) (step coord.TopologyStep, err error) {
+	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		if err := cmp.Or(check(t), topology.CheckDescription(t, n, who)); err != nil {
 			return coord.TopologyStep{}, err
 		}
@@ -77,7 +83,7 @@ func (r *Rebalancer) AddNodeIf(ctx context.Context, n coord.StorageNode, check f
 				// A former member must first drop the keys on its disk, which clients may have deleted since the node left.
 				n.CleanupEpoch = max(t.Epoch, 1)
 			}
-			step, begun, err = r.join(ctx, t, n, direct)
+			step, begun, err = r.join(ctx, t, n, true)
 			return step, err
 		case known.UUID == "" || known.UUID == who.UUID:
 			same := *known
@@ -143,18 +149,6 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 		return step, nil
 	})
 	return rebuild, err
-}
-
-// admit changes the topology for a joining node. decide is first called with direct set, and may then make the node a
-// member at once. If no majority of the nodes responds, decide is called without direct, and must queue a migration.
-func (r *Rebalancer) admit(ctx context.Context, decide func(t *coord.Topology, direct bool) (coord.TopologyStep, error)) (err error) {
-	for _, direct := range []bool{true, false} {
-		err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) { return decide(t, direct) })
-		if !errors.Is(err, coord.ErrNoQuorum) {
-			break
-		}
-	}
-	return err
 }
 
 // join returns the topology change that adds a new member. No copy is needed while every tenant's replication factor
