@@ -91,6 +91,8 @@ const (
 	AwaitsSilentNodes
 	IsolationIgnored
 	StoreTrusted
+	CatalogFromOne
+	ReliesOnStore
 	AbsenceDeletes
 	RebuildsWaitForEachOther
 	AgeFromStart
