@@ -146,7 +146,7 @@ func (s *site) awaitOverlap(i int) {
 
 // eachChange runs a test for the kinds of changes, from the store at one place to the store at another.
 func eachChange(t *testing.T, test func(t *testing.T, from, to string)) {
-	for _, places := range [][2]string{{"a", "b"}} {
+	for _, places := range [][2]string{{"a", "b"}, {"a", coord.ClusterStore}, {coord.ClusterStore, "b"}} {
 		t.Run(places[0]+" to "+places[1], func(t *testing.T) { test(t, places[0], places[1]) })
 	}
 }
