@@ -13,6 +13,8 @@ type simIdempotency struct {
 	world   *world
 	records map[coord.IdempotentRequest]simRecord
 	ttl     time.Duration
+	// onNodes makes the store keep no reservations, like receipt.Store. A late assignment may then create a record.
+	onNodes bool
 }
 
 type simRecord struct {
@@ -50,14 +52,22 @@ func (s *simIdempotency) apply(m *recordStep, k coord.IdempotentRequest, lease t
 	case protocol.StepReserve:
 		if c.State == 0 {
 			c = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: m.fingerprint, Attempt: m.attempt}
-			s.records[k] = simRecord{c, s.world.now.Add(lease)}
+			if !s.onNodes {
+				s.records[k] = simRecord{c, s.world.now.Add(lease)}
+			}
 		}
 	case protocol.StepAssignVersion:
+		if c.State == 0 && s.onNodes {
+			c = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: m.fingerprint, Attempt: m.attempt}
+		}
 		if c.State == coord.RecordReserved && c.Attempt == m.attempt {
 			c.State, c.Version, c.Response = coord.RecordAssigned, m.version, m.response
 			s.records[k] = simRecord{c, s.world.now.Add(s.ttl)}
 		}
 	case protocol.StepComplete:
+		if s.onNodes && m.level == coord.Quorum && !m.version.Conditional() {
+			break
+		}
 		if c.State >= coord.RecordAssigned && c.Version.Compare(&m.version) == 0 && (c.State == coord.RecordAssigned || c.Level < m.level) {
 			c.State, c.Level = coord.RecordDone, m.level
 			s.records[k] = simRecord{c, s.records[k].ends}
