@@ -136,8 +136,8 @@ func (d *decoder) finish(c *Config, address postgresAddress) {
 		}
 		c.Metadata.Postgres.URL = url
 	}
-	c.Gate.RecordsCount = c.Idempotency.Cluster
 	for kind, store := range c.Idempotency.Blocks() {
+		c.Gate.RecordsCount = c.Gate.RecordsCount || store.Cluster
 		if p := store.Postgres; p != nil && p.URL.Empty() && c.Metadata.Postgres == nil {
 			for _, b := range d.opened[kind] {
 				d.report(b.at, "Missing url", kind+".url may be omitted only if metadata is in postgres, too.")
