@@ -178,5 +178,8 @@ const (
 	VerdictTwice
 	SkipsLocked
 	DropsEmpty
+	PlainAssignment
+	ReserveAtOne
+	RecordsVisible
 	TrustsUndecided
 )
