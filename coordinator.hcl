@@ -128,8 +128,8 @@ metadata "postgres" {
 #   path = "/var/lib/pairdb/metadata.db"
 # }
 
-# The store for idempotency keys: "redis" or "postgres", which coordinators can
-# share, or "badger", for a single coordinator. Exactly one block is required,
+# The store for idempotency keys: "cluster", "redis" or "postgres", which coordinators
+# can share, or "badger", for a single coordinator. Exactly one block is required,
 # except with -dev. A request takes effect at most once only while this store keeps
 # its records. A failover or restart of Redis may lose the latest ones, and so may a
 # failover of Postgres to an asynchronous standby. The coordinator then logs "lost
@@ -175,6 +175,12 @@ idempotency "redis" {
   #   ca_file = "/etc/pairdb/redis-ca.pem"
   # }
 }
+
+# Records on the storage nodes, as durable as the tenant's keys, and counted in its quota.
+# idempotency "cluster" {
+#   # Counts the running time of the storage nodes.
+#   ttl = "24h"
+# }
 
 # idempotency "postgres" {
 #   # Default: the database of metadata "postgres", and its connections. The
