@@ -72,7 +72,7 @@ type TopologyStamp struct {
 	Cluster string `json:"cluster"`
 	Epoch   uint64 `json:"epoch"`
 	Version uint64 `json:"version"`
-	Ring    uint64 `json:"ring"` // Ring is a hash of the fields that decide the quorums of keys.
+	Ring    uint64 `json:"ring"` // Ring is a hash of the fields that decide the quorums of keys, and of the stores.
 }
 
 // Stamp returns what identifies t. All topologies of one epoch have the same hash in TopologyStamp.Ring, unless the
@@ -88,6 +88,7 @@ func (t *Topology) Stamp() TopologyStamp {
 		text = fmt.Appendln(text, m.ID, m.AcceptLoss, m.AlsoLost, m.Damaged, m.Discarding)
 	}
 	text = append(text, t.Idempotency.Current.ID...)
+	text = append(text, t.Store...)
 	return TopologyStamp{Cluster: t.Cluster, Epoch: t.Epoch, Version: t.Version, Ring: hashOf(text)}
 }
 
@@ -152,6 +153,7 @@ type Restoration struct {
 type CatalogStats struct {
 	Restorations uint64   // Restorations counts this coordinator's repairs of the metadata store from the nodes.
 	Diverged     error    // Diverged is why the metadata store contradicts the storage nodes, or nil. An error blocks tenant and topology changes.
+	Fenced       error    // Fenced is why the metadata store is not the cluster's store, or nil. The store then counts as down.
 	Unrecorded   []string // Unrecorded are the sorted keyspaces that have keys, but no tenant and no recorded deletion.
 }
 

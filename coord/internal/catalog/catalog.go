@@ -34,7 +34,10 @@ type Options struct {
 // nodes. All other methods go straight to the store. Catalog is safe for concurrent use.
 type Catalog struct {
 	coord.Metadata
-	guard   *versionGuard // guard is the embedded Metadata, with its concrete type.
+	fence   *fence        // fence is the embedded Metadata, with its concrete type.
+	guard   *versionGuard // guard is the store behind the fence.
+	leads   leads
+	former  predecessor
 	options Options
 	memory  memory
 
@@ -47,7 +50,8 @@ type Catalog struct {
 // New returns a Catalog, whose first call must be Load.
 func New(options Options) *Catalog {
 	guard := &versionGuard{Metadata: options.Store, supports: options.Supports, outdated: options.Outdated}
-	c := &Catalog{Metadata: guard, guard: guard, options: options, wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1)}
+	outer := &fence{Metadata: guard}
+	c := &Catalog{Metadata: outer, fence: outer, guard: guard, options: options, wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1)}
 	c.memory.seen = state{tenants: map[string]coord.TenantRecord{}}
 	c.memory.replicated = map[string]bool{}
 	return c
@@ -88,6 +92,9 @@ func (c *Catalog) compareAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if r.stored.topology.Version == 0 && c.leads.any() {
+		return coord.ErrNotFounded // A node that is silent now may soon show a cluster.
+	}
 	return r.majority(&r.stored.topology, false)
 }
 
@@ -127,7 +134,7 @@ func (c *Catalog) Notice(event coord.MetadataEvent) {
 func (c *Catalog) Stats() coord.CatalogStats {
 	c.memory.mu.Lock()
 	defer c.memory.mu.Unlock()
-	return coord.CatalogStats{Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Unrecorded: c.memory.unrecorded}
+	return coord.CatalogStats{Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Fenced: c.fence.err(), Unrecorded: c.memory.unrecorded}
 }
 
 // memory holds the newest topology and tenant records that this coordinator has seen in the metadata store or on the nodes.

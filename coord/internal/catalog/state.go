@@ -77,14 +77,14 @@ func (s scope) list(ctx context.Context, page lister) (map[string]coord.TenantRe
 // load reads the topology and the tenant records that s selects from the metadata store. load retries if the topology
 // changes meanwhile, so that the result never straddles a change of replication factor or a restore of the store.
 func (c *Catalog) load(ctx context.Context, s scope) (stored state, err error) {
-	if stored.topology, err = c.Metadata.Topology(ctx); err != nil {
+	if stored.topology, err = c.guard.Topology(ctx); err != nil {
 		return stored, err
 	}
 	for {
-		if stored.tenants, err = s.list(ctx, c.Metadata.TenantRecords); err != nil || s == onlyTopology {
+		if stored.tenants, err = s.list(ctx, c.guard.TenantRecords); err != nil || s == onlyTopology {
 			return stored, err
 		}
-		t, newer, err := c.Metadata.NewerTopology(ctx, stored.topology.Version)
+		t, newer, err := c.guard.NewerTopology(ctx, stored.topology.Version)
 		if err != nil || !newer {
 			return stored, err
 		}

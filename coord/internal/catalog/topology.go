@@ -87,6 +87,11 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 			return err
 		}
 	}
+	if step.Next.Version == 1 {
+		if err := c.checkFounding(ctx); err != nil {
+			return err
+		}
+	}
 	if err := c.Metadata.SetTopology(ctx, step); err != nil {
 		return err
 	}
