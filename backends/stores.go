@@ -209,12 +209,13 @@ func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) erro
 	return nil
 }
 
-// Retry calls the function try again while a store is unavailable, until ctx ends. The callback waiting gets each failure.
+// Retry calls the function try again while a store is unavailable or the cluster is not founded, until ctx ends.
+// The callback waiting gets each failure.
 func Retry[T any](ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error)) (T, error) {
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {
 		value, err := try()
-		unavailable := errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrIdempotencyUnavailable)
+		unavailable := errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrIdempotencyUnavailable) || errors.Is(err, coord.ErrNotFounded)
 		if !unavailable || ctx.Err() != nil {
 			return value, err
 		}

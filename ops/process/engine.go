@@ -92,26 +92,28 @@ func (c *coordinator) startFirstCore(ctx context.Context, k *core) error {
 	return nil
 }
 
-// registerSoon calls register until the metadata store responds. If the nodes already form a cluster, an unavailable
-// store does not delay the start, and the attempts continue in the background.
+// registerSoon calls register. An unavailable store or a silent node does not delay the start, and the attempts continue
+// in the background: the next process may start only after this one, and the command "recover" needs a running coordinator.
 func (c *coordinator) registerSoon(ctx context.Context, k *core) error {
-	retry := func(ctx context.Context, waiting func(string, error)) error {
-		_, err := backends.Retry(ctx, waiting, "register storage nodes", func() (struct{}, error) { return struct{}{}, c.register(ctx, k) })
+	err := k.engine.Cluster.Catalog().Stats().NotFounded
+	if k.engine.Cluster.Identity.Provisional() && len(k.engine.Cluster.View().Members) > 0 {
+		err = coord.ErrMetadataUnavailable
+	} else if err == nil {
+		err = c.register(ctx, k)
+	}
+	switch {
+	case errors.Is(err, coord.ErrNotFounded):
+		c.log.Warn("starting without storage nodes, until all nodes of the configuration have responded", "error", err)
+	case errors.Is(err, coord.ErrMetadataUnavailable) && ctx.Err() == nil:
+		c.log.Warn("starting without the metadata store; tenants and nodes cannot be changed until it is back", "error", err)
+	default:
 		return err
 	}
-	if len(k.engine.Cluster.View().Members) == 0 {
-		return retry(ctx, waitingFor(c.health, c.log))
-	}
-	if !k.engine.Cluster.Identity.Provisional() {
-		if err := c.register(ctx, k); !errors.Is(err, coord.ErrMetadataUnavailable) {
-			return err
-		}
-	}
-	c.log.Warn("starting without the metadata store; tenants and nodes cannot be changed until it is back")
 	later, stop := context.WithCancel(context.Background())
 	var attempts sync.WaitGroup
 	attempts.Go(func() {
-		if err := retry(later, func(string, error) {}); err != nil && later.Err() == nil {
+		register := func() (struct{}, error) { return struct{}{}, c.register(later, k) }
+		if _, err := backends.Retry(later, func(string, error) {}, "register storage nodes", register); err != nil && later.Err() == nil {
 			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
 		}
 	})
@@ -178,7 +180,7 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 	ours := func(t *coord.Topology) error { return k.checkEmbedded(ctx, t) }
 	for _, n := range embedded {
 		_, err := k.engine.Members.AddNodeIf(ctx, n, ours)
-		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // The metadata store contradicts the embedded nodes, so its topology is rebuilt from the nodes automatically.
+		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) || errors.Is(err, coord.ErrFenced) { // The metadata store contradicts the embedded nodes, so its topology is rebuilt from the nodes automatically.
 			if _, failed := k.engine.Cluster.Recover(ctx, embedded, false); failed == nil {
 				_, err = k.engine.Members.AddNodeIf(ctx, n, ours)
 			}

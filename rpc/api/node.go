@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
@@ -125,7 +126,7 @@ func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusReque
 		Idempotency:          storesMessage(&status.Idempotency),
 		LastBackupAt:         status.LastBackup,
 	}
-	if err := status.Catalog.Diverged; err != nil {
+	if err := cmp.Or(status.Catalog.Diverged, status.Catalog.Fenced); err != nil {
 		resp.DivergedReason = err.Error()
 	}
 	for _, keyspace := range status.Catalog.Unrecorded {

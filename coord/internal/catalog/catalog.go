@@ -134,7 +134,10 @@ func (c *Catalog) Notice(event coord.MetadataEvent) {
 func (c *Catalog) Stats() coord.CatalogStats {
 	c.memory.mu.Lock()
 	defer c.memory.mu.Unlock()
-	return coord.CatalogStats{Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Fenced: c.fence.err(), Unrecorded: c.memory.unrecorded}
+	return coord.CatalogStats{
+		Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Unrecorded: c.memory.unrecorded,
+		Fenced: errorIn(&c.fence.reason), NotFounded: errorIn(&c.leads.awaited),
+	}
 }
 
 // memory holds the newest topology and tenant records that this coordinator has seen in the metadata store or on the nodes.

@@ -92,6 +92,7 @@ func (c *Catalog) accept(r *round) *round {
 	c.fence.reason.Store(nil)
 	if r.stored.topology.Version > 0 {
 		c.former.set(&r.stored.topology, true)
+		c.leads.awaited.Store(nil)
 	}
 	return r
 }

@@ -18,7 +18,7 @@ const startWait = 2 * time.Second
 // by the last topology, which may be zero, and reads the topology from a majority of the members. The error then
 // wraps coord.ErrMetadataUnavailable, unless this build does not support the cluster's version.
 func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coord.Topology) (coord.Topology, error) {
-	c.leads = leads{seeds, last}
+	c.leads.seeds, c.leads.last = seeds, last
 	c.former.set(&last, false)
 	bounded, cancel := ctx, func() {}
 	if c.leads.any() {
@@ -27,9 +27,8 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 	t, down := c.options.Store.Topology(bounded)
 	cancel()
 	if down == nil && t.Version == 0 && c.leads.any() {
-		return c.loadEmpty(ctx)
-	}
-	if down == nil && t.Version > 0 {
+		t, down = c.loadEmpty(ctx)
+	} else if down == nil && t.Version > 0 {
 		c.former.set(&t, true)
 	}
 	if !errors.Is(down, coord.ErrMetadataUnavailable) || !c.leads.any() {

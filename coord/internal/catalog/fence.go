@@ -14,19 +14,18 @@ import (
 // begins with a comparison. Comparisons bypass the fence, and so notice when the store is the cluster's again.
 type fence struct {
 	coord.Metadata
-	reason atomic.Pointer[error]
+	reason atomic.Pointer[error] // reason is why the store is fenced, or nil.
 }
 
-// err returns why the store is fenced, or nil.
-func (f *fence) err() error {
-	if reason := f.reason.Load(); reason != nil {
-		return *reason
+func errorIn(p *atomic.Pointer[error]) error {
+	if err := p.Load(); err != nil {
+		return *err
 	}
 	return nil
 }
 
 func unlessFenced[T any](f *fence, call func() (T, error)) (none T, _ error) {
-	if err := f.err(); err != nil {
+	if err := errorIn(&f.reason); err != nil {
 		return none, err
 	}
 	return call()

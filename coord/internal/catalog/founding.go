@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -15,6 +16,8 @@ import (
 type leads struct {
 	seeds []coord.StorageNode
 	last  coord.Topology
+	// awaited is the coord.ErrNotFounded of the latest search for a cluster, or nil.
+	awaited atomic.Pointer[error]
 }
 
 func (l *leads) any() bool { return len(l.seeds)+len(l.last.Nodes) > 0 }
@@ -22,6 +25,7 @@ func (l *leads) any() bool { return len(l.seeds)+len(l.last.Nodes) > 0 }
 // vacancy asks the seeds and the nodes of the last topology, and reports whether any belongs to a cluster. Otherwise
 // the error is a coord.ErrNotFounded that names the seeds which have not responded, or nil.
 func (c *Catalog) vacancy(ctx context.Context, p timeouts) (taken bool, err error) {
+	defer c.leads.awaited.Store(&err)
 	ctx, cancel := context.WithTimeout(ctx, p.majority)
 	defer cancel()
 	nodes := slices.Concat(c.leads.seeds, c.leads.last.Nodes)
@@ -84,6 +88,8 @@ func (c *Catalog) checkFounding(ctx context.Context) error {
 // loadEmpty is Load for an empty metadata store. A coordinator that can use neither the store nor the nodes still
 // starts, without a topology, because the remedy, Recover, needs a running coordinator.
 func (c *Catalog) loadEmpty(ctx context.Context) (coord.Topology, error) {
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
 	r, err := c.compare(ctx, everything, decisive)
 	switch {
 	case err == nil:

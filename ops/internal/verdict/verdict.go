@@ -165,6 +165,9 @@ func (j *judgement) judgeCatalog() {
 	if err := s.Catalog.Diverged; err != nil {
 		j.add(Failing, "The metadata store contradicts the storage nodes.", onlyKnownTenants, quote(err.Error()))
 	}
+	if err := s.Catalog.Fenced; err != nil {
+		j.add(Degraded, "This coordinator does not use its metadata store.", "Tenants and nodes cannot be changed here, and repairs and migrations are left to others.", quote(err.Error()))
+	}
 	if err := s.IdempotencyRejection; err != nil {
 		j.add(Failing, "This coordinator cannot use the cluster's idempotency store.", "Writes with an idempotency key are rejected. All other requests work.",
 			quote(err.Error())+". Correct the configuration, or change the cluster's store: `coordinator idempotency switch`")

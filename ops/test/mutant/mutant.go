@@ -93,6 +93,8 @@ const (
 	StoreTrusted
 	CatalogFromOne
 	ReliesOnStore
+	RefillKeepsIdentity
+	FoundsWhileSilent
 	AbsenceDeletes
 	RebuildsWaitForEachOther
 	AgeFromStart

@@ -1,6 +1,7 @@
 package refill
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -87,29 +88,26 @@ func (w world) create(co *cluster.Coordinator, id string) error {
 func fenced(co *cluster.Coordinator) error { return co.Engine().Counters().Catalog.Fenced }
 
 func (w world) wantServes(co *cluster.Coordinator, tenant string) {
-	w.t.Helper()
 	_, err := co.Engine().KV.Write(w.Context(), coord.WriteRequest{Tenant: tenant, Key: co.ID, Value: []byte("v")})
 	found, failure := co.Engine().Transactions.Read(w.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 	if err != nil || failure != nil || string(found.Value) != "v" {
-		w.t.Fatalf("%s: write to %s: %v; read: %q, %v", co.ID, tenant, err, found.Value, failure)
+		w.Fatalf("%s: write to %s: %v; read: %q, %v", co.ID, tenant, err, found.Value, failure)
 	}
 }
 
 // wantOrders checks that a coordinator has the keys, and comes to create a tenant.
 func (w world) wantOrders(co *cluster.Coordinator, tenant string) {
-	w.t.Helper()
 	w.Until(co.ID+" creates a tenant", func() bool { return w.create(co, tenant) == nil })
 	w.wantServes(co, tenant)
 }
 
 func (w world) wantFenced(co *cluster.Coordinator, reason string) {
-	w.t.Helper()
 	err := w.create(co, "refused")
 	if !errors.Is(err, coord.ErrFenced) || !errors.Is(err, coord.ErrMetadataUnavailable) {
-		w.t.Fatalf("%s creates a tenant: got %v, want ErrFenced", co.ID, err)
+		w.Fatalf("%s creates a tenant: got %v, want ErrFenced", co.ID, err)
 	}
 	if text := fmt.Sprint(fenced(co)); !strings.Contains(text, reason) || !strings.Contains(text, "coordinator recover") {
-		w.t.Fatalf("%s: the status says %q, want %q and the way out", co.ID, text, reason)
+		w.Fatalf("%s: the status says %q, want %q and the way out", co.ID, text, reason)
 	}
 }
 
@@ -203,29 +201,29 @@ func TestNodesThatDisagreeDoNotRefill(t *testing.T) {
 	})
 }
 
-func TestFormerStoreIsFenced(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
-		c1 := w.found(w.seeds)
-		mistyped, _ := w.emptyStore()
-		c2 := w.start(w.seeds, mistyped)
-		w.Must(w.create(c2, "shop"))
-		w.wantFenced(c1, "another store")
-		w.wantServes(c1, "shop")
-		together(func() {}, c1)
-		w.wantServes(c1, "shop")
-		time.Sleep(40 * time.Second)
-		w.wantFenced(c1, "another store")
-		if c1.Engine().Status(w.Context()).Maintenance.LeaseHolder {
-			t.Error("the coordinator of the former store runs the maintenance")
-		}
+func formerStoreIsFenced(w world) {
+	c1 := w.found(w.seeds)
+	mistyped, _ := w.emptyStore()
+	c2 := w.start(w.seeds, mistyped)
+	w.Must(w.create(c2, "shop"))
+	w.wantFenced(c1, "another store")
+	w.wantServes(c1, "shop")
+	together(func() {}, c1)
+	w.wantServes(c1, "shop")
+	time.Sleep(40 * time.Second)
+	w.wantFenced(c1, "another store")
+	if c1.Engine().Status(w.Context()).Maintenance.LeaseHolder {
+		w.Errorf("the coordinator of the former store runs the maintenance")
+	}
 
-		w.recover(c1)
-		w.Must(w.create(c1, "bank"))
-		w.wantServes(c1, "shop")
-		w.wantFenced(c2, "another store")
-		w.wantServes(c2, "bank")
-	})
+	w.recover(c1)
+	w.Must(w.create(c1, "bank"))
+	w.wantServes(c1, "shop")
+	w.wantFenced(c2, "another store")
+	w.wantServes(c2, "bank")
 }
+
+func TestFormerStoreIsFenced(t *testing.T) { run(t, cluster.Config{}, formerStoreIsFenced) }
 
 func TestOneOfTwoEmptyStoresWins(t *testing.T) {
 	for seed := range uint64(6) {
@@ -297,34 +295,147 @@ func TestStoresOfClusterVersion1(t *testing.T) {
 	})
 }
 
+func foundingWaitsForAllConfiguredNodes(w world) {
+	w.Node("n2").Crash()
+	w.Node("n3").SetReach(cluster.Silent)
+	all := []*cluster.Coordinator{w.start(w.seeds), w.start(w.seeds), w.start(w.seeds)}
+	_, err := all[0].Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration())
+	if !errors.Is(err, coord.ErrNotFounded) || !strings.Contains(err.Error(), "waiting for n2 at n2:1, n3 at n3:1") || w.Topology().Version != 0 {
+		w.Fatalf("got %v, want ErrNotFounded with the silent nodes", err)
+	}
+	w.Node("n2").Start()
+	w.Heal()
+	errs := make([]error, len(all))
+	var registering sync.WaitGroup
+	for i, co := range all {
+		registering.Go(func() {
+			for _, n := range w.Nodes() {
+				_, err := co.Engine().Members.RegisterNode(w.Context(), n.Registration())
+				errs[i] = errors.Join(errs[i], err)
+			}
+		})
+	}
+	registering.Wait()
+	w.Must(errors.Join(errs...))
+	w.Until("the cluster has three members and a store", func() bool { now := w.Topology(); return now.Members() == 3 && now.Store != "" })
+	w.Must(w.create(all[0], cluster.Tenant))
+	w.Put("k", "v")
+	for _, co := range all {
+		w.wantOrders(co, co.ID)
+	}
+}
+
 func TestFoundingWaitsForAllConfiguredNodes(t *testing.T) {
+	run(t, cluster.Config{}, foundingWaitsForAllConfiguredNodes)
+}
+
+// Each coordinator starts after its own node, and registers all nodes, like processes that have both roles.
+func TestProcessesThatStartInTurnFoundOneCluster(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
-		w.Node("n2").Crash()
-		w.Node("n3").SetReach(cluster.Silent)
-		all := []*cluster.Coordinator{w.start(w.seeds), w.start(w.seeds), w.start(w.seeds)}
-		_, err := all[0].Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration())
-		if !errors.Is(err, coord.ErrNotFounded) || !strings.Contains(err.Error(), "waiting for n2 at n2:1, n3 at n3:1") || w.Topology().Version != 0 {
-			t.Fatalf("got %v, want ErrNotFounded with the silent nodes", err)
+		for _, n := range w.Nodes() {
+			n.Crash()
 		}
-		w.Node("n2").Start()
-		w.Heal()
-		errs := make([]error, len(all))
-		var registering sync.WaitGroup
-		for i, co := range all {
-			registering.Go(func() {
-				for _, n := range w.Nodes() {
-					_, err := co.Engine().Members.RegisterNode(w.Context(), n.Registration())
-					errs[i] = errors.Join(errs[i], err)
+		for i, own := range w.Nodes() {
+			own.Start()
+			co := w.start(w.seeds)
+			if waits := co.Engine().Counters().Catalog.NotFounded; (waits == nil) != (i == 2) {
+				t.Fatalf("%s waits: %v", co.ID, waits)
+			}
+			for _, n := range w.Nodes() {
+				if _, err := co.Engine().Members.RegisterNode(w.Context(), n.Registration()); (err == nil) != (i == 2) {
+					t.Fatalf("%s registers %s: %v", co.ID, n.ID, err)
 				}
-			})
+			}
 		}
-		registering.Wait()
-		w.Must(errors.Join(errs...))
-		w.Until("the cluster has three members and a store", func() bool { now := w.Topology(); return now.Members() == 3 && now.Store != "" })
-		w.Must(w.create(all[0], cluster.Tenant))
+		w.Must(w.create(w.Coordinators[0], cluster.Tenant))
 		w.Put("k", "v")
-		for _, co := range all {
+		for _, co := range w.Coordinators {
 			w.wantOrders(co, co.ID)
+			w.Until(co.ID+" waits no longer", func() bool { return co.Engine().Counters().Catalog.NotFounded == nil })
 		}
 	})
+}
+
+// Two of the three configured nodes have new disks, and the third has the cluster.
+func TestOneNodeOfAClusterPreventsFounding(t *testing.T) {
+	run(t, cluster.Config{}, func(w world) {
+		co := w.found(w.seeds)
+		w.Converge()
+		together(func() {
+			w.loseStore()
+			w.Node("n1").LoseDisk()
+			w.Node("n2").LoseDisk()
+		}, co)
+		_, err := co.Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration())
+		if !errors.Is(err, coord.ErrFenced) || w.Topology().Version != 0 {
+			t.Fatalf("got %v and version %d, want ErrFenced and an empty store", err, w.Topology().Version)
+		}
+	})
+}
+
+// unfillable is a metadata store that fails at the last step of a refill.
+type unfillable struct{ coord.Metadata }
+
+func (unfillable) Restore(context.Context, coord.Restoration) error {
+	return coord.ErrMetadataUnavailable
+}
+
+// deaf is a storage node that no topology reaches.
+type deaf struct{ coord.Replica }
+
+func (d deaf) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
+	if req.Topology != nil {
+		return coord.CatalogResponse{}, coord.ErrReplicaUnavailable
+	}
+	return d.Replica.Catalog(ctx, req)
+}
+
+// The coordinator of a new store dies when some nodes have the store's identity, but the store is still empty.
+func TestCrashDuringARefill(t *testing.T) {
+	for reached := range 4 {
+		t.Run(fmt.Sprint(reached, " nodes"), func(t *testing.T) {
+			run(t, cluster.Config{}, func(w world) {
+				c1 := w.found(w.seeds)
+				c1.Crash()
+				before, dying := w.Topology(), true
+				other, store := w.emptyStore()
+				c2 := w.start(w.seeds, other, func(o *engine.Options) {
+					if connect := o.Connect; dying {
+						o.Metadata = unfillable{o.Metadata}
+						o.Connect = func(n coord.StorageNode) (coord.Replica, error) {
+							r, err := connect(n)
+							if n.ID > fmt.Sprint("n", reached) {
+								r = deaf{r}
+							}
+							return r, err
+						}
+					}
+				})
+				c2.Crash()
+				claims := 0
+				for _, n := range w.Nodes() {
+					if who, err := n.Store().Describe(w.Context()); err == nil && who.Epoch > before.Epoch {
+						claims++
+					}
+				}
+				if held, err := store.Topology(w.Context()); err != nil || held.Version != 0 || claims != reached {
+					t.Fatalf("at the crash, %d nodes have the new epoch, and the store has version %d: %v", claims, held.Version, err)
+				}
+
+				c1.Start()
+				if w.wantServes(c1, cluster.Tenant); reached == 0 {
+					w.Must(w.create(c1, "early"))
+				} else {
+					w.wantFenced(c1, "another store")
+				}
+				dying = false
+				c2.Start()
+				w.Must(w.create(c2, "shop"))
+				w.wantFenced(c1, "another store")
+				if w.wantServes(c1, "shop"); reached == 0 {
+					w.wantServes(c2, "early")
+				}
+			})
+		})
+	}
 }
