@@ -210,6 +210,8 @@ idempotency "redis" {
 # (coordinator storage -join) or be added with: coordinator node add.
 # With the flag -storage-node ID, this process also runs the node of that block, with
 # its data in data_dir/ID.
+# A new cluster is founded only after all of these nodes have responded. If they
+# belong to a cluster, an empty metadata store is filled from them.
 # storage_node "storage-1" {
 #   # HOST:PORT. No default.
 #   address = "10.0.0.11:50061"

@@ -5,7 +5,6 @@ package refill
 import (
 	"testing"
 
-	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/mutant"
 )
 
@@ -18,12 +17,12 @@ func TestPlantedBugs(t *testing.T) {
 		scenario func(world)
 	}{
 		{"RefillKeepsIdentity", mutant.RefillKeepsIdentity, formerStoreIsFenced},
-		{"FoundsWhileSilent", mutant.FoundsWhileSilent, foundingWaitsForAllConfiguredNodes},
+		{"FoundsWhileSilent", mutant.FoundsWhileSilent, silentClusterIsNotFoundedAgain},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			mutant.Planted = tc.bug
 			defer func() { mutant.Planted = mutant.None }()
-			err := cluster.Try(t, cluster.Config{}, func(c *cluster.Cluster) { tc.scenario(world{c, t}) })
+			err := try(t, tc.scenario)
 			if err == nil {
 				t.Fatal("not found")
 			}

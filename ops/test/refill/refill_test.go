@@ -19,14 +19,27 @@ import (
 // world is a cluster of three nodes, whose coordinators know nothing about the nodes unless a test says so.
 type world struct {
 	*cluster.Cluster
-	t *testing.T
+	t       *testing.T
+	cleanup func(func())
 }
 
 type option = func(*engine.Options)
 
 func run(t *testing.T, config cluster.Config, test func(world)) {
 	t.Parallel()
-	cluster.InVirtualTime(t, func(t *testing.T) { test(world{cluster.New(t, config), t}) })
+	cluster.InVirtualTime(t, func(t *testing.T) { test(world{cluster.New(t, config), t, t.Cleanup}) })
+}
+
+// try runs a scenario on a cluster that is founded already, and returns the failures.
+func try(t *testing.T, scenario func(world)) error {
+	return cluster.Try(t, cluster.Config{}, func(c *cluster.Cluster) {
+		last := func() {}
+		defer func() { last() }()
+		for _, co := range c.Coordinators {
+			co.Crash()
+		}
+		scenario(world{c, t, func(f func()) { last = f }})
+	})
 }
 
 func (w world) start(options ...option) *cluster.Coordinator {
@@ -41,7 +54,9 @@ func (w world) start(options ...option) *cluster.Coordinator {
 // found starts a coordinator on the usual store, makes the nodes members, and writes a key.
 func (w world) found(options ...option) *cluster.Coordinator {
 	co := w.start(options...)
-	w.Bootstrap()
+	if w.Topology().Version == 0 {
+		w.Bootstrap()
+	}
 	w.Put("k", "v")
 	return co
 }
@@ -56,7 +71,7 @@ func (w world) seeds(o *engine.Options) {
 func (w world) emptyStore() (option, *sqlite.Store) {
 	store, err := sqlite.Open(w.Context(), sqlite.Options{Path: filepath.Join(w.t.TempDir(), "metadata.db")})
 	w.Must(err)
-	w.t.Cleanup(func() {
+	w.cleanup(func() {
 		for _, co := range w.Coordinators {
 			co.Crash()
 		}
@@ -223,7 +238,34 @@ func formerStoreIsFenced(w world) {
 	w.wantServes(c2, "bank")
 }
 
-func TestFormerStoreIsFenced(t *testing.T) { run(t, cluster.Config{}, formerStoreIsFenced) }
+func silentClusterIsNotFoundedAgain(w world) {
+	co := w.found(w.seeds)
+	together(func() {
+		w.loseStore()
+		for _, n := range w.Nodes() {
+			n.SetReach(cluster.Silent)
+		}
+	}, co)
+	if _, err := co.Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration()); !errors.Is(err, coord.ErrNotFounded) {
+		w.Fatalf("register a node: got %v, want ErrNotFounded", err)
+	}
+	w.Heal()
+	w.wantOrders(co, "shop")
+}
+
+func TestFormerStoreIsFenced(t *testing.T) {
+	t.Parallel()
+	if err := try(t, formerStoreIsFenced); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestSilentClusterIsNotFoundedAgain(t *testing.T) {
+	t.Parallel()
+	if err := try(t, silentClusterIsNotFoundedAgain); err != nil {
+		t.Error(err)
+	}
+}
 
 func TestOneOfTwoEmptyStoresWins(t *testing.T) {
 	for seed := range uint64(6) {
