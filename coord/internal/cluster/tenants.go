@@ -48,6 +48,12 @@ func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor
 	for attempt := 1; ; attempt++ {
 		v := t.view.Load()
 		if err := v.CheckReplicationFactor(replicationFactor); err != nil {
+			if attempt == 1 && t.refreshView(ctx) == nil {
+				continue // Another coordinator may just have founded the cluster.
+			}
+			if s := t.catalog.Stats(); v.Ring.Len() == 0 {
+				err = cmp.Or(s.Fenced, s.NotFounded, err)
+			}
 			return coord.Tenant{}, err
 		}
 		tenant, err := t.catalog.CreateTenant(ctx, id, replicationFactor, v.Topology.Epoch)

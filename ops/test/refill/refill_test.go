@@ -339,8 +339,8 @@ func TestStoresOfClusterVersion1(t *testing.T) {
 
 func foundingWaitsForAllConfiguredNodes(w world) {
 	w.Node("n2").Crash()
-	w.Node("n3").SetReach(cluster.Silent)
 	all := []*cluster.Coordinator{w.start(w.seeds), w.start(w.seeds), w.start(w.seeds)}
+	w.Node("n3").SetReach(cluster.Silent)
 	_, err := all[0].Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration())
 	if !errors.Is(err, coord.ErrNotFounded) || !strings.Contains(err.Error(), "waiting for n2 at n2:1, n3 at n3:1") || w.Topology().Version != 0 {
 		w.Fatalf("got %v, want ErrNotFounded with the silent nodes", err)
