@@ -44,7 +44,10 @@ func (p *predecessor) get(t *coord.Topology) (store string, used bool, wait time
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cluster != t.Cluster || p.store == "" && t.Store != "" {
-		p.cluster, p.store, p.used, p.after = t.Cluster, t.Store, false, time.Now().Add(rivalWait)
+		if !p.used { // A store that was used is not empty, but a dump from before cluster version 2.
+			p.after = time.Now().Add(rivalWait)
+		}
+		p.cluster, p.store, p.used = t.Cluster, t.Store, false
 	}
 	return p.store, p.used, time.Until(p.after)
 }
