@@ -71,6 +71,9 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 		g.Storage = c
 	}
 	if n := cfg.OwnNode; n != nil && n.TLS.Cert != "" {
+		if err := certs.CheckBothRoles(n.TLS, n.Host); err != nil {
+			return nil, fmt.Errorf("storage.tls with -storage-node: %w", err)
+		}
 		c, err := g.server("storage.tls of the storage node", n.TLS)
 		if err != nil {
 			return nil, err

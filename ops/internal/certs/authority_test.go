@@ -201,3 +201,23 @@ func TestAuthorityExpires(t *testing.T) {
 		must(leaf(t, renewed).Verify(x509.VerifyOptions{Roots: must(roots, err)(t)}))(t)
 	})
 }
+
+func TestOnlyAHostHasBothRoles(t *testing.T) {
+	out := t.TempDir()
+	a, err := OpenAuthority(t.TempDir(), out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, role := range []string{HostRole, StorageRole, ClientRole} {
+		issued, err := a.Issue(out, []string{role, "10.0.0.1"}, role, Year)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files := Files{Cert: filepath.Join(issued.Dir, role+".pem"), Key: filepath.Join(issued.Dir, role+"-key.pem")}
+		for _, host := range []string{"10.0.0.1", "10.0.0.2"} {
+			if err := CheckBothRoles(files, host); (err == nil) != (role == HostRole && host == "10.0.0.1") {
+				t.Errorf("%s at %s: %v", role, host, err)
+			}
+		}
+	}
+}
