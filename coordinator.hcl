@@ -307,8 +307,8 @@ cache {
 # "authorization: Bearer TOKEN". The claims of the token, a JSON Web Token, name the
 # caller's tenants and roles. The role "admin" may manage tenants and storage nodes.
 # The role "storage" may only register a storage node (-join).
-# Default: no authentication. The command coordinator token -dev creates a key and
-# tokens for a trial.
+# Default: no authentication. The command coordinator certs creates the key "pairdb"
+# (token.pem, EdDSA), and coordinator token signs tokens with it.
 # auth {
 #   jwt {
 #     # Required claims. Default: not checked.

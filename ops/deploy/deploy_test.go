@@ -23,34 +23,54 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-// Without cert-manager, the documented command creates certificates for the names at
+// Without cert-manager, the documented commands create certificates for the names at
 // which pods reach each other.
 func TestCertificatesOfPods(t *testing.T) {
-	hosts := regexp.MustCompile(`certs -dev certs -hosts '(\S+)'`).FindStringSubmatch(read(t, "helm/values.yaml"))
-	if hosts == nil {
-		t.Fatal("values.yaml does not say how to create certificates")
-	}
-	dir := t.TempDir()
-	d, err := certs.WriteDev(dir, strings.Split(hosts[1], ","))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{"ca", "server", "server-key", "coordinator", "coordinator-key", "storage", "storage-key"} {
-		if _, err := os.Stat(filepath.Join(dir, name+".pem")); err != nil {
-			t.Error(err)
+	values := read(t, "helm/values.yaml")
+	t.Chdir(t.TempDir())
+	for _, m := range regexp.MustCompile(`#   coordinator (certs .*)`).FindAllStringSubmatch(values, -1) {
+		var said strings.Builder
+		if cli.Run(t.Context(), strings.Fields(strings.ReplaceAll(m[1], "'", "")), cli.Env{Stdout: &said, Stderr: &said}) != cli.ExitDone {
+			t.Fatal(said.String())
 		}
 	}
-	for host, files := range map[string][2]string{
-		"pairdb-coordinator":                         {d.ServerCert, d.ServerKey},
-		"pairdb-coordinator.pairdb.svc":              {d.ServerCert, d.ServerKey},
-		"pairdb-storage-0.pairdb-storage.pairdb.svc": {d.StorageCert, d.StorageKey},
+	for host, secret := range map[string]string{
+		"pairdb-coordinator":                         "server",
+		"pairdb-coordinator.pairdb.svc":              "server",
+		certs.CoordinatorName:                        "coordinator",
+		"pairdb-storage-0.pairdb-storage.pairdb.svc": "storage",
 	} {
-		pair, err := tls.LoadX509KeyPair(files[0], files[1])
+		m := regexp.MustCompile(`#   secret ` + secret + ` (\S+)`).FindStringSubmatch(values)
+		if m == nil {
+			t.Fatalf("values.yaml does not say how to create the Secret %s", secret)
+		}
+		pair, err := tls.LoadX509KeyPair("hosts/"+m[1]+".pem", "hosts/"+m[1]+"-key.pem")
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := pair.Leaf.VerifyHostname(host); err != nil {
 			t.Error(err)
+		}
+	}
+}
+
+// The units load only files that "coordinator certs" creates.
+func TestCertificatesOfUnits(t *testing.T) {
+	units, _ := filepath.Glob("systemd/*.service")
+	for _, unit := range units {
+		role, dir := certs.HostRole, t.TempDir()
+		if strings.Contains(unit, "storage") {
+			role = certs.StorageRole
+		}
+		var said strings.Builder
+		args := []string{"certs", "-authority", filepath.Join(dir, "authority"), "-out", dir, "-role", role, "a"}
+		if cli.Run(t.Context(), args, cli.Env{Stdout: &said, Stderr: &said}) != cli.ExitDone {
+			t.Fatal(said.String())
+		}
+		for _, m := range regexp.MustCompile(`(?m)^LoadCredential=.*:/etc/pairdb/certs/(.*)$`).FindAllStringSubmatch(read(t, unit), -1) {
+			if _, err := os.Stat(filepath.Join(dir, "a", m[1])); err != nil {
+				t.Errorf("%s: %v", unit, err)
+			}
 		}
 	}
 }

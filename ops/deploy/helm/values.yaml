@@ -157,12 +157,17 @@ backup:
 
 tls:
   # cert-manager creates the Secrets below. With false you create them, each with ca.crt,
-  # tls.crt and tls.key. For a trial of the release pairdb in the namespace pairdb:
-  #   coordinator certs -dev certs -hosts 'pairdb-coordinator,pairdb-coordinator.pairdb.svc,*.pairdb-storage.pairdb.svc'
-  #   for name in server coordinator storage; do
-  #     kubectl create secret generic pairdb-$name-tls --from-file=ca.crt=certs/ca.pem \
-  #       --from-file=tls.crt=certs/$name.pem --from-file=tls.key=certs/$name-key.pem
-  #   done
+  # tls.crt and tls.key. For the release pairdb in the namespace pairdb (with combined, the
+  # Secret of storage takes a host's certificate: leave out -role, and copy host.pem):
+  #   coordinator certs -authority authority pairdb-coordinator,pairdb-coordinator.pairdb.svc
+  #   coordinator certs -authority authority -role storage 'pairdb-storage,*.pairdb-storage.pairdb.svc'
+  #   secret() {
+  #     kubectl create secret generic pairdb-$1-tls --from-file=ca.crt=authority/ca.pem \
+  #       --from-file=tls.crt=hosts/$2.pem --from-file=tls.key=hosts/$2-key.pem
+  #   }
+  #   secret server pairdb-coordinator/host
+  #   secret coordinator pairdb-coordinator/host
+  #   secret storage pairdb-storage/storage
   certManager: true
   # An existing issuer, as {name: ..., kind: ClusterIssuer}. It must provide ca.crt, which ACME
   # issuers do not. Storage nodes trust everybody who can get a certificate from it.
