@@ -10,8 +10,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
 // site is an authority and the directory of its hosts.
@@ -183,7 +184,7 @@ func TestConcurrentCallsShareOneAuthority(t *testing.T) {
 
 // The authority's key outlives the authority's certificate, so hosts can get the new files one after another.
 func TestAuthorityExpires(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		s := newSite(t)
 		s.issue("a", "")
 		time.Sleep(10*Year - time.Hour)
