@@ -88,7 +88,7 @@ func TestDocumentedCluster(t *testing.T) {
 		t.Fatalf("%v\n%s", err, &logs)
 	}
 	for subject, operation := range map[string]string{"ada": "CreateTenant", "storage-6": "AddStorageNode"} {
-		if !regexp.MustCompile(`"subject":"` + subject + `".*"operation":"` + operation + `"`).MatchString(logs.String()) {
+		if !regexp.MustCompile(`"operation":"` + operation + `","outcome":"ok".*"subject":"` + subject + `"`).MatchString(logs.String()) {
 			t.Errorf("the audit log does not show %s by %s:\n%s", operation, subject, &logs)
 		}
 	}
