@@ -243,8 +243,9 @@ func TestExpiredHints(t *testing.T) {
 }
 
 func TestHintsAreReplayedWithoutTheStore(t *testing.T) {
+	t.Parallel()
 	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
-		run(t, func(t *testing.T) {
+		cluster.InVirtualTime(t, func(t *testing.T) {
 			c := newCluster(t, 3)
 			e, away := startHinted(c, nil), c.Node("n2")
 			put(t, e, "first", "v", coord.All)
