@@ -22,11 +22,7 @@ type Options struct {
 	Metadata coord.Metadata
 	// Idempotency keeps the idempotency records. The default is the store on the storage nodes, Coordinator.Records.
 	Idempotency coord.Idempotency
-	// IdempotencyPlace says where Idempotency is (see coord.StoreName). PreviousIdempotency and PreviousPlace are the
-	// store that the cluster is leaving, if PreviousPlace is set. The place coord.ClusterStore needs no store.
-	IdempotencyPlace    string
-	PreviousIdempotency coord.Idempotency
-	PreviousPlace       string
+	IdempotencyPlaces
 	// Hints stores the versions that replicas have missed. Without Hints, only reads and anti-entropy repair replicas.
 	Hints coord.Hints
 	// Migrate upgrades the stores that do not hold the topology, and may be nil. Migrate runs in the background,
@@ -34,20 +30,12 @@ type Options struct {
 	Migrate func(context.Context, coord.ClusterVersion) error
 	// Connect opens a storage node without waiting for a response. The Coordinator closes the replica.
 	Connect func(coord.StorageNode) (coord.Replica, error)
-	// Seeds are the configured storage nodes, and LastTopology is the last topology that KeepTopology has received, or
-	// zero. If Metadata does not respond, New asks the nodes of both for the catalog.
-	Seeds        []coord.StorageNode
-	LastTopology coord.Topology
-	// KeepTopology is called with each new topology in use, in order and never concurrently. KeepTopology may be nil.
-	KeepTopology func(coord.Topology)
+	Discovery
 
 	// Zone is this process's availability zone, whose healthy replicas are asked first. An empty Zone prefers none.
 	Zone string
 
-	// Version, GRPCAddress and OpsAddress describe this process to the other coordinators.
-	Version     string
-	GRPCAddress string
-	OpsAddress  string
+	Announcement
 	// Supports is the range of cluster versions that this process can run. The default is coord.SupportedVersions.
 	Supports coord.ClusterVersions
 
@@ -81,6 +69,32 @@ type Options struct {
 
 	Wall   func() time.Time // The default is time.Now.
 	Events coord.Events
+}
+
+// IdempotencyPlaces lets a Coordinator compare the configured idempotency stores with those that the topology names.
+type IdempotencyPlaces struct {
+	// IdempotencyPlace says where Idempotency is (see coord.StoreName). PreviousIdempotency and PreviousPlace are the
+	// store that the cluster is leaving, if PreviousPlace is set. The place coord.ClusterStore needs no store.
+	IdempotencyPlace    string
+	PreviousIdempotency coord.Idempotency
+	PreviousPlace       string
+}
+
+// Discovery lets a Coordinator find the storage nodes without the metadata store.
+type Discovery struct {
+	// Seeds are the configured storage nodes, and LastTopology is the last topology that KeepTopology has received, or
+	// zero. If Metadata does not respond, New asks the nodes of both for the catalog.
+	Seeds        []coord.StorageNode
+	LastTopology coord.Topology
+	// KeepTopology is called with each new topology in use, in order and never concurrently. KeepTopology may be nil.
+	KeepTopology func(coord.Topology)
+}
+
+// Announcement describes this process to the other coordinators.
+type Announcement struct {
+	Version     string
+	GRPCAddress string
+	OpsAddress  string
 }
 
 // SetDefaults replaces each zero setting by the default, except for TombstoneGrace and Wall. New calls SetDefaults.

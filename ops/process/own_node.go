@@ -43,7 +43,7 @@ func (c *coordinator) serveOwnNode() error {
 	if err := c.node.serveCoordinators(coordinators, c.guard.Node, c.traces, &c.metrics.Page); err != nil {
 		return err
 	}
-	c.log.Info("the storage node serves", "storage_node", own.ID, "address", coordinators.Addr().String(), "memory_bytes", c.node.opts.Memory)
+	c.log.Info("the storage node serves", "node", own.ID, "address", coordinators.Addr().String(), "memory_bytes", c.node.opts.Memory)
 	return nil
 }
 
@@ -78,7 +78,7 @@ func (c *coordinator) joinOwnNode(k *core) {
 			return nil // The registration of the blocks has logged the remedy.
 		}
 		return err
-	}, "storage_node", own.ID)
+	}, "node", own.ID)
 }
 
 var errRemoved = errors.New("the storage node was removed")

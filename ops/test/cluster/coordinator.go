@@ -93,7 +93,7 @@ func (co *Coordinator) start(prepare func(*engine.Options)) error {
 			}
 			return newLink(p, co.Route(n), n, target), nil
 		},
-		KeepTopology: func(t coord.Topology) { co.kept.Store(&t) },
+		Discovery:    engine.Discovery{KeepTopology: func(t coord.Topology) { co.kept.Store(&t) }},
 		Wall:         co.clock.now,
 		HintLifetime: HintLifetime, IdempotencyTTL: IdempotencyTTL, TombstoneGrace: TombstoneGrace,
 		RepairInterval: RepairInterval, CleanupDelay: time.Second,
