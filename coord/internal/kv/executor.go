@@ -15,7 +15,8 @@ import (
 // Options configures an Executor. The fields mean the same as in engine.Options, and have no defaults.
 type Options struct {
 	// Reserve is coord.Idempotency.Reserve, and also returns the store in which the attempt takes its further steps.
-	Reserve func(context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration) (coord.IdempotencyRecord, coord.Idempotency, error)
+	// The last argument is protocol.RecordArguments.Blind.
+	Reserve func(context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration, bool) (coord.IdempotencyRecord, coord.Idempotency, error)
 
 	DefaultLevel   coord.Level
 	WriteTimeout   time.Duration

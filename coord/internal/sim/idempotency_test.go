@@ -31,6 +31,7 @@ type recordStep struct {
 	version     coord.Head
 	level       coord.Level
 	response    []byte
+	blind       bool
 }
 
 func (s *simIdempotency) get(k coord.IdempotentRequest) coord.IdempotencyRecord {
@@ -43,14 +44,14 @@ func (s *simIdempotency) get(k coord.IdempotentRequest) coord.IdempotencyRecord 
 
 func (s *simIdempotency) take(step protocol.StoreStep, k coord.IdempotentRequest, w *protocol.Write, lease time.Duration) coord.IdempotencyRecord {
 	a := w.RecordArguments()
-	return s.apply(&recordStep{step, a.Fingerprint, a.Attempt, a.Version, a.Level, a.Response}, k, lease)
+	return s.apply(&recordStep{step, a.Fingerprint, a.Attempt, a.Version, a.Level, a.Response, a.Blind}, k, lease)
 }
 
 func (s *simIdempotency) apply(m *recordStep, k coord.IdempotentRequest, lease time.Duration) coord.IdempotencyRecord {
 	c := s.get(k)
 	switch m.step {
 	case protocol.StepReserve:
-		if c.State == 0 {
+		if c.State == 0 || s.onNodes && m.blind {
 			c = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: m.fingerprint, Attempt: m.attempt}
 			if !s.onNodes {
 				s.records[k] = simRecord{c, s.world.now.Add(lease)}

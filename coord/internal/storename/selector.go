@@ -80,14 +80,18 @@ const sealWriter = "(moved)"
 
 // Reserve is coord.Idempotency.Reserve in the store that decides the request. The attempt must take all further steps
 // in the returned store. Reserve fails with coord.ErrOtherIdempotencyStore if this coordinator lacks a store that the
-// topology names. Outside a change of the store, Reserve makes one call on the store.
-func (s *Selector) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, coord.Idempotency, error) {
+// topology names. Outside a change of the store, Reserve makes one call on the store. A blind attempt, whose
+// assignment will find any record, makes no call on the cluster store, which keeps no reservations.
+func (s *Selector) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration, blind bool) (coord.IdempotencyRecord, coord.Idempotency, error) {
 	for sealedAt := uint64(0); ; {
 		t := &s.cluster.View().Topology
 		since := t.Idempotency.Since
 		store, previous, err := s.find(ctx, t)
 		if err != nil {
 			return coord.IdempotencyRecord{}, nil, err
+		}
+		if blind && previous == nil && store.place == coord.ClusterStore {
+			return coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}, &binding{store.records, s.cluster, since}, nil
 		}
 		sealing := previous != nil && sealedAt != since
 		if sealing {

@@ -125,13 +125,23 @@ var recordScenarios = []scenario{
 		w.Must(w.b.update(appendingOnce("x")))
 		w.expectValues(values{"x": "later"})
 	}},
-	{withRecords + "a write at level one needs a quorum for its record", nil, func(w *world) {
+	{withRecords + "a write at any level needs a quorum for its record", nil, func(w *world) {
 		w.a.reject(onRequest())
 		req := writeOnce("x")
-		req.Level = coord.One
-		_, err := w.a.Engine().KV.Write(w.Context(), req)
-		w.expectFailure("the write", err, coord.ErrNoQuorum, coord.NotApplied)
+		for _, req.Level = range []coord.Level{coord.One, coord.Quorum, coord.All} {
+			_, err := w.a.Engine().KV.Write(w.Context(), req)
+			w.expectFailure(fmt.Sprint("the write at ", req.Level), err, coord.ErrNoQuorum, coord.NotApplied)
+		}
 		w.expectValues(values{"x": "10"})
+	}},
+	{withRecords + "a plain write finds a retry and a conflict without a read", nil, func(w *world) {
+		w.a.reject(onRequest(coord.CallRead, coord.CallHead))
+		expect(w, "the first attempt is a duplicate", w.a.putOnce("x"), false)
+		expect(w, "the retry is a duplicate", w.a.putOnce("x"), true)
+		other := writeOnce("x")
+		other.Value = []byte("other")
+		_, err := w.a.Engine().KV.Write(w.Context(), other)
+		w.expectFailure("another value", err, coord.ErrIdempotencyConflict, coord.NotApplied)
 	}},
 	{withRecords + "full disks accept a delete, and the retry of an update", nil, func(w *world) {
 		w.Must(w.a.update(appendingOnce("x")))
