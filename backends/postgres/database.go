@@ -63,6 +63,19 @@ func (d *database) notOpened(err error) {
 	}
 }
 
+// closeWait bounds the wait for the pool to close, which takes 15 s if the server is silent.
+const closeWait = 2 * time.Second
+
+// close rejects new calls. Connections that are still busy after closeWait close in the background.
+func (d *database) close() {
+	closed := make(chan struct{})
+	go func() { d.pool.Close(); close(closed) }()
+	select {
+	case <-closed:
+	case <-time.After(closeWait):
+	}
+}
+
 // retryWindow is how long a call waits for a server that cannot be reached, for example during a restart.
 const retryWindow = time.Second
 

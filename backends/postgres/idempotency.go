@@ -290,7 +290,7 @@ func (c *Idempotency) Close() error {
 		c.stop()
 		c.cleanup.Wait()
 		if c.own {
-			c.db.pool.Close()
+			c.db.close()
 		}
 	})
 	return nil

@@ -204,10 +204,10 @@ func probe(ctx context.Context, config *pgx.ConnConfig, s settings, store string
 // PoolStats describes the pool of connections for queries, without the connection for locks and notifications.
 func (s *Store) PoolStats() coord.PoolStats { return s.db.stats() }
 
-// Close rejects new calls, waits for the calls in flight, and releases all node ids that are still held.
+// Close rejects new calls, waits up to 2 s for the calls in flight, and releases all node ids that are still held.
 // An Idempotency that shares the pool must be closed first.
 func (s *Store) Close() error {
 	s.session.close()
-	s.db.pool.Close()
+	s.db.close()
 	return nil
 }

@@ -145,6 +145,9 @@ func (k *Identity) renew(ctx context.Context) error {
 			if f := k.options.Events.Renamed; f != nil && identity.Writer.ID != was {
 				f(identity.Writer.ID)
 			}
+			if provisional { // An upgrade must see this coordinator as soon as possible.
+				k.report(ctx, "announce this coordinator", k.record(ctx, announcementTTL))
+			}
 			return nil
 		case taken && k.options.NodeID == coord.AutoNodeID && id != coord.AutoNodeID:
 			k.report(ctx, "keep node id", fmt.Errorf("taking a free one: %w", err))
