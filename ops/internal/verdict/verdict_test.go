@@ -103,6 +103,8 @@ func TestVerdict(t *testing.T) {
 		{"cannot start", Facts{Reason: "starting: cannot open the metadata store yet", Dependencies: []health.Dependency{{Name: "metadata", State: "down", Error: "no route to host"}}},
 			Failing, []string{"cannot start, because the metadata store does not respond", "rejects all requests", "no route to host"}},
 		{"insecure", cluster(3, func(f *Facts) { f.Insecure = true }), Degraded, []string{"open to everybody", "read and change all data"}},
+		{"not founded", cluster(0, func(f *Facts) { f.Status.Catalog.NotFounded = coord.ErrNotFounded }), Failing, []string{"not founded yet", "storage_node blocks"}},
+		{"fenced store", cluster(3, func(f *Facts) { f.Status.Catalog.Fenced = coord.ErrFenced }), Degraded, []string{"does not use its metadata store", "not the cluster's store"}},
 		{"empty", cluster(0, nil), Failing, []string{"There are no storage nodes.", "coordinator storage", "coordinator recover"}},
 		{"opening a store", cluster(0, func(f *Facts) { storeDown(0)(f); f.Reason = "starting: the stores are not open yet" }), Degraded, []string{"is starting"}},
 		{"connecting", cluster(3, func(f *Facts) {
