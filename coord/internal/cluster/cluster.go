@@ -111,6 +111,7 @@ func (c *Cluster) Run(ctx context.Context) {
 
 // Disconnect closes the connections to all storage nodes. Call Disconnect once, after all work has stopped.
 func (c *Cluster) Disconnect() error {
+	c.Tenants.stop()
 	c.applying.Lock()
 	close(c.retired)
 	c.applying.Unlock()

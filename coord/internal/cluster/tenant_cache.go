@@ -23,6 +23,8 @@ type Tenants struct {
 	catalog     *catalog.Catalog
 	view        *atomic.Pointer[View]
 	refreshView func(context.Context) error
+	life        context.Context // life ends with Cluster.Disconnect, and bounds the loads that outlive their requests.
+	stop        context.CancelFunc
 
 	ttl      protocol.Instant
 	clock    *Clock
@@ -59,6 +61,7 @@ func newTenants(store *catalog.Catalog, view *atomic.Pointer[View], refreshView 
 		catalog: store, view: view, refreshView: refreshView,
 		ttl: protocol.Instant(o.TenantTTL), clock: clock, onLookup: o.Events.TenantCache,
 	}
+	t.life, t.stop = context.WithCancel(context.Background())
 	if t.onLookup == nil {
 		t.onLookup = func(bool) {}
 	}
@@ -145,6 +148,7 @@ func (t *Tenants) extend(c *cachedTenant) {
 func (t *Tenants) load(ctx context.Context, id string) (*cachedTenant, error) {
 	ctx, cancel := context.WithTimeout(ctx, tenantLoadTimeout)
 	defer cancel()
+	defer context.AfterFunc(t.life, cancel)()
 	changes := t.changes.Load()
 	tenant, err := t.catalog.Reader().UsableTenant(ctx, id)
 	if v := t.view.Load(); err != nil {
