@@ -30,7 +30,7 @@ type predecessor struct {
 	mu             sync.Mutex
 	cluster, store string
 	used           bool      // used is set once this process has worked with a store of the cluster.
-	after          time.Time // after is the earliest time for the replacement.
+	notBefore      time.Time // notBefore is the earliest time for the replacement.
 }
 
 func (p *predecessor) set(t *coord.Topology, used bool) {
@@ -45,11 +45,11 @@ func (p *predecessor) get(t *coord.Topology) (store string, used bool, wait time
 	defer p.mu.Unlock()
 	if p.cluster != t.Cluster || p.store == "" && t.Store != "" {
 		if !p.used { // A store that was used is not empty, but a dump from before cluster version 2.
-			p.after = time.Now().Add(rivalWait)
+			p.notBefore = time.Now().Add(rivalWait)
 		}
 		p.cluster, p.store, p.used = t.Cluster, t.Store, false
 	}
-	return p.store, p.used, time.Until(p.after)
+	return p.store, p.used, time.Until(p.notBefore)
 }
 
 // refills reports whether writing known into the metadata store would make that store the cluster's. Before cluster
