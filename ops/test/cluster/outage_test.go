@@ -532,7 +532,9 @@ type interruptedRecords struct {
 }
 
 func (r interruptedRecords) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
-	defer r.assigned()
+	if key.Tenant != "" { // The record without a tenant holds the store's name.
+		defer r.assigned()
+	}
 	return r.Idempotency.AssignVersion(ctx, key, fp, attempt, version, response)
 }
 
