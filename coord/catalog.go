@@ -138,6 +138,7 @@ type CatalogResponse struct {
 	Tenants  []TenantRecord // Tenants are sorted by id.
 	Checksum uint64         // Checksum covers all of the node's tenant records, not only those in Tenants.
 	// Unrecorded names up to 100 keyspaces that have keys on the node, but no record of their tenant or its deletion.
+	// A node may omit Unrecorded if the request's Limit is 1, or if Tenants is a full page.
 	Unrecorded []string
 }
 

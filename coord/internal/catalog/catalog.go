@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -92,10 +93,7 @@ func (c *Catalog) compareAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.stored.topology.Version == 0 && c.leads.any() {
-		return coord.ErrNotFounded // A node that is silent now may soon show a cluster.
-	}
-	return r.majority(&r.stored.topology, false)
+	return cmp.Or(c.checkFounded(&r.stored.topology), r.majority(&r.stored.topology, false))
 }
 
 // Compare makes Run check the topology and all tenant records against the storage nodes now.
@@ -147,6 +145,7 @@ type memory struct {
 	offered    coord.TopologyStamp // offered identifies the last topology that was sent to the storage nodes.
 	replicated map[string]bool     // replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record.
 	complete   bool                // complete is set once all tenant records were compared with a majority of the nodes.
+	checked    time.Time           // checked is when dueForCheck has last returned true.
 	diverged   error
 	unrecorded []string
 }

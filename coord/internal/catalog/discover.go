@@ -36,7 +36,7 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 		return t, down
 	}
 	c.outage.Store(true)
-	var held state
+	held := new(round)
 	t, err := c.discover(ctx, seeds, last)
 	if err == nil {
 		c.memory.remember(&t)
@@ -45,7 +45,7 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 	if err != nil && !errors.Is(err, coord.ErrClusterVersion) {
 		err = fmt.Errorf("%w; nor can the storage nodes supply the topology: %w", down, err)
 	}
-	return held.topology, err
+	return held.stored.topology, err
 }
 
 // discover returns the newest topology among last and the copies on the seeds. The result only says whom to ask next.

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,6 +84,15 @@ func (c *Catalog) checkFounding(ctx context.Context) error {
 		return fmt.Errorf("%w: the storage nodes belong to a cluster by now", coord.ErrMigrationConflict)
 	}
 	return err
+}
+
+// checkFounded returns a coord.ErrNotFounded if the stored topology is empty although nodes are known. Such a store
+// proves nothing, because a node that is silent now may soon show a cluster.
+func (c *Catalog) checkFounded(stored *coord.Topology) error {
+	if stored.Version > 0 || !c.leads.any() {
+		return nil
+	}
+	return cmp.Or(errorIn(&c.leads.awaited), coord.ErrNotFounded)
 }
 
 // loadEmpty is Load for an empty metadata store. A coordinator that can use neither the store nor the nodes still

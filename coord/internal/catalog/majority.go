@@ -4,21 +4,30 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// followInterval is the pause between two reads of the whole catalog from the nodes while the metadata store is down.
+// followInterval is the pause between two checks of the nodes for changes while the metadata store is down.
 const followInterval = 2 * time.Second
 
 // Follow reads the catalog from the storage nodes for as long as the metadata store is down, until ctx ends.
 // Other coordinators may still reach the store, and change tenants and the topology.
 func (r Reader) Follow(ctx context.Context) {
+	var checksum uint64 // checksum covers the tenant records of the last complete read.
+	changed := func(r reply) bool { return r.err == nil && r.Checksum != checksum }
 	for more := true; more; more = backoff.Sleep(ctx, followInterval) {
-		if r.StoreDown() {
-			_, _ = r.catalog.fromNodes(ctx, everything, decisive) // Other tasks report outages of the nodes.
+		if !r.StoreDown() {
+			continue
+		}
+		// Errors are ignored, because other tasks report outages of the nodes.
+		if probed, _ := r.catalog.fromNodes(ctx, probe, decisive); slices.ContainsFunc(probed.replies, changed) {
+			if held, err := r.catalog.fromNodes(ctx, everything, decisive); err == nil {
+				checksum = held.stored.checksum()
+			}
 		}
 	}
 }
@@ -34,21 +43,21 @@ func (r Reader) CatchUp(ctx context.Context) error {
 
 // fromNodes reads the topology and the tenant records in s without the metadata store. fromNodes follows newer
 // topologies and writes back what it has read, until a majority of the newest topology's members holds the result.
-// Missing nodes are asked again for p.majority, because a node may be restarting.
-func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (state, error) {
+// Missing nodes are asked again for p.majority, because a node may be restarting. The result is the last exchange, and never nil.
+func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (*round, error) {
 	known, giveUp := c.memory.recall(s), time.Now().Add(p.majority)
 	if known.topology.Members() == 0 {
-		return known, fmt.Errorf("%w, and no storage node is known", coord.ErrMetadataUnavailable)
+		return new(round), fmt.Errorf("%w, and no storage node is known", coord.ErrMetadataUnavailable)
 	}
 	for retry := (backoff.Backoff{First: retryMin / 2, Limit: 4 * retryMin}); ; {
 		r, err := c.exchange(ctx, s, state{known.topology, maps.Clone(known.tenants)}, p)
 		if err != nil {
-			return known, err
+			return new(round), err
 		}
 		k := comparison{known: known}
 		newest, conflict := newestOf(k.candidates(r))
 		if conflict {
-			return known, conflictError(newest.Epoch)
+			return r, conflictError(newest.Epoch)
 		}
 		known.topology = *newest
 		for _, reply := range r.replies {
@@ -62,10 +71,10 @@ func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (state, er
 		// A member without a UUID does not count, because any data directory may respond for such a member.
 		have, need := r.count(&known.topology, false, func(r *reply) bool { return r.err == nil && r.node.UUID != "" })
 		if err := c.options.Learned(known.topology, c.memory.adopt(r)); err != nil || have >= max(need, 1) {
-			return known, err
+			return r, err
 		}
 		if pause := retry.Next(); time.Until(giveUp) < pause || !backoff.Sleep(ctx, pause) {
-			return known, r.shortfall(have, max(need, 1))
+			return r, r.shortfall(have, max(need, 1))
 		}
 	}
 }

@@ -47,7 +47,7 @@ func read[T any](ctx context.Context, c *Catalog, s scope, fromStore func(contex
 	}
 	held, failure := c.fromNodes(ctx, s, p)
 	if failure == nil {
-		return pick(&held)
+		return pick(&held.stored)
 	}
 	// The store may be back, or merely slow.
 	result, _, err := ask(thorough.majority)
@@ -101,7 +101,7 @@ func (r Reader) UsableTenant(ctx context.Context, id string) (coord.Tenant, erro
 
 // Tenant is like coord.TenantStore.Tenant.
 func (r Reader) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
-	return r.tenant(ctx, id, r.catalog.Tenant)
+	return r.tenant(ctx, id, r.catalog.storedTenant)
 }
 
 func (r Reader) tenant(ctx context.Context, id string, fromStore func(context.Context, string) (coord.Tenant, error)) (coord.Tenant, error) {
@@ -111,7 +111,7 @@ func (r Reader) tenant(ctx context.Context, id string, fromStore func(context.Co
 
 // Tenants is like coord.TenantStore.Tenants.
 func (r Reader) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
-	return read(ctx, r.catalog, everything, func(ctx context.Context) ([]coord.Tenant, error) { return r.catalog.Tenants(ctx, after, limit) },
+	return read(ctx, r.catalog, everything, func(ctx context.Context) ([]coord.Tenant, error) { return r.catalog.storedTenants(ctx, after, limit) },
 		func(s *state) ([]coord.Tenant, error) {
 			tenants := s.existing(after)
 			return tenants[:min(max(limit, 0), len(tenants))], nil

@@ -141,10 +141,7 @@ type offer struct {
 }
 
 func newOffer(s scope, stored *state) (o offer, err error) {
-	o = offer{scope: s, state: stored, stamp: stored.topology.Stamp()}
-	for _, r := range stored.tenants {
-		o.checksum ^= r.Checksum()
-	}
+	o = offer{scope: s, state: stored, stamp: stored.topology.Stamp(), checksum: stored.checksum()}
 	o.encoded, err = stored.topology.Encode()
 	return o, err
 }

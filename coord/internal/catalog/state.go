@@ -18,6 +18,9 @@ type scope struct {
 var (
 	everything   = scope{all: true}
 	onlyTopology = scope{}
+	// The scope probe gets the nodes' topologies and checksums. With onlyTopology, each node would also search all
+	// of its keyspaces for those without a record.
+	probe = scope{tenant: "probe"}
 )
 
 // state is one copy of the topology and of some or all tenant records.
@@ -31,6 +34,14 @@ func (s *state) learn(r coord.TenantRecord) {
 	if r.After(s.tenants[r.ID]) {
 		s.tenants[r.ID] = r
 	}
+}
+
+// checksum returns the checksum that a node with exactly the tenant records of s reports.
+func (s *state) checksum() (sum uint64) {
+	for _, r := range s.tenants {
+		sum ^= r.Checksum()
+	}
+	return sum
 }
 
 // beyond returns the records of s that other lacks or has in an older form, sorted by id.
