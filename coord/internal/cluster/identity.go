@@ -30,7 +30,7 @@ type Identity struct {
 	hlc       *protocol.HLC
 	report    func(ctx context.Context, what string, err error)
 	startedAt time.Time
-	nonce     string // nonce is random, and tells apart processes that have the same provisional id.
+	nonce     string // nonce is random, and tells apart processes that have the same id.
 
 	mu   sync.Mutex // mu guards held.
 	held coord.Identity
@@ -74,13 +74,13 @@ func (k *Identity) Writer() coord.Writer {
 // Provisional reports whether the metadata store has not yet granted this process a node id.
 func (k *Identity) Provisional() bool { return k.Writer().Incarnation == 0 }
 
-// Name returns a name that no other running process uses: the node id, with a random suffix if the id is provisional.
+// Name returns a name that no other running process uses. The name is the node id, but is random while the id is
+// provisional, and while the metadata store is down or fenced, because another process may then get the id unnoticed.
 func (k *Identity) Name() string {
-	w := k.Writer()
-	if w.Incarnation == 0 {
-		return w.ID + "-" + k.nonce
+	if w := k.Writer(); w.Incarnation != 0 && !k.catalog.Reader().StoreDown() {
+		return w.ID
 	}
-	return w.ID
+	return "provisional-" + k.nonce
 }
 
 func (k *Identity) lost() <-chan struct{} {

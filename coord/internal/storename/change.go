@@ -41,7 +41,7 @@ func (s *Selector) Switch(ctx context.Context, discard bool) (names coord.Idempo
 		}
 		old := t.Idempotency
 		if names, changed = old, name.ID != old.Current.ID || discard && old.Previous.ID != ""; !changed {
-			return step, cluster.ErrUnchanged
+			return step, cluster.ErrRepeated
 		}
 		step.Next = topology.NextVersion(t)
 		step.Next.Epoch++

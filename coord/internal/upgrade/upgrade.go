@@ -51,7 +51,7 @@ func Finish(ctx context.Context, c *cluster.Cluster, fill Fill) (u coord.Upgrade
 			return step, err
 		}
 		if raised = u.Target > u.Current; !raised {
-			return step, cluster.ErrUnchanged
+			return step, cluster.ErrRepeated
 		}
 		if err := blocked(u); err != nil {
 			return step, err
