@@ -66,8 +66,15 @@ func (c *Catalog) takeOver(ctx context.Context, k *comparison, stored *state, ep
 	if id == "" && !plan {
 		id, err = c.identity(ctx)
 	}
-	k.known.topology = topology.Reissued(&k.known.topology, epoch)
-	k.known.topology.Store = id
+	next := topology.Reissued(&k.known.topology, epoch)
+	if r := k.consultation; r != nil && stored.topology.Version == 0 && epoch <= k.known.topology.Epoch {
+		// Another coordinator may be refilling the same store. Both must issue the same ring, or the nodes could split.
+		if _, disputed := (&comparison{known: k.known}).absorb(r); !disputed {
+			next.TenantsEpoch = k.known.topology.TenantsEpoch
+		}
+	}
+	next.Store = id
+	k.known.topology = next
 	return err
 }
 

@@ -621,3 +621,28 @@ func TestReadOnlyStoreCountsAsDown(t *testing.T) {
 		expectError(c, "add a node", err, coord.ErrMetadataUnavailable)
 	}}.run(t)
 }
+
+// An operator runs recover while c2 refills the store. Each may reach half of the nodes first with the next epoch.
+func TestRecoverDuringARefill(t *testing.T) {
+	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
+		var nodes []coord.StorageNode
+		for _, n := range c.Nodes() {
+			nodes = append(nodes, n.Registration())
+		}
+		c.SetDelay(30 * time.Millisecond)
+		for pause := time.Duration(0); pause < 300*time.Millisecond; pause += 10 * time.Millisecond {
+			c.Coordinators[0].Crash()
+			c.Coordinators[1].Metadata.Set(cluster.Rejected)
+			c.RevertMetadata(c.EmptyDump())
+			c.Coordinators[0].Start()
+			c.Coordinators[1].Metadata.Set(cluster.Up)
+			c.Coordinators[1].Engine().Cluster.Catalog().Compare()
+			time.Sleep(pause)
+			_, _ = c.Engine().Cluster.Recover(c.Context(), nodes, false) // The refill may win.
+			time.Sleep(3 * time.Second)
+			for _, co := range c.Coordinators {
+				c.Must(co.Engine().Cluster.Catalog().Replicate(c.Context(), ""))
+			}
+		}
+	}}.run(t)
+}
