@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/lasttopology"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/storage"
@@ -145,8 +146,11 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 		c.log.Warn("no storage node is in the zone of this coordinator, so no replica counts as near", "zone", c.cfg.Engine.Zone, "zones_of_nodes", others)
 	}
 	e.MetadataRestored = func(r coord.Recovery) {
-		c.log.Warn("the metadata store had gone back in time, and was restored from the storage nodes",
-			"stored_epoch", r.StoredEpoch, "epoch", r.Epoch, "tenants", r.Tenants, "deletions", r.Deletions)
+		what := "the metadata store had gone back in time, and was restored from the storage nodes"
+		if r.StoredEpoch == 0 {
+			what = "the metadata store was empty, and was filled from the storage nodes; if its address is a mistake, correct it and run: coordinator recover"
+		}
+		c.log.Warn(what, "stored_epoch", r.StoredEpoch, "epoch", r.Epoch, "tenants", r.Tenants, "deletions", r.Deletions)
 	}
 	e.Isolated = func(isolated bool) {
 		if c.health.Isolated(isolated); isolated {
@@ -157,7 +161,7 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 			c.log.Info("this coordinator is no longer known to be isolated, and is ready again")
 		}
 	}
-	e.Background = func(what string, err error) { c.log.Warn("background work failed", "what", what, "error", err) }
+	e.Background = logging.Background(c.log)
 	return e
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/pairdb/coordinator/coord"
@@ -16,6 +17,11 @@ import (
 func newOwnNode(p *process, cfg *config.Config) *storageNode {
 	own := cfg.OwnNode
 	if own == nil {
+		for _, n := range cfg.StorageNodes {
+			if _, err := os.Stat(filepath.Join(cfg.DataDir, n.ID)); err == nil && cfg.DataDir != "" {
+				p.log.Warn("the data directory has a storage node, which this process runs only with the flag -storage-node", "node", n.ID)
+			}
+		}
 		return nil
 	}
 	s := &storageNode{process: p, health: health.New(dependencyLog(p.log)), joins: true}

@@ -166,11 +166,11 @@ func (j *judgement) judgeCatalog() {
 		j.add(Failing, "The metadata store contradicts the storage nodes.", onlyKnownTenants, quote(err.Error()))
 	}
 	if err := s.Catalog.Fenced; err != nil {
-		j.add(Degraded, "This coordinator does not use its metadata store.", "Tenants and nodes cannot be changed here, and repairs and migrations are left to others.", quote(err.Error()))
+		j.add(Degraded, "This coordinator does not use its metadata store.", "Keys are served, but this coordinator neither changes tenants and nodes nor runs repairs and migrations.", quote(err.Error()))
 	}
 	if err := s.IdempotencyRejection; err != nil {
 		j.add(Failing, "This coordinator cannot use the cluster's idempotency store.", "Writes with an idempotency key are rejected. All other requests work.",
-			quote(err.Error())+". Correct the configuration, or change the cluster's store: `coordinator idempotency switch`")
+			quote(err.Error())+". Start the store, correct the configuration, or change the cluster's store: `coordinator idempotency switch`")
 	}
 	for _, keyspace := range s.Catalog.Unrecorded {
 		id := coord.TenantOfKeyspace(keyspace)
