@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -72,9 +73,13 @@ func Sign(dir string, t Token) (token, publicKey string, err error) {
 }
 
 // SaveToken replaces the file with the token, in one step. Only the owner may read the file.
+// SaveToken replaces no key and no certificate.
 func SaveToken(path, token string) error {
 	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("%s is not a regular file", path)
+	}
+	if old, _ := os.ReadFile(path); bytes.Contains(old, []byte("-----BEGIN ")) { // A missing file holds no key.
+		return fmt.Errorf("%s contains a key or a certificate; choose another file for the token", path)
 	}
 	return write(path, []byte(token+"\n"), secretFile, os.Rename)
 }

@@ -52,3 +52,17 @@ func TestDevTokens(t *testing.T) {
 		t.Errorf("a damaged key: %v", err)
 	}
 }
+
+func TestSaveTokenReplacesNoKey(t *testing.T) {
+	dir := t.TempDir()
+	token, public, err := certs.Sign(dir, certs.Token{TTL: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(dir, "admin.token")
+	for _, path := range []string{file, file, public, filepath.Join(dir, "token-key.pem")} {
+		if err := certs.SaveToken(path, token); (err == nil) != (path == file) {
+			t.Errorf("save to %s: %v", path, err)
+		}
+	}
+}
