@@ -89,6 +89,9 @@ func (c *Checker) withinLimits(tenant, key, idempotencyKey string, update coord.
 			return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
 		}
 		need := c.withRecord(growth(key, &found, &next), idempotencyKey, next.Kind == coord.MutationDelete)
+		if _, rejected := response.(*rejectedError); rejected && need[limit.Records] > 0 {
+			need[limit.Records] += int64(len(EncodeResponse(response))) // The record of a failed condition contains the current value.
+		}
 		if found.Exists && found.Value == nil && len(next.Value) <= coord.ShortValueBytes {
 			need[limit.Data] = min(need[limit.Data], 0) // Only values above ShortValueBytes go unfetched, so the new value is shorter and adds no data.
 		}

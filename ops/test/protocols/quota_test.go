@@ -292,3 +292,23 @@ func TestAStoredRejectionIsMarked(t *testing.T) {
 		}
 	})
 }
+
+func TestRecordsOfFailedConditionsCountWithTheirValues(t *testing.T) {
+	var set settings
+	set.RecordsCount = true
+	withQuotaAnd(t, set, func(r renter) {
+		r.want("a write", r.write("k", 4000, ""), "")
+		r.fill(1000, func(i int) error {
+			_, err := r.api.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
+				TenantId: cluster.Tenant, Key: "k", IdempotencyKey: fmt.Sprint(i), Condition: &pb.Condition{Test: &pb.Condition_Absent{Absent: true}},
+			})
+			if grpcResult(err).reason == "CONDITION_NOT_MET" {
+				return nil
+			}
+			return err
+		})
+		if got := r.usage().LeaseAndReceiptBytes; got > allowance*12/10 {
+			t.Errorf("the records have %d bytes, want about %d", got, allowance)
+		}
+	})
+}
