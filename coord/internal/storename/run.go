@@ -62,7 +62,7 @@ func (s *Selector) Rejection() error {
 // check identifies the configured stores, and returns the next result of Rejection.
 func (s *Selector) check(ctx context.Context, t *coord.Topology) error {
 	if t.Idempotency.Current.ID == "" {
-		return nil
+		return s.premature(t)
 	}
 	identify := func(store *Store) error {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
