@@ -59,10 +59,8 @@ func (c *Config) PostgresTLS() (all []certs.Files) {
 	if p := c.Metadata.Postgres; p != nil {
 		addresses = append(addresses, p.URL, p.SessionURL)
 	}
-	for _, store := range c.Idempotency.Blocks() {
-		if p := store.Postgres; p != nil {
-			addresses = append(addresses, p.URL)
-		}
+	if p := c.Idempotency.Postgres; p != nil {
+		addresses = append(addresses, p.URL)
 	}
 	for _, address := range addresses {
 		if u, err := url.Parse(address.Reveal()); err == nil {

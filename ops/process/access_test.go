@@ -87,7 +87,6 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"ImportVersions":          {admin: true},
 	"GetStatus":               {admin: true},
 	"GetUpgradeStatus":        {admin: true},
-	"SwitchIdempotencyStore":  {admin: true},
 	"FinishUpgrade":           {admin: true},
 	"ListCoordinators":        {admin: true},
 }

@@ -1,9 +1,6 @@
 package process
 
 import (
-	"context"
-	"net"
-
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/pairdb/coordinator/backends"
@@ -25,31 +22,21 @@ func storeOptions(cfg *config.Config, protection *guard, state *health.Health, l
 	if p := cfg.Metadata.Postgres; p != nil {
 		o.Postgres = p.Options()
 	}
-	if previous := cfg.Idempotency.Previous; previous != nil {
-		o.Previous = new(o)
-		chooseIdempotency(o.Previous, previous, protection.DialRedis["previous_idempotency"])
-	}
-	chooseIdempotency(&o, &cfg.Idempotency, protection.DialRedis["idempotency"])
-	return o
-}
-
-// chooseIdempotency adds an idempotency store to the options, which already have the TTL and the callback for warnings.
-func chooseIdempotency(o *backends.Options, store *config.Idempotency, dial func(context.Context, string, string) (net.Conn, error)) {
-	ttl, warn := o.IdempotencyTTL, o.Lost
-	if b := store.Badger; b != nil {
+	if b := cfg.Idempotency.Badger; b != nil {
 		o.Badger = new(*b)
 		o.Badger.TTL, o.Badger.Sync, o.Badger.Warn = ttl, true, warn
 	}
-	if p := store.Postgres; p != nil {
+	if p := cfg.Idempotency.Postgres; p != nil {
 		o.PostgresIdempotency = &postgres.IdempotencyOptions{TTL: ttl, Warn: warn}
 		if !p.URL.Empty() {
 			o.IdempotencyDatabase = p.Options()
 		}
 	}
-	if r := store.Redis; r != nil {
+	if r := cfg.Idempotency.Redis; r != nil {
 		o.Redis = new(*r)
-		o.Redis.TTL, o.Redis.Dial, o.Redis.Warn = ttl, dial, warn
+		o.Redis.TTL, o.Redis.Dial, o.Redis.Warn = ttl, protection.DialRedis, warn
 	}
+	return o
 }
 
 // products names the product behind each store, for operators.
@@ -59,8 +46,6 @@ func products(cfg *config.Config) map[string]string {
 		names["metadata"] = "Postgres"
 	}
 	switch {
-	case cfg.Idempotency.Cluster:
-		delete(names, "idempotency")
 	case cfg.Idempotency.Redis != nil:
 		names["idempotency"] = "Redis"
 	case cfg.Idempotency.Postgres != nil:
@@ -89,9 +74,7 @@ func measureStores(page *metrics.Set, current func() *backends.Stores) {
 		_, bytes := current().Metadata.Traffic()
 		return uint64(bytes)
 	})
-	if s.Watched != nil {
-		page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", func() uint64 { return current().Watched.Losses() })
-	}
+	page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", func() uint64 { return current().Watched.Losses() })
 	if store, ok := s.Metadata.(*postgres.Store); ok {
 		page.Pool("metadata", store.PoolStats)
 	}

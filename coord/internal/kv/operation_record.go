@@ -10,7 +10,7 @@ import (
 )
 
 // store makes one call on the operation's idempotency record, and passes the result to the state machine.
-func (o *operation) store(step protocol.StoreStep, records coord.Idempotency) {
+func (o *operation) store(step protocol.StoreStep) {
 	machine := o.machine.(protocol.Recorder)
 	a := machine.RecordArguments()
 	ctx, cancel := context.WithDeadline(context.Background(), o.expires)
@@ -20,22 +20,19 @@ func (o *operation) store(step protocol.StoreStep, records coord.Idempotency) {
 	switch step {
 	case protocol.StepReserve:
 		err = o.standAside(func() (err error) {
-			record, records, err = o.x.options.Reserve(ctx, o.record, a.Fingerprint, a.Attempt, o.reservationTime(), a.Blind)
+			record, err = o.x.options.Idempotency.Reserve(ctx, o.record, a.Fingerprint, a.Attempt, o.reservationTime())
 			return err
 		})
 	case protocol.StepAssignVersion:
-		record, err = records.AssignVersion(ctx, o.record, a.Fingerprint, a.Attempt, a.Version, a.Response)
+		record, err = o.x.options.Idempotency.AssignVersion(ctx, o.record, a.Attempt, a.Version, a.Response)
 	case protocol.StepComplete:
-		err = records.Complete(ctx, o.record, a.Version, a.Level)
+		err = o.x.options.Idempotency.Complete(ctx, o.record, a.Version, a.Level)
 	case protocol.StepRelease:
-		err = records.Release(ctx, o.record, a.Attempt)
+		err = o.x.options.Idempotency.Release(ctx, o.record, a.Attempt)
 	case protocol.StepRetract:
-		err = records.Retract(ctx, o.record, a.Attempt, a.Version)
+		err = o.x.options.Idempotency.Retract(ctx, o.record, a.Attempt, a.Version)
 	}
 	o.mu.Lock()
-	if step == protocol.StepReserve && records != nil {
-		o.records = records
-	}
 	if o.trace != nil {
 		o.traceStored(step, err)
 	}

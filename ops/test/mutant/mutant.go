@@ -91,10 +91,6 @@ const (
 	AwaitsSilentNodes
 	IsolationIgnored
 	StoreTrusted
-	CatalogFromOne
-	ReliesOnStore
-	RefillKeepsIdentity
-	FoundsWhileSilent
 	AbsenceDeletes
 	RebuildsWaitForEachOther
 	AgeFromStart
@@ -180,8 +176,5 @@ const (
 	VerdictTwice
 	SkipsLocked
 	DropsEmpty
-	PlainAssignment
-	ReserveAtOne
-	RecordsVisible
 	TrustsUndecided
 )

@@ -1,5 +1,5 @@
 {{- if .Values.networkPolicy.enabled }}
-{{- $coordinators := dict "matchLabels" (include "pairdb.selector" (list . (include "pairdb.coordinators" .)) | fromYaml) }}
+{{- $coordinators := dict "matchLabels" (include "pairdb.selector" (list . "coordinator") | fromYaml) }}
 {{- $storage := dict "matchLabels" (include "pairdb.selector" (list . "storage") | fromYaml) }}
 {{- $release := dict "matchLabels" (omit $storage.matchLabels "app.kubernetes.io/component") }}
 {{- $prometheus := dict "matchLabels" (dict "kubernetes.io/metadata.name" .Values.monitoring.namespace) -}}
@@ -25,11 +25,6 @@ spec:
     - ports: [{port: ops}]
       from:
         - namespaceSelector: {{ toJson $prometheus }}
-    {{- if .Values.combined }}
-    - ports: [{port: storage}]
-      from:
-        - podSelector: {{ toJson $storage }}
-    {{- end }}
   egress:
     - ports: [{port: 7000}]
       to:
@@ -37,10 +32,9 @@ spec:
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}
-        {{- range concat (.Values.networkPolicy.egressPorts | default list) (and .Values.combined .Values.networkPolicy.storageEgressPorts | default list) }}
+        {{- range .Values.networkPolicy.egressPorts }}
         - port: {{ . }}
         {{- end }}
-{{- if not .Values.combined }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -67,7 +61,6 @@ spec:
         {{- range .Values.networkPolicy.storageEgressPorts }}
         - port: {{ . }}
         {{- end }}
-{{- end }}
 ---
 # Jobs reach coordinators and object storage, also in a namespace that denies everything else.
 apiVersion: networking.k8s.io/v1

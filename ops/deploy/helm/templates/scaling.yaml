@@ -1,7 +1,6 @@
-{{- if not .Values.combined }}
 {{- if gt (int .Values.coordinator.minReplicas) (int .Values.coordinator.maxReplicas) }}
 {{- fail "coordinator.minReplicas is greater than coordinator.maxReplicas" }}
-{{- end }}
+{{- end -}}
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
@@ -30,9 +29,8 @@ spec:
         - type: Pods
           value: 1
           periodSeconds: 60
-{{- end }}
 {{- /* A majority of three replicas must remain, and a coordinator. */}}
-{{- range list (include "pairdb.coordinators" .) "storage" | uniq }}
+{{- range list "coordinator" "storage" }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

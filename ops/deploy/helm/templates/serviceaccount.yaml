@@ -1,4 +1,4 @@
-{{- range list (include "pairdb.coordinators" .) "storage" | uniq }}
+{{- range list "coordinator" "storage" }}
 ---
 apiVersion: v1
 kind: ServiceAccount

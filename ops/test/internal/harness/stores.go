@@ -2,7 +2,6 @@ package harness
 
 import (
 	"fmt"
-	"path/filepath"
 	"testing"
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
@@ -14,7 +13,6 @@ type Production struct {
 	Postgres *postgrestest.Server
 	Database string // URL
 	Redis    *redistest.Server
-	Dir      string // Dir contains the data directories of the coordinators.
 }
 
 // RedisPassword is the password of the Redis server.
@@ -23,7 +21,7 @@ const RedisPassword = "r3dis-p@ss"
 // StartProduction starts Postgres and Redis.
 func StartProduction(t *testing.T) *Production {
 	t.Helper()
-	p := &Production{Dir: t.TempDir(), Postgres: postgrestest.Start(t), Redis: redistest.Start(t, redistest.Options{
+	p := &Production{Postgres: postgrestest.Start(t), Redis: redistest.Start(t, redistest.Options{
 		Password: RedisPassword, AppendOnly: true,
 		// Killing the process does not need fsync to keep its data, and a busy disk must not
 		// delay idempotency records for longer than the coordinator waits.
@@ -36,8 +34,7 @@ func StartProduction(t *testing.T) *Production {
 // Config returns a coordinator's configuration with this idempotency block.
 func (p *Production) Config(id, listen, idempotency, extra string) string {
 	return fmt.Sprintf(`
-node_id  = %q
-data_dir = %q
+node_id = %q
 server {
   listen = %q
 }
@@ -54,7 +51,7 @@ metadata "postgres" {
   min_connections = 0
 }
 %s
-%s`, id, filepath.Join(p.Dir, id), listen, p.Database, idempotency, extra)
+%s`, id, listen, p.Database, idempotency, extra)
 }
 
 // RedisBlock returns the idempotency block for the Redis server.

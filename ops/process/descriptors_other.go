@@ -1,5 +1,5 @@
 //go:build !unix
 
-package descriptors
+package process
 
 func maxDescriptors() int { return unlimited }

@@ -1,6 +1,6 @@
 //go:build unix
 
-package descriptors
+package process
 
 import "golang.org/x/sys/unix"
 
