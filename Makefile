@@ -109,7 +109,7 @@ lint: ## formatting, vet and staticcheck, for the tests of all tiers too
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
 	$(GO) vet -tags soak,overload,hostile,freeze ./...
 	git apply --check testdata/planted.patch
-	$(GO) vet -tags mutant $(SIM) $(CLUSTER) $(TXN)
+	$(GO) vet -tags mutant $(SIM) $(CLUSTER) $(TXN) ./ops/test/refill
 	$(GO) run $(STATICCHECK) -tags soak ./...
 
 vuln: ## known vulnerabilities in dependencies; needs the network
@@ -152,7 +152,7 @@ faults: build ## real processes under load with random faults for FOR=1m; SEED=n
 		$(if $(SEED),-faults.seed=$(SEED)) $(if $(FAULTS),-faults=$(FAULTS))
 
 planted: ## show that the simulator and cluster runs find planted bugs
-	$(PLANTED) -run TestPlantedBugs -timeout 30m $(SIM) $(CLUSTER) $(TXN)
+	$(PLANTED) -run TestPlantedBugs -timeout 30m $(SIM) $(CLUSTER) $(TXN) ./ops/test/refill
 
 mutants: ## the same for the simulator, with more checks; keeps the seeds that find them in testdata
 	$(PLANTED) -v -run 'TestPlantedBugs|TestDirections|TestHistoriesFindBugs' -timeout 1h $(SIM) -sim.record

@@ -10,7 +10,7 @@
 
 # The name of this coordinator in vector clocks. Each running coordinator needs
 # its own name. Starting a second one with the same name fails. "auto" takes the
-# lowest free name of the form coordinator-N.
+# lowest free name of the form coordinator-N, and is the default with -storage-node.
 # Environment: COORDINATOR_NODE_ID. Flag: -node-id.
 node_id = "coordinator-1"
 
@@ -30,7 +30,8 @@ insecure = false
 # Health and metrics at a non-loopback address accept any name. Flag: -allowed-hosts.
 # allowed_hosts = ["pairdb", "*.shop.svc", "*.shop.svc.cluster.local"]
 
-# The directory for SQLite, Badger and embedded storage nodes. Default with -dev: a
+# The directory for SQLite, Badger, this process's storage nodes, and the last topology,
+# with which a coordinator starts while Postgres is down. Default with -dev: a
 # temporary one. Flag: -data.
 data_dir = "/var/lib/pairdb"
 
@@ -127,8 +128,8 @@ metadata "postgres" {
 #   path = "/var/lib/pairdb/metadata.db"
 # }
 
-# The store for idempotency keys: "redis" or "postgres", which coordinators can
-# share, or "badger", for a single coordinator. Exactly one block is required,
+# The store for idempotency keys: "cluster", "redis" or "postgres", which coordinators
+# can share, or "badger", for a single coordinator. Exactly one block is required,
 # except with -dev. A request takes effect at most once only while this store keeps
 # its records. A failover or restart of Redis may lose the latest ones, and so may a
 # failover of Postgres to an asynchronous standby. The coordinator then logs "lost
@@ -175,6 +176,12 @@ idempotency "redis" {
   # }
 }
 
+# Records on the storage nodes, as durable as the tenant's keys, and counted in its quota.
+# idempotency "cluster" {
+#   # Counts the running time of the storage nodes.
+#   ttl = "24h"
+# }
+
 # idempotency "postgres" {
 #   # Default: the database of metadata "postgres", and its connections. The
 #   # setting max_connections counts only with url.
@@ -193,10 +200,18 @@ idempotency "redis" {
 #   ttl  = "24h"
 # }
 
+# The store that the cluster is leaving, with the attributes of idempotency except
+# ttl. Needed only around "coordinator idempotency switch". Default: none.
+# previous_idempotency "postgres" {}
+
 # Storage nodes to register at start, one block each, labelled with the node's ID.
 # Nodes that are already members are not changed. Nodes that were removed from the
 # cluster stay removed, with a warning. Nodes can also register themselves
 # (coordinator storage -join) or be added with: coordinator node add.
+# With the flag -storage-node ID, this process also runs the node of that block, with
+# its data in data_dir/ID.
+# A new cluster is founded only after all of these nodes have responded. If they
+# belong to a cluster, an empty metadata store is filled from them.
 # storage_node "storage-1" {
 #   # HOST:PORT. No default.
 #   address = "10.0.0.11:50061"
@@ -209,12 +224,14 @@ idempotency "redis" {
 storage {
   # Number of storage nodes inside this process, 0 to 64. They are named storage-1,
   # storage-2 and so on. Default with -dev: 3, which then do not sync their writes.
+  # Only one process of a cluster can have them. For a node in each, see storage_node.
   embedded = 0
 
   # TLS for connections to storage nodes. The files are PEM. A storage node's
   # certificate must be valid for the host that it advertises. cert_file and key_file
   # are this coordinator's own certificate. Storage nodes with -tls-client-ca require
-  # one, by default for the DNS name "coordinator". Default: no TLS.
+  # one, by default for the DNS name "coordinator". The node of -storage-node serves
+  # with this certificate too, and requires such a one from ca_file. Default: no TLS.
   # tls {
   #   ca_file   = "/etc/pairdb/storage-ca.pem"
   #   cert_file = "/etc/pairdb/coordinator.pem"
@@ -290,8 +307,8 @@ cache {
 # "authorization: Bearer TOKEN". The claims of the token, a JSON Web Token, name the
 # caller's tenants and roles. The role "admin" may manage tenants and storage nodes.
 # The role "storage" may only register a storage node (-join).
-# Default: no authentication. The command coordinator token -dev creates a key and
-# tokens for a trial.
+# Default: no authentication. The command coordinator certs creates the key "pairdb"
+# (token.pem, EdDSA), and coordinator token signs tokens with it.
 # auth {
 #   jwt {
 #     # Required claims. Default: not checked.

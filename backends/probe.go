@@ -90,7 +90,7 @@ func writeRecords(store coord.Idempotency, nodeID string) func(context.Context) 
 			if _, err := store.Reserve(ctx, key, coord.Fingerprint{}, attempt, probeTimeout); err != nil {
 				return err
 			}
-			if _, err := store.AssignVersion(ctx, key, attempt, version, nil); err != nil {
+			if _, err := store.AssignVersion(ctx, key, coord.Fingerprint{}, attempt, version, nil); err != nil {
 				return err
 			}
 			if err := store.Retract(ctx, key, attempt, version); err != nil {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"sync"
 	"time"
 
@@ -24,12 +25,14 @@ type Options struct {
 	SQLite   *sqlite.Options
 	Postgres *postgres.Options
 
-	// Badger, Redis or PostgresIdempotency keeps the idempotency records.
+	// Badger, Redis or PostgresIdempotency keeps the idempotency records. Without any, the storage nodes do.
 	Badger              *badger.IdempotencyOptions
 	Redis               *redis.Options
 	PostgresIdempotency *postgres.IdempotencyOptions
 	// IdempotencyDatabase is the database for PostgresIdempotency; nil means the metadata database.
 	IdempotencyDatabase *postgres.Options
+	// Previous chooses the idempotency store that the cluster is leaving, with the same metadata store, or is nil.
+	Previous *Options
 	// IdempotencyTTL is the TTL of the idempotency store. Lost receives a message when the store has lost records.
 	IdempotencyTTL time.Duration
 	Lost           func(message string)
@@ -62,8 +65,12 @@ type Stores struct {
 	Metadata    Metadata
 	Idempotency coord.Idempotency
 	// Watched wraps the store in the field Idempotency and notices lost records, so requests must go through Watched.
-	Watched  *rollback.Detector
+	// Both fields are nil if the storage nodes keep the records.
+	Watched *rollback.Detector
+	// Identity is zero if Postgres was unavailable.
 	Identity coord.Identity
+	// Previous is the watched store of Options.Previous, or nil.
+	Previous coord.Idempotency
 
 	metadataWrites, idempotencyWrites writeProbe
 	stopProbes                        context.CancelFunc // stopProbes ends the periodic test writes to the stores, and is nil until they have started.
@@ -81,13 +88,15 @@ const (
 	// identityTimeout is how long Open waits for another process with the same node id,
 	// which may be a predecessor that is shutting down.
 	identityTimeout = 10 * time.Second
+	// briefWait is how long each step of Open waits for Postgres, before going on without it.
+	briefWait = 3 * time.Second
 	// retryMin and retryMax bound the backoff between attempts to open a store.
 	retryMin = 250 * time.Millisecond
 	retryMax = 5 * time.Second
 )
 
-// Open opens the stores and takes the node id. Open waits for unresponsive stores until ctx ends, and fails at once
-// if waiting would not help. Close must be called even after a failure.
+// Open opens the stores and takes the node id. Postgres and Redis connect in the background if they are unavailable.
+// Open waits for SQLite and Badger until ctx ends, and fails at once if waiting would not help. Close must be called even after a failure.
 func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	waiting := o.Waiting
 	o.Waiting = func(doing string, err error) {
@@ -110,21 +119,20 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	s.mu.Lock()
 	s.open.metadata, s.open.failure = s.Metadata, nil
 	s.mu.Unlock()
-	// A release that does not support the cluster's version must stop before changing anything. Other errors
-	// of reading the topology are reported later, by the engine.
-	t, err := s.Metadata.Topology(ctx)
-	if err = cmp.Or(err, coord.SupportedVersions().CheckEpoch(t.Epoch)); errors.Is(err, coord.ErrClusterVersion) {
-		return fmt.Errorf("open the metadata store: %w", err)
-	}
 	// The node id is taken before opening stores that only one process can open, because the error
 	// about a node id in use names the other process.
-	s.Identity, err = Retry(ctx, o.Waiting, "take a node id", func() (coord.Identity, error) {
-		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
-		defer cancel()
-		return s.Metadata.AcquireIdentity(bounded, o.NodeID)
-	})
+	s.Identity, err = Retry(ctx, o.Waiting, "take a node id", func() (coord.Identity, error) { return o.identify(ctx, s.Metadata) })
 	if err != nil {
-		return fmt.Errorf("take node id %q (-node-id): %w", o.NodeID, err)
+		return err
+	}
+	if err := s.openPrevious(ctx, &o); err != nil {
+		return err
+	}
+	if o.Place() == coord.ClusterStore { // The engine keeps the records, and the storage nodes' health is the store's.
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.startProbes(&o)
+		return nil
 	}
 	o.Opening("idempotency", s.pingIdempotency)
 	s.Idempotency, err = Retry(ctx, o.Waiting, "open the idempotency store", func() (coord.Idempotency, error) { return o.openIdempotency(ctx, s.Metadata) })
@@ -132,7 +140,7 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		return fmt.Errorf("open the idempotency store: %w", err)
 	}
 	s.Watched = rollback.Watch(rollback.Options{
-		Store: s.Idempotency, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: s.Identity.Writer.ID, Warn: o.Lost,
+		Store: s.Idempotency, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: s.name(&o) + o.samplesOf(&o), Warn: o.Lost,
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,16 +149,53 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	return nil
 }
 
+// identify takes the node id. The result is the zero Identity if Postgres is unavailable.
+func (o *Options) identify(ctx context.Context, store Metadata) (coord.Identity, error) {
+	brief, cancel := context.WithTimeout(ctx, briefWait)
+	defer cancel()
+	// A release that does not support the cluster's version must stop before changing anything. Other errors
+	// of reading the topology are reported later, by the engine.
+	t, err := store.Topology(brief)
+	if err = cmp.Or(err, coord.SupportedVersions().CheckEpoch(t.Epoch)); errors.Is(err, coord.ErrClusterVersion) {
+		return coord.Identity{}, fmt.Errorf("open the metadata store: %w", err)
+	}
+	identity, err := store.AcquireIdentity(brief, o.NodeID)
+	if errors.Is(err, coord.ErrNodeIDTaken) {
+		longer, cancel := context.WithTimeout(ctx, identityTimeout-briefWait)
+		defer cancel()
+		identity, err = store.AcquireIdentity(longer, o.NodeID)
+	}
+	if err == nil || o.Postgres != nil && errors.Is(err, coord.ErrMetadataUnavailable) && ctx.Err() == nil {
+		return identity, nil
+	}
+	return identity, fmt.Errorf("take node id %q (-node-id): %w", o.NodeID, err)
+}
+
+// name returns the name of this process's test writes and checkpoints. Two processes may safely have the same name.
+func (s *Stores) name(o *Options) string {
+	if id := cmp.Or(s.Identity.Writer.ID, o.NodeID); id != coord.AutoNodeID {
+		return id
+	}
+	host, _ := os.Hostname() // An empty name is good enough.
+	return "host/" + host
+}
+
+// impatient returns a copy of the options with which a store connects in the background if Postgres is unavailable.
+func impatient(o postgres.Options) postgres.Options {
+	o.OpenWait = briefWait
+	return o
+}
+
 // startProbes starts periodic test writes to the stores, except for stores in memory, which refuse nothing, and Badger.
 // Badger's Ping checks the free space instead, because a write would make every copy of an idle directory outdated.
 func (s *Stores) startProbes(o *Options) {
 	ctx, stop := context.WithCancel(context.Background())
 	s.stopProbes = stop
-	id := s.Identity.Writer.ID
+	id := s.name(o)
 	if o.SQLite == nil || !o.InMemory {
 		s.probes.Go(func() { s.metadataWrites.run(ctx, writeCheckpoint(s.Metadata, id)) })
 	}
-	if o.Badger == nil {
+	if o.Badger == nil && s.Idempotency != nil {
 		s.probes.Go(func() { s.idempotencyWrites.run(ctx, writeRecords(s.Idempotency, id)) })
 	}
 }
@@ -164,12 +209,13 @@ func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) erro
 	return nil
 }
 
-// Retry calls the function try again while a store is unavailable, until ctx ends. The callback waiting gets each failure.
+// Retry calls the function try again while a store is unavailable or the cluster is not founded, until ctx ends.
+// The callback waiting gets each failure.
 func Retry[T any](ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error)) (T, error) {
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {
 		value, err := try()
-		unavailable := errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrIdempotencyUnavailable)
+		unavailable := errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrIdempotencyUnavailable) || errors.Is(err, coord.ErrNotFounded)
 		if !unavailable || ctx.Err() != nil {
 			return value, err
 		}
@@ -197,7 +243,7 @@ func (o *Options) openMetadata(ctx context.Context) (Metadata, error) {
 		}
 	case o.Postgres != nil:
 		var store *postgres.Store
-		if store, err = postgres.Open(ctx, *o.Postgres); err == nil {
+		if store, err = postgres.Open(ctx, impatient(*o.Postgres)); err == nil {
 			return store, nil
 		}
 	default:
@@ -230,7 +276,7 @@ func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord
 		} else if o.IdempotencyDatabase == nil {
 			return nil, fmt.Errorf("%w: idempotency records in Postgres need a database", ErrNoStore)
 		} else {
-			store, err = postgres.OpenIdempotency(ctx, *o.IdempotencyDatabase, *o.PostgresIdempotency)
+			store, err = postgres.OpenIdempotency(ctx, impatient(*o.IdempotencyDatabase), *o.PostgresIdempotency)
 		}
 		if err == nil {
 			return store, nil
@@ -272,6 +318,9 @@ func (s *Stores) Close() error {
 		s.probes.Wait()
 	}
 	var errs []error
+	if s.Previous != nil {
+		errs = append(errs, s.Previous.Close())
+	}
 	if s.open.idempotency != nil {
 		errs = append(errs, s.open.idempotency.Close())
 	}

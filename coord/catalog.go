@@ -72,7 +72,7 @@ type TopologyStamp struct {
 	Cluster string `json:"cluster"`
 	Epoch   uint64 `json:"epoch"`
 	Version uint64 `json:"version"`
-	Ring    uint64 `json:"ring"` // Ring is a hash of the fields that decide the quorums of keys.
+	Ring    uint64 `json:"ring"` // Ring is a hash of the fields that decide the quorums of keys, and of the stores.
 }
 
 // Stamp returns what identifies t. All topologies of one epoch have the same hash in TopologyStamp.Ring, unless the
@@ -87,6 +87,8 @@ func (t *Topology) Stamp() TopologyStamp {
 	if m := t.Current(); m != nil {
 		text = fmt.Appendln(text, m.ID, m.AcceptLoss, m.AlsoLost, m.Damaged, m.Discarding)
 	}
+	text = append(text, t.Idempotency.Current.ID...)
+	text = append(text, t.Store...)
 	return TopologyStamp{Cluster: t.Cluster, Epoch: t.Epoch, Version: t.Version, Ring: hashOf(text)}
 }
 
@@ -136,6 +138,7 @@ type CatalogResponse struct {
 	Tenants  []TenantRecord // Tenants are sorted by id.
 	Checksum uint64         // Checksum covers all of the node's tenant records, not only those in Tenants.
 	// Unrecorded names up to 100 keyspaces that have keys on the node, but no record of their tenant or its deletion.
+	// A node may omit Unrecorded if the request's Limit is 1, or if Tenants is a full page.
 	Unrecorded []string
 }
 
@@ -151,6 +154,8 @@ type Restoration struct {
 type CatalogStats struct {
 	Restorations uint64   // Restorations counts this coordinator's repairs of the metadata store from the nodes.
 	Diverged     error    // Diverged is why the metadata store contradicts the storage nodes, or nil. An error blocks tenant and topology changes.
+	Fenced       error    // Fenced is why the metadata store is not the cluster's store, or nil. The store then counts as down.
+	NotFounded   error    // NotFounded names the configured nodes for which the first topology waits, or is nil.
 	Unrecorded   []string // Unrecorded are the sorted keyspaces that have keys, but no tenant and no recorded deletion.
 }
 

@@ -31,10 +31,16 @@ var (
 	ErrShuttingDown           = errors.New("shutting down")
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
+	// ErrOtherIdempotencyStore means that a coordinator's configuration lacks a store that the topology names.
+	ErrOtherIdempotencyStore = fmt.Errorf("%w: this coordinator is configured with another store than the cluster", ErrIdempotencyUnavailable)
 	// ErrWritesRefused means that a store responds, but does not commit writes.
 	ErrWritesRefused = errors.New("a write fails")
 	// ErrDiverged means that the metadata store contradicts the storage nodes.
 	ErrDiverged = fmt.Errorf("%w: it has diverged from the storage nodes", ErrMetadataUnavailable)
+	// ErrFenced means that the metadata store responds, but is not the store that the storage nodes follow.
+	ErrFenced = fmt.Errorf("%w: it is not the cluster's store", ErrMetadataUnavailable)
+	// ErrNotFounded means that the first topology waits for configured storage nodes.
+	ErrNotFounded = fmt.Errorf("%w: the cluster is not founded yet", ErrNoQuorum)
 	// ErrClusterVersion means that a build does not support the version of the cluster.
 	ErrClusterVersion = errors.New("unsupported cluster version")
 	// ErrUpgradeBlocked means that the cluster version cannot be raised yet.

@@ -53,15 +53,18 @@ const MaxResponseBytes = 8 << 10
 // not respond, with ErrIdempotencyUnavailable. The step may then have taken effect.
 type Idempotency interface {
 	// Reserve creates a record in state RecordReserved that expires after lease, unless a record exists. Reserve
-	// returns the current record. The caller owns the record if and only if the record's Attempt is attempt.
+	// returns the current record. The caller may assign a version if and only if the record's Attempt is attempt.
+	// A reservation only avoids duplicate work, so a store may return a reservation without keeping it.
 	Reserve(ctx context.Context, key IdempotentRequest, fp Fingerprint, attempt AttemptID, lease time.Duration) (IdempotencyRecord, error)
 	// AssignVersion stores the version, and a response of at most MaxResponseBytes, in the record that attempt has
-	// reserved. The record is then kept for the store's TTL. Repeating the same assignment changes nothing.
+	// reserved with fp. A store that keeps no reservations creates the record if none exists, except for the zero
+	// attempt. The record is then kept for at least the store's TTL, and no other assignment succeeds.
 	// The result is the current record, or zero if no record exists. The assignment has succeeded if and only if
-	// the returned record belongs to attempt and is no longer RecordReserved.
-	AssignVersion(ctx context.Context, key IdempotentRequest, attempt AttemptID, version Head, response []byte) (IdempotencyRecord, error)
-	// Complete records that the assigned version (same timestamp and writer) has met level, and keeps the TTL.
-	// Complete does nothing if no record has the version, or if the record has a higher level.
+	// the returned record belongs to attempt and has the version.
+	AssignVersion(ctx context.Context, key IdempotentRequest, fp Fingerprint, attempt AttemptID, version Head, response []byte) (IdempotencyRecord, error)
+	// Complete records that the assigned version (same timestamp and writer) has met level.
+	// Complete does nothing if no record has the version, or if the record has a higher level. Complete may also do
+	// nothing for a version that is not Conditional and has met exactly Quorum: a retry can send that version again.
 	Complete(ctx context.Context, key IdempotentRequest, version Head, level Level) error
 	// Release removes the idempotency record that attempt has only reserved (RecordReserved), if the record exists.
 	Release(ctx context.Context, key IdempotentRequest, attempt AttemptID) error
@@ -71,4 +74,26 @@ type Idempotency interface {
 	// Ping checks whether the store responds.
 	Ping(ctx context.Context) error
 	Close() error
+}
+
+// ClusterStore is the ID and the Place of the idempotency store on the storage nodes.
+const ClusterStore = "cluster"
+
+// StoreName identifies an idempotency store. The zero value names no store.
+type StoreName struct {
+	// ID is a random id that the store itself keeps, and is the same at every address of the store.
+	ID string `json:"id"`
+	// Place is the product and the address, without credentials, by which the store was reached when it was named.
+	// An empty store at that Place counts as the same store after a loss of its data.
+	Place string `json:"place,omitempty"`
+}
+
+// IdempotencyStores names the stores that all coordinators must use. The value is zero before ClusterVersion2.
+type IdempotencyStores struct {
+	Current StoreName `json:"current"`
+	// Since is the epoch from which Current is the cluster's store.
+	Since uint64 `json:"since"`
+	// Previous is the store before a change, whose records are consulted for at least the time Remaining.
+	Previous  StoreName     `json:"previous,omitzero"`
+	Remaining time.Duration `json:"remaining,omitempty"`
 }

@@ -65,15 +65,15 @@ type LockStatus struct {
 	Err   error
 }
 
-// Internal keys belong to leases, transactions and Lua scripts. Clients cannot name internal keys, and listings, watches
-// and backups omit internal keys.
+// Internal keys belong to leases, transactions, idempotency records and Lua scripts. Clients cannot name internal keys,
+// and listings, watches and backups omit internal keys.
 const (
 	leasePrefix   = "\x01lease\x02"
 	recordPrefix  = "\x01txn\x02"
 	receiptPrefix = "\x01once\x02"
 )
 
-// IsInternalKey reports whether a key belongs to a lease, a transaction or Lua scripts.
+// IsInternalKey reports whether a key belongs to a lease, a transaction, an idempotency record or Lua scripts.
 func IsInternalKey(key string) bool {
 	return key != "" && key[0] == '\x01' && (IsLeaseKey(key) || IsRecordKey(key) || strings.HasPrefix(key, receiptPrefix))
 }
@@ -89,6 +89,16 @@ func IsRecordKey(key string) bool { return strings.HasPrefix(key, recordPrefix) 
 
 // ReceiptKey returns the key that holds the response of a transaction with an idempotency key.
 func ReceiptKey(idempotencyKey string) string { return receiptPrefix + idempotencyKey }
+
+// RequestMark begins the argument of ReceiptKey for the record of a request on one key (see ClusterStore).
+// No transaction's idempotency key may begin with RequestMark.
+const RequestMark = "\x01key\x02"
+
+// EndsByAge reports whether a version is a receipt or an idempotency record without an expiry time. Such a version
+// ends when a storage node has held the version for the idempotency TTL, in the node's running time.
+func EndsByAge(key string, h *Head) bool {
+	return strings.HasPrefix(key, receiptPrefix) && len(key) <= len(receiptPrefix)+MaxIDBytes && h.HasValue() && h.Expires == 0
+}
 
 // ScriptsKey returns the key that holds the Lua scripts whose SHA begins with a hexadecimal digit. Only a cluster with
 // ClusterVersion2 stores such keys. The key has the prefix of receipts, which release 0.1.0 has reserved, and is padded

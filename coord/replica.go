@@ -319,6 +319,9 @@ type ScanRequest struct {
 	//   - all leases that have run out, and all locked versions,
 	//   - transaction records that the node has held for DeadFor or for RecordLifetime.
 	DeadFor time.Duration
+	// A nonzero ReceiptTTL adds to those candidates the versions that end by age (see EndsByAge), and that the node has
+	// held for at least ReceiptTTL.
+	ReceiptTTL time.Duration
 	// A nonzero Snapshot makes the scan read that snapshot instead of the current keys. The epoch is not checked then.
 	// The scan fails with ErrSnapshotLost if the node lacks the snapshot.
 	Snapshot SnapshotID

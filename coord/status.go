@@ -112,6 +112,10 @@ type Status struct {
 	MetadataLost bool
 	Maintenance  MaintenanceStats
 	Catalog      CatalogStats
+	Idempotency  IdempotencyStores
+	// IdempotencyRejection is set while this coordinator lacks a store that Idempotency names, or cannot reach its
+	// previous store. Requests with an idempotency key then fail.
+	IdempotencyRejection error
 	// TargetVersion is the newest cluster version that this coordinator or a storage node supports.
 	// The current cluster version is ClusterVersionOf(Epoch).
 	TargetVersion ClusterVersion

@@ -17,6 +17,9 @@ import (
 type Topology struct {
 	// Cluster is the random id that the cluster gets with the first topology.
 	Cluster string `json:"cluster,omitempty"`
+	// Store is the random identity of the only metadata store that may order changes. A dump of that store has the
+	// same identity. Store is empty before cluster version 2, and changes only with the epoch.
+	Store string `json:"store,omitempty"`
 	// Version counts the changes of the document, and is 0 before the first change.
 	Version uint64 `json:"version"`
 	// Epoch rises when the replicas of any key change, or when an operator accepts an outdated copy of a disk. Every
@@ -33,6 +36,8 @@ type Topology struct {
 	// Migrations contains the running, the waiting and the most recently ended migrations, oldest first.
 	// At most one migration is in progress.
 	Migrations []Migration `json:"migrations,omitempty"`
+	// Idempotency names the cluster's idempotency store.
+	Idempotency IdempotencyStores `json:"idempotency,omitzero"`
 }
 
 // encodedTopology is the stored form of a Topology. Format is the cluster version of the topology's epoch.

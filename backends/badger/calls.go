@@ -8,8 +8,8 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 const (
@@ -173,7 +173,9 @@ func (c *Idempotency) apply(txn *badger.Txn, call *recordCall) (changed bool, er
 	if err := c.diskFull(); err != nil {
 		return false, err
 	}
-	if c.deferred.put(call.key, after) {
+	if after.State == coord.RecordReserved && after.ends.Sub(now) > maxDeferredLease {
+		c.deferred.remove(call.key)
+	} else if c.deferred.put(call.key, after) {
 		return false, nil
 	}
 	return true, c.setRecord(txn, call.key, &after, now)

@@ -7,11 +7,15 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 type recordKey = [idempotency.HashBytes]byte
+
+// maxDeferredLease is the longest reservation that stays in memory. A longer one, such as the reservation that holds
+// the store's name, is meant to outlast the process.
+const maxDeferredLease = 365 * 24 * time.Hour
 
 // deferred holds the idempotency records that are only in memory so far, so that a request needs one sync, not three.
 //

@@ -11,8 +11,8 @@ import (
 	"github.com/dgraph-io/badger/v4"
 	"github.com/google/uuid"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 // A directory that was restored from an old copy lacks records, so retries would take effect twice. A counter, the

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 // checkpoints is a metadata store in memory.

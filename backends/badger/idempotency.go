@@ -8,8 +8,8 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 // Idempotency implements coord.Idempotency in a Badger database, for the one coordinator that has the directory
@@ -52,7 +52,7 @@ func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, 
 }
 
 // AssignVersion implements coord.Idempotency.
-func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	if _, err := idempotency.EncodeAssigned(&version, response); err != nil {
 		return coord.IdempotencyRecord{}, err
 	}

@@ -32,7 +32,7 @@ func TestIdempotencyVictim(t *testing.T) {
 			t.Fatal(err)
 		}
 		version := coord.Head{Timestamp: int64(i + 1), Writer: coord.Writer{ID: "c1", Incarnation: 1}}
-		if _, err := c.AssignVersion(t.Context(), numberedKey(i), coord.AttemptID{1}, version, nil); err != nil {
+		if _, err := c.AssignVersion(t.Context(), numberedKey(i), coord.Fingerprint{}, coord.AttemptID{1}, version, nil); err != nil {
 			t.Fatal(err)
 		}
 		fmt.Println("minted", i)

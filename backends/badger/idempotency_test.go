@@ -103,7 +103,7 @@ func TestIdempotencyDiskFull(t *testing.T) {
 	free.Store(0)
 	awaitPing(t, c, false)
 	version := coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}}
-	if _, err := c.AssignVersion(t.Context(), testKey, coord.AttemptID{1}, version, nil); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
+	if _, err := c.AssignVersion(t.Context(), testKey, coord.Fingerprint{}, coord.AttemptID{1}, version, nil); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		t.Errorf("assignment on a full disk: got error %v", err)
 	}
 	if record, err := reserve(t, c, coord.AttemptID{2}); err != nil || record.Attempt != (coord.AttemptID{1}) {
@@ -188,7 +188,7 @@ func TestIdempotencyRecoversFromFailedCommit(t *testing.T) {
 func runRequest(t *testing.T, c *Idempotency, i int) error {
 	version := coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1", Incarnation: 1}}
 	_, reserved := c.Reserve(t.Context(), numberedKey(i), coord.Fingerprint{}, coord.AttemptID{1}, time.Minute)
-	_, assigned := c.AssignVersion(t.Context(), numberedKey(i), coord.AttemptID{1}, version, nil)
+	_, assigned := c.AssignVersion(t.Context(), numberedKey(i), coord.Fingerprint{}, coord.AttemptID{1}, version, nil)
 	return errors.Join(reserved, assigned, c.Complete(t.Context(), numberedKey(i), version, coord.Quorum))
 }
 

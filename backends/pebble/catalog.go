@@ -91,26 +91,44 @@ func (n *Node) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.Cat
 	if err != nil {
 		return coord.CatalogResponse{}, fmt.Errorf("catalog: %w", err)
 	}
-	keyspaces, c := n.tree.LiveKeyspaces(), &n.catalog
+	c := &n.catalog
+	resp := c.read(&req, n.records.count.Load())
+	resp.NodeID, resp.UUID, resp.Epoch = who.ID, who.UUID, n.epoch.current.Load()
+	// The search takes long with many tenants, so the lookup of one tenant and all pages but the last are spared.
+	if req.Limit == 0 || req.Limit > 1 && len(resp.Tenants) < req.Limit {
+		resp.Unrecorded = c.unrecorded(n.tree.LiveKeyspaces())
+	}
+	return resp, nil
+}
+
+// read returns the topology and the tenant records that req asks for. The node has the given number of keys.
+func (c *catalog) read(req *coord.CatalogRequest, keys int64) coord.CatalogResponse {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, from := c.find(req.From)
 	resp := coord.CatalogResponse{
-		NodeID: who.ID, UUID: who.UUID, Epoch: n.epoch.current.Load(), Stamp: c.topology.Stamp, Checksum: c.checksum,
+		Stamp: c.topology.Stamp, Checksum: c.checksum,
 		Tenants: slices.Clone(c.tenants[from:min(from+req.Limit, len(c.tenants))]),
 	}
-	if resp.Stamp.Foreign(req.Stamp) && c.vacant(n.records.count.Load()) {
+	if resp.Stamp.Foreign(req.Stamp) && c.vacant(keys) {
 		resp.Stamp = coord.TopologyStamp{}
 	}
 	if resp.Stamp != req.Stamp && !req.Stamp.After(resp.Stamp) {
 		resp.Topology = bytes.Clone(c.topology.Encoded)
 	}
+	return resp
+}
+
+// unrecorded returns at most maxUnrecorded of the keyspaces that no tenant record covers.
+func (c *catalog) unrecorded(keyspaces []string) (found []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, keyspace := range keyspaces {
-		if r, _ := c.find(coord.TenantOfKeyspace(keyspace)); !r.Covers(keyspace) && len(resp.Unrecorded) < maxUnrecorded {
-			resp.Unrecorded = append(resp.Unrecorded, keyspace)
+		if r, _ := c.find(coord.TenantOfKeyspace(keyspace)); !r.Covers(keyspace) && len(found) < maxUnrecorded {
+			found = append(found, keyspace)
 		}
 	}
-	return resp, nil
+	return found
 }
 
 func checkCatalogRequest(req *coord.CatalogRequest, who *coord.NodeDescription) error {

@@ -295,7 +295,7 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 		if lock := current.head.Lock; lock != nil && call.Version.Lock == nil && call.Intent == coord.IntentPropose {
 			c.node.claims.End(&current.key, lock.Since) // The transaction has unlocked the key.
 		}
-	} else if current.head.Tombstone || current.head.Expired(wall) {
+	} else if current.head.Tombstone || current.head.Expired(wall) || coord.EndsByAge(current.key.Key, &current.head) {
 		ch.lowWater = max(ch.lowWater, current.head.Timestamp)
 	}
 }

@@ -161,7 +161,7 @@ func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coo
 				item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.inline}, held)
 			}
 			if req.DeadFor != 0 {
-				item.Dead, listed = deadFor(&item, held, wall, req.DeadFor)
+				item.Dead, listed = deadFor(&item, held, wall, req)
 			}
 			if item.Valued = req.ValueBytes > 0 && !unchanged && rec.size <= min(inlineBytes, coord.ShortValueBytes); item.Valued && rec.size > 0 {
 				if item.Value = rec.inline; req.Order == coord.ByToken { // A scan by name has copied the value already.
@@ -191,20 +191,23 @@ func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coo
 
 // deadFor returns how long an item has been deleted or expired, or 0, and whether a scan for garbage (see
 // coord.ScanRequest.DeadFor) lists the item. The argument held is how long the node has stored the item.
-func deadFor(item *coord.ScanItem, held time.Duration, wall time.Time, least time.Duration) (dead time.Duration, listed bool) {
+func deadFor(item *coord.ScanItem, held time.Duration, wall time.Time, req *coord.ScanRequest) (dead time.Duration, listed bool) {
 	switch h := &item.Head; {
 	case item.Lease != nil:
 		return max(-item.Lease.Left, 0), item.Lease.Left <= 0
 	case h.Lock != nil:
 		return 0, true
 	case coord.IsRecordKey(item.Position.Key) && !h.Tombstone:
-		return 0, held >= min(least, coord.RecordLifetime)
+		return 0, held >= min(req.DeadFor, coord.RecordLifetime)
+	case req.ReceiptTTL != 0 && coord.EndsByAge(item.Position.Key, h):
+		// A timestamp ahead of the clock delays the drop, as for a tombstone, because the drop raises the low-water mark.
+		return max(held-req.ReceiptTTL, 0), held >= req.ReceiptTTL && h.Timestamp <= wall.UnixNano()
 	case h.Tombstone:
 		dead = held
 	case h.Expires != 0:
 		dead = max(min(held, wall.Sub(time.Unix(0, h.Expires))), 0)
 	}
-	return dead, dead >= least && item.Head.Timestamp <= wall.UnixNano()
+	return dead, dead >= req.DeadFor && item.Head.Timestamp <= wall.UnixNano()
 }
 
 // maxSequentialSkip is how many consecutive records of other keyspaces a walk reads before using the index.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"strings"
 	"time"
@@ -199,4 +200,14 @@ func hangUp(conn *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = conn.Close(ctx) // The connection is closed even after an error.
+}
+
+// Place returns the first server and the database of the URL as HOST:PORT/DATABASE, or "" if the URL is invalid.
+func (o *Options) Place() string {
+	config, err := parseAddress(o.URL)
+	if err != nil {
+		return ""
+	}
+	c := config.ConnConfig
+	return net.JoinHostPort(c.Host, strconv.Itoa(int(c.Port))) + "/" + c.Database
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,27 +17,63 @@ import (
 
 // database is a pool of connections that implements sqlstore.DB.
 type database struct {
-	pool    *pgxpool.Pool
-	begin   pgx.TxOptions
-	timeout time.Duration // timeout bounds each call.
+	pool     *pgxpool.Pool
+	settings settings
+	timeout  time.Duration // timeout bounds each call.
+	target   atomic.Pointer[target]
 }
 
-// openPool makes a pool, which connects on first use.
-func openPool(config *pgxpool.Config, opts *Options, pooled bool) (*database, error) {
+// target describes the database to which a pool leads.
+type target struct {
+	store  string // store is the name in the table pairdb_schema.
+	pooled bool   // pooled is set if a connection pooler is in between.
+	err    error  // err says why the database has never been opened, and wraps errDisconnected.
+}
+
+// openPool makes a pool, which makes no connection until a target without an error is stored.
+func openPool(config *pgxpool.Config, opts *Options) (*database, error) {
 	config = config.Copy()
 	config.MaxConns = int32(opts.MaxConnections)
 	config.MinConns = int32(opts.MinConnections)
 	config.MaxConnLifetime = opts.ConnMaxLifetime
 	config.MaxConnLifetimeJitter = opts.ConnMaxLifetime / 10
 	config.PingTimeout = opts.ConnectTimeout
-	settings := opts.settings()
-	settings.apply(config.ConnConfig, pooled)
-	config.BeforeConnect = renewTLS
-	pool, err := pgxpool.NewWithConfig(context.Background(), config)
-	if err != nil {
+	d := &database{settings: opts.settings(), timeout: opts.ConnectTimeout + opts.StatementTimeout}
+	d.target.Store(&target{err: errDisconnected})
+	config.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
+		to := d.target.Load()
+		if to.err != nil {
+			return to.err
+		}
+		d.settings.apply(c, to.pooled)
+		return renewTLS(ctx, c)
+	}
+	var err error
+	if d.pool, err = pgxpool.NewWithConfig(context.Background(), config); err != nil {
 		return nil, fmt.Errorf("create connection pool: %w", err)
 	}
-	return &database{pool, settings.transaction(pooled), opts.ConnectTimeout + opts.StatementTimeout}, nil
+	return d, nil
+}
+
+// notOpened records why an attempt to open the database has failed, unless an earlier attempt has succeeded.
+// Only the text is kept, so that callers classify every such error as unavailability.
+func (d *database) notOpened(err error) {
+	if err != nil && d.target.Load().err != nil {
+		d.target.Store(&target{err: fmt.Errorf("%w: %v", errDisconnected, err)})
+	}
+}
+
+// closeWait bounds the wait for the pool to close, which takes 15 s if the server is silent.
+const closeWait = 2 * time.Second
+
+// close rejects new calls. Connections that are still busy after closeWait close in the background.
+func (d *database) close() {
+	closed := make(chan struct{})
+	go func() { d.pool.Close(); close(closed) }()
+	select {
+	case <-closed:
+	case <-time.After(closeWait):
+	}
 }
 
 // retryWindow is how long a call waits for a server that cannot be reached, for example during a restart.
@@ -76,7 +113,7 @@ func (d *database) Update(ctx context.Context, f func(sqlstore.Tx) error) error 
 	defer cancel()
 	var tx pgx.Tx
 	err := retryWhileUnreachable(ctx, func(ctx context.Context) (err error) {
-		tx, err = d.pool.BeginTx(ctx, d.begin)
+		tx, err = d.pool.BeginTx(ctx, d.settings.transaction(d.target.Load().pooled))
 		return err
 	})
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 )
 
 func failed(ctx context.Context, doing string, err error) error {
-	return sqlstore.Failed(ctx, doing, err, isRejected)
+	return sqlstore.Failed(ctx, doing, err, isLasting)
 }
 
 // Postgres classifies errors by the following SQLSTATE classes and codes.
@@ -28,6 +28,7 @@ const (
 	classShutdown         = "57P"
 	codeProtocolViolation = "08P01"
 	codeReadOnly          = "25006"
+	codeNoTable           = "42P01"
 	codeLockTimeout       = "55P03"
 )
 
@@ -55,6 +56,13 @@ func isRejected(err error) bool {
 	return hasClass(err, classUnsupported, classData, classConstraint, classSyntaxOrAccess, classLimit)
 }
 
+// isLasting is isRejected for an open store, which creates its tables again if the database has been replaced.
+// A table that a migration's script lacks (the error then has a context in Where) will not appear.
+func isLasting(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && isRejected(err) && (e.Code != codeNoTable || e.Where != "")
+}
+
 // isMisdirected reports whether the server knows no such user, password or
 // database, so that another attempt to connect will fail too.
 func isMisdirected(err error) bool {
@@ -69,7 +77,7 @@ func isAbsent(err error) bool {
 
 // isBroken reports whether an established connection broke, so that a new connection may work.
 func isBroken(err error) bool {
-	if err == nil || sqlstore.IsResponse(err) || noRows(err) || errors.Is(err, puddle.ErrClosedPool) ||
+	if err == nil || sqlstore.IsResponse(err) || noRows(err) || errors.Is(err, puddle.ErrClosedPool) || errors.Is(err, errDisconnected) ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return false
 	}

@@ -12,15 +12,18 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 const (
 	// Each coordinator removes expired records about once per cleanupInterval, cleanupBatch records at a time.
 	cleanupInterval = time.Minute
 	cleanupBatch    = 1000
+	// tablesInterval is how often a store with a database of its own checks that the tables exist.
+	tablesInterval = 2 * time.Second
 )
 
 // IdempotencyOptions are the options of Idempotency. Zero values take the defaults.
@@ -36,12 +39,11 @@ type IdempotencyOptions struct {
 // the database's clock. Concurrent calls share a round trip and a transaction, which works through any connection
 // pooler. Idempotency is safe for concurrent use.
 type Idempotency struct {
-	db     *database
-	schema sqlstore.Schema
-	own    bool // own is set if Close closes the pool.
-	ttl    time.Duration
-	warn   func(string)
-	group  *groupCommit
+	db    *database
+	own   bool // own is set if Close closes the pool.
+	ttl   time.Duration
+	warn  func(string)
+	group *groupCommit
 
 	stop      context.CancelFunc
 	cleanup   sync.WaitGroup
@@ -52,7 +54,7 @@ var _ coord.Idempotency = (*Idempotency)(nil)
 
 // Idempotency returns an idempotency store that shares the database and the pool of s, and must be closed before s.
 func (s *Store) Idempotency(opts IdempotencyOptions) (*Idempotency, error) {
-	return newIdempotency(s.db, s.schema, false, opts)
+	return newIdempotency(s.db, false, opts)
 }
 
 // OpenIdempotency opens an idempotency store with a separate pool, and creates tables as Open does.
@@ -67,36 +69,45 @@ func OpenIdempotency(ctx context.Context, opts Options, records IdempotencyOptio
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	}
-	found, err := prepareTables(ctx, config.ConnConfig, opts.settings())
-	switch {
-	case err != nil && (isMisdirected(err) || isRejected(err) || errors.Is(err, errUnsuitable) || errors.Is(err, sqlstore.ErrUnsupportedSchema)):
-		return nil, fmt.Errorf("%s: %w", doing, err)
-	case err != nil:
-		return nil, sqlstore.Unavailable(ctx, coord.ErrIdempotencyUnavailable, doing, err)
-	}
-	db, err := openPool(config, &opts, !found.direct)
+	db, err := openPool(config, &opts)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	}
-	c, err := newIdempotency(db, opts.settings().schema(found.namespace), true, records)
+	prepare := func(ctx context.Context) error { return db.prepareTables(ctx, config.ConnConfig) }
+	var c *Idempotency
+	if err = opts.firstAttempt(ctx, doing, coord.ErrIdempotencyUnavailable, prepare); err == nil {
+		c, err = newIdempotency(db, true, records)
+	}
 	if err != nil {
 		db.pool.Close()
 		return nil, err
 	}
+	c.cleanup.Go(func() {
+		for life := c.group.life; backoff.Sleep(life, tablesInterval); {
+			if _, err := db.pool.Exec(life, selectStore); errors.Is(err, errDisconnected) || code(err) == codeNoTable {
+				_ = prepare(life) // Calls and Ping report the failure.
+			}
+		}
+	})
 	return c, nil
 }
 
-// prepareTables creates or migrates the tables, and describes the server.
-func prepareTables(ctx context.Context, config *pgx.ConnConfig, s settings) (server, error) {
-	conn, found, err := s.dial(ctx, config)
-	if err != nil {
-		return server{}, err
+// prepareTables creates or migrates the tables, and lets the pool connect.
+func (d *database) prepareTables(ctx context.Context, config *pgx.ConnConfig) error {
+	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	defer cancel()
+	conn, found, err := d.settings.dial(ctx, config)
+	if err == nil {
+		defer hangUp(conn)
+		err = d.settings.openSchema(ctx, conn)
 	}
-	defer hangUp(conn)
-	return found, s.openSchema(ctx, conn, found.namespace)
+	if d.notOpened(err); err == nil {
+		d.target.Store(&target{pooled: !found.direct})
+	}
+	return err
 }
 
-func newIdempotency(db *database, schema sqlstore.Schema, own bool, opts IdempotencyOptions) (*Idempotency, error) {
+func newIdempotency(db *database, own bool, opts IdempotencyOptions) (*Idempotency, error) {
 	opts.TTL = cmp.Or(opts.TTL, coord.DefaultIdempotencyTTL)
 	if opts.TTL < 0 {
 		return nil, fmt.Errorf("open idempotency store in Postgres: TTL %v is negative", opts.TTL)
@@ -105,7 +116,7 @@ func newIdempotency(db *database, schema sqlstore.Schema, own bool, opts Idempot
 		opts.Warn = func(string) {}
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	c := &Idempotency{db: db, schema: schema, own: own, ttl: opts.TTL, warn: opts.Warn, group: &groupCommit{db: db, life: ctx}, stop: stop}
+	c := &Idempotency{db: db, own: own, ttl: opts.TTL, warn: opts.Warn, group: &groupCommit{db: db, life: ctx}, stop: stop}
 	c.cleanup.Go(func() { c.cleanUp(ctx) })
 	return c, nil
 }
@@ -163,7 +174,7 @@ func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, 
 }
 
 // AssignVersion implements coord.Idempotency.
-func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	assigned, err := idempotency.EncodeAssigned(&version, response)
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
@@ -279,7 +290,7 @@ func (c *Idempotency) Close() error {
 		c.stop()
 		c.cleanup.Wait()
 		if c.own {
-			c.db.pool.Close()
+			c.db.close()
 		}
 	})
 	return nil

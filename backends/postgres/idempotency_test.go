@@ -86,7 +86,7 @@ func TestRecordsExpireByTheServersClock(t *testing.T) {
 		t.Errorf("a lease of %v ended after %v", lease, took)
 	}
 	began = time.Now()
-	if record := must(c.AssignVersion(t.Context(), someKey, other, head(7), nil))(t); record.State != coord.RecordAssigned {
+	if record := must(c.AssignVersion(t.Context(), someKey, coord.Fingerprint{}, other, head(7), nil))(t); record.State != coord.RecordAssigned {
 		t.Fatalf("assigned, got %+v", record)
 	}
 	eventually(t, "the assigned record's end", func() bool {
@@ -150,7 +150,7 @@ func TestRecordsThatAreRejected(t *testing.T) {
 	for what, version := range map[string]coord.Head{
 		"none": {}, "before 1970": head(-1), "no writer": {Timestamp: 1}, "long writer": {Timestamp: 1, Writer: coord.Writer{ID: strings.Repeat("c", 257)}},
 	} {
-		if _, err := c.AssignVersion(t.Context(), someKey, someTry, version, nil); !errors.Is(err, coord.ErrInvalidRequest) {
+		if _, err := c.AssignVersion(t.Context(), someKey, coord.Fingerprint{}, someTry, version, nil); !errors.Is(err, coord.ErrInvalidRequest) {
 			t.Errorf("assignment of version %s: got %v, want ErrInvalidRequest", what, err)
 		}
 	}
@@ -171,7 +171,7 @@ func TestCorruptRecord(t *testing.T) {
 	t.Parallel()
 	c := openedIdempotency(t, Options{URL: postgrestest.Shared(t).Database(t)}, IdempotencyOptions{})
 	must(c.Reserve(t.Context(), someKey, coord.Fingerprint{}, someTry, time.Hour))(t)
-	must(c.AssignVersion(t.Context(), someKey, someTry, head(1), nil))(t)
+	must(c.AssignVersion(t.Context(), someKey, coord.Fingerprint{}, someTry, head(1), nil))(t)
 	for _, damage := range []string{"assigned = NULL", `assigned = '\x00'`, "state = 9", "level = 9", `attempt = '\x01'`} {
 		tx := must(c.db.pool.Begin(t.Context()))(t)
 		must(tx.Exec(t.Context(), "CREATE TABLE IF NOT EXISTS whole AS SELECT * FROM idempotency_records"))(t)
@@ -192,7 +192,7 @@ func TestIdempotencyAfterClose(t *testing.T) {
 	closed(t, c)
 	ctx := context.Background()
 	_, reserve := c.Reserve(ctx, someKey, coord.Fingerprint{}, someTry, time.Minute)
-	_, assign := c.AssignVersion(ctx, someKey, someTry, head(1), nil)
+	_, assign := c.AssignVersion(ctx, someKey, coord.Fingerprint{}, someTry, head(1), nil)
 	for what, err := range map[string]error{
 		"reserve": reserve, "assign": assign, "complete": c.Complete(ctx, someKey, head(1), coord.One),
 		"release": c.Release(ctx, someKey, someTry), "ping": c.Ping(ctx),
@@ -298,7 +298,7 @@ func BenchmarkIdempotentRequest(b *testing.B) {
 		if _, err := c.Reserve(b.Context(), key, coord.Fingerprint{}, someTry, time.Minute); err != nil {
 			b.Fatal(err)
 		}
-		if _, err := c.AssignVersion(b.Context(), key, someTry, head(int64(i+1)), nil); err != nil {
+		if _, err := c.AssignVersion(b.Context(), key, coord.Fingerprint{}, someTry, head(int64(i+1)), nil); err != nil {
 			b.Fatal(err)
 		}
 	}

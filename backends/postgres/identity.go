@@ -38,6 +38,9 @@ type holding struct {
 // store is closed. Two holders never issue the same version, because each holder gets a new incarnation number.
 func (s *Store) AcquireIdentity(ctx context.Context, nodeID string) (coord.Identity, error) {
 	doing := fmt.Sprintf("acquire node id %q", nodeID)
+	if err := s.db.target.Load().err; err != nil {
+		return coord.Identity{}, failed(ctx, doing, err)
+	}
 	again := time.NewTicker(identityPoll)
 	defer again.Stop()
 	for holder := ""; ; {

@@ -51,6 +51,10 @@ type Options struct {
 	MaxHints     int64
 	MaxHintBytes int64
 
+	// With a positive OpenWait, opening waits only that long for the server, and succeeds even if the server is
+	// unavailable. The store then connects in the background, and calls fail as in any other outage.
+	OpenWait time.Duration
+
 	later []sqlstore.Migration // later has additional schema migrations, for tests.
 }
 
@@ -97,7 +101,6 @@ func (o *Options) settings() settings {
 type Store struct {
 	*sqlstore.Store
 	db      *database
-	schema  sqlstore.Schema
 	session *session
 }
 
@@ -128,45 +131,55 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 			c.Password = config.ConnConfig.Password
 		}
 	}
-	session, conn, err := prepareSession(ctx, sessionConfig.ConnConfig, opts.settings())
+	db, err := openPool(config, &opts)
 	if err != nil {
-		return nil, opening(ctx, doing, err)
-	}
-	pooled := !session.found.direct
-	if opts.SessionURL != "" {
-		if pooled, err = probe(ctx, config.ConnConfig, opts.settings(), session.store); err != nil {
-			hangUp(conn)
-			return nil, opening(ctx, doing, err)
-		}
-	}
-	db, err := openPool(config, &opts, pooled)
-	if err != nil {
-		hangUp(conn)
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	}
-	session.broken = db.pool.Reset
-	schema := opts.settings().schema(session.found.namespace)
+	session := newSession(sessionConfig.ConnConfig, db)
+	if opts.SessionURL != "" {
+		session.poolConfig = config.ConnConfig
+	}
+	var conn *pgx.Conn
+	err = opts.firstAttempt(ctx, doing, coord.ErrMetadataUnavailable, func(ctx context.Context) (err error) {
+		conn, err = session.connect(ctx, server{})
+		return err
+	})
+	if err != nil {
+		db.pool.Close()
+		return nil, err
+	}
 	session.start(conn)
 	return &Store{
 		Store: sqlstore.New(db, sqlstore.Dialect{
-			Schema:    schema,
+			Schema:    db.settings.schema(),
 			Now:       "floor(extract(epoch FROM clock_timestamp()) * 1000000)::bigint * 1000",
 			Greater:   "greatest",
 			ForShare:  " FOR SHARE",
 			ForUpdate: " FOR UPDATE",
-			LockHints: fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", lockKey("hints", session.store, "")),
-			Rejected:  isRejected,
+			LockHints: func() string {
+				return fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", lockKey("hints", db.target.Load().store, ""))
+			},
+			Rejected: isLasting,
 		}, opts.MaxHints, opts.MaxHintBytes),
-		db: db, schema: schema, session: session,
+		db: db, session: session,
 	}, nil
 }
 
-// opening classifies an error of Open as temporary or permanent. A wrong configuration counts as permanent.
-func opening(ctx context.Context, doing string, err error) error {
-	if isMisdirected(err) || errors.Is(err, errUnsuitable) {
-		return fmt.Errorf("%s: %w", doing, err)
+// firstAttempt calls connect once, and returns the error with which opening fails, if any. A wrong configuration
+// is a permanent error. A temporary error wraps the argument unavailable, or is ignored under Options.OpenWait.
+func (o *Options) firstAttempt(ctx context.Context, doing string, unavailable error, connect func(context.Context) error) error {
+	attempt, cancel := ctx, func() {}
+	if o.OpenWait > 0 {
+		attempt, cancel = context.WithTimeout(ctx, o.OpenWait)
 	}
-	return failed(ctx, doing, err)
+	defer cancel()
+	switch err := connect(attempt); {
+	case isMisdirected(err) || isRejected(err) || errors.Is(err, errUnsuitable) || errors.Is(err, sqlstore.ErrUnsupportedSchema):
+		return fmt.Errorf("%s: %w", doing, err)
+	case err != nil && (o.OpenWait <= 0 || ctx.Err() != nil):
+		return sqlstore.Unavailable(ctx, unavailable, doing, err)
+	}
+	return nil
 }
 
 // probe reports whether the pool's address leads through a pooler. The call fails unless the database there has the
@@ -178,7 +191,7 @@ func probe(ctx context.Context, config *pgx.ConnConfig, s settings, store string
 	}
 	defer hangUp(conn)
 	var name string
-	err = conn.QueryRow(ctx, "SELECT store FROM pairdb_schema", pgx.QueryExecModeExec).Scan(&name)
+	err = conn.QueryRow(ctx, selectStore, pgx.QueryExecModeExec).Scan(&name)
 	if err != nil && !isRejected(err) {
 		return false, err
 	}
@@ -191,10 +204,10 @@ func probe(ctx context.Context, config *pgx.ConnConfig, s settings, store string
 // PoolStats describes the pool of connections for queries, without the connection for locks and notifications.
 func (s *Store) PoolStats() coord.PoolStats { return s.db.stats() }
 
-// Close rejects new calls, waits for the calls in flight, and releases all node ids that are still held.
+// Close rejects new calls, waits up to 2 s for the calls in flight, and releases all node ids that are still held.
 // An Idempotency that shares the pool must be closed first.
 func (s *Store) Close() error {
 	s.session.close()
-	s.db.pool.Close()
+	s.db.close()
 	return nil
 }

@@ -41,7 +41,7 @@ func TestServerRestarts(t *testing.T) {
 	must(s.CreateTenant(ctx, "shop", 3, 0))(t)
 	wantChange(t, changes, coord.MetadataEvent{Tenant: "shop"})
 	must(records.Reserve(ctx, someKey, coord.Fingerprint{}, someTry, time.Hour))(t)
-	assigned := must(records.AssignVersion(ctx, someKey, someTry, head(7), nil))(t)
+	assigned := must(records.AssignVersion(ctx, someKey, coord.Fingerprint{}, someTry, head(7), nil))(t)
 	held := must(s.AcquireIdentity(ctx, "c1"))(t)
 	given := must(s.AcquireIdentity(ctx, "c2"))(t)
 	version := uint64(0)

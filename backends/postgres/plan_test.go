@@ -41,7 +41,7 @@ func testPlans(t *testing.T, rows int) {
 			plantest.Run(t, d, rows, s, s)
 			reserve := plantest.Call{"Reserve", someKey, coord.Fingerprint{}, someTry, time.Hour}
 			plantest.Check[coord.Idempotency](t, d, records, reserve, reserve,
-				plantest.Call{"AssignVersion", someKey, someTry, head(1), []byte(nil)},
+				plantest.Call{"AssignVersion", someKey, coord.Fingerprint{}, someTry, head(1), []byte(nil)},
 				plantest.Call{"Complete", someKey, head(1), coord.Quorum},
 				plantest.Call{"Release", someKey, someTry},
 				plantest.Call{"Retract", someKey, someTry, head(1)},

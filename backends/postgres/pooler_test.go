@@ -131,7 +131,7 @@ func TestPoolerForQueries(t *testing.T) {
 				key := coord.IdempotentRequest{Tenant: string(rune('a' + i)), IdempotencyKey: string(rune('a' + n))}
 				record, err := records.Reserve(t.Context(), key, coord.Fingerprint{}, attempt, time.Minute)
 				if err == nil && record.Attempt == attempt {
-					record, err = records.AssignVersion(t.Context(), key, attempt, head(int64(n+1)), nil)
+					record, err = records.AssignVersion(t.Context(), key, coord.Fingerprint{}, attempt, head(int64(n+1)), nil)
 				}
 				if err != nil || record.State != coord.RecordAssigned {
 					t.Errorf("record %+v, %v", record, err)

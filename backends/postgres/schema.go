@@ -14,18 +14,23 @@ import (
 //go:embed migrations/1_tables.sql
 var tables string
 
-// schema returns the table definitions of this build, for the Postgres schema with the given object id.
-func (s settings) schema(namespace uint32) sqlstore.Schema {
+// schema returns the table definitions of this build, for the connection's current Postgres schema.
+func (s settings) schema() sqlstore.Schema {
+	const current = "SELECT oid::bigint FROM pg_catalog.pg_namespace WHERE nspname = current_schema()"
 	return sqlstore.Schema{
 		Migrations: append([]sqlstore.Migration{
 			{ClusterVersion: 1, Script: tables},
 		}, s.later...),
 		// Functions such as to_regclass use a cache, which may miss tables created while this process waited for the lock.
-		Exists: fmt.Sprintf("SELECT 1 FROM pg_catalog.pg_class WHERE relname = $1 AND relnamespace = %d", namespace),
+		Exists: "SELECT 1 FROM pg_catalog.pg_class WHERE relname = $1 AND relnamespace = (" + current + ")::oid",
 		// Only the context limits the wait for another coordinator. The migration runs with the usual timeouts,
 		// because a migration blocks all other statements on a table, even if the migrating client hangs.
 		Lock: func(tx sqlstore.Tx) error {
 			if err := limitTransaction(tx, settings{idle: s.idle}); err != nil {
+				return err
+			}
+			var namespace int64
+			if _, err := tx.Get([]any{&namespace}, current); err != nil {
 				return err
 			}
 			if err := tx.Exec("SELECT pg_advisory_xact_lock($1)", lockKey("schema", fmt.Sprint(namespace), "")); err != nil {
@@ -47,15 +52,16 @@ func limitTransaction(tx sqlstore.Tx, s settings) error {
 }
 
 // openSchema creates or migrates the tables in a single transaction, which also works through a pooler.
-func (s settings) openSchema(ctx context.Context, conn *pgx.Conn, namespace uint32) error {
-	schema := s.schema(namespace)
+func (s settings) openSchema(ctx context.Context, conn *pgx.Conn) error {
+	schema := s.schema()
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error { return schema.Open(runner(ctx, tx)) })
 }
 
 // Migrate applies the schema migrations that a cluster version allows. A database that has only
 // idempotency records needs this call, because such a database has no topology with the cluster version.
 func (c *Idempotency) Migrate(ctx context.Context, version coord.ClusterVersion) error {
-	if err := c.db.Update(ctx, func(tx sqlstore.Tx) error { return c.schema.Migrate(tx, version) }); err != nil {
+	schema := c.db.settings.schema()
+	if err := c.db.Update(ctx, func(tx sqlstore.Tx) error { return schema.Migrate(tx, version) }); err != nil {
 		return fmt.Errorf("migrate the idempotency store in Postgres: %w", err)
 	}
 	return nil

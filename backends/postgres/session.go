@@ -23,6 +23,8 @@ const (
 	keepalive = 5 * time.Second
 	// sessionTimeout bounds each request and check on the connection that holds the advisory locks.
 	sessionTimeout = 5 * time.Second
+	// adoptTimeout bounds the creation of tables, including the wait for other coordinators that create them.
+	adoptTimeout = time.Minute
 	// reconnectMin and reconnectMax bound the backoff between attempts to reconnect.
 	reconnectMin = 25 * time.Millisecond
 	reconnectMax = time.Second
@@ -37,7 +39,9 @@ type session struct {
 	settings settings
 	store    string // store is the name in the table pairdb_schema, which tells this database from others.
 	found    server // found describes the Postgres server at the other end of the current connection.
-	broken   func() // broken is called when the connection breaks.
+	db       *database
+	// poolConfig is the address of db's pool, or nil if the pool has the session's address.
+	poolConfig *pgx.ConnConfig
 
 	requests chan *request
 	held     map[string]*holding // held has the node ids that this process holds. Only the goroutine that owns the connection uses held.
@@ -86,32 +90,17 @@ func (r *request) reject(err error) {
 	r.respond(fmt.Errorf("%w: %w", errDisconnected, err))
 }
 
-// prepareSession connects and creates or migrates the tables. The caller passes the connection to session.start.
-func prepareSession(ctx context.Context, config *pgx.ConnConfig, s settings) (*session, *pgx.Conn, error) {
-	s.session = true
-	conn, found, err := s.dialSession(ctx, config)
-	if err != nil {
-		return nil, nil, err
-	}
-	err = s.openSchema(ctx, conn, found.namespace)
-	var store string
-	if err == nil {
-		err = conn.QueryRow(ctx, "SELECT store FROM pairdb_schema").Scan(&store)
-	}
-	if err == nil {
-		_, err = conn.Exec(ctx, "LISTEN "+channel(found.namespace))
-	}
-	if err != nil {
-		hangUp(conn)
-		return nil, nil, err
-	}
-	return &session{
-		config: config, settings: s, store: store, found: found,
+// newSession returns a session without a connection.
+func newSession(config *pgx.ConnConfig, db *database) *session {
+	s := &session{
+		config: config, settings: db.settings, db: db,
 		requests: make(chan *request, maxRequests),
 		held:     make(map[string]*holding),
 		done:     make(chan struct{}),
 		watchers: make(map[*watcher]struct{}),
-	}, conn, nil
+	}
+	s.settings.session = true
+	return s
 }
 
 // channel returns the channel on which the triggers of a schema announce changes.
@@ -124,6 +113,7 @@ func lockKey(kind, scope, name string) int64 {
 	return int64(binary.BigEndian.Uint64(sum[:]))
 }
 
+// start hands conn to the session's goroutine, which first connects if conn is nil.
 func (s *session) start(conn *pgx.Conn) {
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	go s.run(conn)
@@ -137,6 +127,9 @@ func (s *session) close() {
 
 func (s *session) run(conn *pgx.Conn) {
 	defer close(s.done)
+	if conn == nil {
+		conn = s.reconnect()
+	}
 	for conn != nil {
 		s.serve(conn)
 		hangUp(conn)
@@ -144,12 +137,17 @@ func (s *session) run(conn *pgx.Conn) {
 			h.locked = false
 		}
 		if s.ctx.Err() == nil {
-			s.broken()
+			s.db.pool.Reset()
 			conn = s.reconnect()
 		} else {
 			conn = nil
 		}
 	}
+	s.loseAll()
+}
+
+// loseAll tells the holders of all node ids that the ids are lost.
+func (s *session) loseAll() {
 	for id, h := range s.held {
 		close(h.lost)
 		delete(s.held, id)
@@ -176,7 +174,7 @@ func (s *session) serve(conn *pgx.Conn) {
 			ctx, cancel := context.WithTimeout(s.ctx, sessionTimeout)
 			err := s.found.wantProcess(ctx, conn, true)
 			cancel()
-			if err != nil {
+			if err != nil || !s.sameStore(s.ctx, conn) {
 				return
 			}
 		}
@@ -237,7 +235,7 @@ func (s *session) reconnect() *pgx.Conn {
 	former := s.found
 	retry := backoff.Backoff{First: reconnectMin, Limit: reconnectMax}
 	for {
-		conn, err := s.resume(former)
+		conn, err := s.connect(s.ctx, former)
 		if err == nil {
 			s.lost()
 			return conn
@@ -260,16 +258,18 @@ func (s *session) reconnect() *pgx.Conn {
 	}
 }
 
-// resume connects once and locks this process's node ids again. The argument former describes the previous server.
-func (s *session) resume(former server) (*pgx.Conn, error) {
-	conn, found, err := s.settings.dialSession(s.ctx, s.config)
+// connect connects once and locks this process's node ids again. The argument former describes the previous server.
+func (s *session) connect(ctx context.Context, former server) (_ *pgx.Conn, err error) {
+	defer func() { s.db.notOpened(err) }()
+	conn, found, err := s.settings.dialSession(ctx, s.config)
 	if err != nil {
 		return nil, err
 	}
-	s.found = found
-	ctx, cancel := context.WithTimeout(s.ctx, sessionTimeout)
+	if s.found = found; !s.sameStore(ctx, conn) {
+		err = s.adopt(ctx, conn)
+	}
+	ctx, cancel := context.WithTimeout(ctx, sessionTimeout)
 	defer cancel()
-	err = s.sameStore(ctx, conn)
 	if err == nil {
 		_, err = conn.Exec(ctx, "LISTEN "+channel(found.namespace))
 	}
@@ -283,15 +283,36 @@ func (s *session) resume(former server) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-// sameStore fails if a new connection leads to another database or schema than the first connection did.
-func (s *session) sameStore(ctx context.Context, conn *pgx.Conn) error {
+const selectStore = "SELECT store FROM pairdb_schema"
+
+// sameStore reports whether conn leads to the tables that the session has used so far.
+func (s *session) sameStore(ctx context.Context, conn *pgx.Conn) bool {
+	ctx, cancel := context.WithTimeout(ctx, sessionTimeout)
+	defer cancel()
 	var store string
-	if err := conn.QueryRow(ctx, "SELECT store FROM pairdb_schema").Scan(&store); err != nil {
+	return s.store != "" && conn.QueryRow(ctx, selectStore).Scan(&store) == nil && store == s.store
+}
+
+// adopt creates or migrates the tables of a database that the session has not used yet, and lets the pool connect.
+// Whether the cluster may use a replaced database is for the catalog to decide, not for this package.
+func (s *session) adopt(ctx context.Context, conn *pgx.Conn) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	defer cancel()
+	to := target{pooled: !s.found.direct}
+	if err = s.settings.openSchema(ctx, conn); err == nil {
+		err = conn.QueryRow(ctx, selectStore).Scan(&to.store)
+	}
+	if err == nil && s.poolConfig != nil {
+		to.pooled, err = probe(ctx, s.poolConfig, s.db.settings, to.store)
+	}
+	if err != nil {
 		return err
 	}
-	if store != s.store {
-		return errors.New("the address leads to another database or schema than before")
+	if to.store != s.store {
+		s.loseAll() // The node ids were granted by the former database.
 	}
+	s.store = to.store
+	s.db.target.Store(&to)
 	return nil
 }
 

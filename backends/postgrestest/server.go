@@ -434,6 +434,12 @@ BEGIN
     EXECUTE format('ALTER DATABASE %I RESET ALL', current_database());
 END $$`
 
+// Empty removes everything from a database, and ends the database's connections.
+func (s *Server) Empty(tb testing.TB, databaseURL string) {
+	tb.Helper()
+	s.Administer(tb, databaseURL, empty)
+}
+
 // Administer runs a statement as a superuser in a database, given by the URL that
 // Database returned.
 func (s *Server) Administer(tb testing.TB, databaseURL, statement string) {

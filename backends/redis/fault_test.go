@@ -226,7 +226,7 @@ func TestAssignVersionWaitsForReplicas(t *testing.T) {
 
 	must(t, replica.Pause())
 	refused(t, func() error {
-		_, err := s.AssignVersion(t.Context(), idempotentRequest(2), attempt(2), head(2), nil)
+		_, err := s.AssignVersion(t.Context(), idempotentRequest(2), coord.Fingerprint{}, attempt(2), head(2), nil)
 		if !errors.Is(err, errReplicas) {
 			t.Errorf("assign: %v, want too few replicas", err)
 		}
@@ -239,7 +239,7 @@ func TestAssignVersionWaitsForReplicas(t *testing.T) {
 		return err
 	})
 	must(t, replica.Resume())
-	record, err := s.AssignVersion(t.Context(), idempotentRequest(2), attempt(2), head(2), nil)
+	record, err := s.AssignVersion(t.Context(), idempotentRequest(2), coord.Fingerprint{}, attempt(2), head(2), nil)
 	if must(t, err); record.State != coord.RecordAssigned {
 		t.Errorf("the record is in state %d, want assigned", record.State)
 	}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 // Reserve implements coord.Idempotency.
@@ -23,7 +23,7 @@ func (s *Store) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coo
 }
 
 // AssignVersion implements coord.Idempotency.
-func (s *Store) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (s *Store) AssignVersion(ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	assigned, err := idempotency.EncodeAssigned(&version, response)
 	if err != nil {
 		return coord.IdempotencyRecord{}, err

@@ -67,7 +67,7 @@ func (s *Store) assign(ctx context.Context, n int) error {
 	if _, err := s.reserve(ctx, n); err != nil {
 		return err
 	}
-	record, err := s.AssignVersion(ctx, idempotentRequest(n), attempt(n), head(n), nil)
+	record, err := s.AssignVersion(ctx, idempotentRequest(n), coord.Fingerprint{}, attempt(n), head(n), nil)
 	if err == nil && (record.State != coord.RecordAssigned || record.Attempt != attempt(n)) {
 		err = fmt.Errorf("record %d is in state %d of attempt %x", n, record.State, record.Attempt)
 	}
@@ -170,7 +170,7 @@ func TestOpenReportsEveryFault(t *testing.T) {
 
 func TestInvalidArgumentsAreRejected(t *testing.T) {
 	s := open(t, Options{Addresses: []string{"127.0.0.1:1"}})
-	if _, err := s.AssignVersion(t.Context(), idempotentRequest(1), attempt(1), coord.Head{}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
+	if _, err := s.AssignVersion(t.Context(), idempotentRequest(1), coord.Fingerprint{}, attempt(1), coord.Head{}, nil); !errors.Is(err, coord.ErrInvalidRequest) {
 		t.Errorf("assignment of no version: %v", err)
 	}
 	if err := s.Complete(t.Context(), idempotentRequest(1), head(1), coord.LevelDefault); !errors.Is(err, coord.ErrInvalidRequest) {

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 const (
@@ -72,11 +72,11 @@ func Watch(opts Options) *Detector {
 func (d *Detector) Losses() uint64 { return d.losses.Load() }
 
 // AssignVersion implements coord.Idempotency.
-func (d *Detector) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (d *Detector) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	// The record is expected to exist for nine tenths of the TTL, in case the store's clock runs faster than this one.
 	// Round drops the monotonic reading, which stops while a machine sleeps.
 	until := d.opts.Wall().Round(0).Add(d.opts.TTL - d.opts.TTL/10)
-	record, err := d.Idempotency.AssignVersion(ctx, key, attempt, version, response)
+	record, err := d.Idempotency.AssignVersion(ctx, key, fp, attempt, version, response)
 	if s := (sample{key: key, attempt: attempt, confirmed: time.Now(), until: until}); err == nil && s.matches(&record) {
 		d.samples.assigned(s, &version)
 	}
@@ -151,5 +151,5 @@ func (d *Detector) checkShard(ctx context.Context, samples []sample) (lost []sam
 func (d *Detector) lookUp(ctx context.Context, key coord.IdempotentRequest) (coord.IdempotencyRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return d.Idempotency.AssignVersion(ctx, key, coord.AttemptID{}, coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "lookup"}}, nil)
+	return d.Idempotency.AssignVersion(ctx, key, coord.Fingerprint{}, coord.AttemptID{}, coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "lookup"}}, nil)
 }

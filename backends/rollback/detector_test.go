@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/backends/internal/idempotency"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 	"github.com/pairdb/coordinator/ops/test/virtualtime"
 )
 
@@ -38,7 +38,7 @@ func (s *store) locked(change func()) {
 	change()
 }
 
-func (s *store) AssignVersion(_ context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, _ coord.Head, _ []byte) (coord.IdempotencyRecord, error) {
+func (s *store) AssignVersion(_ context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID, _ coord.Head, _ []byte) (coord.IdempotencyRecord, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if attempt == (coord.AttemptID{}) {
@@ -88,7 +88,7 @@ func (f *fixture) start() {
 func (f *fixture) assign(key string) (complete func()) {
 	f.attempts++
 	request, version := coord.IdempotentRequest{Key: key, IdempotencyKey: "\xff"}, coord.Head{Timestamp: int64(f.attempts)}
-	if _, err := f.AssignVersion(f.t.Context(), request, coord.AttemptID{1, byte(f.attempts), byte(f.attempts >> 8)}, version, nil); err != nil {
+	if _, err := f.AssignVersion(f.t.Context(), request, coord.Fingerprint{}, coord.AttemptID{1, byte(f.attempts), byte(f.attempts >> 8)}, version, nil); err != nil {
 		f.t.Fatal(err)
 	}
 	return func() { f.Complete(f.t.Context(), request, version, coord.Quorum) }

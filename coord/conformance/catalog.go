@@ -91,6 +91,9 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 		if got := c.catalog(coord.CatalogRequest{}).Unrecorded; !slices.Equal(got, []string{"orphan"}) {
 			c.t.Errorf("keyspaces without a record: %q", got)
 		}
+		if got := c.catalog(coord.CatalogRequest{Limit: coord.MaxCatalogPage}).Unrecorded; !slices.Equal(got, []string{"orphan"}) {
+			c.t.Errorf("keyspaces without a record, on the last page: %q", got)
+		}
 	}
 	c.r = c.suite.Reopen(c.t, c.r)
 	check()

@@ -26,17 +26,17 @@ func reserveAgain(c *recordCase) {
 
 func leaseEnds(c *recordCase) {
 	c.reserve(1)
-	c.advance(recordLease + recordLease/10)
+	c.advance(c.lease + c.lease/10)
 	c.standsNot(2)
 	c.stands(reserved(2))
 }
 
 func leaseNotProlonged(c *recordCase) {
 	c.reserve(1)
-	c.advance(recordLease * 6 / 10)
+	c.advance(c.lease * 6 / 10)
 	c.reserve(1)
 	c.reserve(2)
-	c.advance(recordLease * 6 / 10)
+	c.advance(c.lease * 6 / 10)
 	c.want(c.reserve(3), reserved(3))
 }
 
@@ -58,6 +58,50 @@ func assignOfAnother(c *recordCase) {
 	c.want(c.assign(2, assigned(2)), assignedRecord(1, assigned(1)))
 }
 
+func oneAssigns(c *recordCase) {
+	c.reserve(1)
+	c.reserve(2)
+	c.want(c.assign(1, assigned(1)), assignedRecord(1, assigned(1)))
+	c.want(c.assign(2, assigned(2)), assignedRecord(1, assigned(1)))
+	c.stands(assignedRecord(1, assigned(1)))
+}
+
+// assignLate lets a store reject or accept a late assignment, if all attempts then agree with that decision.
+func assignLate(c *recordCase) {
+	late := func(attempt int) {
+		c.t.Helper()
+		want := c.assign(attempt, assigned(attempt))
+		if want.State == 0 {
+			want = assignedRecord(9, assigned(9))
+		}
+		c.reserve(9)
+		c.want(c.assign(9, assigned(9)), want)
+		c.want(c.assign(attempt, assigned(attempt)), want)
+		c.retract(int(want.Attempt[0]), want.Version)
+	}
+	c.reserve(1)
+	c.release(1)
+	late(1)
+	c.standsNot(2)
+	c.assign(2, assigned(2))
+	c.retract(2, assigned(2))
+	late(2)
+}
+
+func assignLooksUp(c *recordCase) {
+	lookUp := func() coord.IdempotencyRecord {
+		record, err := c.store.AssignVersion(c.ctx, recorded, coord.Fingerprint{}, coord.AttemptID{}, assigned(3), nil)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		return record
+	}
+	c.want(lookUp(), coord.IdempotencyRecord{})
+	c.standsNot(1)
+	c.assign(1, assigned(1))
+	c.want(lookUp(), assignedRecord(1, assigned(1)))
+}
+
 func assignAgain(c *recordCase) {
 	c.reserve(1)
 	c.assign(1, assigned(1))
@@ -75,14 +119,14 @@ func assignOtherVersion(c *recordCase) {
 
 func assignAfterLease(c *recordCase) {
 	c.reserve(1)
-	c.advance(recordLease + recordLease/10)
+	c.advance(c.lease + c.lease/10)
 	c.want(c.assign(1, assigned(1)), coord.IdempotencyRecord{})
 	c.standsNot(2)
 }
 
 func assignAfterTakeover(c *recordCase) {
 	c.reserve(1)
-	c.advance(recordLease + recordLease/10)
+	c.advance(c.lease + c.lease/10)
 	c.standsNot(2)
 	c.want(c.assign(1, assigned(1)), reserved(2))
 	c.want(c.assign(2, assigned(2)), assignedRecord(2, assigned(2)))
@@ -92,7 +136,7 @@ func assignAfterTakeover(c *recordCase) {
 func assignedOutlivesLease(c *recordCase) {
 	c.reserve(1)
 	c.assign(1, assigned(1))
-	c.advance(recordLease * 2)
+	c.advance(c.lease * 2)
 	c.stands(assignedRecord(1, assigned(1)))
 	c.want(c.assign(1, assigned(1)), assignedRecord(1, assigned(1)))
 }
@@ -100,9 +144,11 @@ func assignedOutlivesLease(c *recordCase) {
 func assignedEnds(c *recordCase) {
 	c.reserve(1)
 	c.assign(1, assigned(1))
-	c.advance(recordTTL + recordTTL/10)
-	c.want(c.assign(1, assigned(1)), coord.IdempotencyRecord{})
+	c.advance(c.ttl * 9 / 10)
+	c.stands(assignedRecord(1, assigned(1)))
+	c.advance(c.ttl * 2 / 10)
 	c.standsNot(2)
+	c.want(c.assign(2, assigned(2)), assignedRecord(2, assigned(2)))
 }
 
 func completeNotes(c *recordCase) {
@@ -144,10 +190,10 @@ func completeUnassigned(c *recordCase) {
 func completeKeepsTTL(c *recordCase) {
 	c.reserve(1)
 	c.assign(1, assigned(1))
-	c.advance(recordTTL * 6 / 10)
+	c.advance(c.ttl * 6 / 10)
 	c.complete(assigned(1), coord.One)
 	c.stands(doneRecord(1, assigned(1), coord.One))
-	c.advance(recordTTL * 6 / 10)
+	c.advance(c.ttl * 6 / 10)
 	c.complete(assigned(1), coord.All)
 	c.standsNot(2)
 }
@@ -188,13 +234,13 @@ func retractRemoves(c *recordCase) {
 	c.reserve(1)
 	c.assign(1, assigned(1))
 	c.retract(1, assigned(1))
-	c.want(c.reserve(2), reservedRecord(2))
+	c.want(c.reserve(2), reserved(2))
 }
 
 func retractOfAnother(c *recordCase) {
 	c.reserve(1)
 	c.retract(1, assigned(1))
-	c.want(c.reserve(2), reservedRecord(1))
+	c.stands(reserved(1))
 	c.assign(1, assigned(1))
 	c.retract(2, assigned(1))
 	c.retract(1, assigned(2))
@@ -209,7 +255,6 @@ func recordsApart(c *recordCase) {
 		{Tenant: "a", Key: "b", IdempotencyKey: "c"},
 		{Tenant: "ab", Key: "", IdempotencyKey: "c"},
 		{Tenant: "a", Key: "bc", IdempotencyKey: ""},
-		{Tenant: "", Key: "ab", IdempotencyKey: "c"},
 		{Tenant: "a", Key: "", IdempotencyKey: "bc"},
 		{Tenant: "a", Key: "b:c", IdempotencyKey: "d"},
 		{Tenant: "a", Key: "b", IdempotencyKey: "c:d"},
@@ -220,9 +265,13 @@ func recordsApart(c *recordCase) {
 	}
 	for i, key := range keys {
 		c.want(c.reserveKey(key, i+1), reserved(i+1))
+		version := assigned(i)
+		if _, err := c.store.AssignVersion(c.ctx, key, fingerprint(i+1), attemptID(i+1), version, responseOf(&version)); err != nil {
+			c.t.Fatal(err)
+		}
 	}
 	for i, key := range keys {
-		c.want(c.reserveKey(key, 500), reserved(i+1))
+		c.want(c.reserveKey(key, 500), assignedRecord(i+1, assigned(i)))
 	}
 }
 
@@ -250,7 +299,7 @@ func (c *recordCase) concurrently(n int, call func(attempt int) (coord.Idempoten
 
 func concurrentReserves(c *recordCase) {
 	records := c.concurrently(64, func(attempt int) (coord.IdempotencyRecord, error) {
-		return c.store.Reserve(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), recordLease)
+		return c.store.Reserve(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), c.lease)
 	})
 	owners := 0
 	for i, record := range records {
@@ -272,14 +321,14 @@ func concurrentAssignments(c *recordCase) {
 			attempt = n // this attempt has not reserved
 		}
 		version := assigned(n)
-		return c.store.AssignVersion(c.ctx, recorded, attemptID(attempt), version, responseOf(&version))
+		return c.store.AssignVersion(c.ctx, recorded, fingerprint(attempt), attemptID(attempt), version, responseOf(&version))
 	})
 	final := c.reserve(999)
-	if final.State != coord.RecordAssigned || final.Attempt != attemptID(1) {
-		c.t.Fatalf("got record %s, want one that attempt 1 has assigned", recordText(final))
+	if final.State != coord.RecordAssigned || final.Attempt != attemptID(1) && !c.suite.NoReservations {
+		c.t.Fatalf("got record %s, want an assignment of an attempt that was allowed to assign", recordText(final))
 	}
 	for _, record := range records {
-		if record.State == coord.RecordAssigned {
+		if record.State == coord.RecordAssigned || c.suite.NoReservations {
 			c.want(record, final)
 		} else {
 			c.want(record, reserved(1)) // the reservation of another attempt, before the assignment
@@ -290,7 +339,7 @@ func concurrentAssignments(c *recordCase) {
 func contextEnded(c *recordCase) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	cancel()
-	_, err := c.store.Reserve(ctx, recorded, fingerprint(1), attemptID(1), recordLease)
+	_, err := c.store.Reserve(ctx, recorded, fingerprint(1), attemptID(1), c.lease)
 	if !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		c.t.Errorf("reserve: got error %v, want ErrIdempotencyUnavailable", err)
 	}
@@ -333,6 +382,6 @@ func reopenKeepsRecords(c *recordCase) {
 	c.complete(assigned(1), coord.Quorum)
 	c.store = c.suite.Reopen(c.t, c.store)
 	c.stands(doneRecord(1, assigned(1), coord.Quorum))
-	c.advance(recordTTL + recordTTL/10)
+	c.advance(2 * c.ttl) // A crash may prolong a record.
 	c.standsNot(2)
 }

@@ -16,7 +16,9 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/isolation"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
+	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/internal/repair"
+	"github.com/pairdb/coordinator/coord/internal/storename"
 	"github.com/pairdb/coordinator/coord/internal/txn"
 	"github.com/pairdb/coordinator/coord/internal/upgrade"
 	"github.com/pairdb/coordinator/coord/internal/watch"
@@ -33,6 +35,8 @@ type Coordinator struct {
 	Repairs      *repair.Repairer
 	Watches      *watch.Hub
 	Backups      *backup.Service
+	Idempotency  *storename.Selector // Idempotency checks and changes the cluster's idempotency store.
+	Records      coord.Idempotency   // Records is the idempotency store on the storage nodes, whether or not requests use that store.
 
 	handoff   *handoff.Handoff
 	collector *gc.Collector
@@ -44,13 +48,15 @@ type Coordinator struct {
 	background sync.WaitGroup
 }
 
-// New loads the topology, and starts to connect to the storage nodes. New fails if the metadata store does not respond.
+// New loads the topology, and starts to connect to the storage nodes. If neither the metadata store
+// nor a majority of the nodes responds, the error wraps coord.ErrMetadataUnavailable.
 func New(ctx context.Context, o Options) (*Coordinator, error) {
 	if err := o.complete(); err != nil {
 		return nil, fmt.Errorf("coordinator options: %w", err)
 	}
 	state, err := cluster.New(ctx, cluster.Options{
-		Identity: o.Identity, AutoNodeID: o.AutoNodeID, Metadata: o.Metadata, Connect: o.Connect,
+		Identity: o.Identity, NodeID: o.NodeID, Metadata: o.Metadata, Connect: o.Connect,
+		Seeds: o.Seeds, LastTopology: o.LastTopology, KeepTopology: o.KeepTopology,
 		Zone: o.Zone, Version: o.Version, Supports: o.Supports, GRPCAddress: o.GRPCAddress, OpsAddress: o.OpsAddress,
 		OperationTimeout: max(o.WriteTimeout, o.ReadTimeout), MaxClockOffset: o.MaxClockOffset,
 		TenantTTL: o.TenantTTL, TenantCacheSize: o.TenantCacheSize, TopologyInterval: o.TopologyInterval,
@@ -65,44 +71,50 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		return nil, errors.Join(err, state.Disconnect())
 	}
 	c := &Coordinator{Cluster: state, Tenants: state.Tenants, handoff: hints, level: o.DefaultLevel}
-	c.KV = kv.New(state, hints, kv.Options{
-		Idempotency: o.Idempotency, DefaultLevel: o.DefaultLevel,
-		WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
-		TombstoneGrace: o.TombstoneGrace, Events: o.Events,
-	})
+	keys := kv.Options{
+		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
+		TombstoneGrace: o.TombstoneGrace, Events: o.Events, Nested: true,
+	}
+	// The steps on records have their own Executor, which shares no queue with requests, and charges no tenant.
+	steps, receipts := kv.New(state, hints, keys), receipt.Lifetime{TTL: o.IdempotencyTTL, Version: c.ClusterVersion}
+	c.Records = receipt.NewStore(steps, receipts)
+	c.Idempotency = storename.New(state, o.stores(c.Records))
+	keys.Reserve, keys.Nested = c.Idempotency.Reserve, false
+	c.KV = kv.New(state, hints, keys)
 	c.Transactions = txn.New(c.KV, txn.Options{
-		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, IdempotencyTTL: o.IdempotencyTTL,
-		NodeID: func() string { return state.Identity.Writer().ID }, Wall: state.Clock.Wall, Report: state.Report,
+		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, Receipts: receipts,
+		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report,
 	})
 	c.Repairs = repair.New(state, c.KV, repair.Options{
-		ReplicationFactors: o.Metadata.ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
+		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
 	c.Members = rebalance.New(state, c.KV, o.Metadata, rebalance.Options{
-		CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay, Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state) },
+		CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay, Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state, c.Idempotency.NameFirst) },
 	})
 	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
+		Receipts:       receipts,
 		StripDelay:     max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset,
 		TombstoneGrace: o.TombstoneGrace, PurgeDelay: o.TenantTTL + o.WriteTimeout + coord.MessageLifetime,
 	})
 	c.Watches = watch.New(state, c.KV, c.Transactions)
 	c.Backups = backup.New(state, c.KV, c.Transactions, backup.Options{
-		Metadata: o.Metadata, ReplicationFactors: o.Metadata.ReplicationFactors, Commit: txn.Commit,
+		Metadata: o.Metadata, ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Commit: txn.Commit,
 		CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace,
 	})
 	detector := isolation.New(state, o.Metadata, o.Events.Isolated)
 	c.lease = &maintenanceLease{
 		metadata: o.Metadata, report: state.Report, isolated: detector.Isolated,
-		holder: o.Identity.Writer.ID + "/" + rand.Text(),
+		holder: state.Identity.Writer().ID + "/" + rand.Text(),
 		tasks:  []task{c.Members.Run, c.Repairs.Run, c.collector.Run},
 	}
 
 	running, stop := context.WithCancel(context.Background())
 	c.stop = stop
-	for _, run := range []task{state.Run, hints.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run, c.Backups.Run, detector.Run, c.lease.run} {
+	for _, run := range []task{state.Run, hints.Run, steps.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run, c.Backups.Run, c.Idempotency.Run, detector.Run, c.lease.run} {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })
-	c.background.Go(func() { upgrade.Found(running, state) })
+	c.background.Go(func() { upgrade.Found(running, state, c.Idempotency.NameFirst) })
 	if o.Migrate != nil {
 		c.background.Go(func() { upgrade.Follow(running, state, o.Migrate) })
 	}

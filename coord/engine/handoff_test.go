@@ -241,3 +241,29 @@ func TestExpiredHints(t *testing.T) {
 		}
 	})
 }
+
+func TestHintsAreReplayedWithoutTheStore(t *testing.T) {
+	t.Parallel()
+	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
+		cluster.InVirtualTime(t, func(t *testing.T) {
+			c := newCluster(t, 3)
+			e, away := startHinted(c, nil), c.Node("n2")
+			put(t, e, "first", "v", coord.All)
+			c.Coordinators[0].Metadata.Set(reach)
+			time.Sleep(time.Minute) // The maintenance lease ends, and with it anti-entropy.
+			away.SetReach(cluster.Rejected)
+			const keys = 300
+			for i := range keys {
+				put(t, e, fmt.Sprint(i), "v", coord.Quorum)
+			}
+			c.Until("hints wait", func() bool { return backlogOf(t, e, "n2").Hints == keys })
+			away.SetReach(cluster.Up)
+			c.Until("no hint waits", func() bool { return backlogOf(t, e, "n2").Hints == 0 })
+			for i := range keys {
+				if h := held(t, away, fmt.Sprint(i)); !h.Exists() {
+					t.Fatalf("the node lacks key %d", i)
+				}
+			}
+		})
+	}
+}

@@ -88,9 +88,44 @@ func startWithStolenID(t *testing.T, auto bool) (_ *engine.Coordinator, renamed 
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { stolen.Release() })
-		o.Identity.Lost, o.AutoNodeID = lost, auto
+		if o.Identity.Lost = lost; auto {
+			o.NodeID = coord.AutoNodeID
+		}
 		o.Events.Renamed = func(id string) { renamed <- id }
 	})
 	close(lost)
 	return e, renamed
+}
+
+// Two processes with one provisional id write different versions, and take regular ids when the store grants them.
+func TestProvisionalIdentity(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		start(c, nil)
+		blocker, err := c.Metadata.AcquireIdentity(t.Context(), "wanted")
+		c.Must(err)
+		provisional := func(o *engine.Options) {
+			c.Must(o.Identity.Release())
+			o.Identity, o.NodeID = coord.Identity{}, "wanted"
+		}
+		a, b := start(c, provisional), start(c, provisional)
+		write := func(e *engine.Coordinator) coord.Head {
+			put(t, e, "k", "v", coord.All)
+			return held(t, c.Node("n1"), "k")
+		}
+		first, second := write(a), write(b)
+		if first.Writer == second.Writer || len(second.Clock) != 1 || a.Cluster.Identity.Name() == b.Cluster.Identity.Name() {
+			t.Errorf("versions %v and %v, names %s and %s", &first, &second, a.Cluster.Identity.Name(), b.Cluster.Identity.Name())
+		}
+
+		time.Sleep(time.Minute)
+		select {
+		case err := <-a.Cluster.Failed():
+			t.Errorf("a provisional identity did not wait for its id: %v", err)
+		default:
+		}
+		c.Must(b.Close(t.Context()))
+		c.Must(blocker.Release())
+		eventually(t, "a regular identity", func() bool { return write(a).Writer.ID == "wanted" })
+	})
 }

@@ -93,7 +93,8 @@ func startOnMemory(tb testing.TB) *engine.Coordinator {
 	}
 	e, err := engine.New(ctx, engine.Options{
 		Identity: identity, Metadata: metadata, Idempotency: struct{ coord.Idempotency }{}, // no request has a key
-		Connect: func(n coord.StorageNode) (coord.Replica, error) { return nodes[n.ID], nil },
+		IdempotencyPlaces: engine.IdempotencyPlaces{IdempotencyPlace: coord.ClusterStore},
+		Connect:           func(n coord.StorageNode) (coord.Replica, error) { return nodes[n.ID], nil },
 	})
 	must(err)
 	tb.Cleanup(func() { must(e.Close(context.Background())) })

@@ -8,16 +8,21 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/storename"
 )
 
 // Options configures a Coordinator. Fields without a default are required.
 type Options struct {
 	// Identity is what Metadata issued to this process. The Coordinator renews the identity, and Close releases the identity.
+	// With a zero Identity, the Coordinator uses a provisional identity until Metadata grants NodeID.
 	Identity coord.Identity
-	// AutoNodeID permits a new node id if another process has taken the current id.
-	AutoNodeID  bool
-	Metadata    coord.Metadata
+	// NodeID is the configured node id. The value coord.AutoNodeID also permits a new id if another process has taken
+	// the current id. The default is the id of Identity.
+	NodeID   string
+	Metadata coord.Metadata
+	// Idempotency keeps the idempotency records. The default is the store on the storage nodes, Coordinator.Records.
 	Idempotency coord.Idempotency
+	IdempotencyPlaces
 	// Hints stores the versions that replicas have missed. Without Hints, only reads and anti-entropy repair replicas.
 	Hints coord.Hints
 	// Migrate upgrades the stores that do not hold the topology, and may be nil. Migrate runs in the background,
@@ -25,14 +30,12 @@ type Options struct {
 	Migrate func(context.Context, coord.ClusterVersion) error
 	// Connect opens a storage node without waiting for a response. The Coordinator closes the replica.
 	Connect func(coord.StorageNode) (coord.Replica, error)
+	Discovery
 
 	// Zone is this process's availability zone, whose healthy replicas are asked first. An empty Zone prefers none.
 	Zone string
 
-	// Version, GRPCAddress and OpsAddress describe this process to the other coordinators.
-	Version     string
-	GRPCAddress string
-	OpsAddress  string
+	Announcement
 	// Supports is the range of cluster versions that this process can run. The default is coord.SupportedVersions.
 	Supports coord.ClusterVersions
 
@@ -52,7 +55,7 @@ type Options struct {
 
 	// RepairInterval is the approximate duration of one round of the continuous anti-entropy. The default is 1 min.
 	RepairInterval time.Duration
-	// IdempotencyTTL is how long the Idempotency store keeps a record. The default is coord.DefaultIdempotencyTTL.
+	// IdempotencyTTL is how long records and receipts are kept. The default is coord.DefaultIdempotencyTTL.
 	IdempotencyTTL time.Duration
 	// TombstoneGrace is how long all replicas must have held a tombstone before garbage collection. The default exceeds
 	// the minimum, LeastTombstoneGrace, by 1/24 and at most an hour, so that daily backups can be incremental.
@@ -66,6 +69,32 @@ type Options struct {
 
 	Wall   func() time.Time // The default is time.Now.
 	Events coord.Events
+}
+
+// IdempotencyPlaces lets a Coordinator compare the configured idempotency stores with those that the topology names.
+type IdempotencyPlaces struct {
+	// IdempotencyPlace says where Idempotency is (see coord.StoreName). PreviousIdempotency and PreviousPlace are the
+	// store that the cluster is leaving, if PreviousPlace is set. The place coord.ClusterStore needs no store.
+	IdempotencyPlace    string
+	PreviousIdempotency coord.Idempotency
+	PreviousPlace       string
+}
+
+// Discovery lets a Coordinator find the storage nodes without the metadata store.
+type Discovery struct {
+	// Seeds are the configured storage nodes, and LastTopology is the last topology that KeepTopology has received, or
+	// zero. If Metadata does not respond, New asks the nodes of both for the catalog.
+	Seeds        []coord.StorageNode
+	LastTopology coord.Topology
+	// KeepTopology is called with each new topology in use, in order and never concurrently. KeepTopology may be nil.
+	KeepTopology func(coord.Topology)
+}
+
+// Announcement describes this process to the other coordinators.
+type Announcement struct {
+	Version     string
+	GRPCAddress string
+	OpsAddress  string
 }
 
 // SetDefaults replaces each zero setting by the default, except for TombstoneGrace and Wall. New calls SetDefaults.
@@ -91,16 +120,28 @@ func (o *Options) LeastTombstoneGrace() time.Duration {
 	return max(o.HintLifetime, o.IdempotencyTTL) + o.WriteTimeout + coord.MessageLifetime
 }
 
+// stores returns the configured idempotency stores, given the store on the storage nodes.
+func (o *Options) stores(onNodes coord.Idempotency) storename.Options {
+	at := func(store coord.Idempotency, place string) *storename.Store {
+		if store == nil {
+			store, place = onNodes, coord.ClusterStore
+		}
+		return storename.NewStore(store, place)
+	}
+	stores := storename.Options{Store: at(o.Idempotency, o.IdempotencyPlace), Overlap: o.IdempotencyTTL + o.WriteTimeout}
+	if o.PreviousPlace != "" {
+		stores.Previous = at(o.PreviousIdempotency, o.PreviousPlace)
+	}
+	return stores
+}
+
 func (o *Options) complete() error {
 	var missing []error
-	if o.Identity.Writer.ID == "" {
-		missing = append(missing, errors.New("no Identity"))
+	if o.NodeID = cmp.Or(o.NodeID, o.Identity.Writer.ID); o.NodeID == "" {
+		missing = append(missing, errors.New("no Identity or NodeID"))
 	}
 	if o.Metadata == nil {
 		missing = append(missing, errors.New("no Metadata"))
-	}
-	if o.Idempotency == nil {
-		missing = append(missing, errors.New("no Idempotency"))
 	}
 	if o.Connect == nil {
 		missing = append(missing, errors.New("no Connect"))

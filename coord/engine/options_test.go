@@ -9,7 +9,7 @@ import (
 
 func TestOptionsAreChecked(t *testing.T) {
 	_, err := engine.New(t.Context(), engine.Options{})
-	for _, field := range []string{"Identity", "Metadata", "Idempotency", "Connect"} {
+	for _, field := range []string{"Identity", "Metadata", "Connect"} {
 		if err == nil || !strings.Contains(err.Error(), "no "+field) {
 			t.Errorf("empty options: %v; want it to name %s", err, field)
 		}

@@ -49,7 +49,8 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 			Collected:   collected.Collected,
 			OldestDead:  collected.OldestDead,
 		},
-		Catalog:         c.Cluster.Catalog().Stats(),
+		Catalog:     c.Cluster.Catalog().Stats(),
+		Idempotency: v.Topology.Idempotency, IdempotencyRejection: c.Idempotency.Rejection(),
 		TargetVersion:   target,
 		ClockCorrection: state.ClockCorrection,
 		LastBackup:      c.Backups.Last(),
@@ -94,5 +95,5 @@ func (c *Coordinator) Upgrade(ctx context.Context) (coord.Upgrade, error) {
 // FinishUpgrade raises the cluster version to the newest that any process supports. The error is
 // coord.ErrUpgradeBlocked if a process lacks that version or does not respond, or while a migration has not ended.
 func (c *Coordinator) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool, err error) {
-	return upgrade.Finish(ctx, c.Cluster)
+	return upgrade.Finish(ctx, c.Cluster, c.Idempotency.NameFirst)
 }

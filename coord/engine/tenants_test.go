@@ -53,7 +53,7 @@ func TestTenants(t *testing.T) {
 			t.Errorf("after the replication factor went down and up: %q, %v", v, err)
 		}
 		// While metadata is unavailable, a cached tenant can still be used after
-		// its TTL. Other tenants cannot be loaded.
+		// its TTL. The nodes confirm that another tenant does not exist.
 		c.Coordinators[0].Metadata.Set(cluster.Rejected)
 		for before := misses.Load(); misses.Load() == before; { // until its TTL has passed
 			if _, err := get(t, e, "k", coord.Quorum); err != nil {
@@ -63,13 +63,13 @@ func TestTenants(t *testing.T) {
 		if v, err := get(t, e, "k", coord.Quorum); v != "v" || err != nil {
 			t.Errorf("cached tenant without metadata: %q, %v", v, err)
 		}
-		if _, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: "unseen", Key: "k"}); !errors.Is(err, coord.ErrMetadataUnavailable) {
+		if _, err := e.Transactions.Read(t.Context(), coord.ReadRequest{Tenant: "unseen", Key: "k"}); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("unseen tenant without metadata: %v", err)
 		}
 		if known, err := e.Tenants.Tenant(t.Context(), cluster.Tenant); err != nil || known.ID != cluster.Tenant || known.ReplicationFactor != 3 {
 			t.Errorf("what is known of a cached tenant without metadata: %+v, %v", known, err)
 		}
-		if _, err := e.Tenants.Tenant(t.Context(), "unseen"); !errors.Is(err, coord.ErrMetadataUnavailable) {
+		if _, err := e.Tenants.Tenant(t.Context(), "unseen"); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("what is known of an unseen tenant without metadata: %v", err)
 		}
 		if misses.Load() == 0 {

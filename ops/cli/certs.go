@@ -1,9 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,34 +19,76 @@ import (
 type credentialCommands struct {
 	out *terminal
 
-	dir, hosts   string
-	tenant, role string
-	token        certs.DevToken
+	authority, dev string
+	hosts, target  string
+	tenant, role   string
+	ttl            time.Duration
+	token          certs.Token
 }
 
 func (g *credentialCommands) certsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "certs", Usage: "Create certificates for trying out TLS",
-		Description: `Creates a certificate authority and certificates for a coordinator, its storage
-nodes and a client. They are valid for a year, on this machine and on -hosts.
-The authority's private key is not kept. Existing files are not overwritten.`,
+		Name: "certs", ArgsUsage: "[HOST[,ALIAS]...]...", Usage: "Create or renew certificates",
+		Description: `Writes what each HOST (a name or an address) needs to a directory of its own.
+Copy that directory to the host. The first call creates the authority, whose
+keys sign certificates and tokens. Keep the authority off the hosts.
+
+  coordinator certs -authority authority 10.0.0.1 b.example.net,10.0.0.2
+
+A later call adds or renews the given hosts, and changes no others. A renewed
+certificate keeps its role, names and key. Processes reload it by themselves.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "dev", Destination: &g.dir, Usage: "create the files in `DIR`"},
-			&cli.StringFlag{Name: "hosts", Destination: &g.hosts, Usage: "comma-separated `HOSTS` (names or addresses) of the servers, in addition to localhost"},
+			&cli.StringFlag{Name: "authority", Destination: &g.authority, Usage: "`DIR`ectory of the authority"},
+			&cli.StringFlag{Name: "out", Destination: &g.target, Value: "hosts", Usage: "write the files of a host to `DIR`/HOST"},
+			&cli.StringFlag{Name: "role", Destination: &g.role, Usage: "`ROLE` of new certificates: host (the default) is coordinator and storage node; storage is only a node; client is an application, without access to nodes"},
+			&cli.DurationFlag{Name: "ttl", Destination: &g.ttl, Value: certs.Year, Usage: "`TIME` for which the certificates are valid"},
+			&cli.StringFlag{Name: "dev", Destination: &g.dev, Usage: "for a trial: create one set of certificates in `DIR`, which cannot be extended or renewed"},
+			&cli.StringFlag{Name: "hosts", Destination: &g.hosts, Usage: "with -dev: comma-separated `HOSTS` of the servers, in addition to localhost"},
 		},
-		Action: g.makeCerts,
+		Action: func(_ context.Context, cmd *cli.Command) error {
+			switch {
+			case g.dev != "" && cmd.NArg() == 0 && !slices.ContainsFunc([]string{"authority", "out", "role", "ttl"}, cmd.IsSet):
+				return g.makeDevCerts()
+			case g.authority == "" || g.dev != "" || g.hosts != "":
+				return wrongUsage("certs needs either -authority DIR and the hosts as arguments, or only -dev DIR and -hosts")
+			case !slices.Contains([]string{"", certs.HostRole, certs.StorageRole, certs.ClientRole}, g.role):
+				return wrongUsage("-role %q is unknown; use host, storage or client", g.role)
+			case g.ttl <= 0:
+				return wrongUsage("-ttl must be positive")
+			}
+			return g.issue(args(cmd))
+		},
 	}
 }
 
-func (g *credentialCommands) makeCerts(_ context.Context, _ *cli.Command) error {
-	if g.dir == "" {
-		return wrongUsage("certs needs -dev DIR")
+func (g *credentialCommands) issue(hosts []string) error {
+	authority, err := certs.OpenAuthority(g.authority, g.target)
+	if err != nil {
+		return err
 	}
+	if authority.Created {
+		fmt.Fprintf(g.out.stdout, "created an authority in %s; back it up, and keep it off the hosts\n", g.authority)
+	}
+	for _, host := range hosts {
+		c, err := authority.Issue(g.target, strings.Split(host, ","), g.role, g.ttl)
+		if err != nil {
+			return err
+		}
+		verb := "created"
+		if c.Renewed {
+			verb = "renewed"
+		}
+		fmt.Fprintf(g.out.stdout, "%s %s/%s.pem, valid until %s\n", verb, c.Dir, c.Role, c.Expires.Format(time.DateOnly))
+	}
+	return nil
+}
+
+func (g *credentialCommands) makeDevCerts() error {
 	var more []string
 	if g.hosts != "" {
 		more = strings.Split(g.hosts, ",")
 	}
-	d, err := certs.WriteDev(g.dir, more)
+	d, err := certs.WriteDev(g.dev, more)
 	if errors.Is(err, certs.ErrExist) {
 		_, err = fmt.Fprintln(g.out.stdout, err)
 		return err
@@ -80,20 +124,20 @@ a storage node:
 
 a client:
   coordinator status -ca %[2]s -token-file admin.token
-`, g.dir, d.CA, d.ServerCert, d.ServerKey, d.CoordinatorCert, d.CoordinatorKey, d.StorageCert, d.StorageKey)
+`, g.dev, d.CA, d.ServerCert, d.ServerKey, d.CoordinatorCert, d.CoordinatorKey, d.StorageCert, d.StorageKey)
 	return err
 }
 
 func (g *credentialCommands) tokenCommand() *cli.Command {
 	return &cli.Command{
-		Name: "token", Usage: "Create a token for trying out authentication",
-		Description: `Signs a token with the private key in -dev DIR, next to the certificates, and
-prints it. The key is created if there is none. The settings with which
-coordinators accept the token are printed to standard error:
+		Name: "token", Usage: "Create a token",
+		Description: `Signs a token with the key that "coordinator certs" has created, and prints it:
 
-  coordinator token -dev certs -role admin -tenant '*' > admin.token`,
+  coordinator token -authority authority -subject ada -role admin -tenant '*'`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "dev", Destination: &g.dir, Usage: "use the key in `DIR`"},
+			&cli.StringFlag{Name: "authority", Destination: &g.authority, Usage: "use the key in `DIR`"},
+			&cli.StringFlag{Name: "subject", Destination: &g.token.Subject, Usage: "`NAME` of the person or application, which the audit log shows"},
+			&cli.StringFlag{Name: "out", Usage: "write the token to `FILE`, which only its owner may read"},
 			&cli.StringFlag{Name: "tenant", Destination: &g.tenant, Usage: "allow reading and writing the keys of tenant `ID`; * allows all tenants"},
 			&cli.StringFlag{Name: "role", Destination: &g.role, Usage: "`ROLE` admin allows managing tenants and storage nodes; storage allows only -join"},
 			&cli.StringFlag{Name: "node", Destination: &g.token.Node, Usage: "with -role storage: only the storage node `ID` may join", Validator: func(id string) error {
@@ -102,13 +146,16 @@ coordinators accept the token are printed to standard error:
 				}
 				return nil
 			}},
-			&cli.StringFlag{Name: "key-id", Destination: &g.token.KeyID, Value: certs.DevTokenKeyID, Usage: "`NAME` of the key in the configuration, if there are several"},
+			&cli.StringFlag{Name: "key-id", Destination: &g.token.KeyID, Usage: "`NAME` of the key in the configuration; default: pairdb, or dev for a key that -dev has created"},
 			&cli.DurationFlag{Name: "ttl", Destination: &g.token.TTL, Value: 24 * time.Hour, Usage: "`TIME` for which the token is valid"},
+			&cli.StringFlag{Name: "dev", Destination: &g.dev, Usage: "for a trial: use or create the key in `DIR`, and print the settings for it to standard error"},
 		},
-		Action: func(_ context.Context, _ *cli.Command) error {
+		Action: func(_ context.Context, cmd *cli.Command) error {
 			switch {
-			case g.dir == "":
-				return wrongUsage("token needs -dev DIR")
+			case (g.authority == "") == (g.dev == ""):
+				return wrongUsage("token needs either -authority DIR or -dev DIR")
+			case g.authority != "" && g.token.Subject == "":
+				return wrongUsage("token needs -subject NAME, by which the audit log tells callers apart")
 			case g.tenant == "" && g.role == "":
 				return wrongUsage("token needs -tenant ID, -role ROLE, or both")
 			case g.role != "" && g.role != auth.AdminRole && g.role != auth.StorageRole:
@@ -124,17 +171,24 @@ coordinators accept the token are printed to standard error:
 			if g.role != "" {
 				g.token.Roles = []string{g.role}
 			}
-			return g.printToken()
+			return g.signToken(cmd.String("out"))
 		},
 	}
 }
 
-func (g *credentialCommands) printToken() error {
-	token, key, err := certs.SignDev(g.dir, g.token)
+func (g *credentialCommands) signToken(file string) error {
+	dir := cmp.Or(g.authority, g.dev)
+	id, found := certs.KeyID(dir)
+	if !found && g.dev == "" {
+		return fmt.Errorf("%s has no key that signs tokens; for a new cluster, run: coordinator certs -authority %[1]s", dir)
+	}
+	g.token.KeyID = cmp.Or(g.token.KeyID, id)
+	token, key, err := certs.Sign(dir, g.token)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(g.out.stderr, `in the configuration:
+	if g.dev != "" {
+		fmt.Fprintf(g.out.stderr, `in the configuration:
   auth {
     jwt {
       key %q {
@@ -143,7 +197,11 @@ func (g *credentialCommands) printToken() error {
       }
     }
   }
-`, g.token.KeyID, certs.DevTokenAlgorithm, key)
+`, g.token.KeyID, certs.TokenAlgorithm, key)
+	}
+	if file != "" {
+		return certs.SaveToken(file, token)
+	}
 	_, err = fmt.Fprintln(g.out.stdout, token)
 	return err
 }

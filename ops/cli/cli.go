@@ -83,7 +83,7 @@ func (in *invocation) root() *cli.Command {
 	root := processes.coordinatorCommand()
 	root.Commands = slices.Concat(
 		category("Cluster", cluster.statusCommand(), tenants.command(), nodes.command(), cluster.migrationCommand(),
-			cluster.repairCommand(), nodes.recoverCommand(), cluster.upgradeCommand()),
+			cluster.repairCommand(), nodes.recoverCommand(), cluster.upgradeCommand(), cluster.idempotencyCommand()),
 		category("Data", keys.putCommand(), keys.getCommand(), keys.deleteCommand(), keys.incrementCommand(),
 			keys.transactCommand(), keys.keysCommand(), keys.watchCommand(), keys.explainCommand(), leases.command()),
 		category("Files", files.dumpCommand(), files.loadCommand(), backups.backupCommand(), backups.restoreCommand(), files.importCommand()),

@@ -685,6 +685,8 @@ func TestAdministration(t *testing.T) {
 			"migration  m1\ntype       node_addition\nof         storage-4\nstatus     in_progress\nkeys       5 of 10, 50.0%\nstarted    2026-01-01T00:00:00Z\nends       -\n\nit waits\n"},
 		{"migration list", &pb.ListMigrationsResponse{Migrations: []*pb.GetMigrationStatusResponse{migration}}, ``,
 			"MIGRATION  CHANGE  OF         STATUS       DONE   AGE\nm1         add     storage-4  in_progress  50.0%  -\n\nm1: it waits\n"},
+		{"idempotency switch", &pb.SwitchIdempotencyStoreResponse{Changed: true, Stores: &pb.IdempotencyStores{Current: "cluster", Previous: "Redis at r:1/0", RemainingSeconds: 60}}, ``,
+			`Switched. The idempotency store is "cluster". The previous store, "Redis at r:1/0", is needed for about 1m0s more.` + "\n"},
 		{"upgrade finish", &pb.FinishUpgradeResponse{ClusterVersion: 2, Raised: true}, ``, "finished the upgrade: the cluster has version 2\n"},
 		{"upgrade finish", &pb.FinishUpgradeResponse{ClusterVersion: 2}, ``, "nothing to do: the cluster has version 2, and no process supports a newer one\n"},
 		{"upgrade status", &pb.GetUpgradeStatusResponse{ClusterVersion: 1, TargetClusterVersion: 2, Processes: []*pb.ProcessBuild{

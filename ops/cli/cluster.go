@@ -66,6 +66,9 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 			notes = append(notes, "The metadata store had lost changes. This coordinator has restored them from the storage nodes.")
 		}
 		notes = append(notes, upgradeNotes(a)...)
+		if stores := a.GetIdempotency(); stores.GetPrevious() != "" {
+			notes = append(notes, describeStores(stores))
+		}
 		var nodes []*pb.StorageNodeInfo
 		for _, n := range a.GetNodes() {
 			nodes = append(nodes, n.GetNode())

@@ -258,7 +258,8 @@ func (g *nodeCommands) recoverCommand() *cli.Command {
 		Name: "recover", ArgsUsage: "HOST:PORT...", Usage: "Fill an empty or older metadata store from storage nodes",
 		Description: `Every storage node keeps a copy of the ring and of all tenants. Start a
 coordinator on the new store, and name the storage nodes. One is enough if the
-others still have their addresses. No data is changed or removed.`,
+others still have their addresses. No data is changed or removed. The store of
+this coordinator becomes the cluster's, and any other store is fenced.`,
 		Flags: g.conn.flags("", &cli.BoolFlag{Name: "plan", Destination: &g.plan, Usage: "show what would be restored, and change nothing"}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			req := &pb.RecoverMetadataRequest{Plan: g.plan}

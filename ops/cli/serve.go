@@ -36,6 +36,8 @@ func (g *processCommands) coordinatorCommand() *cli.Command {
 			&cli.BoolFlag{Name: "dev", Local: true, Destination: &g.source.Dev, Usage: "run a whole cluster in this process, without external dependencies"},
 			&cli.BoolFlag{Name: "test", Local: true, Destination: &g.source.Test, Usage: "with -dev, for the tests of applications: keep the data in memory, listen on free ports, print them as one line of JSON, and end when standard input closes"},
 			&cli.StringFlag{Name: "config", Local: true, Destination: &g.source.Path, Usage: "configuration `FILE` (HCL)"},
+			g.storageNodeFlag(),
+			memoryFlag(&g.source.Flags.Memory, "with -storage-node: `SIZE` that the process stays within, such as 4GiB; default: four fifths of the cgroup's limit, or half of the machine's memory"),
 			&cli.StringFlag{Name: "data", Local: true, Destination: &g.source.Flags.DataDir, Usage: "data directory `DIR`; default with -dev: a temporary directory"},
 			&cli.StringFlag{Name: "listen", Local: true, Destination: &g.source.Flags.Listen, Usage: "gRPC `ADDR`ess, HOST:PORT; port 0 picks a free port"},
 			&cli.BoolFlag{Name: "insecure", Local: true, Destination: &g.source.Flags.Insecure, Usage: "allow non-loopback addresses without TLS and tokens; everyone who can reach them can read and change all data"},
@@ -64,6 +66,24 @@ func (g *processCommands) coordinatorCommand() *cli.Command {
 	}
 }
 
+func (g *processCommands) storageNodeFlag() cli.Flag {
+	return &cli.StringFlag{Name: "storage-node", Local: true, Destination: &g.source.Flags.StorageNode,
+		Usage: "the process also runs the storage node of the block storage_node \"`ID`\", with its data in the data directory",
+		Validator: func(id string) error {
+			if id == "" { // An unset variable must not start a process without its node.
+				return errors.New("want the label of a storage_node block")
+			}
+			return nil
+		}}
+}
+
+func memoryFlag(bytes *int64, usage string) cli.Flag {
+	return &cli.StringFlag{Name: "memory", Local: true, Usage: usage, Validator: func(text string) (err error) {
+		*bytes, err = config.ParseMemory(text)
+		return err
+	}}
+}
+
 // ended prints the error of a coordinator or storage node verbatim, because the error may have several lines.
 func (g *processCommands) ended(err error) error {
 	if err == nil {
@@ -75,9 +95,9 @@ func (g *processCommands) ended(err error) error {
 
 func (g *processCommands) validateCommand() *cli.Command {
 	return &cli.Command{
-		Name: "validate", ArgsUsage: "FILE", Usage: "Check a configuration file",
+		Name: "validate", ArgsUsage: "FILE", Usage: "Check a configuration file", Flags: []cli.Flag{g.storageNodeFlag()},
 		Action: func(_ context.Context, cmd *cli.Command) error {
-			if _, err := config.Load(config.Source{Path: args(cmd)[0], Env: os.LookupEnv}); err != nil {
+			if _, err := config.Load(config.Source{Path: args(cmd)[0], Env: os.LookupEnv, Flags: config.Flags{StorageNode: g.source.Flags.StorageNode}}); err != nil {
 				return g.ended(err)
 			}
 			_, err := fmt.Fprintf(g.out.stdout, "%s: valid\n", args(cmd)[0])
@@ -98,12 +118,8 @@ func (g *processCommands) storageCommand() *cli.Command {
 			&cli.StringFlag{Name: "allowed-hosts", Destination: &g.allowedHosts, Usage: "comma-separated host `NAMES` of -ops-listen besides localhost and IP addresses; health and metrics at a non-loopback address accept any name"},
 			&cli.BoolFlag{Name: "pprof", Destination: &g.storage.PProf, Usage: "serve /debug/pprof at -ops-listen; everyone who can reach it can profile this process"},
 			&cli.BoolFlag{Name: "sync", Destination: &g.storage.Sync, Value: true, Usage: "sync writes to disk before acknowledging them; with -sync=false they survive a crash of the process, but not of the machine"},
-			&cli.StringFlag{Name: "memory", Usage: "`SIZE` that the process stays within, such as 4GiB; most of it caches keys; default: four fifths of the cgroup's limit, or a quarter of the machine's memory",
-				Validator: func(text string) (err error) {
-					g.storage.Memory, err = config.ParseMemory(text)
-					return err
-				}},
-			&cli.Int64Flag{Name: "watch-log", Destination: &g.storage.WatchLog, Value: 64, Usage: "`MIB` of disk space for changes of the last hour, so that clients that watch keys can continue after an absence"},
+			memoryFlag(&g.storage.Memory, "`SIZE` that the process stays within, such as 4GiB; most of it caches keys; default: four fifths of the cgroup's limit, or a quarter of the machine's memory"),
+			&cli.Int64Flag{Name: "watch-log", Destination: &g.storage.WatchLog, Value: config.DefaultWatchLog, Usage: "`MIB` of disk space for changes of the last hour, so that clients that watch keys can continue after an absence"},
 			&cli.StringFlag{Name: "log-level", Destination: &g.storage.Logging.Level, Value: config.DefaultLogLevel, Usage: "`LEVEL`: trace, debug, info, warn or error"},
 			&cli.StringFlag{Name: "log-format", Destination: &g.storage.Logging.Format, Value: config.DefaultLogFormat, Usage: "`FORMAT`: json or text"},
 			&cli.BoolFlag{Name: "insecure", Destination: &g.storage.Insecure, Usage: "allow non-loopback addresses without client certificates; everyone who can reach them can read and change all data"},

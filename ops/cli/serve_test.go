@@ -6,11 +6,13 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/rpc/auth"
 )
 
 func TestProcessesStart(t *testing.T) {
@@ -124,4 +126,47 @@ func TestHealthOfWhatIsNoCoordinator(t *testing.T) {
 			t.Errorf("%s: exit %d, %q", test.ops, o.code, o.stderr)
 		}
 	}
+}
+
+// The commands certs and token share an authority, and token also takes the directories of -dev.
+func TestCredentials(t *testing.T) {
+	t.Chdir(t.TempDir())
+	expect := func(code int, want, line string) string {
+		t.Helper()
+		o := run(t, "", "", strings.Fields(line)...)
+		if o.code != code || !strings.Contains(o.out+o.stderr, want) {
+			t.Errorf("%s: %+v, want exit %d with %q", line, o, code, want)
+		}
+		return strings.TrimSpace(o.out)
+	}
+	expect(ExitFailed, "run: coordinator certs -authority ca", "token -authority ca -subject ada -role admin")
+	expect(ExitDone, "created an authority in ca", "certs -authority ca a b,10.0.0.2")
+	expect(ExitDone, "renewed hosts/b/host.pem", "certs -authority ca b")
+	expect(ExitDone, "created apps/shop/client.pem", "certs -authority ca -out apps -role client shop")
+	for _, flags := range []string{"a", "-authority ca -hosts a", "-authority ca -dev trial", "-dev trial a", "-dev trial -ttl 1h", "-authority ca -role admin a", "-authority ca -ttl 0s a"} {
+		expect(ExitUsage, "", "certs "+flags)
+	}
+	expect(ExitUsage, "-subject", "token -authority ca -role admin")
+	expect(ExitFailed, "not a regular file", "token -authority ca -subject ada -role admin -out hosts")
+
+	accepted := func(id, key, token, subject string) {
+		t.Helper()
+		verifier, err := auth.New(auth.Options{Keys: []auth.Key{{ID: id, Algorithm: "EdDSA", File: key}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if p, err := verifier.Verify(token); err != nil || p.Subject != subject {
+			t.Errorf("the token of %s: %v, %v", subject, p, err)
+		}
+	}
+	expect(ExitDone, "", "token -authority ca -subject ada -role admin -out ada.token")
+	if info, err := os.Stat("ada.token"); err != nil || info.Mode().Perm() != 0o600 {
+		t.Fatalf("the token's file: %v, %v", info, err)
+	}
+	saved, _ := os.ReadFile("ada.token")
+	accepted("pairdb", "hosts/a/token.pem", strings.TrimSpace(string(saved)), "ada")
+	expect(ExitDone, "server.pem", "certs -dev trial -hosts a,b")
+	accepted("dev", "trial/token.pem", expect(ExitDone, `key "dev"`, "token -dev trial -role admin"), "dev")
+	accepted("dev", "trial/token.pem", expect(ExitDone, "", "token -authority trial -subject bob -role admin"), "bob")
+	expect(ExitFailed, "would reject the tokens of a new key", "token -dev hosts/a -role admin")
 }

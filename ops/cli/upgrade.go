@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/urfave/cli/v3"
 
@@ -86,4 +87,35 @@ func upgradeNotes(s *pb.GetStatusResponse) (notes []string) {
 		}
 	}
 	return notes
+}
+
+func (g *clusterCommands) idempotencyCommand() *cli.Command {
+	return &cli.Command{Name: "idempotency", Usage: "Change the store of idempotency records", Commands: []*cli.Command{{
+		Name: "switch", Usage: "Make the store in the coordinator's idempotency block the cluster's store",
+		Description: `First give every coordinator the new store as idempotency, and the old one as
+previous_idempotency. The old store is consulted for one ttl after the switch.
+The command can be repeated.`,
+		Flags: append(g.conn.flags(""),
+			&cli.BoolFlag{Name: "discard-records", Usage: "give up the old store's records: retries of earlier requests take effect again"}),
+		Action: g.switchIdempotency,
+	}}}
+}
+
+func (g *clusterCommands) switchIdempotency(ctx context.Context, cmd *cli.Command) error {
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.SwitchIdempotencyStore, &pb.SwitchIdempotencyStoreRequest{DiscardRecords: cmd.Bool("discard-records")})
+	if err != nil {
+		return err
+	}
+	if !a.GetChanged() {
+		return g.out.message(a, printf("Nothing to do. %s\n", describeStores(a.GetStores())))
+	}
+	return g.out.message(a, printf("Switched. %s\n", describeStores(a.GetStores())))
+}
+
+func describeStores(s *pb.IdempotencyStores) string {
+	text := fmt.Sprintf("The idempotency store is %q.", s.GetCurrent())
+	if s.GetPrevious() != "" {
+		text += fmt.Sprintf(" The previous store, %q, is needed for about %v more.", s.GetPrevious(), time.Duration(s.GetRemainingSeconds())*time.Second)
+	}
+	return text
 }

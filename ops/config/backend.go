@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/backends/redis"
 	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/backends/sqlite"
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
@@ -203,9 +204,19 @@ func isPostgresURL(s string) bool {
 	return true
 }
 
+// idempotency decodes the blocks idempotency and previous_idempotency. The ttl of the first applies to both.
 func (b *block) idempotency(dst *Idempotency, ttl *time.Duration) {
-	b.backend("idempotency", []string{"redis", "badger", "postgres"}, func(b *block) {
+	b.idempotencyStore("idempotency", dst, func(b *block) { b.duration(ttl, "ttl", time.Second, 30*24*time.Hour) })
+	var previous Idempotency
+	b.idempotencyStore("previous_idempotency", &previous, func(*block) { dst.Previous = &previous })
+}
+
+// idempotencyStore decodes a block that describes an idempotency store, and then passes the block to rest.
+func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block)) {
+	b.backend(kind, []string{coord.ClusterStore, "redis", "badger", "postgres"}, func(b *block) {
 		switch b.label {
+		case coord.ClusterStore:
+			*dst = Idempotency{Cluster: true}
 		case "redis":
 			r := &redis.Options{MaxRetries: redis.DefaultMaxRetries, PoolSize: redis.DefaultPoolSize, MinIdleConns: 10}
 			*dst = Idempotency{Redis: r}
@@ -232,10 +243,10 @@ func (b *block) idempotency(dst *Idempotency, ttl *time.Duration) {
 			b.postgresURL(&dst.Postgres.URL, "url")
 			b.integer(&dst.Postgres.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
 			if t := b.postgresTLS(&dst.Postgres.URL); t != nil && b.attr("url") == nil {
-				b.report(b.opened["idempotency.tls"][0].at, "TLS without url", "idempotency.tls needs idempotency.url; the metadata database is configured by metadata.tls.")
+				b.report(b.opened[kind+".tls"][0].at, "TLS without url", kind+".tls needs "+kind+".url; the metadata database is configured by metadata.tls.")
 			}
 		}
-		b.duration(ttl, "ttl", time.Second, 30*24*time.Hour)
+		rest(b)
 	})
 }
 

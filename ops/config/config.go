@@ -48,6 +48,7 @@ type Config struct {
 	VirtualNodes  int                 // VirtualNodes is the default number of ring tokens of a storage node.
 	EmbeddedNodes int                 // EmbeddedNodes is the number of storage nodes inside this process.
 	StorageTLS    *certs.Files        // Connections to storage nodes are plain text if StorageTLS is nil.
+	OwnNode       *OwnNode            // OwnNode is nil without the flag -storage-node.
 
 	Auth      *auth.Options // Requests need no token if Auth is nil.
 	AuditFile string        // Administrators' operations go to the process's log if AuditFile is empty.
@@ -73,10 +74,22 @@ type Metadata struct {
 
 // Idempotency selects the store of idempotency records: exactly one backend is set.
 type Idempotency struct {
+	Cluster  bool // Cluster keeps the records on the storage nodes.
 	Redis    *redis.Options
 	RedisTLS *certs.Files               // Connections to Redis are plain text if RedisTLS is nil.
 	Badger   *badger.IdempotencyOptions // An empty directory selects the folder "idempotency" in the data directory.
 	Postgres *Postgres                  // An empty URL means the database of the metadata store.
+	// Previous is the block previous_idempotency, the store that the cluster is leaving, or nil.
+	Previous *Idempotency
+}
+
+// Blocks returns the configured stores by the name of their block.
+func (i *Idempotency) Blocks() map[string]*Idempotency {
+	blocks := map[string]*Idempotency{"idempotency": i}
+	if i.Previous != nil {
+		blocks["previous_idempotency"] = i.Previous
+	}
+	return blocks
 }
 
 // Postgres is a PostgreSQL database. The URLs are kept outside the field Pool, so that printing a Config shows no password.

@@ -259,7 +259,7 @@ func TestCommentedExamplesDecode(t *testing.T) {
 	}
 	example := regexp.MustCompile(`^(\s*)# ?(\s*(?:[a-z_]+ += .*|[a-z_]+( "[^"]*")? \{|\}))$`)
 	// Alternative stores and alternative ways to give an address remain comments.
-	alternative := regexp.MustCompile(`^\s*# (metadata "sqlite"|idempotency "(badger|postgres)"|url|host|port|addresses)`)
+	alternative := regexp.MustCompile(`^\s*# (metadata "sqlite"|idempotency "(badger|postgres|cluster)"|url|host|port|addresses)`)
 	skipping := false
 	var out []string
 	for line := range strings.Lines(string(text)) {

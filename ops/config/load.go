@@ -14,6 +14,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/badger"
 	"github.com/pairdb/coordinator/backends/sqlite"
+	"github.com/pairdb/coordinator/coord"
 )
 
 // Source says where a configuration comes from. In order of precedence:
@@ -79,6 +80,9 @@ func parse(src Source, text []byte) (*Config, error) {
 		const free = "127.0.0.1:0"
 		c.Server.Listen, c.Metrics.Listen, c.Redis.Listen, c.HTTP.Listen, c.Logging.Level = free, free, free, free, "warn"
 	}
+	if src.Flags.StorageNode != "" {
+		c.NodeID = coord.AutoNodeID // All machines have the same file.
+	}
 	address := top.file(c)
 	d.stores(c, present, src, end)
 	if src.Env != nil {
@@ -87,6 +91,7 @@ func parse(src Source, text []byte) (*Config, error) {
 	d.flags(c, src.Flags)
 	d.finish(c, address)
 	d.exposed(c, src)
+	d.ownNode(c, src.Flags)
 	if len(d.faults) > 0 {
 		d.faults.sort()
 		return nil, d.faults
@@ -117,7 +122,7 @@ func (d *decoder) stores(c *Config, present map[string]bool, src Source, end hcl
 			c.Idempotency.Badger = &badger.IdempotencyOptions{}
 		} else {
 			missing("Missing idempotency block",
-				`Configure the store for idempotency keys: idempotency "redis" { ... }, "postgres" or "badger".`)
+				`Configure the store for idempotency keys: idempotency "cluster" {}, "redis", "postgres" or "badger".`)
 		}
 	}
 }
@@ -131,9 +136,12 @@ func (d *decoder) finish(c *Config, address postgresAddress) {
 		}
 		c.Metadata.Postgres.URL = url
 	}
-	if p := c.Idempotency.Postgres; p != nil && p.URL.Empty() && c.Metadata.Postgres == nil {
-		for _, b := range d.opened["idempotency"] {
-			d.report(b.at, "Missing url", "idempotency.url may be omitted only if metadata is in postgres, too.")
+	for kind, store := range c.Idempotency.Blocks() {
+		c.Gate.RecordsCount = c.Gate.RecordsCount || store.Cluster
+		if p := store.Postgres; p != nil && p.URL.Empty() && c.Metadata.Postgres == nil {
+			for _, b := range d.opened[kind] {
+				d.report(b.at, "Missing url", kind+".url may be omitted only if metadata is in postgres, too.")
+			}
 		}
 	}
 	if c.DataDir != "" {
@@ -167,8 +175,13 @@ func (c *Config) InDataDir(dir string) *Config {
 	if out.Metadata.SQLite != nil && out.Metadata.SQLite.Path == "" {
 		out.Metadata.SQLite = &sqlite.Options{Path: filepath.Join(dir, "metadata.db")}
 	}
-	if out.Idempotency.Badger != nil && out.Idempotency.Badger.Dir == "" {
-		out.Idempotency.Badger = &badger.IdempotencyOptions{Dir: filepath.Join(dir, "idempotency")}
+	if previous := out.Idempotency.Previous; previous != nil {
+		out.Idempotency.Previous = new(*previous)
+	}
+	for _, store := range out.Idempotency.Blocks() {
+		if store.Badger != nil && store.Badger.Dir == "" {
+			store.Badger = &badger.IdempotencyOptions{Dir: filepath.Join(dir, "idempotency")}
+		}
 	}
 	return &out
 }

@@ -23,6 +23,8 @@ type Flags struct {
 	LogFormat    string
 	Insecure     bool
 	AllowedHosts string // AllowedHosts is a comma-separated list.
+	StorageNode  string // StorageNode is the label of the block storage_node whose node the process also runs.
+	Memory       int64  // Memory is the budget of a process with StorageNode, in bytes.
 }
 
 // set sets dst to value, unless value is empty or invalid. The argument setting names the flag or variable in errors.

@@ -59,8 +59,10 @@ func (c *Config) PostgresTLS() (all []certs.Files) {
 	if p := c.Metadata.Postgres; p != nil {
 		addresses = append(addresses, p.URL, p.SessionURL)
 	}
-	if p := c.Idempotency.Postgres; p != nil {
-		addresses = append(addresses, p.URL)
+	for _, store := range c.Idempotency.Blocks() {
+		if p := store.Postgres; p != nil {
+			addresses = append(addresses, p.URL)
+		}
 	}
 	for _, address := range addresses {
 		if u, err := url.Parse(address.Reveal()); err == nil {

@@ -35,6 +35,9 @@ type StorageProcess struct {
 	Tracing      *Tracing // Nothing is traced if Tracing is nil.
 }
 
+// DefaultWatchLog is the default of StorageProcess.WatchLog.
+const DefaultWatchLog = 64
+
 // MinStorageMemory is the smallest memory budget of a storage node, in bytes.
 const MinStorageMemory = 128 << 20
 

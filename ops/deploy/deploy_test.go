@@ -23,34 +23,54 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-// Without cert-manager, the documented command creates certificates for the names at
+// Without cert-manager, the documented commands create certificates for the names at
 // which pods reach each other.
 func TestCertificatesOfPods(t *testing.T) {
-	hosts := regexp.MustCompile(`certs -dev certs -hosts '(\S+)'`).FindStringSubmatch(read(t, "helm/values.yaml"))
-	if hosts == nil {
-		t.Fatal("values.yaml does not say how to create certificates")
-	}
-	dir := t.TempDir()
-	d, err := certs.WriteDev(dir, strings.Split(hosts[1], ","))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range []string{"ca", "server", "server-key", "coordinator", "coordinator-key", "storage", "storage-key"} {
-		if _, err := os.Stat(filepath.Join(dir, name+".pem")); err != nil {
-			t.Error(err)
+	values := read(t, "helm/values.yaml")
+	t.Chdir(t.TempDir())
+	for _, m := range regexp.MustCompile(`#   coordinator (certs .*)`).FindAllStringSubmatch(values, -1) {
+		var said strings.Builder
+		if cli.Run(t.Context(), strings.Fields(strings.ReplaceAll(m[1], "'", "")), cli.Env{Stdout: &said, Stderr: &said}) != cli.ExitDone {
+			t.Fatal(said.String())
 		}
 	}
-	for host, files := range map[string][2]string{
-		"pairdb-coordinator":                         {d.ServerCert, d.ServerKey},
-		"pairdb-coordinator.pairdb.svc":              {d.ServerCert, d.ServerKey},
-		"pairdb-storage-0.pairdb-storage.pairdb.svc": {d.StorageCert, d.StorageKey},
+	for host, secret := range map[string]string{
+		"pairdb-coordinator":                         "server",
+		"pairdb-coordinator.pairdb.svc":              "server",
+		certs.CoordinatorName:                        "coordinator",
+		"pairdb-storage-0.pairdb-storage.pairdb.svc": "storage",
 	} {
-		pair, err := tls.LoadX509KeyPair(files[0], files[1])
+		m := regexp.MustCompile(`#   secret ` + secret + ` (\S+)`).FindStringSubmatch(values)
+		if m == nil {
+			t.Fatalf("values.yaml does not say how to create the Secret %s", secret)
+		}
+		pair, err := tls.LoadX509KeyPair("hosts/"+m[1]+".pem", "hosts/"+m[1]+"-key.pem")
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := pair.Leaf.VerifyHostname(host); err != nil {
 			t.Error(err)
+		}
+	}
+}
+
+// The units load only files that "coordinator certs" creates.
+func TestCertificatesOfUnits(t *testing.T) {
+	units, _ := filepath.Glob("systemd/*.service")
+	for _, unit := range units {
+		role, dir := certs.HostRole, t.TempDir()
+		if strings.Contains(unit, "storage") {
+			role = certs.StorageRole
+		}
+		var said strings.Builder
+		args := []string{"certs", "-authority", filepath.Join(dir, "authority"), "-out", dir, "-role", role, "a"}
+		if cli.Run(t.Context(), args, cli.Env{Stdout: &said, Stderr: &said}) != cli.ExitDone {
+			t.Fatal(said.String())
+		}
+		for _, m := range regexp.MustCompile(`(?m)^LoadCredential=.*:/etc/pairdb/certs/(.*)$`).FindAllStringSubmatch(read(t, unit), -1) {
+			if _, err := os.Stat(filepath.Join(dir, "a", m[1])); err != nil {
+				t.Errorf("%s: %v", unit, err)
+			}
 		}
 	}
 }
@@ -101,6 +121,42 @@ func TestCoordinatorsStartWithFlagsThatExist(t *testing.T) {
 	}
 }
 
+// The combined unit names its node, and loads the files that "coordinator certs" writes for a machine.
+func TestCombinedUnit(t *testing.T) {
+	unit := read(t, "systemd/pairdb.service")
+	line := regexp.MustCompile(`(?m)^ExecStart=\S+/coordinator (.*)$`).FindStringSubmatch(unit)
+	if line == nil {
+		t.Fatal("the unit starts nothing")
+	}
+	for value, want := range map[string]int{"storage-2": cli.ExitDone, "": cli.ExitUsage} {
+		args := strings.Fields(line[1])
+		for i := range args {
+			args[i] = strings.ReplaceAll(args[i], "${STORAGE_NODE}", value)
+		}
+		var said strings.Builder
+		var source config.Source
+		code := cli.Run(t.Context(), args, cli.Env{Stderr: &said, Coordinator: func(_ context.Context, s config.Source) error { source = s; return nil }})
+		if code != want || source.Flags.StorageNode != value {
+			t.Errorf("%q: exit %d with %+v: %s", args, code, source.Flags, &said)
+		}
+	}
+
+	dir := t.TempDir()
+	var said strings.Builder
+	if cli.Run(t.Context(), []string{"certs", "-authority", filepath.Join(dir, "authority"), "-out", dir, "a"}, cli.Env{Stdout: &said, Stderr: &said}) != cli.ExitDone {
+		t.Fatal(&said)
+	}
+	files, err := os.ReadDir(filepath.Join(dir, "a"))
+	if err != nil || len(files) != strings.Count(unit, "\nLoadCredential=") {
+		t.Errorf("a machine has the files %v: %v", files, err)
+	}
+	for _, f := range files {
+		if !strings.Contains(unit, "\nLoadCredential="+f.Name()+":/etc/pairdb/certs/"+f.Name()+"\n") {
+			t.Errorf("the unit does not load %s", f.Name())
+		}
+	}
+}
+
 func TestImageIsCheckedByItsOwnProgram(t *testing.T) {
 	m := regexp.MustCompile(`(?s)HEALTHCHECK .*CMD \["/coordinator", (.*?)\]`).FindStringSubmatch(read(t, "Dockerfile"))
 	if m == nil {
@@ -138,7 +194,7 @@ func TestStorageUnitPassesCertificates(t *testing.T) {
 
 // systemd considers some signals a clean end, after which only "always" restarts.
 func TestUnitsAlwaysRestart(t *testing.T) {
-	for _, unit := range []string{"systemd/pairdb-coordinator.service", "systemd/pairdb-storage@.service"} {
+	for _, unit := range []string{"systemd/pairdb.service", "systemd/pairdb-coordinator.service", "systemd/pairdb-storage@.service"} {
 		for _, line := range []string{"\nRestart=always\n", "\nStartLimitIntervalSec=0\n"} {
 			if !strings.Contains(read(t, unit), line) {
 				t.Errorf("%s lacks %q", unit, strings.TrimSpace(line))

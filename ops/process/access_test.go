@@ -87,6 +87,7 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"ImportVersions":          {admin: true},
 	"GetStatus":               {admin: true},
 	"GetUpgradeStatus":        {admin: true},
+	"SwitchIdempotencyStore":  {admin: true},
 	"FinishUpgrade":           {admin: true},
 	"ListCoordinators":        {admin: true},
 }

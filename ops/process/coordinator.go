@@ -12,9 +12,11 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/console"
 	"github.com/pairdb/coordinator/ops/internal/faults"
+	"github.com/pairdb/coordinator/ops/internal/opsserver"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
@@ -45,6 +47,7 @@ type coordinator struct {
 	server             *api.Server
 	stopOthers         func(context.Context) error
 	messages           storage.Messages
+	node               *storageNode // node is nil without the flag -storage-node.
 
 	core      atomic.Pointer[core]
 	replacing sync.Mutex // replacing is held while the stores and the engine are replaced by a reset, or closed.
@@ -73,7 +76,9 @@ func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, 
 	if err != nil {
 		return err
 	}
-	limitMemory(c.log)
+	if c.cfg.OwnNode == nil {
+		limitMemory(c.log)
+	}
 	if ctx = c.handleSignals(ctx, c.dev); source.Test {
 		ctx = untilClosed(ctx, stdin)
 	}
@@ -108,6 +113,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	if err := c.makeDataDir(); err != nil {
 		return err
 	}
+	c.node = newOwnNode(c.process, c.cfg)
 	k := c.newCore(c.cfg)
 	c.core.Store(k)
 	for _, warning := range c.cfg.Warnings {
@@ -132,7 +138,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	}
 	c.protect(c.guard)
 	c.metrics = metrics.New(Version(), Commit())
-	c.measureHealth(&c.metrics.Page, "coordinator")
+	measureHealth(&c.metrics.Page, c.health, "coordinator")
 	c.judge.Observer = verdict.Observer{
 		Health: c.health, Products: products(c.cfg), Failed: func() uint64 { return c.metrics.Snapshot().Failed },
 		Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
@@ -171,6 +177,9 @@ func (c *coordinator) start(ctx context.Context) error {
 	if c.stopOthers, err = c.serveOthers(others, connections); err != nil {
 		return err
 	}
+	if err := c.serveOwnNode(); err != nil {
+		return err
+	}
 	c.onClose("state", c.closeCore)
 	if err := c.openStores(ctx, k, c.health.Check); err != nil {
 		if ctx.Err() != nil {
@@ -180,13 +189,14 @@ func (c *coordinator) start(ctx context.Context) error {
 		return err
 	}
 	if err := c.startFirstCore(ctx, k); err != nil {
-		if errors.Is(err, context.Canceled) && ctx.Err() != nil {
+		if ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, coord.ErrMetadataUnavailable)) {
 			return errInterrupted
 		}
 		return err
 	}
+	c.joinOwnNode(k)
 	c.server.Ready()
-	where := []any{"node_id", k.stores.Identity.Writer.ID, "grpc", c.addresses.GRPC, "ops", c.addresses.Ops, "version", Version()}
+	where := []any{"node_id", k.engine.Cluster.Identity.Writer().ID, "grpc", c.addresses.GRPC, "ops", c.addresses.Ops, "version", Version()}
 	if others.redis != nil {
 		where = append(where, "redis", c.addresses.Redis)
 	}
@@ -226,8 +236,8 @@ func (c *coordinator) authorizeOperator() func(http.Handler) http.Handler {
 	}
 }
 
-func (c *coordinator) opsOptions() opsOptions {
-	o := opsOptions{
+func (c *coordinator) opsOptions() opsserver.Options {
+	o := opsserver.Options{
 		Title: "PairDB coordinator " + c.cfg.NodeID, Console: c.console, OnShutdown: c.console.Close, PProf: c.cfg.Metrics.PProf,
 		Browsers: opsPolicy(c.cfg.Metrics.Listen, c.cfg.Metrics.Path, c.cfg.AllowedHosts), Rejections: c.gate.Rejections(),
 	}
@@ -240,6 +250,9 @@ func (c *coordinator) opsOptions() opsOptions {
 		if authorize := c.authorizeOperator(); authorize != nil {
 			o.Dev = authorize(o.Dev)
 		}
+	}
+	if c.node != nil { // Orchestrators probe this port, and must not stop a second node before this one votes again.
+		o.Ready = c.health.ServeReadyWith(c.node.health)
 	}
 	if c.cfg.Metrics.Enabled {
 		o.Metrics, o.MetricsPath = c.metrics, c.cfg.Metrics.Path

@@ -1,8 +1,10 @@
 package process
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"github.com/pairdb/coordinator/backends/pebble"
 	"github.com/pairdb/coordinator/coord"
@@ -30,7 +32,7 @@ func (c *coordinator) openEmbedded(k *core) error {
 	for _, id := range ids {
 		o := pebble.NodeOptions{
 			ID: id, Version: Version(), Dir: filepath.Join(k.cfg.DataDir, id), Sync: !c.dev, InMemory: c.inMemory, Wall: k.wall,
-			MaxOpenFiles: min(maxTables, c.descriptors.tables/len(ids)),
+			MaxOpenFiles: min(maxTables, c.descriptors.Tables/len(ids)),
 			Warn:         func(message string) { c.log.Warn(message, "node_id", id) },
 		}
 		if !c.inMemory {
@@ -53,6 +55,28 @@ func (c *coordinator) openEmbedded(k *core) error {
 		c.log.Info("embedded storage nodes do not sync: acknowledged writes survive a crash of this process, but not of the machine")
 	}
 	return nil
+}
+
+// checkEmbedded fails if the embedded nodes would replace the nodes of another process, which is so if their ids are
+// registered, but none with its disk. Whether the other process runs makes no difference, because its nodes hold the
+// keys. SQLite has no second process.
+func (k *core) checkEmbedded(ctx context.Context, t *coord.Topology) (taken error) {
+	if k.cfg.Metadata.Postgres == nil {
+		return nil
+	}
+	for _, id := range slices.Backward(embeddedIDs(k.cfg)) {
+		registered := t.Node(id)
+		if registered == nil {
+			continue
+		}
+		who, err := k.nodes[id].Describe(ctx)
+		if err != nil || who.UUID == registered.UUID {
+			return err
+		}
+		taken = fmt.Errorf("the cluster's node %s has another data directory than %s, so it belongs to another process. Only one process can have embedded nodes: "+
+			"to run a node in each process, replace storage.embedded by storage_node blocks, and choose one with -storage-node ID", id, filepath.Join(k.cfg.DataDir, id))
+	}
+	return taken
 }
 
 // connect returns the replica for a registered storage node: the embedded node, or else a network client

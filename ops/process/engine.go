@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/backends"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/internal/lasttopology"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/storage"
@@ -25,7 +28,6 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	if c.traces != nil {
 		remote.StatsHandler = c.traces.ClientHandler()
 	}
-	c.health.Opened()
 	clients, err := reachable(c.clients)
 	if err != nil {
 		return err
@@ -35,17 +37,36 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 		return err
 	}
 	options := c.cfg.Engine
-	options.Identity, options.AutoNodeID = k.stores.Identity, c.cfg.NodeID == coord.AutoNodeID
+	options.Identity, options.NodeID = k.stores.Identity, c.cfg.NodeID
 	options.Metadata, options.Hints = k.stores.Metadata, k.stores.Metadata
-	options.Idempotency, options.Migrate = k.stores.Watched, k.stores.Migrate
+	if options.Migrate = k.stores.Migrate; k.stores.Watched != nil {
+		options.Idempotency = k.stores.Watched
+	}
+	stores := storeOptions(k.cfg, c.guard, c.health, c.log)
+	if options.IdempotencyPlace = stores.Place(); stores.Previous != nil {
+		options.PreviousIdempotency, options.PreviousPlace = k.stores.Previous, stores.Previous.Place()
+	}
 	options.Connect = func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) }
 	options.Version, options.GRPCAddress, options.OpsAddress = Version(), clients, operators
 	options.Wall, options.Events = k.wall, c.engineEvents(c.server)
-	// The start is retried, because the metadata store may have become unreachable after openStores.
-	k.engine, err = backends.Retry(ctx, waitingFor(c.health, c.log), "load the topology", func() (*engine.Coordinator, error) { return engine.New(ctx, options) })
+	options.Seeds = c.cfg.StorageNodes
+	if k.cfg.Metadata.Postgres != nil && k.cfg.DataDir != "" { // A process with SQLite never starts without the store.
+		owner := lasttopology.Owner{Store: stores.Postgres.Place(), Address: c.addresses.GRPC}
+		file, last := lasttopology.Open(k.cfg.DataDir, owner, func(err error) {
+			c.log.Warn("the last topology is not kept, so a start without the metadata store needs storage_node blocks", "error", err)
+		})
+		k.onClose("last topology", file.Close)
+		options.LastTopology, options.KeepTopology = last, file.Keep
+	}
+	what := "open the metadata store"
+	if len(options.Seeds)+len(options.LastTopology.Nodes) > 0 {
+		what = "reach the metadata store or a majority of the storage nodes"
+	}
+	k.engine, err = backends.Retry(ctx, waitingFor(c.health, c.log), what, func() (*engine.Coordinator, error) { return engine.New(ctx, options) })
 	if err != nil {
 		return err
 	}
+	c.health.Opened()
 	k.onCloseWithin(c.cfg.ShutdownTimeout, "engine", k.engine.Close)
 	k.watch(k.engine.Cluster.Failed())
 	return nil
@@ -63,13 +84,41 @@ func (c *coordinator) startFirstCore(ctx context.Context, k *core) error {
 	c.metrics.Engine(func() coord.Counters { return c.core.Load().engine.Counters() })
 	c.metrics.Migrations(c.runningMigrations)
 	c.attachConsole(k.engine)
-	register := func() (struct{}, error) { return struct{}{}, c.register(ctx, k) }
-	if _, err := backends.Retry(ctx, waitingFor(c.health, c.log), "register storage nodes", register); err != nil {
+	if err := c.registerSoon(ctx, k); err != nil {
 		return err
 	}
 	k.engine.Cluster.AwaitNodes(ctx)
 	c.use(k)
 	c.health.RingLoaded()
+	return nil
+}
+
+// registerSoon calls register. An unavailable store or a silent node does not delay the start, and the attempts continue
+// in the background: the next process may start only after this one, and the command "recover" needs a running coordinator.
+func (c *coordinator) registerSoon(ctx context.Context, k *core) error {
+	err := k.engine.Cluster.Catalog().Stats().NotFounded
+	if k.engine.Cluster.Identity.Provisional() && len(k.engine.Cluster.View().Members) > 0 {
+		err = coord.ErrMetadataUnavailable
+	} else if err == nil {
+		err = c.register(ctx, k)
+	}
+	switch {
+	case errors.Is(err, coord.ErrNotFounded):
+		c.log.Warn("starting without storage nodes, until all nodes of the configuration have responded", "error", err)
+	case errors.Is(err, coord.ErrMetadataUnavailable) && ctx.Err() == nil:
+		c.log.Warn("starting without the metadata store; tenants and nodes cannot be changed until it is back", "error", err)
+	default:
+		return err
+	}
+	later, stop := context.WithCancel(context.Background())
+	var attempts sync.WaitGroup
+	attempts.Go(func() {
+		register := func() (struct{}, error) { return struct{}{}, c.register(later, k) }
+		if _, err := backends.Retry(later, func(string, error) {}, "register storage nodes", register); err != nil && later.Err() == nil {
+			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
+		}
+	})
+	k.onClose("registration of storage nodes", func() error { stop(); attempts.Wait(); return nil })
 	return nil
 }
 
@@ -91,14 +140,17 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 		}
 	}
 	e.Renamed = func(id string) {
-		c.log.Warn("another process holds the node id, so this coordinator has taken another one", "node_id", id)
+		c.log.Warn("this coordinator has taken a new node id, because its id was provisional or another process holds it", "node_id", id)
 	}
 	e.ZoneEmpty = func(others []string) {
 		c.log.Warn("no storage node is in the zone of this coordinator, so no replica counts as near", "zone", c.cfg.Engine.Zone, "zones_of_nodes", others)
 	}
 	e.MetadataRestored = func(r coord.Recovery) {
-		c.log.Warn("the metadata store had gone back in time, and was restored from the storage nodes",
-			"stored_epoch", r.StoredEpoch, "epoch", r.Epoch, "tenants", r.Tenants, "deletions", r.Deletions)
+		what := "the metadata store had gone back in time, and was restored from the storage nodes"
+		if r.StoredEpoch == 0 {
+			what = "the metadata store was empty, and was filled from the storage nodes; if its address is a mistake, correct it and run: coordinator recover"
+		}
+		c.log.Warn(what, "stored_epoch", r.StoredEpoch, "epoch", r.Epoch, "tenants", r.Tenants, "deletions", r.Deletions)
 	}
 	e.Isolated = func(isolated bool) {
 		if c.health.Isolated(isolated); isolated {
@@ -109,7 +161,7 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 			c.log.Info("this coordinator is no longer known to be isolated, and is ready again")
 		}
 	}
-	e.Background = func(what string, err error) { c.log.Warn("background work failed", "what", what, "error", err) }
+	e.Background = logging.Background(c.log)
 	return e
 }
 
@@ -129,11 +181,12 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 	for _, id := range embeddedIDs(k.cfg) {
 		embedded = append(embedded, coord.StorageNode{ID: id, Host: embeddedHost, VirtualNodes: c.cfg.VirtualNodes})
 	}
+	ours := func(t *coord.Topology) error { return k.checkEmbedded(ctx, t) }
 	for _, n := range embedded {
-		_, err := k.engine.Members.AddNode(ctx, n)
-		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) { // The metadata store contradicts the embedded nodes, so its topology is rebuilt from the nodes automatically.
+		_, err := k.engine.Members.AddNodeIf(ctx, n, ours)
+		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) || errors.Is(err, coord.ErrFenced) { // The metadata store contradicts the embedded nodes, so its topology is rebuilt from the nodes automatically.
 			if _, failed := k.engine.Cluster.Recover(ctx, embedded, false); failed == nil {
-				_, err = k.engine.Members.AddNode(ctx, n)
+				_, err = k.engine.Members.AddNodeIf(ctx, n, ours)
 			}
 		}
 		if err != nil {

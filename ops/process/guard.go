@@ -20,11 +20,12 @@ import (
 type guard struct {
 	Clients credentials.TransportCredentials // Clients secures incoming gRPC connections.
 	Storage credentials.TransportCredentials // Storage secures connections to storage nodes.
+	Node    credentials.TransportCredentials // Node secures incoming connections to the storage node of -storage-node.
 	Redis   func(net.Conn) net.Conn          // Redis secures connections from Redis clients.
 	HTTP    func(net.Conn) net.Conn          // HTTP secures connections to the HTTP API.
 	Traces  credentials.TransportCredentials // Traces secures connections to the trace collector.
-	// DialRedis connects with TLS to the Redis server that stores idempotency records.
-	DialRedis func(ctx context.Context, network, address string) (net.Conn, error)
+	// DialRedis connects with TLS to the Redis servers that store idempotency records, by the name of their block.
+	DialRedis map[string]func(ctx context.Context, network, address string) (net.Conn, error)
 
 	// Tokens verifies bearer tokens.
 	Tokens *auth.Verifier
@@ -69,12 +70,25 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 		}
 		g.Storage = c
 	}
-	if t := cfg.Idempotency.RedisTLS; t != nil {
-		c, err := g.client("idempotency.tls", *t)
+	if n := cfg.OwnNode; n != nil && n.TLS.Cert != "" {
+		if err := certs.CheckBothRoles(n.TLS, n.Host); err != nil {
+			return nil, fmt.Errorf("storage.tls with -storage-node: %w", err)
+		}
+		c, err := g.server("storage.tls of the storage node", n.TLS)
 		if err != nil {
 			return nil, err
 		}
-		g.DialRedis = c.DialTLS
+		g.Node = c
+	}
+	g.DialRedis = map[string]func(context.Context, string, string) (net.Conn, error){}
+	for kind, store := range cfg.Idempotency.Blocks() {
+		if t := store.RedisTLS; t != nil {
+			c, err := g.client(kind+".tls", *t)
+			if err != nil {
+				return nil, err
+			}
+			g.DialRedis[kind] = c.DialTLS
+		}
 	}
 	for _, t := range cfg.PostgresTLS() {
 		g.certificates = append(g.certificates, t)

@@ -6,19 +6,40 @@ import (
 	"io"
 	"net"
 	"strconv"
+	"sync"
 	"time"
 
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/remote"
-	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-const joinTimeout = 10 * time.Second
+const joinTimeout, joinRetryMin, joinRetryMax = 10 * time.Second, 20 * time.Millisecond, time.Second
 
-// join registers a storage node under the given id and address, and retries until the coordinator accepts the
-// node or ctx ends. The callback failed receives each error that differs from the previous error.
-func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise string, failed func(error)) error {
+// keepJoining calls attempt in the background, until the call succeeds or the scope is closed. An error is logged if
+// it differs from the previous error. The success is logged with the given fields.
+func (s *scope) keepJoining(attempt func(context.Context) error, fields ...any) {
+	ctx, stop := context.WithCancel(context.Background())
+	var joining sync.WaitGroup
+	joining.Go(func() {
+		retry, last := backoff.Backoff{First: joinRetryMin, Limit: joinRetryMax}, ""
+		for err := attempt(ctx); err != nil; err = attempt(ctx) {
+			if ctx.Err() == nil && err.Error() != last {
+				last = err.Error()
+				s.log.Warn("cannot join yet; trying again", "error", err)
+			}
+			if !backoff.Sleep(ctx, retry.Next()) {
+				return
+			}
+		}
+		s.log.Info("joined", fields...)
+	})
+	s.onClose("join", func() error { stop(); joining.Wait(); return nil })
+}
+
+// join tries once to register a storage node under the given id and address.
+func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise string) error {
 	host, portText, err := net.SplitHostPort(advertise)
 	if err != nil {
 		return fmt.Errorf("join: %w", err)
@@ -32,21 +53,10 @@ func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise 
 		Version: Version(), Warnings: warnings,
 	}
 	request := &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: int32(port), VirtualNodes: j.VirtualNodes, Zone: j.Zone}
-	last := ""
-	for attempt := 1; ; attempt++ {
-		err := addNode(ctx, endpoint, request)
-		if err == nil {
-			return nil
-		}
-		if ctx.Err() != nil {
-			return fmt.Errorf("join %s: %w", j.Coordinator, ctx.Err())
-		}
-		if err.Error() != last {
-			last = err.Error()
-			failed(fmt.Errorf("join %s: %v", j.Coordinator, endpoint.Describe(err)))
-		}
-		_ = client.Backoff(ctx, attempt, err) // The next attempt notices if ctx has ended.
+	if err := addNode(ctx, endpoint, request); err != nil {
+		return fmt.Errorf("join %s: %v", j.Coordinator, endpoint.Describe(err))
 	}
+	return nil
 }
 
 // addNode dials anew, so that each attempt reads the current token and certificates.

@@ -2,7 +2,6 @@ package process
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net"
 	"strings"
@@ -27,14 +26,14 @@ func TestFailedJoinSuggestsTLS(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	var reported error
-	err = join(ctx, config.Join{Coordinator: l.Addr().String()}, io.Discard, "n", "h:1", func(err error) {
-		// A reset can overtake the end of the handshake; the next attempt reports again.
-		if reported = err; strings.Contains(err.Error(), "does it want TLS?") {
-			cancel()
+	// A reset can overtake the end of the handshake; the next attempt reports again.
+	for {
+		err := join(ctx, config.Join{Coordinator: l.Addr().String()}, io.Discard, "n", "h:1")
+		if err == nil || ctx.Err() != nil {
+			t.Fatalf("join: %v", err)
 		}
-	})
-	if !errors.Is(err, context.Canceled) {
-		t.Errorf("join: %v; last reported: %v", err, reported)
+		if strings.Contains(err.Error(), "does it want TLS?") {
+			return
+		}
 	}
 }

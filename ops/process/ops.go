@@ -7,29 +7,40 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/opsserver"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
-const (
-	// opsShutdownTimeout limits how long a shutdown waits for health checks, scrapes and console requests.
-	opsShutdownTimeout = time.Second
-	// maxOperators limits the connections of health probes, scrapers and browsers.
-	maxOperators = 256
-)
+// opsShutdownTimeout limits how long a shutdown waits for health checks, scrapes and console requests.
+const opsShutdownTimeout = time.Second
 
 // serveOps starts the HTTP server for operators, with the health endpoints and the routes in o.
-func (p *process) serveOps(l net.Listener, o opsOptions) {
-	o.Live, o.Ready = p.health.ServeLive, p.health.ServeReady
+func (p *process) serveOps(l net.Listener, o opsserver.Options) {
+	if o.Live = p.health.ServeLive; o.Ready == nil {
+		o.Ready = p.health.ServeReady
+	}
 	o.ErrorLog = p.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
 	o.Connections = admission.New(admission.Options{
-		Places: min(maxOperators, p.descriptors.operators), Protocol: rejections.Ops, Rejections: &p.rejections, Warn: p.log.Warn,
+		Places: min(opsserver.MaxConnections, p.descriptors.Operators), Protocol: rejections.Ops, Rejections: &p.rejections, Warn: p.log.Warn,
 	})
-	server := newOpsServer(o)
+	server := opsserver.New(o)
 	p.serve(func() error { return server.Serve(l) })
 	p.onCloseWithin(opsShutdownTimeout, "ops server", p.graceful(server.Shutdown))
+}
+
+// opsPolicy returns the host names that the HTTP server for operators accepts. On a non-loopback address, health
+// probes and metrics scrapers may use any host name.
+func opsPolicy(listen, metricsPath string, hosts []string) web.Policy {
+	policy := web.Policy{Hosts: hosts, Page: "/"}
+	if !config.IsLoopback(listen) {
+		policy.Public = []string{"/health/live", "/health/ready", metricsPath}
+	}
+	return policy
 }
 
 // protect keeps certificates and keys current until the process ends.
@@ -56,9 +67,9 @@ func (p *process) reloads() reloadEvents {
 
 // measureHealth adds readiness and dependencies to the metrics. The prefix is
 // coordinator or storage.
-func (p *process) measureHealth(page *metrics.Page, prefix string) {
-	page.Health(prefix, func() bool { ready, _ := p.health.Ready(); return ready }, func() []metrics.Dependency {
-		return dependencies(p.health)
+func measureHealth(page *metrics.Page, h *health.Health, prefix string) {
+	page.Health(prefix, func() bool { ready, _ := h.Ready(); return ready }, func() []metrics.Dependency {
+		return dependencies(h)
 	})
 }
 

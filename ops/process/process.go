@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/pairdb/coordinator/ops/internal/descriptors"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -18,7 +19,7 @@ type process struct {
 	health      *health.Health
 	rejections  rejections.Counter // rejections counts the rejected connections and requests of all listeners.
 	collections collection.Census
-	descriptors descriptors
+	descriptors descriptors.Budget
 	test        bool // test is set if the process serves the tests of an application.
 
 	failed chan error     // failed holds the first failure, which ends the process.
@@ -27,7 +28,7 @@ type process struct {
 
 func newProcess(log hclog.Logger) *process {
 	p := &process{
-		health: health.New(dependencyLog(log)), descriptors: divide(maxDescriptors()),
+		health: health.New(dependencyLog(log)), descriptors: descriptors.Divide(),
 		failed: make(chan error, 1), reload: make(chan os.Signal, 1),
 	}
 	p.scope = newScope(log, p.fail)

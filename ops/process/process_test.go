@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 	"errors"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -51,5 +52,23 @@ func TestRequestedEnd(t *testing.T) {
 	err := p.close(p.run(ctx, storageShutdownTimeout, func(context.Context) error { return nil }))
 	if err == nil || err.Error() != "close store: not flushed" {
 		t.Errorf("a process that cannot close its store returned %v", err)
+	}
+}
+
+// A process with both roles leaves room for the coordinator's values, and warns if the budget has none.
+func TestBothRolesShareTheMemory(t *testing.T) {
+	t.Setenv("GOMEMLIMIT", "")
+	t.Setenv("GOGC", "100")
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	const mib, held = 1 << 20, 512
+	for _, c := range []struct {
+		budget, store int64
+		warns         bool
+	}{{8224, 4096, false}, {1056, 384, false}, {544, 128, true}} {
+		var log strings.Builder
+		total, store := budgetBothRoles(hclog.New(&hclog.LoggerOptions{Output: &log}), c.budget*mib, held*mib)
+		if total != c.budget*mib || store != c.store*mib || debug.SetMemoryLimit(-1) != total-programBytes || (log.Len() > 0) != c.warns {
+			t.Errorf("%d MiB: the store gets %d of %d MiB; log: %s", c.budget, store/mib, total/mib, &log)
+		}
 	}
 }

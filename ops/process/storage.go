@@ -4,14 +4,20 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"time"
+
+	"google.golang.org/grpc/credentials"
 
 	"github.com/pairdb/coordinator/backends/pebble"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/opsserver"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/storage"
@@ -24,11 +30,15 @@ const (
 	maxCoordinators = 256
 )
 
-// storageNode is a storage node's process.
+// storageNode is a storage node, in a process of its own or in a coordinator's.
 type storageNode struct {
 	*process
-	opts       config.StorageProcess
-	storeBytes int64 // storeBytes is the part of the process's memory budget that the Pebble database gets.
+	health      *health.Health // health is the process's health, unless the process is a coordinator too.
+	opts        config.StorageProcess
+	storeBytes  int64 // storeBytes is the part of the process's memory budget that the Pebble database gets.
+	connections int   // connections limits the connections of coordinators.
+	joins       bool  // joins is set if the process registers the node with the cluster.
+	store       *pebble.Node
 }
 
 // RunStorage runs a storage node until ctx ends, or until the store fails in a way that only a restart repairs.
@@ -38,7 +48,8 @@ func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Write
 	if err != nil {
 		return err
 	}
-	s := &storageNode{process: newProcess(log), opts: opts}
+	p := newProcess(log)
+	s := &storageNode{process: p, health: p.health, opts: opts, connections: p.maxConnections(maxCoordinators, 1), joins: opts.Join.Coordinator != ""}
 	s.opts.Memory, s.storeBytes = budgetMemory(log, opts.Memory)
 	return s.close(s.start(s.handleSignals(ctx, false), stderr))
 }
@@ -72,15 +83,13 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 
 	page := new(metrics.Page)
 	page.Process(Version(), Commit())
-	page.Node(s.opts.ID)
-	s.measureHealth(page, "storage")
+	s.measure(page)
 	page.Certificates("storage", protection.terms)
 	if j := s.opts.Join; j.Coordinator != "" {
 		// The certificates for -join get an expiry metric. They are used only at startup, so an expiry would surprise a restart.
 		protection.certificates = append(protection.certificates, certs.Files{Cert: j.Cert, CA: j.CA})
 		page.JoinToken(func() (auth.Term, error) { return certs.TokenTerm(j.TokenFile) })
 	}
-	page.Gauge("storage_memory_budget_bytes", "Memory that the process stays within (-memory).", func() float64 { return float64(s.opts.Memory) })
 	opsAddress := ""
 	if s.opts.OpsListen != "" {
 		operators, err := s.listen(s.opts.OpsListen, "-ops-listen")
@@ -91,7 +100,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 		rejected := new(rejections.Counter)
 		page.Counter("storage_cross_site_rejections_total", "Requests to the ops port from a page of another origin, or for an unknown host name.",
 			func() uint64 { return rejected.Of(rejections.Ops, rejections.CrossSite) })
-		s.serveOps(operators, opsOptions{
+		s.serveOps(operators, opsserver.Options{
 			Title: "PairDB storage node " + s.opts.ID, Metrics: page, MetricsPath: config.DefaultMetricsPath, PProf: s.opts.PProf,
 			Browsers: opsPolicy(s.opts.OpsListen, config.DefaultMetricsPath, s.opts.AllowedHosts), Rejections: rejected,
 		})
@@ -101,11 +110,32 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 		return err
 	}
 
-	node, err := s.openNode(page)
-	if err != nil {
+	if err := s.serveCoordinators(coordinators, protection.Clients, traces, page); err != nil {
 		return err
 	}
-	serving := storage.ServerOptions{Replica: node, TLS: protection.Clients, MaxConnections: s.maxConnections(maxCoordinators, 1)}
+	s.log.Info("serving", "node_id", s.opts.ID, "grpc", coordinators.Addr().String(), "advertise", advertise, "ops", opsAddress, "sync", s.opts.Sync, "memory_bytes", s.opts.Memory, "version", Version())
+
+	if s.joins {
+		s.keepJoining(func(ctx context.Context) error { return join(ctx, s.opts.Join, stderr, s.opts.ID, advertise) }, "coordinator", s.opts.Join.Coordinator)
+	} else if s.opts.Join.Zone != "" || s.opts.Join.VirtualNodes != 0 {
+		s.log.Warn("-zone and -virtual-nodes have no effect without -join; give them to coordinator node add")
+	}
+	return s.run(ctx, storageShutdownTimeout, func(context.Context) error { return nil }) // The server stops when the scope is closed.
+}
+
+// measure adds the metrics that exist before the store is open.
+func (s *storageNode) measure(page *metrics.Page) {
+	page.Node(s.opts.ID)
+	measureHealth(page, s.health, "storage")
+	page.Gauge("storage_memory_budget_bytes", "Memory that the process stays within (-memory).", func() float64 { return float64(s.opts.Memory) })
+}
+
+// serveCoordinators opens the store, and serves on l until the process's scope is closed. Both tls and traces may be nil.
+func (s *storageNode) serveCoordinators(l net.Listener, tls credentials.TransportCredentials, traces *tracing.Tracing, page *metrics.Page) (err error) {
+	if s.store, err = s.openNode(page); err != nil {
+		return err
+	}
+	serving := storage.ServerOptions{Replica: s.store, TLS: tls, MaxConnections: s.connections}
 	if traces != nil {
 		serving.Tracing = traces
 	}
@@ -114,21 +144,20 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 		return err
 	}
 	measureStorageServer(page, server)
-	s.serve(func() error { return server.Serve(coordinators) })
-	s.health.Opened()
-	s.health.RingLoaded()
-	s.log.Info("serving", "node_id", s.opts.ID, "grpc", coordinators.Addr().String(), "advertise", advertise, "ops", opsAddress, "sync", s.opts.Sync, "memory_bytes", s.opts.Memory, "version", Version())
-
-	s.join(ctx, stderr, advertise)
-	return s.run(ctx, storageShutdownTimeout, func(ctx context.Context) error {
+	s.serve(func() error { return server.Serve(l) })
+	s.onCloseWithin(storageShutdownTimeout, "storage server", func(ctx context.Context) error {
+		s.health.Draining()
 		server.Stop(ctx)
 		return nil
 	})
+	s.health.Opened()
+	s.health.RingLoaded()
+	return nil
 }
 
 func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 	node, err := pebble.OpenNode(pebble.NodeOptions{
-		ID: s.opts.ID, Version: Version(), Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes, MaxOpenFiles: min(maxTables, s.descriptors.tables), MaxChangeBytes: s.opts.WatchLog << 20,
+		ID: s.opts.ID, Version: Version(), Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes, MaxOpenFiles: min(maxTables, s.descriptors.Tables), MaxChangeBytes: s.opts.WatchLog << 20,
 		Warn: func(message string) { s.log.Warn(message) },
 	})
 	if err != nil {
@@ -137,13 +166,13 @@ func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 	s.onClose("storage node", node.Close)
 	s.watch(node.Failed())
 	s.health.Require("disk", func(context.Context) error { return node.Probe() })
-	s.health.Require("vote", func(ctx context.Context) error { return checkVote(ctx, node, s.opts.Join.Coordinator != "") })
+	s.health.Require("vote", func(ctx context.Context) error { return checkVote(ctx, node, s.joins) })
 	page.Storage(node.Stats)
 	return node, nil
 }
 
 // checkVote fails if the node cannot take part in quorums, according to the node's copy of the topology. The failure
-// makes the node unready, so that an orchestrator does not stop a second node meanwhile. A node with -join and without
+// makes the node unready, so that an orchestrator does not stop a second node meanwhile. A node that joins and is without
 // a topology fails too, because the node may be the replacement of a lost disk.
 func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
 	held, err := node.Catalog(ctx, coord.CatalogRequest{})
@@ -170,30 +199,6 @@ func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
 	default:
 		return coord.CheckGeneration(who.Generation, max(member.Generation, who.LostGeneration))
 	}
-}
-
-// join registers the node with a coordinator in the background, if -join is given.
-func (s *storageNode) join(ctx context.Context, stderr io.Writer, advertise string) {
-	if s.opts.Join.Coordinator == "" {
-		if s.opts.Join.Zone != "" || s.opts.Join.VirtualNodes != 0 {
-			s.log.Warn("-zone and -virtual-nodes have no effect without -join; give them to coordinator node add")
-		}
-		return
-	}
-	ctx, stop := context.WithCancel(ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		err := join(ctx, s.opts.Join, stderr, s.opts.ID, advertise, func(err error) { s.log.Warn("cannot join yet; trying again", "error", err) })
-		if err == nil {
-			s.log.Info("joined", "coordinator", s.opts.Join.Coordinator)
-		}
-	}()
-	s.onClose("join", func() error {
-		stop()
-		<-done
-		return nil
-	})
 }
 
 func measureStorageServer(page *metrics.Page, s *storage.Server) {

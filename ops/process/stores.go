@@ -1,6 +1,9 @@
 package process
 
 import (
+	"context"
+	"net"
+
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/pairdb/coordinator/backends"
@@ -22,21 +25,31 @@ func storeOptions(cfg *config.Config, protection *guard, state *health.Health, l
 	if p := cfg.Metadata.Postgres; p != nil {
 		o.Postgres = p.Options()
 	}
-	if b := cfg.Idempotency.Badger; b != nil {
+	if previous := cfg.Idempotency.Previous; previous != nil {
+		o.Previous = new(o)
+		chooseIdempotency(o.Previous, previous, protection.DialRedis["previous_idempotency"])
+	}
+	chooseIdempotency(&o, &cfg.Idempotency, protection.DialRedis["idempotency"])
+	return o
+}
+
+// chooseIdempotency adds an idempotency store to the options, which already have the TTL and the callback for warnings.
+func chooseIdempotency(o *backends.Options, store *config.Idempotency, dial func(context.Context, string, string) (net.Conn, error)) {
+	ttl, warn := o.IdempotencyTTL, o.Lost
+	if b := store.Badger; b != nil {
 		o.Badger = new(*b)
 		o.Badger.TTL, o.Badger.Sync, o.Badger.Warn = ttl, true, warn
 	}
-	if p := cfg.Idempotency.Postgres; p != nil {
+	if p := store.Postgres; p != nil {
 		o.PostgresIdempotency = &postgres.IdempotencyOptions{TTL: ttl, Warn: warn}
 		if !p.URL.Empty() {
 			o.IdempotencyDatabase = p.Options()
 		}
 	}
-	if r := cfg.Idempotency.Redis; r != nil {
+	if r := store.Redis; r != nil {
 		o.Redis = new(*r)
-		o.Redis.TTL, o.Redis.Dial, o.Redis.Warn = ttl, protection.DialRedis, warn
+		o.Redis.TTL, o.Redis.Dial, o.Redis.Warn = ttl, dial, warn
 	}
-	return o
 }
 
 // products names the product behind each store, for operators.
@@ -46,6 +59,8 @@ func products(cfg *config.Config) map[string]string {
 		names["metadata"] = "Postgres"
 	}
 	switch {
+	case cfg.Idempotency.Cluster:
+		delete(names, "idempotency")
 	case cfg.Idempotency.Redis != nil:
 		names["idempotency"] = "Redis"
 	case cfg.Idempotency.Postgres != nil:
@@ -74,7 +89,9 @@ func measureStores(page *metrics.Set, current func() *backends.Stores) {
 		_, bytes := current().Metadata.Traffic()
 		return uint64(bytes)
 	})
-	page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", func() uint64 { return current().Watched.Losses() })
+	if s.Watched != nil {
+		page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", func() uint64 { return current().Watched.Losses() })
+	}
 	if store, ok := s.Metadata.(*postgres.Store); ok {
 		page.Pool("metadata", store.PoolStats)
 	}

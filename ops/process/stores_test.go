@@ -226,7 +226,7 @@ func TestRedisOverTLS(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := redis.Open(redis.Options{Addresses: cfg.Idempotency.Redis.Addresses, Dial: g.DialRedis, MaxRetries: -1, Timeout: 5 * time.Second})
+		s, err := redis.Open(redis.Options{Addresses: cfg.Idempotency.Redis.Addresses, Dial: g.DialRedis["idempotency"], MaxRetries: -1, Timeout: 5 * time.Second})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -112,6 +112,7 @@ func goodRequests() map[string]proto.Message {
 		"GetStatus":               &coordinatorpb.GetStatusRequest{},
 		"ListCoordinators":        &coordinatorpb.ListCoordinatorsRequest{},
 		"GetUpgradeStatus":        &coordinatorpb.GetUpgradeStatusRequest{},
+		"SwitchIdempotencyStore":  &coordinatorpb.SwitchIdempotencyStoreRequest{},
 		"FinishUpgrade":           &coordinatorpb.FinishUpgradeRequest{},
 		"BeginBackup":             &coordinatorpb.BeginBackupRequest{},
 		"EndBackup":               &coordinatorpb.EndBackupRequest{Snapshot: []byte(`{"mark":{"snapshot":1},"ring":[{}]}`)},

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
@@ -122,9 +123,10 @@ func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusReque
 		MetadataRestorations: status.Catalog.Restorations,
 		ClusterVersion:       uint32(coord.ClusterVersionOf(status.Epoch)),
 		TargetClusterVersion: uint32(status.TargetVersion),
+		Idempotency:          storesMessage(&status.Idempotency),
 		LastBackupAt:         status.LastBackup,
 	}
-	if err := status.Catalog.Diverged; err != nil {
+	if err := cmp.Or(status.Catalog.Diverged, status.Catalog.Fenced); err != nil {
 		resp.DivergedReason = err.Error()
 	}
 	for _, keyspace := range status.Catalog.Unrecorded {
@@ -177,6 +179,21 @@ func (s *service) FinishUpgrade(ctx context.Context, _ *coordinatorpb.FinishUpgr
 		return nil, err
 	}
 	return &coordinatorpb.FinishUpgradeResponse{ClusterVersion: uint32(u.Current), Raised: raised}, nil
+}
+
+func (s *service) SwitchIdempotencyStore(ctx context.Context, req *coordinatorpb.SwitchIdempotencyStoreRequest) (*coordinatorpb.SwitchIdempotencyStoreResponse, error) {
+	names, changed, err := s.admin.Engine().SwitchIdempotency(ctx, req.GetDiscardRecords())
+	if err != nil {
+		return nil, err
+	}
+	return &coordinatorpb.SwitchIdempotencyStoreResponse{Stores: storesMessage(&names), Changed: changed}, nil
+}
+
+func storesMessage(s *coord.IdempotencyStores) *coordinatorpb.IdempotencyStores {
+	if s.Current.ID == "" {
+		return nil
+	}
+	return &coordinatorpb.IdempotencyStores{Current: s.Current.Place, Previous: s.Previous.Place, RemainingSeconds: int64(s.Remaining.Seconds())}
 }
 
 func nodeMessage(n *coord.NodeState) *coordinatorpb.StorageNodeInfo {

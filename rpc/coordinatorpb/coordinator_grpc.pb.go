@@ -69,6 +69,7 @@ const (
 	CoordinatorService_ListCoordinators_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/ListCoordinators"
 	CoordinatorService_GetUpgradeStatus_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/GetUpgradeStatus"
 	CoordinatorService_FinishUpgrade_FullMethodName           = "/pairdb.coordinator.v1.CoordinatorService/FinishUpgrade"
+	CoordinatorService_SwitchIdempotencyStore_FullMethodName  = "/pairdb.coordinator.v1.CoordinatorService/SwitchIdempotencyStore"
 	CoordinatorService_Explain_FullMethodName                 = "/pairdb.coordinator.v1.CoordinatorService/Explain"
 	CoordinatorService_BeginBackup_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/BeginBackup"
 	CoordinatorService_EndBackup_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/EndBackup"
@@ -190,6 +191,10 @@ type CoordinatorServiceClient interface {
 	// builds cannot run afterwards. It fails with UPGRADE_BLOCKED, and changes nothing, if a
 	// process is older or does not respond, or during a migration. It can be repeated.
 	FinishUpgrade(ctx context.Context, in *FinishUpgradeRequest, opts ...grpc.CallOption) (*FinishUpgradeResponse, error)
+	// SwitchIdempotencyStore makes the store in the idempotency block of the coordinator that
+	// responds the store of the cluster. The former store must be its previous_idempotency,
+	// or the call fails with MIGRATION_CONFLICT. It can be repeated.
+	SwitchIdempotencyStore(ctx context.Context, in *SwitchIdempotencyStoreRequest, opts ...grpc.CallOption) (*SwitchIdempotencyStoreResponse, error)
 	// Explain returns where a key is stored and what an operation on it would do now. It
 	// does not carry out the operation, and asks storage nodes only whether the key is locked.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
@@ -639,6 +644,16 @@ func (c *coordinatorServiceClient) FinishUpgrade(ctx context.Context, in *Finish
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) SwitchIdempotencyStore(ctx context.Context, in *SwitchIdempotencyStoreRequest, opts ...grpc.CallOption) (*SwitchIdempotencyStoreResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SwitchIdempotencyStoreResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_SwitchIdempotencyStore_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ExplainResponse)
@@ -821,6 +836,10 @@ type CoordinatorServiceServer interface {
 	// builds cannot run afterwards. It fails with UPGRADE_BLOCKED, and changes nothing, if a
 	// process is older or does not respond, or during a migration. It can be repeated.
 	FinishUpgrade(context.Context, *FinishUpgradeRequest) (*FinishUpgradeResponse, error)
+	// SwitchIdempotencyStore makes the store in the idempotency block of the coordinator that
+	// responds the store of the cluster. The former store must be its previous_idempotency,
+	// or the call fails with MIGRATION_CONFLICT. It can be repeated.
+	SwitchIdempotencyStore(context.Context, *SwitchIdempotencyStoreRequest) (*SwitchIdempotencyStoreResponse, error)
 	// Explain returns where a key is stored and what an operation on it would do now. It
 	// does not carry out the operation, and asks storage nodes only whether the key is locked.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
@@ -963,6 +982,9 @@ func (UnimplementedCoordinatorServiceServer) GetUpgradeStatus(context.Context, *
 }
 func (UnimplementedCoordinatorServiceServer) FinishUpgrade(context.Context, *FinishUpgradeRequest) (*FinishUpgradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FinishUpgrade not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) SwitchIdempotencyStore(context.Context, *SwitchIdempotencyStoreRequest) (*SwitchIdempotencyStoreResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SwitchIdempotencyStore not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) Explain(context.Context, *ExplainRequest) (*ExplainResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Explain not implemented")
@@ -1647,6 +1669,24 @@ func _CoordinatorService_FinishUpgrade_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_SwitchIdempotencyStore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SwitchIdempotencyStoreRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).SwitchIdempotencyStore(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_SwitchIdempotencyStore_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).SwitchIdempotencyStore(ctx, req.(*SwitchIdempotencyStoreRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_Explain_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ExplainRequest)
 	if err := dec(in); err != nil {
@@ -1886,6 +1926,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FinishUpgrade",
 			Handler:    _CoordinatorService_FinishUpgrade_Handler,
+		},
+		{
+			MethodName: "SwitchIdempotencyStore",
+			Handler:    _CoordinatorService_SwitchIdempotencyStore_Handler,
 		},
 		{
 			MethodName: "Explain",

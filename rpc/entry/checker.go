@@ -107,7 +107,7 @@ func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update
 		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
 	}
 	request := coord.UpdateRequest{
-		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, update),
+		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, r.IdempotencyKey, update),
 		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
 	}
 	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds, r.TTL)...)

@@ -97,6 +97,7 @@ var verdicts = [...]verdict{
 	{coord.ErrShuttingDown, Unavailable, "SHUTTING_DOWN", ""},
 	{errStarting, Unavailable, "STARTING", ""},
 	{coord.ErrNoQuorum, Unavailable, "QUORUM_NOT_REACHED", ""},
+	{coord.ErrOtherIdempotencyStore, Unavailable, "IDEMPOTENCY_UNAVAILABLE", ""},
 	{coord.ErrIdempotencyUnavailable, Unavailable, "IDEMPOTENCY_UNAVAILABLE", ""},
 	{coord.ErrMetadataUnavailable, Unavailable, "METADATA_UNAVAILABLE", ""},
 	{coord.ErrReplicaRejected, Unavailable, "QUORUM_NOT_REACHED", "node"},
@@ -159,6 +160,8 @@ func (v verdict) message(err error, requestID string) string {
 		return "internal error; the coordinator's log has the details under request id " + requestID
 	case v.kind == coord.ErrKeyNotFound:
 		return coord.ErrKeyNotFound.Error()
+	case v.kind == coord.ErrOtherIdempotencyStore:
+		return v.kind.Error() + `; "coordinator status" names both`
 	case v.kind == coord.ErrMetadataUnavailable, v.kind == coord.ErrIdempotencyUnavailable:
 		return v.kind.Error() + "; the coordinator's log says why"
 	}

@@ -51,6 +51,8 @@ type Options struct {
 	MaxHeldBytes int64
 	// TenantLimits apply where a tenant's record sets no limit. A field of 0 means no limit.
 	TenantLimits coord.TenantLimits
+	// RecordsCount is set if the storage nodes keep the idempotency records, which then count in a quota like receipts.
+	RecordsCount bool
 	// MaxTenants is how many tenants have separate limits at once (default 10,000). Further tenants share one set.
 	MaxTenants int
 

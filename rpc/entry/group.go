@@ -49,7 +49,7 @@ func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	if err == nil && !readOnly && !r.Delete {
 		err = check.Value(r.Value, p.gate.opts.MaxValue)
 		p.demand.Bytes += len(r.Value)
-		for resource, bytes := range mostGrowth(r.Key, len(r.Value), false) {
+		for resource, bytes := range p.gate.Checker.withRecord(mostGrowth(r.Key, len(r.Value), false), r.IdempotencyKey, false) {
 			p.growth[resource] += bytes
 		}
 	}

@@ -110,7 +110,7 @@ func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.Up
 	b.Method = WriteKey
 	request := coord.UpdateRequest{
 		Tenant: r.Tenant, Key: r.Name, Lease: true, NeedsValue: true,
-		Update: g.Checker.withinLimits(r.Tenant, coord.LeaseKey(r.Name), leaseUpdate(update)),
+		Update: g.Checker.withinLimits(r.Tenant, coord.LeaseKey(r.Name), "", leaseUpdate(update)),
 		Level:  coord.Quorum, Deadline: b.Began.Add(g.opts.WriteTimeout),
 	}
 	g.startUpdate(ctx, &b.Operation, &KeyRequest{Tenant: r.Tenant, Key: r.Name, SkipQuota: true, renewsLease: renewal}, request, "", b, checkLease(r.Tenant, r.Name, r.Holder))

@@ -79,6 +79,7 @@ var methods = []*Method{
 	{Name: "GetStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 	{Name: "GetUpgradeStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 	{Name: "FinishUpgrade", Operation: OperationAdmin, access: accessAdmin},
+	{Name: "SwitchIdempotencyStore", Operation: OperationAdmin, access: accessAdmin},
 	{Name: "ListCoordinators", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 }
 

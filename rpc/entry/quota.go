@@ -47,6 +47,17 @@ func mostGrowth(key string, bytes int, deletes bool) limit.Need {
 	return need
 }
 
+// recordBytes is about what the idempotency record of a request on one key adds to a tenant's storage.
+const recordBytes = 192
+
+// withRecord adds a request's idempotency record to need. A deletion needs no room, so that a tenant can free space.
+func (c *Checker) withRecord(need limit.Need, idempotencyKey string, deletes bool) limit.Need {
+	if c.opts.RecordsCount && idempotencyKey != "" && !deletes {
+		need[limit.Records] += recordBytes
+	}
+	return need
+}
+
 // payment is how much of the storage quota one request has been charged. The request's function may run several times.
 type payment struct{ paid limit.Need }
 
@@ -68,7 +79,7 @@ func (p *payment) raise(l *limit.Limiter, tenant string, need limit.Need) error 
 
 // withinLimits wraps update, so that the value size limit and the tenant's quota apply to the computed value.
 // A violation leaves the key unchanged and becomes the response. A change that needs no more space always passes.
-func (c *Checker) withinLimits(tenant, key string, update coord.UpdateFunc) coord.UpdateFunc {
+func (c *Checker) withinLimits(tenant, key, idempotencyKey string, update coord.UpdateFunc) coord.UpdateFunc {
 	var quota payment
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		next, response := update(found, now)
@@ -77,7 +88,10 @@ func (c *Checker) withinLimits(tenant, key string, update coord.UpdateFunc) coor
 			text := fmt.Sprintf("the value would have %d bytes, want at most %d", len(next.Value), c.opts.MaxValue)
 			return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
 		}
-		need := growth(key, &found, &next)
+		need := c.withRecord(growth(key, &found, &next), idempotencyKey, next.Kind == coord.MutationDelete)
+		if _, rejected := response.(*rejectedError); rejected && need[limit.Records] > 0 {
+			need[limit.Records] += int64(len(EncodeResponse(response))) // The record of a failed condition contains the current value.
+		}
 		if found.Exists && found.Value == nil && len(next.Value) <= coord.ShortValueBytes {
 			need[limit.Data] = min(need[limit.Data], 0) // Only values above ShortValueBytes go unfetched, so the new value is shorter and adds no data.
 		}
@@ -93,7 +107,7 @@ func (c *Checker) withinLimits(tenant, key string, update coord.UpdateFunc) coor
 func (g *Gate) prepareQuota(r *KeyRequest, update *coord.UpdateRequest) {
 	update.NeedsValue = update.NeedsValue || len(r.Value) > coord.ShortValueBytes
 	if !r.SkipQuota && !r.Delete {
-		g.limiter.Prepare(r.Tenant, mostGrowth(r.Key, len(r.Value)+r.OtherBytes, false))
+		g.limiter.Prepare(r.Tenant, g.Checker.withRecord(mostGrowth(r.Key, len(r.Value)+r.OtherBytes, false), r.IdempotencyKey, false))
 	}
 }
 
@@ -119,7 +133,8 @@ func (r *replacement) Found(current coord.ReadResult, err error) {
 		if r.write.Delete {
 			next.Kind = coord.MutationDelete
 		}
-		err = r.gate.limiter.Store(r.write.Tenant, growth(r.write.Key, &coord.State{Exists: err == nil, Value: current.Value}, &next))
+		need := growth(r.write.Key, &coord.State{Exists: err == nil, Value: current.Value}, &next)
+		err = r.gate.limiter.Store(r.write.Tenant, r.gate.Checker.withRecord(need, r.write.IdempotencyKey, r.write.Delete))
 	}
 	if err != nil && r.write.IdempotencyKey == "" {
 		r.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})

@@ -27,9 +27,9 @@ const quotaSlack = 10
 const (
 	// Data is the size of the live keys and values, and may reach the quota.
 	Data = iota
-	// Records is the size of leases and of transactions' idempotency records, and may reach max(quota, minAllowance).
+	// Records is the size of leases, receipts and idempotency records, and may reach max(quota, minAllowance).
 	Records
-	// Names is the size of tombstones, leases and transactions' idempotency records, and may reach namesFactor times
+	// Names is the size of tombstones, leases, receipts and idempotency records, and may reach namesFactor times
 	// max(quota, minAllowance). A new key is charged for its tombstone at once, because the later deletion must not fail.
 	Names
 	// Locks is the size of tombstones, which locking an absent key leaves. A transaction may lock keys that may be
@@ -84,7 +84,7 @@ func (q *quota) lacks(quota int64, need Need) int {
 
 // rejection returns the error that tells a client which part of the quota is full.
 func (q *quota) rejection(quota int64, resource int) error {
-	what, advice := "leases and receipts of transactions", "release leases, wait for receipts to expire,"
+	what, advice := "leases and receipts for idempotency keys", "release leases, wait for receipts to expire,"
 	switch resource {
 	case Data:
 		what, advice = "keys and values", "delete keys"

@@ -261,7 +261,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 	}
 	resp, err := unary(ctx, c, "scan", c.waits(), c.stub.Scan, &storagepb.ScanRequest{
 		Keyspace: req.Keyspace, Prefix: req.Prefix, After: positionMessage(req.After), Limit: uint32(req.Limit),
-		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span), DeadFor: int64(req.DeadFor),
+		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span), DeadFor: int64(req.DeadFor), ReceiptTtl: int64(req.ReceiptTTL),
 		Since: momentMessage(req.Since), Unchanged: req.Unchanged, ValueBytes: uint32(req.ValueBytes), Snapshot: uint64(req.Snapshot),
 		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
 	})

@@ -279,7 +279,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 	defer end()
 	page, err := s.server.opts.Replica.Scan(ctx, coord.ScanRequest{
 		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span), Keyspace: req.Keyspace, Prefix: req.Prefix,
-		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor), Limit: int(req.Limit),
+		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor), ReceiptTTL: time.Duration(req.ReceiptTtl), Limit: int(req.Limit),
 		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes), Snapshot: coord.SnapshotID(req.Snapshot),
 		Order: coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
 	})

@@ -55,8 +55,8 @@ func (l backlogTable) total() (hints, size int64) {
 // whose hints were lost. Such transactions run one after the other, even across coordinators.
 func (s *Store) updateBacklogs(ctx context.Context, doing string, f func(Tx, backlogTable) error) error {
 	return s.update(ctx, doing, func(tx Tx) error {
-		if s.dialect.LockHints != "" {
-			if err := tx.Exec(s.dialect.LockHints); err != nil {
+		if s.dialect.LockHints != nil {
+			if err := tx.Exec(s.dialect.LockHints()); err != nil {
 				return fmt.Errorf("lock the hints: %w", err)
 			}
 		}

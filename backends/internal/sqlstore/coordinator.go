@@ -10,8 +10,9 @@ import (
 
 // Announce implements coord.Metadata, and also removes all expired announcements.
 func (s *Store) Announce(ctx context.Context, self coord.RunningCoordinator, ttl time.Duration) error {
-	return s.update(ctx, fmt.Sprintf("announce coordinator %q", self.Writer.ID), func(tx Tx) error {
-		if err := tx.Exec(`INSERT INTO coordinators (node_id, incarnation, version, started_at, grpc_address, ops_address, ends,
+	doing := fmt.Sprintf("announce coordinator %q", self.Writer.ID)
+	err := s.update(ctx, doing, func(tx Tx) error {
+		return tx.Exec(`INSERT INTO coordinators (node_id, incarnation, version, started_at, grpc_address, ops_address, ends,
 			oldest_cluster_version, newest_cluster_version)
 			SELECT $1, $2, $3, $4, $5, $6, now + $7, $8, $9 FROM (SELECT `+s.dialect.Now+` AS now) AS clock WHERE true
 			ON CONFLICT (node_id) DO UPDATE SET incarnation = excluded.incarnation, version = excluded.version, started_at = excluded.started_at,
@@ -19,11 +20,13 @@ func (s *Store) Announce(ctx context.Context, self coord.RunningCoordinator, ttl
 			oldest_cluster_version = excluded.oldest_cluster_version, newest_cluster_version = excluded.newest_cluster_version
 			WHERE coordinators.incarnation <= excluded.incarnation`,
 			self.Writer.ID, int64(self.Writer.Incarnation), self.Version, self.StartedAt.Unix(), self.GRPCAddress, self.OpsAddress, int64(ttl),
-			int64(self.Supports.Oldest), int64(self.Supports.Newest)); err != nil {
-			return err
-		}
-		return tx.Exec("DELETE FROM coordinators WHERE ends <= " + s.dialect.Now)
+			int64(self.Supports.Oldest), int64(self.Supports.Newest))
 	})
+	if err != nil {
+		return err
+	}
+	// After an outage all announcements have expired. In one transaction, each coordinator would hold its own row and wait for the other rows.
+	return s.update(ctx, doing, func(tx Tx) error { return tx.Exec("DELETE FROM coordinators WHERE ends <= " + s.dialect.Now) })
 }
 
 // Coordinators implements coord.Metadata.

@@ -27,6 +27,7 @@ type Service struct {
 	kv      *kv.Executor
 	locks   kv.Locks
 	last    atomic.Int64 // last is when the last recorded backup began, in Unix seconds.
+	unsaved atomic.Int64 // unsaved is like last, for a backup that the metadata store has missed, or 0.
 	pause   atomic.Int64 // pause is the time.Duration for which the last cut has held the commits.
 	lost    atomic.Uint64
 }

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -20,6 +21,8 @@ type Options struct {
 	Interval time.Duration
 	// Restored is called after the metadata store has been restored from the storage nodes.
 	Restored func(coord.Recovery)
+	// Learned receives the topology after each read without the metadata store, and the ids of the tenants that have changed.
+	Learned func(t coord.Topology, changed []string) error
 	// Supports is the range of cluster versions that this build supports. Outdated is called once if the cluster
 	// turns out to have a newer version.
 	Supports coord.ClusterVersions
@@ -32,21 +35,25 @@ type Options struct {
 // nodes. All other methods go straight to the store. Catalog is safe for concurrent use.
 type Catalog struct {
 	coord.Metadata
-	guard   *versionGuard // guard is the embedded Metadata, with its concrete type.
+	fence   *fence        // fence is the embedded Metadata, with its concrete type.
+	guard   *versionGuard // guard is the store behind the fence.
+	leads   leads
+	former  predecessor
 	options Options
 	memory  memory
 
 	wake         chan struct{} // wake (capacity 1) makes Run compare the metadata store with the storage nodes now.
 	escalation   chan struct{} // escalation is a lock (capacity 1) that allows one Catalog.escalate at a time.
 	restorations atomic.Uint64
-	outage       atomic.Bool // outage is set if the last AcquireLease has failed, so the metadata store may be down.
+	outage       atomic.Bool // outage is set if a call has failed since the last successful AcquireLease, so the metadata store may be down.
 }
 
-// New returns a Catalog. loaded is the topology that was just read from the store.
-func New(loaded coord.Topology, options Options) *Catalog {
+// New returns a Catalog, whose first call must be Load.
+func New(options Options) *Catalog {
 	guard := &versionGuard{Metadata: options.Store, supports: options.Supports, outdated: options.Outdated}
-	c := &Catalog{Metadata: guard, guard: guard, options: options, wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1)}
-	c.memory.seen = state{topology: loaded, tenants: map[string]coord.TenantRecord{}}
+	outer := &fence{Metadata: guard}
+	c := &Catalog{Metadata: outer, fence: outer, guard: guard, options: options, wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1)}
+	c.memory.seen = state{tenants: map[string]coord.TenantRecord{}}
 	c.memory.replicated = map[string]bool{}
 	return c
 }
@@ -86,7 +93,7 @@ func (c *Catalog) compareAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.majority(&r.stored.topology, false)
+	return cmp.Or(c.checkFounded(&r.stored.topology), r.majority(&r.stored.topology, false))
 }
 
 // Compare makes Run check the topology and all tenant records against the storage nodes now.
@@ -125,16 +132,20 @@ func (c *Catalog) Notice(event coord.MetadataEvent) {
 func (c *Catalog) Stats() coord.CatalogStats {
 	c.memory.mu.Lock()
 	defer c.memory.mu.Unlock()
-	return coord.CatalogStats{Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Unrecorded: c.memory.unrecorded}
+	return coord.CatalogStats{
+		Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Unrecorded: c.memory.unrecorded,
+		Fenced: errorIn(&c.fence.reason), NotFounded: errorIn(&c.leads.awaited),
+	}
 }
 
-// memory holds the newest topology and tenant records that this coordinator has seen in the metadata store.
+// memory holds the newest topology and tenant records that this coordinator has seen in the metadata store or on the nodes.
 type memory struct {
 	mu         sync.Mutex
 	seen       state
 	offered    coord.TopologyStamp // offered identifies the last topology that was sent to the storage nodes.
 	replicated map[string]bool     // replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record.
 	complete   bool                // complete is set once all tenant records were compared with a majority of the nodes.
+	checked    time.Time           // checked is when dueForCheck has last returned true.
 	diverged   error
 	unrecorded []string
 }

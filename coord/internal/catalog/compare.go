@@ -21,9 +21,11 @@ const (
 
 // comparison collects the newest topology and tenant records that this coordinator or any storage node knows.
 type comparison struct {
-	known     state
-	reached   []reply             // reached has the storage nodes' latest replies, with their topologies and tenant records.
-	consulted coord.TopologyStamp // consulted identifies the last topology whose nodes were asked for a newer one.
+	known        state
+	reached      []reply             // reached has the storage nodes' latest replies, with their topologies and tenant records.
+	consulted    coord.TopologyStamp // consulted identifies the last topology whose nodes were asked for a newer one.
+	consultation *round              // consultation is the exchange with those nodes.
+	sought       bool                // sought is set once the configured nodes were asked for a cluster.
 }
 
 // compare exchanges the topology and the tenant records in s with the storage nodes, and restores the metadata store
@@ -45,10 +47,14 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 		}
 		foreign := k.known.topology.Stamp().Foreign(stored.topology.Stamp())
 		switch lost := foreign || k.known.ahead(&stored); {
+		case stored.topology.Version == 0 && k.known.topology.Version == 0 && !k.sought && c.leads.any():
+			err = c.seek(ctx, p, &k)
+		case otherStore(&k.known.topology, &stored.topology) && k.known.topology.Stamp().After(stored.topology.Stamp()):
+			return nil, c.fenceOff(ctx, replacedStore)
 		case lost && !s.all:
 			err = c.escalate(ctx, p, k, restorations)
 			k = comparison{known: c.memory.recall(s)}
-		case foreign && len(k.known.tenants) == 0:
+		case foreign && len(k.known.tenants) == 0 && !k.sought:
 			// The metadata store holds another cluster. Its topology is adopted, as the former cluster had no tenants.
 			k.known.topology = stored.topology
 		case foreign && len(stored.tenants) > 0:
@@ -56,12 +62,13 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 				" check the metadata block of the configuration, and restart the coordinator", coord.ErrDiverged, stored.topology.Cluster, k.known.topology.Cluster))
 		case lost && k.consulted != k.known.topology.Stamp():
 			err = c.consult(ctx, p, &k, &stored)
+		case lost && c.refills(&k.known.topology, &stored.topology):
+			err = c.refill(ctx, &k, &stored)
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
 		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp():
 			// The stored topology has not changed since the last exchange with the nodes, so that exchange is the result.
-			c.memory.note(last)
-			return last, nil
+			return c.accept(last), nil
 		default:
 			if last, err = c.exchange(ctx, s, stored, p); err != nil {
 				return nil, err
@@ -69,8 +76,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			if epoch, disputed := k.absorb(last); disputed {
 				err, last = c.arbitrate(ctx, k, last, epoch), nil
 			} else if !k.known.ahead(&stored) {
-				c.memory.note(last)
-				return last, nil
+				return c.accept(last), nil
 			}
 		}
 		if err != nil && !errors.Is(err, coord.ErrMigrationConflict) {
@@ -78,6 +84,17 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 		}
 	}
 	return nil, fmt.Errorf("%w: the catalog changed %d times while it was compared", coord.ErrMetadataUnavailable, maxSteps)
+}
+
+// accept records an exchange in which no node had anything newer than the metadata store, and returns r.
+func (c *Catalog) accept(r *round) *round {
+	c.memory.note(r)
+	c.fence.reason.Store(nil)
+	if r.stored.topology.Version > 0 {
+		c.former.set(&r.stored.topology, true)
+		c.leads.awaited.Store(nil)
+	}
+	return r
 }
 
 // escalate compares all tenant records with the nodes, after a narrower check has shown that the metadata store has
@@ -93,7 +110,7 @@ func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, res
 	if c.restorations.Load() != restorations {
 		return nil
 	}
-	k := comparison{known: c.memory.recall(everything), reached: part.reached}
+	k := comparison{known: c.memory.recall(everything), reached: part.reached, sought: part.sought}
 	if part.known.topology.Stamp().After(k.known.topology.Stamp()) {
 		k.known.topology = part.known.topology
 	}
@@ -115,7 +132,7 @@ func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored
 	}
 	k.consulted = k.known.topology.Stamp()
 	r, err := c.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
-	if err == nil {
+	if k.consultation = r; err == nil {
 		k.absorb(r) // Two rings that claim one epoch are dealt with later, after the metadata store is restored.
 	}
 	return err
@@ -154,22 +171,35 @@ func (k *comparison) candidates(r *round) []*coord.Topology {
 // holds is issued again, above the given epoch. Without such a ring, arbitrate fails with ErrDiverged, unless the
 // store has changed since r began, which may explain the nodes' epoch.
 func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch uint64) error {
-	stored, candidates := &r.stored.topology, k.candidates(r)
-	for _, t := range candidates {
-		ring := t.Stamp()
-		have, need := r.count(t, true, func(r *reply) bool { return r.err == nil && r.Stamp.Epoch == ring.Epoch && !r.Stamp.Conflicts(ring) })
-		if t.Epoch == stored.Epoch && have >= max(need, 1) {
-			winner, _ := newestOf(slices.DeleteFunc(slices.Clone(candidates), func(o *coord.Topology) bool { return o.Stamp().Conflicts(ring) }))
-			k.known.topology = topology.Reissued(winner, epoch)
-			_, err := c.restore(ctx, k.restoration(&r.stored), &r.stored)
-			return err
-		}
+	stored := &r.stored.topology
+	if winner := k.winner(r, true); winner != nil && otherStore(winner, stored) {
+		return c.fenceOff(ctx, replacedStore)
+	} else if winner != nil {
+		k.known.topology = topology.Reissued(winner, epoch)
+		_, err := c.restore(ctx, k.restoration(&r.stored), &r.stored)
+		return err
 	}
-	if now, err := c.Metadata.Topology(ctx); err != nil || now.Version != stored.Version {
+	if now, err := c.guard.Topology(ctx); err != nil || now.Version != stored.Version {
 		return err
 	}
 	return c.memory.diverge(fmt.Errorf("%w: it has epoch %d, the nodes have seen another ring at epoch %d, and no majority confirms either;"+
 		" start the nodes that are down, or name those with the right ring in: coordinator recover HOST:PORT", coord.ErrDiverged, stored.Epoch, epoch))
+}
+
+// winner returns the newest topology with the ring that a majority holds at the epoch of r, or nil. For forRing, see round.count.
+func (k *comparison) winner(r *round, forRing bool) *coord.Topology {
+	candidates := k.candidates(r)
+	for _, t := range candidates {
+		ring := t.Stamp()
+		have, need := r.count(t, forRing, func(r *reply) bool {
+			return (r.err == nil || errors.Is(r.err, coord.ErrFenced)) && r.Stamp.Epoch == ring.Epoch && !r.Stamp.Conflicts(ring)
+		})
+		if t.Epoch == r.stored.topology.Epoch && have >= max(need, 1) {
+			newest, _ := newestOf(slices.DeleteFunc(candidates, func(o *coord.Topology) bool { return o.Stamp().Conflicts(ring) }))
+			return newest
+		}
+	}
+	return nil
 }
 
 // newestOf returns the newest topology, and whether another candidate has a different ring at the same epoch.
@@ -200,12 +230,7 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 	for _, m := range next.Migrations {
 		// The topology may show a new replication factor that the tenant's record lacks, so the record is updated to match.
 		k.known.learn(stored.tenants[m.Tenant])
-		record := k.known.tenants[m.Tenant]
-		if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted && record.Since <= m.Joint &&
-			record.Covers(m.Keyspace) && !record.Deletes(m.Keyspace) {
-			record.ReplicationFactor, record.Since = m.To, m.Joint+1
-			k.known.learn(record)
-		}
+		k.known.learn(resized(k.known.tenants[m.Tenant], &m))
 	}
 	return coord.Restoration{Replaces: stored.topology.Version, Topology: next, Tenants: k.known.beyond(stored)}
 }

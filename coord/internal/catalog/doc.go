@@ -7,6 +7,8 @@
 //     So the nodes that acknowledge a write also know where the write belongs.
 //   - A new epoch or tenant record is decided only after a majority of the members has
 //     shown that the majority holds what the store has, and nothing newer.
+//   - A change is acknowledged only after a majority has stored the change (but see exempt).
+//     So Load and Reader, which read from a majority while the store is down, cannot miss the change.
 //   - Records only move forward: a tenant is removed by a later record that says so,
 //     never by absence.
 //
@@ -21,5 +23,10 @@
 // epoch. Without such a majority the catalog has diverged: changes fail until more nodes
 // respond, or an operator chooses with Recover.
 //
-// The command "go test ./ops/test/cluster ./ops/test/upgrade" tests this package.
+// The topology names the one store that may order changes. An empty store is filled only after a
+// majority holds a new epoch that names the store. Every change through the former store meets a
+// node of that majority, and fails. The epoch is thus a fencing token (Burrows, "The Chubby lock
+// service", 2006, section 2.4).
+//
+// The command "go test ./ops/test/cluster ./ops/test/refill ./ops/test/upgrade" tests this package.
 package catalog

@@ -11,6 +11,7 @@ import (
 
 // Recover fills an empty or outdated metadata store from storage nodes, of which only Host and Port need to be set.
 // All the nodes must respond. The nodes' newest topology is used, even if the store has another ring at that epoch.
+// A store that is not the cluster's becomes the cluster's, which fences the former store.
 // If the argument plan is true, Recover only reports what would be done.
 func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	k, epoch, err := c.survey(ctx, nodes)
@@ -26,6 +27,10 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	case found.Foreign(old) && len(stored.tenants) > 0:
 		return coord.Recovery{}, fmt.Errorf("%w: the nodes belong to cluster %s, but the metadata store has tenants of cluster %s; use an empty store",
 			coord.ErrMigrationConflict, found.Cluster, old.Cluster)
+	case k.known.topology.Store != "" && k.known.topology.Store != stored.topology.Store:
+		if err := c.takeOver(ctx, &k, &stored, epoch, plan); err != nil {
+			return coord.Recovery{}, err
+		}
 	case found.Conflicts(old), c.Stats().Diverged != nil && found.Epoch >= old.Epoch, epoch > found.Epoch && (found.Foreign(old) || epoch > old.Epoch):
 		k.known.topology = topology.Reissued(&k.known.topology, epoch)
 	}
@@ -44,6 +49,35 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	return result, err
 }
 
+// takeOver gives k a topology that names the metadata store, above every epoch of that store and of the members.
+func (c *Catalog) takeOver(ctx context.Context, k *comparison, stored *state, epoch uint64, plan bool) (err error) {
+	id := stored.topology.Store
+	for step := 0; !plan && step < maxSteps && k.consulted != k.known.topology.Stamp(); step++ {
+		// The named nodes may lag. The store is left out, because a fenced store's topology must not reach the nodes.
+		named := k.reached
+		if err := c.consult(ctx, decisive, k, new(state)); err != nil {
+			return err
+		}
+		k.reached = named
+	}
+	if stored.topology.Cluster == k.known.topology.Cluster {
+		epoch = max(epoch, stored.topology.Epoch)
+	}
+	if id == "" && !plan {
+		id, err = c.identity(ctx)
+	}
+	next := topology.Reissued(&k.known.topology, epoch)
+	if r := k.consultation; r != nil && stored.topology.Version == 0 && epoch <= k.known.topology.Epoch {
+		// Another coordinator may be refilling the same store. Both must issue the same ring, or the nodes could split.
+		if _, disputed := (&comparison{known: k.known}).absorb(r); !disputed {
+			next.TenantsEpoch = k.known.topology.TenantsEpoch
+		}
+	}
+	next.Store = id
+	k.known.topology = next
+	return err
+}
+
 // survey reads the topology and all tenant records from each node. epoch is the highest epoch that a node has seen.
 func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comparison, epoch uint64, err error) {
 	k.known.tenants = map[string]coord.TenantRecord{}
@@ -53,12 +87,16 @@ func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comp
 		if err != nil {
 			return k, 0, fmt.Errorf("%w: no storage node responds at %s; check the address, or leave out a node that is down: %w", coord.ErrNoQuorum, n.Address(), err)
 		}
-		if k.reached = append(k.reached, r); len(r.tenants) == 0 || r.topology == nil {
-			continue // A node without tenants or a topology is ignored: its disk may be new.
+		k.reached = append(k.reached, r)
+	}
+	tenants := slices.ContainsFunc(k.reached, func(r reply) bool { return len(r.tenants) > 0 })
+	for _, r := range k.reached {
+		if !r.belongs() || tenants && len(r.tenants) == 0 {
+			continue // The node's disk may be new, and may have joined the empty store.
 		}
 		if topologies = append(topologies, r.topology); r.Stamp.Cluster != topologies[0].Cluster {
 			return k, 0, fmt.Errorf("%w: the node at %s belongs to cluster %s, others to cluster %s; name the nodes of one cluster",
-				coord.ErrInvalidRequest, n.Address(), r.Stamp.Cluster, topologies[0].Cluster)
+				coord.ErrInvalidRequest, r.node.Address(), r.Stamp.Cluster, topologies[0].Cluster)
 		}
 		epoch = max(epoch, r.Epoch)
 		for _, record := range r.tenants {

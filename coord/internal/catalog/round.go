@@ -141,10 +141,7 @@ type offer struct {
 }
 
 func newOffer(s scope, stored *state) (o offer, err error) {
-	o = offer{scope: s, state: stored, stamp: stored.topology.Stamp()}
-	for _, r := range stored.tenants {
-		o.checksum ^= r.Checksum()
-	}
+	o = offer{scope: s, state: stored, stamp: stored.topology.Stamp(), checksum: stored.checksum()}
 	o.encoded, err = stored.topology.Encode()
 	return o, err
 }
@@ -157,6 +154,11 @@ func (o *offer) make(ctx context.Context, r *reply, call caller) error {
 	if err := o.read(ctx, r, call); err != nil {
 		return err
 	}
+	if r.topology != nil && otherStore(r.topology, &o.state.topology) {
+		return coord.ErrFenced // The node must not get records that only a former store has.
+	}
+	// A former store may change tenants until the node has the new epoch, so the node's records are read again afterwards.
+	again := r.Stamp.Epoch < o.stamp.Epoch && o.state.topology.Store != "" && o.scope != onlyTopology
 	var lacking []coord.TenantRecord
 	for id, record := range o.state.tenants {
 		if held := r.tenants[id]; held != record && !held.After(record) {
@@ -172,6 +174,9 @@ func (o *offer) make(ctx context.Context, r *reply, call caller) error {
 		if err := o.send(ctx, r, call, req); err != nil {
 			return err
 		}
+	}
+	if again {
+		return o.read(ctx, r, call)
 	}
 	return nil
 }

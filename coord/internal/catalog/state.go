@@ -18,6 +18,9 @@ type scope struct {
 var (
 	everything   = scope{all: true}
 	onlyTopology = scope{}
+	// The scope probe gets the nodes' topologies and checksums. With onlyTopology, each node would also search all
+	// of its keyspaces for those without a record.
+	probe = scope{tenant: "probe"}
 )
 
 // state is one copy of the topology and of some or all tenant records.
@@ -31,6 +34,14 @@ func (s *state) learn(r coord.TenantRecord) {
 	if r.After(s.tenants[r.ID]) {
 		s.tenants[r.ID] = r
 	}
+}
+
+// checksum returns the checksum that a node with exactly the tenant records of s reports.
+func (s *state) checksum() (sum uint64) {
+	for _, r := range s.tenants {
+		sum ^= r.Checksum()
+	}
+	return sum
 }
 
 // beyond returns the records of s that other lacks or has in an older form, sorted by id.
@@ -77,14 +88,14 @@ func (s scope) list(ctx context.Context, page lister) (map[string]coord.TenantRe
 // load reads the topology and the tenant records that s selects from the metadata store. load retries if the topology
 // changes meanwhile, so that the result never straddles a change of replication factor or a restore of the store.
 func (c *Catalog) load(ctx context.Context, s scope) (stored state, err error) {
-	if stored.topology, err = c.Metadata.Topology(ctx); err != nil {
+	if stored.topology, err = c.guard.Topology(ctx); err != nil {
 		return stored, err
 	}
 	for {
-		if stored.tenants, err = s.list(ctx, c.Metadata.TenantRecords); err != nil || s == onlyTopology {
+		if stored.tenants, err = s.list(ctx, c.guard.TenantRecords); err != nil || s == onlyTopology {
 			return stored, err
 		}
-		t, newer, err := c.Metadata.NewerTopology(ctx, stored.topology.Version)
+		t, newer, err := c.guard.NewerTopology(ctx, stored.topology.Version)
 		if err != nil || !newer {
 			return stored, err
 		}

@@ -1,18 +1,19 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
 
-// UsableTenant returns a tenant whose keys may be read and written: the storage nodes have the tenant's record,
-// and no node that responded has a later record. The error is a *coord.QuorumError if no node responds, or if the
-// store lacks the tenant and no majority confirms the absence.
-func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, error) {
+// usableTenant is Reader.UsableTenant with the metadata store. The error is a *coord.QuorumError if no node responds,
+// or if the store lacks the tenant and no majority confirms the absence.
+func (c *Catalog) usableTenant(ctx context.Context, id string) (coord.Tenant, error) {
 	for range maxSteps {
 		seen, trusted := c.memory.tenant(id)
 		t, err := c.Metadata.Tenant(ctx, id)
@@ -20,9 +21,17 @@ func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, er
 			return t, err
 		}
 		if trusted && describes(seen, &t) {
+			if err != nil && c.memory.dueForCheck() {
+				// Another store may have taken the cluster over, and created the tenant. An idle coordinator would not know.
+				_, failed := c.compare(ctx, onlyTopology, brief)
+				err = cmp.Or(failed, err)
+			}
 			return t, err
 		}
 		r, failed := c.compare(ctx, scope{tenant: id}, brief)
+		if failed == nil {
+			failed = c.checkFounded(&r.stored.topology)
+		}
 		if failed != nil {
 			return coord.Tenant{}, failed
 		}
@@ -38,6 +47,40 @@ func (c *Catalog) UsableTenant(ctx context.Context, id string) (coord.Tenant, er
 		}
 	}
 	return coord.Tenant{}, fmt.Errorf("%w: tenant %q changed %d times while it was read", coord.ErrMetadataUnavailable, id, maxSteps)
+}
+
+// storedTenant is Reader.Tenant with the metadata store. A tenant without any record is left to usableTenant,
+// because the store may have been lost.
+func (c *Catalog) storedTenant(ctx context.Context, id string) (coord.Tenant, error) {
+	t, err := c.Metadata.Tenant(ctx, id)
+	if !errors.Is(err, coord.ErrTenantNotFound) {
+		return t, err
+	}
+	if records, failed := (scope{tenant: id}).list(ctx, c.TenantRecords); failed != nil || records[id].Deleted {
+		return t, cmp.Or(failed, err)
+	}
+	return c.usableTenant(ctx, id)
+}
+
+// storedTenants is Reader.Tenants with the metadata store. Reading the topology first exposes a lost store, from which
+// a backup would silently be empty.
+func (c *Catalog) storedTenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
+	t, err := c.Topology(ctx)
+	if err = cmp.Or(err, c.checkFounded(&t)); err != nil {
+		return nil, err
+	}
+	return c.Metadata.Tenants(ctx, after, limit)
+}
+
+// dueForCheck returns true at most once a second, which limits what requests for unknown tenants cost the nodes.
+func (m *memory) dueForCheck() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	due := time.Since(m.checked) >= time.Second
+	if due {
+		m.checked = time.Now()
+	}
+	return due
 }
 
 // describes reports whether a record agrees with a tenant. A zero t stands for a tenant that was not found.
@@ -56,17 +99,6 @@ func (m *memory) tenant(id string) (r coord.TenantRecord, trusted bool) {
 	r = m.seen.tenants[id]
 	replicated, used := m.replicated[id]
 	return r, replicated || !used && r.ID == "" && m.complete
-}
-
-// Record returns the record of a keyspace's tenant id, or the zero record. Record does no I/O if
-// the keyspace is known to be deleted.
-func (c *Catalog) Record(ctx context.Context, keyspace string) (coord.TenantRecord, error) {
-	id := coord.TenantOfKeyspace(keyspace)
-	if seen, _ := c.memory.tenant(id); seen.Deletes(keyspace) {
-		return seen, nil
-	}
-	stored, err := scope{tenant: id}.list(ctx, c.Metadata.TenantRecords)
-	return stored[id], err
 }
 
 // UnrecordedFactor is the replication factor that is assumed for a keyspace without a tenant record.

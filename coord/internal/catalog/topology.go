@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
 // Topology reads the topology from the store. The result is never older than an earlier result.
@@ -57,14 +59,19 @@ func (c *Catalog) admit(ctx context.Context, t coord.Topology, seen, offered coo
 	return r.stored.topology, nil
 }
 
-// SetTopology stores a topology change, and sends the new topology to the nodes. A change to a new epoch fails with a
-// *coord.QuorumError unless a majority of the members responds. Other changes need no majority, because a change
-// such as a node's new address may be what makes the members reachable.
+// SetTopology stores a topology change, and succeeds once a majority of the members has the change too (but see exempt).
+// Without a majority, the error wraps a *coord.QuorumError. A new epoch or an ordinary new migration is then
+// normally not stored at all. Any other change is stored and reaches the nodes later.
 func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) error {
-	seen, _ := c.memory.stamps()
+	seen := c.memory.recall(onlyTopology).topology
+	needsMajority := !exempt(&seen, &step.Next)
+	// The forced removal of a member is stored first, because several removals together may restore a majority.
+	queues := needsMajority && topology.Unfinished(&step.Next, func(m *coord.Migration) bool { return seen.Migration(m.ID) == nil && !topology.Rebuilds(m) }) != nil
 	s, p := onlyTopology, brief
 	if step.Next.Epoch != seen.Epoch {
 		s, p = everything, decisive
+	} else if queues {
+		p = decisive
 	}
 	r, err := c.compare(ctx, s, p)
 	if err != nil {
@@ -73,10 +80,15 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	// The change is based on an outdated topology if the metadata store has just been restored from the nodes.
 	if now := r.stored.topology; now.Version != step.Next.Version-1 {
 		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
-	} else if s.all {
+	} else if s.all || queues {
 		// The majority must leave out nodes whose data is lost, so the migrations of both topologies are considered.
 		now.Migrations = append(step.Next.Migrations[:len(step.Next.Migrations):len(step.Next.Migrations)], now.Migrations...)
 		if err := r.majority(&now, true); err != nil {
+			return err
+		}
+	}
+	if step.Next.Version == 1 {
+		if err := c.checkFounding(ctx); err != nil {
 			return err
 		}
 	}
@@ -87,10 +99,43 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	if s = onlyTopology; step.Resize != nil {
 		s = scope{tenant: step.Resize.Tenant}
 	}
-	if r, err = c.compare(ctx, s, p); err != nil || r.majority(&r.stored.topology, true) != nil {
-		c.Compare() // The new topology is stored, and Run passes it to the nodes later.
+	if needsMajority {
+		p = decisive
+	}
+	if err := c.replicate(ctx, s, p); err != nil && needsMajority {
+		return fmt.Errorf("the topology was changed, but too few storage nodes know it yet: %w", err)
 	}
 	return nil
+}
+
+// exempt reports whether a change is acknowledged without a majority, because the change may be what brings a majority
+// back: the change says where a node or its new disk is, or an operator has accepted the loss of data.
+func exempt(now, next *coord.Topology) bool {
+	acceptsLoss := func(m *coord.Migration) bool { return m.AcceptLoss }
+	return topology.Unfinished(now, acceptsLoss) != nil || topology.Unfinished(next, func(m *coord.Migration) bool {
+		old := now.Migration(m.ID)
+		return m.AcceptLoss || m.Kind == coord.MigrationReplace && m.Joining != nil && (old == nil || old.Joining == nil || *old.Joining != *m.Joining)
+	}) != nil || slices.ContainsFunc(next.Nodes, func(n coord.StorageNode) bool {
+		old := now.Node(n.ID)
+		return old == nil && n.UUID == "" || old != nil && now.Epoch == next.Epoch && (old.UUID != n.UUID || old.Address() != n.Address())
+	})
+}
+
+// Replicate returns nil once a majority of the members has the topology that the metadata store has now,
+// and the record of the given tenant, unless the id is empty.
+func (c *Catalog) Replicate(ctx context.Context, tenant string) error {
+	return c.replicate(ctx, scope{tenant: tenant}, decisive)
+}
+
+func (c *Catalog) replicate(ctx context.Context, s scope, p timeouts) error {
+	r, err := c.compare(ctx, s, p)
+	if err == nil {
+		err = r.majority(&r.stored.topology, true)
+	}
+	if err != nil {
+		c.Compare() // Run passes the topology to the nodes later.
+	}
+	return err
 }
 
 // AskNodes returns the first topology of at least the given epoch that a node sends. The store is not needed.

@@ -38,6 +38,9 @@ func (k *Identity) announce(ctx context.Context) {
 }
 
 func (k *Identity) record(ctx context.Context, ttl time.Duration) error {
+	if k.Provisional() {
+		return nil // The record would outlast the provisional id, and show this coordinator twice.
+	}
 	bounded, cancel := context.WithTimeout(ctx, announcementTimeout)
 	defer cancel()
 	return k.catalog.Announce(bounded, k.Self(), ttl)

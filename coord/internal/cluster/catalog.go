@@ -38,6 +38,17 @@ func (c *Cluster) catalogRestored(r coord.Recovery) {
 	}
 }
 
+// learned takes what the catalog has read from the storage nodes instead of the metadata store.
+func (c *Cluster) learned(t coord.Topology, changed []string) error {
+	for _, id := range changed {
+		c.Tenants.cache.Invalidate(id)
+	}
+	if c.view.Load().Peers == nil {
+		return nil // New applies the first topology, and only once a majority has confirmed that topology.
+	}
+	return c.applyTopology(t)
+}
+
 // Recover fills an empty or outdated metadata store from storage nodes (see catalog.Catalog.Recover).
 func (c *Cluster) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	r, err := c.catalog.Recover(ctx, nodes, plan)

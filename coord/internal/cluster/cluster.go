@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -16,10 +17,14 @@ import (
 
 // Options configures a Cluster. The fields mean the same as in engine.Options, and have no defaults.
 type Options struct {
-	Identity   coord.Identity
-	AutoNodeID bool
-	Metadata   coord.Metadata
-	Connect    func(coord.StorageNode) (coord.Replica, error)
+	Identity coord.Identity
+	NodeID   string
+	Metadata coord.Metadata
+	Connect  func(coord.StorageNode) (coord.Replica, error)
+
+	Seeds        []coord.StorageNode
+	LastTopology coord.Topology
+	KeepTopology func(coord.Topology)
 
 	Zone        string
 	Version     string
@@ -60,7 +65,7 @@ type Cluster struct {
 }
 
 // New loads the topology and starts to connect to the storage nodes, without waiting for a connection.
-// New fails if the metadata store does not respond.
+// New fails if neither the metadata store nor a majority of the nodes responds.
 func New(ctx context.Context, options Options) (*Cluster, error) {
 	c := &Cluster{
 		InFlight: InFlight{idle: make(chan struct{}, 1)},
@@ -68,20 +73,24 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	}
 	startedAt := options.Wall()
 	c.Clock = newClock(options.Wall, func() []*Peer { return c.View().Members })
-	c.HLC = protocol.NewHLC(versionWriter(options.Identity.Writer), c.Clock.Wall, options.MaxClockOffset)
+	c.HLC = protocol.NewHLC(firstWriter(&c.options), c.Clock.Wall, options.MaxClockOffset)
 	c.view.Store(&View{Ring: &ring.Ring{}})
-	t, err := options.Metadata.Topology(ctx)
+	c.catalog = catalog.New(catalog.Options{
+		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval, Restored: c.catalogRestored, Report: c.Report,
+		Supports: options.Supports, Outdated: c.fail, Learned: c.learned,
+	})
+	c.Identity = &Identity{options: &c.options, catalog: c.catalog, hlc: c.HLC, report: c.Report, startedAt: startedAt, nonce: rand.Text()[:13], held: c.options.Identity}
+	c.Tenants = newTenants(c.catalog, &c.view, c.Refresh, c.Clock, &c.options)
+	t, err := c.catalog.Load(ctx, options.Seeds, options.LastTopology)
 	if err = cmp.Or(err, options.Supports.CheckEpoch(t.Epoch)); err != nil {
 		return nil, fmt.Errorf("load topology: %w", err)
 	}
-	c.catalog = catalog.New(t, catalog.Options{
-		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval, Restored: c.catalogRestored, Report: c.Report,
-		Supports: options.Supports, Outdated: c.fail,
-	})
-	c.Identity = &Identity{options: &c.options, catalog: c.catalog, hlc: c.HLC, report: c.Report, startedAt: startedAt, held: options.Identity}
-	c.Tenants = newTenants(c.catalog, &c.view, c.Refresh, c.Clock, &c.options)
 	if err := c.applyTopology(t); err != nil {
 		return nil, err
+	}
+	if reader := c.catalog.Reader(); options.Identity.Writer.ID == "" && !reader.StoreDown() {
+		// A store that has issued no identity may be a read-only standby that lags. Run asks again if this fails.
+		_ = reader.CatchUp(ctx)
 	}
 	return c, nil
 }
@@ -89,7 +98,7 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 // Run keeps the topology, the cached tenants, the clock correction and the node id up to date until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
-	for _, task := range []func(context.Context){c.catalog.Run, c.watchTopology, c.watchDisks, c.Identity.announce} {
+	for _, task := range []func(context.Context){c.catalog.Run, c.catalog.Reader().Follow, c.watchTopology, c.watchDisks, c.Identity.announce} {
 		tasks.Go(func() { task(ctx) })
 	}
 	tasks.Go(func() { c.Identity.run(ctx, c.fail) })
@@ -102,7 +111,10 @@ func (c *Cluster) Run(ctx context.Context) {
 
 // Disconnect closes the connections to all storage nodes. Call Disconnect once, after all work has stopped.
 func (c *Cluster) Disconnect() error {
+	c.Tenants.stop()
+	c.applying.Lock()
 	close(c.retired)
+	c.applying.Unlock()
 	c.background.Wait()
 	return c.view.Load().close()
 }

@@ -103,9 +103,11 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 		if len(c.view.Load().uncompared()) == 0 {
 			continue
 		}
-		// Other coordinators may have recorded higher generations (see Disk) in the topology. If the metadata store
-		// does not respond, the disks are checked against the generations that are already known.
-		_ = c.refreshWithin(ctx, protocol.MaintenanceStragglerWait)
+		// Other coordinators may have recorded higher generations (see Disk) in the topology. If neither the metadata
+		// store nor the nodes respond, the disks are checked against the generations that are already known.
+		if reader := c.catalog.Reader(); reader.StoreDown() || c.refreshWithin(ctx, protocol.MaintenanceStragglerWait) != nil {
+			_ = reader.CatchUp(ctx)
+		}
 		c.compareDisks(ctx, c.view.Load().uncompared())
 	}
 }
@@ -140,6 +142,7 @@ func (c *Cluster) compareDisks(ctx context.Context, peers []*Peer) {
 
 // RaiseDueGenerations raises the counters by which outdated disk copies are recognised (see RaiseGenerations), if an
 // available peer has restarted since its counter was last raised, or if that was at least raiseEvery ago.
+// A caller that relies on the counters must then call Catalog.Replicate.
 func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error {
 	now := c.Clock.Now()
 	notFor := func(age time.Duration) func(*Peer) bool {
@@ -152,12 +155,22 @@ func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error 
 	}
 	// Peers whose disk counter is due soon are included, because each RaiseGenerations rewrites the topology.
 	soon := notFor(raiseEvery / 2)
-	return c.RaiseGenerations(ctx, slices.DeleteFunc(peers, func(p *Peer) bool { return !soon(p) }))
+	return c.raise(ctx, slices.DeleteFunc(peers, func(p *Peer) bool { return !soon(p) }))
 }
 
 // RaiseGenerations raises a counter, the generation, on each peer's disk, and records the counters in the topology.
-// Afterwards, a node that starts on a copy of its disk which lacks a write from before the call is recognised.
+// Afterwards, a node that starts on a copy of its disk which lacks a write from before the call is recognised,
+// even by a coordinator that has read the topology from the nodes.
 func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
+	if err := c.raise(ctx, peers); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
+	defer cancel()
+	return c.catalog.Replicate(ctx, "") // An earlier call may have recorded the same counters, and reached no majority.
+}
+
+func (c *Cluster) raise(ctx context.Context, peers []*Peer) error {
 	if len(peers) == 0 {
 		return nil
 	}
@@ -177,7 +190,8 @@ func (c *Cluster) RaiseGenerations(ctx context.Context, peers []*Peer) error {
 	}
 	recording, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
-	if err := c.ChangeTopology(recording, c.view.Load().RecordGenerations); err != nil {
+	// Without a majority the counters are still in the metadata store, and raising them again would not help.
+	if err := c.ChangeTopology(recording, c.view.Load().RecordGenerations); err != nil && !errors.Is(err, coord.ErrNoQuorum) {
 		return err
 	}
 	for i, p := range peers {

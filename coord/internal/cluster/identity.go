@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -20,12 +21,16 @@ import (
 //     that takes the id has another incarnation. The id is acquired again when the metadata store responds.
 //   - The wall clock has jumped back so far that replicas would reject the timestamps of the hybrid logical
 //     clock (HLC), which never goes back. With a new incarnation, the HLC can start again from the wall clock.
+//
+// A coordinator that starts without the store has a provisional identity until the store grants a regular one.
+// A provisional identity has the incarnation 0, and its versions carry a random incarnation (see randomWriter).
 type Identity struct {
 	options   *Options
 	catalog   *catalog.Catalog
 	hlc       *protocol.HLC
 	report    func(ctx context.Context, what string, err error)
 	startedAt time.Time
+	nonce     string // nonce is random, and tells apart processes that have the same id.
 
 	mu   sync.Mutex // mu guards held.
 	held coord.Identity
@@ -36,6 +41,21 @@ type Identity struct {
 func versionWriter(w coord.Writer) coord.Writer {
 	w.Incarnation = w.Incarnation<<32 | uint64(rand.Uint32())
 	return w
+}
+
+// randomWriter returns a writer that is unique without the metadata store. Regular incarnations never reach bit 62.
+func randomWriter(id string) coord.Writer {
+	return coord.Writer{ID: id, Incarnation: 1<<62 | rand.Uint64()>>2}
+}
+
+// firstWriter gives the options a provisional identity if they have none, and returns the writer for the HLC.
+// The provisional id depends only on the configured id and the address, so restarts do not lengthen vector clocks.
+func firstWriter(o *Options) coord.Writer {
+	if o.Identity.Writer.ID != "" {
+		return versionWriter(o.Identity.Writer)
+	}
+	o.Identity.Writer.ID = fmt.Sprintf("provisional-%08x", crc32.ChecksumIEEE([]byte(o.NodeID+" "+o.GRPCAddress)))
+	return randomWriter(o.Identity.Writer.ID)
 }
 
 // identityRetry is the pause between attempts to acquire the coordinator's node id again.
@@ -49,6 +69,18 @@ func (k *Identity) Writer() coord.Writer {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.held.Writer
+}
+
+// Provisional reports whether the metadata store has not yet granted this process a node id.
+func (k *Identity) Provisional() bool { return k.Writer().Incarnation == 0 }
+
+// Name returns a name that no other running process uses. The name is the node id, but is random while the id is
+// provisional, and while the metadata store is down or fenced, because another process may then get the id unnoticed.
+func (k *Identity) Name() string {
+	if w := k.Writer(); w.Incarnation != 0 && !k.catalog.Reader().StoreDown() {
+		return w.ID
+	}
+	return "provisional-" + k.nonce
 }
 
 func (k *Identity) lost() <-chan struct{} {
@@ -70,15 +102,18 @@ func (k *Identity) Release() error {
 // run renews the identity when necessary, until ctx ends.
 func (k *Identity) run(ctx context.Context, fail func(error)) {
 	for {
-		why := "the node id may be held by another process"
-		select {
-		case <-ctx.Done():
-			return
-		case <-k.lost():
-		case <-k.hlc.Stuck:
-			why = "the wall clock has jumped back"
+		if !k.Provisional() {
+			why := "the node id may be held by another process"
+			select {
+			case <-ctx.Done():
+				return
+			case <-k.lost():
+			case <-k.hlc.Stuck:
+				why = "the wall clock has jumped back"
+				k.hlc.Reincarnate(randomWriter(k.Writer().ID)) // Writes must not wait for the store.
+			}
+			k.report(ctx, "keep node id", fmt.Errorf("%s: acquiring a new incarnation", why))
 		}
-		k.report(ctx, "keep node id", fmt.Errorf("%s: acquiring a new incarnation", why))
 		if err := k.renew(ctx); err != nil {
 			if ctx.Err() == nil {
 				fail(err)
@@ -88,17 +123,20 @@ func (k *Identity) run(ctx context.Context, fail func(error)) {
 	}
 }
 
-// renew acquires the node id again. If another process holds the id, renew takes a free id under
-// Options.AutoNodeID, and fails otherwise.
+// renew acquires the node id again, or for the first time. If another process holds the id, renew takes a free id
+// under coord.AutoNodeID. Otherwise a provisional identity waits for the id, and a regular identity fails.
 func (k *Identity) renew(ctx context.Context) error {
-	was := k.Writer().ID
+	was, provisional := k.Writer().ID, k.Provisional()
 	id := was
+	if provisional {
+		id = k.options.NodeID
+	}
 	_ = k.Release() // An error does not matter: the node id is already lost, or is acquired again below.
 	for {
 		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
 		identity, err := k.catalog.AcquireIdentity(bounded, id)
 		cancel()
-		switch {
+		switch taken := errors.Is(err, coord.ErrNodeIDTaken); {
 		case err == nil:
 			k.mu.Lock()
 			k.held = identity
@@ -107,19 +145,24 @@ func (k *Identity) renew(ctx context.Context) error {
 			if f := k.options.Events.Renamed; f != nil && identity.Writer.ID != was {
 				f(identity.Writer.ID)
 			}
+			if provisional { // An upgrade must see this coordinator as soon as possible.
+				k.report(ctx, "announce this coordinator", k.record(ctx, announcementTTL))
+			}
 			return nil
-		case errors.Is(err, coord.ErrNodeIDTaken) && k.options.AutoNodeID && id != coord.AutoNodeID:
+		case taken && k.options.NodeID == coord.AutoNodeID && id != coord.AutoNodeID:
 			k.report(ctx, "keep node id", fmt.Errorf("taking a free one: %w", err))
 			id = coord.AutoNodeID
 			continue
-		case errors.Is(err, coord.ErrNodeIDTaken), ctx.Err() != nil:
+		case taken && !provisional, ctx.Err() != nil:
 			return fmt.Errorf("acquire node id %q again: %w", id, err)
+		case taken: // The holder may be this process's predecessor, whose death the store has not noticed yet.
+			k.report(ctx, "take node id", err)
 		}
-		timer := time.NewTimer(identityRetry)
 		select {
-		case <-timer.C:
+		case <-time.After(identityRetry):
+		case <-k.hlc.Stuck:
+			k.hlc.Reincarnate(randomWriter(was))
 		case <-ctx.Done():
-			timer.Stop()
 		}
 	}
 }

@@ -17,17 +17,19 @@ import (
 )
 
 // Tenants reads and changes tenants, and caches a limited number of tenants for a limited time.
-// Concurrent requests for a tenant share one load. While the metadata store does not respond, outdated
-// tenants stay in use, so an outage affects only uncached tenants. Tenants is safe for concurrent use.
+// Concurrent requests for a tenant share one load. While neither the metadata store nor a majority of the nodes
+// responds, outdated tenants stay in use. Tenants is safe for concurrent use.
 type Tenants struct {
 	catalog     *catalog.Catalog
 	view        *atomic.Pointer[View]
 	refreshView func(context.Context) error
+	life        context.Context // life ends with Cluster.Disconnect, and bounds the loads that outlive their requests.
+	stop        context.CancelFunc
 
 	ttl      protocol.Instant
 	clock    *Clock
 	onLookup func(hit bool)
-	cache    *otter.Cache[string, cachedTenant]
+	cache    *otter.Cache[string, *cachedTenant]
 	// changes is incremented when any tenant may have changed unnoticed. Tenants loaded earlier are then outdated.
 	changes atomic.Uint64
 	evicted atomic.Uint64 // evicted counts the tenants that were dropped because the cache was full.
@@ -35,12 +37,12 @@ type Tenants struct {
 
 type cachedTenant struct {
 	tenant     *coord.Tenant
-	freshUntil protocol.Instant
-	changes    uint64 // changes is the invalidation counter (Tenants.changes) when the tenant's load began.
+	freshUntil atomic.Int64  // freshUntil is a protocol.Instant.
+	changes    atomic.Uint64 // changes is the invalidation counter (Tenants.changes) when the tenant's load began.
 }
 
-func (t *Tenants) fresh(c cachedTenant) bool {
-	return t.clock.Now() < c.freshUntil && c.changes == t.changes.Load()
+func (t *Tenants) fresh(c *cachedTenant) bool {
+	return int64(t.clock.Now()) < c.freshUntil.Load() && c.changes.Load() == t.changes.Load()
 }
 
 // invalidateAll marks every tenant as outdated.
@@ -59,15 +61,16 @@ func newTenants(store *catalog.Catalog, view *atomic.Pointer[View], refreshView 
 		catalog: store, view: view, refreshView: refreshView,
 		ttl: protocol.Instant(o.TenantTTL), clock: clock, onLookup: o.Events.TenantCache,
 	}
+	t.life, t.stop = context.WithCancel(context.Background())
 	if t.onLookup == nil {
 		t.onLookup = func(bool) {}
 	}
-	t.cache = otter.Must(&otter.Options[string, cachedTenant]{
+	t.cache = otter.Must(&otter.Options[string, *cachedTenant]{
 		MaximumSize: o.TenantCacheSize,
 		// The cache library's automatic refresh is disabled: an outdated tenant must be reloaded before use, not after.
-		RefreshCalculator: otter.RefreshWriting[string, cachedTenant](1 << 62),
+		RefreshCalculator: otter.RefreshWriting[string, *cachedTenant](1 << 62),
 		Logger:            &otter.NoopLogger{},
-		OnDeletion: func(e otter.DeletionEvent[string, cachedTenant]) {
+		OnDeletion: func(e otter.DeletionEvent[string, *cachedTenant]) {
 			if e.WasEvicted() {
 				t.evicted.Add(1)
 			}
@@ -102,7 +105,7 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 		defer timer.Stop()
 		giveUp = timer.C
 	}
-	loaded := t.cache.Refresh(context.WithoutCancel(ctx), id, otter.LoaderFunc[string, cachedTenant](t.load))
+	loaded := t.cache.Refresh(context.WithoutCancel(ctx), id, otter.LoaderFunc[string, *cachedTenant](t.load))
 	select {
 	case r := <-loaded:
 		switch {
@@ -111,12 +114,12 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 		case errors.Is(r.Err, otter.ErrNotFound):
 			return nil, fmt.Errorf("%w: %q; create it with: coordinator tenant create %s", coord.ErrTenantNotFound, id, id)
 		case have:
-			t.extend(id)
+			t.extend(cached)
 			return cached.tenant, nil
 		}
 		return nil, fmt.Errorf("load tenant %q: %w", id, r.Err)
 	case <-giveUp:
-		t.extend(id)
+		t.extend(cached)
 		return cached.tenant, nil
 	case <-ctx.Done():
 		return nil, AbandonError(ctx)
@@ -126,39 +129,39 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 // applyResizes updates a cached tenant with the later changes of replication factor that the topology "to" records.
 // The result counts as outdated, and so is used only if the metadata store does not respond.
 func (t *Tenants) applyResizes(id string, to *coord.Topology) {
-	t.cache.ComputeIfPresent(id, func(old cachedTenant) (cachedTenant, otter.ComputeOp) {
+	t.cache.ComputeIfPresent(id, func(old *cachedTenant) (*cachedTenant, otter.ComputeOp) {
 		resized, ok := topology.Resized(to, *old.tenant)
 		if !ok {
 			return old, otter.CancelOp
 		}
-		return cachedTenant{tenant: &resized}, otter.WriteOp
+		return &cachedTenant{tenant: &resized}, otter.WriteOp
 	})
 }
 
-// extend keeps an outdated tenant in use for tenantRetry, if the tenant is still cached.
-func (t *Tenants) extend(id string) {
-	t.cache.ComputeIfPresent(id, func(old cachedTenant) (cachedTenant, otter.ComputeOp) {
-		if t.fresh(old) {
-			return old, otter.CancelOp // The tenant was reloaded in the meantime.
-		}
-		old.freshUntil, old.changes = t.clock.Now().Add(tenantRetry), t.changes.Load()
-		return old, otter.WriteOp
-	})
+// extend keeps an outdated tenant in use for tenantRetry. extend changes the entry in place, because a write to
+// the cache would discard the result of the reload in progress, and slow reloads would never take effect.
+func (t *Tenants) extend(c *cachedTenant) {
+	c.freshUntil.Store(int64(t.clock.Now().Add(tenantRetry)))
+	c.changes.Store(t.changes.Load())
 }
 
-func (t *Tenants) load(ctx context.Context, id string) (cachedTenant, error) {
+func (t *Tenants) load(ctx context.Context, id string) (*cachedTenant, error) {
 	ctx, cancel := context.WithTimeout(ctx, tenantLoadTimeout)
 	defer cancel()
+	defer context.AfterFunc(t.life, cancel)()
 	changes := t.changes.Load()
-	tenant, err := t.catalog.UsableTenant(ctx, id)
+	tenant, err := t.catalog.Reader().UsableTenant(ctx, id)
 	if v := t.view.Load(); err != nil {
 		err = cmp.Or(v.MetadataLost(), v.CheckNodes(), err)
 	}
 	if errors.Is(err, coord.ErrTenantNotFound) {
-		return cachedTenant{}, otter.ErrNotFound
+		return nil, otter.ErrNotFound
 	}
 	if err != nil {
-		return cachedTenant{}, err
+		return nil, err
 	}
-	return cachedTenant{&tenant, t.clock.Now() + t.ttl, changes}, nil
+	loaded := &cachedTenant{tenant: &tenant}
+	loaded.freshUntil.Store(int64(t.clock.Now() + t.ttl))
+	loaded.changes.Store(changes)
+	return loaded, nil
 }

@@ -12,12 +12,12 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// Tenant reads a tenant from the metadata store, or fails with ErrTenantNotFound. If the store does not respond,
+// Tenant reads a tenant from the metadata store or the nodes, or fails with ErrTenantNotFound. If neither responds,
 // Tenant returns the cached copy.
 func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	known, cached := t.KnownTenant(id)
 	if !cached {
-		tenant, err := t.catalog.Tenant(ctx, id)
+		tenant, err := t.catalog.Reader().Tenant(ctx, id)
 		if err != nil {
 			err = cmp.Or(t.view.Load().MetadataLost(), err)
 		}
@@ -25,8 +25,8 @@ func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	}
 	bounded, cancel := context.WithTimeout(ctx, protocol.RequestStragglerWait)
 	defer cancel()
-	tenant, err := t.catalog.Tenant(bounded, id)
-	if errors.Is(err, coord.ErrMetadataUnavailable) {
+	tenant, err := t.catalog.Reader().Tenant(bounded, id)
+	if errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrNoQuorum) {
 		return known, nil
 	}
 	return tenant, err
@@ -34,7 +34,7 @@ func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 
 // Tenants lists at most limit tenants whose ids are higher than after, sorted by id.
 func (t *Tenants) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
-	tenants, err := t.catalog.Tenants(ctx, after, limit)
+	tenants, err := t.catalog.Reader().Tenants(ctx, after, limit)
 	if len(tenants) == 0 && after == "" {
 		// An empty list is an error if the metadata store has lost its data, or a backup would silently be empty.
 		err = cmp.Or(err, t.view.Load().MetadataLost())
@@ -48,6 +48,12 @@ func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor
 	for attempt := 1; ; attempt++ {
 		v := t.view.Load()
 		if err := v.CheckReplicationFactor(replicationFactor); err != nil {
+			if attempt == 1 && t.refreshView(ctx) == nil {
+				continue // Another coordinator may just have founded the cluster.
+			}
+			if s := t.catalog.Stats(); v.Ring.Len() == 0 {
+				err = cmp.Or(s.Fenced, s.NotFounded, err)
+			}
 			return coord.Tenant{}, err
 		}
 		tenant, err := t.catalog.CreateTenant(ctx, id, replicationFactor, v.Topology.Epoch)
@@ -115,6 +121,9 @@ func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (*View, *
 		}
 		if v.Serves(tenant) {
 			return v, tenant, nil
+		}
+		if t.view.Load() != v {
+			continue // The tenant was read from the storage nodes, together with a newer topology.
 		}
 		// The tenant's replication factor does not fit this coordinator's ring, so the topology is reloaded.
 		if err := t.refreshView(ctx); err != nil {
@@ -191,7 +200,7 @@ func (t *Tenants) OfKeyspace(ctx context.Context, v *View, keyspace string) (*co
 func (t *Tenants) orphan(ctx context.Context, keyspace string) (*coord.Tenant, error) {
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
-	switch r, err := t.catalog.Record(ctx, keyspace); {
+	switch r, err := t.catalog.Reader().Record(ctx, keyspace); {
 	case err != nil, r.Deletes(keyspace):
 		return nil, err
 	case r.Covers(keyspace):

@@ -122,6 +122,10 @@ func (c *Cluster) refreshWithin(ctx context.Context, timeout time.Duration) erro
 // The callback of ChangeTopology returns ErrUnchanged to leave the topology as it is.
 var ErrUnchanged = errors.New("nothing to change")
 
+// ErrRepeated is an ErrUnchanged for a change that may have been stored by an earlier attempt, which reached no majority
+// of the nodes. ChangeTopology then succeeds only once a majority has the topology.
+var ErrRepeated = fmt.Errorf("%w: the change is stored already", ErrUnchanged)
+
 // changeAttempts limits how often ChangeTopology starts over because another coordinator has changed the topology
 // in the meantime.
 const changeAttempts = 10
@@ -135,6 +139,9 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 			return err
 		}
 		step, err := decide(&now)
+		if errors.Is(err, ErrRepeated) {
+			return errors.Join(c.applyTopology(now), c.catalog.Replicate(ctx, ""))
+		}
 		if errors.Is(err, ErrUnchanged) {
 			return c.applyTopology(now)
 		}

@@ -46,6 +46,11 @@ func (v *View) close() error {
 func (c *Cluster) applyTopology(t coord.Topology) error {
 	c.applying.Lock()
 	defer c.applying.Unlock()
+	select {
+	case <-c.retired:
+		return coord.ErrShuttingDown // The load of a tenant has outlived its request.
+	default:
+	}
 	old := c.view.Load()
 	if stamp, was := t.Stamp(), old.Topology.Stamp(); old.Peers != nil && !stamp.After(was) && !(stamp.Foreign(was) && t.Version > was.Version) {
 		return nil
@@ -80,6 +85,9 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 		close(old.replaced)
 	}
 	c.checkZone(&old.Topology, &t)
+	if keep := c.options.KeepTopology; keep != nil && t.Version > 0 {
+		keep(t)
+	}
 	for id, p := range old.Peers {
 		if next.Peers[id] != p {
 			c.retire(p)

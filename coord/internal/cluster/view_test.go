@@ -11,8 +11,8 @@ import (
 // coordinator has missed the removal. Otherwise it would take the disk for an older copy.
 func TestMissedRemovalEndsWhatIsKnownOfADisk(t *testing.T) {
 	c := &Cluster{retired: make(chan struct{})}
-	close(c.retired)
 	defer c.background.Wait()
+	defer close(c.retired)
 	c.options.Connect = func(coord.StorageNode) (coord.Replica, error) { return idleReplica{}, nil }
 	c.view.Store(new(View))
 	adopt := func(next coord.Topology) *Peer {

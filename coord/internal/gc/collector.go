@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/receipt"
 )
 
 // Metadata is the part of coord.Metadata that this package uses.
@@ -22,6 +23,8 @@ type Metadata interface {
 type Options struct {
 	// TombstoneGrace is how long all replicas must have held a tombstone before the tombstone is dropped.
 	TombstoneGrace time.Duration
+	// Receipts says when receipts and idempotency records end.
+	Receipts receipt.Lifetime
 	// StripDelay is how long after expiry the bytes of a value are dropped: the longest timeout of
 	// an operation plus the highest clock offset that is accepted.
 	StripDelay time.Duration

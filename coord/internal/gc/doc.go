@@ -1,4 +1,4 @@
-// Package gc removes tombstones, expired values, ended leases and the keys of deleted tenants.
+// Package gc removes tombstones, expired values, ended leases and receipts, and the keys of deleted tenants.
 //
 // The invariant: a tombstone is dropped only when nothing can bring back the deleted value.
 // Every replica of the key must have held exactly this tombstone for the grace period, measured
@@ -18,6 +18,10 @@
 //
 // A lease that has run out is deleted like a released lease. The lease's tombstone, and
 // later the low-water mark, keep the next fencing token above all earlier tokens.
+//
+// A receipt or an idempotency record (package receipt) is dropped without a tombstone once every replica has held the
+// version for the TTL. A copy that comes back only makes the TTL begin again. While a replica is missing, an ended
+// receipt is deleted like a lease instead, which frees the tenant's quota.
 //
 // A locked version is never dropped or stripped, because the lock's transaction may have committed a
 // change. The Sweeper receives locked versions, and the transaction records that have long been idle.

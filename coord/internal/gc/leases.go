@@ -14,25 +14,24 @@ type Updater interface {
 	Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error)
 }
 
-// leaseWindow limits the deletions of leases in flight.
+// leaseWindow limits the deletions of leases and receipts in flight.
 const leaseWindow = 32
 
-// deleteLeases replaces expired leases by tombstones, except leases that were renewed or acquired since the scan.
-// deleteLeases stops at the first failure.
+// deleteEnded replaces ended leases and receipts by tombstones, except those that were written again since the scan.
+// deleteEnded stops at the first failure.
 //
 // Leases are not dropped directly. If only some replicas dropped a lease, anti-entropy would copy the lease
 // back, and the lease's duration would begin again.
-func (k *Collector) deleteLeases(ctx context.Context, leases []coord.Position) error {
-	for window := range slices.Chunk(leases, leaseWindow) {
+func (k *Collector) deleteEnded(ctx context.Context, ended []coord.Position) error {
+	for window := range slices.Chunk(ended, leaseWindow) {
 		errs := make([]error, len(window))
 		var all sync.WaitGroup
 		for i, at := range window {
-			all.Go(func() {
-				_, errs[i] = k.updater.Update(ctx, coord.UpdateRequest{
-					Tenant: coord.TenantOfKeyspace(at.Keyspace), Key: coord.LeaseName(at.Key),
-					Lease: true, NeedsValue: true, Update: coord.DeleteEndedLease,
-				})
-			})
+			req := coord.UpdateRequest{Tenant: coord.TenantOfKeyspace(at.Keyspace), Key: at.Key, Update: k.options.Receipts.DeleteEnded, Uncharged: true}
+			if coord.IsLeaseKey(at.Key) {
+				req.Key, req.Lease, req.NeedsValue, req.Update = coord.LeaseName(at.Key), true, true, coord.DeleteEndedLease
+			}
+			all.Go(func() { _, errs[i] = k.updater.Update(ctx, req) })
 		}
 		all.Wait()
 		if err := cmp.Or(errs...); err != nil {

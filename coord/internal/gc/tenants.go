@@ -69,6 +69,10 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	if !state.Empty.IsZero() && !final {
 		return nil // The nodes had none of the tenant's keys, and are checked once more after PurgeDelay.
 	}
+	// A deletion that only the metadata store has is invisible to a coordinator that reads the tenant from the nodes.
+	if err := k.cluster.Catalog().Replicate(bounded, coord.TenantOfKeyspace(keyspace)); err != nil {
+		return err
+	}
 	v := k.cluster.View()
 	whole := true
 	for _, id := range slices.Sorted(maps.Keys(v.Peers)) {

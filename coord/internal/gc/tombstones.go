@@ -60,14 +60,15 @@ func (o *oldest) note(page *coord.ScanPage, next *coord.Position, removed map[co
 func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluster.ReplicaRange, left *oldest) error {
 	for after := (*coord.Position)(nil); ; {
 		responses, _ := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), coord.ScanRequest{
-			Epoch: v.Topology.Epoch, Span: s.Span, After: after, DeadFor: k.options.TombstoneGrace, Limit: cluster.ScanPage,
+			Epoch: v.Topology.Epoch, Span: s.Span, After: after, Limit: cluster.ScanPage,
+			DeadFor: k.options.TombstoneGrace, ReceiptTTL: k.options.Receipts.TTL,
 		})
 		if len(responses) == 0 {
 			return ctx.Err()
 		}
 		found, next := cluster.MergeScans(responses)
 		drops, removed := map[*cluster.Peer][]coord.ScanItem{}, map[coord.Position]bool{}
-		var leases []coord.Position
+		var ended []coord.Position
 		var abandoned []cluster.FoundKey
 		for i := range found {
 			key := &found[i]
@@ -83,13 +84,14 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 				continue
 			}
 			natural := cluster.First(s.Replicas, tenant.ReplicationFactor)
-			if coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone {
+			droppable := len(natural) == tenant.ReplicationFactor && collectable(key, natural)
+			if coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone || !droppable && coord.EndsByAge(key.Key, &key.Newest) {
 				if holders(key, natural) >= coord.Majority(tenant.ReplicationFactor) {
-					leases = append(leases, key.Position)
+					ended = append(ended, key.Position)
 				}
 				continue
 			}
-			if len(natural) < tenant.ReplicationFactor || !collectable(key, natural) {
+			if !droppable {
 				continue
 			}
 			for _, p := range natural {
@@ -101,8 +103,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		for i := range responses {
 			left.note(&responses[i].Page, next, removed)
 		}
-		// A disk snapshot could revive keys whose tombstones are dropped. Raising the disks' counters exposes one.
-		if err := k.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Keys(drops))); err != nil {
+		if err := k.exposeSnapshots(ctx, slices.Collect(maps.Keys(drops))); err != nil {
 			return err
 		}
 		for p, items := range drops {
@@ -110,12 +111,23 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 				return fmt.Errorf("collect tombstones: %w", err)
 			}
 		}
-		k.cluster.Report(ctx, "delete ended leases", k.deleteLeases(ctx, leases))
+		k.cluster.Report(ctx, "delete ended leases and receipts", k.deleteEnded(ctx, ended))
 		k.cluster.Report(ctx, "end abandoned transactions", k.sweeper.Sweep(ctx, abandoned))
 		if after = next; after == nil {
 			return nil
 		}
 	}
+}
+
+// exposeSnapshots raises the counters of the peers' disks, because a snapshot of a disk could revive keys whose
+// tombstones are dropped. A majority must have the counters, or a coordinator that starts from the nodes could miss them.
+func (k *Collector) exposeSnapshots(ctx context.Context, peers []*cluster.Peer) error {
+	if err := k.cluster.RaiseDueGenerations(ctx, peers); err != nil || len(peers) == 0 {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	return k.cluster.Catalog().Replicate(ctx, "")
 }
 
 // collectable reports whether a tombstone or expired value can be dropped. Every replica of the key must have

@@ -2,6 +2,7 @@ package handoff
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +18,7 @@ import (
 // Hints wait in memory so that many can be stored together (see restAfter). A newer version replaces an older
 // version of the same key. When memory gets short, hints are stored sooner. Beyond the limits a hint is dropped,
 // and the hint's range is marked as dirty for anti-entropy to repair. Writes never wait for any of this work.
+// While the store fails, hints are replayed from memory.
 type Handoff struct {
 	options Options
 	cluster *cluster.Cluster
@@ -60,6 +62,7 @@ const (
 	storeLatest = 5 * time.Second
 	storeRest   = 9
 
+	firstReadTimeout = time.Second
 	hintStoreTimeout = 5 * time.Second
 	hintRetryMin     = 100 * time.Millisecond
 	hintRetryMax     = 5 * time.Second
@@ -79,14 +82,20 @@ type Options struct {
 }
 
 // New returns a Handoff that keeps hints in store, or discards all hints if store is nil.
-// New reads the backlogs, so that a backlog never looks empty only for being unread.
+// New reads the backlogs, so that a backlog never looks empty only for being unread. If the store is unavailable,
+// Run reads the backlogs later.
 func New(ctx context.Context, c *cluster.Cluster, store coord.Hints, options Options) (*Handoff, error) {
 	h := &Handoff{cluster: c, store: store, options: options, wake: make(chan struct{}, 1),
 		pending: map[hintKey]coord.Hint{}, waits: map[string]*coord.HintBacklog{}, dirty: map[string]*[1 << coord.RangeBits / 64]uint64{}}
 	if store == nil {
 		return h, nil
 	}
-	return h, h.refresh(ctx)
+	bounded, cancel := context.WithTimeout(ctx, firstReadTimeout)
+	defer cancel()
+	if err := h.refresh(bounded); err != nil && bounded.Err() == nil && !errors.Is(err, coord.ErrMetadataUnavailable) {
+		return nil, err
+	}
+	return h, ctx.Err()
 }
 
 // Stats contains the figures of a Handoff.
@@ -220,6 +229,7 @@ func (h *Handoff) Run(ctx context.Context) {
 		failing = err != nil && ctx.Err() == nil
 		if failing {
 			h.cluster.Report(ctx, "store hints", err)
+			h.replayPending(ctx)
 			due = time.After(retry.Next())
 			continue
 		}

@@ -23,20 +23,32 @@ func (h *Handoff) poll(ctx context.Context) {
 		h.cluster.Report(ctx, "look for hints to replay", err)
 		return
 	}
-	v := h.cluster.View()
 	for _, d := range h.stored { // Only this goroutine changes h.stored, so no lock is needed.
-		p := v.Peers[d.Node]
-		if d.Hints == 0 || p != nil && (p.Unavailable() != nil || p.Silent(h.cluster.Clock.Now())) {
-			continue
+		if d.Hints > 0 {
+			h.startReplay(ctx, d.Node, func() hintSource { return h.store })
 		}
-		if _, busy := h.replaying.LoadOrStore(d.Node, struct{}{}); busy {
-			continue
-		}
-		h.replays.Go(func() {
-			defer h.replaying.Delete(d.Node)
-			h.cluster.Report(ctx, "replay hints to storage node "+d.Node, h.replay(ctx, d.Node))
-		})
 	}
+}
+
+// hintSource holds hints that await replay: the store, or a copy of the hints in memory.
+type hintSource interface {
+	Hints(ctx context.Context, node, writer string, before time.Time, after *coord.Position, limit int, maxBytes int64) ([]coord.Hint, error)
+	DropHints(ctx context.Context, hints []coord.Hint) error
+}
+
+// startReplay begins to replay a node's hints from a source, unless the node is down or has a replay in progress.
+func (h *Handoff) startReplay(ctx context.Context, node string, source func() hintSource) {
+	if p := h.cluster.View().Peers[node]; p != nil && (p.Unavailable() != nil || p.Silent(h.cluster.Clock.Now())) {
+		return
+	}
+	if _, busy := h.replaying.LoadOrStore(node, struct{}{}); busy {
+		return
+	}
+	from := source()
+	h.replays.Go(func() {
+		defer h.replaying.Delete(node)
+		h.cluster.Report(ctx, "replay hints to storage node "+node, h.replay(ctx, node, from))
+	})
 }
 
 // expire removes hints older than HintLifetime, and stops after expireFor so that replays do not wait.
@@ -61,12 +73,12 @@ func (h *Handoff) expire(ctx context.Context) error {
 
 // replay sends a node's hints until none are left or a hint fails. The number of concurrent calls doubles while
 // responses are fast and halves when responses are slow, so that a recovered node is not overloaded.
-func (h *Handoff) replay(ctx context.Context, node string) error {
+func (h *Handoff) replay(ctx context.Context, node string, from hintSource) error {
 	window := 1
 	var after *coord.Position
 	for {
 		bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
-		page, err := h.store.Hints(bounded, node, h.cluster.Identity.Writer().ID, h.cluster.Clock.Wall().Add(-orphanAge), after, replayPage, replayPageBytes)
+		page, err := from.Hints(bounded, node, h.cluster.Identity.Writer().ID, h.cluster.Clock.Wall().Add(-orphanAge), after, replayPage, replayPageBytes)
 		cancel()
 		if err != nil || len(page) == 0 {
 			return err
@@ -79,7 +91,7 @@ func (h *Handoff) replay(ctx context.Context, node string) error {
 			if len(settled) > 0 {
 				h.replayed.Add(uint64(len(settled)))
 				bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
-				err := h.store.DropHints(bounded, settled)
+				err := from.DropHints(bounded, settled)
 				cancel()
 				if err != nil {
 					return err

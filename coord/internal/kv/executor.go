@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,13 +14,18 @@ import (
 
 // Options configures an Executor. The fields mean the same as in engine.Options, and have no defaults.
 type Options struct {
-	Idempotency    coord.Idempotency
+	// Reserve is coord.Idempotency.Reserve, and also returns the store in which the attempt takes its further steps.
+	// The last argument is protocol.RecordArguments.Blind.
+	Reserve func(context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration, bool) (coord.IdempotencyRecord, coord.Idempotency, error)
+
 	DefaultLevel   coord.Level
 	WriteTimeout   time.Duration
 	ReadTimeout    time.Duration
 	AwaitRepair    bool
 	TombstoneGrace time.Duration
 	Events         coord.Events
+	// Nested is set if the operations are steps of another Executor's operations, and so must run during a shutdown too.
+	Nested bool
 }
 
 // Executor runs operations on keys. An Executor is safe for concurrent use.

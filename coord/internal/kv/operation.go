@@ -36,7 +36,8 @@ type operation struct {
 	transfers bool // transfers marks a read for a backup or watch, whose write-backs are not counted as read repairs.
 
 	record   coord.IdempotentRequest
-	began    time.Time // began is the instant o.started by the cluster's wall clock.
+	records  coord.Idempotency // records is the store in which the idempotency record was last reserved or found.
+	began    time.Time         // began is the instant o.started by the cluster's wall clock.
 	started  protocol.Instant
 	deadline protocol.Instant
 	expires  time.Time               // expires is o.deadline as a time.Time, which calls to replicas need.
@@ -215,16 +216,16 @@ func (o *operation) dispatch() {
 	}
 	o.setTimer()
 	// The operation may be recycled once mu is released and no reference is left. The code after the unlock uses only
-	// the replica calls, the idempotency store call and the waiter, each of which holds a reference.
+	// the replica calls and the waiter, each of which holds a reference.
 	if o.refs == 0 {
 		o.recycle()
 		return
 	}
+	if fx.Store != protocol.NoStep {
+		go o.store(fx.Store, o.records)
+	}
 	o.mu.Unlock()
 
-	if fx.Store != protocol.NoStep {
-		go o.store(fx.Store)
-	}
 	for _, call := range calls[:len(sends)] {
 		call.peer.Replica.Do(&call.Call)
 	}
@@ -307,7 +308,7 @@ func (o *operation) recycle() {
 	}
 	trace := o.trace
 	o.kind, o.wakeAt, o.record, o.trace = opNone, protocol.Never, coord.IdempotentRequest{}, nil
-	o.tenantID, o.key, o.transfers, o.meter = "", "", false, meter{}
+	o.tenantID, o.key, o.transfers, o.meter, o.records = "", "", false, meter{}, nil
 	o.mu.Unlock()
 	x.pool.Put(o)
 	if trace != nil && trace.Ended != nil {

@@ -10,7 +10,7 @@ import (
 )
 
 // store makes one call on the operation's idempotency record, and passes the result to the state machine.
-func (o *operation) store(step protocol.StoreStep) {
+func (o *operation) store(step protocol.StoreStep, records coord.Idempotency) {
 	machine := o.machine.(protocol.Recorder)
 	a := machine.RecordArguments()
 	ctx, cancel := context.WithDeadline(context.Background(), o.expires)
@@ -20,19 +20,22 @@ func (o *operation) store(step protocol.StoreStep) {
 	switch step {
 	case protocol.StepReserve:
 		err = o.standAside(func() (err error) {
-			record, err = o.x.options.Idempotency.Reserve(ctx, o.record, a.Fingerprint, a.Attempt, o.reservationTime())
+			record, records, err = o.x.options.Reserve(ctx, o.record, a.Fingerprint, a.Attempt, o.reservationTime(), a.Blind)
 			return err
 		})
 	case protocol.StepAssignVersion:
-		record, err = o.x.options.Idempotency.AssignVersion(ctx, o.record, a.Attempt, a.Version, a.Response)
+		record, err = records.AssignVersion(ctx, o.record, a.Fingerprint, a.Attempt, a.Version, a.Response)
 	case protocol.StepComplete:
-		err = o.x.options.Idempotency.Complete(ctx, o.record, a.Version, a.Level)
+		err = records.Complete(ctx, o.record, a.Version, a.Level)
 	case protocol.StepRelease:
-		err = o.x.options.Idempotency.Release(ctx, o.record, a.Attempt)
+		err = records.Release(ctx, o.record, a.Attempt)
 	case protocol.StepRetract:
-		err = o.x.options.Idempotency.Retract(ctx, o.record, a.Attempt, a.Version)
+		err = records.Retract(ctx, o.record, a.Attempt, a.Version)
 	}
 	o.mu.Lock()
+	if step == protocol.StepReserve && records != nil {
+		o.records = records
+	}
 	if o.trace != nil {
 		o.traceStored(step, err)
 	}

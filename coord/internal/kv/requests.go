@@ -30,6 +30,15 @@ func (x *Executor) begin(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return cluster.AbandonError(ctx)
 	}
+	return x.admit()
+}
+
+// admit counts a new operation as in flight, or fails with coord.ErrShuttingDown.
+func (x *Executor) admit() error {
+	if x.options.Nested {
+		x.cluster.InFlight.Extend()
+		return nil
+	}
 	return x.cluster.InFlight.Begin()
 }
 

@@ -19,7 +19,7 @@ func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 		req.Key = coord.LeaseKey(req.Key)
 	}
 	t := &protocol.UpdateRequest{Request: req, Callback: callback}
-	if err := x.cluster.InFlight.Begin(); err != nil {
+	if err := x.admit(); err != nil {
 		t.Leave(err)
 		return
 	}

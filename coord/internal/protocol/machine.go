@@ -49,6 +49,8 @@ type RecordArguments struct {
 	Version     coord.Head
 	Response    []byte
 	Level       coord.Level
+	// Blind is set if StepReserve need not look for a record, because StepAssignVersion follows and returns that record.
+	Blind bool
 }
 
 // Response is a replica's response to a call. The fields up to Err are copies of the results in coord.Call.

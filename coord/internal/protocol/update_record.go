@@ -58,7 +58,7 @@ func (e *Update) followRecord(fx *Effects) {
 	k, c := e.idempotent, &e.proposer
 	switch {
 	case k.busy:
-	case c.stage == proposerEnded && errors.Is(c.err, errForgotten):
+	case c.stage == proposerEnded && errors.Is(c.err, errForgotten) && !errors.Is(c.err, coord.ErrIdempotencyUnavailable):
 		k.forgotten, k.pollUntil = true, Never
 		c.stage, c.err, fx.Store = proposerIdle, nil, StepReserve
 	case c.stage == proposerVoid:

@@ -41,8 +41,8 @@ type Write struct {
 	owns    bool // owns is set if this try of the request holds the idempotency record, or has no idempotency key.
 	retryAt Instant
 	backoff time.Duration
-	noted   coord.RecordState // noted is the state of the idempotency record when the write adopted the record's version.
-	doneAt  coord.Level       // doneAt is the consistency level that an earlier try has met, by the idempotency record.
+	blind   bool        // blind is RecordArguments.Blind, and ends with the result of the first assignment.
+	doneAt  coord.Level // doneAt is the consistency level that an earlier try has met, by the idempotency record.
 
 	version    coord.Version
 	intent     coord.Intent
@@ -103,6 +103,7 @@ func (w *Write) Prepare(env Environment, deadline Instant, req *coord.WriteReque
 	w.value, w.delete, w.ttl = req.Value, req.Delete, req.TTL
 	if req.IdempotencyKey != "" {
 		w.idempotent, w.fingerprint, w.attempt, w.err = true, fingerprintOf(*req), attempt, req.Rejection
+		w.blind = req.Rejection == nil && w.level == coord.Quorum
 	}
 }
 
@@ -204,7 +205,7 @@ func (w *Write) succeed(fx *Effects) {
 	w.stage = writeResponded
 	fx.Respond = true
 	w.hint(fx)
-	if w.idempotent && !(w.noted == coord.RecordDone && w.doneAt >= w.level) {
+	if w.idempotent && w.doneAt < w.level {
 		fx.Store = StepComplete
 	}
 }

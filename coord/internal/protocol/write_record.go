@@ -3,6 +3,7 @@ package protocol
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
@@ -10,7 +11,7 @@ import (
 
 // RecordArguments implements Recorder.
 func (w *Write) RecordArguments() RecordArguments {
-	return RecordArguments{Fingerprint: w.fingerprint, Attempt: w.attempt, Version: w.version.Head, Level: w.level}
+	return RecordArguments{Fingerprint: w.fingerprint, Attempt: w.attempt, Version: w.version.Head, Level: w.level, Blind: w.blind}
 }
 
 // Recorded implements Recorder.
@@ -42,8 +43,13 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 	if w.stage != writeAssigning {
 		return
 	}
-	if err != nil {
-		w.fail(coord.InDoubt, fmt.Errorf("assign a version to the idempotency key: %w", err), fx)
+	// A blind write learns only now what a reservation would have shown, and must report the same outcome.
+	failure, stated := errors.AsType[*coord.WriteError](err)
+	if w.blind && (stated && failure.Outcome == coord.NotApplied || record.State >= coord.RecordAssigned && record.Fingerprint != w.fingerprint) {
+		w.assignSent = false
+	}
+	if w.blind = false; err != nil {
+		w.fail(w.unsent(), fmt.Errorf("assign a version to the idempotency key: %w", err), fx)
 		return
 	}
 	switch {
@@ -83,7 +89,7 @@ func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects)
 		w.duplicate, w.err = true, nil
 		w.intent = coord.IntentPropose
 		w.assignSent = true
-		w.noted, w.doneAt = record.State, record.Level
+		w.doneAt = record.Level
 		if record.State == coord.RecordDone && record.Level >= w.level {
 			w.succeed(fx)
 			return

@@ -104,7 +104,9 @@ func (w *Write) missing() (v *coord.Version, committed bool) {
 		return w.proposer.result(), true
 	}
 	t := tally{groups: w.at(coord.Quorum), yes: w.sends.tally.yes}
-	return &w.version, t.verdict() == won
+	// The hint of a retry may outlive a tombstone that has long replaced the version. Only an uncommitted hint is
+	// checked against the low-water mark.
+	return &w.version, t.verdict() == won && !w.duplicate
 }
 
 // contend continues a write that replicas have rejected because of a conditional change, and reports false if there

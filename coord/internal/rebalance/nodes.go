@@ -24,14 +24,20 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 	if err := topology.CheckNode(n); err != nil {
 		return false, err
 	}
-	err = r.admit(ctx, func(t *coord.Topology, direct bool) (coord.TopologyStep, error) {
-		if registered = t.Node(n.ID) != nil; registered || t.Known(n.ID) {
-			return coord.TopologyStep{}, cluster.ErrUnchanged
+	// A start must not wait for a majority. Without one, the node cannot become a member at once, so a migration is queued.
+	for _, direct := range []bool{true, false} {
+		err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
+			if registered = t.Node(n.ID) != nil; registered || t.Known(n.ID) {
+				return coord.TopologyStep{}, cluster.ErrUnchanged
+			}
+			registered = true
+			step, _, err := r.join(ctx, t, n, direct)
+			return step, err
+		})
+		if !errors.Is(err, coord.ErrNoQuorum) {
+			break
 		}
-		registered = true
-		step, _, err := r.join(ctx, t, n, direct)
-		return step, err
-	})
+	}
 	return registered && err == nil, err
 }
 
@@ -39,8 +45,20 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 // id if no copy is needed. If the node's id is registered with the same UUID, only the address and the zone are
 // updated; placement uses a new zone after ApplyZones. With another UUID, the node replaces a lost disk, and has
 // no vote until the data is rebuilt. AddNode fails with ErrNodeInUse if the id or the data directory belongs to
-// another node.
+// another node. A node that has only restarted needs no metadata store, and so becomes ready during an outage.
 func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun coord.Migration, err error) {
+	t := &r.cluster.View().Topology
+	if known := t.Node(n.ID); known != nil && r.cluster.Catalog().Reader().StoreDown() && known.Address() == n.Address() && cmp.Or(n.Zone, known.Zone) == known.Zone {
+		if who, err := r.cluster.Identify(ctx, n); err == nil && who.UUID == known.UUID {
+			return coord.Migration{}, topology.CheckDescription(t, *known, who)
+		}
+	}
+	return r.AddNodeIf(ctx, n, func(*coord.Topology) error { return nil })
+}
+
+// AddNodeIf is like AddNode, but fails with the error that check returns for the topology to be changed. The check
+// and the change are atomic. The function check may be called several times.
+func (r *Rebalancer) AddNodeIf(ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error) (begun coord.Migration, err error) {
 	if err := topology.CheckNode(n); err != nil {
 		return coord.Migration{}, err
 	}
@@ -49,8 +67,8 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 		return coord.Migration{}, err
 	}
 	n.UUID = who.UUID
-	err = r.admit(ctx, func(t *coord.Topology, direct bool) (step coord.TopologyStep, err error) {
-		if err := topology.CheckDescription(t, n, who); err != nil {
+	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		if err := cmp.Or(check(t), topology.CheckDescription(t, n, who)); err != nil {
 			return coord.TopologyStep{}, err
 		}
 		begun = coord.Migration{}
@@ -65,7 +83,7 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 				// A former member must first drop the keys on its disk, which clients may have deleted since the node left.
 				n.CleanupEpoch = max(t.Epoch, 1)
 			}
-			step, begun, err = r.join(ctx, t, n, direct)
+			step, begun, err = r.join(ctx, t, n, true)
 			return step, err
 		case known.UUID == "" || known.UUID == who.UUID:
 			same := *known
@@ -131,18 +149,6 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 		return step, nil
 	})
 	return rebuild, err
-}
-
-// admit changes the topology for a joining node. decide is first called with direct set, and may then make the node a
-// member at once. If no majority of the nodes responds, decide is called without direct, and must queue a migration.
-func (r *Rebalancer) admit(ctx context.Context, decide func(t *coord.Topology, direct bool) (coord.TopologyStep, error)) (err error) {
-	for _, direct := range []bool{true, false} {
-		err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) { return decide(t, direct) })
-		if !errors.Is(err, coord.ErrNoQuorum) {
-			break
-		}
-	}
-	return err
 }
 
 // join returns the topology change that adds a new member. No copy is needed while every tenant's replication factor

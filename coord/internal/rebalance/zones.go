@@ -14,7 +14,7 @@ func (r *Rebalancer) ApplyZones(ctx context.Context) (begun coord.Migration, err
 	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		begun = coord.Migration{}
 		if !topology.ZonesPending(t) {
-			return step, cluster.ErrUnchanged
+			return step, cluster.ErrRepeated
 		}
 		begun = r.newMigration(coord.MigrationZones, "")
 		step.Next, err = topology.Queue(t, begun)

@@ -86,7 +86,7 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		direct(&s.swarm, s.dice)
 	}
 	w := &s.swarm
-	s.records = simIdempotency{&s.world, map[coord.IdempotentRequest]simRecord{}, w.recordLifetime}
+	s.records = simIdempotency{&s.world, map[coord.IdempotentRequest]simRecord{}, w.recordLifetime, direct == nil && seed%2 == 1}
 	t := coord.Topology{Version: 1, Epoch: 1}
 	for i := range w.nodes {
 		id := "n" + strconv.Itoa(i+1)

@@ -13,6 +13,8 @@ type simIdempotency struct {
 	world   *world
 	records map[coord.IdempotentRequest]simRecord
 	ttl     time.Duration
+	// onNodes makes the store keep no reservations, like receipt.Store. A late assignment may then create a record.
+	onNodes bool
 }
 
 type simRecord struct {
@@ -29,6 +31,7 @@ type recordStep struct {
 	version     coord.Head
 	level       coord.Level
 	response    []byte
+	blind       bool
 }
 
 func (s *simIdempotency) get(k coord.IdempotentRequest) coord.IdempotencyRecord {
@@ -41,23 +44,31 @@ func (s *simIdempotency) get(k coord.IdempotentRequest) coord.IdempotencyRecord 
 
 func (s *simIdempotency) take(step protocol.StoreStep, k coord.IdempotentRequest, w *protocol.Write, lease time.Duration) coord.IdempotencyRecord {
 	a := w.RecordArguments()
-	return s.apply(&recordStep{step, a.Fingerprint, a.Attempt, a.Version, a.Level, a.Response}, k, lease)
+	return s.apply(&recordStep{step, a.Fingerprint, a.Attempt, a.Version, a.Level, a.Response, a.Blind}, k, lease)
 }
 
 func (s *simIdempotency) apply(m *recordStep, k coord.IdempotentRequest, lease time.Duration) coord.IdempotencyRecord {
 	c := s.get(k)
 	switch m.step {
 	case protocol.StepReserve:
-		if c.State == 0 {
+		if c.State == 0 || s.onNodes && m.blind {
 			c = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: m.fingerprint, Attempt: m.attempt}
-			s.records[k] = simRecord{c, s.world.now.Add(lease)}
+			if !s.onNodes {
+				s.records[k] = simRecord{c, s.world.now.Add(lease)}
+			}
 		}
 	case protocol.StepAssignVersion:
+		if c.State == 0 && s.onNodes {
+			c = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: m.fingerprint, Attempt: m.attempt}
+		}
 		if c.State == coord.RecordReserved && c.Attempt == m.attempt {
 			c.State, c.Version, c.Response = coord.RecordAssigned, m.version, m.response
 			s.records[k] = simRecord{c, s.world.now.Add(s.ttl)}
 		}
 	case protocol.StepComplete:
+		if s.onNodes && m.level == coord.Quorum && !m.version.Conditional() {
+			break
+		}
 		if c.State >= coord.RecordAssigned && c.Version.Compare(&m.version) == 0 && (c.State == coord.RecordAssigned || c.Level < m.level) {
 			c.State, c.Level = coord.RecordDone, m.level
 			s.records[k] = simRecord{c, s.records[k].ends}

@@ -87,7 +87,7 @@ type runningOp struct {
 func newScenario() *scenario {
 	w := newWorld()
 	return &scenario{
-		world: w, records: &simIdempotency{w, map[coord.IdempotentRequest]simRecord{}, coord.DefaultIdempotencyTTL},
+		world: w, records: &simIdempotency{w, map[coord.IdempotentRequest]simRecord{}, coord.DefaultIdempotencyTTL, false},
 		behaviour: map[string]string{}, rings: make([]scenarioRing, 1), coordinators: map[string]*scenarioCoordinator{},
 	}
 }

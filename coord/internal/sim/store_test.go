@@ -36,7 +36,7 @@ func (a *simAttempt) takeStep(step protocol.StoreStep) {
 	a.step++
 	m := &simStep{
 		s: s, attempt: a, gen: a.gen, serial: a.serial, c: a.c, process: a.c.process, key: a.key, number: a.step, deadline: a.deadline,
-		recordStep: recordStep{step, args.Fingerprint, args.Attempt, args.Version, args.Level, args.Response}, idempotentRequest: a.idempotentRequest,
+		recordStep: recordStep{step, args.Fingerprint, args.Attempt, args.Version, args.Level, args.Response, args.Blind}, idempotentRequest: a.idempotentRequest,
 	}
 	if step == protocol.StepReserve || step == protocol.StepAssignVersion || step == protocol.StepRetract {
 		a.awaited = a.step

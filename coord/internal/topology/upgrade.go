@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"crypto/rand"
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
@@ -20,5 +21,8 @@ func Upgraded(t *coord.Topology, to coord.ClusterVersion) (coord.Topology, error
 	}
 	next := NextVersion(t)
 	next.Epoch = max(next.Epoch, to.FirstEpoch())
+	if to >= coord.ClusterVersion2 && next.Store == "" {
+		next.Store = rand.Text()
+	}
 	return next, nil
 }

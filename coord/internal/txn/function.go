@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/receipt"
 )
 
 // maxDecideTime is how long a group runs functions before leaving the remaining members for a later group.
@@ -106,7 +107,7 @@ func (d *decision) get(k *key) coord.State {
 		found = change.State()
 		found.Change = d.provisional[k.name]
 	}
-	s := coord.State{Change: found.Change}
+	s := coord.State{Change: found.Change, Age: found.Age}
 	if found.Exists && (found.Expires == 0 || d.now.UnixNano() < found.Expires) {
 		s.Exists, s.Value, s.Type, s.Expires = true, found.Value, found.Type, found.Expires
 	}
@@ -118,7 +119,12 @@ func (d *decision) run(o *outcome) {
 	r := o.member
 	o.missing = keySet{}
 	if r.receipt != "" {
-		if stored := d.get(d.g.byName[r.receipt]); stored.Exists {
+		k, lifetime := d.g.byName[r.receipt], d.g.m.options.Receipts
+		switch stored := d.get(k); {
+		case !k.writable && lifetime.MayHaveEnded(&stored, d.now):
+			o.missing[r.receipt] = true // Locking the receipt shows the age, which a read does not.
+			return
+		case lifetime.Holds(&stored):
 			o.result, o.err = r.recall(stored.Value)
 			return
 		}
@@ -150,7 +156,7 @@ func (d *decision) run(o *outcome) {
 		return
 	}
 	if r.receipt != "" {
-		if own[r.receipt], o.err = r.remember(response, d.now.Add(d.g.m.options.IdempotencyTTL)); o.err != nil {
+		if own[r.receipt], o.err = r.remember(response, d.g.m.options.Receipts, d.now); o.err != nil {
 			return
 		}
 	}
@@ -213,18 +219,17 @@ func (d *decision) adds() bool {
 // followed by the response.
 
 // remember returns the change that stores the response under the member's idempotency key.
-func (r *member) remember(response any, expires time.Time) (coord.Mutation, error) {
+func (r *member) remember(response any, lifetime receipt.Lifetime, now time.Time) (coord.Mutation, error) {
 	encoded := r.Encode(response)
 	if len(encoded) > coord.MaxReceiptBytes {
 		return coord.Mutation{}, fmt.Errorf("%w: its response has %d bytes, want at most %d with an idempotency key", coord.ErrTransactionLimit, len(encoded), coord.MaxReceiptBytes)
 	}
-	value := append(bytes.Clone(r.Fingerprint[:]), encoded...)
-	return coord.Mutation{Kind: coord.MutationSet, Value: value, Type: coord.ReceiptType, Expires: expires.UnixNano()}, nil
+	return lifetime.Set(append(bytes.Clone(r.Fingerprint[:]), encoded...), now), nil
 }
 
 // recall decodes the response that an earlier request with the same idempotency key has stored.
-func (r *member) recall(receipt []byte) (coord.TransactionResult, error) {
-	encoded, same := bytes.CutPrefix(receipt, r.Fingerprint[:])
+func (r *member) recall(stored []byte) (coord.TransactionResult, error) {
+	encoded, same := bytes.CutPrefix(stored, r.Fingerprint[:])
 	if !same {
 		return coord.TransactionResult{}, coord.ErrIdempotencyConflict
 	}

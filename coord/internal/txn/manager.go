@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/receipt"
 )
 
 // Store runs operations on single keys, and does not wait for locks. *kv.Executor implements Store.
@@ -28,8 +29,10 @@ type Store interface {
 // Options configures a Manager. All fields are required.
 type Options struct {
 	// The following fields mean the same as in engine.Options.
-	DefaultLevel                              coord.Level
-	WriteTimeout, ReadTimeout, IdempotencyTTL time.Duration
+	DefaultLevel              coord.Level
+	WriteTimeout, ReadTimeout time.Duration
+
+	Receipts receipt.Lifetime // Receipts says how long the responses for idempotency keys are kept.
 
 	NodeID func() string    // NodeID returns this coordinator's id, which names its transaction records.
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.

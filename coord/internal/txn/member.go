@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -66,6 +67,9 @@ func (r *member) declare() error {
 		if err := r.add(name, false); err != nil {
 			return err
 		}
+	}
+	if strings.HasPrefix(r.IdempotencyKey, coord.RequestMark) {
+		return fmt.Errorf("%w: the idempotency key begins with %q, which is reserved", coord.ErrInvalidRequest, coord.RequestMark)
 	}
 	if len(r.Writes) > 0 && r.IdempotencyKey != "" {
 		r.receipt = coord.ReceiptKey(r.IdempotencyKey)

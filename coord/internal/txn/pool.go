@@ -28,6 +28,8 @@ const (
 type record struct {
 	pool              *pool
 	tenant, name, key string
+	owner             string // owner is the coordinator's name when the record was made.
+	number            int    // number tells apart the records of a pool.
 
 	id       coord.TransactionID // id identifies the current or next transaction attempt that uses the record.
 	open     bool                // open is set if the stored transaction record (version r.change) shows r.id in progress.
@@ -81,10 +83,15 @@ func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) 
 	case len(p.resting) > 0 && (p.made == maxRecords || time.Since(p.resting[0].rests) > restTime):
 		r, p.resting = p.resting[0], p.resting[1:]
 	default:
-		name := nodeID() + "/" + strconv.Itoa(p.made)
-		r = &record{pool: p, tenant: strings.Clone(tenant), name: name, key: coord.RecordKey(name)}
-		r.renew()
+		r = &record{number: p.made}
 		p.made++
+	}
+	// Another process may have taken this coordinator's former name. Sharing its records would be safe, but the two
+	// would abort each other's transactions. So the former record is left to Sweep.
+	if owner := nodeID(); r.pool == nil || r.owner != owner {
+		name := owner + "/" + strconv.Itoa(r.number)
+		r = &record{pool: p, tenant: strings.Clone(tenant), name: name, key: coord.RecordKey(name), owner: owner, number: r.number}
+		r.renew()
 	}
 	r.failure = nil
 	return r, nil

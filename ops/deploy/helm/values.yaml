@@ -3,6 +3,11 @@
 # Replaces NAME in the names of all objects. It must not change after the installation.
 fullnameOverride: ""
 
+# true: each pod of the StatefulSet NAME-storage is a storage node and a coordinator, and there is no
+# Deployment. The settings under `storage` apply to these pods; of `coordinator`, only `files` does.
+# It cannot change after the installation.
+combined: false
+
 # `make image IMAGE=...` builds it. Push it to a registry that your machines can reach.
 # Empty: pairdb-coordinator, with the chart's appVersion as its tag.
 image: ""
@@ -12,7 +17,7 @@ imagePullSecrets: []
 # A Secret that you create. Empty: NAME. Its keys:
 #   DATABASE_PASSWORD, REDIS_PASSWORD  may be missing
 #   token.pem                          verifies the tokens of clients
-#   storage.token                      a token with the role storage, with which storage nodes join
+#   storage.token                      a token with the role storage, with which storage nodes join; not with combined
 #   admin.token                        an administrator's token; only Jobs get it
 secret: ""
 
@@ -22,8 +27,9 @@ secret: ""
 env: {}
 
 stores:
-  # Where idempotency records are kept: redis, or postgres (the database of the metadata).
-  idempotency: redis
+  # Where idempotency records are kept: cluster (the storage nodes), redis, or postgres (the database
+  # of the metadata). Empty: cluster with combined, else redis.
+  idempotency: ""
   # Keys of the Secret above, with the authorities that sign the certificates of the stores.
   # Without them, Redis has no TLS, and Postgres only if it offers it, without verification.
   postgresCA: ""
@@ -32,9 +38,14 @@ stores:
   # postgres://USER@HOST:PORT/DATABASE. The password is DATABASE_PASSWORD. Add a new port to networkPolicy.egressPorts.
   postgresSessionURL: ""
 
-# The contents of the block auth of the configuration. Use the keys of your identity provider.
+# The contents of the block auth of the configuration. These keys accept the tokens of `coordinator token`;
+# those of release 0.1.0 name the key "dev". You can use the keys of your identity provider instead.
 auth: |
   jwt {
+    key "pairdb" {
+      algorithm = "EdDSA"
+      file      = "/run/secrets/pairdb/token.pem"
+    }
     key "dev" {
       algorithm = "EdDSA"
       file      = "/run/secrets/pairdb/token.pem"
@@ -45,6 +56,7 @@ auth: |
 extraConfig: ""
 
 # A whole configuration instead of the chart's: helm install --set-file config=my.hcl
+# With combined, the chart adds the storage_node blocks.
 config: ""
 
 # Settings of all pods. Each `pods` further down overrides them: maps are merged, lists are replaced.
@@ -98,7 +110,7 @@ storage:
   # Nodes are spread over zones. true: a node rather waits than that a zone gets two more
   # than another.
   requireZones: false
-  # Further flags and environment variables of `coordinator storage`.
+  # Further flags and environment variables of `coordinator storage`; with combined, of `coordinator -config`.
   args: []
   env: {}
   # A node uses up to four fifths of its memory limit (-memory in args overrides that), mostly
@@ -145,12 +157,17 @@ backup:
 
 tls:
   # cert-manager creates the Secrets below. With false you create them, each with ca.crt,
-  # tls.crt and tls.key. For a trial of the release pairdb in the namespace pairdb:
-  #   coordinator certs -dev certs -hosts 'pairdb-coordinator,pairdb-coordinator.pairdb.svc,*.pairdb-storage.pairdb.svc'
-  #   for name in server coordinator storage; do
-  #     kubectl create secret generic pairdb-$name-tls --from-file=ca.crt=certs/ca.pem \
-  #       --from-file=tls.crt=certs/$name.pem --from-file=tls.key=certs/$name-key.pem
-  #   done
+  # tls.crt and tls.key. For the release pairdb in the namespace pairdb (with combined, the
+  # Secret of storage takes a host's certificate: leave out -role, and copy host.pem):
+  #   coordinator certs -authority authority pairdb-coordinator,pairdb-coordinator.pairdb.svc
+  #   coordinator certs -authority authority -role storage 'pairdb-storage,*.pairdb-storage.pairdb.svc'
+  #   secret() {
+  #     kubectl create secret generic pairdb-$1-tls --from-file=ca.crt=authority/ca.pem \
+  #       --from-file=tls.crt=hosts/$2.pem --from-file=tls.key=hosts/$2-key.pem
+  #   }
+  #   secret server pairdb-coordinator/host
+  #   secret coordinator pairdb-coordinator/host
+  #   secret storage pairdb-storage/storage
   certManager: true
   # An existing issuer, as {name: ..., kind: ClusterIssuer}. It must provide ca.crt, which ACME
   # issuers do not. Storage nodes trust everybody who can get a certificate from it.
@@ -159,8 +176,8 @@ tls:
   # Empty: NAME-server-tls, and so on.
   secrets:
     server: "" # of coordinators, for clients
-    coordinator: "" # of coordinators, for storage nodes
-    storage: ""
+    coordinator: "" # of coordinators, for storage nodes; not with combined
+    storage: "" # with combined, it must also be a client certificate for the name coordinator
   # More DNS names at which clients reach coordinators.
   hosts: []
 

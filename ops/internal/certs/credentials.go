@@ -150,6 +150,23 @@ func readFile(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
+// CheckBothRoles fails unless the certificate can be that of a coordinator, and of a storage node at the host.
+// A failed handshake would say only "bad certificate".
+func CheckBothRoles(f Files, host string) error {
+	pair, _, err := readPair(f.Cert, f.Key)
+	if err != nil {
+		return err
+	}
+	allows := func(u x509.ExtKeyUsage) bool {
+		all := pair.Leaf.ExtKeyUsage
+		return len(all) == 0 || slices.Contains(all, u) || slices.Contains(all, x509.ExtKeyUsageAny)
+	}
+	if pair.Leaf.VerifyHostname(host) != nil || pair.Leaf.VerifyHostname(CoordinatorName) != nil || !allows(x509.ExtKeyUsageServerAuth) || !allows(x509.ExtKeyUsageClientAuth) {
+		return fmt.Errorf("%s must be a server certificate for %q and a client certificate for %q, like host.pem of: coordinator certs -authority DIR %[2]s", f.Cert, host, CoordinatorName)
+	}
+	return nil
+}
+
 // checkNames fails unless the client's certificate is valid for one of the given names.
 // The check also runs for resumed sessions, because Files.Names may have changed.
 func checkNames(state tls.ConnectionState, names []string) error {

@@ -1,28 +1,15 @@
 package certs
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 )
-
-// CoordinatorName is the DNS name that storage nodes expect in a coordinator's certificate.
-const CoordinatorName = "coordinator"
-
-// devValidity is how long development certificates are valid.
-const devValidity = 365 * 24 * time.Hour
 
 // Dev names the files of a certificate authority for development, and of the certificates that the authority
 // signed. The authority's private key is not kept, so that nobody can sign further certificates.
@@ -53,22 +40,22 @@ func WriteDev(dir string, hosts []string) (Dev, error) {
 	if err := files.existing(dir, hosts); err != nil {
 		return files, err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return files, fmt.Errorf("create certificates: %w", err)
+	key, err := newKey()
+	ca := &Authority{key: key}
+	if err == nil {
+		err = ca.certify(files.CA, Year)
 	}
-	ca, err := newAuthority()
-	if err != nil {
-		return files, fmt.Errorf("create certificates: %w", err)
-	}
-	local := append([]string{"localhost", "127.0.0.1", "::1"}, hosts...)
+	local := append(loopback(), hosts...)
 	server, client := x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth
-	err = errors.Join(
-		writeNew(files.CA, "CERTIFICATE", ca.cert.Raw, 0o644),
-		ca.issue(files.ServerCert, files.ServerKey, "server", local, server),
-		ca.issue(files.CoordinatorCert, files.CoordinatorKey, CoordinatorName, []string{CoordinatorName}, client),
-		ca.issue(files.StorageCert, files.StorageKey, "storage", local, server, client),
-		ca.issue(files.ClientCert, files.ClientKey, "client", []string{"client"}, client),
-	)
+	sign := func(name string, hosts []string, usage ...x509.ExtKeyUsage) {
+		if err == nil {
+			_, err = ca.sign(filepath.Join(dir, name), name, hosts, Year, usage...)
+		}
+	}
+	sign("server", local, server)
+	sign(CoordinatorName, []string{CoordinatorName}, client)
+	sign("storage", local, server, client)
+	sign("client", []string{"client"}, client)
 	if err != nil {
 		return files, fmt.Errorf("create certificates: %w", err)
 	}
@@ -87,6 +74,9 @@ func (d Dev) existing(dir string, hosts []string) error {
 		if _, err := os.Stat(file); err != nil {
 			missing = append(missing, filepath.Base(file))
 		}
+	}
+	if exists(filepath.Join(dir, caKeyFile)) {
+		return fmt.Errorf("%s holds an authority; use -authority instead of -dev", dir)
 	}
 	if len(missing) == len(all) {
 		return nil
@@ -110,74 +100,4 @@ func (d Dev) existing(dir string, hosts []string) error {
 		}
 	}
 	return fmt.Errorf("%w in %s, and are valid until %s", ErrExist, dir, pair.Leaf.NotAfter.Format(time.DateOnly))
-}
-
-// authority signs certificates.
-type authority struct {
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-}
-
-func newAuthority() (*authority, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, err
-	}
-	template := &x509.Certificate{
-		SerialNumber: serial(), Subject: pkix.Name{CommonName: "PairDB dev authority"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(devValidity),
-		KeyUsage: x509.KeyUsageCertSign, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		return nil, err
-	}
-	cert, err := x509.ParseCertificate(der)
-	return &authority{cert, key}, err
-}
-
-// issue writes a certificate for hosts, and the matching private key.
-func (a *authority) issue(certFile, keyFile, name string, hosts []string, usage ...x509.ExtKeyUsage) error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return err
-	}
-	template := &x509.Certificate{
-		SerialNumber: serial(), Subject: pkix.Name{CommonName: name},
-		NotBefore: a.cert.NotBefore, NotAfter: a.cert.NotAfter,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: usage,
-	}
-	for _, host := range hosts {
-		if ip := net.ParseIP(host); ip != nil {
-			template.IPAddresses = append(template.IPAddresses, ip)
-		} else {
-			template.DNSNames = append(template.DNSNames, host)
-		}
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, &key.PublicKey, a.key)
-	if err != nil {
-		return err
-	}
-	private, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return err
-	}
-	return errors.Join(writeNew(certFile, "CERTIFICATE", der, 0o644), writeNew(keyFile, "PRIVATE KEY", private, 0o600))
-}
-
-// serial returns a positive certificate serial number of 127 random bits, which all implementations accept.
-func serial() *big.Int {
-	var b [16]byte
-	rand.Read(b[:])
-	b[0] &= 0x7f
-	return new(big.Int).SetBytes(b[:])
-}
-
-// writeNew writes a PEM file, which must not exist yet.
-func writeNew(path, kind string, der []byte, mode os.FileMode) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
-	if err != nil {
-		return err
-	}
-	return errors.Join(pem.Encode(f, &pem.Block{Type: kind, Bytes: der}), f.Close())
 }

@@ -1,14 +1,12 @@
 package certs
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/x509"
-	"encoding/pem"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -18,31 +16,45 @@ import (
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
-// DevTokenKeyID and DevTokenAlgorithm describe the key that signs development tokens.
+// TokenAlgorithm is the algorithm of the key that signs tokens. The configuration names the key of an Authority
+// TokenKeyID, and the key of any other directory DevTokenKeyID.
 const (
-	DevTokenKeyID     = "dev"
-	DevTokenAlgorithm = "EdDSA"
+	TokenAlgorithm = "EdDSA"
+	TokenKeyID     = "pairdb"
+	DevTokenKeyID  = "dev"
 )
 
-// DevToken is the content of a development token.
-type DevToken struct {
+const tokenFile, tokenKeyFile = "token.pem", "token-key.pem"
+
+// Token is the content of a token.
+type Token struct {
 	KeyID   string   // KeyID is the key's id in the configuration, by default DevTokenKeyID.
+	Subject string   // Subject names the holder in the audit log, by default "dev".
 	Tenants []string // The tenant "*" stands for all tenants.
 	Roles   []string
 	Node    string // Node, if set, is the only storage node that a token with the role "storage" may register.
 	TTL     time.Duration
 }
 
-// SignDev signs a token with the key in dir, and returns the token and the path of the public key.
+// KeyID returns the default id of the signing key in dir, and whether that key exists.
+func KeyID(dir string) (id string, found bool) {
+	id = DevTokenKeyID
+	if exists(filepath.Join(dir, caKeyFile)) {
+		id = TokenKeyID
+	}
+	return id, exists(filepath.Join(dir, tokenKeyFile))
+}
+
+// Sign signs a token with the key in dir, and returns the token and the path of the public key.
 // A missing key is created.
-func SignDev(dir string, t DevToken) (token, publicKey string, err error) {
-	publicKey = filepath.Join(dir, "token.pem")
-	key, err := devTokenKey(dir, publicKey)
+func Sign(dir string, t Token) (token, publicKey string, err error) {
+	publicKey = filepath.Join(dir, tokenFile)
+	key, err := tokenKey(dir)
 	if err != nil {
 		return "", "", fmt.Errorf("create token: %w", err)
 	}
 	now := time.Now()
-	claims := jwt.MapClaims{"sub": DevTokenKeyID, "iat": now.Unix(), "exp": now.Add(t.TTL).Unix()}
+	claims := jwt.MapClaims{"sub": cmp.Or(t.Subject, "dev"), "iat": now.Unix(), "exp": now.Add(t.TTL).Unix()}
 	if len(t.Tenants) > 0 {
 		claims["tenant_id"] = t.Tenants
 	}
@@ -60,52 +72,30 @@ func SignDev(dir string, t DevToken) (token, publicKey string, err error) {
 	return token, publicKey, nil
 }
 
-// devTokenKey returns the signing key in dir, and creates missing key files.
-func devTokenKey(dir, publicKey string) (ed25519.PrivateKey, error) {
-	file := filepath.Join(dir, "token-key.pem")
-	text, err := readFile(file)
-	if errors.Is(err, fs.ErrNotExist) {
-		if err := createTokenKey(dir, file); err != nil {
-			return nil, err
-		}
-		text, err = readFile(file)
+// SaveToken replaces the file with the token, in one step. Only the owner may read the file.
+// SaveToken replaces no key and no certificate.
+func SaveToken(path, token string) error {
+	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
+		return fmt.Errorf("%s is not a regular file", path)
 	}
-	if err != nil {
-		return nil, err
+	if old, _ := os.ReadFile(path); bytes.Contains(old, []byte("-----BEGIN ")) { // A missing file holds no key.
+		return fmt.Errorf("%s contains a key or a certificate; choose another file for the token", path)
 	}
-	block, _ := pem.Decode(text)
-	if block == nil {
-		return nil, fmt.Errorf("%s contains no PEM key", file)
-	}
-	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
-	}
-	key, ok := parsed.(ed25519.PrivateKey)
-	if !ok {
-		return nil, fmt.Errorf("%s contains another kind of key than Ed25519", file)
-	}
-	public, err := x509.MarshalPKIXPublicKey(key.Public())
-	if err != nil {
-		return nil, err
-	}
-	if err := writeNew(publicKey, "PUBLIC KEY", public, 0o644); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, err
-	}
-	return key, nil
+	return write(path, []byte(token+"\n"), secretFile, os.Rename)
 }
 
-func createTokenKey(dir, file string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
+// tokenKey returns the signing key in dir, and creates missing key files.
+func tokenKey(dir string) (ed25519.PrivateKey, error) {
+	private, public := filepath.Join(dir, tokenKeyFile), filepath.Join(dir, tokenFile)
+	if exists(public) && !exists(private) {
+		return nil, fmt.Errorf("%s is missing, and %s would reject the tokens of a new key", private, public)
 	}
-	_, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		return err
+	key, err := privateKey(private, func() (ed25519.PrivateKey, error) {
+		_, key, err := ed25519.GenerateKey(rand.Reader)
+		return key, err
+	})
+	if err == nil {
+		_, err = readOrCreate(public, "PUBLIC KEY", publicFile, func() ([]byte, error) { return x509.MarshalPKIXPublicKey(key.Public()) })
 	}
-	private, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return err
-	}
-	return writeNew(file, "PRIVATE KEY", private, 0o600)
+	return key, err
 }

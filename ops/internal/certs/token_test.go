@@ -15,19 +15,19 @@ import (
 // by an earlier command.
 func TestDevTokens(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
-	shop, key, err := certs.SignDev(dir, certs.DevToken{Tenants: []string{"shop"}, TTL: time.Hour})
+	shop, key, err := certs.Sign(dir, certs.Token{Tenants: []string{"shop"}, TTL: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
-	admin, _, err := certs.SignDev(dir, certs.DevToken{Tenants: []string{"*"}, Roles: []string{"admin"}, TTL: time.Hour})
+	admin, _, err := certs.Sign(dir, certs.Token{Tenants: []string{"*"}, Roles: []string{"admin"}, TTL: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
-	expired, _, err := certs.SignDev(dir, certs.DevToken{Roles: []string{"admin"}, TTL: -time.Hour})
+	expired, _, err := certs.Sign(dir, certs.Token{Roles: []string{"admin"}, TTL: -time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
-	verifier, err := auth.New(auth.Options{Keys: []auth.Key{{ID: certs.DevTokenKeyID, Algorithm: certs.DevTokenAlgorithm, File: key}}})
+	verifier, err := auth.New(auth.Options{Keys: []auth.Key{{ID: certs.DevTokenKeyID, Algorithm: certs.TokenAlgorithm, File: key}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,21 @@ func TestDevTokens(t *testing.T) {
 	if err := os.WriteFile(private, []byte("no key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := certs.SignDev(dir, certs.DevToken{}); err == nil || !strings.Contains(err.Error(), private) {
+	if _, _, err := certs.Sign(dir, certs.Token{}); err == nil || !strings.Contains(err.Error(), private) {
 		t.Errorf("a damaged key: %v", err)
+	}
+}
+
+func TestSaveTokenReplacesNoKey(t *testing.T) {
+	dir := t.TempDir()
+	token, public, err := certs.Sign(dir, certs.Token{TTL: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(dir, "admin.token")
+	for _, path := range []string{file, file, public, filepath.Join(dir, "token-key.pem")} {
+		if err := certs.SaveToken(path, token); (err == nil) != (path == file) {
+			t.Errorf("save to %s: %v", path, err)
+		}
 	}
 }

@@ -30,6 +30,7 @@ type Options struct {
 	Sizes        Sizes  // Sizes is the range of value sizes.
 	ReadPercent  int
 	IfPresent    bool   // IfPresent makes the measured writes conditional on the key's existence.
+	Keyed        bool   // Keyed gives every write a new idempotency key. Keyed excludes Pipeline.
 	Permanent    bool   // Permanent writes values that never expire.
 	Seed         uint64 // Equal seeds choose equal keys.
 	// Rate is in requests per second; 0 means a closed loop. Latency counts from the time
@@ -104,6 +105,9 @@ func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value
 	}
 	request := &pb.WriteKeyValueRequest{
 		TenantId: g.TenantOf(key), Key: benchKey(key), Value: value, Consistency: g.Consistency, TtlSeconds: int64(g.keep / time.Second),
+	}
+	if g.Keyed {
+		request.IdempotencyKey = strconv.FormatUint(rand.Uint64(), 36)
 	}
 	if ifPresent {
 		request.Condition = &pb.Condition{Test: &pb.Condition_Present{Present: true}}

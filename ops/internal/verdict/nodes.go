@@ -23,6 +23,10 @@ const (
 // judgeNodes reports storage nodes that cannot count towards quorums, filling disks, and a running topology change.
 func (j *judgement) judgeNodes() {
 	nodes := j.Status.Nodes
+	if err := j.Status.Catalog.NotFounded; len(nodes) == 0 && err != nil {
+		j.add(Failing, "The cluster is not founded yet.", "No key can be read or written.", "Start all nodes of the storage_node blocks, or correct the blocks: "+quote(err.Error()))
+		return
+	}
 	if len(nodes) == 0 {
 		j.add(Failing, "There are no storage nodes.", "No key can be read or written.",
 			"Start one: `coordinator storage -id ID -listen HOST:PORT -data DIRECTORY -join COORDINATOR`. If the metadata store was lost: `coordinator recover HOST:PORT...`")

@@ -133,12 +133,15 @@ func (j *judgement) judgeProcess() {
 		case d.State == "up":
 		case starting && !strings.HasPrefix(j.Reason, "starting: cannot"): // No attempt to open the store has failed yet.
 		case starting:
+			if strings.Contains(j.Reason, "storage nodes") && !j.Running {
+				check += ". A majority of the storage nodes would be enough, but does not respond either."
+			}
 			j.add(Failing, "This coordinator cannot start, because "+what, "It rejects all requests until then.", check)
 			return
 		case d.Name == "idempotency":
 			j.add(Failing, what, "Writes with an idempotency key are rejected. All other requests work.", check)
 		default:
-			j.add(Degraded, what, "Keys of known tenants can be read and written. "+onlyKnownTenants, check)
+			j.add(Degraded, what, "All keys can be read and written. Tenants and nodes cannot be changed, and repairs and migrations wait.", check)
 		}
 	}
 	if starting {
@@ -161,6 +164,13 @@ func (j *judgement) judgeCatalog() {
 	}
 	if err := s.Catalog.Diverged; err != nil {
 		j.add(Failing, "The metadata store contradicts the storage nodes.", onlyKnownTenants, quote(err.Error()))
+	}
+	if err := s.Catalog.Fenced; err != nil {
+		j.add(Degraded, "This coordinator does not use its metadata store.", "Keys are served, but this coordinator neither changes tenants and nodes nor runs repairs and migrations.", quote(err.Error()))
+	}
+	if err := s.IdempotencyRejection; err != nil {
+		j.add(Failing, "This coordinator cannot use the cluster's idempotency store.", "Writes with an idempotency key are rejected. All other requests work.",
+			quote(err.Error())+". Start the store, correct the configuration, or change the cluster's store: `coordinator idempotency switch`")
 	}
 	for _, keyspace := range s.Catalog.Unrecorded {
 		id := coord.TenantOfKeyspace(keyspace)

@@ -82,7 +82,7 @@ func TestVerdict(t *testing.T) {
 		{"diverged", cluster(3, func(f *Facts) { f.Status.Catalog.Diverged = errors.New("two rings") }), Failing, []string{"contradicts", "two rings"}},
 		{"unknown tenant", cluster(3, func(f *Facts) { f.Status.Catalog.Unrecorded = []string{"shop"} }), Degraded, []string{`unknown tenant "shop"`, "tenant create shop"}},
 		{"Redis full", cluster(3, func(f *Facts) { storeDown(1)(f); f.Dependencies[1].Error = coord.ErrWritesRefused.Error() + ": OOM" }), Failing, []string{"Redis (idempotency store) refuses writes.", "OOM"}},
-		{"Postgres down", cluster(3, storeDown(0)), Degraded, []string{"Postgres (metadata store) does not respond.", "Keys of known tenants can be read and written", "no route to host 'h'"}},
+		{"Postgres down", cluster(3, storeDown(0)), Degraded, []string{"Postgres (metadata store) does not respond.", "All keys can be read and written", "no route to host 'h'"}},
 		{"Redis down", cluster(3, storeDown(1)), Failing, []string{"Redis (idempotency store) does not respond.", "Writes with an idempotency key are rejected. All other requests work."}},
 		{"joining", cluster(3, moving(coord.MigrationAdd, "storage-4")), Degraded, []string{"Data is moving: storage-4 joins.", "All keys can be read and written."}},
 		{"leaving", cluster(3, moving(coord.MigrationRemove, "storage-1")), Degraded, []string{"storage-1 leaves"}},
@@ -103,6 +103,8 @@ func TestVerdict(t *testing.T) {
 		{"cannot start", Facts{Reason: "starting: cannot open the metadata store yet", Dependencies: []health.Dependency{{Name: "metadata", State: "down", Error: "no route to host"}}},
 			Failing, []string{"cannot start, because the metadata store does not respond", "rejects all requests", "no route to host"}},
 		{"insecure", cluster(3, func(f *Facts) { f.Insecure = true }), Degraded, []string{"open to everybody", "read and change all data"}},
+		{"not founded", cluster(0, func(f *Facts) { f.Status.Catalog.NotFounded = coord.ErrNotFounded }), Failing, []string{"not founded yet", "storage_node blocks"}},
+		{"fenced store", cluster(3, func(f *Facts) { f.Status.Catalog.Fenced = coord.ErrFenced }), Degraded, []string{"does not use its metadata store", "not the cluster's store"}},
 		{"empty", cluster(0, nil), Failing, []string{"There are no storage nodes.", "coordinator storage", "coordinator recover"}},
 		{"opening a store", cluster(0, func(f *Facts) { storeDown(0)(f); f.Reason = "starting: the stores are not open yet" }), Degraded, []string{"is starting"}},
 		{"connecting", cluster(3, func(f *Facts) {

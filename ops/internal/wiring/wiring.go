@@ -24,5 +24,6 @@ func Admin(e *engine.Coordinator, gate *entry.Engine) *admin.Engine {
 	return &admin.Engine{
 		Tenants: e.Tenants, Members: e.Members, Migrations: e.Members, Cluster: e.Cluster, Status: e, Backups: e.Backups,
 		Reads: e.Transactions, StartUpdate: gate.Transactions.StartUpdate, Explain: e.KV.Explain, Repair: e.Repairs.Repair,
+		SwitchIdempotency: e.Idempotency.Switch,
 	}
 }

@@ -65,7 +65,7 @@ func TestReport(t *testing.T) {
 		}
 		return map[string][]sample{"write": all, "read": all, "conditional write": all}
 	}
-	r := results{keys: 10, systems: []system{
+	r := results{keys: 10, operations: operations, systems: []system{
 		{name: "this build", samples: samples(50, 90, 60), peakMemory: 100 << 20},
 		{name: "old", samples: samples(100, 100, 100), peakMemory: 200 << 20, rejected: 7},
 		{name: "gRPC echo", samples: samples(10, 10, 10)},

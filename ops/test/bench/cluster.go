@@ -65,7 +65,7 @@ func startCluster(ctx context.Context, b build, o *options) (*cluster, error) {
 		return c, err
 	}
 	config := filepath.Join(dir, "coordinator.hcl")
-	if err := writeConfig(config, dir); err != nil {
+	if err := writeConfig(config, dir, b); err != nil {
 		return c, err
 	}
 	if c.coordinator, err = start(ctx, dir, "coordinator", servingAddress, b.path, "-config", config); err != nil {
@@ -87,15 +87,19 @@ func startCluster(ctx context.Context, b build, o *options) (*cluster, error) {
 }
 
 // writeConfig writes the configuration of a coordinator that keeps its data below dir.
-func writeConfig(file, dir string) error {
+func writeConfig(file, dir string, b build) error {
+	store := "badger"
+	if b.clusterStore {
+		store = "cluster"
+	}
 	text := fmt.Sprintf(`
 node_id  = "bench"
 data_dir = %q
 server { listen = "127.0.0.1:0" }
 metrics { listen = "127.0.0.1:0" }
 metadata "sqlite" {}
-idempotency "badger" {}
-`, filepath.Join(dir, "coordinator"))
+idempotency %q {}
+`, filepath.Join(dir, "coordinator"), store)
 	return os.WriteFile(file, []byte(text), 0o600)
 }
 

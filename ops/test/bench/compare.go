@@ -13,8 +13,9 @@ import (
 // results are the measurements of one case. The first system is the build under
 // test, the last one the echo.
 type results struct {
-	keys    int
-	systems []system
+	keys       int
+	operations []operation
+	systems    []system
 }
 
 type system struct {
@@ -26,7 +27,7 @@ type system struct {
 
 // measure fills a cluster per build, and then measures all of them alternately.
 func measure(ctx context.Context, o *options, keys int) (*results, error) {
-	r := &results{keys: keys}
+	r := &results{keys: keys, operations: o.operations}
 	var clusters []*cluster
 	defer func() {
 		for _, c := range clusters {
@@ -58,7 +59,7 @@ func measure(ctx context.Context, o *options, keys int) (*results, error) {
 
 	for round := range o.rounds {
 		fmt.Fprintf(os.Stderr, "bench: round %d of %d\n", round+1, o.rounds)
-		for _, op := range operations {
+		for _, op := range r.operations {
 			for i := range clusters {
 				i = (i + round) % len(clusters) // nobody is always the first one
 				got, err := clusters[i].sample(ctx, o.load, op, keys, o.length)
@@ -79,7 +80,7 @@ func (r *results) print(out io.Writer) error {
 	fmt.Fprintf(out, "\n%d keys, accessed uniformly; at least half of the rounds are in the range behind a ratio\n\n", r.keys)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "OPERATION\tSYSTEM\tALL CPU/OP\tSTORAGE CPU/OP\tOPS/S\tP50\tP99\tFAILED\tTHIS BUILD/SYSTEM: ALL\tSTORAGE")
-	for _, op := range operations {
+	for _, op := range r.operations {
 		for _, s := range r.systems {
 			samples := s.samples[op.name]
 			var failed int64

@@ -52,6 +52,7 @@ func main() {
 type options struct {
 	keys        []int   // the size of the data set in each case
 	binaries    []build // the first one is the build under test
+	operations  []operation
 	sync        bool
 	rounds      int
 	length      time.Duration // of one measurement
@@ -61,7 +62,10 @@ type options struct {
 }
 
 // build is a coordinator binary that is measured.
-type build struct{ name, path string }
+type build struct {
+	name, path   string
+	clusterStore bool // clusterStore keeps the idempotency records on the storage nodes, instead of in Badger.
+}
 
 func run(ctx context.Context, args []string) error {
 	o, err := parse(args)
@@ -76,6 +80,9 @@ func run(ctx context.Context, args []string) error {
 		if o.binaries[0].path, err = compile(ctx, o.dir); err != nil {
 			return err
 		}
+	}
+	if o.binaries[0].clusterStore {
+		o.binaries = append(o.binaries, build{name: "Badger", path: o.binaries[0].path})
 	}
 	fmt.Printf("3 storage nodes (sync=%t), quorum, %d workers, %d connections, %d-byte values, %d rounds of %v\n",
 		o.sync, o.load.Workers, o.connections, o.load.Sizes.Max, o.rounds, o.length)
@@ -92,7 +99,7 @@ func run(ctx context.Context, args []string) error {
 }
 
 func parse(args []string) (*options, error) {
-	o := &options{binaries: []build{{name: "this build"}}, keys: []int{1_000_000, 10_000}}
+	o := &options{binaries: []build{{name: "this build"}}, keys: []int{1_000_000, 10_000}, operations: operations}
 	fs := flag.NewFlagSet("bench", flag.ContinueOnError)
 	fs.StringVar(&o.binaries[0].path, "binary", "", "coordinator `PROGRAM` to measure; default: build this source")
 	fs.Func("against", "another coordinator `PROGRAM` to compare with; may be repeated", func(path string) error {
@@ -103,7 +110,7 @@ func parse(args []string) (*options, error) {
 		if _, err := os.Stat(path); err != nil {
 			return err
 		}
-		o.binaries = append(o.binaries, build{filepath.Base(path), path})
+		o.binaries = append(o.binaries, build{name: filepath.Base(path), path: path})
 		return nil
 	})
 	fs.Func("keys", "comma-separated `NUMBERS` of keys, one case each (default 1000000,10000)", func(text string) error {
@@ -115,6 +122,10 @@ func parse(args []string) (*options, error) {
 			}
 			o.keys = append(o.keys, n)
 		}
+		return nil
+	})
+	fs.BoolFunc("stores", "measure writes with an idempotency key, and compare the cluster store with Badger", func(string) error {
+		o.operations, o.binaries[0].name, o.binaries[0].clusterStore = keyedOperations, "cluster store", true
 		return nil
 	})
 	fs.BoolVar(&o.sync, "sync", true, "storage nodes sync writes to disk")

@@ -209,7 +209,7 @@ func (o *manyOptions) start(ctx context.Context, nodes int) (*manyCluster, error
 	}
 	c.storage, c.addresses = []*process{all}, strings.Split(all.address, ",")
 	config := filepath.Join(dir, "coordinator.hcl")
-	if err := writeConfig(config, dir); err != nil {
+	if err := writeConfig(config, dir, o.binaries[0]); err != nil {
 		return c, err
 	}
 	if c.coordinator, err = start(ctx, dir, "coordinator", servingAddress, o.binaries[0].path, "-config", config); err != nil {

@@ -23,10 +23,14 @@ type operation struct {
 	name        string
 	readPercent int
 	ifPresent   bool
+	keyed       bool
 }
 
 // operations are measured in this order.
 var operations = []operation{{name: "write"}, {name: "read", readPercent: 100}, {name: "conditional write", ifPresent: true}}
+
+// keyedOperations replace operations if idempotency stores are compared.
+var keyedOperations = []operation{{name: "keyed write", keyed: true}, {name: "keyed conditional write", ifPresent: true, keyed: true}}
 
 // sample is the result of one measurement. CPU times are per operation.
 type sample struct {
@@ -48,6 +52,7 @@ func (c *cluster) fill(ctx context.Context, load loadgen.Options, keys int) (rej
 // sample measures what an operation costs the cluster.
 func (c *cluster) sample(ctx context.Context, load loadgen.Options, op operation, keys int, length time.Duration) (sample, error) {
 	load.Keys, load.Duration, load.ReadPercent, load.IfPresent = keys, length, op.readPercent, op.ifPresent
+	load.Keyed = op.keyed
 	load.Seed = rand.Uint64() // the keys of an earlier round would be cached
 	cpu, storageCPU, err := c.cpuTime()
 	if err != nil {

@@ -480,6 +480,12 @@ func TestAllCoordinatorsKnowTheLastBackup(t *testing.T) {
 		c.Until("the other coordinator knows it", func() bool { return other.Counters().LastBackup == last })
 		c.Must(other.Backups.Record(c.Context(), id, 2*time.Hour))
 		expect(c, "last backup after a slower one", other.Counters().LastBackup, last)
+
+		c.Coordinators[0].Metadata.Set(cluster.Silent)
+		c.Must(e.Backups.Record(c.Context(), id, 0))
+		expect(c, "a backup without the store counts", e.Counters().LastBackup > last, true)
+		c.Coordinators[0].Metadata.Set(cluster.Up)
+		c.Until("the other coordinator knows that too", func() bool { return other.Counters().LastBackup > last })
 	}}.run(t)
 }
 

@@ -169,11 +169,14 @@ func TestChangesWaitForAMajority(t *testing.T) {
 		})
 		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "shop", 1)
 		expectError(c, "create a tenant", err, coord.ErrNoQuorum)
-		joined, epoch := c.Add(c.NewNode()), c.Topology().Epoch
-		time.Sleep(10 * time.Second)
+		n4, epoch := c.NewNode(), c.Topology().Epoch
+		for range 2 { // A retry must not find the node registered.
+			_, err = c.Engine().Members.AddNode(c.Context(), n4.Registration())
+			expectError(c, "add a node", err, coord.ErrNoQuorum)
+		}
 		expect(c, "epoch", c.Topology().Epoch, epoch)
 		c.Heal()
-		c.Await(joined)
+		c.Await(c.Add(n4))
 		expect(c, "value", getFrom(c, "shop"), "v")
 	}}.run(t)
 }
@@ -341,5 +344,305 @@ func TestNodeOfTheConfigurationIsIdentifiedAtOnce(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		topology := c.Topology()
 		expect(c, "the disk is recorded", topology.Node(n.ID).UUID != "", true)
+	}}.run(t)
+}
+
+// restartWithoutStore cuts all coordinators off from the metadata store, and restarts them.
+func restartWithoutStore(c *cluster.Cluster, reach cluster.Reach, seeds ...*cluster.Node) {
+	for _, co := range c.Coordinators {
+		co.Metadata.Set(reach)
+		co.Crash()
+	}
+	for _, co := range c.Coordinators {
+		c.Must(co.RestartInOutage(seeds...))
+	}
+}
+
+// The only seed, n1, has missed every change, and so has the last topology of c2.
+func startsFromTheNodes(reach cluster.Reach, seeded bool) scenario {
+	return scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		c1, c2, n1 := c.Coordinators[0], c.Coordinators[1], c.Node("n1")
+		createTenant(c, "deleted", 3)
+		c2.Shutdown()
+		n1.Crash()
+		c.Must(c.Engine().Tenants.DeleteTenant(c.Context(), "deleted"))
+		c.Await(c.Add(c.NewNode()))
+		createTenant(c, "shop", 3)
+		c1.Crash()
+		n1.Start()
+		c.Node("n2").SetReach(reach)
+		c2.Metadata.Set(reach)
+		if seeded {
+			c.Must(c2.RestartInOutage(n1))
+		} else {
+			c.Must(c2.RestartInOutage())
+		}
+		e := c2.Engine()
+		expect(c, "epoch", e.Cluster.View().Topology.Epoch, c.Topology().Epoch)
+		held, err := n1.Store().Catalog(c.Context(), coord.CatalogRequest{})
+		c.Must(err)
+		expect(c, "epoch that was written back", held.Stamp.Epoch, c.Topology().Epoch)
+		expect(c, "a new tenant", getFrom(c, "shop"), "v")
+		expect(c, "a deleted tenant is gone", strings.Contains(getFrom(c, "deleted"), "tenant not found"), true)
+		stored, err := c.Metadata.Tenants(c.Context(), "", 10)
+		c.Must(err)
+		listed, err := e.Tenants.Tenants(c.Context(), "", 10)
+		c.Must(err)
+		expect(c, "tenants", fmt.Sprint(listed), fmt.Sprint(stored))
+		ctx, cancel := context.WithTimeout(c.Context(), 5*time.Second)
+		defer cancel()
+		_, err = e.Tenants.CreateTenant(ctx, "other", 3)
+		expectError(c, "create a tenant", err, coord.ErrMetadataUnavailable)
+		c.Heal()
+		createTenant(c, "other", 3)
+	}}
+}
+
+func TestCoordinatorStartsFromTheNodes(t *testing.T) {
+	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
+		t.Run(string(reach)+"/seed", startsFromTheNodes(reach, true).run)
+		t.Run(string(reach)+"/last topology", startsFromTheNodes(reach, false).run)
+	}
+}
+
+// Only n3 responds, which has missed the tenant.
+var minorityProvesNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+	c.Coordinators[1].Metadata.Set(cluster.Rejected)
+	c.Coordinators[1].Route(n3).Set(cluster.Rejected)
+	n3.Crash()
+	createTenant(c, "shop", 3)
+	c.Coordinators[0].Crash()
+	c.Must(c.Coordinators[1].RestartInOutage())
+	n1.Crash()
+	n2.LoseDisk()
+	n3.Start()
+	c.Coordinators[1].Route(n3).Set(cluster.Up)
+	_, err := c.Engine().Tenants.Tenant(c.Context(), "unknown")
+	expectError(c, "look up a tenant", err, coord.ErrNoQuorum)
+	_, err = c.Engine().Transactions.Read(c.Context(), coord.ReadRequest{Tenant: "unknown", Key: "k"})
+	expectError(c, "read", err, coord.ErrNoQuorum)
+	expectError(c, "start", c.Coordinators[1].RestartInOutage(c.Nodes()...), coord.ErrMetadataUnavailable)
+}}
+
+func TestMinorityProvesNothing(t *testing.T) { minorityProvesNothing.run(t) }
+
+func TestStartResolvesNoDisagreement(t *testing.T) {
+	for want, change := range map[string]func(*coord.Topology){
+		"belongs to cluster": func(t *coord.Topology) { t.Cluster = "other" },
+		"different rings":    func(t *coord.Topology) { t.Nodes[0].VirtualNodes++ },
+	} {
+		t.Run(want, scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
+			other := c.Topology()
+			change(&other)
+			encoded, err := other.Encode()
+			c.Must(err)
+			_, err = c.NewNode().Store().Catalog(c.Context(), coord.CatalogRequest{Stamp: other.Stamp(), Topology: encoded})
+			c.Must(err)
+			c.Coordinators[0].Metadata.Set(cluster.Rejected)
+			err = c.Coordinators[0].RestartInOutage(c.Nodes()...)
+			expect(c, fmt.Sprint("the reason is in: ", err), strings.Contains(fmt.Sprint(err), want), true)
+		}}.run)
+	}
+}
+
+// Only c2 reaches the store. Each change must reach c1 long before its cached tenants expire.
+func TestCoordinatorWithoutStoreFollowsChanges(t *testing.T) {
+	scenario{cluster.Config{Options: func(o *engine.Options) { o.TenantTTL = time.Hour }}, func(c *cluster.Cluster) {
+		c1, e2 := c.Coordinators[0], c.Coordinators[1].Engine()
+		createTenant(c, "deleted", 3)
+		keys := c.Fill("k", 10, "v")
+		c1.Metadata.Set(cluster.Silent)
+		_, err := e2.Tenants.CreateTenant(c.Context(), "new", 3)
+		c.Must(err)
+		putInto(c, "new", "v")
+		c.Must(e2.Tenants.DeleteTenant(c.Context(), "deleted"))
+		c.Until("c1 knows the deletion", func() bool { return strings.Contains(getFrom(c, "deleted"), "tenant not found") })
+		_, _, err = e2.Members.SetReplicationFactor(c.Context(), cluster.Tenant, 2)
+		c.Must(err)
+		c.Until("c1 knows the replication factor", func() bool {
+			tenant, err := c1.Engine().Tenants.Tenant(c.Context(), cluster.Tenant)
+			return err == nil && tenant.ReplicationFactor == 2
+		})
+		expectValues(c, keys, "v")
+	}}.run(t)
+}
+
+// Each reload takes longer than a request waits for it.
+func TestSlowReloadOfATenantTakesEffect(t *testing.T) {
+	scenario{cluster.Config{Latency: 60 * time.Millisecond, Options: func(o *engine.Options) { o.TenantTTL = time.Second }}, func(c *cluster.Cluster) {
+		createTenant(c, "shop", 3)
+		_, err := c.Coordinators[1].Engine().Tenants.SetTenantLimits(c.Context(), "shop", coord.LimitsChange{Concurrency: new(int64(7))})
+		c.Must(err)
+		c.Until("c1 has the new limit", func() bool {
+			tenant, err := c.Engine().Tenants.Cached(c.Context(), "shop", 0)
+			return err == nil && tenant.Limits.Concurrency == 7
+		})
+	}}.run(t)
+}
+
+// Nothing may rely on generations that only the store and one node have, not even after a second attempt.
+var generationsNeedAMajority = scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
+	c.Fill("k", 3, "v")
+	c.Node("n2").Crash()
+	c.Node("n3").Crash()
+	state := c.Engine().Cluster
+	peers := state.View().Members[:1]
+	for range 2 {
+		expectError(c, "raise the generation", state.RaiseGenerations(c.Context(), peers), coord.ErrNoQuorum)
+	}
+	c.Heal()
+	c.Eventually("raise the generation", func() error { return state.RaiseGenerations(c.Context(), peers) })
+}}
+
+func TestGenerationsNeedAMajority(t *testing.T) { generationsNeedAMajority.run(t) }
+
+// A cancellation is stored without a majority, but is not acknowledged.
+func TestChangeWithinAnEpochWaitsForAMajority(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		n4 := c.NewNode()
+		n4.Intercept(cluster.OnlyCatalog{Replica: n4.Store()})
+		c.AwaitStatus(c.Add(n4), coord.MigrationInProgress)
+		waiting := c.Resize(2)
+		c.Node("n2").Crash()
+		c.Node("n3").Crash()
+		expectError(c, "cancel", c.Engine().Members.CancelMigration(c.Context(), waiting.ID), coord.ErrNoQuorum)
+	}}.run(t)
+}
+
+// n1 goes back to before writes that only n2 has. The coordinators know only what n1 and n3 tell them.
+func TestOlderDiskHasNoVoteAfterAStartFromTheNodes(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")
+		c.Fill("k", 3, "old")
+		snapshot := n1.Snapshot()
+		keys := missWrites(c, n3, 3, "new")
+		n2.SetReach(cluster.Rejected)
+		n3.SetReach(cluster.Up)
+		state := c.Engine().Cluster
+		c.Eventually("raise the generation", func() error { return state.RaiseGenerations(c.Context(), state.View().Members[:1]) })
+		for _, co := range c.Coordinators {
+			co.Crash()
+		}
+		n1.Revert(snapshot)
+		restartWithoutStore(c, cluster.Rejected, n1)
+		expectNoStaleRead(c, keys)
+		n2.SetReach(cluster.Up)
+		c.Until("the new value is read", func() bool { found, _ := readKey(c, keys[0]); return string(found.Value) == "new" })
+	}}.run(t)
+}
+
+// No generation rises during the outage, so no disk may be taken for an older one.
+func TestEverythingRestartsDuringALongOutage(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		restartWithoutStore(c, cluster.Rejected)
+		for _, value := range []string{"first", "second"} {
+			keys := c.Fill("k", 10, value)
+			time.Sleep(70 * time.Second)
+			for _, n := range c.Nodes() {
+				n.Restart()
+			}
+			restartWithoutStore(c, cluster.Rejected)
+			expectValues(c, keys, value)
+		}
+		c.Heal()
+		c.Converge()
+		expect(c, "older disks", total(c, olderDisks), 0)
+	}}.run(t)
+}
+
+// withoutCatalog is a node that serves keys, but does not store the catalog.
+type withoutCatalog struct{ coord.Replica }
+
+func (withoutCatalog) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
+	return coord.CatalogResponse{}, coord.ErrReplicaUnavailable
+}
+
+// Only the store and n1 learn of the new generations, and of the deletion of a tenant.
+var collectionNeedsAMajority = scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
+	createTenant(c, "deleted", 3)
+	c.Fill("k", 3, "")
+	c.Converge()
+	for _, n := range c.Nodes()[1:] {
+		n.Intercept(withoutCatalog{n.Store()})
+	}
+	c.Must(c.Metadata.DeleteTenant(c.Context(), "deleted"))
+	time.Sleep(cluster.TombstoneGrace + 15*time.Second)
+	expect(c, "records of n1", len(c.Node("n1").Contents()), 4)
+	for _, n := range c.Nodes()[1:] {
+		n.Restart()
+	}
+	awaitEmpty(c, c.Nodes()...)
+}}
+
+func TestCollectionNeedsAMajority(t *testing.T) { collectionNeedsAMajority.run(t) }
+
+// readOnly is a metadata store that responds to reads, but rejects the writes of a start and of a change.
+type readOnly struct{ coord.Metadata }
+
+var errReadOnly = fmt.Errorf("%w: it is read-only", coord.ErrMetadataUnavailable)
+
+func (readOnly) Restore(context.Context, coord.Restoration) error      { return errReadOnly }
+func (readOnly) SetTopology(context.Context, coord.TopologyStep) error { return errReadOnly }
+
+func (readOnly) AcquireIdentity(context.Context, string) (coord.Identity, error) {
+	return coord.Identity{}, errReadOnly
+}
+
+func (readOnly) AcquireLease(context.Context, string, string, time.Duration) (bool, error) {
+	return false, errReadOnly
+}
+
+func (readOnly) CreateTenant(context.Context, string, int, uint64) (coord.Tenant, error) {
+	return coord.Tenant{}, errReadOnly
+}
+
+// The store is a standby that has missed one change of each kind.
+func TestReadOnlyStoreCountsAsDown(t *testing.T) {
+	standby := func(o *engine.Options) {
+		if o.Identity.Writer.ID == "" {
+			o.Metadata = readOnly{o.Metadata}
+		}
+	}
+	scenario{cluster.Config{Coordinators: 1, Options: standby}, func(c *cluster.Cluster) {
+		dump := changeEverything(c)
+		epoch := c.Topology().Epoch
+		c.Coordinators[0].Crash()
+		c.RevertMetadata(dump)
+		c.Must(c.Coordinators[0].RestartInOutage(c.Node("n1")))
+		expect(c, "epoch", c.Engine().Cluster.View().Topology.Epoch, epoch)
+		expect(c, "a tenant that was created again", getFrom(c, "again"), "second")
+		expect(c, "a new tenant", getFrom(c, "new"), "v")
+		expect(c, "a deleted tenant is gone", strings.Contains(getFrom(c, "deleted"), "tenant not found"), true)
+		expect(c, "value", c.Get("k0"), "v")
+		_, err := c.Engine().Tenants.CreateTenant(c.Context(), "other", 3)
+		expectError(c, "create a tenant", err, coord.ErrMetadataUnavailable)
+		_, err = c.Engine().Members.AddNode(c.Context(), c.NewNode().Registration())
+		expectError(c, "add a node", err, coord.ErrMetadataUnavailable)
+	}}.run(t)
+}
+
+// An operator runs recover while c2 refills the store. Each may reach half of the nodes first with the next epoch.
+func TestRecoverDuringARefill(t *testing.T) {
+	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
+		var nodes []coord.StorageNode
+		for _, n := range c.Nodes() {
+			nodes = append(nodes, n.Registration())
+		}
+		c.SetDelay(30 * time.Millisecond)
+		for pause := time.Duration(0); pause < 300*time.Millisecond; pause += 10 * time.Millisecond {
+			c.Coordinators[0].Crash()
+			c.Coordinators[1].Metadata.Set(cluster.Rejected)
+			c.RevertMetadata(c.EmptyDump())
+			c.Coordinators[0].Start()
+			c.Coordinators[1].Metadata.Set(cluster.Up)
+			c.Coordinators[1].Engine().Cluster.Catalog().Compare()
+			time.Sleep(pause)
+			_, _ = c.Engine().Cluster.Recover(c.Context(), nodes, false) // The refill may win.
+			time.Sleep(3 * time.Second)
+			for _, co := range c.Coordinators {
+				c.Must(co.Engine().Cluster.Catalog().Replicate(c.Context(), ""))
+			}
+		}
 	}}.run(t)
 }

@@ -57,6 +57,8 @@ type Config struct {
 	Supports coord.ClusterVersions
 	// Latency is the delay of every message, so that none overtakes another. Default: random.
 	Latency time.Duration
+	// ClusterStore keeps the idempotency records on the storage nodes, instead of in Badger.
+	ClusterStore bool
 	// Options changes the options of a coordinator before each of its starts.
 	Options func(*engine.Options)
 }

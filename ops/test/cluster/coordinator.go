@@ -24,6 +24,7 @@ type Coordinator struct {
 	clock   clock
 	routes  sync.Map                           // *Route by node id
 	running atomic.Pointer[coordinatorProcess] // nil while the coordinator is down
+	kept    atomic.Pointer[coord.Topology]     // kept is the last topology in the data directory.
 	// Commits and Grouped add up coord.TransactionStats of the processes that have stopped.
 	Commits, Grouped uint64
 }
@@ -54,13 +55,34 @@ func (co *Coordinator) Start() {
 	if co.running.Load() != nil {
 		return
 	}
+	identity, err := co.cluster.Metadata.AcquireIdentity(co.cluster.ctx, co.ID)
+	co.cluster.Must(err)
+	if err := co.start(func(o *engine.Options) { o.Identity = identity }); err != nil {
+		co.cluster.Must(errors.Join(err, identity.Release()))
+	}
+}
+
+// RestartInOutage crashes the coordinator, and starts it without an identity, like a process that cannot reach the
+// metadata store. The coordinator finds the cluster by the seeds, or by its last topology if there are no seeds.
+// After an error, the coordinator is down.
+func (co *Coordinator) RestartInOutage(seeds ...*Node) error {
+	co.Crash()
+	return co.start(func(o *engine.Options) {
+		o.NodeID = co.ID
+		for _, n := range seeds {
+			o.Seeds = append(o.Seeds, n.Registration())
+		}
+		if kept := co.kept.Load(); kept != nil && len(seeds) == 0 {
+			o.LastTopology = *kept
+		}
+	})
+}
+
+func (co *Coordinator) start(prepare func(*engine.Options)) error {
 	c, p := co.cluster, newProcess()
 	c.Logf("%s starts", co.ID)
-	identity, err := c.Metadata.AcquireIdentity(c.ctx, co.ID)
-	c.Must(err)
 	metadata := storeLink{p, co.Metadata, coord.ErrMetadataUnavailable}
 	options := engine.Options{
-		Identity:    identity,
 		Metadata:    metadataLink{metadata, c.Metadata},
 		Hints:       hintsLink{metadata, c.Metadata},
 		Idempotency: idempotencyLink{storeLink{p, co.Idempotency, coord.ErrIdempotencyUnavailable}, c.idempotency},
@@ -71,6 +93,7 @@ func (co *Coordinator) Start() {
 			}
 			return newLink(p, co.Route(n), n, target), nil
 		},
+		Discovery:    engine.Discovery{KeepTopology: func(t coord.Topology) { co.kept.Store(&t) }},
 		Wall:         co.clock.now,
 		HintLifetime: HintLifetime, IdempotencyTTL: IdempotencyTTL, TombstoneGrace: TombstoneGrace,
 		RepairInterval: RepairInterval, CleanupDelay: time.Second,
@@ -80,6 +103,10 @@ func (co *Coordinator) Start() {
 			ClockCorrected:   func(by time.Duration) { c.Logf("%s corrects its clock by %v", co.ID, by) },
 		},
 	}
+	if c.config.ClusterStore {
+		options.Idempotency = nil
+	}
+	prepare(&options)
 	if c.config.Options != nil {
 		c.config.Options(&options)
 	}
@@ -88,10 +115,13 @@ func (co *Coordinator) Start() {
 	}
 	e, err := engine.New(c.ctx, options)
 	if err != nil {
-		c.Must(errors.Join(err, identity.Release()))
+		p.kill()
+		p.calls.Wait()
+		return err
 	}
 	co.running.Store(&coordinatorProcess{p, e})
 	e.Cluster.AwaitNodes(c.ctx)
+	return nil
 }
 
 // Crash kills the coordinator: it sends nothing more, so it loses the hints in

@@ -531,9 +531,11 @@ type interruptedRecords struct {
 	delay    time.Duration
 }
 
-func (r interruptedRecords) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
-	defer r.assigned()
-	return r.Idempotency.AssignVersion(ctx, key, attempt, version, response)
+func (r interruptedRecords) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	if key.Tenant != "" { // The record without a tenant holds the store's name.
+		defer r.assigned()
+	}
+	return r.Idempotency.AssignVersion(ctx, key, fp, attempt, version, response)
 }
 
 func (r interruptedRecords) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {

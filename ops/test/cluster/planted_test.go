@@ -67,6 +67,8 @@ func TestPlantedBugs(t *testing.T) {
 		{"LoadOverwrites", mutant.LoadOverwrites, loadYieldsToCommits},
 		{"MinorityIsCopied", mutant.MinorityIsCopied, copyHonoursPromises},
 		{"StoreTrusted", mutant.StoreTrusted, olderMetadataIsRestored},
+		{"CatalogFromOne", mutant.CatalogFromOne, minorityProvesNothing},
+		{"ReliesOnStore", mutant.ReliesOnStore, collectionNeedsAMajority},
 		{"RebuildsWaitForEachOther", mutant.RebuildsWaitForEachOther, lostDisksAreRebuiltTogether},
 		{"AbsenceDeletes", mutant.AbsenceDeletes, unrecordedKeyspaceIsKept},
 		{"GapsIgnored", mutant.GapsIgnored, watchResyncsAfterGap},

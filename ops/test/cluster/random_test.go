@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -27,15 +26,10 @@ var (
 const maxSkew = 90 * time.Second
 
 func TestRandomFaults(t *testing.T) {
-	eachSeed(t, nil, cluster.Listings(12), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
+	eachSeed(t, cluster.Listings(12), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {
-	// Receipts expire by the clocks of coordinators, so they must last longer than those can differ.
-	longerReceipts := func(o *engine.Options) {
-		o.IdempotencyTTL += 2 * maxSkew
-		o.TombstoneGrace += 2 * maxSkew
-	}
 	var commits, grouped atomic.Uint64
 	t.Cleanup(func() {
 		t.Logf("%d of %d commits had more than one transaction", grouped.Load(), commits.Load())
@@ -56,7 +50,7 @@ func TestRandomFaultsWithTransactions(t *testing.T) {
 	if !*onlyTransactions {
 		workloads = append(workloads, sometimes(cluster.Watch()), cluster.Backups())
 	}
-	eachSeed(t, longerReceipts, append(workloads, count)...)
+	eachSeed(t, append(workloads, count)...)
 }
 
 // sometimes runs a workload in every fourth run.
@@ -69,14 +63,14 @@ func sometimes(w cluster.Workload) cluster.Workload {
 	}
 }
 
-func eachSeed(t *testing.T, options func(*engine.Options), workloads ...cluster.Workload) {
+func eachSeed(t *testing.T, workloads ...cluster.Workload) {
 	for i := range uint64(*runs) {
 		seed := *firstSeed + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			// The caches hold everything, most heads, or hardly anything.
 			cache := [...]int64{0, 8 << 10, 2 << 10}[seed%3]
-			cluster.Run(t, cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache, Options: options}, randomFaults(seed, workloads))
+			cluster.Run(t, cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache, ClusterStore: seed%2 == 0}, randomFaults(seed, workloads))
 		})
 	}
 }
@@ -102,6 +96,9 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 				n.injectFault()
 				n.dumps = append(n.dumps, c.DumpMetadata())
 				n.pause(time.Second)
+			}
+			if seed/2%2 == 1 {
+				n.restartInOutage()
 			}
 			if n.rand.IntN(3) == 0 {
 				n.revertMetadata()
@@ -160,6 +157,24 @@ func (n *nemesis) injectFault() {
 			}
 		},
 	)()
+}
+
+// restartInOutage restarts coordinators that cannot reach the metadata store, under the faults that are in effect.
+// The other coordinators may go on changing the catalog.
+func (n *nemesis) restartInOutage() {
+	c := n.c
+	cut := oneOf(n, c.Coordinators, c.Coordinators[:1], c.Coordinators[1:])
+	for _, co := range cut {
+		co.Metadata.Set(oneOf(n, cluster.Rejected, cluster.Silent))
+	}
+	for _, co := range cut {
+		if err := co.RestartInOutage(oneOf(n, nil, c.Nodes())...); errors.Is(err, coord.ErrMetadataUnavailable) {
+			c.Logf("%s stays down: %v", co.ID, err)
+		} else {
+			c.Must(err)
+		}
+	}
+	n.pause(3 * time.Second)
 }
 
 // revertMetadata makes the metadata store go back, under the faults that are in effect. It then

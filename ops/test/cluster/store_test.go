@@ -118,9 +118,9 @@ type slowAssignment struct {
 	delay time.Duration
 }
 
-func (s slowAssignment) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (s slowAssignment) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
 	time.Sleep(s.delay)
-	return s.Idempotency.AssignVersion(ctx, key, attempt, version, response)
+	return s.Idempotency.AssignVersion(ctx, key, fp, attempt, version, response)
 }
 
 // The reservation of c1 ends within a second, and c2 reserves the idempotency key for another
@@ -215,8 +215,8 @@ func (s *laggingStore) Reserve(ctx context.Context, key coord.IdempotentRequest,
 	return s.Idempotency.Reserve(ctx, s.locate(key), fp, attempt, lease)
 }
 
-func (s *laggingStore) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
-	return s.Idempotency.AssignVersion(ctx, s.locate(key), attempt, version, response)
+func (s *laggingStore) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	return s.Idempotency.AssignVersion(ctx, s.locate(key), fp, attempt, version, response)
 }
 
 // The idempotency store loses one record, and confirms others before the next check.

@@ -211,9 +211,9 @@ func (l idempotencyLink) Reserve(ctx context.Context, key coord.IdempotentReques
 	})
 }
 
-func (l idempotencyLink) AssignVersion(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
+func (l idempotencyLink) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, answer []byte) (coord.IdempotencyRecord, error) {
 	return query(ctx, l.storeLink, func(ctx context.Context) (coord.IdempotencyRecord, error) {
-		return l.store.AssignVersion(ctx, key, attempt, version, answer)
+		return l.store.AssignVersion(ctx, key, fp, attempt, version, answer)
 	})
 }
 

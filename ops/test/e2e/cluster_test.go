@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -83,8 +84,8 @@ func TestPausedStorageNode(t *testing.T) {
 	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "k", "v", "all") })
 }
 
-// A coordinator that starts before its storage nodes is ready, serves requests that it
-// can serve, and uses the nodes when they are available.
+// A coordinator that starts before one of its storage nodes is ready, and founds the cluster when all have responded.
+// A coordinator with an empty metadata store then finds the cluster on a majority of the nodes, and fences the first.
 func TestStorageNodesOfTheConfiguration(t *testing.T) {
 	t.Parallel()
 	nodes := []*harness.Process{}
@@ -100,13 +101,39 @@ func TestStorageNodesOfTheConfiguration(t *testing.T) {
 	if code, body := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready"); code != 200 {
 		t.Errorf("ready: %d %s", code, body)
 	}
+	if stdout, _, code := c.Command("status"); code != 1 || !strings.Contains(stdout, "not founded yet") || !strings.Contains(stdout, "storage-3") {
+		t.Errorf("status before the founding: exit %d, %s", code, stdout)
+	}
+	harness.Start(t, harness.ServingLine, "storage", "-id", "storage-3", "-data", nodes[2].Dir, "-listen", nodes[2].GRPC, "-sync=false")
 	client := c.Dial()
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		if stdout, _, _ := c.Command("status"); !strings.Contains(stdout, "3 storage nodes are up") {
+			return errors.New(stdout)
+		}
+		return nil
+	})
 	if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "default"}); err != nil {
 		t.Fatal(err)
 	}
-	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "k", "v", "quorum") })
-	harness.Start(t, harness.ServingLine, "storage", "-id", "storage-3", "-data", nodes[2].Dir, "-listen", nodes[2].GRPC, "-sync=false")
 	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "k", "w", "all") })
+	if _, stderr, code := c.Command("upgrade", "finish"); code != 0 { // The founding may not have raised the version yet.
+		t.Fatal(stderr)
+	}
+
+	nodes[0].Kill()
+	second := harness.StartConfigured(t, "coordinator-2", t.TempDir(), extra)
+	if stdout, stderr, _ := second.Command("get", "k"); stdout != "w" {
+		t.Errorf("get from the refilled store: %q, %s", stdout, stderr)
+	}
+	if _, stderr, code := second.Command("tenant", "create", "shop"); code != 0 {
+		t.Errorf("create a tenant in the refilled store: %s", stderr)
+	}
+	if _, stderr, _ := c.Command("tenant", "create", "bank"); !strings.Contains(stderr, "METADATA_UNAVAILABLE") {
+		t.Errorf("create a tenant in the former store: %s", stderr)
+	}
+	if stdout, _, _ := c.Command("status"); !strings.Contains(stdout, "does not use its metadata store") {
+		t.Errorf("status with the former store: %s", stdout)
+	}
 }
 
 func TestStorageDataDirectoryBelongsToOneProcess(t *testing.T) {

@@ -108,7 +108,7 @@ func TestOneKeyOneEffect(t *testing.T) {
 	stores := harness.StartProduction(t)
 	for name, block := range map[string]string{"redis": stores.RedisBlock(), "postgres": "idempotency \"postgres\" {}\n"} {
 		t.Run(name, func(t *testing.T) {
-			stores := &harness.Production{Postgres: stores.Postgres, Database: stores.Postgres.Database(t), Redis: stores.Redis}
+			stores := &harness.Production{Postgres: stores.Postgres, Database: stores.Postgres.Database(t), Redis: stores.Redis, Dir: t.TempDir()}
 			p := stores.StartPair(t, block)
 			clients := []pb.CoordinatorServiceClient{p.Coordinators[0].Dial(), p.Coordinators[1].Dial()}
 			keyedThroughBoth(t, clients, "order")
@@ -273,7 +273,7 @@ func TestDegradation(t *testing.T) {
 		stores.Postgres.Kill(t)
 		down := done.Load()
 		_, err := client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: "unseen", Key: "k"})
-		if harness.ReasonOf(err) != "METADATA_UNAVAILABLE" {
+		if harness.ReasonOf(err) != "TENANT_NOT_FOUND" {
 			t.Errorf("an unknown tenant without Postgres: %v", err)
 		}
 		if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "new"}); harness.ReasonOf(err) != "METADATA_UNAVAILABLE" {
@@ -321,7 +321,7 @@ func TestDegradation(t *testing.T) {
 	}
 }
 
-// A coordinator that starts while its database is down waits for it.
+// A coordinator that knows no storage node waits for its database.
 func TestStartsBeforePostgres(t *testing.T) {
 	t.Parallel()
 	stores := harness.StartProduction(t)

@@ -44,6 +44,9 @@ func Admin(gate *entry.Gate, parts *entry.Engine) *admin.Service {
 		return &admin.Engine{
 			Tenants: e, Members: e, Migrations: e, Cluster: e, Status: e, Backups: e, Reads: e,
 			StartUpdate: e.StartUpdate, Explain: e.Explain, Repair: e.Repair,
+			SwitchIdempotency: func(ctx context.Context, _ bool) (coord.IdempotencyStores, bool, error) {
+				return e.Status(ctx).Idempotency, false, nil
+			},
 		}
 	})
 }

@@ -335,8 +335,8 @@ func (r *round) count(f failure) {
 }
 
 // excused reports whether something that the operation needed was missing at some time
-// while it was in progress: a quorum of storage nodes, a coordinator, Redis for a write
-// with an idempotency key, or Postgres for a tenant that the coordinator did not know.
+// while it was in progress: a quorum of storage nodes, a coordinator, or Redis for a write
+// with an idempotency key. No operation needs Postgres.
 func (r *round) excused(f failure) bool {
 	for _, o := range r.outages {
 		if o.fault.serving || o.from.After(f.to) || !o.to.IsZero() && o.to.Before(f.from) {
@@ -345,10 +345,6 @@ func (r *round) excused(f failure) bool {
 		switch o.server.role {
 		case roleRedis:
 			if f.keyed {
-				return true
-			}
-		case rolePostgres:
-			if errors.Is(f.err, client.ErrMetadataUnavailable) {
 				return true
 			}
 		case roleCoordinator:

@@ -248,9 +248,9 @@ func (r *round) judgeBank() {
 	var slowest time.Duration
 	judged := 0
 	for _, read := range r.bank.deaths {
-		// The read has no other coordinator to turn to, and one that has just started knows no tenant.
+		// The read has no other coordinator to turn to.
 		if r.excused(read.failure) || slices.ContainsFunc(r.near(read.failure), func(o *outage) bool {
-			return o.server == read.survivor || o.server.role == rolePostgres && read.err != nil
+			return o.server == read.survivor
 		}) {
 			continue
 		}

@@ -44,7 +44,7 @@ func (s *stores) prolongBadger(t *testing.T, keyspace string) {
 		request := coord.IdempotentRequest{Tenant: keyspace, Key: key, IdempotencyKey: idempotencyKey}
 		r := must(from.Reserve(t.Context(), request, coord.Fingerprint{}, coord.AttemptID{}, time.Minute))(t)
 		must(to.Reserve(t.Context(), request, r.Fingerprint, r.Attempt, time.Minute))(t)
-		must(to.AssignVersion(t.Context(), request, r.Attempt, r.Version, r.Response))(t)
+		must(to.AssignVersion(t.Context(), request, r.Fingerprint, r.Attempt, r.Version, r.Response))(t)
 		check(t, to.Complete(t.Context(), request, r.Version, r.Level))
 	}
 	check(t, to.Close())

@@ -19,6 +19,7 @@ func TestOnKubernetes(t *testing.T) {
 		"two-releases": testTwoReleases,
 		"one-machine":  testOneMachine,
 		"real-program": testRealProgram,
+		"combined":     testCombined,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -34,11 +34,8 @@ func (m *machine) command(pod corev1.Pod) []string {
 	}
 	var pairs []string
 	for _, port := range container.Ports {
-		local := harness.FreeAddress(m.t)
+		local := m.address(pod, port.ContainerPort)
 		pairs = append(pairs, fmt.Sprint("0.0.0.0:", port.ContainerPort), local)
-		if pod.Spec.Subdomain != "" {
-			m.hosts[fmt.Sprintf("%s.%s.%s.svc:%d", pod.Spec.Hostname, pod.Spec.Subdomain, m.name, port.ContainerPort)] = local
-		}
 		m.expose(pod, port, local)
 	}
 	dirs := map[string]string{}
@@ -67,6 +64,18 @@ func (m *machine) command(pod corev1.Pod) []string {
 		command = append(command, local.Replace(expand(arg)))
 	}
 	return command
+}
+
+// address returns the local address of a pod's port. A pod with a name in the DNS keeps its addresses.
+func (m *machine) address(pod corev1.Pod, port int32) string {
+	if pod.Spec.Subdomain == "" {
+		return harness.FreeAddress(m.t)
+	}
+	name := fmt.Sprintf("%s.%s.%s.svc:%d", pod.Spec.Hostname, pod.Spec.Subdomain, m.name, port)
+	if m.hosts[name] == "" {
+		m.hosts[name] = harness.FreeAddress(m.t)
+	}
+	return m.hosts[name]
 }
 
 func (m *machine) directory(volume corev1.Volume) string {

@@ -26,12 +26,14 @@ func get[T runtime.Object](t *testing.T, all objects, name string) T {
 	return object
 }
 
-// templates returns the pod templates of both workloads, by app.
+// templates returns the pod templates of the servers, by app.
 func templates(t *testing.T, all objects) map[string]corev1.PodTemplateSpec {
-	return map[string]corev1.PodTemplateSpec{
-		"coordinator": get[*appsv1.Deployment](t, all, "Deployment/coordinator").Spec.Template,
-		"storage":     get[*appsv1.StatefulSet](t, all, "StatefulSet/storage").Spec.Template,
+	set := get[*appsv1.StatefulSet](t, all, "StatefulSet/storage")
+	pods := map[string]corev1.PodTemplateSpec{"storage": set.Spec.Template}
+	if set.Annotations["pairdb/combined"] == "" {
+		pods["coordinator"] = get[*appsv1.Deployment](t, all, "Deployment/coordinator").Spec.Template
 	}
+	return pods
 }
 
 // allTemplates adds those of Jobs.
@@ -42,8 +44,15 @@ func allTemplates(t *testing.T, all objects) map[string]corev1.PodTemplateSpec {
 	return pods
 }
 
-func TestSelectorsMeetTheirPods(t *testing.T) {
-	all := render(t, everything)
+// inBothShapes runs a test with separate coordinators, and with combined pods.
+func inBothShapes(t *testing.T, values string, test func(*testing.T, objects)) {
+	t.Run("separate", func(t *testing.T) { test(t, render(t, values)) })
+	t.Run("combined", func(t *testing.T) { test(t, render(t, combined+values)) })
+}
+
+func TestSelectorsMeetTheirPods(t *testing.T) { inBothShapes(t, everything, testSelectors) }
+
+func testSelectors(t *testing.T, all objects) {
 	pods := allTemplates(t, all)
 	meets := func(what, app string, selector labels.Selector) {
 		t.Helper()
@@ -62,6 +71,9 @@ func TestSelectorsMeetTheirPods(t *testing.T) {
 	}
 	for name, object := range all {
 		app := strings.TrimSuffix(name[strings.IndexByte(name, '/')+1:], "-pods")
+		if app == "coordinator" && all["Deployment/coordinator"] == nil {
+			app = "storage"
+		}
 		switch o := object.(type) {
 		case *corev1.Service:
 			meets(name, app, labels.SelectorFromSet(o.Spec.Selector))
@@ -100,8 +112,9 @@ func hasPort(pod corev1.PodTemplateSpec, name string) bool {
 	return slices.ContainsFunc(pod.Spec.Containers[0].Ports, func(p corev1.ContainerPort) bool { return p.Name == name })
 }
 
-func TestPodsAreConfinedBoundedAndProbed(t *testing.T) {
-	all := render(t, "")
+func TestPodsAreConfinedBoundedAndProbed(t *testing.T) { inBothShapes(t, "", testConfinement) }
+
+func testConfinement(t *testing.T, all objects) {
 	for app, pod := range templates(t, all) {
 		spec, c := pod.Spec, pod.Spec.Containers[0]
 		if all["ServiceAccount/"+strings.TrimPrefix(spec.ServiceAccountName, "db-")] == nil {

@@ -11,7 +11,7 @@ import (
 func TestArrowsPointOneWay(t *testing.T) {
 	const module = "github.com/pairdb/coordinator/"
 	const (
-		contract  = ".coord coord/acceptor coord/backoff coord/headcodec coord/keyname ring"
+		contract  = ".coord coord/acceptor coord/backoff coord/headcodec coord/idempotency coord/keyname ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
 		knowledge = decisions + " coord/internal/catalog coord/internal/cluster"
 		tools     = contract + " rpc/collection rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
@@ -24,9 +24,10 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/catalog", decisions},
 		{"coord/internal/cluster", decisions + " coord/internal/catalog"},
 		{"coord/internal/handoff", knowledge},
-		{"coord/internal/gc", knowledge},
+		{"coord/internal/receipt", decisions},
+		{"coord/internal/gc", knowledge + " coord/internal/receipt"},
 		{"coord/internal/kv", knowledge + " coord/internal/handoff"},
-		{"coord/internal/txn", knowledge},
+		{"coord/internal/txn", knowledge + " coord/internal/receipt"},
 		{"coord/internal", knowledge + " coord/internal/handoff coord/internal/kv"},
 		{"coord/engine", contract + " coord/internal"},
 		{"coord", contract},

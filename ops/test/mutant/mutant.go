@@ -91,6 +91,10 @@ const (
 	AwaitsSilentNodes
 	IsolationIgnored
 	StoreTrusted
+	CatalogFromOne
+	ReliesOnStore
+	RefillKeepsIdentity
+	FoundsWhileSilent
 	AbsenceDeletes
 	RebuildsWaitForEachOther
 	AgeFromStart
@@ -176,5 +180,8 @@ const (
 	VerdictTwice
 	SkipsLocked
 	DropsEmpty
+	PlainAssignment
+	ReserveAtOne
+	RecordsVisible
 	TrustsUndecided
 )

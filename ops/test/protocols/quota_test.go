@@ -28,8 +28,10 @@ type renter struct {
 	api   pb.CoordinatorServiceClient
 }
 
-func withQuota(t *testing.T, test func(renter)) {
-	withRedis(t, settings{}, func(s *site, c *redisClient) {
+func withQuota(t *testing.T, test func(renter)) { withQuotaAnd(t, settings{}, test) }
+
+func withQuotaAnd(t *testing.T, set settings, test func(renter)) {
+	withRedis(t, set, func(s *site, c *redisClient) {
 		s.limit(coord.LimitsChange{StoredBytes: new(int64(quota))})
 		test(renter{s, c, pb.NewCoordinatorServiceClient(connectGRPC(s, "").(*grpcClient).conn)})
 	})
@@ -165,6 +167,33 @@ func TestLeasesAndReceiptsAreBounded(t *testing.T) {
 	})
 }
 
+func TestRecordsOnTheNodesCountLikeReceipts(t *testing.T) {
+	var set settings
+	set.RecordsCount = true
+	withQuotaAnd(t, set, func(r renter) {
+		increment := func(id string) error {
+			_, err := r.api.IncrementKeyValue(r.Context(), &pb.IncrementKeyValueRequest{TenantId: cluster.Tenant, Key: "n", Delta: 1, IdempotencyKey: id})
+			return err
+		}
+		// The steps on a record must not need a second place in the tenant's limit.
+		r.limit(coord.LimitsChange{Concurrency: new(int64(1))})
+		r.want("an increment", increment("first"), "")
+		r.fill(1000, func(i int) error { return r.write("k", 1, fmt.Sprint(i)) })
+		if got := r.usage().LeaseAndReceiptBytes; got < allowance*9/10 || got > allowance*11/10 {
+			t.Errorf("the records have %d bytes, want about %d", got, allowance)
+		}
+		r.fill(100, func(i int) error { return increment(fmt.Sprint(i)) })
+		r.want("a retry of a write", r.write("k", 1, "0"), "")
+		r.want("a retry of an increment", increment("first"), "")
+		r.want("a write without an idempotency key", r.write("k", 1, ""), "")
+		_, err := r.api.DeleteKeyValue(r.Context(), &pb.DeleteKeyValueRequest{TenantId: cluster.Tenant, Key: "k", IdempotencyKey: "delete"})
+		r.want("a delete", err, "")
+		r.want("a transaction that names a record", r.transact(coord.RequestMark+"x", deletion("k")), "INVALID_REQUEST")
+		time.Sleep(cluster.IdempotencyTTL + 10*time.Second)
+		r.want("a write after the TTL", r.write("k", 1, "later"), "")
+	})
+}
+
 func TestReceiptsOfDeletionsAreBounded(t *testing.T) {
 	withQuota(t, func(r renter) {
 		r.want("a write", r.write("large", 60_000, ""), "")
@@ -260,6 +289,26 @@ func TestAStoredRejectionIsMarked(t *testing.T) {
 			if !strings.Contains(string(body), "OUT_OF_BOUNDS") || strings.Contains(string(body), `"is_duplicate":true`) != want {
 				t.Errorf("HTTP: %s, want is_duplicate %t", body, want)
 			}
+		}
+	})
+}
+
+func TestRecordsOfFailedConditionsCountWithTheirValues(t *testing.T) {
+	var set settings
+	set.RecordsCount = true
+	withQuotaAnd(t, set, func(r renter) {
+		r.want("a write", r.write("k", 4000, ""), "")
+		r.fill(1000, func(i int) error {
+			_, err := r.api.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
+				TenantId: cluster.Tenant, Key: "k", IdempotencyKey: fmt.Sprint(i), Condition: &pb.Condition{Test: &pb.Condition_Absent{Absent: true}},
+			})
+			if grpcResult(err).reason == "CONDITION_NOT_MET" {
+				return nil
+			}
+			return err
+		})
+		if got := r.usage().LeaseAndReceiptBytes; got > allowance*12/10 {
+			t.Errorf("the records have %d bytes, want about %d", got, allowance)
 		}
 	})
 }

@@ -158,7 +158,7 @@ func newSite(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, set settin
 		s.keys = t.TempDir()
 		s.token(time.Hour, cluster.Tenant)
 		s.verifier, err = auth.New(auth.Options{Keys: []auth.Key{
-			{ID: certs.DevTokenKeyID, Algorithm: certs.DevTokenAlgorithm, File: filepath.Join(s.keys, "token.pem")},
+			{ID: certs.DevTokenKeyID, Algorithm: certs.TokenAlgorithm, File: filepath.Join(s.keys, "token.pem")},
 		}})
 		must(t, err)
 	}
@@ -195,11 +195,11 @@ func newSite(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, set settin
 
 // token returns a token for a tenant, which may be empty.
 func (s *site) token(ttl time.Duration, tenant string, roles ...string) string {
-	claims := certs.DevToken{Roles: roles, TTL: ttl}
+	claims := certs.Token{Roles: roles, TTL: ttl}
 	if tenant != "" {
 		claims.Tenants = []string{tenant}
 	}
-	token, _, err := certs.SignDev(s.keys, claims)
+	token, _, err := certs.Sign(s.keys, claims)
 	must(s.t, err)
 	return token
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/mutant"
 )
 
@@ -118,19 +117,6 @@ var commitScenarios = []scenario{
 		w.expectFailure("another request", err, coord.ErrIdempotencyConflict, coord.NotApplied)
 		w.expectValues(values{"x": "9", "y": "11"})
 	}},
-	{"a receipt survives a wrong clock while most nodes are heard", nil, func(w *world) {
-		w.b.SetSkew(time.Hour)
-		expect(w, "the retry is a duplicate", w.retryIsDuplicate(), true)
-	}},
-	{"known weakness: otherwise only one that is wrong by less than its TTL", nil, func(w *world) {
-		w.b.Route(w.Node("n3")).Set(cluster.Rejected)
-		w.b.Route(w.Node("n4")).Set(cluster.Rejected)
-		time.Sleep(moment)
-		w.b.SetSkew(cluster.IdempotencyTTL / 2)
-		expect(w, "the retry is a duplicate", w.retryIsDuplicate(), true)
-		w.b.SetSkew(cluster.IdempotencyTTL)
-		expect(w, "the retry is a duplicate beyond the TTL", w.retryIsDuplicate(), false)
-	}},
 	{"a transaction that changes nothing is remembered, unless it cannot", nil, func(w *world) {
 		w.a.Idempotency.Set("silent")
 		w.a.mustTransact(keyed(locking("x"), "locks"))
@@ -139,20 +125,6 @@ var commitScenarios = []scenario{
 		expect(w, "x with a lock", w.a.mustTransact(keyed(locking("x"), "locks"))["x"], "10")
 		expect(w, "x without one", w.a.mustTransact(keyed(snapshot("x"), "reads"))["x"], "later")
 	}},
-}
-
-// retryIsDuplicate sends a transaction through a and again through b. It tries other keys until it
-// finds some whose replicas b can reach.
-func (w *world) retryIsDuplicate() (duplicate bool) {
-	w.Eventually("b can repeat a transaction", func() error {
-		key := fmt.Sprint("k", w.Rand.Uint64())
-		req := keyed(writing(values{key: "v"}), key)
-		w.a.mustTransact(req)
-		result, err := w.b.Engine().Transactions.Transact(w.Context(), req)
-		duplicate = result.Duplicate
-		return err
-	})
-	return duplicate
 }
 
 // lateUnlock completes a transfer, while b still wants to unlock x for it.

@@ -3,6 +3,7 @@ package transactions
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -25,7 +26,7 @@ type scenario struct {
 func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
 
 func scenarios() (all []scenario) {
-	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios} {
+	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios, recordScenarios} {
 		all = append(all, of...)
 	}
 	return all
@@ -64,6 +65,7 @@ func (s *scenario) try(t *testing.T, seed uint64) error {
 			tapped.install(o)
 		}
 	}}
+	config.ClusterStore = strings.HasPrefix(s.name, withRecords)
 	return cluster.Try(t, config, func(c *cluster.Cluster) {
 		w.Cluster, w.a.Coordinator, w.b.Coordinator = c, c.Coordinators[0], c.Coordinators[1]
 		defer w.running.Wait()

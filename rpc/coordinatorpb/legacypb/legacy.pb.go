@@ -28,7 +28,7 @@ var File_coordinatorpb_legacypb_legacy_proto protoreflect.FileDescriptor
 
 const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\n" +
-	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\xea$\n" +
+	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\xf2%\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -71,7 +71,8 @@ const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\tGetStatus\x12'.pairdb.coordinator.v1.GetStatusRequest\x1a(.pairdb.coordinator.v1.GetStatusResponse\x12s\n" +
 	"\x10ListCoordinators\x12..pairdb.coordinator.v1.ListCoordinatorsRequest\x1a/.pairdb.coordinator.v1.ListCoordinatorsResponse\x12s\n" +
 	"\x10GetUpgradeStatus\x12..pairdb.coordinator.v1.GetUpgradeStatusRequest\x1a/.pairdb.coordinator.v1.GetUpgradeStatusResponse\x12j\n" +
-	"\rFinishUpgrade\x12+.pairdb.coordinator.v1.FinishUpgradeRequest\x1a,.pairdb.coordinator.v1.FinishUpgradeResponse\x12X\n" +
+	"\rFinishUpgrade\x12+.pairdb.coordinator.v1.FinishUpgradeRequest\x1a,.pairdb.coordinator.v1.FinishUpgradeResponse\x12\x85\x01\n" +
+	"\x16SwitchIdempotencyStore\x124.pairdb.coordinator.v1.SwitchIdempotencyStoreRequest\x1a5.pairdb.coordinator.v1.SwitchIdempotencyStoreResponse\x12X\n" +
 	"\aExplain\x12%.pairdb.coordinator.v1.ExplainRequest\x1a&.pairdb.coordinator.v1.ExplainResponse\x12d\n" +
 	"\vBeginBackup\x12).pairdb.coordinator.v1.BeginBackupRequest\x1a*.pairdb.coordinator.v1.BeginBackupResponse\x12^\n" +
 	"\tEndBackup\x12'.pairdb.coordinator.v1.EndBackupRequest\x1a(.pairdb.coordinator.v1.EndBackupResponse\x12g\n" +
@@ -117,55 +118,57 @@ var file_coordinatorpb_legacypb_legacy_proto_goTypes = []any{
 	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 34: pairdb.coordinator.v1.ListCoordinatorsRequest
 	(*coordinatorpb.GetUpgradeStatusRequest)(nil),         // 35: pairdb.coordinator.v1.GetUpgradeStatusRequest
 	(*coordinatorpb.FinishUpgradeRequest)(nil),            // 36: pairdb.coordinator.v1.FinishUpgradeRequest
-	(*coordinatorpb.ExplainRequest)(nil),                  // 37: pairdb.coordinator.v1.ExplainRequest
-	(*coordinatorpb.BeginBackupRequest)(nil),              // 38: pairdb.coordinator.v1.BeginBackupRequest
-	(*coordinatorpb.EndBackupRequest)(nil),                // 39: pairdb.coordinator.v1.EndBackupRequest
-	(*coordinatorpb.RecordBackupRequest)(nil),             // 40: pairdb.coordinator.v1.RecordBackupRequest
-	(*coordinatorpb.ExportVersionsRequest)(nil),           // 41: pairdb.coordinator.v1.ExportVersionsRequest
-	(*coordinatorpb.ImportVersionsRequest)(nil),           // 42: pairdb.coordinator.v1.ImportVersionsRequest
-	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 43: pairdb.coordinator.v1.WriteKeyValueResponse
-	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 44: pairdb.coordinator.v1.ReadKeyValueResponse
-	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 45: pairdb.coordinator.v1.DeleteKeyValueResponse
-	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 46: pairdb.coordinator.v1.IncrementKeyValueResponse
-	(*coordinatorpb.TransactResponse)(nil),                // 47: pairdb.coordinator.v1.TransactResponse
-	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 48: pairdb.coordinator.v1.AcquireLeaseResponse
-	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 49: pairdb.coordinator.v1.ReleaseLeaseResponse
-	(*coordinatorpb.ListLeasesResponse)(nil),              // 50: pairdb.coordinator.v1.ListLeasesResponse
-	(*coordinatorpb.GetLeaseResponse)(nil),                // 51: pairdb.coordinator.v1.GetLeaseResponse
-	(*coordinatorpb.PipelineResponse)(nil),                // 52: pairdb.coordinator.v1.PipelineResponse
-	(*coordinatorpb.BatchWriteResponse)(nil),              // 53: pairdb.coordinator.v1.BatchWriteResponse
-	(*coordinatorpb.BatchReadResponse)(nil),               // 54: pairdb.coordinator.v1.BatchReadResponse
-	(*coordinatorpb.ListKeysResponse)(nil),                // 55: pairdb.coordinator.v1.ListKeysResponse
-	(*coordinatorpb.ScanKeysResponse)(nil),                // 56: pairdb.coordinator.v1.ScanKeysResponse
-	(*coordinatorpb.WatchKeysResponse)(nil),               // 57: pairdb.coordinator.v1.WatchKeysResponse
-	(*coordinatorpb.CreateTenantResponse)(nil),            // 58: pairdb.coordinator.v1.CreateTenantResponse
-	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 59: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*coordinatorpb.GetTenantResponse)(nil),               // 60: pairdb.coordinator.v1.GetTenantResponse
-	(*coordinatorpb.ListTenantsResponse)(nil),             // 61: pairdb.coordinator.v1.ListTenantsResponse
-	(*coordinatorpb.DeleteTenantResponse)(nil),            // 62: pairdb.coordinator.v1.DeleteTenantResponse
-	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 63: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 64: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 65: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 66: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 67: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 68: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*coordinatorpb.ApplyZonesResponse)(nil),              // 69: pairdb.coordinator.v1.ApplyZonesResponse
-	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 70: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 71: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*coordinatorpb.ListMigrationsResponse)(nil),          // 72: pairdb.coordinator.v1.ListMigrationsResponse
-	(*coordinatorpb.CancelMigrationResponse)(nil),         // 73: pairdb.coordinator.v1.CancelMigrationResponse
-	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 74: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*coordinatorpb.RepairReplicasResponse)(nil),          // 75: pairdb.coordinator.v1.RepairReplicasResponse
-	(*coordinatorpb.GetStatusResponse)(nil),               // 76: pairdb.coordinator.v1.GetStatusResponse
-	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 77: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*coordinatorpb.GetUpgradeStatusResponse)(nil),        // 78: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*coordinatorpb.FinishUpgradeResponse)(nil),           // 79: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*coordinatorpb.ExplainResponse)(nil),                 // 80: pairdb.coordinator.v1.ExplainResponse
-	(*coordinatorpb.BeginBackupResponse)(nil),             // 81: pairdb.coordinator.v1.BeginBackupResponse
-	(*coordinatorpb.EndBackupResponse)(nil),               // 82: pairdb.coordinator.v1.EndBackupResponse
-	(*coordinatorpb.RecordBackupResponse)(nil),            // 83: pairdb.coordinator.v1.RecordBackupResponse
-	(*coordinatorpb.ExportVersionsResponse)(nil),          // 84: pairdb.coordinator.v1.ExportVersionsResponse
-	(*coordinatorpb.ImportVersionsResponse)(nil),          // 85: pairdb.coordinator.v1.ImportVersionsResponse
+	(*coordinatorpb.SwitchIdempotencyStoreRequest)(nil),   // 37: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	(*coordinatorpb.ExplainRequest)(nil),                  // 38: pairdb.coordinator.v1.ExplainRequest
+	(*coordinatorpb.BeginBackupRequest)(nil),              // 39: pairdb.coordinator.v1.BeginBackupRequest
+	(*coordinatorpb.EndBackupRequest)(nil),                // 40: pairdb.coordinator.v1.EndBackupRequest
+	(*coordinatorpb.RecordBackupRequest)(nil),             // 41: pairdb.coordinator.v1.RecordBackupRequest
+	(*coordinatorpb.ExportVersionsRequest)(nil),           // 42: pairdb.coordinator.v1.ExportVersionsRequest
+	(*coordinatorpb.ImportVersionsRequest)(nil),           // 43: pairdb.coordinator.v1.ImportVersionsRequest
+	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 44: pairdb.coordinator.v1.WriteKeyValueResponse
+	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 45: pairdb.coordinator.v1.ReadKeyValueResponse
+	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 46: pairdb.coordinator.v1.DeleteKeyValueResponse
+	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 47: pairdb.coordinator.v1.IncrementKeyValueResponse
+	(*coordinatorpb.TransactResponse)(nil),                // 48: pairdb.coordinator.v1.TransactResponse
+	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 49: pairdb.coordinator.v1.AcquireLeaseResponse
+	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 50: pairdb.coordinator.v1.ReleaseLeaseResponse
+	(*coordinatorpb.ListLeasesResponse)(nil),              // 51: pairdb.coordinator.v1.ListLeasesResponse
+	(*coordinatorpb.GetLeaseResponse)(nil),                // 52: pairdb.coordinator.v1.GetLeaseResponse
+	(*coordinatorpb.PipelineResponse)(nil),                // 53: pairdb.coordinator.v1.PipelineResponse
+	(*coordinatorpb.BatchWriteResponse)(nil),              // 54: pairdb.coordinator.v1.BatchWriteResponse
+	(*coordinatorpb.BatchReadResponse)(nil),               // 55: pairdb.coordinator.v1.BatchReadResponse
+	(*coordinatorpb.ListKeysResponse)(nil),                // 56: pairdb.coordinator.v1.ListKeysResponse
+	(*coordinatorpb.ScanKeysResponse)(nil),                // 57: pairdb.coordinator.v1.ScanKeysResponse
+	(*coordinatorpb.WatchKeysResponse)(nil),               // 58: pairdb.coordinator.v1.WatchKeysResponse
+	(*coordinatorpb.CreateTenantResponse)(nil),            // 59: pairdb.coordinator.v1.CreateTenantResponse
+	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 60: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*coordinatorpb.GetTenantResponse)(nil),               // 61: pairdb.coordinator.v1.GetTenantResponse
+	(*coordinatorpb.ListTenantsResponse)(nil),             // 62: pairdb.coordinator.v1.ListTenantsResponse
+	(*coordinatorpb.DeleteTenantResponse)(nil),            // 63: pairdb.coordinator.v1.DeleteTenantResponse
+	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 64: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 65: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 66: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 67: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 68: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 69: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*coordinatorpb.ApplyZonesResponse)(nil),              // 70: pairdb.coordinator.v1.ApplyZonesResponse
+	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 71: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 72: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*coordinatorpb.ListMigrationsResponse)(nil),          // 73: pairdb.coordinator.v1.ListMigrationsResponse
+	(*coordinatorpb.CancelMigrationResponse)(nil),         // 74: pairdb.coordinator.v1.CancelMigrationResponse
+	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 75: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*coordinatorpb.RepairReplicasResponse)(nil),          // 76: pairdb.coordinator.v1.RepairReplicasResponse
+	(*coordinatorpb.GetStatusResponse)(nil),               // 77: pairdb.coordinator.v1.GetStatusResponse
+	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 78: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*coordinatorpb.GetUpgradeStatusResponse)(nil),        // 79: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*coordinatorpb.FinishUpgradeResponse)(nil),           // 80: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*coordinatorpb.SwitchIdempotencyStoreResponse)(nil),  // 81: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	(*coordinatorpb.ExplainResponse)(nil),                 // 82: pairdb.coordinator.v1.ExplainResponse
+	(*coordinatorpb.BeginBackupResponse)(nil),             // 83: pairdb.coordinator.v1.BeginBackupResponse
+	(*coordinatorpb.EndBackupResponse)(nil),               // 84: pairdb.coordinator.v1.EndBackupResponse
+	(*coordinatorpb.RecordBackupResponse)(nil),            // 85: pairdb.coordinator.v1.RecordBackupResponse
+	(*coordinatorpb.ExportVersionsResponse)(nil),          // 86: pairdb.coordinator.v1.ExportVersionsResponse
+	(*coordinatorpb.ImportVersionsResponse)(nil),          // 87: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	0,  // 0: proto.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
@@ -206,58 +209,60 @@ var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	34, // 35: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
 	35, // 36: proto.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
 	36, // 37: proto.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	37, // 38: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	38, // 39: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	39, // 40: proto.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	40, // 41: proto.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	41, // 42: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	42, // 43: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	43, // 44: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	44, // 45: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	45, // 46: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	46, // 47: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	47, // 48: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	48, // 49: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	49, // 50: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	50, // 51: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	51, // 52: proto.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	51, // 53: proto.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	52, // 54: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	53, // 55: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	54, // 56: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	55, // 57: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	56, // 58: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	57, // 59: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	58, // 60: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	59, // 61: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	60, // 62: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	61, // 63: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	62, // 64: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	63, // 65: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	64, // 66: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	65, // 67: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	66, // 68: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	67, // 69: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	68, // 70: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	69, // 71: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	70, // 72: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	71, // 73: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	72, // 74: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	73, // 75: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	74, // 76: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	75, // 77: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	76, // 78: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	77, // 79: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	78, // 80: proto.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	79, // 81: proto.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	80, // 82: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	81, // 83: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	82, // 84: proto.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	83, // 85: proto.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	84, // 86: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	85, // 87: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	44, // [44:88] is the sub-list for method output_type
-	0,  // [0:44] is the sub-list for method input_type
+	37, // 38: proto.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	38, // 39: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	39, // 40: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	40, // 41: proto.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	41, // 42: proto.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	42, // 43: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	43, // 44: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	44, // 45: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	45, // 46: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	46, // 47: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	47, // 48: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	48, // 49: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	49, // 50: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	50, // 51: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	51, // 52: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	52, // 53: proto.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	52, // 54: proto.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	53, // 55: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	54, // 56: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	55, // 57: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	56, // 58: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	57, // 59: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	58, // 60: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	59, // 61: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	60, // 62: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	61, // 63: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	62, // 64: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	63, // 65: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	64, // 66: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	65, // 67: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	66, // 68: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	67, // 69: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	68, // 70: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	69, // 71: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	70, // 72: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	71, // 73: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	72, // 74: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	73, // 75: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	74, // 76: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	75, // 77: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	76, // 78: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	77, // 79: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	78, // 80: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	79, // 81: proto.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	80, // 82: proto.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	81, // 83: proto.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	82, // 84: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	83, // 85: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	84, // 86: proto.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	85, // 87: proto.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	86, // 88: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	87, // 89: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	45, // [45:90] is the sub-list for method output_type
+	0,  // [0:45] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

@@ -61,6 +61,7 @@ const (
 	CoordinatorService_ListCoordinators_FullMethodName        = "/proto.CoordinatorService/ListCoordinators"
 	CoordinatorService_GetUpgradeStatus_FullMethodName        = "/proto.CoordinatorService/GetUpgradeStatus"
 	CoordinatorService_FinishUpgrade_FullMethodName           = "/proto.CoordinatorService/FinishUpgrade"
+	CoordinatorService_SwitchIdempotencyStore_FullMethodName  = "/proto.CoordinatorService/SwitchIdempotencyStore"
 	CoordinatorService_Explain_FullMethodName                 = "/proto.CoordinatorService/Explain"
 	CoordinatorService_BeginBackup_FullMethodName             = "/proto.CoordinatorService/BeginBackup"
 	CoordinatorService_EndBackup_FullMethodName               = "/proto.CoordinatorService/EndBackup"
@@ -111,6 +112,7 @@ type CoordinatorServiceClient interface {
 	ListCoordinators(ctx context.Context, in *coordinatorpb.ListCoordinatorsRequest, opts ...grpc.CallOption) (*coordinatorpb.ListCoordinatorsResponse, error)
 	GetUpgradeStatus(ctx context.Context, in *coordinatorpb.GetUpgradeStatusRequest, opts ...grpc.CallOption) (*coordinatorpb.GetUpgradeStatusResponse, error)
 	FinishUpgrade(ctx context.Context, in *coordinatorpb.FinishUpgradeRequest, opts ...grpc.CallOption) (*coordinatorpb.FinishUpgradeResponse, error)
+	SwitchIdempotencyStore(ctx context.Context, in *coordinatorpb.SwitchIdempotencyStoreRequest, opts ...grpc.CallOption) (*coordinatorpb.SwitchIdempotencyStoreResponse, error)
 	Explain(ctx context.Context, in *coordinatorpb.ExplainRequest, opts ...grpc.CallOption) (*coordinatorpb.ExplainResponse, error)
 	BeginBackup(ctx context.Context, in *coordinatorpb.BeginBackupRequest, opts ...grpc.CallOption) (*coordinatorpb.BeginBackupResponse, error)
 	EndBackup(ctx context.Context, in *coordinatorpb.EndBackupRequest, opts ...grpc.CallOption) (*coordinatorpb.EndBackupResponse, error)
@@ -546,6 +548,16 @@ func (c *coordinatorServiceClient) FinishUpgrade(ctx context.Context, in *coordi
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) SwitchIdempotencyStore(ctx context.Context, in *coordinatorpb.SwitchIdempotencyStoreRequest, opts ...grpc.CallOption) (*coordinatorpb.SwitchIdempotencyStoreResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.SwitchIdempotencyStoreResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_SwitchIdempotencyStore_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) Explain(ctx context.Context, in *coordinatorpb.ExplainRequest, opts ...grpc.CallOption) (*coordinatorpb.ExplainResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(coordinatorpb.ExplainResponse)
@@ -657,6 +669,7 @@ type CoordinatorServiceServer interface {
 	ListCoordinators(context.Context, *coordinatorpb.ListCoordinatorsRequest) (*coordinatorpb.ListCoordinatorsResponse, error)
 	GetUpgradeStatus(context.Context, *coordinatorpb.GetUpgradeStatusRequest) (*coordinatorpb.GetUpgradeStatusResponse, error)
 	FinishUpgrade(context.Context, *coordinatorpb.FinishUpgradeRequest) (*coordinatorpb.FinishUpgradeResponse, error)
+	SwitchIdempotencyStore(context.Context, *coordinatorpb.SwitchIdempotencyStoreRequest) (*coordinatorpb.SwitchIdempotencyStoreResponse, error)
 	Explain(context.Context, *coordinatorpb.ExplainRequest) (*coordinatorpb.ExplainResponse, error)
 	BeginBackup(context.Context, *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error)
 	EndBackup(context.Context, *coordinatorpb.EndBackupRequest) (*coordinatorpb.EndBackupResponse, error)
@@ -785,6 +798,9 @@ func (UnimplementedCoordinatorServiceServer) GetUpgradeStatus(context.Context, *
 }
 func (UnimplementedCoordinatorServiceServer) FinishUpgrade(context.Context, *coordinatorpb.FinishUpgradeRequest) (*coordinatorpb.FinishUpgradeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FinishUpgrade not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) SwitchIdempotencyStore(context.Context, *coordinatorpb.SwitchIdempotencyStoreRequest) (*coordinatorpb.SwitchIdempotencyStoreResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SwitchIdempotencyStore not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) Explain(context.Context, *coordinatorpb.ExplainRequest) (*coordinatorpb.ExplainResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Explain not implemented")
@@ -1469,6 +1485,24 @@ func _CoordinatorService_FinishUpgrade_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_SwitchIdempotencyStore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.SwitchIdempotencyStoreRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).SwitchIdempotencyStore(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_SwitchIdempotencyStore_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).SwitchIdempotencyStore(ctx, req.(*coordinatorpb.SwitchIdempotencyStoreRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_Explain_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(coordinatorpb.ExplainRequest)
 	if err := dec(in); err != nil {
@@ -1708,6 +1742,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FinishUpgrade",
 			Handler:    _CoordinatorService_FinishUpgrade_Handler,
+		},
+		{
+			MethodName: "SwitchIdempotencyStore",
+			Handler:    _CoordinatorService_SwitchIdempotencyStore_Handler,
 		},
 		{
 			MethodName: "Explain",

@@ -1524,6 +1524,7 @@ type ScanRequest struct {
 	Start         string   `protobuf:"bytes,14,opt,name=start,proto3" json:"start,omitempty"`
 	End           string   `protobuf:"bytes,15,opt,name=end,proto3" json:"end,omitempty"`
 	Skip          []string `protobuf:"bytes,16,rep,name=skip,proto3" json:"skip,omitempty"`
+	ReceiptTtl    int64    `protobuf:"varint,17,opt,name=receipt_ttl,json=receiptTtl,proto3" json:"receipt_ttl,omitempty"` // With dead_for, the scan also lists the receipts without an expiry that are this many nanoseconds old.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1668,6 +1669,13 @@ func (x *ScanRequest) GetSkip() []string {
 		return x.Skip
 	}
 	return nil
+}
+
+func (x *ScanRequest) GetReceiptTtl() int64 {
+	if x != nil {
+		return x.ReceiptTtl
+	}
+	return 0
 }
 
 // Moment is a reading of the node's own clock.
@@ -3739,7 +3747,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xe6\x03\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\x87\x04\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -3760,7 +3768,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05order\x18\r \x01(\rR\x05order\x12\x14\n" +
 	"\x05start\x18\x0e \x01(\tR\x05start\x12\x10\n" +
 	"\x03end\x18\x0f \x01(\tR\x03end\x12\x12\n" +
-	"\x04skip\x18\x10 \x03(\tR\x04skip\"@\n" +
+	"\x04skip\x18\x10 \x03(\tR\x04skip\x12\x1f\n" +
+	"\vreceipt_ttl\x18\x11 \x01(\x03R\n" +
+	"receiptTtl\"@\n" +
 	"\x06Moment\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +

@@ -1223,6 +1223,13 @@ func (m *ScanRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ReceiptTtl != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ReceiptTtl))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x88
+	}
 	if len(m.Skip) > 0 {
 		for iNdEx := len(m.Skip) - 1; iNdEx >= 0; iNdEx-- {
 			i -= len(m.Skip[iNdEx])
@@ -3790,6 +3797,9 @@ func (m *ScanRequest) SizeVT() (n int) {
 			l = len(s)
 			n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
+	}
+	if m.ReceiptTtl != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.ReceiptTtl))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -7763,6 +7773,25 @@ func (m *ScanRequest) UnmarshalVTUnsafe(dAtA []byte) error {
 			}
 			m.Skip = append(m.Skip, stringValue)
 			iNdEx = postIndex
+		case 17:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ReceiptTtl", wireType)
+			}
+			m.ReceiptTtl = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ReceiptTtl |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -26,8 +26,8 @@ data_dir = "/var/lib/pairdb"
 storage {
   tls {
     ca_file   = "/run/secrets/pairdb/ca.pem"
-    cert_file = "/run/secrets/pairdb/coordinator.pem"
-    key_file  = "/run/secrets/pairdb/coordinator-key.pem"
+    cert_file = "/run/secrets/pairdb/{{ include "pairdb.coordinators" . }}.pem"
+    key_file  = "/run/secrets/pairdb/{{ include "pairdb.coordinators" . }}-key.pem"
   }
 }
 
@@ -52,13 +52,13 @@ metadata "postgres" {
   {{- include "pairdb.storeTLS" .Values.stores.postgresCA }}
 }
 
-{{ if eq .Values.stores.idempotency "redis" -}}
+{{ if eq (include "pairdb.idempotency" .) "redis" -}}
 idempotency "redis" {
   address = "redis:6379"
   {{- include "pairdb.storeTLS" .Values.stores.redisCA }}
 }
 {{- else -}}
-idempotency "postgres" {}
+idempotency "{{ include "pairdb.idempotency" . }}" {}
 {{- end }}
 
 metrics {
@@ -68,6 +68,19 @@ metrics {
 {{- with .Values.extraConfig }}
 
 {{ . }}
+{{- end }}
+{{- end }}
+
+{{/* The nodes of combined pods. These blocks are not in pairdb.config, so that a new pod does not restart the others. */}}
+{{- define "pairdb.storageNodes" -}}
+{{- if .Values.combined }}
+{{- $set := print (include "pairdb.name" .) "-storage" }}
+{{- range until (int .Values.storage.replicas) }}
+
+storage_node "{{ $set }}-{{ . }}" {
+  address = "{{ $set }}-{{ . }}.{{ $set }}.{{ $.Release.Namespace }}.svc:7000"
+}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -27,6 +27,15 @@ labels:
   app.kubernetes.io/managed-by: {{ $.Release.Service }}
 {{- end }}
 
+{{/* The component whose pods are coordinators. */}}
+{{- define "pairdb.coordinators" -}}
+{{ if .Values.combined }}storage{{ else }}coordinator{{ end }}
+{{- end }}
+
+{{- define "pairdb.idempotency" -}}
+{{ .Values.stores.idempotency | default (empty .Values.combined | ternary "redis" "cluster") }}
+{{- end }}
+
 {{- define "pairdb.secret" -}}
 {{ .Values.secret | default (include "pairdb.name" .) | quote }}
 {{- end }}

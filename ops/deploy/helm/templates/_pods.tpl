@@ -100,3 +100,27 @@ The chart's come first, so that the others can refer to them as $(NAME).
 fieldRef:
   fieldPath: metadata.labels['topology.kubernetes.io/zone']
 {{- end }}
+
+{{/* The chart's variables of a coordinator, as a map for pairdb.env. */}}
+{{- define "pairdb.coordinatorEnv" -}}
+{{- $env := dict "COORDINATOR_ZONE" (include "pairdb.zone" . | fromYaml) }}
+{{- range eq (include "pairdb.idempotency" .) "redis" | ternary (list "DATABASE_PASSWORD" "REDIS_PASSWORD") (list "DATABASE_PASSWORD") }}
+{{- $_ := set $env . (dict "secretKeyRef" (dict "name" ($.Values.secret | default (include "pairdb.name" $)) "key" . "optional" true)) }}
+{{- end }}
+{{- toYaml $env }}
+{{- end }}
+
+{{/* The sources of a coordinator's files. */}}
+{{- define "pairdb.coordinatorFiles" -}}
+{{- $own := include "pairdb.coordinators" . }}
+{{- $files := concat (list .Values.stores.postgresCA .Values.stores.redisCA) (.Values.coordinator.files | default list) }}
+{{- range list "ca.pem" "server.pem" "server-key.pem" (print $own ".pem") (print $own "-key.pem") }}
+{{- if has . $files }}
+{{- fail (printf "stores or coordinator.files names the key %s, but the chart mounts a certificate under that name; rename the key" .) }}
+{{- end }}
+{{- end -}}
+{{ include "pairdb.certificate" (list . "server") }}
+{{ include "pairdb.certificate" (list . $own) }}
+{{ include "pairdb.authority" (list . $own) }}
+{{ include "pairdb.files" (prepend $files .) }}
+{{- end }}

@@ -58,6 +58,7 @@ spec:
     {{- range .Values.tls.hosts }}
     - {{ . | quote }}
     {{- end }}
+{{- if not .Values.combined }}
 ---
 # Storage nodes accept only clients with this name.
 apiVersion: cert-manager.io/v1
@@ -73,6 +74,7 @@ spec:
     {{- toYaml $issuer | nindent 4 }}
   usages: [digital signature, client auth]
   dnsNames: [coordinator]
+{{- end }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -85,6 +87,6 @@ spec:
     rotationPolicy: Always
   issuerRef:
     {{- toYaml $issuer | nindent 4 }}
-  usages: [digital signature, server auth]
-  dnsNames: ["*.{{ $name }}-storage.{{ $domain }}"]
+  usages: [digital signature, server auth{{ if .Values.combined }}, client auth{{ end }}]
+  dnsNames: ["*.{{ $name }}-storage.{{ $domain }}"{{ if .Values.combined }}, coordinator{{ end }}]
 {{- end }}

@@ -1,15 +1,10 @@
+{{- if not .Values.combined }}
 {{- $name := include "pairdb.name" . }}
 {{- $selector := include "pairdb.selector" (list . "coordinator") }}
 {{- $pod := include "pairdb.pod" (list . "coordinator" .Values.coordinator) | fromYaml }}
 {{- $_ := merge $pod.annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9090") }}
-{{- $files := concat (list .Values.stores.postgresCA .Values.stores.redisCA) (.Values.coordinator.files | default list) }}
-{{- range list "ca.pem" "server.pem" "server-key.pem" "coordinator.pem" "coordinator-key.pem" }}
-{{- if has . $files }}
-{{- fail (printf "stores or coordinator.files names the key %s, but the chart mounts a certificate under that name; rename the key" .) }}
-{{- end }}
-{{- end }}
 {{- /* A changed configuration restarts the coordinators. */}}
-{{- $_ = set $pod.annotations "checksum/config" (include "pairdb.config" . | sha256sum) -}}
+{{- $_ = set $pod.annotations "checksum/config" (include "pairdb.config" . | sha256sum) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -52,11 +47,7 @@ spec:
             {{- end }}
             - {name: ops, containerPort: 9090}
           env:
-            {{- $env := dict "COORDINATOR_ZONE" (include "pairdb.zone" . | fromYaml) }}
-            {{- range eq .Values.stores.idempotency "redis" | ternary (list "DATABASE_PASSWORD" "REDIS_PASSWORD") (list "DATABASE_PASSWORD") }}
-            {{- $_ := set $env . (dict "secretKeyRef" (dict "name" ($.Values.secret | default $name) "key" . "optional" true)) }}
-            {{- end }}
-            {{- include "pairdb.env" (list $env .Values.env) | nindent 12 }}
+            {{- include "pairdb.env" (list (include "pairdb.coordinatorEnv" . | fromYaml) .Values.env) | nindent 12 }}
           # At start, the process waits for stores that are down. It needs no restart.
           livenessProbe:
             httpGet: {path: /health/live, port: ops}
@@ -85,15 +76,13 @@ spec:
           emptyDir:
             sizeLimit: 1Gi
         {{- include "pairdb.volumes" $pod | nindent 8 }}
-              {{- include "pairdb.certificate" (list . "server") | nindent 14 }}
-              {{- include "pairdb.certificate" (list . "coordinator") | nindent 14 }}
-              {{- include "pairdb.authority" (list . "coordinator") | nindent 14 }}
-              {{- include "pairdb.files" (prepend $files .) | nindent 14 }}
+              {{- include "pairdb.coordinatorFiles" . | nindent 14 }}
 ---
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   {{- include "pairdb.metadata" (list . "coordinator") | nindent 2 }}
 data:
   coordinator.hcl: |
-    {{- include "pairdb.config" . | trim | nindent 4 }}
+    {{- print (include "pairdb.config" . | trim) (include "pairdb.storageNodes" .) | nindent 4 }}

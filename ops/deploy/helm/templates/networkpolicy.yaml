@@ -1,5 +1,5 @@
 {{- if .Values.networkPolicy.enabled }}
-{{- $coordinators := dict "matchLabels" (include "pairdb.selector" (list . "coordinator") | fromYaml) }}
+{{- $coordinators := dict "matchLabels" (include "pairdb.selector" (list . (include "pairdb.coordinators" .)) | fromYaml) }}
 {{- $storage := dict "matchLabels" (include "pairdb.selector" (list . "storage") | fromYaml) }}
 {{- $release := dict "matchLabels" (omit $storage.matchLabels "app.kubernetes.io/component") }}
 {{- $prometheus := dict "matchLabels" (dict "kubernetes.io/metadata.name" .Values.monitoring.namespace) -}}
@@ -25,6 +25,11 @@ spec:
     - ports: [{port: ops}]
       from:
         - namespaceSelector: {{ toJson $prometheus }}
+    {{- if .Values.combined }}
+    - ports: [{port: storage}]
+      from:
+        - podSelector: {{ toJson $storage }}
+    {{- end }}
   egress:
     - ports: [{port: 7000}]
       to:
@@ -32,9 +37,10 @@ spec:
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}
-        {{- range .Values.networkPolicy.egressPorts }}
+        {{- range concat (.Values.networkPolicy.egressPorts | default list) (and .Values.combined .Values.networkPolicy.storageEgressPorts | default list) }}
         - port: {{ . }}
         {{- end }}
+{{- if not .Values.combined }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -61,6 +67,7 @@ spec:
         {{- range .Values.networkPolicy.storageEgressPorts }}
         - port: {{ . }}
         {{- end }}
+{{- end }}
 ---
 # Jobs reach coordinators and object storage, also in a namespace that denies everything else.
 apiVersion: networking.k8s.io/v1

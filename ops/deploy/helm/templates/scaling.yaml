@@ -1,6 +1,7 @@
+{{- if not .Values.combined }}
 {{- if gt (int .Values.coordinator.minReplicas) (int .Values.coordinator.maxReplicas) }}
 {{- fail "coordinator.minReplicas is greater than coordinator.maxReplicas" }}
-{{- end -}}
+{{- end }}
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
@@ -29,8 +30,9 @@ spec:
         - type: Pods
           value: 1
           periodSeconds: 60
+{{- end }}
 {{- /* A majority of three replicas must remain, and a coordinator. */}}
-{{- range list "coordinator" "storage" }}
+{{- range list (include "pairdb.coordinators" .) "storage" | uniq }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

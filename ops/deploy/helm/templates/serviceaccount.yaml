@@ -1,4 +1,4 @@
-{{- range list "coordinator" "storage" }}
+{{- range list (include "pairdb.coordinators" .) "storage" | uniq }}
 ---
 apiVersion: v1
 kind: ServiceAccount

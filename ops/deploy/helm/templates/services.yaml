@@ -18,7 +18,7 @@ spec:
   loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
   selector:
-    {{- include "pairdb.selector" (list . "coordinator") | nindent 4 }}
+    {{- include "pairdb.selector" (list . (include "pairdb.coordinators" .)) | nindent 4 }}
   ports:
     {{- range $name, $port := $ports }}
     - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}, appProtocol: tcp}
@@ -32,7 +32,7 @@ metadata:
 spec:
   clusterIP: None
   selector:
-    {{- include "pairdb.selector" (list . "coordinator") | nindent 4 }}
+    {{- include "pairdb.selector" (list . (include "pairdb.coordinators" .)) | nindent 4 }}
   ports:
     {{- range $name, $port := $ports }}
     - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}, appProtocol: tcp}
@@ -51,5 +51,7 @@ spec:
   selector:
     {{- include "pairdb.selector" (list . "storage") | nindent 4 }}
   ports:
-    - {name: grpc, port: 7000, targetPort: grpc, appProtocol: tcp}
+    - {name: grpc, port: 7000, targetPort: {{ if .Values.combined }}storage{{ else }}grpc{{ end }}, appProtocol: tcp}
+    {{- if not .Values.combined }}{{/* Prometheus must find each pod once. */}}
     - {name: ops, port: 9090, targetPort: ops}
+    {{- end }}

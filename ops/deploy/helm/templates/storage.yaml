@@ -2,6 +2,11 @@
 {{- $selector := include "pairdb.selector" (list . "storage") }}
 {{- $pod := include "pairdb.pod" (list . "storage" .Values.storage) | fromYaml }}
 {{- $_ := merge $pod.annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9090") }}
+{{- $combined := .Values.combined | default false }}
+{{- if $combined }}
+{{- /* A changed configuration restarts the pods. */}}
+{{- $_ = set $pod.annotations "checksum/config" (include "pairdb.config" . | sha256sum) }}
+{{- end }}
 
 {{- if .Values.storage.onePerMachine }}
 {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
@@ -10,9 +15,15 @@
 {{- $_ = mergeOverwrite $pod.affinity (dict "podAntiAffinity" (dict $required $terms)) }}
 {{- end }}
 
+{{- /* The two shapes keep a node's data in different directories, so the nodes would start empty. */}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (print $name "-storage") }}
+{{- if and $installed (ne (dig "metadata" "annotations" "pairdb/combined" "false" $installed) (toString $combined)) }}
+{{- fail "combined cannot change after the installation; install another release, and restore a backup into it" }}
+{{- end }}
+
 {{- /* Kubernetes would reject another volume only after Helm has changed other objects. */}}
 {{- $volume := trim (print .Values.storage.size " " .Values.storage.storageClass) }}
-{{- $before := lookup "apps/v1" "StatefulSet" .Release.Namespace (print $name "-storage") | dig "metadata" "annotations" "pairdb/volume" $volume }}
+{{- $before := $installed | dig "metadata" "annotations" "pairdb/volume" $volume }}
 {{- if ne $before $volume }}
 {{- fail (printf "storage.size and storage.storageClass cannot change from %q to %q while the StatefulSet exists; see \"Enlarge the volumes\" in ops/docs/operations/kubernetes.md" $before $volume) }}
 {{- end -}}
@@ -23,6 +34,9 @@ metadata:
   {{- include "pairdb.metadata" (list . "storage") | nindent 2 }}
   annotations:
     pairdb/volume: {{ quote $volume }}
+    {{- if $combined }}
+    pairdb/combined: "true"
+    {{- end }}
 spec:
   serviceName: {{ $name }}-storage
   replicas: {{ .Values.storage.replicas }}
@@ -46,8 +60,8 @@ spec:
     spec:
       serviceAccountName: {{ $name }}-storage
       {{- include "pairdb.podSpec" $pod | nindent 6 }}
-      # Operations in flight have 10 s. Then the store is closed.
-      terminationGracePeriodSeconds: 60
+      # Operations in flight have 10 s. Then the store is closed.{{ if $combined }} The coordinator drains before that.{{ end }}
+      terminationGracePeriodSeconds: {{ $combined | ternary 100 60 }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -64,6 +78,10 @@ spec:
       containers:
         - name: storage
           args:
+            {{- if $combined }}
+            - -config=/etc/pairdb/coordinator.hcl
+            - -storage-node=$(POD_NAME)
+            {{- else }}
             - storage
             - -id=$(POD_NAME)
             - -listen=0.0.0.0:7000
@@ -76,15 +94,28 @@ spec:
             - -join={{ $name }}-coordinator:50051
             - -ca=/run/secrets/pairdb/ca.pem
             - -token-file=/run/secrets/pairdb/storage.token
+            {{- end }}
             {{- range .Values.storage.args }}
             - {{ quote . }}
             {{- end }}
           ports:
-            - {name: grpc, containerPort: 7000}
+            {{- if $combined }}
+            {{- range $name, $port := include "pairdb.clientPorts" . | fromYaml }}
+            - {name: {{ $name }}, containerPort: {{ $port }}}
+            {{- end }}
+            {{- end }}
+            - {name: {{ $combined | ternary "storage" "grpc" }}, containerPort: 7000}
             - {name: ops, containerPort: 9090}
           env:
-            {{- $env := dict "POD_NAME" (dict "fieldRef" (dict "fieldPath" "metadata.name")) "STORAGE_ZONE" (include "pairdb.zone" . | fromYaml) }}
-            {{- include "pairdb.env" (list $env .Values.storage.env) | nindent 12 }}
+            {{- $env := dict "STORAGE_ZONE" (include "pairdb.zone" . | fromYaml) }}
+            {{- $given := .Values.storage.env | default dict }}
+            {{- if $combined }}
+            {{- $env = include "pairdb.coordinatorEnv" . | fromYaml }}
+            {{- $given = deepCopy (.Values.env | default dict) }}
+            {{- range $name, $value := .Values.storage.env }}{{ $_ = set $given $name $value }}{{ end }}
+            {{- end }}
+            {{- $_ = set $env "POD_NAME" (dict "fieldRef" (dict "fieldPath" "metadata.name")) }}
+            {{- include "pairdb.env" (list $env $given) | nindent 12 }}
           # A node is not ready while it opens its store or is rebuilt. A restart would not help.
           startupProbe:
             httpGet: {path: /health/live, port: ops}
@@ -97,15 +128,32 @@ spec:
             failureThreshold: 3
           readinessProbe:
             httpGet: {path: /health/ready, port: ops}
-            periodSeconds: 5
+            periodSeconds: {{ $combined | ternary 2 5 }}
             timeoutSeconds: 3
+          {{- if $combined }}
+          lifecycle:
+            # The pod still serves while its endpoint is removed. Then SIGTERM drains it.
+            preStop:
+              sleep:
+                seconds: 5
+          {{- end }}
           {{- include "pairdb.container" $pod | nindent 10 }}
             - {name: data, mountPath: /var/lib/pairdb}
+      {{- if $combined }}
+            - {name: config, mountPath: /etc/pairdb, readOnly: true}
+      volumes:
+        - name: config
+          configMap:
+            name: {{ $name }}-coordinator
+        {{- include "pairdb.volumes" $pod | nindent 8 }}
+              {{- include "pairdb.coordinatorFiles" . | nindent 14 }}
+      {{- else }}
       volumes:
         {{- include "pairdb.volumes" $pod | nindent 8 }}
               {{- include "pairdb.certificate" (list . "storage") | nindent 14 }}
               {{- include "pairdb.authority" (list . "storage") | nindent 14 }}
               {{- include "pairdb.files" (list . "storage.token") | nindent 14 }}
+      {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

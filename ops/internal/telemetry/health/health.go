@@ -157,14 +157,23 @@ type Dependency struct {
 
 // ServeReady responds with 200 if the process is ready, and otherwise 503 with the reason. In both
 // cases the response contains the state of each dependency.
-func (h *Health) ServeReady(w http.ResponseWriter, _ *http.Request) {
-	body := readiness{Status: "ready", Checks: h.Dependencies()}
+func (h *Health) ServeReady(w http.ResponseWriter, _ *http.Request) { h.serveReady(w, h) }
+
+// ServeReadyWith is like ServeReady for a process with a second role. The process is ready only if both roles are.
+func (h *Health) ServeReadyWith(second *Health) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { h.serveReady(w, h, second) }
+}
+
+func (h *Health) serveReady(w http.ResponseWriter, roles ...*Health) {
+	status, body := http.StatusOK, readiness{Status: "ready", Checks: []Dependency{}}
+	for _, role := range roles {
+		body.Checks = append(body.Checks, role.Dependencies()...)
+		if ready, reason := role.Ready(); !ready && status == http.StatusOK {
+			status, body.Status, body.Reason = http.StatusServiceUnavailable, "not_ready", reason
+		}
+	}
 	if h.Verdict != nil {
 		body.Verdict = h.Verdict()
-	}
-	status := http.StatusOK
-	if ready, reason := h.Ready(); !ready {
-		status, body.Status, body.Reason = http.StatusServiceUnavailable, "not_ready", reason
 	}
 	writeJSON(w, status, body)
 }

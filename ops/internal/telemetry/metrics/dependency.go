@@ -13,7 +13,7 @@ func (p *Page) Health(what string, ready func() bool, dependencies func() []Depe
 	p.Gauge(what+"_ready", "1 if this process is ready for requests, else 0.", func() float64 { return oneIf(ready()) })
 	each := func(name, help string, of func(Dependency) float64) {
 		p.add(family{name, "gauge", help, func(w *writer) {
-			for _, d := range w.dependenciesOnce(dependencies) {
+			for _, d := range w.dependenciesOnce(what, dependencies) {
 				w.sample(name, label("dependency", d.Name), of(d))
 			}
 		}})
@@ -23,10 +23,10 @@ func (p *Page) Health(what string, ready func() bool, dependencies func() []Depe
 		func(d Dependency) float64 { return d.Seconds })
 }
 
-// dependenciesOnce probes the dependencies once per scrape.
-func (w *writer) dependenciesOnce(ask func() []Dependency) []Dependency {
-	if w.dependencies == nil {
-		w.dependencies = ask()
+// dependenciesOnce probes the dependencies of a coordinator or a storage node once per scrape. One process can be both.
+func (w *writer) dependenciesOnce(what string, ask func() []Dependency) []Dependency {
+	if w.dependencies[what] == nil {
+		w.dependencies[what] = ask()
 	}
-	return w.dependencies
+	return w.dependencies[what]
 }

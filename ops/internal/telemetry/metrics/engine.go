@@ -16,8 +16,9 @@ func (p *Page) Engine(read func() coord.Counters) {
 	p.Counter("coordinator_watch_expiries_total", "Expired keys that were sent to watching clients.", func() uint64 { return read().WatchExpiries })
 	p.Counter("coordinator_metadata_restorations_total", "Times that the metadata store had gone back in time, and was restored from the storage nodes.",
 		func() uint64 { return read().Catalog.Restorations })
-	p.Gauge("coordinator_metadata_diverged", "1 while the metadata store contradicts the storage nodes, so that changes are rejected.", func() float64 {
-		return oneIf(read().Catalog.Diverged != nil)
+	p.Gauge("coordinator_metadata_diverged", "1 while the metadata store contradicts the storage nodes or is fenced, so that changes are rejected.", func() float64 {
+		catalog := read().Catalog
+		return oneIf(catalog.Diverged != nil || catalog.Fenced != nil)
 	})
 	p.Gauge("coordinator_unrecorded_keyspaces", "Keyspaces on storage nodes that have neither a tenant nor a recorded deletion.",
 		func() float64 { return float64(len(read().Catalog.Unrecorded)) })

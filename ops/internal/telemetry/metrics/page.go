@@ -69,7 +69,7 @@ func (p *Page) Write(dst []byte) []byte {
 	p.mu.Lock()
 	families := slices.Clone(p.families)
 	p.mu.Unlock()
-	w := writer{buf: dst}
+	w := writer{buf: dst, dependencies: map[string][]Dependency{}}
 	for _, f := range families {
 		start := len(w.buf)
 		w.text("# HELP ", f.name, " ", f.help, "\n# TYPE ", f.name, " ", f.kind, "\n")
@@ -95,7 +95,7 @@ type writer struct {
 
 	// The remaining fields cache values that several families share during one scrape.
 	stored       *coord.NodeStats
-	dependencies []Dependency
+	dependencies map[string][]Dependency
 }
 
 func (w *writer) text(parts ...string) {

@@ -110,3 +110,20 @@ maintenance {
 
 // QuickRing makes coordinators poll the ring every second.
 const QuickRing = "hash_ring {\n update_interval = \"1s\"\n}"
+
+// NodeLine reports whether the storage node of a process with -storage-node serves. The coordinator may still wait
+// for the nodes of other processes, so a test starts them all, and then calls AwaitServing.
+func NodeLine(_ *Process, line string) bool { return strings.Contains(line, "the storage node serves") }
+
+// AwaitServing waits until the process serves, and reads its addresses.
+func (p *Process) AwaitServing() {
+	p.T.Helper()
+	Eventually(p.T, StartTimeout, func() error {
+		for line := range strings.Lines(p.Output()) {
+			if ServingLine(p, line) {
+				return nil
+			}
+		}
+		return fmt.Errorf("%v does not serve", p.Cmd.Args)
+	})
+}

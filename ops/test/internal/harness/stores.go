@@ -2,6 +2,7 @@ package harness
 
 import (
 	"fmt"
+	"path/filepath"
 	"testing"
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
@@ -13,6 +14,7 @@ type Production struct {
 	Postgres *postgrestest.Server
 	Database string // URL
 	Redis    *redistest.Server
+	Dir      string // Dir contains the data directories of the coordinators.
 }
 
 // RedisPassword is the password of the Redis server.
@@ -21,7 +23,7 @@ const RedisPassword = "r3dis-p@ss"
 // StartProduction starts Postgres and Redis.
 func StartProduction(t *testing.T) *Production {
 	t.Helper()
-	p := &Production{Postgres: postgrestest.Start(t), Redis: redistest.Start(t, redistest.Options{
+	p := &Production{Dir: t.TempDir(), Postgres: postgrestest.Start(t), Redis: redistest.Start(t, redistest.Options{
 		Password: RedisPassword, AppendOnly: true,
 		// Killing the process does not need fsync to keep its data, and a busy disk must not
 		// delay idempotency records for longer than the coordinator waits.
@@ -34,7 +36,8 @@ func StartProduction(t *testing.T) *Production {
 // Config returns a coordinator's configuration with this idempotency block.
 func (p *Production) Config(id, listen, idempotency, extra string) string {
 	return fmt.Sprintf(`
-node_id = %q
+node_id  = %q
+data_dir = %q
 server {
   listen = %q
 }
@@ -51,7 +54,7 @@ metadata "postgres" {
   min_connections = 0
 }
 %s
-%s`, id, listen, p.Database, idempotency, extra)
+%s`, id, filepath.Join(p.Dir, id), listen, p.Database, idempotency, extra)
 }
 
 // RedisBlock returns the idempotency block for the Redis server.

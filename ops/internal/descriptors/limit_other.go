@@ -1,5 +1,5 @@
 //go:build !unix
 
-package process
+package descriptors
 
 func maxDescriptors() int { return unlimited }

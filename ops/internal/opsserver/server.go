@@ -1,4 +1,5 @@
-package process
+// Package opsserver is the HTTP server for operators, which coordinators and storage nodes have in common.
+package opsserver
 
 import (
 	"context"
@@ -14,16 +15,19 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
-const maxHeaderBytes = 16 << 10
+const (
+	// MaxConnections limits the connections of health probes, scrapers and browsers.
+	MaxConnections = 256
+	maxHeaderBytes = 16 << 10
+)
 
-// opsOptions configure an opsServer.
-type opsOptions struct {
+// Options configure a Server.
+type Options struct {
 	Title       string           // Title is the heading of the page at /.
 	Live, Ready http.HandlerFunc // Live and Ready serve /health/live and /health/ready.
 	Metrics     http.Handler     // Metrics serves MetricsPath, and may be nil.
@@ -39,27 +43,27 @@ type opsOptions struct {
 	OnShutdown     func()       // OnShutdown ends streams when Shutdown begins, and may be nil.
 	ErrorLog       *log.Logger  // The server's errors are not logged if ErrorLog is nil.
 	// Connections limits the server's connections. Only a connection with a request in flight counts.
-	// The default limit is maxOperators.
+	// The default limit is MaxConnections.
 	Connections *admission.Pool
 }
 
-// opsServer is the HTTP server for operators: health, metrics, profiles and the
+// Server is the HTTP server for operators: health, metrics, profiles and the
 // console. Serve and Shutdown are called once.
-type opsServer struct {
+type Server struct {
 	http        *http.Server
 	connections *admission.Pool
 }
 
-// newOpsServer returns a server that is not listening yet.
-func newOpsServer(o opsOptions) *opsServer {
+// New returns a server that is not listening yet.
+func New(o Options) *Server {
 	if o.ErrorLog == nil {
 		o.ErrorLog = log.New(io.Discard, "", 0)
 	}
 	if o.Connections == nil {
-		o.Connections = admission.New(admission.Options{Places: maxOperators})
+		o.Connections = admission.New(admission.Options{Places: MaxConnections})
 	}
 	server := &http.Server{
-		Handler:           admitOperators(o, newOpsMux(o)),
+		Handler:           admitOperators(o, newMux(o)),
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      10 * time.Second, // The handlers of profiles extend this timeout.
@@ -71,12 +75,12 @@ func newOpsServer(o opsOptions) *opsServer {
 	if o.OnShutdown != nil {
 		server.RegisterOnShutdown(o.OnShutdown)
 	}
-	return &opsServer{server, o.Connections}
+	return &Server{server, o.Connections}
 }
 
 // admitOperators counts a connection against the limit for the duration of a request. At the limit,
 // only health checks and metrics are served.
-func admitOperators(o opsOptions, next http.Handler) http.Handler {
+func admitOperators(o Options, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn := admission.From(r.Context())
 		defer conn.Yield()
@@ -89,21 +93,11 @@ func admitOperators(o opsOptions, next http.Handler) http.Handler {
 	})
 }
 
-// opsPolicy returns the host names that the HTTP server for operators accepts. On a non-loopback address, health
-// probes and metrics scrapers may use any host name.
-func opsPolicy(listen, metricsPath string, hosts []string) web.Policy {
-	policy := web.Policy{Hosts: hosts, Page: "/"}
-	if !config.IsLoopback(listen) {
-		policy.Public = []string{"/health/live", "/health/ready", metricsPath}
-	}
-	return policy
+func newMux(o Options) http.Handler {
+	return web.Guard{Policy: o.Browsers, Protocol: rejections.Ops, Rejections: o.Rejections, Reject: web.RejectOperator}.Protect(routes(o))
 }
 
-func newOpsMux(o opsOptions) http.Handler {
-	return web.Guard{Policy: o.Browsers, Protocol: rejections.Ops, Rejections: o.Rejections, Reject: web.RejectOperator}.Protect(opsRoutes(o))
-}
-
-func opsRoutes(o opsOptions) http.Handler {
+func routes(o Options) http.Handler {
 	mux := http.NewServeMux()
 	links := []string{"/health/live", "/health/ready"}
 	mux.HandleFunc("GET /health/live", o.Live)
@@ -160,7 +154,7 @@ func indexPage(title string, paths []string) string {
 }
 
 // Serve accepts connections on l until Shutdown, and then returns nil.
-func (s *opsServer) Serve(l net.Listener) error {
+func (s *Server) Serve(l net.Listener) error {
 	err := s.http.Serve(s.connections.Listener(l))
 	if err != nil && !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve HTTP on %s: %w", l.Addr(), err)
@@ -169,7 +163,7 @@ func (s *opsServer) Serve(l net.Listener) error {
 }
 
 // Shutdown stops listening and waits for requests in flight until ctx ends. The remaining connections are then closed.
-func (s *opsServer) Shutdown(ctx context.Context) error {
+func (s *Server) Shutdown(ctx context.Context) error {
 	if err := s.http.Shutdown(ctx); err != nil {
 		return fmt.Errorf("shut down HTTP: %w", errors.Join(err, s.http.Close()))
 	}

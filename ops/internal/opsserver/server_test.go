@@ -1,4 +1,4 @@
-package process
+package opsserver
 
 import (
 	"bufio"
@@ -20,7 +20,7 @@ import (
 )
 
 // startOps runs a server until the test ends, and returns its base URL.
-func startOps(t *testing.T, o opsOptions) string {
+func startOps(t *testing.T, o Options) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -30,7 +30,7 @@ func startOps(t *testing.T, o opsOptions) string {
 		h := health.New(nil)
 		o.Live, o.Ready = h.ServeLive, h.ServeReady
 	}
-	s := newOpsServer(o)
+	s := New(o)
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()
 	t.Cleanup(func() {
@@ -63,7 +63,7 @@ func httpGet(t *testing.T, url string) (status int, body string) {
 }
 
 func TestRoutes(t *testing.T) {
-	base := startOps(t, opsOptions{Title: "coordinator-1 <dev>", Metrics: &metrics.New("1", "c").Page, MetricsPath: "/m"})
+	base := startOps(t, Options{Title: "coordinator-1 <dev>", Metrics: &metrics.New("1", "c").Page, MetricsPath: "/m"})
 	for _, test := range []struct {
 		path   string
 		status int
@@ -94,7 +94,7 @@ func TestRoutes(t *testing.T) {
 }
 
 func TestProfilesAndNoMetrics(t *testing.T) {
-	base := startOps(t, opsOptions{PProf: true, MetricsPath: "/metrics"})
+	base := startOps(t, Options{PProf: true, MetricsPath: "/metrics"})
 	if status, body := httpGet(t, base+"/debug/pprof/"); status != 200 || !strings.Contains(body, "goroutine") {
 		t.Errorf("pprof: %d %.200s", status, body)
 	}
@@ -117,7 +117,7 @@ func TestShutdownWaitsForRequestsAndThenCuts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := newOpsServer(opsOptions{Live: slow, Ready: slow})
+	s := New(Options{Live: slow, Ready: slow})
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()
 	answers := make(chan error, 1)
@@ -159,7 +159,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 		close(entered)
 		<-release
 	}
-	s := newOpsServer(opsOptions{Live: alive, Ready: slow, Connections: admission.New(admission.Options{Places: limit})})
+	s := New(Options{Live: alive, Ready: slow, Connections: admission.New(admission.Options{Places: limit})})
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()
 	fresh := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
@@ -214,7 +214,7 @@ func TestConsoleIsServedAndItsStreamsEnd(t *testing.T) {
 			<-closed
 		}
 	})
-	base := startOps(t, opsOptions{Title: "unused", Console: console, OnShutdown: sync.OnceFunc(func() { close(closed) })})
+	base := startOps(t, Options{Title: "unused", Console: console, OnShutdown: sync.OnceFunc(func() { close(closed) })})
 	for path, want := range map[string]string{"/": "GET /\n", "/console/app.js": "GET /console/app.js\n", "/health/live": `"alive"`} {
 		if status, body := httpGet(t, base+path); status != 200 || !strings.Contains(body, want) {
 			t.Errorf("%s: %d %q", path, status, body)

@@ -1,6 +1,6 @@
 //go:build unix
 
-package process
+package descriptors
 
 import "golang.org/x/sys/unix"
 

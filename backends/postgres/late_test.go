@@ -1,0 +1,88 @@
+//go:build ci || soak
+
+package postgres
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/backends/postgrestest"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
+)
+
+// awaitPings waits until the stores respond. Until then, every failure must be an outage.
+func awaitPings(t *testing.T, stores ...coord.Connection) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	for _, s := range stores {
+		for err := s.Ping(ctx); err != nil; err = s.Ping(ctx) {
+			if !errors.Is(err, coord.ErrMetadataUnavailable) && !errors.Is(err, coord.ErrIdempotencyUnavailable) || !backoff.Sleep(ctx, 20*time.Millisecond) {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+func TestOpensBeforeTheServer(t *testing.T) {
+	t.Parallel()
+	server := postgrestest.Start(t)
+	address, other := server.Database(t), server.Database(t)
+	u := must(url.Parse(address))(t)
+	u.User = url.UserPassword(postgrestest.User, "wrong")
+	wrong := Options{URL: u.String(), OpenWait: time.Minute}
+	if _, err := Open(t.Context(), wrong); err == nil || errors.Is(err, coord.ErrMetadataUnavailable) {
+		t.Fatalf("a wrong password gives %v, want a permanent error", err)
+	}
+
+	server.Stop(t)
+	s, refused := opened(t, Options{URL: address, OpenWait: time.Minute}), opened(t, wrong)
+	records := must(OpenIdempotency(t.Context(), Options{URL: other, OpenWait: time.Minute}, IdempotencyOptions{}))(t)
+	t.Cleanup(func() { closed(t, records) })
+	if _, err := s.AcquireIdentity(t.Context(), "c1"); !errors.Is(err, coord.ErrMetadataUnavailable) || !strings.Contains(err.Error(), "refused") {
+		t.Errorf("without a server: %v", err)
+	}
+	if err := records.Ping(t.Context()); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
+		t.Errorf("without a server: %v", err)
+	}
+
+	server.Start(t)
+	awaitPings(t, s, records)
+	held := must(s.AcquireIdentity(t.Context(), "c1"))(t)
+	must(s.CreateTenant(t.Context(), "t", 1, 0))(t)
+	for end := time.Now().Add(time.Minute); !strings.Contains(refused.Ping(t.Context()).Error(), "password authentication failed"); {
+		if !backoff.Sleep(t.Context(), 20*time.Millisecond) || time.Now().After(end) {
+			t.Fatalf("a wrong password is reported as %v", refused.Ping(t.Context()))
+		}
+	}
+
+	// Both databases are replaced by empty ones.
+	server.Empty(t, address)
+	server.Empty(t, other)
+	awaitPings(t, s, records)
+	if !isLost(held) {
+		t.Error("the node id of the former database is still held")
+	}
+	must(s.CreateTenant(t.Context(), "t", 1, 0))(t)
+	must(records.Reserve(t.Context(), coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: "i"}, coord.Fingerprint{}, coord.AttemptID{1}, time.Second))(t)
+}
+
+func TestOpensWithoutAUsableServer(t *testing.T) {
+	t.Parallel()
+	silent := must(net.Listen("tcp", "127.0.0.1:0"))(t)
+	defer silent.Close()
+	server := postgrestest.Shared(t)
+	readOnly := server.Database(t) + "&default_transaction_read_only=on"
+	for _, address := range []string{"postgres://u:p@" + silent.Addr().String() + "/d", readOnly} {
+		s := opened(t, Options{URL: address, OpenWait: 200 * time.Millisecond, ConnectTimeout: time.Hour})
+		if _, err := s.Topology(t.Context()); !errors.Is(err, coord.ErrMetadataUnavailable) {
+			t.Errorf("got %v, want an outage", err)
+		}
+	}
+}

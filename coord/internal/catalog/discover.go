@@ -1,0 +1,92 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// startWait is how long a starting coordinator waits for the metadata store before asking the storage nodes.
+const startWait = 2 * time.Second
+
+// Load returns the first topology. If the metadata store does not respond, Load finds the storage nodes by the seeds and
+// by the last topology, which may be zero, and reads the topology from a majority of the members. The error then
+// wraps coord.ErrMetadataUnavailable, unless this build does not support the cluster's version.
+func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coord.Topology) (coord.Topology, error) {
+	c.leads.seeds, c.leads.last = seeds, last
+	c.former.set(&last, false)
+	bounded, cancel := ctx, func() {}
+	if c.leads.any() {
+		bounded, cancel = context.WithTimeout(ctx, startWait)
+	}
+	t, down := c.options.Store.Topology(bounded)
+	cancel()
+	if down == nil && t.Version == 0 && c.leads.any() {
+		t, down = c.loadEmpty(ctx)
+	} else if down == nil && t.Version > 0 {
+		c.former.set(&t, true)
+	}
+	if !errors.Is(down, coord.ErrMetadataUnavailable) || !c.leads.any() {
+		c.memory.remember(&t)
+		return t, down
+	}
+	c.outage.Store(true)
+	held := new(round)
+	t, err := c.discover(ctx, seeds, last)
+	if err == nil {
+		c.memory.remember(&t)
+		held, err = c.fromNodes(ctx, onlyTopology, decisive)
+	}
+	if err != nil && !errors.Is(err, coord.ErrClusterVersion) {
+		err = fmt.Errorf("%w; nor can the storage nodes supply the topology: %w", down, err)
+	}
+	return held.stored.topology, err
+}
+
+// discover returns the newest topology among last and the copies on the seeds. The result only says whom to ask next.
+func (c *Catalog) discover(ctx context.Context, seeds []coord.StorageNode, last coord.Topology) (coord.Topology, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	cutoff := time.AfterFunc(decisive.majority, cancel)
+	defer cutoff.Stop()
+	responded := sync.OnceFunc(func() { cutoff.Reset(thorough.stragglers) })
+	replies, errs := make([]reply, len(seeds)), make([]error, len(seeds))
+	var all sync.WaitGroup
+	for i, n := range seeds {
+		all.Go(func() {
+			if replies[i], errs[i] = c.readNode(ctx, n, onlyTopology); errs[i] == nil {
+				responded()
+			}
+		})
+	}
+	all.Wait()
+	candidates, cluster, source := []*coord.Topology{&last}, last.Cluster, "the last topology in data_dir"
+	for _, r := range replies {
+		if r.topology == nil {
+			continue
+		}
+		if cluster != "" && r.topology.Cluster != cluster {
+			return last, fmt.Errorf("storage node %s belongs to cluster %s, but %s to cluster %s; check the storage_node blocks",
+				r.node.ID, r.topology.Cluster, source, cluster)
+		}
+		candidates, cluster, source = append(candidates, r.topology), r.topology.Cluster, "storage node "+r.node.ID
+	}
+	newest, conflict := newestOf(candidates)
+	if conflict {
+		return last, conflictError(newest.Epoch)
+	}
+	// One mistyped address must not lead a new coordinator into another cluster while the right seeds are down.
+	strangers := slices.DeleteFunc(replies, func(r reply) bool {
+		n := newest.Node(r.node.ID)
+		return r.topology != nil || n != nil && n.Address() == r.node.Address() || n == nil && newest.Known(r.node.ID)
+	})
+	if last.Version == 0 && 2*len(strangers) > len(seeds) {
+		return last, errors.Join(fmt.Errorf("%d of the %d configured nodes have shown no topology", len(strangers), len(seeds)), errors.Join(errs...))
+	}
+	return *newest, c.guard.tooNew(newest.Epoch)
+}

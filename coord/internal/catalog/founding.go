@@ -1,0 +1,111 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// leads are what a coordinator knows about the storage nodes apart from the metadata store.
+type leads struct {
+	seeds []coord.StorageNode
+	last  coord.Topology
+	// awaited is the coord.ErrNotFounded of the latest search for a cluster, or nil.
+	awaited atomic.Pointer[error]
+}
+
+func (l *leads) any() bool { return len(l.seeds)+len(l.last.Nodes) > 0 }
+
+// vacancy asks the seeds and the nodes of the last topology, and reports whether any belongs to a cluster. Otherwise
+// the error is a coord.ErrNotFounded that names the seeds which have not responded, or nil.
+func (c *Catalog) vacancy(ctx context.Context, p timeouts) (taken bool, err error) {
+	defer c.leads.awaited.Store(&err)
+	ctx, cancel := context.WithTimeout(ctx, p.majority)
+	defer cancel()
+	nodes := slices.Concat(c.leads.seeds, c.leads.last.Nodes)
+	replies := make([]reply, len(nodes))
+	var all sync.WaitGroup
+	for i, n := range nodes {
+		all.Go(func() {
+			r, err := c.readNode(ctx, n, everything)
+			if r.err = err; r.belongs() {
+				cancel()
+			}
+			replies[i] = r
+		})
+	}
+	all.Wait()
+	if slices.ContainsFunc(replies, func(r reply) bool { return r.belongs() }) {
+		return true, nil
+	}
+	var silent []string
+	for _, r := range replies[:len(c.leads.seeds)] {
+		if r.err != nil {
+			silent, err = append(silent, r.node.ID+" at "+r.node.Address()), r.err
+		}
+	}
+	if err != nil {
+		err = fmt.Errorf("%w: waiting for %s, because a silent node may belong to a cluster (%v)", coord.ErrNotFounded, strings.Join(silent, ", "), err)
+	}
+	return false, err
+}
+
+// belongs reports whether a node holds a cluster that must not be replaced by a new one: a cluster with tenants, or
+// with a store that may still be in use.
+func (r *reply) belongs() bool {
+	return r.topology != nil && (len(r.tenants) > 0 || r.topology.Store != "")
+}
+
+// seek looks for a cluster that an empty metadata store may have lost, and adds that cluster's topology to k.
+func (c *Catalog) seek(ctx context.Context, p timeouts, k *comparison) error {
+	k.sought = true
+	if taken, _ := c.vacancy(ctx, p); !taken {
+		return nil
+	}
+	t, err := c.discover(ctx, c.leads.seeds, c.leads.last)
+	if err != nil && !errors.Is(err, coord.ErrClusterVersion) {
+		return c.fenceOff(ctx, fmt.Sprintf("it is empty, and the configured nodes do not agree on a cluster (%v);", err))
+	}
+	k.known.topology = t
+	return c.guard.note(err)
+}
+
+// checkFounding returns nil if the metadata store may get its first topology.
+func (c *Catalog) checkFounding(ctx context.Context) error {
+	taken, err := c.vacancy(ctx, decisive)
+	if taken {
+		return fmt.Errorf("%w: the storage nodes belong to a cluster by now", coord.ErrMigrationConflict)
+	}
+	return err
+}
+
+// checkFounded returns a coord.ErrNotFounded if the stored topology is empty although nodes are known. Such a store
+// proves nothing, because a node that is silent now may soon show a cluster.
+func (c *Catalog) checkFounded(stored *coord.Topology) error {
+	if stored.Version > 0 || !c.leads.any() {
+		return nil
+	}
+	return cmp.Or(errorIn(&c.leads.awaited), coord.ErrNotFounded)
+}
+
+// loadEmpty is Load for an empty metadata store. A coordinator that can use neither the store nor the nodes still
+// starts, without a topology, because the remedy, Recover, needs a running coordinator.
+func (c *Catalog) loadEmpty(ctx context.Context) (coord.Topology, error) {
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+	r, err := c.compare(ctx, everything, decisive)
+	switch {
+	case err == nil:
+		return r.stored.topology, nil
+	case errors.Is(err, coord.ErrFenced), errors.Is(err, coord.ErrDiverged):
+		return c.memory.recall(onlyTopology).topology, nil
+	}
+	return coord.Topology{}, err
+}

@@ -1,0 +1,45 @@
+package receipt
+
+import (
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Lifetime says how long receipts and records are kept. A receipt has no expiry time, and ends when a storage node has
+// held the receipt for TTL (see coord.EndsByAge). Package gc then removes the receipt.
+//
+// Release 0.1.0 would never remove such a receipt. A receipt from before coord.ClusterVersion2 therefore has an expiry
+// time, and ends like any other value.
+type Lifetime struct {
+	TTL     time.Duration
+	Version func() coord.ClusterVersion // Version returns the cluster version, without waiting.
+}
+
+// Set returns the change that stores a receipt.
+func (l Lifetime) Set(value []byte, now time.Time) coord.Mutation {
+	set := coord.Mutation{Kind: coord.MutationSet, Value: value, Type: coord.ReceiptType}
+	if l.Version() < coord.ClusterVersion2 {
+		set.Expires = now.Add(l.TTL).UnixNano()
+	}
+	return set
+}
+
+// Holds reports whether a key has a receipt that has not ended. A read shows no age, so a receipt that was read holds.
+func (l Lifetime) Holds(found *coord.State) bool {
+	return found.Exists && (found.Expires != 0 || found.Age < l.TTL)
+}
+
+// MayHaveEnded reports whether a receipt that was read looks so old that a conditional operation should check the age.
+// A wrong clock causes a needless check, or keeps the receipt until garbage collection.
+func (l Lifetime) MayHaveEnded(found *coord.State, now time.Time) bool {
+	return found.Exists && found.Expires == 0 && now.Sub(time.Unix(0, found.Change.Timestamp)) >= l.TTL
+}
+
+// DeleteEnded is the coord.UpdateFunc that deletes a receipt that has ended. The response is always nil.
+func (l Lifetime) DeleteEnded(found coord.State, _ time.Time) (coord.Mutation, any) {
+	if !found.Exists || l.Holds(&found) {
+		return coord.Mutation{}, nil
+	}
+	return coord.Mutation{Kind: coord.MutationDelete}, nil
+}

@@ -1,0 +1,140 @@
+package receipt
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// Keys runs operations on keys. The operations are steps of a request that was already admitted, so they must not wait
+// for the tenant's limits or for the request's key, and must run during a shutdown.
+type Keys interface {
+	Read(context.Context, coord.ReadRequest, protocol.ReadOptions) (coord.ReadResult, error)
+	Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error)
+}
+
+// Store implements coord.Idempotency on the storage nodes, for any number of coordinators. Every step needs a quorum
+// of the record's replicas, whatever the consistency level of the request. An error also wraps the cause.
+type Store struct {
+	keys     Keys
+	lifetime Lifetime
+}
+
+// NewStore returns a Store.
+func NewStore(keys Keys, lifetime Lifetime) *Store { return &Store{keys, lifetime} }
+
+// address returns the tenant and the internal key of a request's record.
+func address(request *coord.IdempotentRequest) (tenant, key string) {
+	hash := idempotency.Hash(request)
+	return coord.TenantOfKeyspace(request.Tenant), coord.ReceiptKey(coord.RequestMark + base64.RawStdEncoding.EncodeToString(hash[:]))
+}
+
+// Reserve implements coord.Idempotency with a quorum read, and keeps no reservation. The read must find every
+// assignment: a request that a limit rejects takes no further step, and would be reported as not applied.
+func (s *Store) Reserve(ctx context.Context, request coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, _ time.Duration) (record coord.IdempotencyRecord, err error) {
+	tenant, key := address(&request)
+	read, err := s.keys.Read(ctx, coord.ReadRequest{Tenant: tenant, Key: key, Level: coord.Quorum}, protocol.ReadOptions{})
+	switch found := read.State(err == nil); {
+	case errors.Is(err, coord.ErrKeyNotFound):
+		err = nil
+	case err != nil:
+		err = fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, err)
+	case s.lifetime.MayHaveEnded(&found, read.Now):
+		record, err = s.change(ctx, &request, func(*coord.IdempotencyRecord) bool { return false })
+	default:
+		record, err = idempotency.Decode(found.Value)
+	}
+	if err == nil && record.State == 0 {
+		record = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}
+	}
+	return record, err
+}
+
+// AssignVersion implements coord.Idempotency with a write if absent.
+func (s *Store) AssignVersion(ctx context.Context, request coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	if _, err := idempotency.EncodeAssigned(&version, response); err != nil {
+		return coord.IdempotencyRecord{}, err
+	}
+	return s.change(ctx, &request, func(record *coord.IdempotencyRecord) bool {
+		if record.State != 0 || attempt == (coord.AttemptID{}) {
+			return false
+		}
+		*record = coord.IdempotencyRecord{State: coord.RecordAssigned, Fingerprint: fp, Attempt: attempt, Version: version, Response: response}
+		return true
+	})
+}
+
+// Complete implements coord.Idempotency, and makes the record's TTL begin again. Complete skips a plain write at Quorum,
+// which saves a round of Paxos: every later version of the key shows that the write has taken effect (coord.Head.Fate).
+func (s *Store) Complete(ctx context.Context, request coord.IdempotentRequest, version coord.Head, level coord.Level) error {
+	if err := idempotency.CheckLevel(level); err != nil || level == coord.Quorum && !version.Conditional() {
+		return err
+	}
+	_, err := s.change(ctx, &request, func(record *coord.IdempotencyRecord) bool {
+		if record.State == 0 || record.Version.Compare(&version) != 0 || record.Level >= level {
+			return false
+		}
+		record.State, record.Level = coord.RecordDone, level
+		return true
+	})
+	return err
+}
+
+// Release implements coord.Idempotency, and does nothing, because the Store keeps no reservations.
+func (*Store) Release(context.Context, coord.IdempotentRequest, coord.AttemptID) error { return nil }
+
+// Retract implements coord.Idempotency.
+func (s *Store) Retract(ctx context.Context, request coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head) error {
+	_, err := s.change(ctx, &request, func(record *coord.IdempotencyRecord) bool {
+		if record.State != coord.RecordAssigned || record.Attempt != attempt || record.Version.Compare(&version) != 0 {
+			return false
+		}
+		*record = coord.IdempotencyRecord{}
+		return true
+	})
+	return err
+}
+
+// Ping implements coord.Idempotency, and always succeeds. The health of the storage nodes is judged elsewhere.
+func (*Store) Ping(context.Context) error { return nil }
+
+// Close implements coord.Idempotency, and does nothing.
+func (*Store) Close() error { return nil }
+
+// change runs one atomic step on a record, and returns the record after the step. The step must be pure, and reports
+// whether the step has changed the record. The zero record stands for none, and replaces a record that has ended.
+func (s *Store) change(ctx context.Context, request *coord.IdempotentRequest, step func(*coord.IdempotencyRecord) bool) (coord.IdempotencyRecord, error) {
+	tenant, key := address(request)
+	result, err := s.keys.Update(ctx, coord.UpdateRequest{Tenant: tenant, Key: key, NeedsValue: true, Update: func(found coord.State, now time.Time) (coord.Mutation, any) {
+		var record coord.IdempotencyRecord
+		holds := s.lifetime.Holds(&found)
+		if holds {
+			var err error
+			if record, err = idempotency.Decode(found.Value); err != nil {
+				return coord.Mutation{}, err
+			}
+		}
+		switch changed := step(&record); {
+		case record.State == 0 && found.Exists:
+			return coord.Mutation{Kind: coord.MutationDelete}, record
+		case !changed:
+			return coord.Mutation{}, record
+		}
+		set := s.lifetime.Set(idempotency.Append(nil, &record), now)
+		set.Auxiliary = holds || record.Version.Tombstone // Full disks must not stop a deletion, or the end of a request.
+		return set, record
+	}})
+	record, ok := result.Response.(coord.IdempotencyRecord)
+	if !ok {
+		corrupt, _ := result.Response.(error)
+		return record, fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, cmp.Or(err, corrupt, coord.ErrContention))
+	}
+	return record, nil
+}

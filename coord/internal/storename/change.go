@@ -1,0 +1,71 @@
+package storename
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+// NameFirst enters this coordinator's store into a topology that names none. The topology must be about to be stored
+// with a new epoch, which fences the coordinators that have other stores. NameFirst does nothing before cluster
+// version 2, or if the store does not respond. Run then tries again.
+func (s *Selector) NameFirst(ctx context.Context, next *coord.Topology) {
+	if !unnamed(next) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if name, err := s.first().name(ctx, next); err == nil {
+		next.Idempotency = coord.IdempotencyStores{Current: name, Since: next.Epoch}
+	}
+}
+
+func unnamed(t *coord.Topology) bool {
+	return t.ClusterVersion() >= coord.ClusterVersion2 && t.Idempotency.Current.ID == ""
+}
+
+// Switch makes Options.Store the cluster's store, and returns what the topology names afterwards. The store that the
+// cluster has used must be Options.Previous, and is consulted for Options.Overlap. With discard, the records of all
+// other stores are given up at once instead. Switch can be repeated after any error.
+func (s *Selector) Switch(ctx context.Context, discard bool) (names coord.IdempotencyStores, changed bool, err error) {
+	err = s.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		if t.ClusterVersion() < coord.ClusterVersion2 {
+			return step, fmt.Errorf("%w: the idempotency store can be changed after: coordinator upgrade finish", coord.ErrUpgradeUnfinished)
+		}
+		name, err := s.options.Store.name(ctx, t)
+		if err != nil {
+			return step, err
+		}
+		old := t.Idempotency
+		if names, changed = old, name.ID != old.Current.ID || discard && old.Previous.ID != ""; !changed {
+			return step, cluster.ErrRepeated
+		}
+		step.Next = topology.NextVersion(t)
+		step.Next.Epoch++
+		names = coord.IdempotencyStores{Current: name, Since: step.Next.Epoch}
+		if !discard {
+			names.Previous, names.Remaining = old.Current, s.options.Overlap
+			err = s.checkOverlap(ctx, t, name)
+		}
+		step.Next.Idempotency = names
+		return step, err
+	})
+	return names, changed, err
+}
+
+// checkOverlap fails unless all records that are in force would still be consulted after a change to the store next.
+func (s *Selector) checkOverlap(ctx context.Context, t *coord.Topology, next coord.StoreName) error {
+	const orDiscard = "or give up that store's records with -discard-records"
+	old := &t.Idempotency
+	if old.Previous.ID != "" && old.Previous.ID != next.ID {
+		return fmt.Errorf("%w: %s is still consulted for %v; wait, %s", coord.ErrMigrationConflict, old.Previous.Place, old.Remaining, orDiscard)
+	}
+	if err := s.options.Previous.identify(ctx, t); err != nil || s.options.Previous.is(old.Current) {
+		return err
+	}
+	return fmt.Errorf("%w: the cluster uses the idempotency store %q; configure it as previous_idempotency on all coordinators, %s",
+		coord.ErrMigrationConflict, old.Current.Place, orDiscard)
+}

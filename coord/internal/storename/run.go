@@ -1,0 +1,105 @@
+package storename
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+)
+
+const (
+	checkInterval = 5 * time.Second
+	// callTimeout limits the identification of one store outside a request.
+	callTimeout = 2 * time.Second
+	// overlapSteps is how often the remaining overlap is stored, so that a restart of all coordinators prolongs it little.
+	overlapSteps = 24
+)
+
+// Run checks the stores' names periodically and after each change of the topology, names the cluster's first store,
+// and ends the overlap after a change, until ctx ends.
+func (s *Selector) Run(ctx context.Context) {
+	var seen coord.IdempotencyStores
+	var seenAt time.Time
+	for {
+		v := s.cluster.View()
+		if v.Topology.Idempotency != seen {
+			seen, seenAt = v.Topology.Idempotency, time.Now()
+		}
+		err := s.check(ctx, &v.Topology)
+		if fmt.Sprint(err) != fmt.Sprint(s.Rejection()) {
+			s.cluster.Report(ctx, "check the idempotency store; requests with an idempotency key are rejected", err)
+		}
+		s.rejection.Store(&err)
+		// Only this process's monotonic clock measures the overlap, so no wall clock can shorten the overlap.
+		waited := time.Since(seenAt)
+		if unnamed(&v.Topology) || seen.Previous.ID != "" && waited >= min(seen.Remaining, s.options.Overlap/overlapSteps) {
+			if err := s.advance(ctx, seen, waited); !errors.Is(err, coord.ErrMetadataUnavailable) && !errors.Is(err, coord.ErrNoQuorum) {
+				s.cluster.Report(ctx, "record the idempotency store", err)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-v.Superseded():
+		case <-time.After(checkInterval):
+		}
+	}
+}
+
+// Rejection returns why the last check expects requests with an idempotency key to fail, or nil. An outage of
+// Options.Store is left to the health check of that store.
+func (s *Selector) Rejection() error {
+	if err := s.rejection.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// check identifies the configured stores, and returns the next result of Rejection.
+func (s *Selector) check(ctx context.Context, t *coord.Topology) error {
+	if t.Idempotency.Current.ID == "" {
+		return s.premature(t)
+	}
+	identify := func(store *Store) error {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		return store.identify(ctx, t)
+	}
+	storeErr, previousErr := identify(s.options.Store), identify(s.options.Previous)
+	current, previous, ok := s.known(&t.Idempotency)
+	switch {
+	case previousErr != nil && (!ok || previous != nil || current == s.options.Previous):
+		return previousErr
+	case !ok && storeErr == nil:
+		return s.mismatch(&t.Idempotency)
+	}
+	return nil
+}
+
+// advance names the first store, or deducts the time for which seen has been in force from the remaining overlap.
+// advance does nothing if another coordinator was faster.
+func (s *Selector) advance(ctx context.Context, seen coord.IdempotencyStores, waited time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	return s.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
+		next := topology.NextVersion(t)
+		switch names := &next.Idempotency; {
+		case unnamed(t):
+			next.Epoch++
+			s.NameFirst(ctx, &next)
+		case *names != seen:
+		case names.Remaining > waited:
+			names.Remaining -= waited
+		default:
+			names.Previous, names.Remaining = coord.StoreName{}, 0
+		}
+		if next.Idempotency == t.Idempotency {
+			return coord.TopologyStep{}, cluster.ErrUnchanged
+		}
+		return coord.TopologyStep{Next: next}, nil
+	})
+}

@@ -1,0 +1,150 @@
+package storename
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+)
+
+// Options configures a Selector.
+type Options struct {
+	// Store is the store of the block "idempotency". Previous is the store of the block "previous_idempotency", or nil.
+	// The topology decides which of the two is used.
+	Store, Previous *Store
+	// Overlap is how long the previous store is consulted after a change: the TTL, and the longest write.
+	Overlap time.Duration
+}
+
+// Selector leads each request to the store that decides the request. A Selector is safe for concurrent use.
+type Selector struct {
+	cluster   *cluster.Cluster
+	options   Options
+	rejection atomic.Pointer[error] // rejection is the result of the last check in Run, or nil.
+}
+
+// New returns a Selector. Run must be running for a previous store to be dropped, and for a lost name to be restored.
+func New(c *cluster.Cluster, options Options) *Selector {
+	return &Selector{cluster: c, options: options}
+}
+
+// first returns the store that is used while the topology names none.
+func (s *Selector) first() *Store { return cmp.Or(s.options.Previous, s.options.Store) }
+
+// premature rejects the cluster store in a cluster of release 0.1.0. That release lacks the store, so the cluster's
+// records are in another one, and nothing fences that store before cluster version 2.
+func (s *Selector) premature(t *coord.Topology) error {
+	if t.ClusterVersion() >= coord.ClusterVersion2 || t.Founding() || len(t.Nodes) == 0 || s.first().place != coord.ClusterStore {
+		return nil
+	}
+	return fmt.Errorf(`%w: idempotency "cluster" needs cluster version 2; configure the former store as previous_idempotency`, coord.ErrOtherIdempotencyStore)
+}
+
+// known returns the configured stores that the topology names, without I/O. previous is nil unless a change is under way.
+func (s *Selector) known(names *coord.IdempotencyStores) (current, previous *Store, ok bool) {
+	if names.Current.ID == "" {
+		return s.first(), nil, true
+	}
+	for _, store := range [...]*Store{s.options.Previous, s.options.Store} {
+		if store.is(names.Current) {
+			current = store
+		} else if store.is(names.Previous) {
+			previous = store
+		}
+	}
+	return current, previous, current != nil && (previous != nil || names.Previous.ID == "")
+}
+
+// find is like known, but asks the stores for their names before giving up.
+func (s *Selector) find(ctx context.Context, t *coord.Topology) (current, previous *Store, err error) {
+	current, previous, ok := s.known(&t.Idempotency)
+	if ok {
+		return current, previous, s.premature(t)
+	}
+	err = cmp.Or(s.options.Store.identify(ctx, t), s.options.Previous.identify(ctx, t))
+	if current, previous, ok = s.known(&t.Idempotency); ok {
+		return current, previous, nil
+	}
+	return nil, nil, cmp.Or(err, s.mismatch(&t.Idempotency))
+}
+
+// mismatch returns the error for a configuration that lacks a store that the topology names.
+func (s *Selector) mismatch(names *coord.IdempotencyStores) error {
+	want, have := names.Current.Place, s.options.Store.place
+	if names.Previous.ID != "" {
+		want += " and, as previous_idempotency, " + names.Previous.Place
+	}
+	if s.options.Previous != nil {
+		have += " and " + s.options.Previous.place
+	}
+	return fmt.Errorf("%w: the cluster uses %s, but this coordinator has %s", coord.ErrOtherIdempotencyStore, want, have)
+}
+
+// sealWriter marks a version as a seal, whose timestamp is the epoch of the change. No node id has parentheses.
+const sealWriter = "(moved)"
+
+// Reserve is coord.Idempotency.Reserve in the store that decides the request. The attempt must take all further steps
+// in the returned store. Reserve fails with coord.ErrOtherIdempotencyStore if this coordinator lacks a store that the
+// topology names. Outside a change of the store, Reserve makes one call on the store. A blind attempt, whose
+// assignment will find any record, makes no call on the cluster store, which keeps no reservations.
+func (s *Selector) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration, blind bool) (coord.IdempotencyRecord, coord.Idempotency, error) {
+	for sealedAt := uint64(0); ; {
+		t := &s.cluster.View().Topology
+		since := t.Idempotency.Since
+		store, previous, err := s.find(ctx, t)
+		if err != nil {
+			return coord.IdempotencyRecord{}, nil, err
+		}
+		if blind && previous == nil && store.place == coord.ClusterStore {
+			return coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}, &binding{store.records, s.cluster, since}, nil
+		}
+		sealing := previous != nil && sealedAt != since
+		if sealing {
+			store = previous
+		}
+		record, err := store.records.Reserve(ctx, key, fp, attempt, lease)
+		if err == nil && sealing && record.State == coord.RecordReserved && record.Attempt == attempt {
+			record, err = store.records.AssignVersion(ctx, key, fp, attempt, coord.Head{Timestamp: int64(since), Writer: coord.Writer{ID: sealWriter}}, nil)
+		}
+		switch epoch := uint64(record.Version.Timestamp); {
+		case err != nil, record.State == 0: // A missing record means that the reservation expired before the seal was stored.
+		case record.Version.Writer.ID != sealWriter:
+			return record, &binding{store.records, s.cluster, since}, nil
+		case epoch > t.Epoch:
+			if err = s.cluster.LearnRing(ctx, epoch); err != nil {
+				err = fmt.Errorf("%w: the store was changed at epoch %d: %w", coord.ErrOtherIdempotencyStore, epoch, err)
+			}
+		case sealing && epoch == since:
+			sealedAt = since
+		default: // The seal is left from an earlier change, and the cluster has returned to the store since.
+			err = store.records.Retract(ctx, key, record.Attempt, record.Version)
+		}
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return coord.IdempotencyRecord{}, nil, err
+		}
+	}
+}
+
+// binding is the store in which an attempt has reserved or found its record.
+type binding struct {
+	coord.Idempotency
+	cluster *cluster.Cluster
+	since   uint64 // The field since is coord.IdempotencyStores.Since at the time of the reservation.
+}
+
+// AssignVersion treats a reservation as expired if the topology or a seal shows that the store was changed since,
+// so that the attempt reserves again.
+func (b *binding) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+	if b.cluster.View().Topology.Idempotency.Since != b.since {
+		return coord.IdempotencyRecord{}, nil
+	}
+	record, err := b.Idempotency.AssignVersion(ctx, key, fp, attempt, version, response)
+	if record.Version.Writer.ID == sealWriter {
+		record = coord.IdempotencyRecord{}
+	}
+	return record, err
+}

@@ -1,0 +1,135 @@
+package helm
+
+import (
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	certmanagerv1 "github.com/cert-manager/cert-manager/pkg/apis/certmanager/v1"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/pairdb/coordinator/backends/postgrestest"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+)
+
+const combined = "combined: true\n"
+
+func TestCombinedObjects(t *testing.T) {
+	all := render(t, combined)
+	want := []string{
+		"Certificate/authority", "Certificate/server", "Certificate/storage", "ConfigMap/coordinator", "Issuer/authority", "Issuer/self-signed",
+		"Job/scale-down-check", "NetworkPolicy/coordinator", "NetworkPolicy/jobs", "PodDisruptionBudget/storage",
+		"Service/coordinator", "Service/coordinator-pods", "Service/storage", "ServiceAccount/storage", "StatefulSet/storage",
+	}
+	if got := names(all); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if c := get[*certmanagerv1.Certificate](t, all, "Certificate/storage").Spec; !slices.Equal(c.DNSNames, []string{"*.db-storage.pairdb.svc", "coordinator"}) ||
+		!slices.Contains(c.Usages, certmanagerv1.UsageClientAuth) || !slices.Contains(c.Usages, certmanagerv1.UsageServerAuth) {
+		t.Errorf("the certificate does not serve both roles: %+v", c)
+	}
+	// Clients reach the pods, but only the pods reach the port of the storage nodes.
+	var peers []networkingv1.NetworkPolicyPeer
+	for _, rule := range get[*networkingv1.NetworkPolicy](t, all, "NetworkPolicy/coordinator").Spec.Ingress {
+		if slices.ContainsFunc(rule.Ports, func(p networkingv1.NetworkPolicyPort) bool { return p.Port.StrVal == "storage" }) {
+			peers = append(peers, rule.From...)
+		}
+	}
+	if len(peers) != 1 || peers[0].PodSelector.MatchLabels["app.kubernetes.io/component"] != "storage" {
+		t.Errorf("the storage nodes admit %+v", peers)
+	}
+	const preStop, coordinator, engine, node = 5, 30, 30, 10 // seconds
+	if grace := *templates(t, all)["storage"].Spec.TerminationGracePeriodSeconds; grace < preStop+coordinator+engine+node {
+		t.Errorf("a pod has only %d s to end", grace)
+	}
+}
+
+// A changed configuration restarts the pods, but a new pod does not.
+func TestConfigurationRestartsCombinedPods(t *testing.T) {
+	pod := func(values string) corev1.PodTemplateSpec { return templates(t, render(t, combined+values))["storage"] }
+	if before := pod(""); reflect.DeepEqual(before, pod("extraConfig: '# new'")) || !reflect.DeepEqual(before, pod("storage: {replicas: 4}")) {
+		t.Errorf("the annotations are %v", before.Annotations)
+	}
+}
+
+func TestProgramAcceptsCombinedConfigurations(t *testing.T) {
+	for values, want := range map[string]string{
+		"":                             `idempotency "cluster"`,
+		"stores: {idempotency: redis}": `idempotency "redis"`,
+		"storage: {replicas: 5}":       `address = "db-storage-4.db-storage.pairdb.svc:7000"`,
+	} {
+		text, file := get[*corev1.ConfigMap](t, render(t, combined+values), "ConfigMap/coordinator").Data["coordinator.hcl"], filepath.Join(t.TempDir(), "c.hcl")
+		check(t, os.WriteFile(file, []byte(text), 0o600))
+		if _, said, code := harness.RunCommand(t, nil, "validate", "-storage-node", "db-storage-2", file); code != 0 || !strings.Contains(text, want) {
+			t.Errorf("%s: %s\n%s", values, said, text)
+		}
+	}
+}
+
+// Combined pods found a cluster, and a fourth pod joins while the others keep running. The credentials are made as
+// kubernetes.md says.
+func testCombined(n *namespace) {
+	t, dir := n.t, n.t.TempDir()
+	authority, admin := filepath.Join(dir, "authority"), filepath.Join(dir, "admin.token")
+	for _, args := range [][]string{
+		{"certs", "-authority", authority, "-out", dir, "pod"},
+		{"token", "-authority", authority, "-subject", "admin", "-role", "admin", "-tenant", "*", "-out", admin},
+	} {
+		if _, said, code := harness.RunCommand(t, nil, args...); code != 0 {
+			t.Fatal(said)
+		}
+	}
+	read := func(name string) string {
+		text, err := os.ReadFile(filepath.Join(dir, name))
+		check(t, err)
+		return string(text)
+	}
+	database, err := url.Parse(postgrestest.Start(t).Database(t))
+	check(t, err)
+	password, _ := database.User.Password()
+	n.createSecret("db", map[string]string{"token.pem": read("authority/token.pem"), "admin.token": read("admin.token"), "DATABASE_PASSWORD": password})
+	for _, name := range []string{"server", "storage"} { // as cert-manager would
+		n.createSecret("db-"+name+"-tls", map[string]string{"ca.crt": read("pod/ca.pem"), "tls.crt": read("pod/host.pem"), "tls.key": read("pod/host-key.pem")})
+	}
+	r := &running{machine: &machine{n, map[string]string{}, map[string]string{}}, admin: []string{"-ca", filepath.Join(dir, "pod/ca.pem"), "-token-file", admin}}
+	r.values = combined + fmt.Sprintf("env: {DATABASE_HOST: %q, DATABASE_PORT: %s, DATABASE_NAME: %q, DATABASE_USER: %q}\nextraConfig: %q\nstorage: {args: [-memory=1GiB]}",
+		database.Hostname(), database.Port(), database.Path[1:], database.User.Username(), harness.QuickMaintenance)
+	grow := func(count int) {
+		check(t, n.upgrade("db", r.values, "--set", fmt.Sprint("storage.replicas=", count)))
+		pods, first := n.pods("db", "storage", count), len(r.storage)
+		for _, pod := range pods {
+			r.address(pod, 7000)
+		}
+		for _, pod := range pods[first:] {
+			r.storage = append(r.storage, harness.StartProgram(t, "env", harness.NodeLine, r.command(pod)...))
+		}
+		for i, p := range r.storage {
+			p.AwaitServing()
+			r.ready(pods[i], p)
+		}
+		r.coordinator = r.storage[count-1]
+		r.awaitNodes(count)
+	}
+	grow(3)
+	r.operate("tenant", "create", "shop")
+	r.operate("put", "-tenant", "shop", "-idempotency-key", "first", "cart", "apples")
+	grow(4)
+	if got := r.operate("get", "-tenant", "shop", "cart"); got != "apples" {
+		t.Errorf("got %q", got)
+	}
+	r.expectCheck(func() error { return r.upgrade("db", r.values) }, false)
+
+	if err := n.upgrade("db", r.values, "--set", "combined=false,storage.replicas=4"); err == nil || !strings.Contains(err.Error(), "combined cannot change") {
+		t.Errorf("got %v", err)
+	}
+	if found := fetch[appsv1.DeploymentList](n, "apps:deployments").Items; len(found) > 0 {
+		t.Errorf("got %+v", found)
+	}
+}

@@ -1,0 +1,64 @@
+package idempotency
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+var writeOnce = coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Value: []byte("once"), IdempotencyKey: "once"}
+
+// A retry sends the old version again, so its hint outlives the tombstone that has replaced the version.
+func TestHintOfLateRetryRevivesNothing(t *testing.T) {
+	const ttl = 150 * time.Second
+	config := cluster.Config{Nodes: 3, ClusterStore: true, Options: func(o *engine.Options) {
+		o.IdempotencyTTL, o.HintLifetime, o.TombstoneGrace = ttl, ttl, 0
+	}}
+	cluster.Run(t, config, func(c *cluster.Cluster) {
+		co, n := c.Coordinators[1], c.Nodes()[0]
+		_, err := co.Engine().KV.Write(c.Context(), writeOnce)
+		c.Must(err)
+		_, err = co.Engine().KV.Write(c.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "k", Delete: true})
+		c.Must(err)
+		time.Sleep(ttl - 10*time.Second)
+		co.Metadata.Set(cluster.Rejected)
+		co.Route(n).Set(cluster.Rejected)
+		retry, err := co.Engine().KV.Write(c.Context(), writeOnce)
+		if err != nil || !retry.Duplicate {
+			c.Fatalf("the retry returns %+v, %v", retry, err)
+		}
+		time.Sleep(time.Minute)
+		c.Until("the tombstone is collected", func() bool { return n.Head("k").Timestamp == 0 })
+		co.Route(n).Set(cluster.Up)
+		co.Metadata.Set(cluster.Up)
+		time.Sleep(20 * time.Second)
+		if got := c.Get("k"); got != "" {
+			c.Errorf("the deleted key has the value %q", got)
+		}
+	})
+}
+
+// Release 0.1.0 has no cluster store, so a cluster of that release has its records elsewhere.
+func TestClusterStoreWaitsForTheUpgrade(t *testing.T) {
+	old, upgraded := coord.ClusterVersions{Oldest: 1, Newest: 1}, false
+	config := cluster.Config{Options: func(o *engine.Options) {
+		if o.Supports = old; upgraded {
+			o.Supports, o.Idempotency = coord.SupportedVersions(), nil
+		}
+	}}
+	cluster.Run(t, config, func(c *cluster.Cluster) {
+		s := &site{Cluster: c, t: t}
+		c.Must(s.add(0, "order"))
+		upgraded = true
+		c.Coordinators[1].Shutdown()
+		c.Coordinators[1].Start()
+		if err := s.add(1, "order"); !errors.Is(err, coord.ErrOtherIdempotencyStore) || c.Get("order") != "+" {
+			c.Errorf("the retry returns %v, and the value is %q", err, c.Get("order"))
+		}
+		c.Until("the status says why", func() bool { return s.status(1).IdempotencyRejection != nil })
+	})
+}
