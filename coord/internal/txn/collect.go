@@ -79,11 +79,11 @@ func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding)
 }
 
 // failKey ends the members that use a key which cannot be read or locked. An error at the group's deadline is left to
-// the members' own deadlines, which may be later.
+// member.await, because a member's deadline may be later, and the error depends on whose deadline it is.
 func (g *group) failKey(k *key, err error) {
 	k.collected = false
 	for _, r := range k.users {
-		if time.Now().Before(g.deadline) || !r.Deadline.After(g.deadline) {
+		if time.Now().Before(g.deadline) {
 			r.fail(err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
@@ -72,6 +73,26 @@ func TestSilentMajorityIsNoQuorum(t *testing.T) {
 		c.Node("n3").SetReach(cluster.Silent)
 		if _, err := transactions.Transact(c.Context(), cluster.Transfer(keys[0], keys[1], 1)); !errors.Is(err, coord.ErrNoQuorum) {
 			c.Errorf("got %v, want %v", err, coord.ErrNoQuorum)
+		}
+	})
+}
+
+// A read that ends at the write timeout must not pass the coordinator's own deadline off as the client's.
+func TestReadAtTheWriteTimeoutIsNoQuorum(t *testing.T) {
+	t.Parallel()
+	cluster.Run(t, cluster.Config{Seed: 1, Options: func(o *engine.Options) { o.WriteTimeout, o.ReadTimeout = time.Second, 2*time.Second }}, func(c *cluster.Cluster) {
+		keys := c.Fill("account", 2, "1")
+		req := cluster.Transfer(keys[0], keys[1], 1)
+		req.Reads, req.Writes = keys, nil
+		for range 20 {
+			c.Node("n2").SetReach(cluster.Silent)
+			c.Node("n3").SetReach(cluster.Silent)
+			if _, err := c.Engine().Transactions.Transact(c.Context(), req); !errors.Is(err, coord.ErrNoQuorum) {
+				c.Fatalf("got %v, want %v", err, coord.ErrNoQuorum)
+			}
+			c.Node("n2").SetReach(cluster.Up)
+			c.Node("n3").SetReach(cluster.Up)
+			time.Sleep(3 * time.Second)
 		}
 	})
 }
