@@ -200,8 +200,9 @@ idempotency "redis" {
 #   ttl  = "24h"
 # }
 
-# The store that the cluster is leaving, with the attributes of idempotency except
-# ttl. Needed only around "coordinator idempotency switch". Default: none.
+# The store that the cluster is leaving, with the attributes of idempotency. The
+# longer ttl of the two blocks applies to both. Needed only around
+# "coordinator idempotency switch". Default: none.
 # previous_idempotency "postgres" {}
 
 # Storage nodes to register at start, one block each, labelled with the node's ID.

@@ -204,11 +204,16 @@ func isPostgresURL(s string) bool {
 	return true
 }
 
-// idempotency decodes the blocks idempotency and previous_idempotency. The ttl of the first applies to both.
+// idempotency decodes the blocks idempotency and previous_idempotency. The longer ttl applies to both, because
+// the previous store's records must be consulted, kept and outlived by tombstones for the ttl that they were written with.
 func (b *block) idempotency(dst *Idempotency, ttl *time.Duration) {
-	b.idempotencyStore("idempotency", dst, func(b *block) { b.duration(ttl, "ttl", time.Second, 30*24*time.Hour) })
-	var previous Idempotency
-	b.idempotencyStore("previous_idempotency", &previous, func(*block) { dst.Previous = &previous })
+	const maxTTL = 30 * 24 * time.Hour
+	b.idempotencyStore("idempotency", dst, func(b *block) { b.duration(ttl, "ttl", time.Second, maxTTL) })
+	previous, previousTTL := Idempotency{}, coord.DefaultIdempotencyTTL
+	b.idempotencyStore("previous_idempotency", &previous, func(b *block) {
+		b.duration(&previousTTL, "ttl", time.Second, maxTTL)
+		dst.Previous, *ttl = &previous, max(*ttl, previousTTL)
+	})
 }
 
 // idempotencyStore decodes a block that describes an idempotency store, and then passes the block to rest.

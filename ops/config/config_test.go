@@ -335,6 +335,25 @@ func declared(body *hclsyntax.Body) []*block {
 	}
 }
 
+// The records of the previous store were written under that store's ttl, and retries rely on them for as long.
+func TestLongerTTLAppliesWhileTheStoreIsChanged(t *testing.T) {
+	for _, test := range []struct {
+		next, previous string
+		want           time.Duration
+	}{
+		{`ttl = "1h"`, ``, coord.DefaultIdempotencyTTL},
+		{`ttl = "1h"`, `ttl = "2h"`, 2 * time.Hour},
+		{`ttl = "3h"`, `ttl = "2h"`, 3 * time.Hour},
+		{``, `ttl = "48h"`, 48 * time.Hour},
+		{``, `ttl = "2h"`, coord.DefaultIdempotencyTTL},
+	} {
+		text := fmt.Sprintf("metadata \"sqlite\" {}\nidempotency \"cluster\" { %s }\nprevious_idempotency \"badger\" { %s }\n", test.next, test.previous)
+		if got := mustParse(t, Source{}, text).Engine.IdempotencyTTL; got != test.want {
+			t.Errorf("the TTL is %v, want %v, with\n%s", got, test.want, text)
+		}
+	}
+}
+
 func TestPostgresTLS(t *testing.T) {
 	c := mustParse(t, Source{Env: environment("DATABASE_PASSWORD", "s3cret")}, `
 metadata "postgres" {
