@@ -194,6 +194,28 @@ func TestRecordsOnTheNodesCountLikeReceipts(t *testing.T) {
 	})
 }
 
+// Garbage collection frees the allowance while a storage node is down, but waits for the metadata store.
+func TestEndedRecordsDuringOutages(t *testing.T) {
+	var set settings
+	set.RecordsCount = true
+	withQuotaAnd(t, set, func(r renter) {
+		r.Coordinators[0].Metadata.Set(cluster.Rejected)
+		r.fill(1000, func(i int) error { return r.write("k", 1, fmt.Sprint(i)) })
+		time.Sleep(2 * cluster.IdempotencyTTL)
+		r.want("a write without the metadata store", r.write("k", 1, "later"), full)
+		r.want("a write without an idempotency key", r.write("k", 1, ""), "")
+		r.Coordinators[0].Metadata.Set(cluster.Up)
+		r.Eventually("the records are collected", func() error { return r.write("k", 1, "later") })
+
+		r.Nodes()[0].Crash()
+		r.want("a write without a storage node", r.write("k", 1, "last"), "")
+		time.Sleep(2 * cluster.IdempotencyTTL)
+		if u := r.usage(); u.LeaseAndReceiptBytes != 0 || u.TombstoneBytes == 0 {
+			t.Errorf("the usage is %v, want tombstones instead of records", u)
+		}
+	})
+}
+
 func TestReceiptsOfDeletionsAreBounded(t *testing.T) {
 	withQuota(t, func(r renter) {
 		r.want("a write", r.write("large", 60_000, ""), "")
