@@ -41,6 +41,8 @@ var (
 	ErrFenced = fmt.Errorf("%w: it is not the cluster's store", ErrMetadataUnavailable)
 	// ErrNotFounded means that the first topology waits for configured storage nodes.
 	ErrNotFounded = fmt.Errorf("%w: the cluster is not founded yet", ErrNoQuorum)
+	// ErrUnconfirmed means that a command has found nothing to change, but no majority of the storage nodes confirms that.
+	ErrUnconfirmed = errors.New("nothing is left to change, but too few storage nodes confirm it")
 	// ErrClusterVersion means that a build does not support the version of the cluster.
 	ErrClusterVersion = errors.New("unsupported cluster version")
 	// ErrUpgradeBlocked means that the cluster version cannot be raised yet.

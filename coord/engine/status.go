@@ -82,9 +82,12 @@ func (c *Coordinator) pollNodes(ctx context.Context, interval time.Duration) {
 	c.Cluster.Repeat(ctx, interval, "describe storage nodes", poll)
 }
 
-// ClusterVersion returns the cluster version that this coordinator knows, without waiting.
+// ClusterVersion returns the cluster version that this coordinator knows, without waiting, or 0 before the founding.
 func (c *Coordinator) ClusterVersion() coord.ClusterVersion {
-	return c.Cluster.View().Topology.ClusterVersion()
+	if t := &c.Cluster.View().Topology; t.Version > 0 {
+		return t.ClusterVersion()
+	}
+	return 0
 }
 
 // Upgrade returns the cluster version, and the build of every process.

@@ -194,7 +194,7 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 		}
 	}
 	if c.dev && !c.inMemory && len(k.nodes) > 0 { // Dev mode accepts a data directory that was restored from an outdated copy.
-		if _, err := k.engine.Members.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil {
+		if _, err := k.engine.Members.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil && !errors.Is(err, coord.ErrUnconfirmed) {
 			return fmt.Errorf("accept the disks of embedded storage nodes: %w", err)
 		}
 	}

@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -17,14 +18,17 @@ import (
 
 const joinTimeout, joinRetryMin, joinRetryMax = 10 * time.Second, 20 * time.Millisecond, time.Second
 
-// keepJoining calls attempt in the background, until the call succeeds or the scope is closed. An error is logged if
-// it differs from the previous error. The success is logged with the given fields.
+// keepJoining calls attempt in the background, until the call succeeds, returns errRemoved, or the scope is closed.
+// An error is logged if it differs from the previous error. The success is logged with the given fields.
 func (s *scope) keepJoining(attempt func(context.Context) error, fields ...any) {
 	ctx, stop := context.WithCancel(context.Background())
 	var joining sync.WaitGroup
 	joining.Go(func() {
 		retry, last := backoff.Backoff{First: joinRetryMin, Limit: joinRetryMax}, ""
 		for err := attempt(ctx); err != nil; err = attempt(ctx) {
+			if errors.Is(err, errRemoved) {
+				return // The registration of the storage_node blocks has logged the remedy.
+			}
 			if ctx.Err() == nil && err.Error() != last {
 				last = err.Error()
 				s.log.Warn("cannot join yet; trying again", "error", err)

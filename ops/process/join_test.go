@@ -8,11 +8,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/pairdb/coordinator/ops/config"
 )
+
+func TestRemovedNodeDoesNotLogThatItJoined(t *testing.T) {
+	var log strings.Builder
+	s, tried := newScope(hclog.New(&hclog.LoggerOptions{Output: &log}), func(error) {}), make(chan struct{})
+	s.keepJoining(func(context.Context) error { close(tried); return errRemoved })
+	<-tried
+	if err := s.close(nil); err != nil || strings.Contains(log.String(), "joined") || strings.Contains(log.String(), "trying again") {
+		t.Errorf("the log says: %s", &log)
+	}
+}
 
 func TestFailedJoinSuggestsTLS(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -80,9 +80,6 @@ func (c *coordinator) joinOwnNode(k *core) {
 			}
 			return nil
 		})
-		if errors.Is(err, errRemoved) {
-			return nil // The registration of the blocks has logged the remedy.
-		}
 		return err
 	}, "node", own.ID)
 }

@@ -28,7 +28,7 @@ type Engine struct {
 	ChargeTo func(charge func(tenant string, bytes int))
 	// Now returns the current time on the clock that decides whether keys have expired. Now never waits.
 	Now func() time.Time
-	// ClusterVersion returns the cluster version, and never waits. A nil function stands for the oldest version.
+	// ClusterVersion returns the cluster version (0 before the founding), and never waits. A nil function stands for the oldest version.
 	ClusterVersion func() coord.ClusterVersion
 }
 

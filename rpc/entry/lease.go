@@ -68,7 +68,9 @@ func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error)
 	if err := r.checkAcquire(); err != nil {
 		return Lease{}, err
 	}
-	if version := g.engine().ClusterVersion; r.Value != "" && (version == nil || version() < coord.ClusterVersion2) {
+	if version := g.engine().ClusterVersion; r.Value != "" && version != nil && version() == 0 {
+		return Lease{}, &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrNotFounded}
+	} else if r.Value != "" && (version == nil || version() < coord.ClusterVersion2) {
 		return Lease{}, &coord.WriteError{Outcome: coord.NotApplied, Err: fmt.Errorf(
 			"%w: the value of a lease needs cluster version %d; an operator must run: coordinator upgrade finish", coord.ErrUpgradeUnfinished, coord.ClusterVersion2)}
 	}

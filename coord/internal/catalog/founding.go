@@ -24,12 +24,18 @@ type leads struct {
 func (l *leads) any() bool { return len(l.seeds)+len(l.last.Nodes) > 0 }
 
 // vacancy asks the seeds and the nodes of the last topology, and reports whether any belongs to a cluster. Otherwise
-// the error is a coord.ErrNotFounded that names the seeds which have not responded, or nil.
+// the error is a coord.ErrNotFounded that names the nodes which have not responded, or nil.
 func (c *Catalog) vacancy(ctx context.Context, p timeouts) (taken bool, err error) {
 	defer c.leads.awaited.Store(&err)
 	ctx, cancel := context.WithTimeout(ctx, p.majority)
 	defer cancel()
-	nodes := slices.Concat(c.leads.seeds, c.leads.last.Nodes)
+	nodes := slices.Clone(c.leads.seeds)
+	for _, n := range c.leads.last.Nodes {
+		if !slices.ContainsFunc(c.leads.seeds, func(s coord.StorageNode) bool { return s.ID == n.ID && s.Address() == n.Address() }) {
+			n.UUID = "" // A node with a new disk is not silent.
+			nodes = append(nodes, n)
+		}
+	}
 	replies := make([]reply, len(nodes))
 	var all sync.WaitGroup
 	for i, n := range nodes {
@@ -46,13 +52,17 @@ func (c *Catalog) vacancy(ctx context.Context, p timeouts) (taken bool, err erro
 		return true, nil
 	}
 	var silent []string
-	for _, r := range replies[:len(c.leads.seeds)] {
+	var advice string
+	for i, r := range replies {
 		if r.err != nil {
 			silent, err = append(silent, r.node.ID+" at "+r.node.Address()), r.err
+			if i >= len(c.leads.seeds) {
+				advice = "; if the former cluster is gone for good, delete topology.json in data_dir and restart"
+			}
 		}
 	}
 	if err != nil {
-		err = fmt.Errorf("%w: waiting for %s, because a silent node may belong to a cluster (%v)", coord.ErrNotFounded, strings.Join(silent, ", "), err)
+		err = fmt.Errorf("%w: waiting for %s, because a silent node may belong to a cluster (%v)%s", coord.ErrNotFounded, strings.Join(silent, ", "), err, advice)
 	}
 	return false, err
 }

@@ -15,12 +15,14 @@ import (
 const followInterval = 2 * time.Second
 
 // Follow reads the catalog from the storage nodes for as long as the metadata store is down, until ctx ends.
-// Other coordinators may still reach the store, and change tenants and the topology.
+// Other coordinators may still reach the store, and change tenants and the topology. While the store is up,
+// Follow only watches for a fence.
 func (r Reader) Follow(ctx context.Context) {
 	var checksum uint64 // checksum covers the tenant records of the last complete read.
 	changed := func(r reply) bool { return r.err == nil && r.Checksum != checksum }
 	for more := true; more; more = backoff.Sleep(ctx, followInterval) {
 		if !r.StoreDown() {
+			r.watchFence(ctx)
 			continue
 		}
 		// Errors are ignored, because other tasks report outages of the nodes.

@@ -119,7 +119,8 @@ func (c *Cluster) refreshWithin(ctx context.Context, timeout time.Duration) erro
 	return c.Refresh(ctx)
 }
 
-// The callback of ChangeTopology returns ErrUnchanged to leave the topology as it is.
+// The callback of ChangeTopology returns ErrUnchanged to leave the topology as it is. The command of an operator
+// returns ErrRepeated instead, unless the change needs no majority.
 var ErrUnchanged = errors.New("nothing to change")
 
 // ErrRepeated is an ErrUnchanged for a change that may have been stored by an earlier attempt, which reached no majority
@@ -140,7 +141,10 @@ func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topolog
 		}
 		step, err := decide(&now)
 		if errors.Is(err, ErrRepeated) {
-			return errors.Join(c.applyTopology(now), c.catalog.Replicate(ctx, ""))
+			if err = c.catalog.Replicate(ctx, ""); errors.Is(err, coord.ErrNoQuorum) {
+				err = fmt.Errorf("%w: %w", coord.ErrUnconfirmed, err)
+			}
+			return errors.Join(c.applyTopology(now), err)
 		}
 		if errors.Is(err, ErrUnchanged) {
 			return c.applyTopology(now)

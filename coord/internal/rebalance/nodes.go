@@ -45,20 +45,26 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 // id if no copy is needed. If the node's id is registered with the same UUID, only the address and the zone are
 // updated; placement uses a new zone after ApplyZones. With another UUID, the node replaces a lost disk, and has
 // no vote until the data is rebuilt. AddNode fails with ErrNodeInUse if the id or the data directory belongs to
-// another node. A node that has only restarted needs no metadata store, and so becomes ready during an outage.
+// another node. A node that has only restarted needs no metadata store, but a majority of the nodes.
 func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun coord.Migration, err error) {
 	t := &r.cluster.View().Topology
 	if known := t.Node(n.ID); known != nil && r.cluster.Catalog().Reader().StoreDown() && known.Address() == n.Address() && cmp.Or(n.Zone, known.Zone) == known.Zone {
 		if who, err := r.cluster.Identify(ctx, n); err == nil && who.UUID == known.UUID {
-			return coord.Migration{}, topology.CheckDescription(t, *known, who)
+			return coord.Migration{}, cmp.Or(topology.CheckDescription(t, *known, who), r.cluster.Catalog().Reader().CatchUp(ctx))
 		}
 	}
-	return r.AddNodeIf(ctx, n, func(*coord.Topology) error { return nil })
+	return r.addNode(ctx, n, func(*coord.Topology) error { return nil }, cluster.ErrRepeated)
 }
 
 // AddNodeIf is like AddNode, but fails with the error that check returns for the topology to be changed. The check
-// and the change are atomic. The function check may be called several times.
+// and the change are atomic. The function check may be called several times. AddNodeIf serves starting
+// processes, and so waits for no majority if the node is registered already.
 func (r *Rebalancer) AddNodeIf(ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error) (begun coord.Migration, err error) {
+	return r.addNode(ctx, n, check, cluster.ErrUnchanged)
+}
+
+// addNode passes the error registered to ChangeTopology if the topology has the node already.
+func (r *Rebalancer) addNode(ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error, registered error) (begun coord.Migration, err error) {
 	if err := topology.CheckNode(n); err != nil {
 		return coord.Migration{}, err
 	}
@@ -89,7 +95,7 @@ func (r *Rebalancer) AddNodeIf(ctx context.Context, n coord.StorageNode, check f
 			same := *known
 			same.UUID, same.Host, same.Port, same.Zone = who.UUID, n.Host, n.Port, cmp.Or(n.Zone, known.Zone)
 			if same == *known {
-				return coord.TopologyStep{}, cluster.ErrUnchanged
+				return coord.TopologyStep{}, registered
 			}
 			return coord.TopologyStep{Next: topology.WithNode(t, same)}, nil
 		}
@@ -267,7 +273,7 @@ func (r *Rebalancer) SetReplicationFactor(ctx context.Context, id string, replic
 		return coord.Tenant{}, coord.Migration{}, err
 	}
 	if before.ReplicationFactor == replicationFactor {
-		return before, coord.Migration{}, nil
+		return before, coord.Migration{}, r.cluster.Catalog().Replicate(ctx, id) // The nodes may not know the factor yet.
 	}
 	if err := r.cluster.View().CheckReplicationFactor(replicationFactor); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err

@@ -169,10 +169,13 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 	}
 	return accepted, r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (coord.TopologyStep, error) {
 		step, err := r.cluster.View().RecordGenerations(t)
-		if err == nil && len(accepted) > 0 {
+		if err != nil {
+			return step, cluster.ErrRepeated
+		}
+		if len(accepted) > 0 {
 			step.Next.Epoch++ // A new epoch forces the next backup to be full (see unmoved in package backup).
 		}
-		return step, err
+		return step, nil
 	})
 }
 

@@ -32,7 +32,9 @@ func unnamed(t *coord.Topology) bool {
 // other stores are given up at once instead. Switch can be repeated after any error.
 func (s *Selector) Switch(ctx context.Context, discard bool) (names coord.IdempotencyStores, changed bool, err error) {
 	err = s.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
-		if t.ClusterVersion() < coord.ClusterVersion2 {
+		if t.Version == 0 || t.Founding() {
+			return step, fmt.Errorf("%w: start all storage nodes first", coord.ErrNotFounded)
+		} else if t.ClusterVersion() < coord.ClusterVersion2 {
 			return step, fmt.Errorf("%w: the idempotency store can be changed after: coordinator upgrade finish", coord.ErrUpgradeUnfinished)
 		}
 		name, err := s.options.Store.name(ctx, t)

@@ -24,7 +24,7 @@ const (
 func (j *judgement) judgeNodes() {
 	nodes := j.Status.Nodes
 	if err := j.Status.Catalog.NotFounded; len(nodes) == 0 && err != nil {
-		j.add(Failing, "The cluster is not founded yet.", "No key can be read or written.", "Start all nodes of the storage_node blocks, or correct the blocks: "+quote(err.Error()))
+		j.add(Failing, "The cluster is not founded yet.", "No key can be read or written.", "Start the silent nodes, or correct the storage_node blocks: "+quote(err.Error()))
 		return
 	}
 	if len(nodes) == 0 {

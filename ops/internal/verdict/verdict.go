@@ -65,8 +65,12 @@ func (f *Facts) Store(d health.Dependency) string {
 
 func (f *Facts) starting() bool { return strings.HasPrefix(f.Reason, "starting") }
 
-// Trouble says how a dependency that is down fails: "refuses writes" or "does not respond".
+// Trouble says how a dependency that is down fails: "rejects the credentials", "refuses writes" or "does not respond".
 func Trouble(d health.Dependency) string {
+	// These are the codes of Postgres (class 28, invalid authorization) and of Redis.
+	if slices.ContainsFunc([]string{"(SQLSTATE 28", "WRONGPASS", "NOAUTH"}, func(code string) bool { return strings.Contains(d.Error, code) }) {
+		return "rejects the credentials"
+	}
 	if strings.HasPrefix(d.Error, coord.ErrWritesRefused.Error()) {
 		return "refuses writes"
 	}

@@ -83,6 +83,10 @@ func TestVerdict(t *testing.T) {
 		{"unknown tenant", cluster(3, func(f *Facts) { f.Status.Catalog.Unrecorded = []string{"shop"} }), Degraded, []string{`unknown tenant "shop"`, "tenant create shop"}},
 		{"Redis full", cluster(3, func(f *Facts) { storeDown(1)(f); f.Dependencies[1].Error = coord.ErrWritesRefused.Error() + ": OOM" }), Failing, []string{"Redis (idempotency store) refuses writes.", "OOM"}},
 		{"Postgres down", cluster(3, storeDown(0)), Degraded, []string{"Postgres (metadata store) does not respond.", "All keys can be read and written", "no route to host 'h'"}},
+		{"wrong password", cluster(3, func(f *Facts) {
+			storeDown(0)(f)
+			f.Dependencies[0].Error = "FATAL: password authentication failed (SQLSTATE 28P01)"
+		}), Degraded, []string{"Postgres (metadata store) rejects the credentials."}},
 		{"Redis down", cluster(3, storeDown(1)), Failing, []string{"Redis (idempotency store) does not respond.", "Writes with an idempotency key are rejected. All other requests work."}},
 		{"joining", cluster(3, moving(coord.MigrationAdd, "storage-4")), Degraded, []string{"Data is moving: storage-4 joins.", "All keys can be read and written."}},
 		{"leaving", cluster(3, moving(coord.MigrationRemove, "storage-1")), Degraded, []string{"storage-1 leaves"}},

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
@@ -41,7 +42,7 @@ func (s *Service) AddNode(ctx context.Context, n NodeToAdd) (migration, message 
 		}
 	}
 	begun, err := s.Engine().Members.AddNode(ctx, node)
-	if err == nil && n.AcceptDataLoss {
+	if n.AcceptDataLoss && (err == nil || errors.Is(err, coord.ErrUnconfirmed)) { // The majority may be what is lost.
 		begun, err = s.Engine().Members.AcceptLostDisks(ctx, n.ID)
 	}
 	if err != nil {
