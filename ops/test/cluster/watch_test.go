@@ -161,6 +161,7 @@ var expiryOutlivesFailedRenewal = scenario{cluster.Config{Options: withoutHealin
 		}})
 		expectOutcome(c, err, coord.InDoubt)
 		c.Coordinators[1].Crash()
+		time.Sleep(time.Second) // A repeated proposal may still be on its way, and must be refused too.
 		n1.Intercept(n1.Store())
 		n2.Intercept(n2.Store())
 	})
