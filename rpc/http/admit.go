@@ -43,7 +43,7 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		reject(w, r, unavailable(err))
 		return
 	}
-	x := &exchange{ResponseWriter: w, body: r.Body, sender: a.gate.Account(caller)}
+	x := &exchange{ResponseWriter: w, arrived: time.Now(), body: r.Body, sender: a.gate.Account(caller)}
 	x.tenant = x.sender
 	counted := r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
 	counted.Body = x
@@ -60,7 +60,7 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // unavailable returns the failure of a request that exceeds the server's limit on connections or memory.
 func unavailable(err error) *entry.Failure {
-	return &entry.Failure{Code: entry.Unavailable, Message: err.Error(), RetryAfter: time.Second}
+	return &entry.Failure{Code: entry.Unavailable, Reason: "OVERLOADED", Message: err.Error(), RetryAfter: time.Second}
 }
 
 // reject responds to a request that no handler has acted on, and closes the connection.
@@ -85,6 +85,7 @@ func reject(w http.ResponseWriter, r *http.Request, why *entry.Failure) {
 // the handler returns, and a large response counts until written.
 type exchange struct {
 	http.ResponseWriter
+	arrived  time.Time
 	body     io.ReadCloser
 	sender   limit.Account // sender is charged for the request body.
 	tenant   limit.Account // tenant is charged for the response.
@@ -101,7 +102,7 @@ func exchangeOf(ctx context.Context) *exchange {
 	if x, ok := ctx.Value(exchangeKey{}).(*exchange); ok {
 		return x
 	}
-	return new(exchange)
+	return &exchange{arrived: time.Now()}
 }
 
 func (x *exchange) Read(p []byte) (int, error) {

@@ -2,6 +2,7 @@ package http
 
 import (
 	"context"
+	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -16,6 +17,7 @@ import (
 type Request struct {
 	Authorization string `header:"Authorization" doc:"Bearer TOKEN, if the coordinator requires tokens"`
 	RequestID     string `header:"X-Request-ID" doc:"an id for logs; the coordinator makes one if there is none"`
+	TimeoutMs     int64  `header:"PairDB-Timeout-Ms" minimum:"1" doc:"shortens the coordinator's deadline, counted from the arrival of the headers; streams of events ignore it"`
 }
 
 // peerKey is the context key for the client's address.
@@ -44,10 +46,15 @@ type about struct{ tenant, key, target string }
 
 // serve authenticates the sender and runs handle, under the access rule and metrics of the equivalent gRPC method.
 func (s *service) serve(ctx context.Context, r *Request, rpc string, a about, handle func(context.Context) error) error {
+	if r.TimeoutMs > 0 && r.TimeoutMs < responseTimeout.Milliseconds() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, exchangeOf(ctx).arrived.Add(time.Duration(r.TimeoutMs)*time.Millisecond))
+		defer cancel()
+	}
 	return s.serveCall(ctx, r, rpc, a, func(ctx context.Context, _ *entry.Call) error { return handle(ctx) })
 }
 
-// serveCall is like serve, but also passes the entry.Call to handle.
+// serveCall is like serve, but ignores the client's timeout, and also passes the entry.Call to handle.
 func (s *service) serveCall(ctx context.Context, r *Request, rpc string, a about, handle func(context.Context, *entry.Call) error) error {
 	call := entry.Call{
 		Method: entry.MethodNamed(rpc), Source: source{ctx, r.RequestID},

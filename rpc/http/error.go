@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -17,14 +18,16 @@ import (
 
 // failure is the response to a request that failed.
 type failure struct {
-	Status      string `json:"status" enum:"error"`
-	ErrorCode   string `json:"error_code" example:"KEY_NOT_FOUND"`
-	Message     string `json:"message"`
-	RequestID   string `json:"request_id"`
-	Outcome     string `json:"outcome,omitempty" enum:"not_applied,in_doubt" doc:"of a failed write"`
-	Step        *int   `json:"step,omitempty" doc:"index of the step that has ended a transaction"`
-	Holder      string `json:"holder,omitempty" doc:"with LEASE_HELD: who has the lease"`
-	IsDuplicate bool   `json:"is_duplicate,omitempty" doc:"the error is the stored response of an earlier request with the same idempotency key"`
+	Status       string `json:"status" enum:"error"`
+	ErrorCode    string `json:"error_code" example:"KEY_NOT_FOUND"`
+	Reason       string `json:"reason" example:"KEY_NOT_FOUND" doc:"the reason as in gRPC, which is more exact than error_code"`
+	Message      string `json:"message"`
+	RequestID    string `json:"request_id"`
+	Outcome      string `json:"outcome,omitempty" enum:"not_applied,in_doubt" doc:"of a failed write"`
+	RetryAfterMs int64  `json:"retry_after_ms,omitempty" doc:"how long to wait before a retry; absent without advice"`
+	Step         *int   `json:"step,omitempty" doc:"index of the step that has ended a transaction"`
+	Holder       string `json:"holder,omitempty" doc:"with LEASE_HELD: who has the lease"`
+	IsDuplicate  bool   `json:"is_duplicate,omitempty" doc:"the error is the stored response of an earlier request with the same idempotency key"`
 
 	status  int
 	headers http.Header
@@ -86,8 +89,8 @@ func rejection(f *entry.Failure, requestID string) *failure {
 		headers.Set("WWW-Authenticate", "Bearer")
 	}
 	return &failure{
-		Status: "error", ErrorCode: code, Message: f.Message, RequestID: requestID, Outcome: f.Outcome, Step: f.Step,
-		Holder: f.Holder, IsDuplicate: f.Duplicate, status: status, headers: headers,
+		Status: "error", ErrorCode: code, Reason: f.Reason, Message: f.Message, RequestID: requestID, Outcome: f.Outcome, Step: f.Step,
+		RetryAfterMs: (f.RetryAfter + time.Millisecond - 1).Milliseconds(), Holder: f.Holder, IsDuplicate: f.Duplicate, status: status, headers: headers,
 	}
 }
 
@@ -97,7 +100,7 @@ func malformed(status int, message string, errs []error) *failure {
 	if status == http.StatusUnprocessableEntity || message == "cannot read request body" {
 		status = http.StatusBadRequest
 	}
-	f := &failure{Status: "error", ErrorCode: "INVALID_REQUEST", Message: message, status: status, headers: http.Header{}}
+	f := &failure{Status: "error", ErrorCode: "INVALID_REQUEST", Reason: "INVALID_REQUEST", Message: message, status: status, headers: http.Header{}}
 	for _, err := range errs {
 		text := err.Error()
 		if d, ok := err.(huma.ErrorDetailer); ok { // Use only parts of huma's error, because the full text would echo the client's input.
@@ -106,7 +109,7 @@ func malformed(status int, message string, errs []error) *failure {
 		f.Message += "; " + text
 	}
 	if status >= http.StatusInternalServerError {
-		f.ErrorCode = "INTERNAL_ERROR"
+		f.Reason, f.ErrorCode = "INTERNAL", "INTERNAL_ERROR"
 	}
 	return f
 }

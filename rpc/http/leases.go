@@ -22,7 +22,8 @@ const leasePath = "/v1/tenants/{tenant}/leases/{name}"
 // LeaseInput names a lease in the path of a request.
 type LeaseInput struct {
 	TenantInput
-	Name string `path:"name" doc:"the rest of the path, percent-decoded"`
+	Name      string `path:"name" doc:"the rest of the path, percent-decoded"`
+	QueryName string `query:"name" doc:"instead of the name in the path, which must then be empty. Many clients and proxies change ., .. and // in a path"` // See checkQuery.
 }
 
 func (in *LeaseInput) about() about { return about{tenant: in.Tenant, key: in.Name} }

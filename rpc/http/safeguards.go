@@ -41,6 +41,7 @@ var safeguards = []safeguard{
 	{header: "Repr-Digest", list: true},
 	{header: "Digest", list: true, harmless: withoutBody},
 	{header: "X-Http-Method-Override"},
+	{header: "Pairdb-Timeout-Ms"},
 }
 
 // reads reports whether a request changes nothing.
@@ -99,6 +100,7 @@ func checkHeaders(r *http.Request, route *huma.Operation) *failure {
 }
 
 // checkQuery rejects a malformed query, repeated parameters, and empty parameters of a write. Huma rejects unknown names.
+// A key or lease name in the query becomes the value of the path, so that no handler can tell the two forms apart.
 func checkQuery(r *http.Request) *failure {
 	if r.URL.RawQuery == "" && !r.URL.ForceQuery {
 		return nil
@@ -113,6 +115,12 @@ func checkQuery(r *http.Request) *failure {
 	for name, values := range query {
 		if len(values) > 1 {
 			return badRequest("the query parameter %.40q is given %d times, want once", name, len(values))
+		}
+		if (name == "key" || name == "name") && strings.HasSuffix(r.Pattern, "{"+name+"...}") {
+			if r.PathValue(name) != "" {
+				return badRequest("the %s is given in the path and in the query, want once; write a ? in the path as %%3F", name)
+			}
+			r.SetPathValue(name, values[0])
 		}
 	}
 	for parameter := range strings.SplitSeq(r.URL.RawQuery, "&") {

@@ -26,6 +26,7 @@ type Address struct {
 	Request
 	Tenant      string `path:"tenant"`
 	Key         string `path:"key" doc:"the rest of the path, percent-decoded"`
+	QueryKey    string `query:"key" doc:"instead of the key in the path, which must then be empty. Many clients and proxies change ., .. and // in a path"` // See checkQuery.
 	Consistency string `query:"consistency" doc:"one, quorum or all"`
 	IfMatch     string `header:"If-Match" doc:"only if the value has one of these ETags, or exists (*); weak ETags never match"`
 	IfNoneMatch string `header:"If-None-Match" doc:"only if the value has none of these ETags, or does not exist (*)"`
@@ -45,6 +46,7 @@ type getOutput struct {
 	Version
 	Status        int
 	Type          string `header:"PairDB-Type" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
+	ExpiresAtMs   *int64 `header:"PairDB-Expires-At-Ms" doc:"in milliseconds since 1970; absent: never"`
 	ContentType   string `header:"Content-Type"`
 	ContentLength string `header:"Content-Length"`
 	CacheControl  string `header:"Cache-Control"`
@@ -60,8 +62,28 @@ type ChangeInput struct {
 type putInput struct {
 	ChangeInput
 	Digests
-	TTL     string `query:"ttl" doc:"how long the value exists, for example 90s or 1h"`
-	RawBody []byte `contentType:"application/octet-stream"`
+	TTL         string `query:"ttl" doc:"how long the value exists, for example 90s or 1h"`
+	KeepTTL     bool   `query:"keep_ttl" doc:"instead of ttl: keep the expiry of the old value"`
+	ExpiresAtMs int64  `query:"expires_at_ms" doc:"instead of ttl: the expiry in milliseconds since 1970"`
+	RawBody     []byte `contentType:"application/octet-stream"`
+}
+
+// ChangeOutput is what the responses to all changes of a value have in common.
+type ChangeOutput struct {
+	Duplicate *bool `header:"PairDB-Duplicate" doc:"true if this is the stored response of an earlier request with the same idempotency key; otherwise absent"`
+}
+
+type putOutput struct {
+	Version
+	ChangeOutput
+}
+
+// optional returns nil for the zero value, so that huma omits the header.
+func optional[T comparable](v T) *T {
+	if v == *new(T) {
+		return nil
+	}
+	return &v
 }
 
 // values adds the routes that transfer values as raw bytes, and the route that lists keys.
@@ -99,6 +121,7 @@ func (s *service) get(ctx context.Context, in *Address) (*getOutput, error) {
 		}
 		version := found.Change.String()
 		out.set(version)
+		out.ExpiresAtMs = optional(found.Expires / int64(time.Millisecond))
 		if out.Type = entry.TypeName(found.Type); out.Type != "" {
 			out.ContentType = "application/json"
 		}
@@ -114,14 +137,17 @@ func (s *service) get(ctx context.Context, in *Address) (*getOutput, error) {
 	})
 }
 
-func (s *service) put(ctx context.Context, in *putInput) (*Version, error) {
-	out := new(Version)
+func (s *service) put(ctx context.Context, in *putInput) (*putOutput, error) {
+	out := new(putOutput)
 	return out, s.serve(ctx, &in.Request, entry.WriteKey.Name, about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
 		r, err := in.request()
 		if err != nil {
 			return err
 		}
-		if in.TTL != "" {
+		if r.KeepTTL, r.ExpiresAt = in.KeepTTL, in.ExpiresAtMs; in.TTL != "" {
+			if r.KeepTTL || r.ExpiresAt != 0 {
+				return invalid("ttl is set together with keep_ttl or expires_at_ms, want one of them")
+			}
 			if r.TTL, err = time.ParseDuration(in.TTL); err != nil || r.TTL <= 0 || r.TTL > check.MaxTTL {
 				return invalid("ttl is not a positive time of at most ten years with a unit, for example 90s or 1h")
 			}
@@ -133,18 +159,21 @@ func (s *service) put(ctx context.Context, in *putInput) (*Version, error) {
 		r.Value = bytes.Clone(in.RawBody)
 		result, err := s.gate.Write(ctx, r)
 		out.set(result.Change.String())
+		out.Duplicate = optional(result.Duplicate)
 		return err
 	})
 }
 
-func (s *service) delete(ctx context.Context, in *ChangeInput) (*struct{}, error) {
-	return nil, s.serve(ctx, &in.Request, entry.DeleteKey.Name, about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
+func (s *service) delete(ctx context.Context, in *ChangeInput) (*ChangeOutput, error) {
+	out := new(ChangeOutput)
+	return out, s.serve(ctx, &in.Request, entry.DeleteKey.Name, about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
 		r, err := in.request()
 		if err != nil {
 			return err
 		}
 		r.Delete = true
-		_, err = s.gate.Write(ctx, r)
+		result, err := s.gate.Write(ctx, r)
+		out.Duplicate = optional(result.Duplicate)
 		return err
 	})
 }

@@ -86,8 +86,9 @@ func (s *httpServer) sendRaw(line, body string, headers []string, breakOff bool)
 		s.t.Errorf("%s: proxies may transform the response: %v", line, response.Header)
 	}
 	if response.StatusCode >= 400 && method != http.MethodHead {
-		var e map[string]string
-		if err := json.Unmarshal(text, &e); err != nil || e["status"] != "error" || e["error_code"] == "" || e["message"] == "" || e["request_id"] == "" ||
+		var e map[string]any
+		lacks := func(field string) bool { return e[field] == nil || e[field] == "" }
+		if err := json.Unmarshal(text, &e); err != nil || e["status"] != "error" || lacks("error_code") || lacks("reason") || lacks("message") || lacks("request_id") ||
 			method != http.MethodGet && e["outcome"] != "not_applied" {
 			s.t.Errorf("%s %q: the error is incomplete: %s", line, headers, text)
 		}
@@ -111,6 +112,13 @@ func (s *httpServer) value(key string) string {
 const httpKeys = " /v1/tenants/TENANT/keys/"
 
 func TestHTTPSafeguards(t *testing.T) {
+	t.Run("key in the path", func(t *testing.T) { checkHTTPSafeguards(t, strings.NewReplacer()) })
+	t.Run("key in the query", func(t *testing.T) {
+		checkHTTPSafeguards(t, strings.NewReplacer("/keys/k?", "/keys/?key=k&", "/keys/k", "/keys/?key=k"))
+	})
+}
+
+func checkHTTPSafeguards(t *testing.T, form *strings.Replacer) {
 	s := serveHTTP(t)
 	const put, remove, get = "PUT" + httpKeys + "k", "DELETE" + httpKeys + "k", "GET" + httpKeys + "k"
 	const post, date = "POST /v1/key-value", "Sat, 01 Jan 2000 00:00:00 GMT"
@@ -162,11 +170,23 @@ func TestHTTPSafeguards(t *testing.T) {
 		{line: put + "?ttl=%zz", status: 400},
 		{line: put + "?a;b", status: 400},
 		{line: put + "?b", status: 400},
-		{line: put + "?", status: 400},
+		{line: put + "?keep_ttl=true", status: 204},
+		{line: put + "?keep_ttl=", status: 400},
+		{line: put + "?keep_ttl=perhaps", status: 400},
+		{line: put + "?keep_ttl=true&ttl=1h", status: 400},
+		{line: put + "?expires_at_ms=4000000000000&ttl=1h", status: 400},
+		{line: put + "?expires_at_ms=4000000000000&keep_ttl=true", status: 400},
+		{line: put + "?expires_at_ms=-1", status: 400},
+		{line: put + "?key=k", status: 400},
+		{line: put, headers: `PairDB-Timeout-Ms: 9223372036854775807`, status: 204},
+		{line: put, headers: `PairDB-Timeout-Ms: 50000|PairDB-Timeout-Ms: 60000`, status: 400},
+		{line: put, headers: `PairDB-Timeout-Ms:`, status: 400},
 
 		{line: remove, headers: `If-Match: "a", "V"`, status: 204},
 		{line: remove, headers: `If-Match: "a"`, status: 412},
 		{line: remove, headers: `If-Match:`, status: 400},
+		{line: remove + "?keep_ttl=true", status: 400},
+		{line: get + "?key=", status: 400},
 		{line: remove, headers: `If-None-Match: *`, status: 412},
 		{line: remove, headers: `If-None-Match: *`, absent: true, status: 204},
 		{line: remove, headers: `If-None-Match: W/"V"`, status: 412},
@@ -202,7 +222,7 @@ func TestHTTPSafeguards(t *testing.T) {
 			c.body = "new"
 		}
 		headers := strings.FieldsFunc(strings.ReplaceAll(c.headers, `"V"`, etag), func(r rune) bool { return r == '|' })
-		response, text := s.send(c.line, c.body, headers...)
+		response, text := s.send(form.Replace(c.line), c.body, headers...)
 		switch {
 		case c.status < 300 && c.line == remove:
 			want = "absent"
@@ -264,9 +284,71 @@ func TestHTTPKeyIsTheRestOfThePath(t *testing.T) {
 		if _, text := s.send("GET"+httpKeys+path, ""); text != path {
 			t.Errorf("GET %s: %s", path, text)
 		}
+		if _, text := s.send("GET"+httpKeys+"?key="+url.QueryEscape(key), ""); text != path {
+			t.Errorf("GET %q by the query: %s", key, text)
+		}
 	}
-	if response, text := s.send("PUT"+httpKeys, "v"); response.StatusCode != http.StatusBadRequest {
-		t.Errorf("an empty key: %s %s", response.Status, text)
+	for _, rest := range []string{"", "?key=", "?key", "?name=k", "k?", "?key=%ff"} {
+		if response, text := s.send("PUT"+httpKeys+rest, "v"); response.StatusCode != http.StatusBadRequest {
+			t.Errorf("PUT %q: %s %s", rest, response.Status, text)
+		}
+	}
+}
+
+// expect sends a request, and checks the status and a part of the response's body.
+func (s *httpServer) expect(status int, part, line, body string, headers ...string) http.Header {
+	s.t.Helper()
+	response, text := s.send(line, body, headers...)
+	if response.StatusCode != status || !strings.Contains(text, part) {
+		s.t.Errorf("%s %q: %s %.1000s, want %d with %s", line, headers, response.Status, text, status, part)
+	}
+	return response.Header
+}
+
+func TestHTTPLeaseNameInTheQuery(t *testing.T) {
+	s := serveHTTP(t)
+	const leases = " /v1/tenants/TENANT/leases/"
+	s.expect(200, `"holder":"a"`, "POST"+leases+"?name=..", `{"holder":"a"}`)
+	s.expect(200, `"name":"..","held":true`, "GET"+leases+"..", "")
+	s.expect(200, `"name":"..","held":true`, "GET"+leases+"?name=..", "")
+	s.expect(412, `"retry_after_ms":`, "POST"+leases+"?name=..", `{"holder":"b"}`)
+	s.expect(412, `"reason":"LEASE_HELD"`, "PUT"+leases+"?name=..", `{"holder":"b","fencing_token":"1"}`)
+	s.expect(400, "in the path and in the query", "POST"+leases+"x?name=..", "")
+	s.expect(400, "unknown query parameter", "POST"+leases+"?key=x", "")
+}
+
+func TestHTTPRejectsBadTimeouts(t *testing.T) {
+	s := serveHTTP(t)
+	for _, value := range []string{"0", "-1", "1.5", "5s", "99999999999999999999"} {
+		s.expect(400, "PairDB-Timeout-Ms", "PUT"+httpKeys+"k", "v", "PairDB-Timeout-Ms: "+value)
+	}
+}
+
+func TestHTTPExpiryAndDuplicates(t *testing.T) {
+	s := serveHTTP(t)
+	for _, c := range [][2]string{{"?expires_at_ms=4000000000000", "4000000000000"}, {"?keep_ttl=true", "4000000000000"}, {"", ""}} {
+		s.expect(204, "", "PUT"+httpKeys+"k"+c[0], "v")
+		if got := s.expect(200, "v", "GET"+httpKeys+"k", "").Get("PairDB-Expires-At-Ms"); got != c[1] {
+			t.Errorf("after PUT %s, the expiry is %q, want %q", c[0], got, c[1])
+		}
+	}
+	for i, line := range []string{"PUT" + httpKeys + "k", "PUT" + httpKeys + "k?keep_ttl=true", "DELETE" + httpKeys + "k"} {
+		for _, want := range []string{"", "true"} {
+			if got := s.expect(204, "", line, "", fmt.Sprint("Idempotency-Key: ", i)).Get("PairDB-Duplicate"); got != want {
+				t.Errorf("%s: PairDB-Duplicate is %q, want %q", line, got, want)
+			}
+		}
+	}
+}
+
+func TestHTTPNamesTheFailedStep(t *testing.T) {
+	s := serveHTTP(t)
+	const line, failing = "POST /v1/tenants/TENANT/transactions", `{"kind":"KIND_INCREMENT","key":"n","delta":-1,"min":0}`
+	for step, body := range []string{`{"then":[` + failing + `]}`, `{"then":[{"kind":"KIND_WRITE","key":"k"},` + failing + `]}`} {
+		key := fmt.Sprint("Idempotency-Key: ", step)
+		s.expect(412, fmt.Sprintf(`"step":%d}`, step), line, body)
+		s.expect(412, fmt.Sprintf(`"step":%d}`, step), line, body, key)
+		s.expect(412, fmt.Sprintf(`"step":%d,"is_duplicate":true}`, step), line, body, key)
 	}
 }
 
