@@ -1,0 +1,53 @@
+import { PairDBError } from "./errors.js";
+import type { ClientOptions } from "./options.js";
+import type { Scope } from "./scope.js";
+
+/** Keeps the bearer token, so that concurrent requests share one call of the token function. */
+export class Tokens {
+  readonly #source: ClientOptions["token"];
+  #pending: Promise<string> | undefined;
+  #current: string | undefined;
+
+  constructor(source: ClientOptions["token"]) {
+    this.#source = source;
+  }
+
+  get refreshable(): boolean {
+    return typeof this.#source === "function";
+  }
+
+  async get(scope: Scope): Promise<string | undefined> {
+    if (typeof this.#source !== "function") return this.#source?.trim();
+    if (this.#current !== undefined) return this.#current;
+    const pending = (this.#pending ??= ask(this.#source));
+    try {
+      return (this.#current = await scope.race(pending));
+    } finally {
+      if (this.#pending === pending) this.#pending = undefined; // A function that hangs must not block later calls.
+    }
+  }
+
+  /** Forgets a token that a coordinator has rejected, unless it was replaced meanwhile. */
+  reject(token: string | undefined): void {
+    if (this.#current === token) this.#current = undefined;
+  }
+}
+
+async function ask(source: () => string | Promise<string>): Promise<string> {
+  try {
+    return (await source()).trim();
+  } catch (cause) {
+    throw new PairDBError("TOKEN_UNAVAILABLE", `the token function has failed: ${cause}`, { cause });
+  }
+}
+
+export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
+
+/** Returns the platform's fetch. That one takes no certificates, so these need the library that it is made from. */
+export async function fetcher({ ca, cert, key }: ClientOptions): Promise<Fetch> {
+  if (!ca && !cert) return fetch;
+  const undici = await import("undici");
+  const pem = (data?: string | Uint8Array) => data && Buffer.from(data);
+  const dispatcher = new undici.Agent({ connect: { ca: pem(ca), cert: pem(cert), key: pem(key) } });
+  return (url, init) => (undici.fetch as Fetch)(url, { ...init, dispatcher });
+}

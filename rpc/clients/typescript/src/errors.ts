@@ -1,0 +1,139 @@
+/** Whether a failed write has had no effect and never will, or may take effect at most once. */
+export type Outcome = "not_applied" | "in_doubt";
+
+/** Reasons that may pass. The client retries until its deadline before it reports one. */
+const TEMPORARY = [
+  "CONTENTION",
+  "DEADLINE_EXCEEDED",
+  "IDEMPOTENCY_UNAVAILABLE",
+  "METADATA_UNAVAILABLE",
+  "OVERLOADED",
+  "QUORUM_NOT_REACHED",
+  "RATE_LIMIT_EXCEEDED",
+  "SHUTTING_DOWN",
+  "STARTING",
+  "TOKEN_UNAVAILABLE", // The token function has failed.
+  "UNAVAILABLE", // No coordinator has responded.
+] as const;
+
+/** Reasons that the coordinator stores with the idempotency key, and that therefore hold for all attempts. */
+const STORED = ["CONDITION_NOT_MET", "NOT_A_NUMBER", "OUT_OF_BOUNDS"] as const;
+
+/** Why a call has failed. `ops/docs/errors.md` explains the coordinator's reasons. Later releases may add more. */
+export type Reason =
+  | (typeof TEMPORARY)[number]
+  | (typeof STORED)[number]
+  | "BAD_RESPONSE" // Something other than a coordinator has responded, as with a redirect.
+  | "CANCELED" // The caller's signal has aborted.
+  | "CLOSED" // The client or the mirror was closed.
+  | "FORBIDDEN"
+  | "IDEMPOTENCY_KEY_CONFLICT"
+  | "INTERNAL"
+  | "INVALID_REQUEST"
+  | "KEY_NOT_FOUND"
+  | "LEASE_HELD"
+  | "LEASE_LOST" // The lease has ended before its callback.
+  | "OUTCOME_UNKNOWN"
+  | "QUOTA_EXCEEDED"
+  | "TENANT_NOT_FOUND"
+  | "UNAUTHENTICATED"
+  | "UPGRADE_UNFINISHED";
+
+type Details = Partial<Omit<PairDBError, "name" | "message" | "stack" | "reason" | "temporary">>;
+
+/** The error of a call. Base decisions on `reason` and `outcome`, not on the message. */
+export class PairDBError extends Error {
+  override readonly name: string = "PairDBError";
+  readonly reason: Reason;
+  /** The outcome of all attempts of a write together. */
+  declare readonly outcome?: Outcome;
+  /** How often the request was tried. */
+  declare readonly attempts?: number;
+  /** Milliseconds that the coordinator asks clients to wait. */
+  declare readonly retryAfter?: number;
+  /** Identifies the request in the coordinator's log. */
+  declare readonly requestId?: string;
+  /** With `CONDITION_NOT_MET`: the key's version, unless the key is absent. */
+  declare readonly version?: string;
+  /** With `LEASE_HELD`: who has the lease. */
+  declare readonly holder?: string;
+  /** The index of the step that has ended a transaction. */
+  declare readonly step?: number;
+  /** The error is the stored response to an earlier request with the same idempotency key. */
+  declare readonly duplicate?: boolean;
+
+  constructor(reason: Reason, message: string, { cause, ...details }: Details = {}) {
+    super(message, cause === undefined ? {} : { cause });
+    this.reason = reason;
+    Object.assign(this, Object.fromEntries(Object.entries(details).filter(([, value]) => value !== undefined)));
+  }
+
+  /** Whether the same call may succeed later. Repeat a write that is `in_doubt` only with its idempotency key. */
+  get temporary(): boolean {
+    return TEMPORARY.some((reason) => reason === this.reason);
+  }
+}
+
+/** The error of a `putMany` in which some keys have failed. All other keys were written. */
+export class BatchError extends PairDBError {
+  override readonly name = "BatchError";
+  /** The error of each key that has failed, with the key's own outcome. */
+  readonly failed: ReadonlyMap<string, PairDBError>;
+
+  constructor(failed: ReadonlyMap<string, PairDBError>, total: number) {
+    const [key, first] = [...failed][0]!;
+    const untouched = failed.size === total && [...failed.values()].every((e) => e.outcome === "not_applied");
+    super(first.reason, `${failed.size} of ${total} keys have failed; ${JSON.stringify(key)}: ${first.message}`, {
+      outcome: untouched ? "not_applied" : "in_doubt",
+    });
+    this.failed = failed;
+  }
+}
+
+/** An error as the coordinator sends it. */
+export interface ErrorBody {
+  reason: Reason;
+  message: string;
+  outcome?: Outcome;
+  retry_after_ms?: number;
+  request_id?: string;
+  holder?: string;
+  step?: number;
+  is_duplicate?: boolean;
+}
+
+export function fromBody(body: ErrorBody, version?: string): PairDBError {
+  const { outcome, holder, step, retry_after_ms: retryAfter, request_id: requestId, is_duplicate: duplicate } = body;
+  return new PairDBError(body.reason, body.message, {
+    outcome,
+    holder,
+    step,
+    retryAfter,
+    requestId,
+    duplicate,
+    version,
+  });
+}
+
+/** Returns a copy of an error with other details. Concurrent calls may share the original. */
+export function amend(error: PairDBError, details: Details): PairDBError {
+  return new PairDBError(error.reason, error.message, { ...error, cause: error.cause, ...details });
+}
+
+/** Returns the outcome of a write, given its last error and whether any attempt was in doubt. */
+export function outcomeOf(last: PairDBError, inDoubt: boolean): Outcome {
+  const settled = last.outcome === "not_applied" && STORED.some((reason) => reason === last.reason);
+  return inDoubt && !settled ? "in_doubt" : "not_applied";
+}
+
+export function invalid(message: string, cause?: unknown): PairDBError {
+  return new PairDBError("INVALID_REQUEST", message, { outcome: "not_applied", cause });
+}
+
+export function hasReason(error: unknown, ...reasons: Reason[]): error is PairDBError {
+  return error instanceof PairDBError && reasons.includes(error.reason);
+}
+
+export function isTemporary(error: unknown): error is PairDBError {
+  return error instanceof PairDBError && error.temporary;
+}

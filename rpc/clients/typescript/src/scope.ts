@@ -1,0 +1,89 @@
+import { hasReason, PairDBError } from "./errors.js";
+
+/** Node fires a timer with a longer delay at once. */
+const MAX_DELAY = 2 ** 31 - 1;
+
+/** All scopes share one listener on a signal, because Node warns about a signal with more than ten. */
+const subscriptions = new WeakMap<AbortSignal, { callbacks: Set<() => void>; listener: () => void }>();
+
+/** Calls back when a signal aborts, or at once if it has. Returns the function that unsubscribes. */
+export function onAbort(signal: AbortSignal, callback: () => void): () => void {
+  if (signal.aborted) {
+    callback();
+    return () => {};
+  }
+  const callbacks = subscriptions.get(signal)?.callbacks ?? new Set();
+  const listener = subscriptions.get(signal)?.listener ?? (() => callbacks.forEach((each) => each()));
+  subscriptions.set(signal, { callbacks: callbacks.add(callback), listener });
+  signal.addEventListener("abort", listener);
+  return () => {
+    if (callbacks.delete(callback) && callbacks.size === 0) signal.removeEventListener("abort", listener);
+  };
+}
+
+/**
+ * The lifetime of some work, which ends with a parent signal or a timer. The signal's reason is always a PairDBError.
+ * Unlike `AbortSignal.any` and `AbortSignal.timeout`, a scope leaves nothing behind once it is disposed of.
+ */
+export class Scope implements Disposable {
+  readonly #controller = new AbortController();
+  readonly signal: AbortSignal = this.#controller.signal;
+  readonly #unsubscribe: (() => void)[];
+  #timer: NodeJS.Timeout | undefined;
+  #due = Infinity;
+
+  constructor(...parents: (AbortSignal | undefined)[]) {
+    this.#unsubscribe = parents
+      .filter((parent) => parent !== undefined)
+      .map((parent) => onAbort(parent, () => this.abort(interruption(parent.reason))));
+  }
+
+  /** Milliseconds until the timer fires, by the monotonic clock. */
+  get left(): number {
+    return this.#due - performance.now();
+  }
+
+  /** Sets or replaces the timer. */
+  expireIn(delay: number, error: () => PairDBError): this {
+    clearTimeout(this.#timer);
+    this.#due = performance.now() + delay;
+    if (delay <= 0) this.abort(error());
+    else if (delay <= MAX_DELAY) this.#timer = setTimeout(() => this.abort(error()), delay);
+    return this;
+  }
+
+  abort(reason: PairDBError): void {
+    this.#controller.abort(reason);
+  }
+
+  /** Waits for a promise, but throws as soon as the scope ends. */
+  race<T>(promise: Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const unsubscribe = onAbort(this.signal, () => reject(this.signal.reason));
+      promise.then(resolve, reject).finally(unsubscribe);
+    });
+  }
+
+  /** Waits for some milliseconds, or until the scope ends. */
+  async sleep(delay: number): Promise<void> {
+    let timer: NodeJS.Timeout | undefined;
+    await this.race(new Promise((resolve) => (timer = setTimeout(resolve, delay)))).catch(() => clearTimeout(timer));
+  }
+
+  /** Detaches the scope from its parents and its timer, without aborting. */
+  [Symbol.dispose](): void {
+    clearTimeout(this.#timer);
+    for (const unsubscribe of this.#unsubscribe) unsubscribe();
+  }
+}
+
+function interruption(cause: unknown): PairDBError {
+  // The error of another call must not lend its reason and outcome to the work that it interrupts.
+  if (hasReason(cause, "CANCELED", "CLOSED", "LEASE_LOST") && cause.outcome === undefined) return cause;
+  return new PairDBError("CANCELED", "the call was canceled", { cause });
+}
+
+/** Returns the pause after a number of failures: it doubles up to a ceiling, and jitter shortens it by up to half. */
+export function backoff(failures: number, first = 20, ceiling = 1000): number {
+  return Math.min(first * 2 ** (failures - 1), ceiling) * (1 - Math.random() / 2);
+}

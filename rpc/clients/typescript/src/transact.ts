@@ -1,0 +1,163 @@
+import { commit, type Comparison, type Step } from "./commit.js";
+import { amend, invalid, PairDBError } from "./errors.js";
+import { get } from "./keys.js";
+import type { CallOptions, Expiry } from "./options.js";
+import { backoff, type Scope } from "./scope.js";
+import { Semaphore } from "./semaphore.js";
+import { reserveOf, type Transport } from "./transport.js";
+import { encode, type Entry, Item, type Value } from "./value.js";
+
+/** Milliseconds for which a transaction may keep others waiting, because its function may be stuck. */
+const MAX_TURN = 1000;
+
+/** One run of the function of `Client.transact`. */
+export interface Transaction {
+  /** Reads a key, including this run's own changes. An error ends the transaction even if the function catches it. */
+  get(key: string): Promise<Item | undefined>;
+  /** Writes a value at the commit. Without `expiry`, a key that this run has used before keeps its expiry. */
+  put(key: string, value: Value, expiry?: Expiry): void;
+  /** Deletes a key at the commit. */
+  delete(key: string): void;
+}
+
+class Run implements Transaction {
+  readonly steps: Step[] = [];
+  readonly #fetch: (key: string) => Promise<Entry | undefined>;
+  readonly #reads = new Map<string, Promise<Entry | undefined>>();
+  readonly #changes = new Map<string, Item | undefined>();
+  #ended = false;
+
+  constructor(fetch: (key: string) => Promise<Entry | undefined>) {
+    this.#fetch = fetch;
+  }
+
+  get(key: string): Promise<Item | undefined> {
+    this.#checkOpen();
+    if (this.#changes.has(key)) return Promise.resolve(this.#changes.get(key));
+    const read = this.#reads.get(key) ?? this.#fetch(key);
+    read.catch(() => {}); // The function need not await the read, because end reports the error.
+    this.#reads.set(key, read);
+    return read;
+  }
+
+  put(key: string, value: Value, expiry?: Expiry): void {
+    this.#checkOpen();
+    const bytes = encode(value);
+    this.steps.push({
+      put: key,
+      value: bytes,
+      ...(expiry ?? { keepTtl: this.#reads.has(key) || this.#changes.has(key) }),
+    });
+    this.#changes.set(key, new Item(key, bytes));
+  }
+
+  delete(key: string): void {
+    this.#checkOpen();
+    this.steps.push({ delete: key });
+    this.#changes.set(key, undefined);
+  }
+
+  /** Returns the first key that the run has read and changed, or else the first that it has read. */
+  get contendedKey(): string | undefined {
+    const keys = [...this.#reads.keys()];
+    return keys.find((key) => this.#changes.has(key)) ?? keys[0];
+  }
+
+  /** Ends the run, and returns the comparisons that hold as long as no key that it has read changes. */
+  async end(): Promise<Comparison[]> {
+    this.#ended = true;
+    const compare: Comparison[] = [];
+    for (const [key, read] of this.#reads) {
+      const entry = await read;
+      const deleted = () => this.steps.some((step) => "delete" in step && step.delete === key);
+      if (entry && entry.type !== "string" && this.#changes.get(key) && !deleted()) {
+        throw invalid(
+          `${JSON.stringify(key)} is a ${entry.type}, which a put would turn into a string; delete it first`,
+        );
+      }
+      compare.push(entry ? { key, version: entry.version } : { key, absent: true });
+    }
+    return compare;
+  }
+
+  #checkOpen(): void {
+    if (this.#ended) throw invalid("the transaction's function has already returned; is an await missing?");
+  }
+}
+
+/**
+ * Runs optimistic transactions. Of all runs that have read one version of a key, only one can commit. So after a
+ * conflict, the transactions of a client take turns on that key. Only progress depends on the turns, not safety.
+ */
+export class Transactor {
+  readonly #transport: Transport;
+  readonly #turns = new Map<string, Semaphore>();
+
+  constructor(transport: Transport) {
+    this.#transport = transport;
+  }
+
+  async transact<T>(fn: (tx: Transaction) => T | Promise<T>, options: CallOptions): Promise<T> {
+    const timeout = this.#transport.timeout(options);
+    using scope = this.#transport.scope(options.signal);
+    let conflicts = 0;
+    const late = () =>
+      conflicts > 0
+        ? new PairDBError("CONTENTION", `other transactions kept changing the keys for ${timeout} ms`)
+        : new PairDBError("DEADLINE_EXCEEDED", `the transaction did not commit within ${timeout} ms`);
+    scope.expireIn(timeout, late);
+    const rest = () => ({ signal: options.signal, timeout: Math.max(scope.left, 1) });
+
+    let endTurn: (() => void) | undefined;
+    try {
+      for (;;) {
+        const run = new Run((key) => get(this.#transport, key, { ...rest(), consistency: "quorum" }).catch(notApplied));
+        const [result] = await scope.race(Promise.allSettled([(async () => fn(run))()])).catch(notApplied);
+        const compare = await run.end();
+        // The function may have failed because it saw keys at different moments, so its reads are verified even then.
+        const then = result.status === "fulfilled" ? run.steps : [];
+        const key = run.contendedKey ?? "";
+
+        let valid = then.length === 0 && compare.length <= 1;
+        if (!valid && (endTurn || compare.length === 0 || !this.#turns.has(key))) {
+          if (scope.left < reserveOf(timeout)) notApplied(late());
+          const committed = commit(this.#transport, { compare, then }, rest());
+          valid = (await (then.length > 0 ? committed : committed.catch(notApplied))).matched;
+        }
+        if (valid && result.status === "rejected") throw result.reason;
+        if (valid && result.status === "fulfilled") return result.value;
+
+        conflicts++;
+        if (endTurn)
+          await scope.sleep(backoff(conflicts, 2, 100)); // The conflict was with another client.
+        else endTurn = await this.#takeTurn(key, scope).catch(notApplied);
+        if (scope.signal.aborted) notApplied(scope.signal.reason);
+      }
+    } finally {
+      endTurn?.();
+    }
+  }
+
+  /** Waits for the turn on a key, and returns the function that passes it on. */
+  async #takeTurn(key: string, scope: Scope): Promise<() => void> {
+    scope.signal.throwIfAborted();
+    const turn = this.#turns.get(key) ?? new Semaphore(1);
+    this.#turns.set(key, turn);
+    await turn.acquire(scope.signal);
+    let held = true;
+    const end = () => {
+      if (!held) return;
+      held = false;
+      clearTimeout(timer);
+      turn.release();
+      if (turn.idle) this.#turns.delete(key);
+    };
+    const timer = setTimeout(end, MAX_TURN);
+    return end;
+  }
+}
+
+/** Throws an error that has ended a transaction before any change was sent. */
+function notApplied(error: unknown): never {
+  throw error instanceof PairDBError ? amend(error, { outcome: "not_applied" }) : error;
+}

@@ -1,0 +1,66 @@
+import { events, reconnecting } from "./events.js";
+import { get } from "./keys.js";
+import type { CallOptions } from "./options.js";
+import type { Transport } from "./transport.js";
+import { type Entry, type EntryBody, entryOf, wellFormed } from "./value.js";
+
+export interface WatchOptions extends CallOptions {
+  /** Leaves out the keys that already exist. */
+  fromNow?: boolean | undefined;
+  /** Continues after the update that had this token. */
+  resumeToken?: string | undefined;
+}
+
+/** A group of changes. An update arrives at least every 15 s, even without changes. */
+export interface WatchUpdate {
+  changes: Change[];
+  /**
+   * All existing keys are being listed: at the beginning, and when changes may have been missed. At the first
+   * update without `resync`, a key that was not listed no longer exists.
+   */
+  resync: boolean;
+  /** The listing begins with this update, even if an earlier listing was not complete. */
+  reset: boolean;
+  /** Continues the watch after this update, normally for an hour. There is none during a resync. */
+  resumeToken: string | undefined;
+}
+
+/** The newest state of a key. */
+export interface Change {
+  key: string;
+  /** Undefined if the key was deleted or has expired. */
+  entry: Entry | undefined;
+  expired: boolean;
+}
+
+interface UpdateBody {
+  changes?: (EntryBody & { key: string; deleted: boolean; expired: boolean; value_omitted: boolean })[];
+  resync?: boolean;
+}
+
+export function watch(transport: Transport, prefix: string, options: WatchOptions): AsyncGenerator<WatchUpdate, void> {
+  let { fromNow, resumeToken } = options;
+
+  return reconnecting(transport, options, async function* () {
+    const query = { prefix: wellFormed("the prefix", prefix), include_values: true, from_now: fromNow };
+    let listing = false;
+    for await (const event of events(
+      transport,
+      { path: "watch", query, headers: { "Last-Event-ID": resumeToken } },
+      options,
+    )) {
+      const { changes: bodies = [], resync = false }: UpdateBody = JSON.parse(event.data || "{}");
+      const changes: Change[] = [];
+      for (const { key, deleted, expired, value_omitted, ...body } of bodies) {
+        let entry = deleted ? undefined : entryOf(key, body);
+        if (entry && value_omitted) entry = await get(transport, key, { ...options, consistency: "quorum" });
+        changes.push({ key, entry, expired });
+      }
+      // An event of a resync has no id, so an interrupted listing begins again.
+      resumeToken = event.id || undefined;
+      fromNow = false;
+      yield { changes, resync, reset: resync && !listing, resumeToken };
+      listing = resync;
+    }
+  });
+}

@@ -1,0 +1,124 @@
+import assert from "node:assert/strict";
+import test from "node:test";
+import { BatchError, Client, type Value } from "../src/index.js";
+import { collect, sharedCluster } from "./support.js";
+
+const cluster = await sharedCluster();
+const db = cluster.client;
+const INVALID = { name: "PairDBError", reason: "INVALID_REQUEST" };
+const [MIN, MAX] = [-(2n ** 63n), 2n ** 63n - 1n];
+
+test("any text is a key, a lease's name and an idempotency key", async () => {
+  const keys = ["a/b", "50%", "a?b", ".", "..", "a/../b", "//", "a+b c", "a&key=b#c", "%2F", "a;b", "ü😀", "\ufffd"];
+  for (const key of keys) {
+    await db.put(key, key, { idempotencyKey: key });
+    assert.equal((await db.get(key))?.text(), key);
+    assert.equal(await db.lease(key, async () => (await db.leaseHolder(key))?.value, { value: key }), key);
+    assert.ok((await collect(db.keys({ prefix: key }))).includes(key));
+  }
+  assert.deepEqual([...(await db.getMany(keys)).keys()], keys);
+  assert.deepEqual(new Set(await collect(db.keys())), new Set(keys));
+  for (const key of keys) await db.delete(key, { ifPresent: true });
+  assert.deepEqual(await collect(db.keys()), []);
+});
+
+test("a lone surrogate is rejected everywhere", async () => {
+  const bad = "a\ud800";
+  const calls = [
+    db.get(bad),
+    db.put(bad, ""),
+    db.put("k", bad),
+    db.put("k", "", { idempotencyKey: bad }),
+    db.delete(bad),
+    db.increment(bad),
+    db.update(bad, () => 1),
+    db.getMany([bad]),
+    db.putMany({ [bad]: 1 }),
+    db.commit({ compare: [{ key: bad, absent: true }] }),
+    db.keys({ start: bad }).next(),
+    db.watch(bad).next(),
+    db.mirror(bad),
+    db.lease(bad, () => {}),
+    db.leaseHolder(bad),
+    db.followLease(bad).next(),
+  ];
+  await Promise.all(calls.map((call) => assert.rejects(call, INVALID)));
+});
+
+test("values are bytes, text or JSON", async () => {
+  const stored = async (value: Value) => (await db.put("k", value).then(() => db.get("k")))!;
+  assert.deepEqual((await stored(new Uint8Array([9, 0, 255]).subarray(1))).bytes, new Uint8Array([0, 255]));
+  assert.equal((await stored("")).text(), "");
+  assert.equal((await stored("\ufeffa")).text(), "\ufeffa");
+  assert.equal((await stored(null)).json(), null);
+  assert.equal((await stored(new Uint8Array(5 << 20))).bytes.length, 5 << 20);
+  const value = { ids: [MIN, MAX, 2 ** 53 - 1, 0.1234567890123456, 1e30], text: `"\\" ${MAX} \ud800` };
+  assert.deepEqual((await stored(value)).json(), value);
+  assert.equal((await stored({ id: MAX })).text(), `{"id":${MAX}}`);
+});
+
+test("arguments that would lose data or a safeguard are rejected", async () => {
+  const calls = [
+    ...[undefined as never, NaN, new Map(), Promise.resolve(), () => {}].map((value) => db.put("k", value)),
+    ...[{ ifVersion: undefined }, { ifVersion: "" }, { ifAbsent: true, ifPresent: true }].map((o) => db.put("k", 1, o)),
+    ...[{ ttl: 0 }, { expiresAt: new Date(NaN) }, { timeout: NaN }].map((o) => db.put("k", 1, o)),
+    ...["", "a ", "a\nb"].map((idempotencyKey) => db.put("k", 1, { idempotencyKey })),
+    ...[0.5, 2 ** 53, MAX + 1n].map((by) => db.increment("k", { by })),
+    db.put("", 1),
+  ];
+  await Promise.all(calls.map((call) => assert.rejects(call, { ...INVALID, outcome: "not_applied" })));
+  for (const addresses of [[], "", "ftp://a"]) assert.throws(() => new Client({ addresses }), INVALID);
+  assert.throws(() => new Client({ addresses: "http://a", ca: "PEM" }), INVALID);
+});
+
+test("conditions and idempotency keys", async () => {
+  const { version } = await db.put("k", 1, { ifAbsent: true, idempotencyKey: "i" });
+  assert.deepEqual(await db.put("k", 1, { ifAbsent: true, idempotencyKey: "i" }), { version, duplicate: true });
+  await assert.rejects(db.put("k", 2, { idempotencyKey: "i" }), { reason: "IDEMPOTENCY_KEY_CONFLICT" });
+  await assert.rejects(db.put("k", 2, { ifAbsent: true }), { reason: "CONDITION_NOT_MET", version, attempts: 1 });
+  await db.put("k", 2, { ifVersion: version });
+  await assert.rejects(db.delete("k", { ifVersion: version }), { reason: "CONDITION_NOT_MET", outcome: "not_applied" });
+  await assert.rejects(cluster.connect({ tenant: "nobody" }).get("k"), { reason: "TENANT_NOT_FOUND" });
+});
+
+test("expiry", async () => {
+  const expiresAt = new Date(Date.now() + 60_000);
+  await db.put("k", 1, { expiresAt });
+  await db.put("k", 2, { keepTtl: true });
+  await db.update("k", () => 3);
+  assert.deepEqual((await db.get("k"))?.expiresAt, expiresAt);
+  await db.putMany({ many: 1 }, { ttl: 59_500 });
+  await db.put("one", 1, { ttl: 60_000 });
+  await cluster.advance(61_000);
+  assert.deepEqual(await collect(db.keys()), []);
+});
+
+test("counters are exact at the ends of 64 bits", async () => {
+  assert.equal(await db.increment("high", { initial: MAX - 1n }), MAX);
+  assert.equal(await db.increment("low", { by: MIN }), MIN);
+  assert.equal((await db.get("high"))?.bigint(), MAX);
+  await assert.rejects(db.increment("high"), { reason: "OUT_OF_BOUNDS", outcome: "not_applied" });
+  await assert.rejects(db.increment("zero", { by: -1, min: 0 }), { reason: "OUT_OF_BOUNDS" });
+});
+
+test("batches and ranges exceed one request", async () => {
+  const tenant = await cluster.newTenant();
+  const keys = Array.from({ length: 1100 }, (_, i) => `k/${1000 + i}`);
+  await cluster.loseResponses(3);
+  await tenant.putMany(keys.map((key) => [key, key]));
+  assert.equal((await tenant.getMany([...keys, "absent"])).size, keys.length);
+  assert.deepEqual((await collect(tenant.range({ prefix: "k/" }))).map((item) => item.text()), keys);
+  assert.deepEqual(await collect(tenant.keys({ end: "k/1005", reverse: true, limit: 2 })), ["k/1004", "k/1003"]);
+  assert.deepEqual(await collect(tenant.keys({ limit: 0 })), []);
+
+  const large = new Map(["a", "b", "c", "d"].map((key) => [key, new Uint8Array(3 << 20)]));
+  await tenant.putMany(large);
+  assert.equal((await tenant.getMany(large.keys())).size, large.size);
+});
+
+test("putMany names the keys that have failed", async () => {
+  const error = await db.putMany({ "": 1, good: 2 }).catch((error: unknown) => error);
+  assert.ok(error instanceof BatchError);
+  assert.deepEqual([error.outcome, [...error.failed.keys()], error.failed.get("")?.outcome], ["in_doubt", [""], "not_applied"]);
+  assert.ok(await db.get("good"));
+});

@@ -1,0 +1,111 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import test from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Lease, WatchUpdate } from "../src/index.js";
+import { DEAD, Link, sharedCluster, until } from "./support.js";
+
+const cluster = await sharedCluster();
+const db = cluster.client;
+const { http } = cluster.addresses;
+
+async function next(watch: AsyncIterator<WatchUpdate>, wanted: (update: WatchUpdate) => unknown): Promise<WatchUpdate> {
+  for (;;) {
+    const { value } = await watch.next();
+    if (wanted(value)) return value;
+  }
+}
+
+test("a watch lists, and then continues across a broken connection", async (t) => {
+  const link = await Link.to(t, http);
+  await db.put("w/a", "old");
+  const controller = new AbortController();
+  const watch = cluster.connect({ addresses: link.address }).watch("w/", { signal: controller.signal });
+  assert.ok((await next(watch, () => true)).reset);
+  await next(watch, (update) => update.resumeToken);
+  link.cut();
+  await db.delete("w/a");
+  assert.ok(!(await next(watch, ({ changes }) => changes.some((c) => c.key === "w/a" && !c.entry))).resync);
+  await db.put("w/large", new Uint8Array(5 << 20));
+  await next(watch, ({ changes }) => changes.some((c) => c.entry?.bytes.length === 5 << 20));
+  controller.abort();
+  await assert.rejects(watch.next(), { reason: "CANCELED" });
+});
+
+test("a watch that cannot begin fails", async () => {
+  await assert.rejects(cluster.connect({ addresses: DEAD, timeout: 100 }).mirror(""), { temporary: true });
+  await assert.rejects(cluster.connect({ tenant: "nobody" }).watch("").next(), { reason: "TENANT_NOT_FOUND" });
+});
+
+test("a mirror drops the keys that a resync does not list, in one step", async (t) => {
+  const link = await Link.to(t, http);
+  await db.putMany({ "m/a": 1, "m/b": 2, other: 3 });
+  const states = new Set<string>();
+  const client = cluster.connect({ addresses: link.address });
+  const mirror = await client.mirror("m/", { onChange: (m) => states.add([...m.keys()].sort().join()) });
+  assert.equal(mirror.get("m/b")?.json(), 2);
+
+  link.state = "lossy";
+  link.cut();
+  await cluster.reset(); // The cluster forgets the keys without deleting them.
+  await db.putMany({ "m/b": 2, "m/c": 3 });
+  link.state = "up";
+  await until(() => mirror.has("m/c"));
+  assert.deepEqual([...states], ["m/a,m/b", "m/b,m/c"]);
+  mirror.close();
+  assert.throws(() => mirror.size, { reason: "CLOSED" });
+});
+
+test("a lease is renewed, excludes others, and passes on", async () => {
+  const holders = db.followLease("l");
+  assert.equal((await holders.next()).value, undefined);
+  let successor: Promise<bigint> | undefined;
+  const work = async ({ token }: Lease) => {
+    assert.equal((await holders.next()).value?.token, token);
+    successor = db.lease("l", (lease) => lease.token);
+    await sleep(1800);
+    const rival = db.lease("l", () => {}, { wait: false });
+    await assert.rejects(rival, { reason: "LEASE_HELD", holder: "first" });
+    return token;
+  };
+  const first = await db.lease("l", work, { holder: "first", ttl: 1500 });
+  assert.ok((await successor!) > first);
+  assert.equal(await db.leaseHolder("l"), undefined);
+  await holders.return();
+});
+
+test("a lease that has expired is lost at its renewal", async () => {
+  const work = async ({ signal }: Lease) => {
+    await cluster.advance(60_000);
+    await sleep(60_000, null, { signal });
+  };
+  await assert.rejects(db.lease("l", work, { ttl: 1000 }), { reason: "LEASE_LOST" });
+});
+
+test("a lease is lost while its renewal hangs", async (t) => {
+  const link = await Link.to(t, http);
+  const work = async ({ signal }: Lease) => {
+    link.state = "silent";
+    await once(signal, "abort");
+    link.state = "up";
+  };
+  await assert.rejects(cluster.connect({ addresses: link.address }).lease("l", work, { ttl: 500 }), { reason: "LEASE_LOST" });
+});
+
+test("a lease is lost while the event loop is blocked", async () => {
+  const work = ({ check }: Lease) => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500);
+    assert.throws(check, { reason: "LEASE_LOST" });
+  };
+  await assert.rejects(db.lease("l", work, { ttl: 500 }), { reason: "LEASE_LOST" });
+});
+
+test("closing the client stops the holder, and releases the lease afterwards", async () => {
+  const client = cluster.connect();
+  await client.lease("l", async ({ signal }) => {
+    client.close();
+    assert.equal(signal.reason.reason, "CLOSED");
+    assert.ok(await db.leaseHolder("l"));
+  });
+  assert.equal(await db.leaseHolder("l"), undefined);
+});

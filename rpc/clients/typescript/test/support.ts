@@ -1,0 +1,67 @@
+import { once } from "node:events";
+import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
+import { after, beforeEach, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { type Cluster, startCluster } from "../src/testing.js";
+
+/** Returns a cluster for the tests of a file, which is reset before each. */
+export async function sharedCluster(): Promise<Cluster> {
+  const cluster = await startCluster();
+  beforeEach(() => cluster.reset());
+  after(cluster.close);
+  return cluster;
+}
+
+export async function collect<T>(source: AsyncIterable<T>): Promise<T[]> {
+  const all: T[] = [];
+  for await (const each of source) all.push(each);
+  return all;
+}
+
+export async function until(condition: () => unknown): Promise<void> {
+  while (!(await condition())) await sleep(5);
+}
+
+/** Lets a server listen until the test ends, and returns its address. */
+export async function listen(t: TestContext, server: Server): Promise<string> {
+  const sockets: Socket[] = [];
+  server.on("connection", (socket) => sockets.push(socket));
+  t.after(() => {
+    server.close();
+    for (const socket of sockets) socket.destroy();
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+}
+
+/** An address that refuses connections. */
+export const DEAD = "127.0.0.1:2";
+
+/** The network between a client and a coordinator. */
+export class Link {
+  address = "";
+  /** With `silent`, requests vanish. With `lossy`, requests arrive, and the connection breaks instead of the response. */
+  state: "up" | "silent" | "lossy" = "up";
+  connections = 0;
+  readonly sockets = new Set<Socket>();
+
+  static async to(t: TestContext, target: string): Promise<Link> {
+    const link = new Link();
+    link.address = await listen(t, createServer({ noDelay: true }, (near) => link.#join(near, target)));
+    return link;
+  }
+
+  cut(): void {
+    for (const socket of this.sockets) socket.destroy();
+  }
+
+  #join(near: Socket, target: string): void {
+    const far = connect({ host: "127.0.0.1", port: Number(target.split(":")[1]), noDelay: true });
+    this.connections++;
+    this.sockets.add(near);
+    near.on("data", (data) => this.state === "silent" || far.write(data));
+    far.on("data", (data) => (this.state === "lossy" ? near.destroy() : this.state === "up" && near.write(data)));
+    near.on("error", () => {}).on("close", () => this.sockets.delete(near) && far.destroy());
+    far.on("error", () => {}).on("close", () => near.end());
+  }
+}

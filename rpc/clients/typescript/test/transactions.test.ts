@@ -1,0 +1,76 @@
+import assert from "node:assert/strict";
+import test from "node:test";
+import type { Item, Transaction } from "../src/index.js";
+import { sharedCluster } from "./support.js";
+
+const cluster = await sharedCluster();
+const db = cluster.client;
+const plusOne = (old: Item | undefined) => (old?.bigint() ?? 0n) + 1n;
+
+test("a declared transaction runs one branch, or nothing", async () => {
+  const program = {
+    compare: [{ key: "order", absent: true }],
+    then: [{ put: "order", value: "pear" }, { increment: "stock", by: -1, initial: 1, min: 0 }],
+    otherwise: [{ get: "order" }, { get: "absent" }],
+  } as const;
+  const first = await db.commit(program);
+  assert.deepEqual([first.matched, first.results[1]?.entry?.bigint()], [true, 0n]);
+  const second = await db.commit(program);
+  assert.deepEqual([second.matched, ...second.results.map(({ entry }) => entry?.text())], [false, "pear", undefined]);
+  await db.commit({ compare: [{ key: "order", value: "pear" }], then: [{ delete: "order" }] });
+  await assert.rejects(db.commit(program), { reason: "OUT_OF_BOUNDS", step: 1, outcome: "not_applied" });
+  assert.equal(await db.get("order"), undefined);
+});
+
+test("concurrent updates and increments with lost responses each count once", async () => {
+  const other = cluster.connect();
+  await cluster.loseResponses(10);
+  const calls = Array.from({ length: 30 }, () => [db.update("n", plusOne), other.update("n", plusOne), db.increment("n")]);
+  assert.equal(new Set(await Promise.all(calls.flat())).size, 90);
+  assert.equal((await db.get("n"))?.bigint(), 90n);
+});
+
+test("a transaction sees its own changes, and an exception discards them", async () => {
+  let leaked: Transaction | undefined;
+  const failing = db.transact(async (tx) => {
+    leaked = tx;
+    tx.put("a", "new");
+    assert.equal((await tx.get("a"))?.text(), "new");
+    tx.delete("a");
+    assert.equal(await tx.get("a"), undefined);
+    tx.put("b", 1);
+    throw new RangeError("no");
+  });
+  await assert.rejects(failing, RangeError);
+  assert.equal(await db.get("b"), undefined);
+  assert.throws(() => leaked?.put("b", 1), { reason: "INVALID_REQUEST" });
+});
+
+test("an exception from inconsistent reads is not reported", async () => {
+  await db.putMany({ a: 1, b: 1 });
+  let runs = 0;
+  await db.transact(async (tx) => {
+    const a = await tx.get("a");
+    if (runs++ === 0) await db.putMany({ a: 2, b: 2 });
+    assert.equal((await tx.get("b"))?.text(), a?.text());
+  });
+  assert.equal(runs, 2);
+});
+
+test("a failed read ends the transaction, even if nobody awaits it", async () => {
+  const careless = db.transact((tx) => {
+    void tx.get("");
+    tx.put("k", 1);
+  });
+  await assert.rejects(careless, { reason: "INVALID_REQUEST", outcome: "not_applied" });
+});
+
+test("a function that hangs ends with the timeout", async () => {
+  const hanging = db.transact(() => new Promise(() => {}), { timeout: 20 });
+  await assert.rejects(hanging, { reason: "DEADLINE_EXCEEDED", outcome: "not_applied" });
+});
+
+test("endless conflicts end with a certain outcome", async () => {
+  const doomed = db.update("n", () => db.increment("n"), { timeout: 1500 });
+  await assert.rejects(doomed, { reason: "CONTENTION", outcome: "not_applied" });
+});
