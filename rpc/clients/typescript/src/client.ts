@@ -82,6 +82,8 @@ export class Client implements Disposable {
   }
 
   /** Writes any number of values in batches, not atomically. Fails with a `BatchError` if some keys have failed. */
+  putMany(values: Iterable<readonly [string, Value]>, options?: KeyOptions & Expiry): Promise<void>;
+  putMany(values: Readonly<Record<string, Value>>, options?: KeyOptions & Expiry): Promise<void>;
   putMany(
     values: Iterable<readonly [string, Value]> | Readonly<Record<string, Value>>,
     options: KeyOptions & Expiry = {},

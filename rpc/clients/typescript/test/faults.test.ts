@@ -26,7 +26,9 @@ test("a write that was never sent is not applied", async () => {
 test("one broken connection leaves a write in doubt, whatever follows", async (t) => {
   const link = await Link.to(t, http);
   link.state = "lossy";
-  const call = cluster.connect({ addresses: [link.address, DEAD], timeout: 1000 }).increment("n", { idempotencyKey: "i" });
+  const call = cluster
+    .connect({ addresses: [link.address, DEAD], timeout: 1000 })
+    .increment("n", { idempotencyKey: "i" });
   await assert.rejects(call, { outcome: "in_doubt" });
   assert.equal(await db.increment("n", { idempotencyKey: "i" }), 1n);
 });
@@ -62,7 +64,10 @@ test("a proxy's page is no result, and its redirect is not followed", async (t) 
     });
     const client = cluster.connect({ addresses: await listen(t, proxy), timeout: 300 });
     const writes = [client.put("k", 1), client.delete("k"), client.increment("k"), client.putMany({ k: 1 })];
-    await Promise.all([assert.rejects(client.get("k")), ...writes.map((w) => assert.rejects(w, { outcome: "in_doubt" }))]);
+    await Promise.all([
+      assert.rejects(client.get("k")),
+      ...writes.map((w) => assert.rejects(w, { outcome: "in_doubt" })),
+    ]);
   }
   assert.equal(await db.get("k"), undefined);
 });

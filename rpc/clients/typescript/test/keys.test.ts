@@ -107,7 +107,10 @@ test("batches and ranges exceed one request", async () => {
   await cluster.loseResponses(3);
   await tenant.putMany(keys.map((key) => [key, key]));
   assert.equal((await tenant.getMany([...keys, "absent"])).size, keys.length);
-  assert.deepEqual((await collect(tenant.range({ prefix: "k/" }))).map((item) => item.text()), keys);
+  assert.deepEqual(
+    (await collect(tenant.range({ prefix: "k/" }))).map((item) => item.text()),
+    keys,
+  );
   assert.deepEqual(await collect(tenant.keys({ end: "k/1005", reverse: true, limit: 2 })), ["k/1004", "k/1003"]);
   assert.deepEqual(await collect(tenant.keys({ limit: 0 })), []);
 
@@ -119,6 +122,9 @@ test("batches and ranges exceed one request", async () => {
 test("putMany names the keys that have failed", async () => {
   const error = await db.putMany({ "": 1, good: 2 }).catch((error: unknown) => error);
   assert.ok(error instanceof BatchError);
-  assert.deepEqual([error.outcome, [...error.failed.keys()], error.failed.get("")?.outcome], ["in_doubt", [""], "not_applied"]);
+  assert.deepEqual(
+    [error.outcome, [...error.failed.keys()], error.failed.get("")?.outcome],
+    ["in_doubt", [""], "not_applied"],
+  );
   assert.ok(await db.get("good"));
 });

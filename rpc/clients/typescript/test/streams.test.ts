@@ -89,7 +89,9 @@ test("a lease is lost while its renewal hangs", async (t) => {
     await once(signal, "abort");
     link.state = "up";
   };
-  await assert.rejects(cluster.connect({ addresses: link.address }).lease("l", work, { ttl: 500 }), { reason: "LEASE_LOST" });
+  await assert.rejects(cluster.connect({ addresses: link.address }).lease("l", work, { ttl: 500 }), {
+    reason: "LEASE_LOST",
+  });
 });
 
 test("a lease is lost while the event loop is blocked", async () => {

@@ -47,7 +47,10 @@ export class Link {
 
   static async to(t: TestContext, target: string): Promise<Link> {
     const link = new Link();
-    link.address = await listen(t, createServer({ noDelay: true }, (near) => link.#join(near, target)));
+    link.address = await listen(
+      t,
+      createServer({ noDelay: true }, (near) => link.#join(near, target)),
+    );
     return link;
   }
 

@@ -10,7 +10,10 @@ const plusOne = (old: Item | undefined) => (old?.bigint() ?? 0n) + 1n;
 test("a declared transaction runs one branch, or nothing", async () => {
   const program = {
     compare: [{ key: "order", absent: true }],
-    then: [{ put: "order", value: "pear" }, { increment: "stock", by: -1, initial: 1, min: 0 }],
+    then: [
+      { put: "order", value: "pear" },
+      { increment: "stock", by: -1, initial: 1, min: 0 },
+    ],
     otherwise: [{ get: "order" }, { get: "absent" }],
   } as const;
   const first = await db.commit(program);
@@ -25,7 +28,11 @@ test("a declared transaction runs one branch, or nothing", async () => {
 test("concurrent updates and increments with lost responses each count once", async () => {
   const other = cluster.connect();
   await cluster.loseResponses(10);
-  const calls = Array.from({ length: 30 }, () => [db.update("n", plusOne), other.update("n", plusOne), db.increment("n")]);
+  const calls = Array.from({ length: 30 }, () => [
+    db.update("n", plusOne),
+    other.update("n", plusOne),
+    db.increment("n"),
+  ]);
   assert.equal(new Set(await Promise.all(calls.flat())).size, 90);
   assert.equal((await db.get("n"))?.bigint(), 90n);
 });
