@@ -31,9 +31,65 @@ var (
 	errBatchedValue = tooLarge("max_response_bytes")
 )
 
-// BatchWrite starts the writes as fast as the tenant's limits allow, and waits for all results.
+// BatchWrite waits for the results of all writes.
 func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteRequest) (*coordinatorpb.BatchWriteResponse, error) {
-	if err := s.checkBatch(req.TenantId, req.Consistency, len(req.Items)); err != nil {
+	operations, err := writeBatch(ctx, s.gate, source{ctx}, req)
+	if err != nil {
+		return nil, err
+	}
+	resp := &coordinatorpb.BatchWriteResponse{Results: make([]*coordinatorpb.BatchWriteResult, len(req.Items))}
+	current := 0
+	for i, item := range req.Items {
+		o, result := &operations[i], new(coordinatorpb.BatchWriteResult)
+		if result.Status = operationStatus(o.Failure); result.Status == nil {
+			result.Response = writeResponse(item.Key, item.IdempotencyKey, &o.Write)
+		} else if c := result.Status.Current; c != nil {
+			if current += len(c.Value); current > maxBatchCurrent {
+				c.Value, c.ValueOmitted = nil, true
+			}
+		}
+		resp.Results[i] = result
+	}
+	return resp, nil
+}
+
+// BatchRead reads keys concurrently, until the values fill the response.
+func (s *service) BatchRead(ctx context.Context, req *coordinatorpb.BatchReadRequest) (*coordinatorpb.BatchReadResponse, error) {
+	limit := responseLimit(req.MaxResponseBytes)
+	operations, err := readBatch(ctx, s.gate, source{ctx}, req, limit, limit-responseOverhead, errBatchedValue)
+	if err != nil {
+		return nil, err
+	}
+	full := &coordinatorpb.BatchReadResult{Status: operationStatus(entry.Explain(errBatchFull, ""))}
+	resp := &coordinatorpb.BatchReadResponse{Results: make([]*coordinatorpb.BatchReadResult, len(req.Keys))}
+	room := limit - len(req.Keys)*sizeInBatch(full)
+	for i, key := range req.Keys {
+		resp.Results[i] = full
+		if i >= len(operations) {
+			continue
+		}
+		o, result := &operations[i], new(coordinatorpb.BatchReadResult)
+		if result.Status = operationStatus(o.Failure); result.Status == nil {
+			result.Response = readResponse(key, &o.Read)
+		}
+		if more := sizeInBatch(result) - sizeInBatch(full); more <= room {
+			resp.Results[i] = result
+			room -= more
+		}
+		o.Release()
+	}
+	return resp, nil
+}
+
+// sizeInBatch returns how many bytes a result takes in the encoded response.
+func sizeInBatch(r *coordinatorpb.BatchReadResult) int {
+	return protowire.SizeTag(1) + protowire.SizeBytes(r.SizeVT())
+}
+
+// writeBatch starts the writes as fast as the tenant's limits allow, and returns the ended operations, one for each item.
+// The protocol has checked the caller's access and the number of items. If ctx ends, started writes may still take effect.
+func writeBatch(ctx context.Context, gate *entry.Gate, source entry.Source, req *coordinatorpb.BatchWriteRequest) ([]batched, error) {
+	if err := checkBatch(gate, req.TenantId, req.Consistency, len(req.Items)); err != nil {
 		return nil, err
 	}
 	size := 0
@@ -53,89 +109,53 @@ func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteR
 			Condition: conditionOf(item.Condition), KeepTTL: item.KeepTtl, ExpiresAt: item.ExpiresAtMs,
 		}
 	}
-	b := s.newBatch(ctx, requests, false)
+	b := newBatch(ctx, gate, source, requests, false)
 	for i := b.started; i < len(requests); i++ {
 		if err := b.makeRoom(ctx, len(requests)); err != nil {
 			return nil, err
 		}
 		o := b.next()
-		s.gate.StartWrite(ctx, &o.Operation, &requests[i], "", o)
+		gate.StartWrite(ctx, &o.Operation, &requests[i], "", o)
 	}
 	if err := b.finish(ctx); err != nil {
 		return nil, err
 	}
-	resp := &coordinatorpb.BatchWriteResponse{Results: make([]*coordinatorpb.BatchWriteResult, len(req.Items))}
-	current := 0
-	for i, item := range req.Items {
-		o, result := &b.operations[i], new(coordinatorpb.BatchWriteResult)
-		if result.Status = operationStatus(o.Failure); result.Status == nil {
-			result.Response = writeResponse(item.Key, item.IdempotencyKey, &o.Write)
-		} else if c := result.Status.Current; c != nil {
-			if current += len(c.Value); current > maxBatchCurrent {
-				c.Value, c.ValueOmitted = nil, true
-			}
-		}
-		resp.Results[i] = result
-	}
-	return resp, nil
+	return b.operations, nil
 }
 
-// BatchRead reads keys concurrently, until the values fill the response.
-func (s *service) BatchRead(ctx context.Context, req *coordinatorpb.BatchReadRequest) (*coordinatorpb.BatchReadResponse, error) {
-	if err := s.checkBatch(req.TenantId, req.Consistency, len(req.Keys)); err != nil {
+// readBatch is like writeBatch, but starts no further read once the values have enough bytes, so the last keys may get no operation.
+// A value of more than maxValue bytes fails with tooLarge, unless maxValue is 0. The caller must release each operation.
+func readBatch(ctx context.Context, gate *entry.Gate, source entry.Source, req *coordinatorpb.BatchReadRequest, enough, maxValue int, tooLarge error) ([]batched, error) {
+	if err := checkBatch(gate, req.TenantId, req.Consistency, len(req.Keys)); err != nil {
 		return nil, err
 	}
 	requests := make([]entry.KeyRequest, len(req.Keys))
 	for i, key := range req.Keys {
 		requests[i] = entry.KeyRequest{Tenant: req.TenantId, Key: key, Consistency: req.Consistency}
 	}
-	b := s.newBatch(ctx, requests, true)
-	limit := responseLimit(req.MaxResponseBytes)
+	b := newBatch(ctx, gate, source, requests, true)
 	for i := b.started; i < len(requests); i++ {
 		if err := b.makeRoom(ctx, min(firstBatchReads+b.ended, maxBatchReads)); err != nil {
 			return nil, err
 		}
-		if b.bytes >= limit {
+		if b.bytes >= enough {
 			break
 		}
 		o := b.next()
-		o.TooLarge = errBatchedValue
-		s.gate.StartRead(ctx, &o.Operation, &requests[i], limit-responseOverhead, "", o)
+		o.TooLarge = tooLarge
+		gate.StartRead(ctx, &o.Operation, &requests[i], maxValue, "", o)
 	}
 	if err := b.finish(ctx); err != nil {
 		return nil, err
 	}
-	full := &coordinatorpb.BatchReadResult{Status: operationStatus(entry.Explain(errBatchFull, ""))}
-	resp := &coordinatorpb.BatchReadResponse{Results: make([]*coordinatorpb.BatchReadResult, len(req.Keys))}
-	room := limit - len(req.Keys)*sizeInBatch(full)
-	for i, key := range req.Keys {
-		resp.Results[i] = full
-		if i >= b.started {
-			continue
-		}
-		o, result := &b.operations[i], new(coordinatorpb.BatchReadResult)
-		if result.Status = operationStatus(o.Failure); result.Status == nil {
-			result.Response = readResponse(key, &o.Read)
-		}
-		if more := sizeInBatch(result) - sizeInBatch(full); more <= room {
-			resp.Results[i] = result
-			room -= more
-		}
-		o.Release()
-	}
-	return resp, nil
+	return b.operations[:b.started], nil
 }
 
-// sizeInBatch returns how many bytes a result takes in the encoded response.
-func sizeInBatch(r *coordinatorpb.BatchReadResult) int {
-	return protowire.SizeTag(1) + protowire.SizeBytes(r.SizeVT())
-}
-
-func (s *service) checkBatch(tenant, consistency string, items int) error {
+func checkBatch(gate *entry.Gate, tenant, consistency string, items int) error {
 	if items == 0 {
 		return fmt.Errorf("%w: the batch is empty, want 1 to %d items", coord.ErrInvalidRequest, entry.MaxBatchItems)
 	}
-	return s.gate.Checker.Batch(tenant, consistency)
+	return gate.Checker.Batch(tenant, consistency)
 }
 
 // batch tracks the operations of one batch request. Only the request's handler uses the batch.
@@ -161,12 +181,12 @@ type batched struct {
 // newBatch checks the whole batch against the tenant's limits, and admits or rejects all operations. If waiting would
 // not help, because the batch takes too long at the tenant's rate, each operation is admitted
 // separately. Validation is always separate, because each operation has a status.
-func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, readOnly bool) *batch {
+func newBatch(ctx context.Context, gate *entry.Gate, source entry.Source, requests []entry.KeyRequest, readOnly bool) *batch {
 	b := &batch{
-		source: source{ctx}, began: time.Now(),
+		source: source, began: time.Now(),
 		operations: make([]batched, len(requests)), results: make(chan *batched, len(requests)),
 	}
-	group := s.gate.NewGroup()
+	group := gate.NewGroup()
 	for i := range requests {
 		group.Add(&requests[i], readOnly)
 	}
@@ -185,7 +205,7 @@ func (s *service) newBatch(ctx context.Context, requests []entry.KeyRequest, rea
 		case requests[i].Delete:
 			o.Method = entry.DeleteKey
 		}
-		s.gate.Reject(&o.Operation, &requests[i], err, o)
+		gate.Reject(&o.Operation, &requests[i], err, o)
 	}
 	return b
 }
