@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/fakeengine"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/internal/batch"
 )
 
 func TestBatches(t *testing.T) {
@@ -160,7 +161,7 @@ func TestBatchReadOfLargeValues(t *testing.T) {
 			}
 		}
 	}
-	if n := most.Load(); n > 2*firstBatchReads {
+	if n := most.Load(); n > 2*batch.FirstReads {
 		t.Errorf("%d reads were in flight at once", n)
 	}
 }

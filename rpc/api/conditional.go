@@ -13,27 +13,6 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
 
-// conditionOf converts the condition of a write or delete. An unknown condition becomes ConditionUnknown,
-// so that the write is rejected instead of being applied unconditionally.
-func conditionOf(c *coordinatorpb.Condition) entry.Condition {
-	if c == nil {
-		return entry.Condition{}
-	}
-	switch test := c.Test.(type) {
-	case *coordinatorpb.Condition_Absent:
-		if test.Absent {
-			return entry.Condition{Kind: entry.ConditionAbsent}
-		}
-	case *coordinatorpb.Condition_Present:
-		if test.Present {
-			return entry.Condition{Kind: entry.ConditionPresent}
-		}
-	case *coordinatorpb.Condition_Version:
-		return entry.Condition{Kind: entry.ConditionVersion, Version: test.Version}
-	}
-	return entry.Condition{Kind: entry.ConditionUnknown}
-}
-
 // version is a reusable buffer for the text of a version, which almost every response contains.
 type version [64]byte
 

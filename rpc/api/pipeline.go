@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/internal/batch"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
@@ -298,7 +299,7 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 	r := entry.KeyRequest{
 		// These fields may share the received message's memory, because they are not used once the operation has started.
 		Consistency: op.Consistency,
-		Condition:   conditionOf(op.Condition),
+		Condition:   batch.ConditionOf(op.Condition),
 		Type:        op.Type,
 		Raw:         op.Raw,
 		KeepTTL:     op.KeepTtl,

@@ -9,14 +9,12 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/internal/batch"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
 
-// The following constants limit messages with many elements.
-const (
-	maxPipelineMessage = 4096     // A PipelineRequest has at most this many operations.
-	maxBatchBytes      = 10 << 20 // The values in a batch request or response have at most this many bytes.
-)
+// maxPipelineMessage limits the operations in a PipelineRequest.
+const maxPipelineMessage = 4096
 
 const (
 	// defaultResponse is the size of the largest message that gRPC clients accept
@@ -29,7 +27,7 @@ const (
 // responseLimit returns the size limit of a response in bytes: the limit that the client asked for, clamped
 // between gRPC's default and the largest batch.
 func responseLimit(asked int32) int {
-	return min(max(int(asked), defaultResponse), maxBatchBytes+responseOverhead)
+	return min(max(int(asked), defaultResponse), batch.MaxBytes+responseOverhead)
 }
 
 // tooLarge returns the error for a value that does not fit into a response. The message advises

@@ -1,0 +1,254 @@
+// Package batch runs a BatchWriteRequest or BatchReadRequest as independent operations, for gRPC and HTTP.
+//
+// The command "go test ./rpc/api ./ops/test/protocols" tests this package.
+package batch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// MaxBytes limits the total size of the values in a batch request or response.
+const MaxBytes = 10 << 20
+
+// A batch read starts with FirstReads concurrent reads, because the values may be large.
+// Each finished read raises the concurrency by one, up to maxReads.
+const (
+	FirstReads = 8
+	maxReads   = 64
+)
+
+// ErrFull is the error of a key whose value did not fit into the response.
+var ErrFull = fmt.Errorf("%w: the response is full, read this key again", coord.ErrOverloaded)
+
+// ConditionOf converts the condition of a write or delete. An unknown condition becomes ConditionUnknown,
+// so that the write is rejected instead of being applied unconditionally.
+func ConditionOf(c *coordinatorpb.Condition) entry.Condition {
+	if c == nil {
+		return entry.Condition{}
+	}
+	switch test := c.Test.(type) {
+	case *coordinatorpb.Condition_Absent:
+		if test.Absent {
+			return entry.Condition{Kind: entry.ConditionAbsent}
+		}
+	case *coordinatorpb.Condition_Present:
+		if test.Present {
+			return entry.Condition{Kind: entry.ConditionPresent}
+		}
+	case *coordinatorpb.Condition_Version:
+		return entry.Condition{Kind: entry.ConditionVersion, Version: test.Version}
+	}
+	return entry.Condition{Kind: entry.ConditionUnknown}
+}
+
+// Write starts the writes as fast as the tenant's limits allow, and returns the ended operations, one for each item.
+// The protocol has checked the caller's access and the number of items. If ctx ends, started writes may still take effect.
+func Write(ctx context.Context, gate *entry.Gate, source entry.Source, req *coordinatorpb.BatchWriteRequest) ([]Operation, error) {
+	if err := checkBatch(gate, req.TenantId, req.Consistency, len(req.Items)); err != nil {
+		return nil, err
+	}
+	size := 0
+	for _, item := range req.Items {
+		size += len(item.Value)
+	}
+	if size > MaxBytes {
+		return nil, fmt.Errorf("%w: values are %d bytes in all, want at most %d", coord.ErrInvalidRequest, size, MaxBytes)
+	}
+	// Copy the request's strings, because the tenant cache may keep one, which would keep the whole message in memory.
+	tenant := strings.Clone(req.TenantId)
+	requests := make([]entry.KeyRequest, len(req.Items))
+	for i, item := range req.Items {
+		requests[i] = entry.KeyRequest{
+			Tenant: tenant, Key: strings.Clone(item.Key), Value: item.Value, Delete: item.Delete, TTLSeconds: item.TtlSeconds,
+			Consistency: req.Consistency, IdempotencyKey: strings.Clone(item.IdempotencyKey),
+			Condition: ConditionOf(item.Condition), KeepTTL: item.KeepTtl, ExpiresAt: item.ExpiresAtMs,
+		}
+	}
+	b := newBatch(ctx, gate, source, requests, false)
+	for i := b.started; i < len(requests); i++ {
+		if err := b.makeRoom(ctx, len(requests)); err != nil {
+			return nil, err
+		}
+		o := b.next()
+		gate.StartWrite(ctx, &o.Operation, &requests[i], "", o)
+	}
+	if err := b.finish(ctx); err != nil {
+		return nil, err
+	}
+	return b.operations, nil
+}
+
+// Read is like Write, but starts no further read once the values have enough bytes, so the last keys may get no operation.
+// A value of more than maxValue bytes fails with tooLarge, unless maxValue is 0. The caller must release each operation.
+func Read(ctx context.Context, gate *entry.Gate, source entry.Source, req *coordinatorpb.BatchReadRequest, enough, maxValue int, tooLarge error) ([]Operation, error) {
+	if err := checkBatch(gate, req.TenantId, req.Consistency, len(req.Keys)); err != nil {
+		return nil, err
+	}
+	requests := make([]entry.KeyRequest, len(req.Keys))
+	for i, key := range req.Keys {
+		requests[i] = entry.KeyRequest{Tenant: req.TenantId, Key: key, Consistency: req.Consistency}
+	}
+	b := newBatch(ctx, gate, source, requests, true)
+	for i := b.started; i < len(requests); i++ {
+		if err := b.makeRoom(ctx, min(FirstReads+b.ended, maxReads)); err != nil {
+			return nil, err
+		}
+		if b.bytes >= enough {
+			break
+		}
+		o := b.next()
+		o.TooLarge = tooLarge
+		gate.StartRead(ctx, &o.Operation, &requests[i], maxValue, "", o)
+	}
+	if err := b.finish(ctx); err != nil {
+		return nil, err
+	}
+	return b.operations[:b.started], nil
+}
+
+func checkBatch(gate *entry.Gate, tenant, consistency string, items int) error {
+	if items == 0 {
+		return fmt.Errorf("%w: the batch is empty, want 1 to %d items", coord.ErrInvalidRequest, entry.MaxBatchItems)
+	}
+	return gate.Checker.Batch(tenant, consistency)
+}
+
+// batch tracks the operations of one batch request. Only the request's handler uses the batch.
+type batch struct {
+	source     entry.Source
+	began      time.Time
+	group      *entry.Group // group is nil if each operation is checked against the tenant's limits separately.
+	operations []Operation
+	results    chan *Operation // results queues the finished operations until wait receives them.
+
+	started  int
+	inFlight int
+	ended    int
+	bytes    int // bytes is the total size of the values read so far.
+}
+
+// Operation is one operation of a batch.
+type Operation struct {
+	entry.Operation
+	batch *batch
+}
+
+// newBatch checks the whole batch against the tenant's limits, and admits or rejects all operations. If waiting would
+// not help, because the batch takes too long at the tenant's rate, each operation is admitted
+// separately. Validation is always separate, because each operation has a status.
+func newBatch(ctx context.Context, gate *entry.Gate, source entry.Source, requests []entry.KeyRequest, readOnly bool) *batch {
+	b := &batch{
+		source: source, began: time.Now(),
+		operations: make([]Operation, len(requests)), results: make(chan *Operation, len(requests)),
+	}
+	group := gate.NewGroup()
+	for i := range requests {
+		group.Add(&requests[i], readOnly)
+	}
+	err := group.Admit(ctx, nil, requests[0].Tenant)
+	if err == nil {
+		b.group = group
+	}
+	if err == nil || errors.Is(err, limit.ErrTooLong) {
+		return b
+	}
+	for i := range requests {
+		o := b.next()
+		switch o.Method = entry.WriteKey; {
+		case readOnly:
+			o.Method = entry.ReadKey
+		case requests[i].Delete:
+			o.Method = entry.DeleteKey
+		}
+		gate.Reject(&o.Operation, &requests[i], err, o)
+	}
+	return b
+}
+
+// makeRoom waits until the number of operations in flight is below the argument most, and the rate limit allows the
+// next operation. After an error, the batch must not be used.
+func (b *batch) makeRoom(ctx context.Context, most int) error {
+	if b.group != nil {
+		most = min(most, b.group.Width())
+	}
+	for b.inFlight >= most {
+		if err := b.wait(ctx); err != nil {
+			return err
+		}
+	}
+	if b.group == nil || !b.group.Due().After(b.began) {
+		return nil
+	}
+	b.began = b.group.Due() // The operation's timeout does not include the wait for the rate limit.
+	select {
+	case <-time.After(time.Until(b.began)):
+		return nil
+	case <-ctx.Done():
+		go b.abandon()
+		return ctx.Err()
+	}
+}
+
+// next returns the batch's next operation to start.
+func (b *batch) next() *Operation {
+	o := &b.operations[b.started]
+	o.batch, o.Source, o.Began, o.Group = b, b.source, b.began, b.group
+	b.started++
+	b.inFlight++
+	return o
+}
+
+// finish waits until all operations have ended. After an error, the batch must not be used.
+func (b *batch) finish(ctx context.Context) error {
+	for b.inFlight > 0 {
+		if err := b.wait(ctx); err != nil {
+			return err
+		}
+	}
+	b.release()
+	return nil
+}
+
+func (b *batch) release() {
+	if b.group != nil {
+		b.group.Release()
+	}
+}
+
+// Ended queues the finished operation for batch.wait.
+func (o *Operation) Ended() { o.batch.results <- o }
+
+// wait waits until one more operation has ended, and fails if the client goes away.
+// After an error, the batch must not be used.
+func (b *batch) wait(ctx context.Context) error {
+	select {
+	case o := <-b.results:
+		b.inFlight--
+		b.ended++
+		b.bytes += len(o.Read.Value)
+		return nil
+	case <-ctx.Done():
+		go b.abandon()
+		return ctx.Err()
+	}
+}
+
+// abandon waits for the operations in flight, and then releases all operations.
+func (b *batch) abandon() {
+	for range b.inFlight {
+		<-b.results
+	}
+	b.release()
+	for i := range b.started {
+		b.operations[i].Release()
+	}
+}
