@@ -148,11 +148,11 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 	return c.mayReach(tenant)
 }
 
-// callKey is the context key of the *Call in a request to add a storage node or to acquire a lease.
+// callKey is the context key of the *Call in a request to add a storage node or to acquire a lease, and in a batch.
 type callKey struct{}
 
-// callOf returns the Call in a context, or else a Call that needs no token.
-func callOf(ctx context.Context) *Call {
+// CallOf returns the Call in the context of a request that has one (see callKey), or else a Call that needs no token.
+func CallOf(ctx context.Context) *Call {
 	if c, ok := ctx.Value(callKey{}).(*Call); ok {
 		return c
 	}
@@ -161,7 +161,7 @@ func callOf(ctx context.Context) *Call {
 
 // IsAdmin reports whether the caller of AddStorageNode has the role admin, or needs no token.
 // The context must come from the Serve call of that request.
-func IsAdmin(ctx context.Context) bool { return callOf(ctx).Caller.admin() }
+func IsAdmin(ctx context.Context) bool { return CallOf(ctx).Caller.admin() }
 
 // admin reports whether the caller has the role admin, or needs no token.
 func (c *Caller) admin() bool { return c == nil || c.principal.Admin() }

@@ -84,7 +84,7 @@ func (h *Holders) await(ctx context.Context, r *LeaseRequest, holder string, att
 		return Lease{}, err
 	}
 	defer free()
-	call, arrived := callOf(ctx), time.Now()
+	call, arrived := CallOf(ctx), time.Now()
 	place, behind := h.hub.Join(leasewait.ID{Tenant: r.Tenant, Name: r.Name}, holder)
 	defer place.Leave()
 	if behind { // A request that makes no attempt must count against the tenant's rate too.

@@ -34,6 +34,12 @@ var (
 // Transact is the method of all transactions, including read-only transactions.
 var Transact = &Method{Name: "Transact", Operation: OperationWrite, access: accessTenant, deadlines: true}
 
+// These methods are the kinds of batches. Each operation of a batch also counts as a request for a single key.
+var (
+	BatchWrite = &Method{Name: "BatchWrite", Operation: OperationWrite, access: accessTenant, deadlines: true}
+	BatchRead  = &Method{Name: "BatchRead", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true}
+)
+
 // FlushKeys deletes all keys of a tenant or of one database. The audit log records a flush.
 var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: accessTenant, long: true}
 
@@ -45,8 +51,7 @@ var methods = []*Method{
 	{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},
 	{Name: "WatchLease", Operation: OperationRead, access: accessTenant, readOnly: true, long: true},
 	{Name: "Pipeline", access: accessEachTenant},
-	{Name: "BatchWrite", Operation: OperationWrite, access: accessTenant, deadlines: true},
-	{Name: "BatchRead", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},
+	BatchWrite, BatchRead,
 	{Name: "ListKeys", Operation: OperationRead, access: accessTenant, readOnly: true},
 	{Name: "ScanKeys", Operation: OperationRead, access: accessTenant, readOnly: true, long: true},
 	WatchKeys,

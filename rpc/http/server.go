@@ -98,6 +98,7 @@ func New(opts Options) (*Server, error) {
 	s.keyValue(api)
 	s.values(api)
 	s.transactions(api)
+	s.batches(api)
 	s.watches(api)
 	s.leases(api)
 	s.tenants(api)

@@ -3,12 +3,8 @@ package http
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"net/http"
-	"reflect"
 
 	"github.com/danielgtaylor/huma/v2"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -16,14 +12,11 @@ import (
 )
 
 type transactInput struct {
-	Request
-	Tenant         string `path:"tenant"`
+	MessageInput
 	IdempotencyKey string `header:"Idempotency-Key" doc:"makes the request take effect at most once, however often it is sent"`
-	RawBody        []byte `contentType:"application/json"`
 }
 
-// transaction only describes the body for OpenAPI. The body is decoded as the gRPC message with protojson,
-// so that all of protojson's spellings are accepted.
+// transaction only describes the body for OpenAPI; see registerMessage.
 type transaction struct {
 	Compare   []comparison `json:"compare,omitempty"`
 	Then      []step       `json:"then,omitempty" doc:"runs if all comparisons hold"`
@@ -71,12 +64,7 @@ type stepResult struct {
 
 // transactions adds the route for transactions.
 func (s *service) transactions(api huma.API) {
-	const path = "/v1/tenants/{tenant}/transactions"
-	operation := route("transact", http.MethodPost, path, "Read and change several keys at one moment", 0)
-	operation.SkipValidateBody = true // Huma would validate the raw body as a string.
-	huma.Register(api, operation, s.transact)
-	described := api.OpenAPI()
-	described.Paths[path].Post.RequestBody.Content["application/json"].Schema = described.Components.Schemas.Schema(reflect.TypeFor[transaction](), true, "")
+	registerMessage[transaction](api, "transact", "/v1/tenants/{tenant}/transactions", "Read and change several keys at one moment", s.transact)
 }
 
 func (s *service) transact(ctx context.Context, in *transactInput) (*transactOutput, error) {
@@ -97,29 +85,17 @@ func (s *service) transact(ctx context.Context, in *transactInput) (*transactOut
 		b := &out.Body
 		b.Success, b.Matched, b.IsDuplicate, b.Results = true, response.Matched, response.IsDuplicate, make([]stepResult, len(response.Results))
 		for i, r := range response.Results {
-			if b.Results[i] = (stepResult{r.Absent, r.Value, r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}); r.Value == nil {
-				b.Results[i].Value = []byte{} // An empty value must be encoded as "", not as null.
-			}
+			b.Results[i] = stepResult{r.Absent, notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}
 		}
 		return nil
 	})
 }
 
 func (in *transactInput) request() (*pb.TransactRequest, error) {
-	// Count the comparisons and operations before decoding, because empty ones take far more memory once decoded.
-	var lists struct{ Compare, Then, Otherwise []struct{} }
-	if json.Unmarshal(in.RawBody, &lists) != nil {
-		return nil, invalid("the body is not a JSON object with lists of objects in compare, then and otherwise")
-	}
 	req := new(pb.TransactRequest)
-	if longest := max(len(lists.Compare), len(lists.Then), len(lists.Otherwise)); longest > steps.MaxElements {
-		return nil, steps.CheckLengths(longest, 0, 0)
-	}
-	switch err := protojson.Unmarshal(in.RawBody, req); {
+	switch err := in.decode(req, steps.MaxElements); {
 	case err != nil:
-		return nil, invalid("%.200s; values are in base64", err)
-	case req.TenantId != "" && req.TenantId != in.Tenant:
-		return nil, invalid("tenant_id differs from the tenant in the path")
+		return nil, err
 	case req.IdempotencyKey != "" && in.IdempotencyKey != "" && req.IdempotencyKey != in.IdempotencyKey:
 		return nil, invalid("idempotency_key differs from the header Idempotency-Key")
 	}

@@ -218,10 +218,7 @@ func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) 
 		out.Body.Keys, out.Body.NextPageToken, out.Body.Ordered = append([]string{}, page.Keys...), next, page.Ordered
 		typed := slices.ContainsFunc(page.Types, func(t coord.ValueType) bool { return t != coord.TypeString })
 		for _, v := range page.Values {
-			if v.Value == nil {
-				v.Value = []byte{} // JSON would show nil as null.
-			}
-			if out.Body.Values = append(out.Body.Values, v.Value); typed {
+			if out.Body.Values = append(out.Body.Values, notNull(v.Value)); typed {
 				out.Body.Types = append(out.Body.Types, page.Types[v.Index].String())
 			}
 		}

@@ -202,10 +202,7 @@ func encode(u *entry.WatchUpdate, idle bool) ([]byte, error) {
 	m := watchKeysResponse{Changes: make([]keyChange, len(u.Keys)), Resync: u.Resync}
 	for i := range u.Keys {
 		k := &u.Keys[i]
-		m.Changes[i] = keyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, Expired: k.Expired, ValueOmitted: k.Omitted}
-		if k.Value == nil {
-			m.Changes[i].Value = []byte{} // An empty value must be encoded as "", not as null.
-		}
+		m.Changes[i] = keyChange{Key: k.Key, Value: notNull(k.Value), Type: k.Type, Version: k.Version, Deleted: k.Deleted, Expired: k.Expired, ValueOmitted: k.Omitted}
 		if !k.UpdatedAt.IsZero() {
 			m.Changes[i].UpdatedAt = k.UpdatedAt.UnixMilli()
 		}

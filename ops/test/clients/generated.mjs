@@ -27,6 +27,13 @@ await api.deleteValue({ path, throwOnError: true })
 const missing = await api.getValue({ path })
 assert.equal(missing.error.error_code, 'KEY_NOT_FOUND')
 
+const byQuery = { path: { tenant: 'default', key: '' }, query: { key: '..' }, headers: { 'PairDB-Timeout-Ms': 5000 }, throwOnError: true }
+await api.putValue({ ...byQuery, body: new Blob(['dots']) })
+const written = await api.batchWrite({ path, body: { items: [{ key: 'b', value: btoa('v') }, { key: '..', condition: { absent: true } }] }, throwOnError: true })
+assert.deepEqual(written.data.results.map((r) => r.error?.reason), [undefined, 'CONDITION_NOT_MET'])
+const several = await api.batchRead({ path, body: { keys: ['..', 'b'] }, throwOnError: true })
+assert.deepEqual(several.data.results.map((r) => atob(r.value)), ['dots', 'v'])
+
 const tenant = await api.createTenant({ body: { tenant_id: 'shop', replication_factor: 2 }, throwOnError: true })
 assert.equal(tenant.data.replication_factor, 2)
 const again = await api.createTenant({ body: { tenant_id: 'shop' } })

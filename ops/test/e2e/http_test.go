@@ -51,10 +51,10 @@ func TestHTTP(t *testing.T) {
 		{line: "POST /v1/key-value", header: "Idempotency-Key: one", body: `{"tenant_id":"default","key":"b","value":"1"}`, status: 200, says: `"idempotency_key":"one","vector_clock":{"coordinator-1":1},"replica_count":2,"consistency":"quorum","is_duplicate":false`},
 		{line: "POST /v1/key-value", header: "Idempotency-Key: one", body: `{"tenant_id":"default","key":"b","value":"1"}`, status: 200, says: `"is_duplicate":true`},
 		{line: "POST /v1/key-value", header: "Idempotency-Key: one", body: `{"tenant_id":"default","key":"b","value":"2"}`, status: 409, says: `"error_code":"IDEMPOTENCY_KEY_CONFLICT"`},
-		{line: "POST /v1/key-value", body: `{"tenant_id":"default","value":"1"}`, status: 400, says: `"error_code":"INVALID_REQUEST","message":"invalid request: key is empty`},
+		{line: "POST /v1/key-value", body: `{"tenant_id":"default","value":"1"}`, status: 400, says: `"error_code":"INVALID_REQUEST","reason":"INVALID_REQUEST","message":"invalid request: key is empty`},
 		{line: "POST /v1/key-value", header: "X-Request-ID: r1", body: `{`, status: 400, says: `"request_id":"r1"`},
 		{line: "GET /v1/key-value?tenant_id=default&key=a", status: 200, says: `{"status":"success","key":"a","value":"text","vector_clock":{"coordinator-1":1}}`},
-		{line: "GET /v1/key-value?tenant_id=default&key=none", header: "X-Request-ID: r2", status: 404, says: `{"status":"error","error_code":"KEY_NOT_FOUND","message":"key not found","request_id":"r2"}`},
+		{line: "GET /v1/key-value?tenant_id=default&key=none", header: "X-Request-ID: r2", status: 404, says: `{"status":"error","error_code":"KEY_NOT_FOUND","reason":"KEY_NOT_FOUND","message":"key not found","request_id":"r2"}`},
 		{line: "GET /v1/key-value?tenant_id=none&key=a", status: 404, says: `"error_code":"TENANT_NOT_FOUND"`},
 
 		{line: "PUT " + key + "a%2Fb%3F50%25", body: "\x00\xff", status: 204, answers: "Etag: *"},

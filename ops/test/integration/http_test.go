@@ -89,7 +89,7 @@ func (s *httpServer) sendRaw(line, body string, headers []string, breakOff bool)
 		var e map[string]any
 		lacks := func(field string) bool { return e[field] == nil || e[field] == "" }
 		if err := json.Unmarshal(text, &e); err != nil || e["status"] != "error" || lacks("error_code") || lacks("reason") || lacks("message") || lacks("request_id") ||
-			method != http.MethodGet && e["outcome"] != "not_applied" {
+			method != http.MethodGet && line != httpBatchRead && e["outcome"] != "not_applied" {
 			s.t.Errorf("%s %q: the error is incomplete: %s", line, headers, text)
 		}
 	}

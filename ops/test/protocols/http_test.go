@@ -1,6 +1,7 @@
 package protocols
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -25,9 +26,10 @@ func newHTTPServer(gate *entry.Gate, service *admin.Service, maxConnections int)
 }
 
 type httpClient struct {
-	site   *site
-	client http.Client
-	token  string
+	site    *site
+	client  http.Client
+	token   string
+	headers []string // headers go with each of requests, as names and values in turn.
 }
 
 func connectHTTP(s *site, token string) client {
@@ -35,7 +37,7 @@ func connectHTTP(s *site, token string) client {
 		return s.listeners[rejections.HTTP].DialContext(ctx)
 	}}
 	s.t.Cleanup(transport.CloseIdleConnections)
-	return &httpClient{s, http.Client{Transport: transport, Timeout: time.Minute}, token}
+	return &httpClient{s, http.Client{Transport: transport, Timeout: time.Minute}, token, nil}
 }
 
 // open sends a request. Headers are names and values in turn.
@@ -67,18 +69,23 @@ func (c *httpClient) do(method, path, body string, headers ...string) (r result,
 	if err == nil && response.StatusCode < 300 {
 		return result{}, string(content), response.Header.Get("ETag")
 	}
-	var failure struct {
-		Code             string `json:"error_code"`
-		Outcome, Message string
-	}
+	var failure httpFailure
 	if json.Unmarshal(content, &failure) != nil { // HEAD
-		failure.Code = map[int]string{401: "UNAUTHORIZED", 403: "FORBIDDEN", 404: "KEY_NOT_FOUND", 429: "RATE_LIMITED"}[response.StatusCode]
+		failure.Reason = map[int]string{401: "UNAUTHENTICATED", 403: "FORBIDDEN", 404: "KEY_NOT_FOUND", 429: "RATE_LIMIT_EXCEEDED", 504: "DEADLINE_EXCEEDED"}[response.StatusCode]
 	}
-	r = result{failure.Code, failure.Outcome, response.Status + ": " + failure.Message}
-	if reason, renamed := map[string]string{"UNAUTHORIZED": "UNAUTHENTICATED", "RATE_LIMITED": "RATE_LIMIT_EXCEEDED", "": "BROKEN"}[r.reason]; renamed {
-		r.reason = reason
+	return result{cmp.Or(failure.Reason, "BROKEN"), failure.Outcome, response.Status + ": " + failure.Message}, "", ""
+}
+
+type httpFailure struct{ Reason, Outcome, Message string }
+
+// batchResults returns the result of each operation in the response to a batch.
+func (c *httpClient) batchResults(text string) (all []result) {
+	var response struct{ Results []struct{ Error httpFailure } }
+	must(c.site.t, json.Unmarshal([]byte(text), &response))
+	for _, r := range response.Results {
+		all = append(all, result{r.Error.Reason, r.Error.Outcome, r.Error.Message})
 	}
-	return r, "", ""
+	return all
 }
 
 // httpExamples has what the description of a route does not say.
@@ -93,6 +100,8 @@ var httpExamples = map[string]struct {
 	"put-value":              {ofKeys, "", "{value}"},
 	"delete-value":           {ofKeys, "", ""},
 	"transact":               {ofKeys, "", `{"then":[{"kind":"KIND_WRITE","key":"{key}","value":"{value in base64}"}]}`},
+	"batch-read":             {ofKeys, "", `{"keys":["{key}"]}`},
+	"batch-write":            {ofKeys, "", `{"items":[{"key":"{key}","value":"{value in base64}"}]}`},
 	"list-keys":              {ofKeys, "", ""},
 	"acquire-lease":          {ofKeys, "", `{"holder":"holder"}`},
 	"renew-lease":            {ofTenant, "", `{"holder":"holder","fencing_token":"1"}`}, // Renewals have their own allowance.
@@ -125,19 +134,37 @@ func (c *httpClient) requests() (all []request) {
 			if !found {
 				c.site.t.Fatalf("%s %s: httpExamples lacks %s", method, path, name)
 			}
-			all = append(all, request{
-				name: name, scope: example.scope, stores: strings.Contains(example.body, "{value"),
-				writes: example.scope == ofKeys && method != "get" && method != "head",
-				send: func(keys []string, value string) []result {
-					fill := strings.NewReplacer("{tenant}", cluster.Tenant, "{key}", keys[0], "{name}", keys[0], "{value}", value, "{id}", "n9",
-						"{value in base64}", base64.StdEncoding.EncodeToString([]byte(value))).Replace
-					r, _, _ := c.do(strings.ToUpper(method), fill(path+example.query), fill(example.body), "Content-Type", "application/json")
-					return []result{r}
-				},
-			})
+			all = append(all, c.request(name, method, path+example.query, example.body, example.scope))
+			if inQuery := strings.NewReplacer("{key}", "?key={key}", "{name}", "?name={name}").Replace(path); inQuery != path {
+				all = append(all, c.request(name+" by the query", method, inQuery+strings.Replace(example.query, "?", "&", 1), example.body, example.scope))
+			}
 		}
 	}
 	return all
+}
+
+func (c *httpClient) request(name, method, path, body string, scope scope) request {
+	isBatch := strings.HasPrefix(name, "batch-")
+	return request{
+		name: name, scope: scope, stores: strings.Contains(body, "{value"), several: isBatch,
+		writes: scope == ofKeys && method != "get" && method != "head" && name != "batch-read",
+		send: func(keys []string, value string) []result {
+			fill := func(text, key string) string {
+				return strings.NewReplacer("{tenant}", cluster.Tenant, "{key}", key, "{name}", key, "{value}", value, "{id}", "n9",
+					"{value in base64}", base64.StdEncoding.EncodeToString([]byte(value))).Replace(text)
+			}
+			filled := fill(body, keys[0])
+			for i := 1; isBatch && i < len(keys); i++ {
+				_, element, _ := strings.Cut(body, "[")
+				filled = strings.TrimSuffix(filled, "]}") + "," + fill(element, keys[i])
+			}
+			r, text, _ := c.do(strings.ToUpper(method), fill(path, keys[0]), filled, append(c.headers, "Content-Type", "application/json")...)
+			if isBatch && r.reason == "" {
+				return c.batchResults(text)
+			}
+			return []result{r}
+		},
+	}
 }
 
 func pathOf(key string) string {
@@ -150,6 +177,10 @@ func (c *httpClient) emptySafeguards(key string) map[string]result {
 		for _, header := range [][]string{{"If-Match", ""}, {"If-Match", `""`}, {"If-None-Match", ""}, {"Idempotency-Key", ""}} {
 			results[method+" "+strings.Join(header, ": ")], _, _ = c.do(method, pathOf(key), "", header...)
 		}
+	}
+	for _, condition := range []string{`{}`, `{"version":""}`, `{"absent":false}`} {
+		results["batch, "+condition] = c.request("batch-write", "post", "/v1/tenants/{tenant}/batch/write",
+			`{"items":[{"key":"{key}","condition":`+condition+`}]}`, ofKeys).send([]string{key}, "")[0]
 	}
 	results["transaction"], _, _ = c.do(http.MethodPost, "/v1/tenants/"+cluster.Tenant+"/transactions",
 		`{"then":[{"kind":"KIND_DELETE","key":"`+key+`"}]}`, "Content-Type", "application/json", "Idempotency-Key", "")

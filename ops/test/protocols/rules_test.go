@@ -3,6 +3,7 @@ package protocols
 import (
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -112,6 +113,21 @@ var rules = []struct {
 	}},
 	{name: "a tenant does not administer", settings: settings{tokens: true}, check: func(t *trial) {
 		t.rejects(t.requests(t.token(time.Hour, "*"), func(r request) bool { return r.scope == ofCluster }), newValue, nil, "FORBIDDEN")
+	}},
+	{name: "errors do not name storage nodes to a tenant", settings: settings{tokens: true}, replicas: 1, check: func(t *trial) {
+		keys := t.prepare(2)
+		requests := t.requests(t.token(time.Hour, cluster.Tenant), func(r request) bool { return r.several })
+		for _, id := range []string{"n1", "n2", "n3"} {
+			t.Node(id).SetReach(cluster.Rejected)
+		}
+		for _, r := range requests {
+			for _, result := range r.send(keys, newValue) {
+				if regexp.MustCompile(`\bn[1-3]\b`).MatchString(result.message) {
+					t.t.Errorf("%s: %+v", r.name, result)
+				}
+			}
+		}
+		t.Heal()
 	}},
 	{name: "a storage node only joins", settings: settings{tokens: true}, check: func(t *trial) {
 		requests := t.requests(t.token(time.Hour, "", "storage"), func(r request) bool {

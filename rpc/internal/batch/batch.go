@@ -51,8 +51,9 @@ func ConditionOf(c *coordinatorpb.Condition) entry.Condition {
 }
 
 // Write starts the writes as fast as the tenant's limits allow, and returns the ended operations, one for each item.
-// The protocol has checked the caller's access and the number of items. If ctx ends, started writes may still take effect.
-func Write(ctx context.Context, gate *entry.Gate, source entry.Source, req *coordinatorpb.BatchWriteRequest) ([]Operation, error) {
+// Write runs inside entry.Gate.Serve, after the protocol has checked the caller's access and the number of items.
+// If ctx ends, started writes may still take effect.
+func Write(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchWriteRequest) ([]Operation, error) {
 	if err := checkBatch(gate, req.TenantId, req.Consistency, len(req.Items)); err != nil {
 		return nil, err
 	}
@@ -73,7 +74,7 @@ func Write(ctx context.Context, gate *entry.Gate, source entry.Source, req *coor
 			Condition: ConditionOf(item.Condition), KeepTTL: item.KeepTtl, ExpiresAt: item.ExpiresAtMs,
 		}
 	}
-	b := newBatch(ctx, gate, source, requests, false)
+	b := newBatch(ctx, gate, requests, false)
 	for i := b.started; i < len(requests); i++ {
 		if err := b.makeRoom(ctx, len(requests)); err != nil {
 			return nil, err
@@ -89,7 +90,7 @@ func Write(ctx context.Context, gate *entry.Gate, source entry.Source, req *coor
 
 // Read is like Write, but starts no further read once the values have enough bytes, so the last keys may get no operation.
 // A value of more than maxValue bytes fails with tooLarge, unless maxValue is 0. The caller must release each operation.
-func Read(ctx context.Context, gate *entry.Gate, source entry.Source, req *coordinatorpb.BatchReadRequest, enough, maxValue int, tooLarge error) ([]Operation, error) {
+func Read(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchReadRequest, enough, maxValue int, tooLarge error) ([]Operation, error) {
 	if err := checkBatch(gate, req.TenantId, req.Consistency, len(req.Keys)); err != nil {
 		return nil, err
 	}
@@ -97,7 +98,7 @@ func Read(ctx context.Context, gate *entry.Gate, source entry.Source, req *coord
 	for i, key := range req.Keys {
 		requests[i] = entry.KeyRequest{Tenant: req.TenantId, Key: key, Consistency: req.Consistency}
 	}
-	b := newBatch(ctx, gate, source, requests, true)
+	b := newBatch(ctx, gate, requests, true)
 	for i := b.started; i < len(requests); i++ {
 		if err := b.makeRoom(ctx, min(FirstReads+b.ended, maxReads)); err != nil {
 			return nil, err
@@ -124,7 +125,7 @@ func checkBatch(gate *entry.Gate, tenant, consistency string, items int) error {
 
 // batch tracks the operations of one batch request. Only the request's handler uses the batch.
 type batch struct {
-	source     entry.Source
+	call       *entry.Call
 	began      time.Time
 	group      *entry.Group // group is nil if each operation is checked against the tenant's limits separately.
 	operations []Operation
@@ -145,9 +146,9 @@ type Operation struct {
 // newBatch checks the whole batch against the tenant's limits, and admits or rejects all operations. If waiting would
 // not help, because the batch takes too long at the tenant's rate, each operation is admitted
 // separately. Validation is always separate, because each operation has a status.
-func newBatch(ctx context.Context, gate *entry.Gate, source entry.Source, requests []entry.KeyRequest, readOnly bool) *batch {
+func newBatch(ctx context.Context, gate *entry.Gate, requests []entry.KeyRequest, readOnly bool) *batch {
 	b := &batch{
-		source: source, began: time.Now(),
+		call: entry.CallOf(ctx), began: time.Now(),
 		operations: make([]Operation, len(requests)), results: make(chan *Operation, len(requests)),
 	}
 	group := gate.NewGroup()
@@ -201,7 +202,7 @@ func (b *batch) makeRoom(ctx context.Context, most int) error {
 // next returns the batch's next operation to start.
 func (b *batch) next() *Operation {
 	o := &b.operations[b.started]
-	o.batch, o.Source, o.Began, o.Group = b, b.source, b.began, b.group
+	o.batch, o.Source, o.Caller, o.Began, o.Group = b, b.call.Source, b.call.Caller, b.began, b.group
 	b.started++
 	b.inFlight++
 	return o

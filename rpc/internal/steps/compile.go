@@ -11,7 +11,7 @@ import (
 )
 
 func (p *Program) compile(req *pb.TransactRequest) (err error) {
-	if err := CheckLengths(len(req.Compare), len(req.Then), len(req.Otherwise)); err != nil {
+	if err := checkLengths(len(req.Compare), len(req.Then), len(req.Otherwise)); err != nil {
 		return err
 	}
 	for i, m := range req.Compare {
@@ -31,8 +31,8 @@ func (p *Program) compile(req *pb.TransactRequest) (err error) {
 	return err
 }
 
-// CheckLengths checks how many comparisons a transaction has, and how many operations are in each of its two branches.
-func CheckLengths(compare, then, otherwise int) error {
+// checkLengths checks how many comparisons a transaction has, and how many operations are in each of its two branches.
+func checkLengths(compare, then, otherwise int) error {
 	switch longest := max(compare, then, otherwise); {
 	case longest == 0:
 		return fmt.Errorf("%w: the transaction is empty, want a comparison or a step", coord.ErrInvalidRequest)

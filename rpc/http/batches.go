@@ -1,0 +1,116 @@
+package http
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/internal/batch"
+)
+
+// batchRead, batchWrite and their parts only describe the bodies for OpenAPI; see registerMessage.
+type batchRead struct {
+	Keys        []string `json:"keys" nullable:"false" minItems:"1" maxItems:"1000"`
+	Consistency string   `json:"consistency,omitempty" doc:"one, quorum or all"`
+}
+
+type batchWrite struct {
+	Items       []batchItem `json:"items" nullable:"false" minItems:"1" maxItems:"1000" doc:"with at most 10 MiB of values in total"`
+	Consistency string      `json:"consistency,omitempty" doc:"one, quorum or all"`
+}
+
+type batchItem struct {
+	Key            string     `json:"key"`
+	Value          []byte     `json:"value,omitempty"`
+	Delete         bool       `json:"delete,omitempty"`
+	IdempotencyKey string     `json:"idempotency_key,omitempty"`
+	TTLSeconds     int64      `json:"ttl_seconds,omitempty"`
+	KeepTTL        bool       `json:"keep_ttl,omitempty"`
+	ExpiresAtMs    int64      `json:"expires_at_ms,omitempty"`
+	Condition      *condition `json:"condition,omitempty"`
+}
+
+type condition struct {
+	Absent  bool   `json:"absent,omitempty" doc:"set exactly one of absent, present and version"`
+	Present bool   `json:"present,omitempty"`
+	Version string `json:"version,omitempty"`
+}
+
+type batchOutput[Result any] struct {
+	Body struct {
+		Results []Result `json:"results" nullable:"false" doc:"one for each key or item, in the same order"`
+	}
+}
+
+type readResult struct {
+	Error       *failure `json:"error,omitempty" doc:"instead of the other fields. OVERLOADED also means that the response is full: ask again"`
+	Value       []byte   `json:"value,omitzero"`
+	Version     string   `json:"version,omitempty"`
+	ExpiresAtMs *int64   `json:"expires_at_ms,omitempty" doc:"in milliseconds since 1970; 0: never"`
+	Type        string   `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
+}
+
+type writeResult struct {
+	Error       *failure `json:"error,omitempty" doc:"instead of the other fields"`
+	Version     string   `json:"version,omitempty"`
+	IsDuplicate *bool    `json:"is_duplicate,omitempty"`
+}
+
+// batches adds the routes for batches, whose operations succeed or fail separately.
+func (s *service) batches(api huma.API) {
+	registerMessage[batchRead](api, "batch-read", "/v1/tenants/{tenant}/batch/read", "Get several values", s.readBatch)
+	registerMessage[batchWrite](api, "batch-write", "/v1/tenants/{tenant}/batch/write", "Put or delete several values, not atomically", s.writeBatch)
+}
+
+func (s *service) readBatch(ctx context.Context, in *MessageInput) (*batchOutput[readResult], error) {
+	out, req := new(batchOutput[readResult]), new(pb.BatchReadRequest)
+	in.RequestID = entry.RequestID(in.RequestID) // All operations share one id.
+	return out, s.serve(ctx, &in.Request, entry.BatchRead.Name, about{tenant: in.Tenant}, func(ctx context.Context) error {
+		if err := in.decode(req, entry.MaxBatchItems); err != nil {
+			return err
+		}
+		req.TenantId = in.Tenant
+		operations, err := batch.Read(ctx, s.gate, req, batch.MaxBytes, 0, nil)
+		if err != nil {
+			return err
+		}
+		out.Body.Results = slices.Repeat([]readResult{{Error: rejection(entry.Explain(batch.ErrFull, ""), in.RequestID)}}, len(req.Keys))
+		room := batch.MaxBytes
+		for i := range operations {
+			o := &operations[i]
+			if found := &o.Read; o.Failure != nil {
+				out.Body.Results[i].Error = rejection(o.Failure, in.RequestID)
+			} else if len(found.Value) <= room {
+				room -= len(found.Value)
+				out.Body.Results[i] = readResult{nil, notNull(found.Value), found.Change.String(), new(found.Expires / int64(time.Millisecond)), entry.TypeName(found.Type)}
+			}
+			o.Release()
+		}
+		return nil
+	})
+}
+
+func (s *service) writeBatch(ctx context.Context, in *MessageInput) (*batchOutput[writeResult], error) {
+	out, req := new(batchOutput[writeResult]), new(pb.BatchWriteRequest)
+	in.RequestID = entry.RequestID(in.RequestID) // All operations share one id.
+	return out, s.serve(ctx, &in.Request, entry.BatchWrite.Name, about{tenant: in.Tenant}, func(ctx context.Context) error {
+		if err := in.decode(req, entry.MaxBatchItems); err != nil {
+			return err
+		}
+		req.TenantId = in.Tenant
+		operations, err := batch.Write(ctx, s.gate, req)
+		out.Body.Results = make([]writeResult, len(operations))
+		for i := range operations {
+			if o := &operations[i]; o.Failure != nil {
+				out.Body.Results[i].Error = rejection(o.Failure, in.RequestID)
+			} else {
+				out.Body.Results[i] = writeResult{nil, o.Write.Change.String(), new(o.Write.Duplicate)}
+			}
+		}
+		return err
+	})
+}

@@ -1,0 +1,75 @@
+package http
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"reflect"
+
+	"github.com/danielgtaylor/huma/v2"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+)
+
+// MessageInput is a request whose body is a gRPC message in JSON.
+type MessageInput struct {
+	TenantInput
+	RawBody []byte `contentType:"application/json"`
+}
+
+// registerMessage adds a route for a MessageInput. The type Body only describes the body for OpenAPI.
+// The body is decoded with protojson, so that all of protojson's spellings are accepted.
+func registerMessage[Body, I, O any](api huma.API, id, path, summary string, handler func(context.Context, *I) (*O, error)) {
+	operation := route(id, http.MethodPost, path, summary, 0)
+	operation.SkipValidateBody = true // Huma would validate the raw body as a string.
+	huma.Register(api, operation, handler)
+	described := api.OpenAPI()
+	described.Paths[path].Post.RequestBody.Content["application/json"].Schema = described.Components.Schemas.Schema(reflect.TypeFor[Body](), true, "")
+}
+
+type message interface {
+	proto.Message
+	GetTenantId() string
+}
+
+// decode decodes the body into m, unless a list has more elements than the argument most.
+func (in *MessageInput) decode(m message, most length) error {
+	// Count the elements before decoding, because empty elements take far more memory once decoded.
+	var lists struct{ Compare, Then, Otherwise, Items, Keys length }
+	if json.Unmarshal(in.RawBody, &lists) != nil {
+		return invalid("the body is not a JSON object with the lists that /openapi.json describes")
+	}
+	if longest := max(lists.Compare, lists.Then, lists.Otherwise, lists.Items, lists.Keys); longest > most {
+		return invalid("a list has %d elements, want at most %d", longest, most)
+	}
+	if err := protojson.Unmarshal(in.RawBody, m); err != nil {
+		return invalid("%.200s; values are in base64", err)
+	}
+	if tenant := m.GetTenantId(); tenant != "" && tenant != in.Tenant {
+		return invalid("tenant_id differs from the tenant in the path")
+	}
+	return nil
+}
+
+// length counts the elements of a JSON list. A repeated field adds to the count, so that a short list cannot hide a long one.
+type length int
+
+func (n *length) UnmarshalJSON(data []byte) error {
+	var list []skipped
+	err := json.Unmarshal(data, &list)
+	*n += length(len(list))
+	return err
+}
+
+// skipped accepts any JSON value, and takes no memory.
+type skipped struct{}
+
+func (*skipped) UnmarshalJSON([]byte) error { return nil }
+
+// notNull returns a value that JSON encodes as "" if the value is empty, and never as null.
+func notNull(value []byte) []byte {
+	if value == nil {
+		return []byte{}
+	}
+	return value
+}
