@@ -138,7 +138,42 @@ func (l closable) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, net.ErrClosed
 	}
-	return conn, nil
+	return &exactConn{Conn: conn}, nil
+}
+
+// exactConn ignores the timer of a read deadline that has been replaced. Package bufconn may deliver such a timeout
+// late, and net/http then cancels all further requests of the connection.
+type exactConn struct {
+	net.Conn
+	mu       sync.Mutex
+	deadline time.Time
+}
+
+func (c *exactConn) SetReadDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.deadline = t
+	return c.Conn.SetReadDeadline(t)
+}
+
+func (c *exactConn) SetDeadline(t time.Time) error {
+	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
+}
+
+func (c *exactConn) Read(p []byte) (int, error) {
+	for {
+		n, err := c.Conn.Read(p)
+		if failed, ok := err.(net.Error); !ok || !failed.Timeout() || !c.rearm() {
+			return n, err
+		}
+	}
+}
+
+// rearm sets the read deadline again, and reports false instead if the deadline has passed.
+func (c *exactConn) rearm() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return (c.deadline.IsZero() || time.Now().Before(c.deadline)) && c.Conn.SetReadDeadline(c.deadline) == nil
 }
 
 // newCluster starts a cluster. It must be called in virtual time.
