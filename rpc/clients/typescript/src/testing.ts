@@ -33,13 +33,17 @@ export interface Cluster extends AsyncDisposable {
   close(): Promise<void>;
 }
 
-/**
- * Starts `coordinator -dev -test`. The cluster ends with this process at the latest.
- *
- * @param program The default is `$PAIRDB_COORDINATOR`, or else `coordinator` from the PATH.
- */
-export async function startCluster(program = process.env.PAIRDB_COORDINATOR || "coordinator"): Promise<Cluster> {
-  const server = spawn(program, ["-dev", "-test"]) as ChildProcessByStdio<Socket, Socket, Socket>;
+export interface ClusterOptions {
+  /** The default is `$PAIRDB_COORDINATOR`, or else `coordinator` from the PATH. */
+  program?: string | undefined;
+  /** Further arguments, such as `["-config", "limits.hcl"]`. */
+  args?: readonly string[] | undefined;
+}
+
+/** Starts `coordinator -dev -test`. The cluster ends with this process at the latest. */
+export async function startCluster(options: ClusterOptions = {}): Promise<Cluster> {
+  const { program = process.env.PAIRDB_COORDINATOR || "coordinator", args = [] } = options;
+  const server = spawn(program, ["-dev", "-test", ...args]) as ChildProcessByStdio<Socket, Socket, Socket>;
   const addresses = await addressesOf(server).catch((cause: Error) => {
     server.kill();
     throw new Error(`cannot start ${program}; set PAIRDB_COORDINATOR or the PATH: ${cause.message}`, { cause });

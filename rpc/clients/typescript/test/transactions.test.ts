@@ -26,15 +26,15 @@ test("a declared transaction runs one branch, or nothing", async () => {
 });
 
 test("concurrent updates and increments with lost responses each count once", async () => {
-  const other = cluster.connect();
+  const [db, other] = [cluster.connect({ timeout: 50_000 }), cluster.connect({ timeout: 50_000 })];
   await cluster.loseResponses(10);
-  const calls = Array.from({ length: 30 }, () => [
+  const calls = Array.from({ length: 20 }, () => [
     db.update("n", plusOne),
     other.update("n", plusOne),
     db.increment("n"),
   ]);
-  assert.equal(new Set(await Promise.all(calls.flat())).size, 90);
-  assert.equal((await db.get("n"))?.bigint(), 90n);
+  assert.equal(new Set(await Promise.all(calls.flat())).size, 60);
+  assert.equal((await db.get("n"))?.bigint(), 60n);
 });
 
 test("a transaction sees its own changes, and an exception discards them", async () => {

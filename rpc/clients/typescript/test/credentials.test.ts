@@ -1,0 +1,73 @@
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import test, { after } from "node:test";
+import type { ClientOptions } from "../src/index.js";
+import { startCluster } from "../src/testing.js";
+
+const dir = mkdtempSync(join(tmpdir(), "pairdb-"));
+after(() => rmSync(dir, { recursive: true }));
+const coordinator = (...args: string[]) =>
+  execFileSync(process.env.PAIRDB_COORDINATOR || "coordinator", args, { encoding: "utf8", stdio: "pipe" });
+const pem = (name: string) => readFileSync(join(dir, `${name}.pem`));
+
+coordinator("certs", "-dev", dir);
+const token = coordinator("token", "-dev", dir, "-tenant", "default");
+const config = `
+server {
+  tls {
+    cert_file      = "${dir}/server.pem"
+    key_file       = "${dir}/server-key.pem"
+    client_ca_file = "${dir}/ca.pem"
+  }
+}
+auth {
+  jwt {
+    key "dev" {
+      algorithm = "EdDSA"
+      file      = "${dir}/token.pem"
+    }
+  }
+}`;
+writeFileSync(join(dir, "secure.hcl"), config);
+const cluster = await startCluster({ args: ["-config", join(dir, "secure.hcl")] });
+after(cluster.close);
+const connect = (options: Partial<ClientOptions>) =>
+  cluster.connect({ ca: pem("ca"), cert: pem("client"), key: pem("client-key"), token, ...options });
+
+test("requests and streams use TLS with a client certificate", async () => {
+  const db = connect({});
+  await db.put("k", "v");
+  using mirror = await db.mirror("k");
+  assert.equal(mirror.get("k")?.text(), "v");
+});
+
+test("nothing is sent to a coordinator that is not trusted", async () => {
+  await assert.rejects(connect({ ca: undefined, timeout: 2000 }).put("k", 1), {
+    outcome: "not_applied",
+    message: /certificate/,
+  });
+});
+
+test("concurrent calls share one new token, even after the function has failed", async () => {
+  const answers = ["expired", new Error("the provider is down"), token];
+  const db = connect({
+    token: async () => (answers[0] instanceof Error ? Promise.reject(answers.shift()) : (answers.shift() as string)),
+  });
+  await Promise.all(Array.from({ length: 5 }, () => db.increment("n")));
+  assert.deepEqual(answers, []);
+});
+
+test("the token function is asked only once more", async () => {
+  let asked = 0;
+  const call = connect({ token: () => `wrong-${++asked}` }).put("k", 1);
+  await assert.rejects(call, { reason: "UNAUTHENTICATED", outcome: "not_applied", attempts: 2 });
+  assert.equal(asked, 2);
+});
+
+test("a missing program is explained", async () => {
+  await assert.rejects(startCluster({ program: join(dir, "absent") }), /PAIRDB_COORDINATOR.*ENOENT/);
+  await assert.rejects(startCluster({ args: ["-unknown"] }), /unknown/);
+});
