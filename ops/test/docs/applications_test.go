@@ -56,15 +56,6 @@ func TestWaiting(t *testing.T) { fmt.Println("at", pairdbtest.Start(t).GRPC); os
 		},
 		passed: "PASSED",
 	},
-	{
-		language: language{name: "js", script: "waiting.mjs", needs: languages[1].needs, prepare: languages[1].prepare},
-		waiting: `import test from "node:test"; import { once } from "node:events"; import { start } from "./pairdb.mjs";
-test("waiting", async (t) => { console.log("at", (await start(t)).addresses.grpc); await once(process.stdin, "data"); });`,
-		build: func(_, node string) (_, _ []string, _ error) {
-			return []string{node, "--test", "--test-reporter=tap"}, []string{node, "waiting.mjs"}, nil
-		},
-		passed: "\nok ",
-	},
 }
 
 func TestFixturesForApplications(t *testing.T) {

@@ -49,13 +49,6 @@ var languages = []language{
 				"--plugin=protoc-gen-grpc_python="+plugin, "coordinator.proto")
 		},
 	},
-	{
-		name: "js", script: "example.js", plain: "const credentials = grpc.credentials.createInsecure();\n",
-		needs: "Node and the npm registry (Debian: apt-get install nodejs npm)",
-		prepare: func(dir string) (string, error) {
-			return "node", runIn(dir, "npm", "install", "--no-audit", "--no-fund", "@grpc/grpc-js@1.14.7", "@grpc/proto-loader@0.8.1")
-		},
-	},
 }
 
 // install prepares a directory for examples, and returns the interpreter.

@@ -91,6 +91,8 @@ export function breakageOf(error: unknown, coordinator: Coordinator): PairDBErro
 
 function neverConnected({ syscall, code = "" }: NodeJS.ErrnoException): boolean {
   return (
-    syscall === "connect" || syscall === "getaddrinfo" || /CONNECT_TIMEOUT|CERT_|_CERT\b|LEAF_SIGNATURE/.test(code)
+    syscall === "connect" ||
+    syscall === "getaddrinfo" ||
+    /CONNECT_TIMEOUT|SSL_WRONG_VERSION|CERT_|_CERT\b|LEAF_SIGNATURE/.test(code)
   );
 }

@@ -16,7 +16,8 @@ const pem = (name: string) => readFileSync(join(dir, `${name}.pem`));
 coordinator("certs", "-dev", dir);
 const token = coordinator("token", "-dev", dir, "-tenant", "default");
 const config = `
-server {
+http {
+  listen = "127.0.0.1:0"
   tls {
     cert_file      = "${dir}/server.pem"
     key_file       = "${dir}/server-key.pem"

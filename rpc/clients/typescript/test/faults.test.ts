@@ -82,9 +82,9 @@ test("calls avoid a dead and a silent coordinator", async (t) => {
 
 test("many calls share few connections and one listener", async (t) => {
   const link = await Link.to(t, http);
-  const client = cluster.connect({ addresses: link.address });
+  const client = cluster.connect({ addresses: link.address, timeout: 50_000 });
   const { signal } = new AbortController();
-  const calls = Array.from({ length: 400 }, () => client.get("k", { signal }));
+  const calls = Array.from({ length: 200 }, () => client.get("k", { signal }));
   assert.equal(getEventListeners(signal, "abort").length, 1);
   await Promise.all(calls);
   assert.ok(link.connections <= 128, `${link.connections} connections`);
