@@ -1,0 +1,98 @@
+"""The PairDB client. `Client` blocks, and `AsyncClient` has the same methods for asyncio.
+
+    with pairdb.Client("127.0.0.1:50080") as db:
+        db.put("greeting", "hello", ttl=60)
+
+Operations retry and fail over until their timeout, and never apply a write twice. Times are seconds or timedeltas.
+"""
+
+from ._client import AsyncClient, Client, Lease, Transaction
+from ._commit import (
+    CommitResult,
+    Comparison,
+    Delete,
+    Get,
+    IfAbsent,
+    IfPresent,
+    IfValue,
+    IfVersion,
+    Increment,
+    Put,
+    Step,
+)
+from ._entry import Duration, Entry
+from ._errors import (
+    ClientClosed,
+    ConditionNotMet,
+    Contention,
+    DeadlineExceeded,
+    Forbidden,
+    IdempotencyKeyConflict,
+    InvalidRequest,
+    LeaseHeld,
+    LeaseLost,
+    ManyError,
+    NotANumber,
+    Outcome,
+    OutcomeUnknown,
+    OutOfBounds,
+    PairDBError,
+    QuotaExceeded,
+    RateLimited,
+    TenantNotFound,
+    Unauthenticated,
+    Unavailable,
+)
+from ._keys import WriteResult
+from ._lease import AsyncLease, LeaseHolder
+from ._session import Consistency
+from ._transact import AsyncTransaction
+from ._watch import Change, Mirror, WatchUpdate
+
+__all__ = [
+    "AsyncClient",
+    "AsyncLease",
+    "AsyncTransaction",
+    "Change",
+    "Client",
+    "ClientClosed",
+    "CommitResult",
+    "Comparison",
+    "ConditionNotMet",
+    "Consistency",
+    "Contention",
+    "DeadlineExceeded",
+    "Delete",
+    "Duration",
+    "Entry",
+    "Forbidden",
+    "Get",
+    "IdempotencyKeyConflict",
+    "IfAbsent",
+    "IfPresent",
+    "IfValue",
+    "IfVersion",
+    "Increment",
+    "InvalidRequest",
+    "Lease",
+    "LeaseHeld",
+    "LeaseHolder",
+    "LeaseLost",
+    "ManyError",
+    "Mirror",
+    "NotANumber",
+    "OutOfBounds",
+    "Outcome",
+    "OutcomeUnknown",
+    "PairDBError",
+    "Put",
+    "QuotaExceeded",
+    "RateLimited",
+    "Step",
+    "TenantNotFound",
+    "Transaction",
+    "Unauthenticated",
+    "Unavailable",
+    "WatchUpdate",
+    "WriteResult",
+]

@@ -1,0 +1,71 @@
+"""The Driver of AsyncClient."""
+
+import asyncio
+import inspect
+import ssl
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
+from time import monotonic
+
+import anyio
+import httpx
+
+from ._driver import IDLE_SECONDS, MAX_REQUESTS, Job, T
+
+
+class _Semaphore:
+    def __init__(self, permits: int) -> None:
+        self._semaphore = anyio.Semaphore(permits)
+
+    async def acquire(self, due: float) -> bool:
+        with anyio.move_on_after(due - monotonic()):
+            await self._semaphore.acquire()
+            return True
+        return False
+
+    def release(self) -> None:
+        self._semaphore.release()
+
+
+class AsyncioDriver:
+    def __init__(self, tls: ssl.SSLContext) -> None:
+        limits = httpx.Limits(max_keepalive_connections=4 * MAX_REQUESTS, keepalive_expiry=IDLE_SECONDS)
+        self._transport = httpx.AsyncHTTPTransport(verify=tls, limits=limits)
+        self._spawned: set[asyncio.Task[None]] = set()
+        self._shielded: set[asyncio.Task[None]] = set()
+
+    async def send(self, request: httpx.Request) -> httpx.Response:
+        return await self._transport.handle_async_request(request)
+
+    def deadline(self, due: float) -> AbstractContextManager[object]:
+        return anyio.fail_after(due - monotonic())
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    def semaphore(self, permits: int) -> _Semaphore:
+        return _Semaphore(permits)
+
+    async def resolve(self, result: T | Awaitable[T]) -> T:
+        return await result if inspect.isawaitable(result) else result
+
+    def spawn(self, job: Job) -> Callable[[], object]:
+        return _start(job, self._spawned).cancel
+
+    async def shield(self, job: Job) -> None:
+        await asyncio.shield(_start(job, self._shielded))
+
+    async def close(self) -> None:
+        for task in self._spawned:
+            task.cancel()
+        try:
+            await asyncio.gather(*self._spawned, *self._shielded, return_exceptions=True)
+        finally:
+            await self._transport.aclose()
+
+
+def _start(job: Job, running: set[asyncio.Task[None]]) -> asyncio.Task[None]:
+    task = asyncio.create_task(job, name="pairdb")
+    running.add(task)
+    task.add_done_callback(running.discard)
+    return task

@@ -1,0 +1,218 @@
+"""The two clients. Each binds the same operations to its driver, with their signatures and docstrings."""
+
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
+from functools import wraps
+from typing import Any, ClassVar, Concatenate, ParamSpec, TypeVar
+
+from . import _batches, _commit, _keys, _lease, _transact, _watch
+from ._addresses import Addresses, File, tls_context
+from ._asyncio_driver import AsyncioDriver
+from ._blocking_driver import BlockingDriver, run
+from ._driver import T
+from ._entry import Duration, Entry
+from ._lease import AsyncLease
+from ._session import Consistency, Session, Token
+from ._transact import AsyncTransaction
+
+P = ParamSpec("P")
+U = TypeVar("U")
+Self = TypeVar("Self", bound="_Base")
+
+
+class _Base:
+    _driver: ClassVar[type[AsyncioDriver | BlockingDriver]]
+
+    def __init__(
+        self,
+        addresses: str | Sequence[str] = "127.0.0.1:50080",
+        *,
+        tenant: str = "default",
+        token: Token | None = None,
+        ca: File | None = None,
+        cert: File | None = None,
+        key: File | None = None,
+        timeout: Duration = 10,
+        consistency: Consistency | None = None,
+    ) -> None:
+        """Create a client. Connections are opened when they are needed.
+
+        Args:
+            addresses: The HTTP addresses of the coordinators, as HOST:PORT or URLs, in a list or separated by commas.
+            tenant: The owner of the keys and leases.
+            token: A bearer token, or a function that returns one. The function is called again when a coordinator
+                rejects the token. AsyncClient also takes a coroutine function.
+            ca: A PEM file with the authorities to trust instead of the system's. `ca` and `cert` imply TLS.
+            cert: A PEM file with the client's certificate.
+            key: A PEM file with the key of `cert`, unless that file includes the key.
+            timeout: The default for the total time of an operation, with all its retries.
+            consistency: The level of plain reads and writes. The default is the coordinator's.
+        """
+        coordinators = Addresses(addresses, secure=ca is not None or cert is not None)
+        driver = self._driver(tls_context(coordinators.secure, ca, cert, key))
+        self._session = Session(driver, coordinators, tenant, token, timeout, consistency)
+
+
+def _method(operation: Callable[Concatenate[Session, P], T]) -> Callable[Concatenate[_Base, P], T]:
+    @wraps(operation)
+    def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return operation(self._session, *args, **kwargs)
+
+    return method
+
+
+def _awaiting(
+    operation: Callable[Concatenate[Session, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[_Base, P], Coroutine[Any, Any, T]]:
+    """Like _method, but a coroutine function, which frameworks and mocks recognise."""
+
+    @wraps(operation)
+    async def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await operation(self._session, *args, **kwargs)
+
+    return method
+
+
+class AsyncClient(_Base):
+    """A client for one asyncio event loop. Use it with `async with`, or call `close`.
+
+    Cancellation propagates, and releases the connection. A cancelled write is in doubt: to learn its outcome,
+    repeat the write with the `idempotency_key` that you gave it.
+    """
+
+    _driver = AsyncioDriver
+
+    get = _awaiting(_keys.get)
+    put = _awaiting(_keys.put)
+    delete = _awaiting(_keys.delete)
+    increment = _awaiting(_commit.increment)
+    update = _awaiting(_transact.update)
+    get_many = _awaiting(_batches.get_many)
+    put_many = _awaiting(_batches.put_many)
+    commit = _awaiting(_commit.commit)
+    transact = _awaiting(_transact.transact)
+    range = _method(_keys.range_)
+    keys = _method(_keys.keys)
+    watch = _method(_watch.watch)
+    mirror = _method(_watch.mirror)
+    lease = _method(_lease.lease)
+    lease_holder = _awaiting(_lease.lease_holder)
+    follow_lease = _method(_lease.follow_lease)
+    close = _awaiting(Session.close)
+
+    async def __aenter__(self: Self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+def _blocking(
+    operation: Callable[Concatenate[Session, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[_Base, P], T]:
+    @wraps(operation)
+    def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return run(operation(self._session, *args, **kwargs))
+
+    return method
+
+
+def _iterating(
+    operation: Callable[Concatenate[Session, P], AsyncGenerator[T, None]],
+) -> Callable[Concatenate[_Base, P], Generator[T, None, None]]:
+    @wraps(operation)
+    def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
+        items = operation(self._session, *args, **kwargs)
+        try:
+            while True:
+                yield run(items.__anext__())
+        except StopAsyncIteration:
+            return
+        finally:
+            run(items.aclose())
+
+    return method
+
+
+def _entering(
+    operation: Callable[Concatenate[Session, P], AbstractAsyncContextManager[T]], convert: Callable[[T], U]
+) -> Callable[Concatenate[_Base, P], AbstractContextManager[U]]:
+    @contextmanager
+    @wraps(operation)
+    def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[U]:
+        manager = operation(self._session, *args, **kwargs)
+        entered = run(manager.__aenter__())
+        try:
+            yield convert(entered)
+        except BaseException as error:
+            run(manager.__aexit__(type(error), error, error.__traceback__))
+            raise
+        run(manager.__aexit__(None, None, None))
+
+    return method
+
+
+class Transaction:
+    """One run of the function of `transact`. Do not use it after the function has returned."""
+
+    def __init__(self, tx: AsyncTransaction) -> None:
+        self._tx, self.put, self.delete = tx, tx.put, tx.delete
+
+    def get(self, key: str) -> Entry | None:
+        """Return the entry of a key, or None. The result includes the changes of this transaction."""
+        return run(self._tx.get(key))
+
+
+class Lease:
+    """A lease that this process holds, and renews in the background. It is safe for threads."""
+
+    def __init__(self, lease: AsyncLease) -> None:
+        self._lease, self.name, self.holder, self.check = lease, lease.name, lease.holder, lease.check
+        self.token = lease.token
+        """The fencing token. Send it with all that the lease protects, and let the receiver reject lower tokens."""
+
+    @property
+    def lost(self) -> bool:
+        """Whether the lease has ended. This reads the clock, so it is right even just after a pause of the process."""
+        return self._lease.lost
+
+    def wait_lost(self, timeout: Duration | None = None) -> bool:
+        """Wait until the lease has ended, or at most for `timeout`, and return `lost`."""
+        return run(self._lease.wait_lost(timeout))
+
+
+class Client(_Base):
+    """A blocking client, safe for threads. Use it with `with`, or call `close`."""
+
+    _driver = BlockingDriver
+
+    get = _blocking(_keys.get)
+    put = _blocking(_keys.put)
+    delete = _blocking(_keys.delete)
+    increment = _blocking(_commit.increment)
+    update = _blocking(_transact.update)
+    get_many = _blocking(_batches.get_many)
+    put_many = _blocking(_batches.put_many)
+    commit = _blocking(_commit.commit)
+    range = _iterating(_keys.range_)
+    keys = _iterating(_keys.keys)
+    watch = _iterating(_watch.watch)
+    mirror = _entering(_watch.mirror, lambda mirror: mirror)
+    lease = _entering(_lease.lease, Lease)
+    lease_holder = _blocking(_lease.lease_holder)
+    follow_lease = _iterating(_lease.follow_lease)
+    close = _blocking(Session.close)
+
+    def transact(self, function: Callable[[Transaction], T], *, timeout: Duration | None = None) -> T:
+        async def call(tx: AsyncTransaction) -> T:
+            return await self._session.driver.resolve(function(Transaction(tx)))
+
+        return run(_transact.transact(self._session, call, timeout=timeout))
+
+    transact.__doc__ = _transact.transact.__doc__
+
+    def __enter__(self: Self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

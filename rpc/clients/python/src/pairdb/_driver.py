@@ -1,0 +1,51 @@
+"""What the logic of this package needs from the outside world.
+
+The logic is written once, as coroutines that await nothing but a Driver. The driver for asyncio suspends them.
+The blocking driver blocks instead, so that a coroutine runs to its end in one step, without an event loop.
+"""
+
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractContextManager
+from typing import Protocol, TypeVar
+
+import httpx
+
+T = TypeVar("T")
+Job = Coroutine[object, None, None]
+
+MAX_REQUESTS = 32
+"""How many requests a client has in flight. Watches and leases do not count, so that load cannot delay a renewal."""
+
+IDLE_SECONDS = 30
+"""How long an unused connection stays open."""
+
+
+class Semaphore(Protocol):
+    async def acquire(self, due: float) -> bool:
+        """Take a permit, or return False at the time due. All such times are those of time.monotonic."""
+
+    def release(self) -> None: ...
+
+
+class Driver(Protocol):
+    async def send(self, request: httpx.Request) -> httpx.Response:
+        """Return the response as soon as its headers have arrived. The caller must close the response."""
+
+    def deadline(self, due: float) -> AbstractContextManager[object]:
+        """Make the network operations of a block raise TimeoutError or httpx.TimeoutException at the time due."""
+
+    async def sleep(self, seconds: float) -> None: ...
+
+    def semaphore(self, permits: int) -> Semaphore: ...
+
+    async def resolve(self, result: T | Awaitable[T]) -> T:
+        """Return the result of a function of the application, which may be a coroutine function under asyncio."""
+
+    def spawn(self, job: Job) -> Callable[[], object]:
+        """Run a job in the background, and return the function that cancels the job."""
+
+    async def shield(self, job: Job) -> None:
+        """Run a job to its end, even if the caller is cancelled."""
+
+    async def close(self) -> None:
+        """Cancel the background jobs, and close all connections."""

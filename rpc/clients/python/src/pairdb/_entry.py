@@ -1,0 +1,93 @@
+"""Values and times, and their forms in the HTTP API."""
+
+import json
+import math
+import uuid
+from base64 import b64decode, b64encode
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+from ._errors import InvalidRequest
+
+Duration = float | timedelta
+"""A number of seconds, or a timedelta."""
+
+_EPOCH = datetime.fromtimestamp(0, timezone.utc)
+_LAST_MS = 253_402_300_799_999  # A datetime ends with the year 9999.
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Entry:
+    """A key with its value."""
+
+    key: str
+    _value: bytes | None
+    version: str = ""
+    """The version, for `if_version`. It is empty in a range, and for a change that a transaction itself has made."""
+    expires_at: datetime | None = None
+    """When the value expires. None means never, except in a range, which does not report the time."""
+    type: str = "string"
+    """Either "string", or a collection of the Redis protocol, shown as JSON: "hash", "set", "zset" or "list"."""
+
+    @property
+    def value(self) -> bytes:
+        """The value. Raises LookupError in a watch without values, or if the response of a commit was full."""
+        if self._value is None:
+            raise LookupError(f"the response did not include the value of {self.key!r}: get the key")
+        return self._value
+
+    @property
+    def text(self) -> str:
+        """The value, decoded as UTF-8."""
+        return self.value.decode()
+
+    def json(self) -> Any:
+        """Return the value, parsed as JSON. Integers of any size stay exact."""
+        return json.loads(self.value)
+
+    def __repr__(self) -> str:
+        return f"Entry({self.key!r}, {self._value!r:.80}, version={self.version!r})"
+
+
+def decode_entry(key: str, body: Mapping[str, Any], has_value: bool = True) -> Entry:
+    value = b64decode(body.get("value") or "") if has_value and not body.get("value_omitted") else None
+    return Entry(key, value, body.get("version", ""), expiry(body.get("expires_at_ms")), body.get("type") or "string")
+
+
+def expiry(unix_ms: int | str | None) -> datetime | None:
+    ms = int(unix_ms or 0)
+    return _EPOCH + timedelta(milliseconds=min(ms, _LAST_MS)) if ms else None
+
+
+def encode(value: object) -> bytes:
+    """Return bytes as they are, a string as UTF-8, and anything else as JSON."""
+    if isinstance(value, bytes | bytearray | memoryview):
+        return bytes(value)
+    if isinstance(value, str):
+        return value.encode()
+    return json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode()
+
+
+def base64(value: object) -> str:
+    return b64encode(encode(value)).decode()
+
+
+def seconds(name: str, duration: Duration) -> float:
+    """Return a positive duration in seconds. The API would take 0 for "never" or for its default."""
+    number = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if not 0 < number < math.inf:
+        raise InvalidRequest(f"{name} is {duration!r}, want a positive, finite time", "not_applied")
+    return number
+
+
+def whole_seconds(ttl: Duration | None) -> int:
+    return 0 if ttl is None else math.ceil(seconds("ttl", ttl))
+
+
+def name_or_random(what: str, name: str | None) -> str:
+    """Return an idempotency key or a holder. An empty one would silently make retries unsafe."""
+    if name == "":
+        raise InvalidRequest(f"{what} is empty, want a name or None", "not_applied")
+    return name or uuid.uuid4().hex

@@ -1,0 +1,185 @@
+"""The exceptions. Each reason that an application may want to handle has a class."""
+
+from collections.abc import Mapping
+from typing import Any, ClassVar, Literal
+
+Outcome = Literal["not_applied", "in_doubt"]
+
+
+class PairDBError(Exception):
+    """The failure of an operation, after all its attempts."""
+
+    reason: str = "UNKNOWN"
+    """The coordinator's reason, such as "QUOTA_EXCEEDED". Base decisions on the reason, not on the text."""
+    outcome: Outcome | None = None
+    """Whether a write is certainly "not_applied", or "in_doubt": it may take effect, at most once. None for a read."""
+    attempts: int = 0
+    """How many requests were tried."""
+    retry_after: float = 0
+    """How many seconds the coordinator asks clients to wait."""
+    request_id: str | None = None
+    """The id of the request in the coordinator's log."""
+    step: int | None = None
+    """The index of the step that ended a transaction."""
+    duplicate: bool = False
+    """Whether the error is the stored response of an earlier request with the same idempotency key."""
+    temporary: ClassVar[bool] = False
+    """Whether the same request may succeed later."""
+
+    def __init__(self, message: str, outcome: Outcome | None = None) -> None:
+        super().__init__(message)
+        self.outcome = outcome
+
+    def __str__(self) -> str:
+        details = [self.reason, self.outcome, f"after {self.attempts} attempts" if self.attempts > 1 else None]
+        return f"{self.args[0]} ({', '.join(filter(None, details))})"
+
+
+class InvalidRequest(PairDBError, ValueError):
+    """An argument is wrong. The text says which, and what is allowed."""
+
+    reason = "INVALID_REQUEST"
+
+
+class ConditionNotMet(PairDBError):
+    """The key is not as the condition requires."""
+
+    reason = "CONDITION_NOT_MET"
+    version: str | None = None
+    """The current version of the key, if the key has a value."""
+
+
+class OutOfBounds(PairDBError):
+    """The result of an increment would be outside its bounds, or need more than 64 bits."""
+
+    reason = "OUT_OF_BOUNDS"
+
+
+class NotANumber(PairDBError):
+    """The value to increment is not a decimal number."""
+
+    reason = "NOT_A_NUMBER"
+
+
+class IdempotencyKeyConflict(PairDBError):
+    """The idempotency key was used for a different request."""
+
+    reason = "IDEMPOTENCY_KEY_CONFLICT"
+
+
+class OutcomeUnknown(PairDBError):
+    """A conditional write has taken effect once or not at all, and no retry can tell which. Read the key."""
+
+    reason = "OUTCOME_UNKNOWN"
+
+
+class LeaseHeld(PairDBError):
+    """Another holder has the lease."""
+
+    reason = "LEASE_HELD"
+    holder: str | None = None
+
+
+class LeaseLost(PairDBError):
+    """The lease ended before its release, so another holder may have it."""
+
+    reason = "LEASE_LOST"
+
+
+class Unauthenticated(PairDBError):
+    """The token is missing, expired or not signed by a known key, or the token function failed."""
+
+    reason = "UNAUTHENTICATED"
+
+
+class Forbidden(PairDBError):
+    """The token does not allow this tenant or this operation."""
+
+    reason = "FORBIDDEN"
+
+
+class TenantNotFound(PairDBError):
+    """The tenant does not exist."""
+
+    reason = "TENANT_NOT_FOUND"
+
+
+class QuotaExceeded(PairDBError):
+    """The tenant stores as much as it may. Reads and deletes still work."""
+
+    reason = "QUOTA_EXCEEDED"
+
+
+class RateLimited(PairDBError):
+    """The tenant has reached a rate limit, or the coordinator is "OVERLOADED"."""
+
+    reason, temporary = "RATE_LIMIT_EXCEEDED", True
+
+
+class Contention(PairDBError):
+    """Others kept changing the keys."""
+
+    reason, temporary = "CONTENTION", True
+
+
+class Unavailable(PairDBError):
+    """No coordinator was reached, or the coordinator lacks a quorum or a store. The reason tells which."""
+
+    reason, temporary = "UNAVAILABLE", True
+
+
+class DeadlineExceeded(PairDBError, TimeoutError):
+    """The timeout has passed."""
+
+    reason, temporary = "DEADLINE_EXCEEDED", True
+
+
+class ClientClosed(PairDBError):
+    """The client was closed."""
+
+    reason = "CLIENT_CLOSED"
+
+
+class ManyError(PairDBError):
+    """Some keys of `get_many` or `put_many` failed. The outcome is "not_applied" only if no key changes."""
+
+    failed: Mapping[str, PairDBError]
+    """The error of each key that failed, with its own outcome."""
+    results: Mapping[str, Any]
+    """What the call would have returned for the other keys."""
+
+
+_CLASSES: dict[str, type[PairDBError]] = {
+    **{kind.reason: kind for kind in PairDBError.__subclasses__() if "reason" in vars(kind)},
+    "OVERLOADED": RateLimited,
+    **dict.fromkeys(["SHUTTING_DOWN", "STARTING", "QUORUM_NOT_REACHED"], Unavailable),
+    **dict.fromkeys(["METADATA_UNAVAILABLE", "IDEMPOTENCY_UNAVAILABLE"], Unavailable),
+}
+
+
+def error_for(reason: str, message: str) -> PairDBError:
+    """Return an exception of the class that belongs to the reason."""
+    error = _CLASSES.get(reason, PairDBError)(message)
+    error.reason = reason
+    return error
+
+
+def decode_error(body: Mapping[str, Any], version: str | None = None) -> PairDBError:
+    """Return the exception for an error body of the HTTP API."""
+    error = error_for(body["reason"], body["message"])
+    error.outcome, error.request_id, error.step = body.get("outcome"), body.get("request_id"), body.get("step")
+    error.retry_after, error.duplicate = body.get("retry_after_ms", 0) / 1000, body.get("is_duplicate", False)
+    if isinstance(error, ConditionNotMet):
+        error.version = version
+    if isinstance(error, LeaseHeld):
+        error.holder = body.get("holder")
+    return error
+
+
+def final_outcome(last: PairDBError, doubt: bool) -> Outcome:
+    """Return the outcome of a write from its last error, and from whether any attempt was in doubt.
+
+    A rejection by the key's value is stored under the idempotency key, and so holds for all attempts.
+    """
+    stored = isinstance(last, ConditionNotMet | OutOfBounds | NotANumber) and last.outcome == "not_applied"
+    return "in_doubt" if doubt and not stored else "not_applied"

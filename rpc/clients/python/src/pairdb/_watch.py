@@ -1,0 +1,157 @@
+"""Watches, and the map that follows a prefix."""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, ItemsView, Iterator, Mapping, ValuesView
+from contextlib import aclosing, asynccontextmanager
+from dataclasses import dataclass
+from time import monotonic
+from typing import Any
+
+from ._entry import Duration, Entry, decode_entry
+from ._errors import DeadlineExceeded, PairDBError
+from ._keys import read
+from ._session import Request, Session, backoff, log
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """The newest state of a key."""
+
+    key: str
+    entry: Entry | None
+    """The entry, or None if the key was deleted or has expired."""
+    expired: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class WatchUpdate:
+    """One batch of changes. An update without changes arrives at least every 15 s."""
+
+    changes: list[Change]
+    reset: bool
+    """Whether a listing of all existing keys begins with this update: at the start, or if changes were missed."""
+    resync: bool
+    """Whether the listing continues. Once it has ended, the keys that were not listed no longer exist."""
+    token: str | None
+    """Continues a watch after this update, at any coordinator. There is no token during a listing."""
+
+
+async def watch(
+    session: Session, prefix: str = "", *, values: bool = True, from_now: bool = False, token: str | None = None
+) -> AsyncGenerator[WatchUpdate, None]:
+    """Iterate over the changes of the keys with a prefix, beginning with all existing keys.
+
+    `from_now` leaves out the existing keys, and `token` continues after an earlier update. The watch begins with
+    the iteration. Each change arrives at least once, but intermediate states of a key may be skipped.
+
+    A broken or silent connection is replaced without missing a change. The watch fails only if the first update
+    does not arrive within the client's timeout, or after a permanent error such as TenantNotFound.
+    """
+
+    def request() -> Request:
+        query = {"prefix": prefix, "include_values": values, "from_now": from_now}
+        return Request("GET", "watch", query, {"Accept": "text/event-stream", "Last-Event-ID": token or None})
+
+    resync = False
+    async with aclosing(session.events(request)) as events:
+        async for event, first in events:
+            body: Any = event.json() if event.data else {"changes": [], "resync": False}
+            reset = (first and not token and not from_now) or (body["resync"] and (first or not resync))
+            resync, from_now = body["resync"], False
+            token = None if resync else event.id  # An interrupted listing begins again.
+            changes = [await _change(session, change, values) for change in body["changes"]]
+            yield WatchUpdate(changes, reset, resync, token)
+
+
+async def _change(session: Session, body: Mapping[str, Any], values: bool) -> Change:
+    key = body["key"]
+    if body["deleted"]:
+        return Change(key, None, body["expired"])
+    while values and body["value_omitted"]:  # The value is too large for an event.
+        try:
+            return Change(key, await read(session, key, "quorum", session.due()))
+        except PairDBError as error:
+            if not error.temporary:
+                raise
+            await session.driver.sleep(max(error.retry_after, backoff(1, 0.2)))
+    return Change(key, decode_entry(key, body, values))
+
+
+class Mirror(Mapping[str, Entry]):
+    """A read-only map of the keys with a prefix, which follows their changes. Reading is safe from any thread.
+
+    While no coordinator is reachable, the map keeps its last state, and `age` grows.
+    """
+
+    def __init__(self) -> None:
+        self._entries: dict[str, Entry] = {}
+        self._heard = monotonic()
+        self.error: PairDBError | None = None
+        """Why the watch has failed, until it works again. The mirror keeps trying."""
+
+    @property
+    def age(self) -> float:
+        """The seconds since the last update or heartbeat: at most about 15 while the watch works."""
+        return monotonic() - self._heard
+
+    def __getitem__(self, key: str) -> Entry:
+        return self._entries[key]
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    # Iteration uses copies, because the watch may change the map meanwhile.
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._entries.copy())
+
+    def items(self) -> ItemsView[str, Entry]:
+        return self._entries.copy().items()
+
+    def values(self) -> ValuesView[Entry]:
+        return self._entries.copy().values()
+
+    async def _follow(self, updates: AsyncGenerator[WatchUpdate, None], complete: Callable[[], None]) -> None:
+        """Apply the updates, and report whenever the map is complete. A listing fills a new map out of sight."""
+        entries = self._entries
+        async with aclosing(updates):
+            async for update in updates:
+                if update.reset:
+                    entries = {}
+                for change in update.changes:
+                    if change.entry is None:
+                        entries.pop(change.key, None)
+                    else:
+                        entries[change.key] = change.entry
+                if not update.resync:
+                    self._entries, self._heard, self.error = entries, monotonic(), None
+                    complete()
+
+
+@asynccontextmanager
+async def mirror(session: Session, prefix: str = "", *, timeout: Duration | None = None) -> AsyncIterator[Mirror]:
+    """Keep all keys with a prefix in memory, up to date, until the block ends.
+
+    The block begins when the existing keys have arrived, which must happen within `timeout`.
+    """
+    mirrored, settled = Mirror(), session.driver.semaphore(0)
+
+    async def follow() -> None:
+        while True:
+            try:
+                await mirrored._follow(watch(session, prefix), settled.release)
+            except PairDBError as error:
+                log.warning("the mirror of %r has failed: %s", prefix, error)
+                mirrored.error = error
+                settled.release()
+            await session.driver.sleep(backoff(1, 1))
+
+    due = session.due(timeout)
+    stop = session.driver.spawn(follow())
+    try:
+        if not await settled.acquire(due):
+            raise DeadlineExceeded(f"the keys with the prefix {prefix!r} did not arrive in time")
+        if error := mirrored.error:
+            raise error
+        yield mirrored
+    finally:
+        stop()

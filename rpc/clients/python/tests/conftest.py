@@ -1,0 +1,139 @@
+"""Runs each test with both clients, and offers a network that fails."""
+
+import inspect
+import socket
+import socketserver
+import threading
+import time
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, suppress
+from functools import partial
+from typing import Any, cast
+
+import pytest
+from anyio.from_thread import BlockingPortal, start_blocking_portal
+
+from pairdb import AsyncClient, AsyncLease, Client
+from pairdb.testing import Cluster
+
+Connect = Callable[..., Client]
+Handler = Callable[[socket.socket], object]
+Serve = Callable[[Handler], str]
+
+
+class Bridge:
+    """Gives an object for asyncio the interface of its blocking twin. The event loop runs in another thread."""
+
+    def __init__(self, target: object, portal: BlockingPortal) -> None:
+        self._target, self._portal = target, portal
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self._target, name)
+        return partial(self._call, found) if callable(found) else found
+
+    def _call(self, method: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        if inspect.iscoroutinefunction(method):
+            return self._portal.call(partial(method, *args, **kwargs))
+        result = method(*args, **kwargs)
+        if isinstance(result, AbstractAsyncContextManager):
+            return self._enter(result)
+        return self._iterate(result) if inspect.isasyncgen(result) else result
+
+    @contextmanager
+    def _enter(self, manager: AbstractAsyncContextManager[object]) -> Iterator[object]:
+        with self._portal.wrap_async_context_manager(manager) as entered:
+            yield Bridge(entered, self._portal) if isinstance(entered, AsyncLease) else entered
+
+    def _iterate(self, items: AsyncGenerator[object, None]) -> Iterator[object]:
+        try:
+            while (item := self._portal.call(anext, items, ...)) is not ...:
+                yield item
+        finally:
+            self._portal.call(items.aclose)
+
+
+@pytest.fixture(params=["blocking", "asyncio"])
+def connect(request: pytest.FixtureRequest, pairdb_cluster: Cluster) -> Iterator[Connect]:
+    with ExitStack() as stack:
+        portal = stack.enter_context(start_blocking_portal()) if request.param == "asyncio" else None
+
+        def connect(addresses: object = pairdb_cluster.addresses["http"], **options: Any) -> Client:
+            to = cast(str, addresses)
+            client = cast(Client, Bridge(AsyncClient(to, **options), portal)) if portal else Client(to, **options)
+            stack.callback(client.close)
+            return client
+
+        yield connect
+
+
+@pytest.fixture
+def db(connect: Connect) -> Client:
+    return connect()
+
+
+@pytest.fixture
+def serve() -> Iterator[Serve]:
+    """Starts TCP servers that pass each connection to a function, and returns their addresses."""
+    with ExitStack() as stack:
+
+        def serve(handler: Handler) -> str:
+            class Connection(socketserver.BaseRequestHandler):
+                def handle(self) -> None:
+                    with suppress(OSError):
+                        handler(self.request)
+
+            server = stack.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), Connection))
+            server.daemon_threads = True
+            threading.Thread(target=server.serve_forever, args=[0.005]).start()
+            stack.callback(server.shutdown)
+            return f"127.0.0.1:{server.server_address[1]}"
+
+        yield serve
+
+
+def silent(connection: socket.socket) -> None:
+    while connection.recv(65536):
+        pass
+
+
+class Relay:
+    """Forwards connections to the coordinator, through functions that a test can replace."""
+
+    def __init__(self, cluster: Cluster, serve: Serve) -> None:
+        self.requests: Callable[[bytes], bytes] = lambda data: data
+        self.responses: Callable[[bytes], bytes] = lambda data: data
+        self.connections: set[socket.socket] = set()
+        self._port = int(cluster.addresses["http"].rpartition(":")[2])
+        self.address = serve(self._forward)
+
+    def cut(self) -> None:
+        for connection in self.connections.copy():
+            with suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+
+    def _forward(self, client: socket.socket) -> None:
+        def pump(source: socket.socket, sink: socket.socket, direction: str) -> None:
+            with suppress(OSError):
+                while data := source.recv(65536):
+                    sink.sendall(getattr(self, direction)(data))
+            self.connections.discard(client)
+            with suppress(OSError):
+                sink.shutdown(socket.SHUT_RDWR)
+
+        self.connections.add(client)
+        with socket.create_connection(("127.0.0.1", self._port)) as server:
+            threading.Thread(target=pump, args=[server, client, "responses"], daemon=True).start()
+            pump(client, server, "requests")
+
+
+@pytest.fixture
+def relay(pairdb_cluster: Cluster, serve: Serve) -> Relay:
+    return Relay(pairdb_cluster, serve)
+
+
+def eventually(condition: Callable[[], object]) -> None:
+    for _ in range(2000):
+        if condition():
+            return
+        time.sleep(0.005)
+    pytest.fail("the condition never held")

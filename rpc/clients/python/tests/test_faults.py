@@ -1,0 +1,106 @@
+import os
+import socket
+import time
+
+import pytest
+from conftest import Connect, Relay, Serve, silent
+
+import pairdb
+from pairdb import Client
+from pairdb.testing import Cluster
+
+DEAD = "127.0.0.1:1"
+
+
+def test_lost_responses(db: Client, pairdb_cluster: Cluster) -> None:
+    pairdb_cluster.stop_node("storage-1")
+    pairdb_cluster.lose_responses(2)
+    assert db.increment("n") == 1
+    pairdb_cluster.lose_responses(1)
+    assert db.update("n", lambda e: e and e.json() + 1) == 2
+    pairdb_cluster.lose_responses(1)
+    db.put("k", "v", if_absent=True)
+    pairdb_cluster.lose_responses(1)
+    assert db.put_many({"a": 1, "b": 2}).keys() == {"a", "b"}
+
+
+def test_doubt_outlasts_later_rejections(connect: Connect, relay: Relay) -> None:
+    def lose(_: bytes) -> bytes:
+        relay.responses, relay.requests = bytes, lambda data: data.replace(b"/default/", b"/unknown/")
+        raise OSError
+
+    relay.responses = lose
+    with pytest.raises(pairdb.TenantNotFound) as raised:
+        connect(relay.address).put("k", "v")
+    assert (raised.value.outcome, raised.value.attempts) == ("in_doubt", 2)
+
+
+def test_failover(connect: Connect, serve: Serve, pairdb_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("random.choice", lambda usable: usable[0])
+    connections: list[socket.socket] = []
+
+    def count(connection: socket.socket) -> None:
+        connections.append(connection)
+        silent(connection)
+
+    db = connect([DEAD, serve(count), pairdb_cluster.addresses["http"]], timeout=3)
+    assert [db.increment("n") for _ in range(3)] == [1, 2, 3]
+    assert len(connections) == 1
+
+
+def test_never_connected(connect: Connect) -> None:
+    with pytest.raises(pairdb.Unavailable) as raised:
+        connect(DEAD).put("k", "v", timeout=0.2)
+    assert raised.value.outcome == "not_applied"
+
+
+def test_deadline_is_total(connect: Connect, serve: Serve) -> None:
+    def trickle(connection: socket.socket) -> None:
+        connection.sendall(b"HTTP/1.1 200 OK\r\nSlow: ")
+        while True:
+            connection.sendall(b"x")
+            time.sleep(0.01)
+
+    with pytest.raises(pairdb.DeadlineExceeded) as raised:
+        connect(serve(trickle)).put("k", "v", timeout=0.2)
+    assert raised.value.outcome == "in_doubt"
+
+
+@pytest.mark.parametrize(
+    ("status", "reason"), [(502, "UNAVAILABLE"), (307, "UNEXPECTED_RESPONSE"), (200, "UNEXPECTED_RESPONSE")]
+)
+def test_foreign_response(connect: Connect, serve: Serve, status: int, reason: str) -> None:
+    def page(connection: socket.socket) -> None:
+        connection.recv(65536)
+        connection.sendall(b"HTTP/1.1 %d X\r\nLocation: /\r\nConnection: close\r\nContent-Length: 1\r\n\r\n?" % status)
+        silent(connection)
+
+    with pytest.raises(pairdb.PairDBError) as raised:
+        connect(serve(page)).delete("k", timeout=0.3)
+    assert (raised.value.reason, raised.value.outcome) == (reason, "in_doubt")
+
+
+def test_closed(db: Client) -> None:
+    db.close()
+    with pytest.raises(pairdb.ClientClosed):
+        db.get("k")
+
+
+@pytest.mark.filterwarnings("ignore")  # Python warns of a fork with threads, and of the child's inherited socket.
+def test_fork_opens_new_connections(relay: Relay) -> None:
+    with Client(relay.address) as db:
+        db.put("k", "v")
+        accepted: set[socket.socket] = set()
+
+        def note(data: bytes) -> bytes:
+            accepted.update(relay.connections)
+            return data
+
+        relay.requests = note
+        if (child := os.fork()) == 0:
+            try:
+                db.delete("k")
+            finally:
+                os._exit(0)
+        os.waitpid(child, 0)
+        assert (db.get("k"), len(accepted)) == (None, 2)

@@ -1,0 +1,160 @@
+import pickle
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
+
+import pytest
+
+import pairdb
+from pairdb import Client, Entry, Get, IfAbsent, IfValue, Increment, Put
+from pairdb.testing import Cluster
+
+AWKWARD = ["a/b", "50%", "a?b", ".", "..", "a//b", "a/../b", "a b+c&d=e#f", "%2F", "ключ\n"]
+
+
+def found(entry: Entry | None) -> Entry:
+    assert entry is not None
+    return entry
+
+
+def test_awkward_keys(db: Client) -> None:
+    for key in AWKWARD:
+        db.put(key, key)
+        with db.lease(key) as lease:
+            assert (holder := db.lease_holder(key))
+            assert holder.token == lease.token
+    assert [(e.key, e.text) for e in db.range()] == [(key, key) for key in sorted(AWKWARD)]
+    assert {key: e.text for key, e in db.get_many(AWKWARD).items()} == {key: key for key in AWKWARD}
+    for key in AWKWARD:
+        assert found(db.get(key)).text == key
+        db.delete(key)
+        assert db.get(key) is None
+
+
+@pytest.mark.parametrize(("value", "stored"), [(b"", b""), (b"\xff", b"\xff"), ("é", "é".encode()), ([1], b"[1]")])
+def test_values(db: Client, value: object, stored: bytes) -> None:
+    written = db.put("k", value)
+    assert db.get("k") == Entry("k", stored, written.version)
+
+
+def test_64_bits(db: Client) -> None:
+    top, bottom = 2**63 - 1, -(2**63)
+    assert db.increment("top", initial=top - 1) == found(db.get("top")).json() == top
+    assert db.increment("bottom", bottom) == bottom
+    with pytest.raises(pairdb.OutOfBounds):
+        db.increment("top")
+    with pytest.raises(pairdb.OutOfBounds):
+        db.increment("zero", -1, min=0)
+    with pytest.raises(pairdb.InvalidRequest):
+        db.increment("k", top + 1)
+
+
+def test_conditions(db: Client) -> None:
+    first = db.put("k", "1", if_absent=True)
+    second = db.put("k", "2", if_version=first.version)
+    with pytest.raises(pairdb.ConditionNotMet) as raised:
+        db.delete("k", if_version=first.version)
+    error = pickle.loads(pickle.dumps(raised.value))
+    assert (error.reason, error.outcome, error.version) == ("CONDITION_NOT_MET", "not_applied", second.version)
+    with pytest.raises(pairdb.ConditionNotMet):
+        db.put("absent", "", if_present=True)
+
+
+def test_bad_arguments_have_no_effect(db: Client) -> None:
+    calls: list[Callable[[], object]] = [
+        lambda: db.put("", "v"),
+        lambda: db.put("\ud800", "v"),
+        lambda: db.put("k", "v", ttl=0),
+        lambda: db.put("k", "v", if_version=""),
+        lambda: db.put("k", "v", idempotency_key=""),
+        lambda: db.put("k", "v", idempotency_key="a\nb"),
+        lambda: db.increment("k", ttl=-1),
+    ]
+    for call in calls:
+        with pytest.raises(pairdb.InvalidRequest) as raised:
+            call()
+        assert raised.value.outcome == "not_applied"
+    assert list(db.keys()) == []
+
+
+def test_expiry(db: Client, pairdb_cluster: Cluster) -> None:
+    at = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(minutes=1)
+    db.put("at", "1", expires_at=at)
+    db.put("at", "2", keep_ttl=True)
+    assert db.update("at", lambda old: found(old).json() + 1) == 3
+    assert found(db.get("at")).expires_at == at
+    db.put("ttl", "", ttl=timedelta(minutes=1))
+    db.put_many({"many": ""}, ttl=60)
+    pairdb_cluster.advance(61)
+    assert db.get_many(["at", "ttl", "many"]) == {}
+
+
+def test_idempotency_key(db: Client) -> None:
+    assert [db.put("k", "v", idempotency_key="é").duplicate for _ in range(2)] == [False, True]
+    assert [db.increment("n", idempotency_key="i") for _ in range(2)] == [1, 1]
+    with pytest.raises(pairdb.IdempotencyKeyConflict):
+        db.put("k", "other", idempotency_key="é")
+
+
+def test_batches_and_pages(db: Client) -> None:
+    values = {f"k/{i:04}": i for i in range(1100)}
+    assert db.put_many(values, timeout=60).keys() == values.keys()
+    assert {key: e.json() for key, e in db.get_many([*values, "absent"]).items()} == values
+    assert {e.key: e.json() for e in db.range("k/")} == values
+    assert list(db.keys(limit=1001)) == list(values)[:1001]
+    assert list(db.keys(start="k/0001", end="k/0009", reverse=True, limit=2)) == ["k/0008", "k/0007"]
+    assert (list(db.keys(limit=0)), db.put_many({}), db.get_many([])) == ([], {}, {})
+
+
+def test_large_values(db: Client) -> None:
+    values = {key: key.encode() * (4 << 20) for key in "abc"}
+    db.put_many(values, timeout=60)
+    assert {key: e.value for key, e in db.get_many(values, timeout=60).items()} == values
+    with db.mirror("a", timeout=60) as mirror:
+        assert mirror["a"].value == values["a"]
+
+
+def test_partial_batch(db: Client) -> None:
+    with pytest.raises(pairdb.ManyError) as raised:
+        db.put_many({"good": 1, "bad\0": 2})
+    error = raised.value
+    assert (error.outcome, list(error.results), error.failed["bad\0"].outcome) == ("in_doubt", ["good"], "not_applied")
+
+
+def test_commit(db: Client) -> None:
+    done = db.commit(compare=[IfAbsent("k")], then=[Put("k", "v"), Increment("n", 5), Get("absent")])
+    assert (done.matched, [e and e.text for e in done.results]) == (True, [None, "5", None])
+    done = db.commit(compare=[IfValue("k", "other")], otherwise=[Get("k")])
+    assert (done.matched, done.results) == (False, [db.get("k")])
+    with pytest.raises(pairdb.NotANumber) as raised:
+        db.commit(then=[Put("x", ""), Increment("k")])
+    assert (raised.value.step, raised.value.outcome, db.get("x")) == (1, "not_applied", None)
+
+
+def test_concurrent_updates(db: Client) -> None:
+    with ThreadPoolExecutor(40) as pool:
+        counts = pool.map(lambda _: db.update("n", lambda e: e.json() + 1 if e else 1, timeout=60), range(80))
+        assert sorted(counts) == list(range(1, 81))
+
+
+def test_transact_hides_inconsistent_reads(pairdb_client: Client) -> None:
+    db = pairdb_client
+    db.commit(then=[Put("a", 1), Put("b", 1)])
+
+    def move(tx: pairdb.Transaction) -> int:
+        a: int = found(tx.get("a")).json()
+        if a == 1:
+            db.commit(then=[Put("a", 2), Put("b", 2)])
+        assert found(tx.get("b")).json() == a
+        tx.delete("a")
+        assert tx.get("a") is None
+        return a
+
+    def fail(tx: pairdb.Transaction) -> None:
+        tx.put("c", "")
+        raise KeyError
+
+    assert db.transact(move) == 2
+    with pytest.raises(KeyError):
+        db.transact(fail)
+    assert list(db.keys()) == ["b"]

@@ -1,0 +1,53 @@
+import inspect
+import re
+import subprocess
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from pairdb import AsyncClient, Client, Entry, Lease, Mirror
+from pairdb.testing import Cluster
+
+README = (Path(__file__).parent.parent / "README.md").read_text()
+BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README)
+
+
+@pytest.mark.parametrize("code", BLOCKS, ids=["tour", "asyncio", "service", "tests"])
+def test_readme(code: str, pairdb_cluster: Cluster, pairdb_client: Client, capsys: pytest.CaptureFixture[str]) -> None:
+    """Each block prints what the comments of its print calls say."""
+    assert len(code.splitlines()) <= 25
+    if code.startswith("def test_"):
+        code += "test_faults(cluster, client)"
+    names = {"cluster": pairdb_cluster, "client": pairdb_client}
+    exec(code.replace("127.0.0.1:50080", pairdb_cluster.addresses["http"]), names)
+    assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*  # (.*)", code)
+
+
+def test_both_clients_have_the_same_documented_methods() -> None:
+    names = {name for name in dir(Client) if not name.startswith("_")}
+    assert names == {name for name in dir(AsyncClient) if not name.startswith("_")}
+    for name in names:
+        assert inspect.getdoc(getattr(Client, name)) == (inspect.getdoc(getattr(AsyncClient, name)) or "none")
+
+
+def test_plugin_imports_cheaply() -> None:
+    code = "import sys, pytest_pairdb; assert not {'pairdb', 'httpx'} & sys.modules.keys()"
+    subprocess.run([sys.executable, "-c", code], check=True)
+
+
+if TYPE_CHECKING:
+    from typing_extensions import assert_type
+
+    async def types_are_precise(db: Client, adb: AsyncClient) -> None:
+        assert_type(db.get("k"), Entry | None)
+        assert_type(await adb.get("k"), Entry | None)
+        assert_type(db.update("k", lambda _: 1), int)
+        assert_type(await adb.update("k", lambda _: ""), str)
+        assert_type(next(db.keys()), str)
+        with db.lease("l") as lease, db.mirror() as mirror:
+            assert_type(lease, Lease)
+            assert_type(mirror, Mirror)
+        db.put("k", "v", ttl="1h")  # type: ignore[arg-type]
+        await adb.put("k", "v", if_missing=True)  # type: ignore[call-arg]

@@ -1,0 +1,137 @@
+import asyncio
+import re
+from contextlib import aclosing, closing
+
+import pytest
+from conftest import Connect, Relay, eventually
+
+import pairdb
+from pairdb import AsyncClient, Client
+from pairdb.testing import Cluster
+
+
+def test_watch_resumes(connect: Connect, db: Client, relay: Relay) -> None:
+    db.put("w/old", "1")
+    with closing(connect(relay.address).watch("w/")) as updates:
+        first = next(updates)
+        assert (first.reset, [change.entry for change in first.changes]) == (True, [db.get("w/old")])
+        next(update for update in updates if not update.resync)
+        relay.cut()
+        db.delete("w/old")
+        update = next(update for update in updates if any(change.entry is None for change in update.changes))
+        assert (update.reset, update.resync) == (False, False)
+    eventually(lambda: not relay.connections)
+
+
+def test_silent_watch_reconnects(connect: Connect, db: Client, relay: Relay, monkeypatch: pytest.MonkeyPatch) -> None:
+    def swallow(_: bytes) -> bytes:
+        return b"" if old <= relay.connections else _
+
+    monkeypatch.setattr("pairdb._session._SILENCE_SECONDS", 0.2)
+    with closing(connect(relay.address).watch(from_now=True)) as updates:
+        next(updates)
+        old, relay.responses = relay.connections.copy(), swallow
+        db.put("k", "v")
+        assert next(change.key for update in updates for change in update.changes) == "k"
+
+
+@pytest.mark.parametrize("kept", [["b"], []])
+def test_mirror_drops_keys_at_a_resync(connect: Connect, db: Client, relay: Relay, kept: list[str]) -> None:
+    db.put_many({"a": 1, "b": 2})
+    with connect(relay.address).mirror() as mirror:
+        assert {key: entry.json() for key, entry in mirror.items()} == {"a": 1, "b": 2}
+        relay.responses = lambda _: b""
+        for key in {"a", "b"} - {*kept}:
+            db.delete(key)
+        relay.requests = lambda data: re.sub(rb"Last-Event-ID: .*\r\n", b"", data)  # The coordinator lists anew.
+        relay.cut()
+        relay.responses = bytes
+        eventually(lambda: list(mirror) == kept)
+        db.put("c", 3)
+        eventually(lambda: "c" in mirror)
+    eventually(lambda: not relay.connections)
+
+
+def test_streams_report_permanent_errors(connect: Connect) -> None:
+    db = connect(tenant="unknown")
+    with pytest.raises(pairdb.TenantNotFound):
+        next(db.watch())
+    with pytest.raises(pairdb.TenantNotFound), db.mirror():
+        pass
+
+
+def test_lease(db: Client) -> None:
+    with closing(db.follow_lease("l")) as holders:
+        assert next(holders) is None
+        with db.lease("l", ttl=0.9, holder="a", value="here") as first:
+            assert next(holders) == pairdb.LeaseHolder("a", first.token, "here", 0)
+            with pytest.raises(pairdb.LeaseHeld) as raised, db.lease("l", wait=False):
+                pass
+            assert raised.value.holder == "a"
+            with pytest.raises(pairdb.LeaseHeld), db.lease("l", timeout=1.3):  # The first lease outlasts its TTL.
+                pass
+    assert first.lost
+    with db.lease("l", wait=False) as second:
+        assert second.token > first.token
+
+
+@pytest.mark.parametrize("fault", ["expiry", "silence"])
+def test_lease_is_lost(connect: Connect, relay: Relay, pairdb_cluster: Cluster, fault: str) -> None:
+    def lead() -> None:
+        with connect(relay.address).lease("l", ttl=0.4) as lease:
+            if fault == "expiry":
+                pairdb_cluster.advance(60)
+            else:
+                relay.requests = lambda data: data if data.startswith(b"DELETE") else b""
+            assert lease.wait_lost()
+
+    with pytest.raises(pairdb.LeaseLost):
+        lead()
+
+
+@pytest.mark.parametrize("moment", ["holding", "acquiring"])
+def test_cancellation_releases_the_lease(pairdb_client: Client, relay: Relay, moment: str) -> None:
+    if moment == "acquiring":
+        relay.responses = lambda data: b"" if b"waited_ms" in data else data
+
+    async def lead(db: AsyncClient) -> None:
+        async with db.lease("l", ttl=600) as lease:
+            await lease.wait_lost()
+
+    async def main() -> None:
+        async with AsyncClient(relay.address) as db:
+            task = asyncio.create_task(lead(db))
+            await asyncio.to_thread(eventually, lambda: pairdb_client.lease_holder("l"))
+            task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            assert await db.lease_holder("l") is None
+
+    asyncio.run(main())
+
+
+def test_cancellation_releases_connections(relay: Relay) -> None:
+    async def watch(db: AsyncClient) -> None:
+        async with aclosing(db.watch()) as updates:
+            async for _ in updates:
+                pass
+
+    async def double(tx: pairdb.AsyncTransaction) -> None:
+        entry = await tx.get("n")
+        tx.put("n", entry.json() * 2 if entry else 1)
+
+    async def main() -> None:
+        async with AsyncClient(relay.address) as db:
+            relay.responses = lambda _: b""
+            tasks = [asyncio.create_task(call) for call in [watch(db), *(db.get("k") for _ in range(40))]]
+            await asyncio.to_thread(eventually, lambda: len(relay.connections) == 33)
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+            assert all(task.cancelled() for task in tasks)
+            await asyncio.to_thread(eventually, lambda: not relay.connections)
+            relay.responses = bytes
+            await asyncio.gather(*(db.transact(double) for _ in range(5)))
+            assert await db.increment("n", 0) == 16
+
+    asyncio.run(main())
