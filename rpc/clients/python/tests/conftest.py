@@ -52,13 +52,30 @@ class Bridge:
             self._portal.call(items.aclose)
 
 
+@pytest.fixture
+def cluster(pairdb_shared_cluster: Cluster) -> Cluster:
+    """The tests keep apart by their tenants, because a reset can take a second."""
+    return pairdb_shared_cluster
+
+
+@pytest.fixture
+def tenant(cluster: Cluster) -> str:
+    return cluster.new_tenant()
+
+
+@pytest.fixture
+def blocking(cluster: Cluster, tenant: str) -> Iterator[Client]:
+    with cluster.client(tenant=tenant) as client:
+        yield client
+
+
 @pytest.fixture(params=["blocking", "asyncio"])
-def connect(request: pytest.FixtureRequest, pairdb_cluster: Cluster) -> Iterator[Connect]:
+def connect(request: pytest.FixtureRequest, cluster: Cluster, tenant: str) -> Iterator[Connect]:
     with ExitStack() as stack:
         portal = stack.enter_context(start_blocking_portal()) if request.param == "asyncio" else None
 
-        def connect(addresses: object = pairdb_cluster.addresses["http"], **options: Any) -> Client:
-            to = cast(str, addresses)
+        def connect(addresses: object = cluster.addresses["http"], **options: Any) -> Client:
+            to, options = cast(str, addresses), {"tenant": tenant, **options}
             client = cast(Client, Bridge(AsyncClient(to, **options), portal)) if portal else Client(to, **options)
             stack.callback(client.close)
             return client
@@ -127,8 +144,8 @@ class Relay:
 
 
 @pytest.fixture
-def relay(pairdb_cluster: Cluster, serve: Serve) -> Relay:
-    return Relay(pairdb_cluster, serve)
+def relay(cluster: Cluster, serve: Serve) -> Relay:
+    return Relay(cluster, serve)
 
 
 def eventually(condition: Callable[[], object]) -> None:

@@ -12,21 +12,22 @@ from pairdb.testing import Cluster
 DEAD = "127.0.0.1:1"
 
 
-def test_lost_responses(db: Client, pairdb_cluster: Cluster) -> None:
-    pairdb_cluster.stop_node("storage-1")
-    pairdb_cluster.lose_responses(2)
+def test_lost_responses(db: Client, cluster: Cluster) -> None:
+    cluster.stop_node("storage-1")
+    cluster.lose_responses(2)
     assert db.increment("n") == 1
-    pairdb_cluster.lose_responses(1)
+    cluster.start_node("storage-1")
+    cluster.lose_responses(1)
     assert db.update("n", lambda e: e and e.json() + 1) == 2
-    pairdb_cluster.lose_responses(1)
+    cluster.lose_responses(1)
     db.put("k", "v", if_absent=True)
-    pairdb_cluster.lose_responses(1)
+    cluster.lose_responses(1)
     assert db.put_many({"a": 1, "b": 2}).keys() == {"a", "b"}
 
 
 def test_doubt_outlasts_later_rejections(connect: Connect, relay: Relay) -> None:
     def lose(_: bytes) -> bytes:
-        relay.responses, relay.requests = bytes, lambda data: data.replace(b"/default/", b"/unknown/")
+        relay.responses, relay.requests = bytes, lambda data: data.replace(b"/test-", b"/none-")
         raise OSError
 
     relay.responses = lose
@@ -35,7 +36,7 @@ def test_doubt_outlasts_later_rejections(connect: Connect, relay: Relay) -> None
     assert (raised.value.outcome, raised.value.attempts) == ("in_doubt", 2)
 
 
-def test_failover(connect: Connect, serve: Serve, pairdb_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failover(connect: Connect, serve: Serve, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("random.choice", lambda usable: usable[0])
     connections: list[socket.socket] = []
 
@@ -43,7 +44,7 @@ def test_failover(connect: Connect, serve: Serve, pairdb_cluster: Cluster, monke
         connections.append(connection)
         silent(connection)
 
-    db = connect([DEAD, serve(count), pairdb_cluster.addresses["http"]], timeout=3)
+    db = connect([DEAD, serve(count), cluster.addresses["http"]], timeout=3)
     assert [db.increment("n") for _ in range(3)] == [1, 2, 3]
     assert len(connections) == 1
 
@@ -87,8 +88,8 @@ def test_closed(db: Client) -> None:
 
 
 @pytest.mark.filterwarnings("ignore")  # Python warns of a fork with threads, and of the child's inherited socket.
-def test_fork_opens_new_connections(relay: Relay) -> None:
-    with Client(relay.address) as db:
+def test_fork_opens_new_connections(relay: Relay, tenant: str) -> None:
+    with Client(relay.address, tenant=tenant) as db:
         db.put("k", "v")
         accepted: set[socket.socket] = set()
 

@@ -1,7 +1,7 @@
 import pickle
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import timedelta
 
 import pytest
 
@@ -77,15 +77,15 @@ def test_bad_arguments_have_no_effect(db: Client) -> None:
     assert list(db.keys()) == []
 
 
-def test_expiry(db: Client, pairdb_cluster: Cluster) -> None:
-    at = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(minutes=1)
+def test_expiry(db: Client, cluster: Cluster) -> None:
+    db.put("ttl", "", ttl=timedelta(minutes=1))
+    at = found(db.get("ttl")).expires_at
     db.put("at", "1", expires_at=at)
     db.put("at", "2", keep_ttl=True)
     assert db.update("at", lambda old: found(old).json() + 1) == 3
     assert found(db.get("at")).expires_at == at
-    db.put("ttl", "", ttl=timedelta(minutes=1))
     db.put_many({"many": ""}, ttl=60)
-    pairdb_cluster.advance(61)
+    cluster.advance(61)
     assert db.get_many(["at", "ttl", "many"]) == {}
 
 
@@ -137,8 +137,8 @@ def test_concurrent_updates(db: Client) -> None:
         assert sorted(counts) == list(range(1, 81))
 
 
-def test_transact_hides_inconsistent_reads(pairdb_client: Client) -> None:
-    db = pairdb_client
+def test_transact_hides_inconsistent_reads(blocking: Client) -> None:
+    db = blocking
     db.commit(then=[Put("a", 1), Put("b", 1)])
 
     def move(tx: pairdb.Transaction) -> int:

@@ -24,8 +24,8 @@ def test_watch_resumes(connect: Connect, db: Client, relay: Relay) -> None:
 
 
 def test_silent_watch_reconnects(connect: Connect, db: Client, relay: Relay, monkeypatch: pytest.MonkeyPatch) -> None:
-    def swallow(_: bytes) -> bytes:
-        return b"" if old <= relay.connections else _
+    def swallow(data: bytes) -> bytes:
+        return b"" if old <= relay.connections else data
 
     monkeypatch.setattr("pairdb._session._SILENCE_SECONDS", 0.2)
     with closing(connect(relay.address).watch(from_now=True)) as updates:
@@ -76,11 +76,11 @@ def test_lease(db: Client) -> None:
 
 
 @pytest.mark.parametrize("fault", ["expiry", "silence"])
-def test_lease_is_lost(connect: Connect, relay: Relay, pairdb_cluster: Cluster, fault: str) -> None:
+def test_lease_is_lost(connect: Connect, relay: Relay, cluster: Cluster, fault: str) -> None:
     def lead() -> None:
         with connect(relay.address).lease("l", ttl=0.4) as lease:
             if fault == "expiry":
-                pairdb_cluster.advance(60)
+                cluster.advance(60)
             else:
                 relay.requests = lambda data: data if data.startswith(b"DELETE") else b""
             assert lease.wait_lost()
@@ -90,7 +90,7 @@ def test_lease_is_lost(connect: Connect, relay: Relay, pairdb_cluster: Cluster, 
 
 
 @pytest.mark.parametrize("moment", ["holding", "acquiring"])
-def test_cancellation_releases_the_lease(pairdb_client: Client, relay: Relay, moment: str) -> None:
+def test_cancellation_releases_the_lease(blocking: Client, tenant: str, relay: Relay, moment: str) -> None:
     if moment == "acquiring":
         relay.responses = lambda data: b"" if b"waited_ms" in data else data
 
@@ -99,9 +99,9 @@ def test_cancellation_releases_the_lease(pairdb_client: Client, relay: Relay, mo
             await lease.wait_lost()
 
     async def main() -> None:
-        async with AsyncClient(relay.address) as db:
+        async with AsyncClient(relay.address, tenant=tenant) as db:
             task = asyncio.create_task(lead(db))
-            await asyncio.to_thread(eventually, lambda: pairdb_client.lease_holder("l"))
+            await asyncio.to_thread(eventually, lambda: blocking.lease_holder("l"))
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await task
@@ -110,7 +110,7 @@ def test_cancellation_releases_the_lease(pairdb_client: Client, relay: Relay, mo
     asyncio.run(main())
 
 
-def test_cancellation_releases_connections(relay: Relay) -> None:
+def test_cancellation_releases_connections(relay: Relay, tenant: str) -> None:
     async def watch(db: AsyncClient) -> None:
         async with aclosing(db.watch()) as updates:
             async for _ in updates:
@@ -121,7 +121,7 @@ def test_cancellation_releases_connections(relay: Relay) -> None:
         tx.put("n", entry.json() * 2 if entry else 1)
 
     async def main() -> None:
-        async with AsyncClient(relay.address) as db:
+        async with AsyncClient(relay.address, tenant=tenant) as db:
             relay.responses = lambda _: b""
             tasks = [asyncio.create_task(call) for call in [watch(db), *(db.get("k") for _ in range(40))]]
             await asyncio.to_thread(eventually, lambda: len(relay.connections) == 33)

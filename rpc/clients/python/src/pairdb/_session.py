@@ -224,7 +224,7 @@ class Session:
             query = urlencode({name: "true" if value is True else value for name, value in given.items()})
             return httpx.Request(
                 request.method,
-                f"{url}{self._root}{request.path}?{query}",
+                f"{url}{self._root}{request.path}{query and '?'}{query}",
                 headers=[(name.encode(), value.encode()) for name, value in headers.items() if value is not None],
                 content=encode(body),
             )
