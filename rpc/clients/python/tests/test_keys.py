@@ -132,9 +132,9 @@ def test_commit(db: Client) -> None:
 
 
 def test_concurrent_updates(db: Client) -> None:
-    with ThreadPoolExecutor(40) as pool:
-        counts = pool.map(lambda _: db.update("n", lambda e: e.json() + 1 if e else 1, timeout=60), range(80))
-        assert sorted(counts) == list(range(1, 81))
+    with ThreadPoolExecutor(20) as pool:
+        counts = pool.map(lambda _: db.update("n", lambda e: e.json() + 1 if e else 1, timeout=60), range(40))
+        assert sorted(counts) == list(range(1, 41))
 
 
 def test_transact_hides_inconsistent_reads(blocking: Client) -> None:

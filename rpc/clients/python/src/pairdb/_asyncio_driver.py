@@ -10,7 +10,7 @@ from time import monotonic
 import anyio
 import httpx
 
-from ._driver import IDLE_SECONDS, MAX_REQUESTS, Job, T
+from ._driver import IDLE_SECONDS, Job, T
 
 
 class _Semaphore:
@@ -29,13 +29,12 @@ class _Semaphore:
 
 class AsyncioDriver:
     def __init__(self, tls: ssl.SSLContext) -> None:
-        limits = httpx.Limits(max_keepalive_connections=4 * MAX_REQUESTS, keepalive_expiry=IDLE_SECONDS)
-        self._transport = httpx.AsyncHTTPTransport(verify=tls, limits=limits)
+        self._tls = tls
         self._spawned: set[asyncio.Task[None]] = set()
         self._shielded: set[asyncio.Task[None]] = set()
 
-    async def send(self, request: httpx.Request) -> httpx.Response:
-        return await self._transport.handle_async_request(request)
+    def transport(self) -> httpx.AsyncBaseTransport:
+        return httpx.AsyncHTTPTransport(verify=self._tls, limits=httpx.Limits(keepalive_expiry=IDLE_SECONDS))
 
     def deadline(self, due: float) -> AbstractContextManager[object]:
         return anyio.fail_after(due - monotonic())
@@ -58,10 +57,7 @@ class AsyncioDriver:
     async def close(self) -> None:
         for task in self._spawned:
             task.cancel()
-        try:
-            await asyncio.gather(*self._spawned, *self._shielded, return_exceptions=True)
-        finally:
-            await self._transport.aclose()
+        await asyncio.gather(*self._spawned, *self._shielded, return_exceptions=True)
 
 
 def _start(job: Job, running: set[asyncio.Task[None]]) -> asyncio.Task[None]:

@@ -1,7 +1,6 @@
 """The Driver of Client. Its coroutines block, and never suspend."""
 
 import inspect
-import os
 import ssl
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
@@ -12,7 +11,7 @@ from typing import Any, cast
 import httpcore
 import httpx
 
-from ._driver import IDLE_SECONDS, MAX_REQUESTS, Job, T
+from ._driver import IDLE_SECONDS, Job, T
 
 _POLL_SECONDS = 0.25  # A thread that waits for a response notices its cancellation within this time.
 _WRITE_BYTES = 16 * 1024
@@ -82,23 +81,23 @@ class _Network(httpcore.SyncBackend):
         return _Socket(super().connect_tcp(*args, **kwargs), self._thread)
 
 
-class _Transport(httpx.HTTPTransport):
-    """The transport of httpx, which has no parameter for the network."""
+class _Transport(httpx.HTTPTransport, httpx.AsyncBaseTransport):
+    """A blocking transport behind the asynchronous interface that the logic uses."""
 
-    def __init__(self, tls: ssl.SSLContext, thread: _ThisThread) -> None:
-        self.pid = os.getpid()
-        self._pool = httpcore.ConnectionPool(
-            ssl_context=tls,
-            max_connections=None,
-            max_keepalive_connections=4 * MAX_REQUESTS,
-            keepalive_expiry=IDLE_SECONDS,
-            network_backend=_Network(thread),
-        )
+    def __init__(self, tls: ssl.SSLContext, network: _Network) -> None:
+        # The constructor of HTTPTransport only makes this pool, but has no parameter for the network.
+        self._pool = httpcore.ConnectionPool(ssl_context=tls, keepalive_expiry=IDLE_SECONDS, network_backend=network)
+
+    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+        response = self.handle_request(request)
+        response.stream = _Body(cast(httpx.SyncByteStream, response.stream))
+        return response
+
+    async def aclose(self) -> None:
+        self.close()
 
 
 class _Body(httpx.AsyncByteStream):
-    """A blocking body behind the asynchronous interface that the logic reads."""
-
     def __init__(self, stream: httpx.SyncByteStream) -> None:
         self._stream = stream
 
@@ -124,15 +123,10 @@ class _Semaphore:
 class BlockingDriver:
     def __init__(self, tls: ssl.SSLContext) -> None:
         self._tls, self._thread = tls, _ThisThread()
-        self._transport = _Transport(tls, self._thread)
         self._spawned: set[threading.Event] = set()
 
-    async def send(self, request: httpx.Request) -> httpx.Response:
-        if self._transport.pid != os.getpid():  # After a fork, shared connections would mix up the responses.
-            self._transport = _Transport(self._tls, self._thread)
-        response = self._transport.handle_request(request)
-        response.stream = _Body(cast(httpx.SyncByteStream, response.stream))
-        return response
+    def transport(self) -> httpx.AsyncBaseTransport:
+        return _Transport(self._tls, _Network(self._thread))
 
     @contextmanager
     def deadline(self, due: float) -> Iterator[None]:
@@ -170,4 +164,3 @@ class BlockingDriver:
     async def close(self) -> None:
         for cancelled in self._spawned.copy():
             cancelled.set()
-        self._transport.close()

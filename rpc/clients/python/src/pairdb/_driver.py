@@ -13,9 +13,6 @@ import httpx
 T = TypeVar("T")
 Job = Coroutine[object, None, None]
 
-MAX_REQUESTS = 32
-"""How many requests a client has in flight. Watches and leases do not count, so that load cannot delay a renewal."""
-
 IDLE_SECONDS = 30
 """How long an unused connection stays open."""
 
@@ -28,8 +25,8 @@ class Semaphore(Protocol):
 
 
 class Driver(Protocol):
-    async def send(self, request: httpx.Request) -> httpx.Response:
-        """Return the response as soon as its headers have arrived. The caller must close the response."""
+    def transport(self) -> httpx.AsyncBaseTransport:
+        """Return a new transport, for one request at a time."""
 
     def deadline(self, due: float) -> AbstractContextManager[object]:
         """Make the network operations of a block raise TimeoutError or httpx.TimeoutException at the time due."""
@@ -48,4 +45,4 @@ class Driver(Protocol):
         """Run a job to its end, even if the caller is cancelled."""
 
     async def close(self) -> None:
-        """Cancel the background jobs, and close all connections."""
+        """Cancel the background jobs."""

@@ -14,7 +14,7 @@ import httpx
 from httpx_sse import EventSource, ServerSentEvent
 
 from ._addresses import Addresses
-from ._driver import MAX_REQUESTS, Driver, Semaphore, T
+from ._driver import Driver, Semaphore, T
 from ._entry import Duration, encode, seconds
 from ._errors import (
     ClientClosed,
@@ -27,12 +27,14 @@ from ._errors import (
     error_for,
     final_outcome,
 )
+from ._pool import Pool
 
 Consistency = Literal["one", "quorum", "all"]
 Token = str | Callable[[], str | Awaitable[str]]
 
 log = logging.getLogger("pairdb")
 
+_MAX_REQUESTS = 32  # Watches and leases do not count, so that load cannot delay a renewal.
 _SILENCE_SECONDS = 20  # A coordinator sends an event at least every 15 s.
 _SLOWEST_BYTES_PER_SECOND = 1 << 20
 
@@ -49,7 +51,7 @@ class Request:
     writes: bool = False
     """Whether the request changes something. Such a request must be safe to repeat."""
     urgent: bool = False
-    """Whether the request is exempt from MAX_REQUESTS."""
+    """Whether the request is exempt from _MAX_REQUESTS."""
     wait: float = 0
     """How many seconds the coordinator may hold the request on purpose."""
     sent: float = field(default=0, init=False)
@@ -85,11 +87,11 @@ class Session:
         self.driver, self.consistency, self.timeout = driver, consistency, seconds("timeout", timeout)
         self.turns: WeakValueDictionary[str, Semaphore] = WeakValueDictionary()
         """The keys on which transactions take turns, because of a conflict."""
-        self._addresses = addresses
+        self._addresses, self._pool = addresses, Pool(driver.transport)
         self._root = f"/v1/tenants/{quote(tenant, safe='').replace('.', '%2E')}/"
         self._token = None if callable(token) else token
         self._get_token = token if callable(token) else None
-        self._slots = driver.semaphore(MAX_REQUESTS)
+        self._slots = driver.semaphore(_MAX_REQUESTS)
         self._closed = False
 
     def due(self, timeout: Duration | None = None) -> float:
@@ -98,8 +100,11 @@ class Session:
 
     async def close(self) -> None:
         """Close the connections, and end all watches and mirrors. Leases that are still held count as lost."""
-        self._closed = True
-        await self.driver.close()
+        try:
+            await self.driver.close()  # The release of a cancelled lease may still need a connection.
+        finally:
+            self._closed = True
+            await self._pool.close()
 
     async def call(self, request: Request, due: float, parse: Callable[[httpx.Response], T]) -> T:
         """Return the parsed response. A response that parse cannot read counts as not from a coordinator."""
@@ -111,7 +116,7 @@ class Session:
         if request.urgent:
             return await self._retry(request, due, receive)
         if not await self._slots.acquire(due - reserve(due)):
-            message = f"the client had {MAX_REQUESTS} other requests in flight"
+            message = f"the client had {_MAX_REQUESTS} other requests in flight"
             raise DeadlineExceeded(message, "not_applied" if request.writes else None)
         try:
             return await self._retry(request, due, receive)
@@ -245,7 +250,7 @@ class Session:
         try:
             async with AsyncExitStack() as on_failure:
                 with self.driver.deadline(due):
-                    response = await self.driver.send(message)
+                    response = await self._pool.send(message)
                     on_failure.push_async_callback(response.aclose)
                     if (status := response.status_code) >= 300:
                         await response.aread()

@@ -1,0 +1,76 @@
+"""The open connections of a client."""
+
+import os
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable
+from typing import cast
+
+import httpx
+
+_MAX_IDLE = 48
+
+
+class Pool:
+    """Lends each request a transport of its own, with one connection. Safe for threads.
+
+    The pool of one shared transport would examine all its connections for each request, which takes milliseconds.
+    """
+
+    def __init__(self, new_transport: Callable[[], httpx.AsyncBaseTransport]) -> None:
+        self._new_transport = new_transport
+        self._idle: defaultdict[bytes, list[httpx.AsyncBaseTransport]] = defaultdict(list)
+        self._all: set[httpx.AsyncBaseTransport] = set()
+        self._pid = os.getpid()
+
+    async def send(self, request: httpx.Request) -> httpx.Response:
+        """Return the response as soon as its headers have arrived. The caller must close the response."""
+        if self._pid != os.getpid():  # After a fork, shared connections would mix up the responses.
+            self._idle, self._all, self._pid = defaultdict(list), set(), os.getpid()
+        idle = self._idle[request.url.netloc]
+        try:
+            transport = idle.pop()
+        except IndexError:
+            transport = self._new_transport()
+            self._all.add(transport)
+        try:
+            response = await transport.handle_async_request(request)
+        except BaseException:
+            await self._discard(transport)
+            raise
+        response.stream = _Loan(self, idle, transport, cast(httpx.AsyncByteStream, response.stream))
+        return response
+
+    async def close(self) -> None:
+        for transport in self._all.copy():
+            await self._discard(transport)
+
+    async def _discard(self, transport: httpx.AsyncBaseTransport) -> None:
+        self._all.discard(transport)
+        await transport.aclose()
+
+
+class _Loan(httpx.AsyncByteStream):
+    """A response body that returns its transport to the pool when it is closed."""
+
+    def __init__(
+        self,
+        pool: Pool,
+        idle: list[httpx.AsyncBaseTransport],
+        transport: httpx.AsyncBaseTransport,
+        body: httpx.AsyncByteStream,
+    ) -> None:
+        self._pool, self._idle, self._transport, self._body = pool, idle, transport, body
+
+    def __aiter__(self) -> AsyncIterator[bytes]:
+        return self._body.__aiter__()
+
+    async def aclose(self) -> None:
+        reusable = False
+        try:
+            await self._body.aclose()
+            reusable = len(self._idle) < _MAX_IDLE and self._transport in self._pool._all
+        finally:
+            if reusable:
+                self._idle.append(self._transport)
+            else:
+                await self._pool._discard(self._transport)
