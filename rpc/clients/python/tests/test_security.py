@@ -26,7 +26,8 @@ def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Any]]
     run("certs", "-dev", files)
     token = run("token", "-dev", files, "-tenant", "default")
     (files / "config.hcl").write_text(f"""
-        server {{
+        http {{
+          listen = "127.0.0.1:0"
           tls {{
             cert_file      = "{files}/server.pem"
             key_file       = "{files}/server-key.pem"
