@@ -1,6 +1,7 @@
 import os
 import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import Connect, Relay, Serve, silent
@@ -81,8 +82,25 @@ def test_foreign_response(connect: Connect, serve: Serve, status: int, reason: s
     assert (raised.value.reason, raised.value.outcome) == (reason, "in_doubt")
 
 
+def test_retry_advice(connect: Connect, serve: Serve) -> None:
+    def refuse(connection: socket.socket) -> None:
+        body = b'{"reason":"RATE_LIMIT_EXCEEDED","message":"","outcome":"not_applied","retry_after_ms":60000}'
+        connection.recv(65536)
+        connection.sendall(b"HTTP/1.1 429 X\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+        silent(connection)
+
+    with pytest.raises(pairdb.RateLimited) as raised:
+        connect(serve(refuse)).delete("k")
+    assert (raised.value.outcome, raised.value.attempts, raised.value.retry_after) == ("not_applied", 1, 60)
+
+
 def test_closed(db: Client) -> None:
-    db.close()
+    updates = db.watch(from_now=True)
+    next(updates)
+    with ThreadPoolExecutor() as pool:
+        watching = pool.submit(list, updates)
+        db.close()
+        assert isinstance(watching.exception(), pairdb.ClientClosed)
     with pytest.raises(pairdb.ClientClosed):
         db.get("k")
 

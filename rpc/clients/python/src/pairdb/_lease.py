@@ -99,6 +99,8 @@ class AsyncLease:
             except PairDBError as error:
                 held = isinstance(error, LeaseHeld)
                 pause = 0 if held and monotonic() - began >= hold / 2 else backoff(1, 0.5)
+                if not held:  # The advice with LEASE_HELD is the holder's remaining time, which a release cuts short.
+                    pause = max(pause, error.retry_after)
                 if not wait or not (held or error.temporary) or monotonic() + pause + 0.25 >= due:
                     raise
             await self._session.driver.sleep(pause)

@@ -2,7 +2,7 @@
 
 import os
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import cast
 
 import httpx
@@ -37,7 +37,14 @@ class Pool:
         except BaseException:
             await self._discard(transport)
             raise
-        response.stream = _Loan(self, idle, transport, cast(httpx.AsyncByteStream, response.stream))
+
+        async def give_back(intact: bool) -> None:
+            if intact and len(idle) < _MAX_IDLE and transport in self._all:
+                idle.append(transport)
+            else:
+                await self._discard(transport)
+
+        response.stream = _Loan(cast(httpx.AsyncByteStream, response.stream), give_back)
         return response
 
     async def close(self) -> None:
@@ -52,25 +59,16 @@ class Pool:
 class _Loan(httpx.AsyncByteStream):
     """A response body that returns its transport to the pool when it is closed."""
 
-    def __init__(
-        self,
-        pool: Pool,
-        idle: list[httpx.AsyncBaseTransport],
-        transport: httpx.AsyncBaseTransport,
-        body: httpx.AsyncByteStream,
-    ) -> None:
-        self._pool, self._idle, self._transport, self._body = pool, idle, transport, body
+    def __init__(self, body: httpx.AsyncByteStream, give_back: Callable[[bool], Awaitable[None]]) -> None:
+        self._body, self._give_back = body, give_back
 
     def __aiter__(self) -> AsyncIterator[bytes]:
         return self._body.__aiter__()
 
     async def aclose(self) -> None:
-        reusable = False
+        intact = False
         try:
             await self._body.aclose()
-            reusable = len(self._idle) < _MAX_IDLE and self._transport in self._pool._all
+            intact = True
         finally:
-            if reusable:
-                self._idle.append(self._transport)
-            else:
-                await self._pool._discard(self._transport)
+            await self._give_back(intact)

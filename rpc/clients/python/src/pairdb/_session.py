@@ -150,6 +150,7 @@ class Session:
                     if not (begun and error.temporary):
                         raise
                     log.warning("reconnecting a stream: %s", error)
+                    await self.driver.sleep(error.retry_after)
                 else:
                     begun = True
                     yield event, True
