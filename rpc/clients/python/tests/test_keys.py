@@ -65,10 +65,13 @@ def test_bad_arguments_have_no_effect(db: Client) -> None:
         lambda: db.put("", "v"),
         lambda: db.put("\ud800", "v"),
         lambda: db.put("k", "v", ttl=0),
+        lambda: db.put("k", "v", ttl=True),
         lambda: db.put("k", "v", if_version=""),
         lambda: db.put("k", "v", idempotency_key=""),
         lambda: db.put("k", "v", idempotency_key="a\nb"),
         lambda: db.increment("k", ttl=-1),
+        lambda: db.increment("k", idempotency_key=0),  # type: ignore[arg-type]
+        lambda: db.increment("k", None),  # type: ignore[arg-type]
     ]
     for call in calls:
         with pytest.raises(pairdb.InvalidRequest) as raised:

@@ -70,3 +70,8 @@ def test_unknown_authority(connect: Connect, secure: dict[str, Any]) -> None:
 def test_no_plain_text_with_an_authority(secure: dict[str, Any]) -> None:
     with pytest.raises(pairdb.InvalidRequest):
         pairdb.Client("http://127.0.0.1:50080", ca=secure["ca"])
+
+
+def test_empty_authority() -> None:
+    with pytest.raises(pairdb.InvalidRequest):
+        pairdb.Client(ca="")

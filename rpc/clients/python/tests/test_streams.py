@@ -1,6 +1,8 @@
 import asyncio
 import re
 from contextlib import aclosing, closing
+from functools import partial
+from itertools import islice
 
 import pytest
 from conftest import Connect, Relay, eventually
@@ -135,3 +137,20 @@ def test_cancellation_releases_connections(relay: Relay, tenant: str) -> None:
             assert await db.increment("n", 0) == 16
 
     asyncio.run(main())
+
+
+def test_fetched_value_is_not_followed_by_an_older_one(connect: Connect, db: Client, relay: Relay) -> None:
+    received = bytearray()
+
+    def record(data: bytes) -> bytes:
+        received.extend(data)
+        return data
+
+    relay.responses = record
+    with closing(connect(relay.address).watch(from_now=True)) as updates:
+        next(updates)
+        for value in [bytes(2**21 + 1), b"older", b"newer"]:  # The first value is too large for an event.
+            version = db.put("k", value).version
+            eventually(partial(received.count, version.encode()))
+        entries = (change.entry for update in updates for change in update.changes)
+        assert [entry and entry.text for entry in islice(entries, 3)] == ["newer"] * 3

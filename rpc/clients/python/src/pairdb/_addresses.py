@@ -58,6 +58,8 @@ def _base_url(address: str, secure: bool) -> str:
 
 
 def tls_context(needed: bool, ca: File | None, cert: File | None, key: File | None) -> ssl.SSLContext:
+    if ca == "":  # The module ssl would trust the system's authorities instead.
+        raise InvalidRequest("ca is empty, want a file or None")
     if key is not None and cert is None:
         raise InvalidRequest("key is set without cert")
     if not needed:

@@ -8,9 +8,9 @@ from contextlib import AbstractContextManager
 from time import monotonic
 
 import anyio
-import httpx
+import httpcore
 
-from ._driver import IDLE_SECONDS, Job, T
+from ._driver import IDLE_SECONDS, Job, T, Transport
 
 
 class _Semaphore:
@@ -33,8 +33,8 @@ class AsyncioDriver:
         self._spawned: set[asyncio.Task[None]] = set()
         self._shielded: set[asyncio.Task[None]] = set()
 
-    def transport(self) -> httpx.AsyncBaseTransport:
-        return httpx.AsyncHTTPTransport(verify=self._tls, limits=httpx.Limits(keepalive_expiry=IDLE_SECONDS))
+    def transport(self) -> Transport:
+        return httpcore.AsyncConnectionPool(self._tls, keepalive_expiry=IDLE_SECONDS)
 
     def deadline(self, due: float) -> AbstractContextManager[object]:
         return anyio.fail_after(due - monotonic())

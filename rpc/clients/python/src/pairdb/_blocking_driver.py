@@ -9,9 +9,8 @@ from time import monotonic
 from typing import Any, cast
 
 import httpcore
-import httpx
 
-from ._driver import IDLE_SECONDS, Job, T
+from ._driver import IDLE_SECONDS, Job, T, Transport
 
 _POLL_SECONDS = 0.25  # A thread that waits for a response notices its cancellation within this time.
 _WRITE_BYTES = 16 * 1024
@@ -45,7 +44,7 @@ class _ThisThread(threading.local):
 
 
 class _Socket(httpcore.NetworkStream):
-    """A connection that obeys the deadline of the calling thread. The timeouts of httpx begin anew with each byte."""
+    """A connection that obeys the deadline of the calling thread. The timeouts of httpcore restart with each byte."""
 
     def __init__(self, stream: httpcore.NetworkStream, thread: _ThisThread) -> None:
         self._stream, self._thread = stream, thread
@@ -81,32 +80,27 @@ class _Network(httpcore.SyncBackend):
         return _Socket(super().connect_tcp(*args, **kwargs), self._thread)
 
 
-class _Transport(httpx.HTTPTransport, httpx.AsyncBaseTransport):
+class _Transport(httpcore.ConnectionPool):
     """A blocking transport behind the asynchronous interface that the logic uses."""
 
-    def __init__(self, tls: ssl.SSLContext, network: _Network) -> None:
-        # The constructor of HTTPTransport only makes this pool, but has no parameter for the network.
-        self._pool = httpcore.ConnectionPool(ssl_context=tls, keepalive_expiry=IDLE_SECONDS, network_backend=network)
-
-    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+    async def handle_async_request(self, request: httpcore.Request) -> httpcore.Response:
         response = self.handle_request(request)
-        response.stream = _Body(cast(httpx.SyncByteStream, response.stream))
-        return response
+        return httpcore.Response(response.status, headers=response.headers, content=_Body(response))
 
     async def aclose(self) -> None:
         self.close()
 
 
-class _Body(httpx.AsyncByteStream):
-    def __init__(self, stream: httpx.SyncByteStream) -> None:
-        self._stream = stream
+class _Body:
+    def __init__(self, response: httpcore.Response) -> None:
+        self._response = response
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
-        for chunk in self._stream:
+        for chunk in self._response.iter_stream():
             yield chunk
 
     async def aclose(self) -> None:
-        self._stream.close()
+        self._response.close()
 
 
 class _Semaphore:
@@ -125,8 +119,8 @@ class BlockingDriver:
         self._tls, self._thread = tls, _ThisThread()
         self._spawned: set[threading.Event] = set()
 
-    def transport(self) -> httpx.AsyncBaseTransport:
-        return _Transport(self._tls, _Network(self._thread))
+    def transport(self) -> Transport:
+        return _Transport(self._tls, keepalive_expiry=IDLE_SECONDS, network_backend=_Network(self._thread))
 
     @contextmanager
     def deadline(self, due: float) -> Iterator[None]:

@@ -99,9 +99,9 @@ class Increment:
     ttl: Duration | None = None
 
     def _wire(self) -> dict[str, object]:
-        numbers = {"delta": self.delta, "initial": self.initial, "min": self.min, "max": self.max}
-        texts = {name: str(number) for name, number in numbers.items() if number is not None}
-        return {"kind": "KIND_INCREMENT", "key": self.key, "ttl_seconds": whole_seconds(self.ttl), **texts}
+        bounds = {name: str(bound) for name, bound in [("min", self.min), ("max", self.max)] if bound is not None}
+        numbers = {"delta": str(self.delta), "initial": str(self.initial), **bounds}
+        return {"kind": "KIND_INCREMENT", "key": self.key, "ttl_seconds": whole_seconds(self.ttl), **numbers}
 
 
 Comparison = IfAbsent | IfPresent | IfVersion | IfValue

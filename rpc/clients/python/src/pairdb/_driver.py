@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager
 from typing import Protocol, TypeVar
 
-import httpx
+import httpcore
 
 T = TypeVar("T")
 Job = Coroutine[object, None, None]
@@ -24,12 +24,20 @@ class Semaphore(Protocol):
     def release(self) -> None: ...
 
 
+class Transport(Protocol):
+    """The part of httpcore.AsyncConnectionPool that is needed."""
+
+    async def handle_async_request(self, request: httpcore.Request) -> httpcore.Response: ...
+
+    async def aclose(self) -> None: ...
+
+
 class Driver(Protocol):
-    def transport(self) -> httpx.AsyncBaseTransport:
+    def transport(self) -> Transport:
         """Return a new transport, for one request at a time."""
 
     def deadline(self, due: float) -> AbstractContextManager[object]:
-        """Make the network operations of a block raise TimeoutError or httpx.TimeoutException at the time due."""
+        """Make the network operations of a block raise TimeoutError or httpcore.TimeoutException at the time due."""
 
     async def sleep(self, seconds: float) -> None: ...
 

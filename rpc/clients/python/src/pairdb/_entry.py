@@ -33,7 +33,7 @@ class Entry:
 
     @property
     def value(self) -> bytes:
-        """The value. Raises LookupError in a watch without values, or if the response of a commit was full."""
+        """The value. Raises LookupError if the response of a commit was full."""
         if self._value is None:
             raise LookupError(f"the response did not include the value of {self.key!r}: get the key")
         return self._value
@@ -51,8 +51,8 @@ class Entry:
         return f"Entry({self.key!r}, {self._value!r:.80}, version={self.version!r})"
 
 
-def decode_entry(key: str, body: Mapping[str, Any], has_value: bool = True) -> Entry:
-    value = b64decode(body.get("value") or "") if has_value and not body.get("value_omitted") else None
+def decode_entry(key: str, body: Mapping[str, Any]) -> Entry:
+    value = None if body.get("value_omitted") else b64decode(body.get("value") or "")
     return Entry(key, value, body.get("version", ""), expiry(body.get("expires_at_ms")), body.get("type") or "string")
 
 
@@ -77,7 +77,7 @@ def base64(value: object) -> str:
 def seconds(name: str, duration: Duration) -> float:
     """Return a positive duration in seconds. The API would take 0 for "never" or for its default."""
     number = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    if not 0 < number < math.inf:
+    if isinstance(number, bool) or not 0 < number < math.inf:
         raise InvalidRequest(f"{name} is {duration!r}, want a positive, finite time", "not_applied")
     return number
 
@@ -88,6 +88,8 @@ def whole_seconds(ttl: Duration | None) -> int:
 
 def name_or_random(what: str, name: str | None) -> str:
     """Return an idempotency key or a holder. An empty one would silently make retries unsafe."""
-    if name == "":
-        raise InvalidRequest(f"{what} is empty, want a name or None", "not_applied")
-    return name or uuid.uuid4().hex
+    if name is None:
+        return uuid.uuid4().hex
+    if not isinstance(name, str) or not name:
+        raise InvalidRequest(f"{what} is {name!r}, want a string that is not empty, or None", "not_applied")
+    return name

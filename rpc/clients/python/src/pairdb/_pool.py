@@ -2,10 +2,13 @@
 
 import os
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from typing import cast
 
+import httpcore
 import httpx
+
+from ._driver import Transport
 
 _MAX_IDLE = 48
 
@@ -16,16 +19,18 @@ class Pool:
     The pool of one shared transport would examine all its connections for each request, which takes milliseconds.
     """
 
-    def __init__(self, new_transport: Callable[[], httpx.AsyncBaseTransport]) -> None:
+    def __init__(self, new_transport: Callable[[], Transport]) -> None:
         self._new_transport = new_transport
-        self._idle: defaultdict[bytes, list[httpx.AsyncBaseTransport]] = defaultdict(list)
-        self._all: set[httpx.AsyncBaseTransport] = set()
+        self._idle: defaultdict[bytes, list[Transport]] = defaultdict(list)
+        self._all: set[Transport] = set()
         self._pid = os.getpid()
 
     async def send(self, request: httpx.Request) -> httpx.Response:
         """Return the response as soon as its headers have arrived. The caller must close the response."""
         if self._pid != os.getpid():  # After a fork, shared connections would mix up the responses.
             self._idle, self._all, self._pid = defaultdict(list), set(), os.getpid()
+        method, url, headers = request.method, str(request.url), request.headers.raw
+        message = httpcore.Request(method, url, headers=headers, content=request.content, extensions=request.extensions)
         idle = self._idle[request.url.netloc]
         try:
             transport = idle.pop()
@@ -33,7 +38,7 @@ class Pool:
             transport = self._new_transport()
             self._all.add(transport)
         try:
-            response = await transport.handle_async_request(request)
+            response = await transport.handle_async_request(message)
         except BaseException:
             await self._discard(transport)
             raise
@@ -44,14 +49,13 @@ class Pool:
             else:
                 await self._discard(transport)
 
-        response.stream = _Loan(cast(httpx.AsyncByteStream, response.stream), give_back)
-        return response
+        return httpx.Response(response.status, headers=response.headers, stream=_Loan(response, give_back))
 
     async def close(self) -> None:
         for transport in self._all.copy():
             await self._discard(transport)
 
-    async def _discard(self, transport: httpx.AsyncBaseTransport) -> None:
+    async def _discard(self, transport: Transport) -> None:
         self._all.discard(transport)
         await transport.aclose()
 
@@ -59,16 +63,16 @@ class Pool:
 class _Loan(httpx.AsyncByteStream):
     """A response body that returns its transport to the pool when it is closed."""
 
-    def __init__(self, body: httpx.AsyncByteStream, give_back: Callable[[bool], Awaitable[None]]) -> None:
-        self._body, self._give_back = body, give_back
+    def __init__(self, response: httpcore.Response, give_back: Callable[[bool], Awaitable[None]]) -> None:
+        self._response, self._give_back = response, give_back
 
     def __aiter__(self) -> AsyncIterator[bytes]:
-        return self._body.__aiter__()
+        return aiter(cast(AsyncIterable[bytes], self._response.stream))
 
     async def aclose(self) -> None:
         intact = False
         try:
-            await self._body.aclose()
+            await self._response.aclose()
             intact = True
         finally:
             await self._give_back(intact)

@@ -10,6 +10,7 @@ from typing import Literal
 from urllib.parse import quote, urlencode
 from weakref import WeakValueDictionary
 
+import httpcore
 import httpx
 from httpx_sse import EventSource, ServerSentEvent
 
@@ -37,6 +38,7 @@ log = logging.getLogger("pairdb")
 _MAX_REQUESTS = 32  # Watches and leases do not count, so that load cannot delay a renewal.
 _SILENCE_SECONDS = 20  # A coordinator sends an event at least every 15 s.
 _SLOWEST_BYTES_PER_SECOND = 1 << 20
+_BROKEN = (httpcore.NetworkError, httpcore.ProtocolError, httpcore.TimeoutException, httpx.HTTPError, OSError)
 
 
 @dataclass
@@ -162,7 +164,7 @@ class Session:
         try:
             with self.driver.deadline(monotonic() + _SILENCE_SECONDS):
                 return await anext(stream, None)
-        except (httpx.HTTPError, OSError):
+        except _BROKEN:
             self._addresses.report(url, healthy=False)
             return None
 
@@ -261,13 +263,13 @@ class Session:
                 return result
         except PairDBError:
             raise
-        except (httpx.ConnectError, httpx.ConnectTimeout) as error:
+        except (httpcore.ConnectError, httpcore.ConnectTimeout) as error:
             raise Unavailable(f"cannot connect to {url}: {error!r}", "not_applied") from error
-        except httpx.LocalProtocolError:  # The text of this error may contain the token.
+        except httpcore.LocalProtocolError:  # The text of this error may contain the token.
             raise InvalidRequest("the token, idempotency key or version is no valid header", "not_applied") from None
-        except (httpx.TimeoutException, TimeoutError):
+        except (httpcore.TimeoutException, TimeoutError):
             raise DeadlineExceeded(f"{url} did not respond in time") from None
-        except (httpx.HTTPError, OSError) as error:
+        except _BROKEN as error:
             raise Unavailable(f"the connection to {url} broke: {error!r}") from error
         except (ValueError, LookupError, TypeError, AttributeError) as error:
             reason = "UNAVAILABLE" if status >= 500 or status in (408, 429) else "UNEXPECTED_RESPONSE"

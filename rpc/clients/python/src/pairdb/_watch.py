@@ -36,44 +36,54 @@ class WatchUpdate:
 
 
 async def watch(
-    session: Session, prefix: str = "", *, values: bool = True, from_now: bool = False, token: str | None = None
+    session: Session, prefix: str = "", *, from_now: bool = False, token: str | None = None
 ) -> AsyncGenerator[WatchUpdate, None]:
     """Iterate over the changes of the keys with a prefix, beginning with all existing keys.
 
     `from_now` leaves out the existing keys, and `token` continues after an earlier update. The watch begins with
-    the iteration. Each change arrives at least once, but intermediate states of a key may be skipped.
+    the iteration. Each change arrives at least once and in order, but intermediate states of a key may be skipped.
 
     A broken or silent connection is replaced without missing a change. The watch fails only if the first update
     does not arrive within the client's timeout, or after a permanent error such as TenantNotFound.
     """
 
     def request() -> Request:
-        query = {"prefix": prefix, "include_values": values, "from_now": from_now}
+        query = {"prefix": prefix, "include_values": True, "from_now": from_now}
         return Request("GET", "watch", query, {"Accept": "text/event-stream", "Last-Event-ID": token or None})
 
     resync = False
+    ahead: set[str] = set()
     async with aclosing(session.events(request)) as events:
         async for event, first in events:
             body: Any = event.json() if event.data else {"changes": [], "resync": False}
             reset = (first and not token and not from_now) or (body["resync"] and (first or not resync))
             resync, from_now = body["resync"], False
             token = None if resync else event.id  # An interrupted listing begins again.
-            changes = [await _change(session, change, values) for change in body["changes"]]
+            changes = [await _change(session, change, ahead) for change in body["changes"]]
             yield WatchUpdate(changes, reset, resync, token)
 
 
-async def _change(session: Session, body: Mapping[str, Any], values: bool) -> Change:
+async def _change(session: Session, body: Mapping[str, Any], ahead: set[str]) -> Change:
+    """Decode a change, and read its value if that is too large for an event.
+
+    Such a read may overtake the events. The key is then `ahead`, and is read for each event until one has caught up.
+    """
     key = body["key"]
-    if body["deleted"]:
-        return Change(key, None, body["expired"])
-    while values and body["value_omitted"]:  # The value is too large for an event.
+    entry = None if body["deleted"] else decode_entry(key, body)
+    while body["value_omitted"] or key in ahead:
         try:
-            return Change(key, await read(session, key, "quorum", session.due()))
+            entry = await read(session, key, "quorum", session.due())
         except PairDBError as error:
             if not error.temporary:
                 raise
             await session.driver.sleep(max(error.retry_after, backoff(1, 0.2)))
-    return Change(key, decode_entry(key, body, values))
+        else:
+            if entry and entry.version == body["version"]:
+                ahead.discard(key)
+            else:
+                ahead.add(key)
+            break
+    return Change(key, entry, entry is None and body["expired"])
 
 
 class Mirror(Mapping[str, Entry]):
