@@ -1,4 +1,5 @@
 import asyncio
+import gc
 import re
 from contextlib import aclosing, closing
 from functools import partial
@@ -154,3 +155,19 @@ def test_fetched_value_is_not_followed_by_an_older_one(connect: Connect, db: Cli
             eventually(partial(received.count, version.encode()))
         entries = (change.entry for update in updates for change in update.changes)
         assert [entry and entry.text for entry in islice(entries, 3)] == ["newer"] * 3
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # anyio leaves such a socket to the garbage collector.
+def test_cancellation_is_not_lost_while_connecting(cluster: Cluster, tenant: str) -> None:
+    async def main() -> None:
+        for steps in range(25):
+            async with cluster.async_client(tenant=tenant) as db:
+                task = asyncio.create_task(db.get("k"))
+                for _ in range(steps):
+                    await asyncio.sleep(0)
+                requested = task.cancel()
+                await asyncio.wait([task])
+                assert task.cancelled() == requested
+
+    asyncio.run(main())
+    gc.collect()

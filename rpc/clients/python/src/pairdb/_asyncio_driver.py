@@ -4,7 +4,6 @@ import asyncio
 import inspect
 import ssl
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager
 from time import monotonic
 
 import anyio
@@ -36,8 +35,25 @@ class AsyncioDriver:
     def transport(self) -> Transport:
         return httpcore.AsyncConnectionPool(self._tls, keepalive_expiry=IDLE_SECONDS)
 
-    def deadline(self, due: float) -> AbstractContextManager[object]:
-        return anyio.fail_after(due - monotonic())
+    async def within(self, due: float, work: Awaitable[T]) -> T:
+        # The work has a task of its own, because anyio swallows a Task.cancel that coincides with a cancellation
+        # of anyio's own: at a timeout, and at the end of every connection attempt.
+        scope = anyio.move_on_after(due - monotonic())
+
+        async def run() -> T:
+            with scope:
+                return await work
+            raise TimeoutError
+
+        task = asyncio.create_task(run(), name="pairdb")
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            scope.cancel()
+            with anyio.CancelScope(shield=True):
+                await asyncio.gather(task, return_exceptions=True)
+            raise
+        return task.result()
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

@@ -3,8 +3,8 @@
 import inspect
 import ssl
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import suppress
 from time import monotonic
 from typing import Any, cast
 
@@ -122,10 +122,9 @@ class BlockingDriver:
     def transport(self) -> Transport:
         return _Transport(self._tls, keepalive_expiry=IDLE_SECONDS, network_backend=_Network(self._thread))
 
-    @contextmanager
-    def deadline(self, due: float) -> Iterator[None]:
+    async def within(self, due: float, work: Awaitable[T]) -> T:
         self._thread.due = due
-        yield
+        return await work
 
     async def sleep(self, seconds: float) -> None:
         if self._thread.cancelled.wait(max(seconds, 0)):

@@ -5,7 +5,6 @@ The blocking driver blocks instead, so that a coroutine runs to its end in one s
 """
 
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AbstractContextManager
 from typing import Protocol, TypeVar
 
 import httpcore
@@ -36,8 +35,8 @@ class Driver(Protocol):
     def transport(self) -> Transport:
         """Return a new transport, for one request at a time."""
 
-    def deadline(self, due: float) -> AbstractContextManager[object]:
-        """Make the network operations of a block raise TimeoutError or httpcore.TimeoutException at the time due."""
+    async def within(self, due: float, work: Awaitable[T]) -> T:
+        """Await work, whose network operations raise TimeoutError or httpcore.TimeoutException at the time due."""
 
     async def sleep(self, seconds: float) -> None: ...
 

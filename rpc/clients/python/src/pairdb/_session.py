@@ -162,8 +162,7 @@ class Session:
 
     async def _next_event(self, url: str, stream: AsyncGenerator[ServerSentEvent, None]) -> ServerSentEvent | None:
         try:
-            with self.driver.deadline(monotonic() + _SILENCE_SECONDS):
-                return await anext(stream, None)
+            return await self.driver.within(monotonic() + _SILENCE_SECONDS, anext(stream, None))
         except _BROKEN:
             self._addresses.report(url, healthy=False)
             return None
@@ -215,8 +214,7 @@ class Session:
         token = self._token
         if token is None and self._get_token is not None:
             try:
-                with self.driver.deadline(due):
-                    token = self._token = await self.driver.resolve(self._get_token())
+                token = self._token = await self.driver.within(due, self.driver.resolve(self._get_token()))
             except Exception as error:
                 raise Unauthenticated(f"the token function failed: {error!r}", "not_applied") from error
         return token
@@ -250,15 +248,19 @@ class Session:
         if message.headers.get("Accept") != "text/event-stream":
             message.headers["PairDB-Timeout-Ms"] = str(max(int(left * 1000), 1))
         status = 0
+
+        async def exchange() -> T:
+            nonlocal status
+            response = await self._pool.send(message)
+            on_failure.push_async_callback(response.aclose)
+            if (status := response.status_code) >= 300:
+                await response.aread()
+                raise decode_error(response.json(), response.headers.get("PairDB-Version"))
+            return await receive(response, url)
+
         try:
             async with AsyncExitStack() as on_failure:
-                with self.driver.deadline(due):
-                    response = await self._pool.send(message)
-                    on_failure.push_async_callback(response.aclose)
-                    if (status := response.status_code) >= 300:
-                        await response.aread()
-                        raise decode_error(response.json(), response.headers.get("PairDB-Version"))
-                    result = await receive(response, url)
+                result = await self.driver.within(due, exchange())
                 on_failure.pop_all()
                 return result
         except PairDBError:
