@@ -122,7 +122,10 @@ func (w *watchCall[R, M]) run(ctx context.Context, c *Client, tenant string, han
 			if broken == nil {
 				return nil
 			}
-			err = callError(broken, false)
+			if err = callError(broken, false); err.Code == codes.Unauthenticated {
+				// The stream has outlived its token. TokenFile may have a new one, and otherwise the next request fails.
+				err = lost(false, true, err.Message)
+			}
 		}
 		switch {
 		case c.ctx.Err() != nil:
