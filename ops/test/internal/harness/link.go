@@ -20,6 +20,7 @@ type Link struct {
 	only    func(client net.Addr) bool // the clients that faults affect; nil: all
 	clients map[net.Conn]bool          // true if faults affect it
 	silence chan struct{}              // nothing is forwarded until it is closed; may be nil
+	inspect func()                     // runs before each piece from the server is forwarded; may be nil
 }
 
 // StartLink starts a link that leads nowhere until LeadTo is called.
@@ -73,24 +74,27 @@ func (l *Link) forward(client net.Conn) {
 	}
 	defer server.Close()
 	var back sync.WaitGroup
-	back.Go(func() { l.copy(client, server, affected) })
-	l.copy(server, client, affected)
+	back.Go(func() { l.copy(client, server, affected, true) })
+	l.copy(server, client, affected, false)
 	back.Wait()
 }
 
-func (l *Link) copy(to, from net.Conn, affected bool) {
+func (l *Link) copy(to, from net.Conn, affected, responses bool) {
 	defer to.Close()
 	defer from.Close()
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
 		l.mu.Lock()
-		delay, silence := l.delay, l.silence
+		delay, silence, inspect := l.delay, l.silence, l.inspect
 		l.mu.Unlock()
 		if affected {
 			time.Sleep(delay)
 			if silence != nil {
 				<-silence
+			}
+			if responses && n > 0 && inspect != nil {
+				inspect()
 			}
 		}
 		if _, writeErr := to.Write(buffer[:n]); err != nil || writeErr != nil {
@@ -148,4 +152,12 @@ func (l *Link) Silence(during func()) {
 	l.silence = over
 	l.mu.Unlock()
 	during()
+}
+
+// BeforeResponses calls inspect before each piece from the server is forwarded. If inspect calls Cut, the piece is
+// lost. Calls may be concurrent. Nil removes the function.
+func (l *Link) BeforeResponses(inspect func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.inspect = inspect
 }
