@@ -1,0 +1,41 @@
+//go:build ci || soak
+
+// Package scenarios runs one list of scenarios against the clients for Go, Python and TypeScript, with real servers,
+// TLS and tokens. Each client runs in a driver: a small program without any retry logic (see driver_test.go).
+package scenarios
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+)
+
+// timeout limits each operation of a client, and each wait of a test. Only a failing test waits so long.
+const timeout = time.Minute
+
+func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == goDriverArgument {
+		driveGoClient()
+		return
+	}
+	os.Exit(harness.Main(m))
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// need skips the test if a tool is missing, except in CI.
+func need(t *testing.T, what string, err error) {
+	t.Helper()
+	if err != nil && os.Getenv("CI") == "true" {
+		t.Fatalf("needs %s: %v", what, err)
+	} else if err != nil {
+		t.Skipf("needs %s: %v", what, err)
+	}
+}

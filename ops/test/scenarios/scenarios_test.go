@@ -1,0 +1,280 @@
+//go:build ci || soak
+
+package scenarios
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+func TestScenarios(t *testing.T) {
+	t.Parallel()
+	drivers := startDrivers(t)
+	c := startCluster(t)
+	play := func(name string, scenario func(*testing.T, *group)) bool {
+		return t.Run(name, func(t *testing.T) {
+			g := newGroup(t, c, drivers, name)
+			scenario(t, g)
+			for _, s := range g.sessions {
+				t.Run(s.driver.name, func(t *testing.T) { s.checkCounter(t) })
+			}
+		})
+	}
+
+	// These faults affect only one tenant, so the scenarios run at the same time.
+	var all sync.WaitGroup
+	for name, scenario := range map[string]func(*testing.T, *session){
+		"lost response": lostResponse,
+		"expired token": expiredToken,
+		"rate limit":    rateLimit,
+		"full quota":    fullQuota,
+		"lost lease":    lostLease,
+	} {
+		all.Go(func() { play(name, func(t *testing.T, g *group) { g.each(t, scenario) }) })
+	}
+	all.Wait()
+
+	// These faults affect the cluster, which a failed scenario may leave broken.
+	_ = play("stopped node", stoppedNode) &&
+		play("dead coordinator", deadCoordinator) &&
+		play("silent coordinator", silentCoordinator) &&
+		play("watch across a restart", watchAcrossRestart) &&
+		play("increments", incrementsUnderFaults)
+}
+
+// A write takes effect, and the connection breaks before the response arrives. The caller gets the first result.
+func lostResponse(t *testing.T, s *session) {
+	lose := func(key string, write func() reply) {
+		before, err := s.read(t, key)
+		must(t, err)
+		var mu sync.Mutex
+		var lost atomic.Bool
+		s.beforeResponses(func() {
+			mu.Lock()
+			defer mu.Unlock()
+			if now, err := s.read(t, key); err == nil && now != before && !lost.Swap(true) {
+				s.breakConnections()
+			}
+		})
+		defer s.beforeResponses(nil)
+		if must(t, write().err()); !lost.Load() {
+			t.Fatalf("no response for %s was lost", key)
+		}
+	}
+	lose(counter, s.increment)
+	s.checkCounter(t)
+	// A second execution would find the key, and fail.
+	lose("order", func() reply { return next(s.start(request{Op: "create", Key: "order", Value: "apples"}, 1)) })
+}
+
+// A client and its watch outlive their token if a new token is available. Otherwise the caller learns why not.
+func expiredToken(t *testing.T, s *session) {
+	must(t, s.issueToken(time.Now().Add(-time.Minute)))
+	s.reconnect(t)
+	harness.Eventually(t, timeout, func() error {
+		switch r := s.increment(); {
+		case r.Reason != "UNAUTHENTICATED":
+			t.Fatalf("with an expired token: %+v", r)
+		case !r.rejected(r.Reason): // On a busy machine, the client may have abandoned an earlier attempt.
+			return r.err()
+		}
+		return nil
+	})
+	must(t, s.issueToken(time.Now().Add(time.Hour)))
+	must(t, s.increment().err())
+
+	// A busy machine needs a longer lifetime to begin the watch and to replace the token in time.
+	for lifetime := 3 * time.Second; ; lifetime *= 2 {
+		expiry := time.Now().Add(lifetime).Truncate(time.Second)
+		must(t, s.issueToken(expiry))
+		s.reconnect(t)
+		w := s.watch(counter)
+		err := w.await(t, counter, s.checkCounter(t))
+		if must(t, s.issueToken(time.Now().Add(time.Hour))); time.Now().After(expiry) {
+			continue
+		}
+		must(t, err)
+		time.Sleep(time.Until(expiry))
+		s.incrementAtOnce(t)
+		must(t, w.await(t, counter, s.checkCounter(t)))
+		return
+	}
+}
+
+// A rate limit delays operations, and a client does not answer it with a flood of retries.
+func rateLimit(t *testing.T, s *session) {
+	s.setLimits(t, 2, unlimited)
+	harness.Eventually(t, timeout, func() error {
+		s.incrementAtOnce(t)
+		switch rejections := s.metric(t, "coordinator_tenant_rejections_total", s.tenant); {
+		case rejections == 0:
+			return fmt.Errorf("none of %d increments has met the limit", len(s.numbers))
+		case rejections > 10*workers:
+			t.Errorf("%d increments were rejected %d times", workers, rejections)
+		}
+		return nil
+	})
+	s.setLimits(t, unlimited, unlimited)
+}
+
+// A full quota fails a write for certain, and the client works again when there is room.
+func fullQuota(t *testing.T, s *session) {
+	s.setLimits(t, unlimited, 1000)
+	var key string
+	var written int
+	create := func() reply {
+		return next(s.start(request{Op: "create", Key: key, Value: strings.Repeat("v", 2000)}, 1))
+	}
+	harness.Eventually(t, timeout, func() error {
+		key = fmt.Sprint("large-", written)
+		began := time.Now()
+		r := create()
+		if r.Reason != "QUOTA_EXCEEDED" {
+			must(t, r.err())
+		}
+		if time.Since(began) > timeout/2 {
+			t.Fatal("the client has retried until its deadline")
+		}
+		// The quota may not be in force yet, and on a busy machine the client may have abandoned an earlier attempt.
+		if written++; !r.rejected("QUOTA_EXCEEDED") {
+			return fmt.Errorf("write %d: %+v", written, r)
+		}
+		return nil
+	})
+	if value, err := s.read(t, key); value != "" || err != nil {
+		t.Fatalf("the rejected write has left %d bytes, %v", len(value), err)
+	}
+	s.setLimits(t, unlimited, unlimited)
+	harness.Eventually(t, timeout, func() error { return create().err() })
+}
+
+// A holder whose renewals hang knows of the loss by the time that another holder has the lease.
+func lostLease(t *testing.T, s *session) {
+	const ttl = 3 * time.Second
+	began := time.Now()
+	replies := s.start(request{Op: "lease", Key: "leader", Millis: ttl.Milliseconds()}, 2)
+	acquired := next(replies)
+	must(t, acquired.err())
+	token, err := strconv.ParseInt(acquired.Value, 10, 64)
+	must(t, err)
+	if !s.do(t, request{Op: "held"}).Held && time.Since(began) < ttl/2 {
+		t.Fatal("the new lease is not held")
+	}
+	s.links[0].Silence(func() {
+		s.links[1].Silence(func() {
+			rival, err := s.observer.Lease(t.Context(), client.LeaseRequest{Tenant: s.tenant, Name: "leader", Wait: true})
+			must(t, err)
+			defer rival.Release()
+			if held := s.do(t, request{Op: "held"}).Held; held || rival.Token() <= token {
+				t.Errorf("the next holder has the token %d; the first has %d, and holds the lease: %t", rival.Token(), token, held)
+			}
+			must(t, next(replies).err())
+		})
+	})
+	s.incrementAtOnce(t)
+}
+
+// One stopped node changes nothing. Without a quorum, operations wait until a node returns.
+func stoppedNode(t *testing.T, g *group) {
+	g.nodes[0].Terminate()
+	g.each(t, func(t *testing.T, s *session) { s.incrementAtOnce(t) })
+	g.nodes[1].Terminate()
+	var waiting sync.WaitGroup
+	defer waiting.Wait()
+	for _, s := range g.sessions {
+		before := g.metric(t, "coordinator_tenant_failures_total", s.tenant)
+		waiting.Go(func() {
+			if err := s.increment().err(); err != nil {
+				t.Errorf("%s: %v", s.driver.name, err)
+			}
+		})
+		harness.Eventually(t, timeout, func() error {
+			if g.metric(t, "coordinator_tenant_failures_total", s.tenant) == before {
+				return fmt.Errorf("no attempt of %s has failed", s.driver.name)
+			}
+			return nil
+		})
+	}
+	g.startNode(0)
+	g.startNode(1)
+}
+
+// useBothCoordinators increments until the client has connections to both coordinators.
+func useBothCoordinators(t *testing.T, s *session) {
+	var used [2]atomic.Bool
+	for i, link := range s.links {
+		link.BeforeResponses(func() { used[i].Store(true) })
+	}
+	harness.Eventually(t, timeout, func() error {
+		if s.incrementAtOnce(t); !used[0].Load() || !used[1].Load() {
+			return fmt.Errorf("%d increments went to one coordinator", len(s.numbers))
+		}
+		return nil
+	})
+}
+
+func deadCoordinator(t *testing.T, g *group) {
+	g.each(t, useBothCoordinators)
+	g.coordinators[0].Kill()
+	g.each(t, func(t *testing.T, s *session) { s.incrementAtOnce(t) })
+	g.startCoordinator(0)
+}
+
+// A suspended coordinator accepts connections and requests, and executes the requests after the client has left.
+func silentCoordinator(t *testing.T, g *group) {
+	g.each(t, useBothCoordinators)
+	g.coordinators[1].Pause()
+	g.each(t, func(t *testing.T, s *session) { s.incrementAtOnce(t) })
+	g.coordinators[1].Resume()
+}
+
+// A watch delivers what has changed while the client could reach no coordinator, also a deletion.
+func watchAcrossRestart(t *testing.T, g *group) {
+	write := func(t *testing.T, s *session, key, value string) {
+		r := client.WriteRequest{Tenant: s.tenant, Key: key, Delete: value == deleted}
+		if !r.Delete {
+			r.Value = []byte(value)
+		}
+		_, err := g.observer.Write(t.Context(), r)
+		must(t, err)
+	}
+	watches := map[*session]*watch{}
+	for _, s := range g.sessions {
+		write(t, s, "config/changed", "old")
+		write(t, s, "config/removed", "old")
+		watches[s] = s.watch("config/")
+	}
+	g.each(t, func(t *testing.T, s *session) {
+		// A change after the existing keys shows that the watch has a position at which to resume.
+		must(t, watches[s].await(t, "config/removed", "old"))
+		write(t, s, "config/changed", "newer")
+		must(t, watches[s].await(t, "config/changed", "newer"))
+	})
+	g.coordinators[0].Terminate()
+	g.coordinators[1].Kill()
+	for _, s := range g.sessions {
+		s.links[0].Cut()
+		s.links[1].Cut()
+	}
+	g.startCoordinator(0)
+	g.startCoordinator(1)
+	g.each(t, func(t *testing.T, s *session) {
+		changes := map[string]string{"config/changed": "newest", "config/removed": deleted, "config/added": "new"}
+		for key, value := range changes {
+			write(t, s, key, value)
+		}
+		s.links[0].Mend()
+		s.links[1].Mend()
+		for key, value := range changes {
+			must(t, watches[s].await(t, key, value))
+		}
+	})
+}

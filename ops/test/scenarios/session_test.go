@@ -1,0 +1,269 @@
+//go:build ci || soak
+
+package scenarios
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+const (
+	counter = "counter"
+	// initial is the first number of each counter. A floating-point number cannot count on from here.
+	initial int64 = 1 << 60
+	// workers is how many increments a client has in flight.
+	workers = 4
+)
+
+// session is one client in one scenario. A session has its own tenant, token and links to the coordinators.
+type session struct {
+	*cluster
+	driver    *driver
+	tenant    string
+	tokenFile string
+	links     [2]*harness.Link
+
+	mu      sync.Mutex
+	numbers map[int64]bool // numbers holds the results of the increments that succeeded.
+	unknown atomic.Int64   // unknown counts the increments that ended in doubt.
+}
+
+// group is the sessions of all clients in one scenario.
+type group struct {
+	*cluster
+	sessions []*session
+}
+
+func newGroup(t *testing.T, c *cluster, drivers []*driver, scenario string) *group {
+	g := &group{cluster: c}
+	for _, d := range drivers {
+		s := &session{
+			cluster: c, driver: d, numbers: map[int64]bool{},
+			tenant: strings.ReplaceAll(scenario+" "+d.name, " ", "-"), tokenFile: filepath.Join(t.TempDir(), "token"),
+		}
+		for i, p := range c.coordinators {
+			s.links[i] = harness.StartLink(t)
+			if s.links[i].LeadTo(p.HTTP); d.grpc {
+				s.links[i].LeadTo(p.GRPC)
+			}
+		}
+		harness.Eventually(t, timeout, func() error {
+			if _, err := c.admin.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: s.tenant}); status.Code(err) != codes.OK && status.Code(err) != codes.AlreadyExists {
+				return err
+			}
+			_, err := c.observer.Write(t.Context(), client.WriteRequest{Tenant: s.tenant, Key: counter, Value: fmt.Append(nil, initial)})
+			return err
+		})
+		must(t, s.issueToken(time.Now().Add(time.Hour)))
+		s.connect(t)
+		t.Cleanup(func() { s.do(t, request{Op: "close"}) })
+		g.sessions = append(g.sessions, s)
+	}
+	return g
+}
+
+// each runs a step for all clients at once. A failure ends the scenario.
+func (g *group) each(t *testing.T, step func(*testing.T, *session)) {
+	t.Helper()
+	var all sync.WaitGroup
+	for _, s := range g.sessions {
+		all.Go(func() { t.Run(s.driver.name, func(t *testing.T) { step(t, s) }) })
+	}
+	if all.Wait(); t.Failed() {
+		t.FailNow()
+	}
+}
+
+func (s *session) connect(t *testing.T) {
+	t.Helper()
+	s.do(t, request{Op: "connect", Addresses: []string{s.links[0].Address, s.links[1].Address}, CA: s.ca, TokenFile: s.tokenFile, Millis: timeout.Milliseconds()})
+}
+
+// reconnect replaces the client, so that no earlier token is in use.
+func (s *session) reconnect(t *testing.T) {
+	t.Helper()
+	s.do(t, request{Op: "close"})
+	s.connect(t)
+}
+
+// issueToken replaces the token that the client's token function returns.
+func (s *session) issueToken(expiry time.Time) error {
+	token := sign(jwt.MapClaims{"tenant_id": s.tenant}, expiry)
+	return errors.Join(os.WriteFile(s.tokenFile+".new", []byte(token), 0o600), os.Rename(s.tokenFile+".new", s.tokenFile))
+}
+
+// start sends a request that has the given number of replies.
+func (s *session) start(r request, replies int) <-chan reply {
+	received := make(chan reply, replies)
+	r.Tenant = s.tenant
+	s.driver.send(r, func(a reply) bool {
+		received <- a
+		replies--
+		return replies > 0
+	})
+	return received
+}
+
+func next(replies <-chan reply) reply {
+	select {
+	case r := <-replies:
+		return r
+	case <-time.After(timeout + harness.StartTimeout):
+		return reply{Error: "the driver does not reply"}
+	}
+}
+
+func (r reply) err() error {
+	if r.Error == "" {
+		return nil
+	}
+	return fmt.Errorf("%s (reason %q, outcome %q)", r.Error, r.Reason, r.Outcome)
+}
+
+// rejected reports whether an operation certainly had no effect, for the given reason.
+func (r reply) rejected(reason string) bool {
+	return r.Reason == reason && r.Outcome == string(client.NotApplied)
+}
+
+// do runs a request that must succeed.
+func (s *session) do(t *testing.T, r request) reply {
+	t.Helper()
+	result := next(s.start(r, 1))
+	if err := result.err(); err != nil {
+		t.Fatalf("%s of %s: %v", r.Op, s.tenant, err)
+	}
+	return result
+}
+
+// increment increments the counter, and records the result. A number that was returned before is an error.
+func (s *session) increment() reply {
+	r := next(s.start(request{Op: "increment", Key: counter}, 1))
+	if r.Error != "" {
+		return r
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n, err := strconv.ParseInt(r.Value, 10, 64)
+	if err != nil || s.numbers[n] {
+		return reply{Error: fmt.Sprintf("an increment returned %q, want a new number", r.Value)}
+	}
+	s.numbers[n] = true
+	return r
+}
+
+// incrementAtOnce runs several increments at once, which must all succeed.
+func (s *session) incrementAtOnce(t *testing.T) {
+	t.Helper()
+	var all sync.WaitGroup
+	errs := make([]error, workers)
+	for i := range errs {
+		all.Go(func() { errs[i] = s.increment().err() })
+	}
+	all.Wait()
+	must(t, errors.Join(errs...))
+}
+
+// read returns the value of a key as the observer sees it, or the empty string.
+func (s *session) read(t *testing.T, key string) (string, error) {
+	result, err := s.observer.Read(t.Context(), client.ReadRequest{Tenant: s.tenant, Key: key})
+	if errors.Is(err, client.ErrKeyNotFound) {
+		err = nil
+	}
+	return string(result.Value), err
+}
+
+// checkCounter checks that each successful increment was applied once, and that no rejected increment was applied.
+func (s *session) checkCounter(t *testing.T) (value string) {
+	t.Helper()
+	value, err := s.read(t, counter)
+	must(t, err)
+	last, err := strconv.ParseInt(value, 10, 64)
+	must(t, err)
+	if applied := int(last - initial); applied < len(s.numbers) || applied > len(s.numbers)+int(s.unknown.Load()) {
+		t.Fatalf("%d increments were applied, but %d succeeded and %d have an unknown outcome", applied, len(s.numbers), s.unknown.Load())
+	}
+	for n := range s.numbers {
+		if n <= initial || n > last {
+			t.Fatalf("an increment returned %d, but the counter went from %d to %d", n, initial, last)
+		}
+	}
+	return value
+}
+
+// unlimited stands for no limit in setLimits.
+const unlimited = -1
+
+func (s *session) setLimits(t *testing.T, operationsPerSecond, storedBytes int64) {
+	t.Helper()
+	harness.Eventually(t, timeout, func() error {
+		_, err := s.admin.SetTenantLimits(t.Context(), &pb.SetTenantLimitsRequest{TenantId: s.tenant, OperationsPerSecond: &operationsPerSecond, StoredBytes: &storedBytes})
+		return err
+	})
+}
+
+// breakConnections breaks the client's connections to both coordinators, and accepts new connections.
+func (s *session) breakConnections() {
+	for _, link := range s.links {
+		link.Cut()
+		link.Mend()
+	}
+}
+
+func (s *session) beforeResponses(inspect func()) {
+	for _, link := range s.links {
+		link.BeforeResponses(inspect)
+	}
+}
+
+// watch is the newest state of each key that a client's watch has delivered.
+type watch struct {
+	mu     sync.Mutex
+	newest map[string]reply
+	ended  error
+}
+
+const deleted = "(deleted)"
+
+func (s *session) watch(prefix string) *watch {
+	w := &watch{newest: map[string]reply{}}
+	s.driver.send(request{Op: "watch", Tenant: s.tenant, Key: prefix}, func(r reply) bool {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if r.Deleted {
+			r.Value = deleted
+		}
+		w.newest[r.Key], w.ended = r, r.err()
+		return w.ended == nil
+	})
+	return w
+}
+
+// await waits until the watch has delivered a value, and returns the error that has ended the watch before.
+func (w *watch) await(t *testing.T, key, value string) (ended error) {
+	t.Helper()
+	harness.Eventually(t, timeout, func() error {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if ended = w.ended; ended == nil && w.newest[key].Value != value {
+			return fmt.Errorf("the watch has %q for %s, want %q", w.newest[key].Value, key, value)
+		}
+		return nil
+	})
+	return ended
+}

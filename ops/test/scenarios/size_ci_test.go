@@ -1,0 +1,5 @@
+//go:build ci && !soak
+
+package scenarios
+
+const defaultIncrements = 200

@@ -1,0 +1,53 @@
+// Drives the client whose compiled module the argument names. driver_test.go describes the requests and replies.
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createInterface } from "node:readline";
+
+const { Client } = await import(process.argv[2]);
+const clients = new Map();
+const leases = new Map();
+
+async function run(r, send) {
+  const db = clients.get(r.tenant);
+  switch (r.op) {
+    case "connect": {
+      const { addresses, tenant, millis: timeout } = r;
+      const token = () => readFileSync(r.token_file, "utf8");
+      return void clients.set(tenant, new Client({ addresses, tenant, token, ca: readFileSync(r.ca), timeout }));
+    }
+    case "close":
+      return db.close();
+    case "increment":
+      return { value: String(await db.increment(r.key)) };
+    case "create":
+      return void (await db.put(r.key, r.value, { ifAbsent: true }));
+    case "watch":
+      for await (const { changes } of db.watch(r.key)) {
+        for (const { key, entry } of changes) send({ key, value: entry?.text(), deleted: !entry });
+      }
+      throw new Error("the watch has ended");
+    case "lease": {
+      const hold = async (lease) => {
+        leases.set(r.tenant, lease);
+        send({ value: String(lease.token) });
+        await once(lease.signal, "abort");
+        send({});
+      };
+      return db.lease(r.key, hold, { ttl: r.millis });
+    }
+    case "held":
+      try {
+        leases.get(r.tenant).check();
+        return { held: true };
+      } catch {
+        return { held: false };
+      }
+  }
+}
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const r = JSON.parse(line);
+  const send = (reply) => console.log(JSON.stringify({ id: r.id, ...reply }));
+  run(r, send).then(send, (error) => send({ error: String(error), reason: error.reason, outcome: error.outcome }));
+}
+process.exit();

@@ -1,0 +1,100 @@
+"""Drives Client, or AsyncClient with the argument "asyncio". driver_test.go describes the requests and replies."""
+
+import asyncio
+import json
+import sys
+import threading
+from contextlib import contextmanager
+from pathlib import Path
+
+import pairdb
+
+clients, leases, printing = {}, {}, threading.Lock()
+
+
+def send(r, **reply):
+    with printing:
+        print(json.dumps({"id": r["id"], **reply}), flush=True)
+
+
+@contextmanager
+def reporting(r):
+    try:
+        yield
+    except pairdb.PairDBError as error:
+        send(r, error=str(error), reason=error.reason, outcome=error.outcome)
+    except Exception as error:
+        send(r, error=repr(error))
+
+
+def connect(kind, r):
+    addresses, token = [f"https://{address}" for address in r["addresses"]], Path(r["token_file"]).read_text
+    clients[r["tenant"]] = kind(addresses, tenant=r["tenant"], token=token, ca=r["ca"], timeout=r["millis"] / 1000)
+
+
+def send_changes(r, update):
+    for change in update.changes:
+        send(r, key=change.key, value=change.entry and change.entry.text, deleted=change.entry is None)
+
+
+def run_blocking(r):
+    db, result = clients.get(r["tenant"]), {}
+    with reporting(r):
+        match r["op"]:
+            case "connect":
+                connect(pairdb.Client, r)
+            case "close":
+                db.close()
+            case "increment":
+                result["value"] = str(db.increment(r["key"]))
+            case "create":
+                db.put(r["key"], r["value"], if_absent=True)
+            case "watch":
+                for update in db.watch(r["key"]):
+                    send_changes(r, update)
+            case "lease":
+                with db.lease(r["key"], ttl=r["millis"] / 1000) as lease:
+                    leases[r["tenant"]] = lease
+                    send(r, value=str(lease.token))
+                    lease.wait_lost()
+                    send(r)
+            case "held":
+                result["held"] = not leases[r["tenant"]].lost
+        send(r, **result)
+
+
+async def run_async(r):
+    db, result = clients.get(r["tenant"]), {}
+    with reporting(r):
+        match r["op"]:
+            case "connect":
+                connect(pairdb.AsyncClient, r)
+            case "close":
+                await db.close()
+            case "increment":
+                result["value"] = str(await db.increment(r["key"]))
+            case "create":
+                await db.put(r["key"], r["value"], if_absent=True)
+            case "watch":
+                async for update in db.watch(r["key"]):
+                    send_changes(r, update)
+            case "lease":
+                async with db.lease(r["key"], ttl=r["millis"] / 1000) as lease:
+                    leases[r["tenant"]] = lease
+                    send(r, value=str(lease.token))
+                    await lease.wait_lost()
+                    send(r)
+            case "held":
+                result["held"] = not leases[r["tenant"]].lost
+        send(r, **result)
+
+
+loop = asyncio.new_event_loop()
+threading.Thread(target=loop.run_forever, daemon=True).start()
+running = set()  # The loop has only weak references to its tasks.
+for line in sys.stdin:
+    if sys.argv[1:] == ["asyncio"]:
+        running.add(future := asyncio.run_coroutine_threadsafe(run_async(json.loads(line)), loop))
+        future.add_done_callback(running.discard)
+    else:
+        threading.Thread(target=run_blocking, args=[json.loads(line)], daemon=True).start()
