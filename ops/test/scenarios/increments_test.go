@@ -163,7 +163,7 @@ func (l *load) loseResponses(int) {
 	for _, s := range l.sessions {
 		var due atomic.Int64
 		s.beforeResponses(func() {
-			if now, at := int64(s.succeeded()), due.Load(); now >= at && due.CompareAndSwap(at, now+2*workers) {
+			if now, at := int64(s.succeeded()), due.Load(); now >= at && due.CompareAndSwap(at, now+workers) {
 				l.tallies[s].lost.Add(1)
 				s.breakConnections()
 			}
