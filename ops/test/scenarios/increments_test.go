@@ -6,6 +6,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,11 +21,13 @@ var increments = flag.Int("scenarios.increments", defaultIncrements, "how many i
 const (
 	// incrementsPerRound is how many increments of each client share one round of all faults.
 	incrementsPerRound = 1000
+	// counters is how many keys the workers of a client share. With fewer keys, a run mostly waits out contention.
+	counters = 16
 	// tokenLifetime is shorter than a round, so tokens expire during the other faults.
 	tokenLifetime = 8 * time.Second
 )
 
-// load is the workers of all clients, which increment their counters without a pause.
+// load is the workers of all clients, which increment their counters.
 type load struct {
 	*group
 	t *testing.T
@@ -38,13 +41,16 @@ type load struct {
 
 type tally struct{ lost, limited, overQuota, abandoned, forgotten atomic.Int64 }
 
-// Each client increments one counter while the faults strike in turn. A fast client makes more increments than asked for.
+// Each client increments its counters while the faults strike in turn. A fast client makes more increments than asked for.
 func incrementsUnderFaults(t *testing.T, g *group) {
 	faults := []func(*load, int){(*load).loseResponses, (*load).stopNode, (*load).killCoordinator, (*load).pauseCoordinator, (*load).limitRate, (*load).fillQuota}
 	rounds := max(*increments/incrementsPerRound, 1)
 	l := &load{group: g, t: t, share: *increments/(2*rounds*len(faults)) + 1, tallies: map[*session]*tally{}}
 	watches := map[*session]*watch{}
 	for _, s := range g.sessions {
+		for len(s.counters) < counters {
+			must(t, s.addCounter(t))
+		}
 		s.fillAllowance(t)
 		must(t, s.issueToken(time.Now().Add(tokenLifetime)))
 		s.reconnect(t)
@@ -78,7 +84,7 @@ func incrementsUnderFaults(t *testing.T, g *group) {
 	stopWorking()
 	working.Wait()
 	g.each(t, func(t *testing.T, s *session) {
-		must(t, watches[s].await(t, counter, s.checkCounter(t)))
+		must(t, watches[s].await(t, counter, s.checkCounters(t)))
 		n := l.tallies[s]
 		t.Logf("%d increments succeeded in %d rounds of faults and %.0f s; connections broke at %d responses; not applied: %d at the rate limit, %d at the quota; in doubt: %d with OUTCOME_UNKNOWN, %d at a limit",
 			len(s.numbers), rounds, time.Since(began).Seconds(), n.lost.Load(), n.limited.Load(), n.overQuota.Load(), n.forgotten.Load(), n.abandoned.Load())
@@ -99,6 +105,10 @@ func (l *load) renewTokens(ctx context.Context, s *session) {
 // work increments until ctx ends. Only the failures that the documentation explains are allowed.
 func (l *load) work(ctx context.Context, s *session) {
 	for ctx.Err() == nil {
+		// A client that is far ahead leaves the processors to the other clients.
+		for waits := 0; waits < 20 && slices.ContainsFunc(l.sessions, func(o *session) bool { return s.succeeded() > o.succeeded()+l.share }); waits++ {
+			harness.Pause(ctx, 5*time.Millisecond)
+		}
 		l.inFlight.RLock()
 		r := s.increment()
 		l.inFlight.RUnlock()

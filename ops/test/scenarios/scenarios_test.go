@@ -24,7 +24,7 @@ func TestScenarios(t *testing.T) {
 			g := newGroup(t, c, drivers, name)
 			scenario(t, g)
 			for _, s := range g.sessions {
-				t.Run(s.driver.name, func(t *testing.T) { s.checkCounter(t) })
+				t.Run(s.driver.name, func(t *testing.T) { s.checkCounters(t) })
 			}
 		})
 	}
@@ -70,7 +70,7 @@ func lostResponse(t *testing.T, s *session) {
 		}
 	}
 	lose(counter, s.increment)
-	s.checkCounter(t)
+	s.checkCounters(t)
 	// A second execution would find the key, and fail.
 	lose("order", func() reply { return next(s.start(request{Op: "create", Key: "order", Value: "apples"}, 1)) })
 }
@@ -97,14 +97,14 @@ func expiredToken(t *testing.T, s *session) {
 		must(t, s.issueToken(expiry))
 		s.reconnect(t)
 		w := s.watch(counter)
-		err := w.await(t, counter, s.checkCounter(t))
+		err := w.await(t, counter, s.checkCounters(t))
 		if must(t, s.issueToken(time.Now().Add(time.Hour))); time.Now().After(expiry) {
 			continue
 		}
 		must(t, err)
 		time.Sleep(time.Until(expiry))
 		s.incrementAtOnce(t)
-		must(t, w.await(t, counter, s.checkCounter(t)))
+		must(t, w.await(t, counter, s.checkCounters(t)))
 		return
 	}
 }

@@ -5,6 +5,7 @@ package scenarios
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -24,9 +25,11 @@ import (
 )
 
 const (
-	counter = "counter"
-	// initial is the first number of each counter. A floating-point number cannot count on from here.
+	counter = "counter/0"
+	// initial is the first number of the first counter. A floating-point number cannot count on from here.
 	initial int64 = 1 << 60
+	// spacing separates the numbers of a session's counters.
+	spacing int64 = 1 << 32
 	// workers is how many increments a client has in flight.
 	workers = 4
 )
@@ -38,6 +41,7 @@ type session struct {
 	tenant    string
 	tokenFile string
 	links     [2]*harness.Link
+	counters  []string // counters has the keys from which an increment picks one.
 
 	mu      sync.Mutex
 	numbers map[int64]bool // numbers holds the results of the increments that succeeded.
@@ -67,8 +71,7 @@ func newGroup(t *testing.T, c *cluster, drivers []*driver, scenario string) *gro
 			if _, err := c.admin.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: s.tenant}); status.Code(err) != codes.OK && status.Code(err) != codes.AlreadyExists {
 				return err
 			}
-			_, err := c.observer.Write(t.Context(), client.WriteRequest{Tenant: s.tenant, Key: counter, Value: fmt.Append(nil, initial)})
-			return err
+			return s.addCounter(t)
 		})
 		must(t, s.issueToken(time.Now().Add(time.Hour)))
 		s.connect(t)
@@ -151,9 +154,19 @@ func (s *session) do(t *testing.T, r request) reply {
 	return result
 }
 
-// increment increments the counter, and records the result. A number that was returned before is an error.
+func (s *session) addCounter(t *testing.T) error {
+	i := len(s.counters)
+	key := fmt.Sprint("counter/", i)
+	_, err := s.observer.Write(t.Context(), client.WriteRequest{Tenant: s.tenant, Key: key, Value: fmt.Append(nil, initial+int64(i)*spacing)})
+	if err == nil {
+		s.counters = append(s.counters, key)
+	}
+	return err
+}
+
+// increment increments a counter, and records the result. A number that was returned before is an error.
 func (s *session) increment() reply {
-	r := next(s.start(request{Op: "increment", Key: counter}, 1))
+	r := next(s.start(request{Op: "increment", Key: s.counters[rand.N(len(s.counters))]}, 1))
 	if r.Error != "" {
 		return r
 	}
@@ -188,22 +201,29 @@ func (s *session) read(t *testing.T, key string) (string, error) {
 	return string(result.Value), err
 }
 
-// checkCounter checks that each successful increment was applied once, and that no rejected increment was applied.
-func (s *session) checkCounter(t *testing.T) (value string) {
+// checkCounters checks that each successful increment was applied once, and that no rejected increment was applied.
+// The result is the value of the first counter.
+func (s *session) checkCounters(t *testing.T) string {
 	t.Helper()
-	value, err := s.read(t, counter)
-	must(t, err)
-	last, err := strconv.ParseInt(value, 10, 64)
-	must(t, err)
-	if applied := int(last - initial); applied < len(s.numbers) || applied > len(s.numbers)+int(s.unknown.Load()) {
-		t.Fatalf("%d increments were applied, but %d succeeded and %d have an unknown outcome", applied, len(s.numbers), s.unknown.Load())
+	var applied int64
+	counts := make([]int64, len(s.counters))
+	for i, key := range s.counters {
+		value, err := s.read(t, key)
+		must(t, err)
+		last, err := strconv.ParseInt(value, 10, 64)
+		must(t, err)
+		counts[i] = last - initial - int64(i)*spacing
+		applied += counts[i]
+	}
+	if succeeded, unknown := int64(len(s.numbers)), s.unknown.Load(); applied < succeeded || applied > succeeded+unknown {
+		t.Fatalf("%d increments were applied, but %d succeeded and %d have an unknown outcome", applied, succeeded, unknown)
 	}
 	for n := range s.numbers {
-		if n <= initial || n > last {
-			t.Fatalf("an increment returned %d, but the counter went from %d to %d", n, initial, last)
+		if i, count := (n-initial)/spacing, (n-initial)%spacing; n < initial || i >= int64(len(counts)) || count == 0 || count > counts[i] {
+			t.Fatalf("an increment returned %d, which no counter has reached", n)
 		}
 	}
-	return value
+	return fmt.Sprint(initial + counts[0])
 }
 
 // unlimited stands for no limit in setLimits.
