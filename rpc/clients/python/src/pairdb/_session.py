@@ -199,7 +199,9 @@ class Session:
                 may_refresh = False
                 if self._token == token:
                     self._token = None
-            elif not error.temporary:
+            elif error.temporary:
+                may_refresh = self._get_token is not None  # A long operation may outlive the new token too.
+            else:
                 break
             left = last_start - monotonic()
             if left <= error.retry_after:
