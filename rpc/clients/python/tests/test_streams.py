@@ -1,6 +1,7 @@
 import asyncio
 import gc
 import re
+import time
 from contextlib import aclosing, closing
 from functools import partial
 from itertools import islice
@@ -171,3 +172,18 @@ def test_cancellation_is_not_lost_while_connecting(cluster: Cluster, tenant: str
 
     asyncio.run(main())
     gc.collect()
+
+
+def test_cancellation_is_not_lost_at_a_timeout(cluster: Cluster, tenant: str) -> None:
+    async def main() -> None:
+        async with cluster.async_client(tenant=tenant) as db, db.lease("l") as lease:
+            task = asyncio.create_task(lease.wait_lost(0.05))
+            await asyncio.sleep(0)
+            loop = asyncio.get_running_loop()
+            requested: list[bool] = []
+            loop.call_later(0.05, lambda: requested.append(task.cancel()))
+            loop.call_soon(time.sleep, 0.06)  # Both timers then fire in one round of the loop.
+            await asyncio.wait([task])
+            assert task.cancelled() == any(requested)
+
+    asyncio.run(main())

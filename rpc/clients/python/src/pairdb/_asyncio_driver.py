@@ -17,10 +17,14 @@ class _Semaphore:
         self._semaphore = anyio.Semaphore(permits)
 
     async def acquire(self, due: float) -> bool:
-        with anyio.move_on_after(due - monotonic()):
-            await self._semaphore.acquire()
-            return True
-        return False
+        waiter = asyncio.create_task(self._semaphore.acquire())  # For the reason, see AsyncioDriver.within.
+        try:
+            await asyncio.wait([waiter], timeout=due - monotonic())
+        except asyncio.CancelledError:
+            if not waiter.cancel():
+                self.release()
+            raise
+        return not waiter.cancel()  # Only a waiter that has its permit cannot be cancelled.
 
     def release(self) -> None:
         self._semaphore.release()
