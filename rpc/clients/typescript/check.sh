@@ -2,9 +2,17 @@
 # Checks the format and the types, and runs the tests against $PAIRDB_COORDINATOR. Run "npm ci" first.
 set -eu
 cd "$(dirname "$0")"
-PATH="$PWD/node_modules/.bin:$PATH"
 
-prettier --check --log-level warn src test README.md
-rm -rf dist
-tsc
-node --test --test-concurrency=4 --test-timeout=60000 --test-reporter=spec dist/test/*.test.js
+rm -rf dist test/readme
+trap 'rm -rf test/readme' EXIT
+mkdir test/readme
+awk '/^```$/ { file = "" } file { print > file } /^```ts$/ { file = "test/readme/" ++n ".ts" }' README.md
+
+# These processes are too short to gain from Node's optimizing compilers.
+node="node --no-opt --liftoff-only"
+$node node_modules/.bin/prettier --check --log-level warn src test README.md
+$node node_modules/.bin/tsc
+
+# All tests share one process and one cluster.
+(cd dist && printf 'import "./%s";\n' test/*.test.js >all.js)
+$node --test --test-timeout=120000 --test-reporter=spec dist/all.js

@@ -1,5 +1,5 @@
 import { randomUUID } from "node:crypto";
-import { amend, BatchError, type ErrorBody, fromBody, outcomeOf, PairDBError } from "./errors.js";
+import { amend, BatchError, type ErrorBody, fromBody, outcomeOf, PairDBError, rejectIdempotencyKey } from "./errors.js";
 import { type Attempt, readJson } from "./http.js";
 import type { Expiry, KeyOptions } from "./options.js";
 import type { Transport } from "./transport.js";
@@ -44,6 +44,7 @@ export async function putMany(
   values: Iterable<readonly [string, Value]>,
   options: KeyOptions & Expiry,
 ) {
+  rejectIdempotencyKey(options);
   const expiry = expiryFields(options);
   const jobs = [...new Map(values)].map(([key, value]): Job => {
     const item = { key: wellFormed("a key", key), value: toBase64(encode(value)), idempotency_key: randomUUID() };

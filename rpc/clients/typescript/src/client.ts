@@ -107,7 +107,8 @@ export class Client implements Disposable {
   /**
    * Runs `fn` as a transaction, and returns its result. The changes take effect together, and only if no key that `fn`
    * has read has changed. Otherwise `fn` runs again, so it must have no other effects. An exception discards the
-   * changes. Conflicts that last until the timeout fail the call with `CONTENTION`.
+   * changes. A run may see keys at different moments, but then neither its result nor its exception counts.
+   * Conflicts that last until the timeout fail the call with `CONTENTION`.
    */
   transact<T>(fn: (tx: Transaction) => T | Promise<T>, options: CallOptions = {}): Promise<T> {
     return this.#transactor.transact(fn, options);

@@ -23,6 +23,7 @@ const STORED = ["CONDITION_NOT_MET", "NOT_A_NUMBER", "OUT_OF_BOUNDS"] as const;
 export type Reason =
   | (typeof TEMPORARY)[number]
   | (typeof STORED)[number]
+  | "BAD_CERTIFICATE" // No coordinator has a certificate that the client trusts.
   | "BAD_RESPONSE" // Something other than a coordinator has responded, as with a redirect.
   | "CANCELED" // The caller's signal has aborted.
   | "CLOSED" // The client or the mirror was closed.
@@ -45,7 +46,7 @@ type Details = Partial<Omit<PairDBError, "name" | "message" | "stack" | "reason"
 export class PairDBError extends Error {
   override readonly name: string = "PairDBError";
   readonly reason: Reason;
-  /** The outcome of all attempts of a write together. */
+  /** The outcome of all attempts of this call together. An earlier call with the same idempotency key stays in doubt. */
   declare readonly outcome?: Outcome;
   /** How often the request was tried. */
   declare readonly attempts?: number;
@@ -128,6 +129,11 @@ export function outcomeOf(last: PairDBError, inDoubt: boolean): Outcome {
 
 export function invalid(message: string, cause?: unknown): PairDBError {
   return new PairDBError("INVALID_REQUEST", message, { outcome: "not_applied", cause });
+}
+
+/** Rejects an idempotency key for a call that cannot honor one. Ignoring the key would let a repetition apply twice. */
+export function rejectIdempotencyKey(options: object): void {
+  if ("idempotencyKey" in options) throw invalid("only put, delete, increment and commit take an idempotencyKey");
 }
 
 export function hasReason(error: unknown, ...reasons: Reason[]): error is PairDBError {

@@ -1,5 +1,5 @@
 import { createParser, type EventSourceMessage } from "eventsource-parser";
-import { isTemporary, PairDBError } from "./errors.js";
+import { hasReason, isTemporary, PairDBError } from "./errors.js";
 import { type Attempt, breakageOf, type Request } from "./http.js";
 import type { CallOptions } from "./options.js";
 import { backoff, Scope } from "./scope.js";
@@ -78,7 +78,8 @@ export async function* reconnecting<T>(
         yield message;
       }
     } catch (error) {
-      if (!isTemporary(error)) throw error;
+      // A certificate that was good at first has probably expired, and will be replaced.
+      if (!isTemporary(error) && !(begun && hasReason(error, "BAD_CERTIFICATE"))) throw error;
       const timedOut = error.attempts !== undefined || performance.now() > due; // Attempts end only with the timeout.
       if (!begun && timedOut) throw error;
       if (performance.now() - connectedAt > SILENCE) failures = 1;

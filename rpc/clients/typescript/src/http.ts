@@ -89,10 +89,17 @@ export function breakageOf(error: unknown, coordinator: Coordinator): PairDBErro
   });
 }
 
-function neverConnected({ syscall, code = "" }: NodeJS.ErrnoException): boolean {
+/** Reports whether a connection has failed because the client does not accept the server's certificate. */
+export function isUntrusted(cause: unknown): boolean {
+  return /CERT_|_CERT\b|LEAF_SIGNATURE/.test((cause as NodeJS.ErrnoException | undefined)?.code ?? "");
+}
+
+function neverConnected(cause: NodeJS.ErrnoException): boolean {
+  const { syscall, code = "" } = cause;
   return (
     syscall === "connect" ||
     syscall === "getaddrinfo" ||
-    /CONNECT_TIMEOUT|SSL_WRONG_VERSION|CERT_|_CERT\b|LEAF_SIGNATURE/.test(code)
+    /CONNECT_TIMEOUT|SSL_WRONG_VERSION/.test(code) ||
+    isUntrusted(cause)
   );
 }

@@ -13,6 +13,7 @@ export function stringify(value: unknown): string {
     text = JSON.stringify(value, (_, part: unknown) => {
       if (typeof part === "bigint") return (mark ??= randomUUID()) + part;
       if (wouldBeLost(part)) throw invalid(`the value contains ${part}, which JSON would lose`);
+      if (ArrayBuffer.isView(part)) throw invalid("the value contains bytes; to store an entry, pass its bytes");
       return part;
     });
   } catch (cause) {

@@ -21,7 +21,7 @@ export interface LeaseOptions extends CallOptions {
   holder?: string | undefined;
   /** Up to 1 KiB of text that others see, such as the holder's address. */
   value?: string | undefined;
-  /** By default, the call outwaits other holders and outages. With false, a taken lease fails with `LEASE_HELD`. */
+  /** By default, the call outwaits holders, outages and `timeout`. With false, a taken lease fails with `LEASE_HELD`. */
   wait?: boolean | undefined;
 }
 
@@ -61,7 +61,9 @@ class Claim {
   readonly #terms: object;
 
   constructor(transport: Transport, name: string, { ttl = 15_000, margin = 0, holder, value }: LeaseOptions) {
-    if (!(margin >= 0 && margin < ttl)) throw invalid(`ttl is ${ttl} and margin is ${margin}, want 0 <= margin < ttl`);
+    if (!(margin >= 0 && margin < ttl && ttl < Infinity)) {
+      throw invalid(`ttl is ${ttl} and margin is ${margin}, want 0 <= margin < ttl < Infinity`);
+    }
     this.usable = ttl - margin;
     this.#transport = transport;
     this.#name = wellFormed("the name", name);

@@ -8,7 +8,7 @@ import { watch, type WatchUpdate } from "./watch.js";
 export interface MirrorOptions extends CallOptions {
   /** Ends the mirror, even after it was filled. */
   signal?: AbortSignal | undefined;
-  /** Is called after the mirror was filled, and after each change. An exception ends the mirror. */
+  /** Is called after the mirror was filled, and after each change. An exception or rejection ends the mirror. */
   onChange?: ((mirror: Mirror) => void) | undefined;
 }
 
@@ -31,19 +31,25 @@ export class Mirror implements Iterable<[string, Entry]>, Disposable {
   /** @internal */
   static open(transport: Transport, prefix: string, { signal, timeout, onChange }: MirrorOptions): Promise<Mirror> {
     const mirror = new Mirror(transport.scope(signal));
+    const stalled = () => new PairDBError("DEADLINE_EXCEEDED", "the listing of the keys has stalled");
     return new Promise((resolve, reject) => {
+      function fail(error: unknown) {
+        mirror.#failure ??= { error: mirror.#scope.signal.reason ?? error };
+        mirror.close();
+        reject(mirror.#failure.error);
+      }
       async function follow() {
         using scope = mirror.#scope;
         for await (const update of watch(transport, prefix, { signal: scope.signal, timeout })) {
-          if (!mirror.#apply(update)) continue;
-          onChange?.(mirror);
+          const changed = mirror.#apply(update);
+          // A watch that has begun outwaits any outage, but the caller must not wait for the first listing forever.
+          scope.expireIn(mirror.age === Infinity ? transport.timeout({ timeout }) : Infinity, stalled);
+          if (!changed) continue;
+          Promise.resolve(onChange?.(mirror)).catch(fail);
           resolve(mirror);
         }
       }
-      follow().catch((error: unknown) => {
-        mirror.#failure = { error };
-        reject(error);
-      });
+      follow().catch(fail);
     });
   }
 
@@ -87,8 +93,8 @@ export class Mirror implements Iterable<[string, Entry]>, Disposable {
   }
 
   get #current(): Map<string, Entry> {
-    this.#scope.signal.throwIfAborted();
     if (this.#failure) throw this.#failure.error;
+    this.#scope.signal.throwIfAborted();
     return this.#entries;
   }
 

@@ -1,5 +1,5 @@
 import { commit, type Comparison, type Step } from "./commit.js";
-import { amend, invalid, PairDBError } from "./errors.js";
+import { amend, invalid, PairDBError, rejectIdempotencyKey } from "./errors.js";
 import { get } from "./keys.js";
 import type { CallOptions, Expiry } from "./options.js";
 import { backoff, type Scope } from "./scope.js";
@@ -98,6 +98,7 @@ export class Transactor {
   }
 
   async transact<T>(fn: (tx: Transaction) => T | Promise<T>, options: CallOptions): Promise<T> {
+    rejectIdempotencyKey(options);
     const timeout = this.#transport.timeout(options);
     using scope = this.#transport.scope(options.signal);
     let conflicts = 0;

@@ -1,7 +1,7 @@
-import { Coordinators } from "./coordinators.js";
+import { type Coordinator, Coordinators } from "./coordinators.js";
 import { type Fetch, fetcher, Tokens } from "./credentials.js";
 import { amend, hasReason, invalid, outcomeOf, PairDBError } from "./errors.js";
-import { breakageOf, headersOf, rejectionOf, type Request, targetOf } from "./http.js";
+import { breakageOf, headersOf, isUntrusted, rejectionOf, type Request, targetOf } from "./http.js";
 import type { CallOptions, ClientOptions, Consistency } from "./options.js";
 import { backoff, Scope } from "./scope.js";
 import { Semaphore } from "./semaphore.js";
@@ -19,6 +19,10 @@ interface Call<T> {
   readonly request: Request<T>;
   readonly target: string;
   readonly scope: Scope;
+  /** The last milliseconds of the scope, in which no attempt begins. */
+  readonly reserve: number;
+  /** The coordinators whose certificates have failed the verification. */
+  readonly untrusted: Set<Coordinator>;
   /** The limit for silence. It doubles whenever it is reached, in case the request is just slow. */
   patience: number;
   inDoubt: boolean;
@@ -37,6 +41,7 @@ export class Transport {
 
   constructor(options: ClientOptions) {
     if (!options.cert !== !options.key) throw invalid("only one of cert and key is set, want both or neither");
+    if (options.ca === "" || options.cert === "") throw invalid("ca or cert is empty, want PEM");
     this.consistency = options.consistency;
     this.#options = { ...options };
     this.#root = `/v1/tenants/${encodeURIComponent(wellFormed("tenant", options.tenant ?? "default"))}/`;
@@ -66,7 +71,8 @@ export class Transport {
     scope.expireIn(timeout + (request.wait ?? 0), () => {
       return new PairDBError("DEADLINE_EXCEEDED", `no response within ${Math.round(timeout)} ms`, { cause: last });
     });
-    const call: Call<T> = { request, target: targetOf(request), scope, patience: SILENCE, inDoubt: false };
+    const [target, reserve] = [targetOf(request), reserveOf(timeout)];
+    const call: Call<T> = { request, target, scope, reserve, untrusted: new Set(), patience: SILENCE, inDoubt: false };
 
     for (let attempts = 1; ; attempts++) {
       try {
@@ -76,7 +82,7 @@ export class Transport {
         const refresh = error.reason === "UNAUTHENTICATED" && this.#tokens.refreshable && last?.reason !== error.reason;
         const pause = Math.max(error.retryAfter ?? 0, Math.min(backoff(attempts), scope.left / 2));
         // A hasty last attempt would only turn a certain outcome into doubt.
-        const hasTime = !scope.signal.aborted && scope.left - pause > reserveOf(timeout);
+        const hasTime = !scope.signal.aborted && scope.left - pause > reserve;
         if (!(error.temporary || refresh) || !hasTime) {
           throw amend(error, { attempts, outcome: request.write ? outcomeOf(error, call.inDoubt) : undefined });
         }
@@ -94,6 +100,9 @@ export class Transport {
     try {
       token = await this.#tokens.get(scope);
       scope.signal.throwIfAborted();
+      if (request.write && scope.left < call.reserve) {
+        throw new PairDBError("DEADLINE_EXCEEDED", "the write has waited too long to be sent, as behind other calls");
+      }
       return await this.#exchange(call, fetch, headersOf(request, token));
     } catch (error) {
       if (hasReason(error, "UNAUTHENTICATED")) this.#tokens.reject(token);
@@ -135,6 +144,9 @@ export class Transport {
       call.inDoubt ||= error.outcome !== "not_applied";
       if (blamesCoordinator(error)) coordinator.avoid();
       else if (!scope.signal.aborted) coordinator.trust();
+      if (isUntrusted(error.cause) && call.untrusted.add(coordinator).size === this.#coordinators.count) {
+        throw new PairDBError("BAD_CERTIFICATE", error.message, { cause: error.cause });
+      }
       throw error;
     }
   }

@@ -40,6 +40,9 @@ interface UpdateBody {
 
 export function watch(transport: Transport, prefix: string, options: WatchOptions): AsyncGenerator<WatchUpdate, void> {
   let { fromNow, resumeToken } = options;
+  // A value that is too large for an event is fetched, and may be newer than the next events. Such a key is fetched
+  // for each of its events, until the stream has caught up.
+  const ahead = new Set<string>();
 
   return reconnecting(transport, options, async function* () {
     const query = { prefix: wellFormed("the prefix", prefix), include_values: true, from_now: fromNow };
@@ -53,8 +56,12 @@ export function watch(transport: Transport, prefix: string, options: WatchOption
       const changes: Change[] = [];
       for (const { key, deleted, expired, value_omitted, ...body } of bodies) {
         let entry = deleted ? undefined : entryOf(key, body);
-        if (entry && value_omitted) entry = await get(transport, key, { ...options, consistency: "quorum" });
-        changes.push({ key, entry, expired });
+        if (value_omitted || ahead.has(key)) {
+          entry = await get(transport, key, { ...options, consistency: "quorum" });
+          if (entry && entry.version === body.version) ahead.delete(key);
+          else ahead.add(key);
+        }
+        changes.push({ key, entry, expired: expired && !entry });
       }
       // An event of a resync has no id, so an interrupted listing begins again.
       resumeToken = event.id || undefined;

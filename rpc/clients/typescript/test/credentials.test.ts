@@ -3,9 +3,10 @@ import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import test, { after } from "node:test";
+import test, { after, beforeEach } from "node:test";
 import type { ClientOptions } from "../src/index.js";
-import { startCluster } from "../src/testing.js";
+import { type Cluster, startCluster } from "../src/testing.js";
+import { DEAD } from "./support.js";
 
 const dir = mkdtempSync(join(tmpdir(), "pairdb-"));
 after(() => rmSync(dir, { recursive: true }));
@@ -33,8 +34,10 @@ auth {
   }
 }`;
 writeFileSync(join(dir, "secure.hcl"), config);
-const cluster = await startCluster({ args: ["-config", join(dir, "secure.hcl")] });
-after(cluster.close);
+const starting = startCluster({ args: ["-config", join(dir, "secure.hcl")] });
+let cluster: Cluster;
+beforeEach(async () => void (cluster = await starting));
+after(() => cluster.close());
 const connect = (options: Partial<ClientOptions>) =>
   cluster.connect({ ca: pem("ca"), cert: pem("client"), key: pem("client-key"), token, ...options });
 
@@ -46,10 +49,15 @@ test("requests and streams use TLS with a client certificate", async () => {
 });
 
 test("nothing is sent to a coordinator that is not trusted", async () => {
-  await assert.rejects(connect({ ca: undefined, timeout: 2000 }).put("k", 1), {
-    outcome: "not_applied",
-    message: /certificate/,
-  });
+  const db = connect({ ca: undefined });
+  await assert.rejects(db.put("k", 1), { reason: "BAD_CERTIFICATE", outcome: "not_applied", attempts: 1 });
+  await assert.rejects(
+    db.lease("l", () => {}),
+    { reason: "BAD_CERTIFICATE" },
+  );
+  await assert.rejects(db.mirror(""), { reason: "BAD_CERTIFICATE" });
+  const another = connect({ ca: undefined, addresses: [cluster.addresses.http, DEAD], timeout: 300 });
+  await assert.rejects(another.get("k"), { temporary: true }); // The other coordinator may come back.
 });
 
 test("concurrent calls share one new token, even after the function has failed", async () => {

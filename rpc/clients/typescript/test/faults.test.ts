@@ -2,9 +2,8 @@ import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
 import { createServer } from "node:http";
 import test from "node:test";
-import { DEAD, Link, listen, sharedCluster, until } from "./support.js";
+import { cluster, DEAD, Link, listen, until } from "./support.js";
 
-const cluster = await sharedCluster();
 const db = cluster.client;
 const { http } = cluster.addresses;
 
@@ -95,4 +94,12 @@ test("many calls share few connections and one listener", async (t) => {
   for await (const _ of client.watch("", { signal })) break;
   (await client.mirror("", { signal })).close();
   await until(() => getEventListeners(signal, "abort").length === 0);
+});
+
+test("writes that queue until their deadline are not sent", async (t) => {
+  const link = await Link.to(t, http);
+  link.state = "silent";
+  const client = cluster.connect({ addresses: link.address, timeout: 1000 });
+  const errors = await Promise.all(Array.from({ length: 100 }, () => client.put("k", 1).catch((error) => error)));
+  assert.ok(errors.slice(64).every((error) => error.outcome === "not_applied"));
 });

@@ -1,9 +1,8 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import { BatchError, Client, type Value } from "../src/index.js";
-import { collect, sharedCluster } from "./support.js";
+import { cluster, collect } from "./support.js";
 
-const cluster = await sharedCluster();
 const db = cluster.client;
 const INVALID = { name: "PairDBError", reason: "INVALID_REQUEST" };
 const [MIN, MAX] = [-(2n ** 63n), 2n ** 63n - 1n];
@@ -58,6 +57,7 @@ test("values are bytes, text or JSON", async () => {
 });
 
 test("arguments that would lose data or a safeguard are rejected", async () => {
+  const keyed = { idempotencyKey: "i", timeout: 5000 };
   const calls = [
     ...[undefined as never, NaN, new Map(), Promise.resolve(), () => {}].map((value) => db.put("k", value)),
     ...[{ ifVersion: undefined }, { ifVersion: "" }, { ifAbsent: true, ifPresent: true }].map((o) => db.put("k", 1, o)),
@@ -65,10 +65,15 @@ test("arguments that would lose data or a safeguard are rejected", async () => {
     ...["", "a ", "a\nb"].map((idempotencyKey) => db.put("k", 1, { idempotencyKey })),
     ...[0.5, 2 ** 53, MAX + 1n].map((by) => db.increment("k", { by })),
     db.put("", 1),
+    db.put("k", { bytes: new Uint8Array(1) }),
+    db.lease("l", () => {}, { ttl: Infinity }),
+    db.update("k", () => 1, keyed),
+    db.putMany({ k: 1 }, keyed),
   ];
   await Promise.all(calls.map((call) => assert.rejects(call, { ...INVALID, outcome: "not_applied" })));
   for (const addresses of [[], "", "ftp://a"]) assert.throws(() => new Client({ addresses }), INVALID);
   assert.throws(() => new Client({ addresses: "http://a", ca: "PEM" }), INVALID);
+  assert.throws(() => new Client({ addresses: "a:1", ca: "" }), INVALID);
 });
 
 test("conditions and idempotency keys", async () => {

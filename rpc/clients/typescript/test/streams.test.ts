@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { createServer } from "node:http";
 import test from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Lease, WatchUpdate } from "../src/index.js";
-import { DEAD, Link, sharedCluster, until } from "./support.js";
+import { cluster, DEAD, Link, listen, until } from "./support.js";
 
-const cluster = await sharedCluster();
 const db = cluster.client;
 const { http } = cluster.addresses;
 
@@ -30,6 +30,35 @@ test("a watch lists, and then continues across a broken connection", async (t) =
   await next(watch, ({ changes }) => changes.some((c) => c.entry?.bytes.length === 5 << 20));
   controller.abort();
   await assert.rejects(watch.next(), { reason: "CANCELED" });
+});
+
+test("a key does not go back in time after a value that was too large for its event", async () => {
+  const watch = db.watch("k");
+  await next(watch, (update) => update.resumeToken);
+  const witness = await db.mirror("k");
+  for (const value of [new Uint8Array(5 << 20), "older", "newer"]) {
+    const { version } = await db.put("k", value);
+    await until(() => witness.get("k")?.version === version); // The idle watch has been sent the same event.
+  }
+  witness.close();
+  await db.put("k/end", "end");
+  const seen: string[] = [];
+  await next(watch, ({ changes }) => seen.push(...changes.map((c) => c.entry!.text())) && seen.includes("end"));
+  assert.deepEqual(new Set(seen), new Set(["newer", "end"]));
+  await watch.return();
+});
+
+test("a mirror whose first listing breaks off fails with the timeout", async (t) => {
+  const server = createServer((_, response) => {
+    response.writeHead(200, { "Content-Type": "text/event-stream" }).write('data: {"resync":true}\n\n');
+  });
+  const client = cluster.connect({ addresses: await listen(t, server), timeout: 300 });
+  await assert.rejects(client.mirror(""), { reason: "DEADLINE_EXCEEDED" });
+});
+
+test("a callback that rejects ends its mirror", async () => {
+  const mirror = await db.mirror("", { onChange: () => Promise.reject(new RangeError("no")) });
+  assert.throws(() => mirror.size, RangeError);
 });
 
 test("a watch that cannot begin fails", async () => {

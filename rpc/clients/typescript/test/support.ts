@@ -2,15 +2,12 @@ import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 import { after, beforeEach, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Cluster, startCluster } from "../src/testing.js";
+import { startCluster } from "../src/testing.js";
 
-/** Returns a cluster for the tests of a file, which is reset before each. */
-export async function sharedCluster(): Promise<Cluster> {
-  const cluster = await startCluster();
-  beforeEach(() => cluster.reset());
-  after(cluster.close);
-  return cluster;
-}
+/** The cluster of all tests, which is reset before each. */
+export const cluster = await startCluster();
+beforeEach(() => cluster.reset());
+after(cluster.close);
 
 export async function collect<T>(source: AsyncIterable<T>): Promise<T[]> {
   const all: T[] = [];

@@ -1,9 +1,8 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import type { Item, Transaction } from "../src/index.js";
-import { sharedCluster } from "./support.js";
+import { cluster } from "./support.js";
 
-const cluster = await sharedCluster();
 const db = cluster.client;
 const plusOne = (old: Item | undefined) => (old?.bigint() ?? 0n) + 1n;
 
