@@ -367,7 +367,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The token of a storage node expires in {{ $value | humanizeDuration }}"
+          summary: "The access token of a storage node expires in {{ $value | humanizeDuration }}"
           description: "After that, the node cannot join, for example with a new disk or address."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagetokenexpiressoon
       - alert: ClientTokenExpiresSoon
@@ -380,7 +380,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A token of {{ $labels.subject }} expires in {{ $value | humanizeDuration }}"
+          summary: "An access token of {{ $labels.subject }} expires in {{ $value | humanizeDuration }}"
           description: "A client has used it in the last 26 hours. Its role is '{{ $labels.role }}', its tenant '{{ $labels.tenant }}'."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#clienttokenexpiressoon
   - name: pairdb-storage
