@@ -489,8 +489,8 @@ func TestHelpEverywhere(t *testing.T) {
 
 func TestHelpShowsWhatMatters(t *testing.T) {
 	for line, text := range map[string]struct{ has, lacks []string }{
-		"-h":               {[]string{"-config FILE", "\nCluster:\n", "  status ", "  put "}, nil},
-		"tenant -h":        {[]string{"  set-rf "}, []string{"  put "}},
+		"-h":               {[]string{"-config FILE", "\nCluster:\n", "  status ", "  put, set "}, nil},
+		"tenant -h":        {[]string{"  set-rf "}, []string{"  put"}},
 		"get k -h":         {[]string{"Print a value", "-consistency LEVEL", "-addr HOST:PORT", "[$COORDINATOR_ADDR]"}, []string{"from-env", "-idempotency-key"}},
 		"tenant delete -h": {[]string{"-addr"}, []string{"-idempotency-key", "-consistency", "-tenant"}},
 		"backup -h":        {[]string{"default: all tenants"}, []string{`"default"`}},

@@ -43,7 +43,7 @@ func printHelp(w io.Writer, _ string, data any) {
 		fmt.Fprintf(t, "  %s\t%s\n", name, strings.ReplaceAll(wordwrap.WrapString(text, width), "\n", "\n\t"))
 	}
 	for _, sub := range c.VisibleCommands() {
-		line(sub.Category, "Commands", sub.Name, sub.Usage, commandTextWidth)
+		line(sub.Category, "Commands", strings.Join(sub.Names(), ", "), sub.Usage, commandTextWidth)
 	}
 	for _, f := range c.VisibleFlags() {
 		name, text, _ := strings.Cut(strings.TrimPrefix(cli.FlagStringer(f), "-"), "\t")

@@ -39,7 +39,7 @@ type keyCommands struct {
 
 func (g *keyCommands) putCommand() *cli.Command {
 	return &cli.Command{
-		Name: "put", ArgsUsage: "KEY VALUE", Usage: "Write a value; with - as VALUE, read it from standard input",
+		Name: "put", Aliases: []string{"set"}, ArgsUsage: "KEY VALUE", Usage: "Write a value; with - as VALUE, read it from standard input",
 		Flags: g.conn.flags("tenant consistency idempotency-key",
 			ttlFlag(&g.ttl, "time until the value expires"),
 			&cli.BoolFlag{Name: "if-absent", Destination: &g.absent, Usage: "write only if the key does not exist"},
@@ -123,7 +123,7 @@ func (g *keyCommands) get(ctx context.Context, cmd *cli.Command) error {
 
 func (g *keyCommands) deleteCommand() *cli.Command {
 	return &cli.Command{
-		Name: "delete", ArgsUsage: "[KEY]", Usage: "Delete a key, or all keys with a prefix",
+		Name: "delete", Aliases: []string{"del"}, ArgsUsage: "[KEY]", Usage: "Delete a key, or all keys with a prefix",
 		Description: `Succeeds if nothing exists. With -prefix, the keys are deleted one by one, after
 a confirmation. If that was interrupted, run the command again to continue it.`,
 		Flags: g.conn.flags("tenant consistency idempotency-key", versionFlag(&g.version), g.conn.traceFlag(), yesFlag(&g.yes),
@@ -207,7 +207,7 @@ func duplicate(is bool) string {
 func (g *keyCommands) keysCommand() *cli.Command {
 	r := &g.listRequest
 	return &cli.Command{
-		Name: "keys", Usage: "Print the keys of a tenant, one per line",
+		Name: "keys", Aliases: []string{"ls"}, Usage: "Print the keys of a tenant, one per line",
 		Description: `Keys are listed in the order of their bytes. With -values, a tab and the value
 follow each key. If keys or values may contain newlines or other control
 characters, use -json: it prints one JSON string per line, or with -values one

@@ -192,3 +192,52 @@ func TestInterruptedConfirmation(t *testing.T) {
 		t.Errorf("exit %d: %s", code, stderr.String())
 	}
 }
+
+func TestAliases(t *testing.T) {
+	addr := newStore("a", "1").server().start(t)
+	run(t, addr, "", "set", "b", "-2").expect(t, 0, "stored b at quorum: 2 replicas\n", "")
+	run(t, addr, "", "del", "a").expect(t, 0, "deleted a at one: 1 replica, by an earlier attempt\n", "")
+	run(t, addr, "", "ls", "-prefix", "").expect(t, 0, "b\n", "")
+}
+
+func TestTransactWithText(t *testing.T) {
+	var got *pb.TransactRequest
+	response := &pb.TransactResponse{Matched: true, Results: []*pb.StepResult{
+		{}, {}, {Value: []byte("40")}, {Value: []byte("a pear")}, {Value: []byte("x\nstored y\x1b[2J\xff")}, {}, {Absent: true}, {ValueOmitted: true},
+	}}
+	addr := (&server{other: func(q any) (any, error) {
+		got = q.(*pb.TransactRequest)
+		return response, nil
+	}}).start(t)
+	const request = `{"compare": [{"key": "text", "text": ""}, {"key": "kind", "value": "/w=="}],
+		"then": [{"kind": "write", "key": "a", "text" : "sch\u00f6n \"kind\": \"read\""}, {"kind": "delete", "key": "b = c"},
+			{"kind": "increment", "key": "c", "delta": 9007199254740993}, {"kind": "read", "key": "d"}, {"kind": "KIND_READ", "key": "e"},
+			{"kind": 3, "key": "f"}, {"kind": "read", "key": "g"}, {"kind": "read", "key": "h"}],
+		"otherwise": [{"kind": "read", "key": "z"}]}`
+	run(t, addr, request, "transact", "-").expect(t, 0, `stored a
+deleted "b = c"
+incremented c = 40
+read d = a pear
+read e = "x\nstored y\x1b[2J\xff"
+read f = ""
+read g (not found)
+read h (the value does not fit into the response)
+`, "")
+	if c, s := got.GetCompare(), got.GetThen(); c[0].GetKey() != "text" || c[0].GetTest() == nil || len(c[0].GetValue()) != 0 || string(c[1].GetValue()) != "\xff" ||
+		string(s[0].GetValue()) != `schön "kind": "read"` || s[2].GetDelta() != 1<<53+1 {
+		t.Errorf("sent %v", got)
+	}
+	response = &pb.TransactResponse{Results: []*pb.StepResult{{Value: []byte("40")}}}
+	run(t, addr, request, "transact", "-").expect(t, ExitCondition, "read z = 40\n", "a comparison does not hold, so the steps of \"then\" have not run\n")
+	if o := run(t, addr, request, "transact", "-", "-json"); o.code != ExitCondition || o.stderr != "" || !strings.Contains(o.out, `"value": "NDA="`) {
+		t.Errorf("-json: %+v", o)
+	}
+	for step, want := range map[string]string{
+		`"text": "a", "value": "YQ=="`: `duplicate field "value"`, `"text": 5`: `line 2: "text" must be a string`, `"text": null`: "must be a string",
+		`"text": "\ud800"`: "valid Unicode", `"kind": "wirte"`: `"wirte"`, `"text": "a`: "is not a transaction",
+	} {
+		if o := run(t, addr, "{\"then\":\n[{"+step+"}]}", "transact", "-"); o.code != ExitFailed || !strings.Contains(o.stderr, want) {
+			t.Errorf("%s: %+v", step, o)
+		}
+	}
+}

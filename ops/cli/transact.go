@@ -1,17 +1,23 @@
 package cli
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
+	"strings"
 
 	"github.com/urfave/cli/v3"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/ctxio"
+	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -21,16 +27,16 @@ const maxTransactionFile = 2 * coord.MaxValueBytes
 func (g *keyCommands) transactCommand() *cli.Command {
 	return &cli.Command{
 		Name: "transact", ArgsUsage: "FILE", Usage: "Read and change several keys at one moment; with - as FILE, read standard input",
-		Description: `FILE is a TransactRequest as JSON, with values in base64. If all comparisons
-hold, the steps of "then" run. If not, those of "otherwise" run, and the exit
-code is 4. The response is printed as JSON.
+		Description: `FILE is a TransactRequest as JSON. If all comparisons hold, the steps of "then"
+run. If not, those of "otherwise" run, and the exit code is 4. One line is
+printed for each step that has run. Only -json prints versions and expiry times.
 
-{"compare": [{"key": "b", "present": true}],
- "then": [{"kind": "KIND_INCREMENT", "key": "a", "delta": -10, "min": 0},
-          {"kind": "KIND_INCREMENT", "key": "b", "delta": 10}]}
+{"compare": [{"key": "order", "text": "open"}],
+ "then": [{"kind": "increment", "key": "stock", "delta": -1, "min": 0},
+          {"kind": "write", "key": "order", "text": "sent"}]}
 
-Tests are absent, present, version and value. The other kinds are KIND_WRITE,
-KIND_DELETE and KIND_READ.`,
+The kinds are write, delete, read and increment. A comparison has one of absent,
+present, version and text. For any bytes, use "value" in base64 instead of text.`,
 		Flags: g.conn.flags("tenant idempotency-key", g.conn.traceFlag()), Action: g.transact,
 	}
 }
@@ -51,11 +57,46 @@ func (g *keyCommands) transact(ctx context.Context, cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	g.out.json = true
-	if err := g.out.message(a, nil); err != nil || a.GetMatched() {
+	steps := req.GetThen()
+	if !a.GetMatched() {
+		steps = req.GetOtherwise()
+		g.out.notice(`a comparison does not hold, so the steps of "then" have not run`)
+	}
+	if a.GetIsDuplicate() {
+		g.out.notice("this is the result of an earlier attempt")
+	}
+	if err := g.out.message(a, func(w io.Writer) error { return printSteps(w, steps, a.GetResults()) }); err != nil || a.GetMatched() {
 		return err
 	}
 	return &exit{code: ExitCondition}
+}
+
+// printSteps prints one line for each step of a transaction.
+func printSteps(w io.Writer, steps []*pb.Step, results []*pb.StepResult) error {
+	var b strings.Builder
+	for i, r := range results[:min(len(results), len(steps))] {
+		verb, value := "read", " = "+human.Text(string(r.GetValue()))
+		switch {
+		case r.GetAbsent():
+			value = " (not found)"
+		case r.GetValueOmitted():
+			value = " (the value does not fit into the response)"
+		}
+		if r.GetType() != "" {
+			value = " (" + r.GetType() + ")" + value
+		}
+		switch steps[i].GetKind() {
+		case pb.Step_KIND_WRITE:
+			verb, value = "stored", ""
+		case pb.Step_KIND_DELETE:
+			verb, value = "deleted", ""
+		case pb.Step_KIND_INCREMENT:
+			verb = "incremented"
+		}
+		fmt.Fprintf(&b, "%s %s%s\n", verb, human.Word(steps[i].GetKey()), value)
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
 }
 
 // readTransaction parses the file at path, or stdin if the path is "-".
@@ -77,8 +118,47 @@ func readTransaction(ctx context.Context, path string, stdin io.Reader) (*pb.Tra
 		return nil, fmt.Errorf("%s has more than %d bytes; a transaction stores at most %d", name, maxTransactionFile, coord.MaxChangedBytes)
 	}
 	req := new(pb.TransactRequest)
-	if err := protojson.Unmarshal(text, req); err != nil {
+	if text, err = expandShortForms(text); err == nil {
+		err = protojson.Unmarshal(text, req)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%s is not a transaction (-h has an example): %w", name, err)
 	}
 	return req, nil
+}
+
+// expandShortForms replaces each field "text" by a field "value", and each kind such as "write" by its name in the API.
+// All other bytes stay, so that protojson finds duplicate fields and syntax errors, and reports the right line.
+func expandShortForms(in []byte) ([]byte, error) {
+	var out []byte
+	copied := 0 // copied is the number of bytes of in that out covers.
+	for tokens := json.NewDecoder(bytes.NewReader(in)); ; {
+		token, err := tokens.Token()
+		if err != nil {
+			return append(out, in[copied:]...), nil // The caller's parser reports the syntax error.
+		}
+		name, _ := token.(string)
+		nameEnd := int(tokens.InputOffset())
+		if name != "text" && name != "kind" || !bytes.HasSuffix(in[:nameEnd], []byte(`"`+name+`"`)) || !bytes.HasPrefix(bytes.TrimSpace(in[nameEnd:]), []byte(":")) {
+			continue
+		}
+		var raw json.RawMessage
+		if tokens.Decode(&raw) != nil {
+			return append(out, in[copied:]...), nil // The caller's parser reports the syntax error.
+		}
+		var text wrapperspb.StringValue // Unlike package json, protojson rejects invalid Unicode instead of replacing it.
+		err = protojson.Unmarshal(raw, &text)
+		nameStart, end := nameEnd-len(name)-2, int(tokens.InputOffset())
+		field, value := name, "KIND_"+strings.ToUpper(text.GetValue())
+		switch {
+		case name == "text" && err != nil:
+			return nil, fmt.Errorf(`line %d: "text" must be a string of valid Unicode`, 1+bytes.Count(in[:nameEnd], []byte("\n")))
+		case name == "text":
+			field, value = "value", base64.StdEncoding.EncodeToString([]byte(text.GetValue()))
+		case pb.Step_Kind_value[value] == 0:
+			continue
+		}
+		out = fmt.Appendf(out, `%s"%s"%s"%s"`, in[copied:nameStart], field, in[nameEnd:end-len(raw)], value)
+		copied = end
+	}
 }

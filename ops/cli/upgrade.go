@@ -93,8 +93,8 @@ func (g *clusterCommands) idempotencyCommand() *cli.Command {
 	return &cli.Command{Name: "idempotency", Usage: "Change the store of idempotency records", Commands: []*cli.Command{{
 		Name: "switch", Usage: "Make the store in the coordinator's idempotency block the cluster's store",
 		Description: `First give every coordinator the new store as idempotency, and the old one as
-previous_idempotency. After the switch, the old store is consulted for the longer
-ttl of the two. The command can be repeated.`,
+previous_idempotency. After the switch, the old store is consulted for the
+longer ttl of the two. The command can be repeated.`,
 		Flags: append(g.conn.flags(""),
 			&cli.BoolFlag{Name: "discard-records", Usage: "give up the old store's records: retries of earlier requests take effect again"}),
 		Action: g.switchIdempotency,

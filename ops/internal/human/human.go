@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
+	"unicode"
+	"unicode/utf8"
 )
 
 // Count formats a number with a noun in the singular or plural, such as "2 backups".
@@ -84,6 +87,24 @@ func Quote(text string) string {
 		return fmt.Sprintf("%#q", text)
 	}
 	return fmt.Sprintf("%q", text)
+}
+
+// Text returns printable text unchanged, and anything else as a quoted Go string, which can neither control a terminal
+// nor span lines. Text is also quoted if it is empty, begins with a quote, or begins or ends with a space.
+func Text(text string) string {
+	unsafe := func(r rune) bool { return !strconv.IsGraphic(r) || r == utf8.RuneError }
+	if text == "" || text[0] == '"' || strings.TrimSpace(text) != text || strings.ContainsFunc(text, unsafe) {
+		return strconv.QuoteToGraphic(text)
+	}
+	return text
+}
+
+// Word is like Text, but also quotes text that contains a space, so that more words can follow in the line.
+func Word(text string) string {
+	if strings.ContainsFunc(text, unicode.IsSpace) {
+		return strconv.QuoteToGraphic(text)
+	}
+	return Text(text)
 }
 
 // OneLine replaces each run of white space with one space.

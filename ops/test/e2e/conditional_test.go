@@ -136,8 +136,9 @@ func (p conditionalPair) transactCommand(t *testing.T) {
 		code    int
 		says    string
 	}{
-		{create, 0, `"Nw=="`},
-		{create, 4, `"matched"`},
+		{create, 0, "incremented unique = 7\n"},
+		{create, 4, "a comparison does not hold"},
+		{`{"compare": [{"key": "unique", "text": "7"}], "then": [{"kind": "write", "key": "fruit", "text": "pear"}, {"kind": "read", "key": "fruit"}]}`, 0, "stored fruit\nread fruit = pear\n"},
 		{`{"then": [{"kind": "KIND_INCREMENT", "key": "unique", "delta": -8, "min": 0}]}`, 4, "OUT_OF_BOUNDS"},
 		{`{"than": []}`, 1, `unknown field "than"`},
 	} {
