@@ -12,11 +12,17 @@ import (
 func TestLinks(t *testing.T) {
 	root := filepath.Join("..", "..", "..")
 	var pages []string
-	for _, dir := range []string{".", "ops/docs", "ops/docs/operations"} {
+	for _, dir := range []string{".", "rpc/clients/*"} {
 		found, err := filepath.Glob(filepath.Join(root, dir, "*.md"))
 		must(t, err)
 		pages = append(pages, found...)
 	}
+	must(t, filepath.WalkDir(filepath.Join(root, "ops/docs"), func(path string, _ os.DirEntry, err error) error {
+		if filepath.Ext(path) == ".md" {
+			pages = append(pages, path)
+		}
+		return err
+	}))
 	link, heading := regexp.MustCompile(`\]\(([^)\s]*)\)`), regexp.MustCompile(`(?m)^#+ (.*)$`)
 	notInAnchor := regexp.MustCompile(`[^a-z0-9 _-]`)
 	for _, page := range pages {

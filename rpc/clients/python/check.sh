@@ -3,8 +3,9 @@
 # The tests run $PAIRDB_COORDINATOR, or else the coordinator on the PATH.
 set -eu
 cd "$(dirname "$0")"
-ruff check
-ruff format --check
+recipes=../../../ops/docs/recipes/python # pyproject.toml names it for mypy and pytest.
+ruff check . "$recipes"
+ruff format --check . "$recipes"
 mypy --strict &
 types=$!
 status=0

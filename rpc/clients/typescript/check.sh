@@ -3,16 +3,18 @@
 set -eu
 cd "$(dirname "$0")"
 
-rm -rf dist test/readme
-trap 'rm -rf test/readme' EXIT
+rm -rf dist test/readme test/recipes
+trap 'rm -rf test/readme test/recipes' EXIT
+recipes=../../../ops/docs/recipes/typescript
+cp -R "$recipes" test/recipes # Here, "pairdb" resolves through package.json.
 mkdir test/readme
 awk '/^```$/ { file = "" } file { print > file } /^```ts$/ { file = "test/readme/" ++n ".ts" }' README.md
 
 # These processes are too short to gain from Node's optimizing compilers.
 node="node --no-opt --liftoff-only"
-$node node_modules/.bin/prettier --check --log-level warn src test README.md
+$node node_modules/.bin/prettier --check --log-level warn --config package.json src test README.md "$recipes"
 $node node_modules/.bin/tsc
 
-# All tests share one process and one cluster.
+# All tests but those of the recipes share one process and one cluster.
 (cd dist && printf 'import "./%s";\n' test/*.test.js >all.js)
-$node --test --test-timeout=120000 --test-reporter=spec dist/all.js
+$node --test --test-timeout=120000 --test-reporter=spec dist/all.js dist/test/recipes/recipes.test.js

@@ -1,0 +1,209 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"reflect"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/pairdbtest"
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+// start returns a cluster, a client that leaves lost responses to its caller, and a context that ends a stuck test.
+func start(t *testing.T) (*pairdbtest.Cluster, *client.Client, context.Context) {
+	t.Parallel()
+	cluster := pairdbtest.Start(t)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	t.Cleanup(cancel)
+	return cluster, cluster.Dial(client.Options{}), ctx
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func equal[T any](t *testing.T, got, want T) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+func inDoubt(t *testing.T, err error) {
+	t.Helper()
+	if failure, ok := errors.AsType[*client.Error](err); !ok || failure.Outcome != client.InDoubt {
+		t.Fatalf("got %v, want an outcome in doubt", err)
+	}
+}
+
+// stored returns the keys with a prefix, as KEY=VALUE.
+func stored(t *testing.T, db *client.Client, prefix string) (all []string) {
+	t.Helper()
+	for entry, err := range db.List(t.Context(), client.ListRequest{Prefix: prefix, Values: true}) {
+		must(t, err)
+		all = append(all, entry.Key+"="+string(entry.Value))
+	}
+	return all
+}
+
+// pull returns a function that waits for the next value.
+func pull[T any](t *testing.T, values iter.Seq2[T, error]) func() T {
+	next, stop := iter.Pull2(values)
+	t.Cleanup(stop)
+	return func() T {
+		t.Helper()
+		value, err, _ := next()
+		must(t, err)
+		return value
+	}
+}
+
+func TestPayments(t *testing.T) {
+	cluster, db, ctx := start(t)
+	pay := func(id string, cents int64) string {
+		status, err := Pay(ctx, db, id, Payment{"ada", "bob", cents})
+		if err != nil {
+			return err.Error()
+		}
+		return status
+	}
+	must(t, db.Put(ctx, "balance/ada", []byte("100")))
+	cluster.LoseResponses(1)
+	_, err := Pay(ctx, db, "1", Payment{"ada", "bob", 30})
+	inDoubt(t, err)
+	equal(t, pay("1", 30), "paid")
+	cluster.Advance(25 * time.Hour)
+	equal(t, pay("1", 30), "paid")
+	equal(t, pay("1", 31), `the id "1" belongs to another payment`)
+	equal(t, pay("2", -1), "the amount is -1 cents, want more than 0")
+	equal(t, pay("2", 80), "declined")
+	_, err = db.Increment(ctx, client.IncrementRequest{Key: "balance/ada", Delta: 10})
+	must(t, err)
+	equal(t, pay("2", 80), "declined")
+	equal(t, stored(t, db, "balance/"), []string{"balance/ada=80", "balance/bob=30"})
+}
+
+func TestIndex(t *testing.T) {
+	cluster, db, ctx := start(t)
+	must(t, SaveUser(ctx, db, "1", User{"Ada", "Rome"}))
+	must(t, SaveUser(ctx, db, "2", User{"Bob", "Biel/Bienne"}))
+	cluster.StopNode("storage-1")
+	var moves sync.WaitGroup
+	for i := range 3 {
+		moves.Go(func() {
+			if err := SaveUser(ctx, cluster.Dial(client.Options{}), "1", User{"Ada", fmt.Sprint("City ", i)}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	moves.Wait()
+	cluster.LoseResponses(1)
+	inDoubt(t, SaveUser(ctx, db, "1", User{"Ada", "Biel"}))
+	must(t, SaveUser(ctx, db, "1", User{"Ada", "Biel"}))
+	equal(t, stored(t, db, "user-by-city/"), []string{"user-by-city/Biel%2FBienne/2=", "user-by-city/Biel/1="})
+	must(t, DeleteUser(ctx, db, "2"))
+	equal(t, stored(t, db, "user-by-city/"), []string{"user-by-city/Biel/1="})
+
+	must(t, db.Put(ctx, "user-by-city/Rome/1", nil)) // A listing can see such an entry during a move.
+	for city, want := range map[string]map[string]User{"Biel": {"1": {"Ada", "Biel"}}, "Rome": {}, "Oslo": {}} {
+		users, err := UsersIn(ctx, db, city)
+		must(t, err)
+		equal(t, users, want)
+	}
+}
+
+func TestOutbox(t *testing.T) {
+	cluster, db, ctx := start(t)
+	cluster.LoseResponses(1)
+	inDoubt(t, PlaceOrder(ctx, db, "5", "pear"))
+	cluster.StopNode("storage-1")
+	var published []string
+	crash := errors.New("crash")
+	publish := func(id, event string) error {
+		switch published = append(published, id+"="+event); len(published) {
+		case 1:
+			return PlaceOrder(ctx, db, "3", "plum") // The later event has the lower name.
+		case 3:
+			return errors.Join(PlaceOrder(ctx, db, "5", "pear"), PlaceOrder(ctx, db, "9", "fig"))
+		}
+		return crash
+	}
+	equal(t, Relay(ctx, db, publish), crash)
+	equal(t, Relay(ctx, db, publish), crash)
+	equal(t, published, []string{"5=pear", "3=plum", "3=plum", "9=fig"})
+	equal(t, stored(t, db, "outbox/"), []string{"outbox/9=fig"})
+}
+
+func TestLeader(t *testing.T) {
+	cluster, db, ctx := start(t)
+	report := func(token int64, text string) error {
+		return Fenced(ctx, db, "billing", token, func(tx *client.Tx) error {
+			tx.Put("report", []byte(text))
+			return nil
+		})
+	}
+	leader := func() string {
+		address, err := FindLeader(ctx, db, "billing")
+		must(t, err)
+		return address
+	}
+	err := Lead(ctx, db, "billing", "a:80", func(_ context.Context, old int64) error {
+		must(t, report(old, "a"))
+		cluster.Advance(time.Minute) // The first leader is paused, and its lease expires.
+		must(t, Lead(ctx, db, "billing", "b:80", func(_ context.Context, token int64) error {
+			equal(t, leader(), "b:80")
+			equal(t, report(old, "late"), ErrDeposed)
+			return report(token, "b")
+		}))
+		return report(old, "late")
+	})
+	equal(t, errors.Is(err, ErrDeposed), true)
+	equal(t, stored(t, db, "report"), []string{"report=b"})
+	equal(t, leader(), "")
+}
+
+func TestDiscovery(t *testing.T) {
+	cluster, db, ctx := start(t)
+	next := pull(t, Discover(ctx, db, "api"))
+	until := func(want ...string) {
+		for !slices.Equal(next(), want) {
+		}
+	}
+	equal(t, len(next()), 0)
+	_, err := db.Write(ctx, client.WriteRequest{Key: "service/api/dead:80", TTL: time.Hour})
+	must(t, err)
+	cluster.LoseResponses(1)
+	running, stop := context.WithCancel(ctx)
+	var instance sync.WaitGroup
+	defer instance.Wait()
+	defer stop()
+	instance.Go(func() { Register(running, db, "api", "live:80", 2*time.Second) })
+	until("dead:80", "live:80")
+	cluster.Advance(time.Hour) // Both keys expire, and only the live instance returns.
+	until("live:80")
+	stop()
+	until()
+}
+
+func TestConfig(t *testing.T) {
+	cluster, db, ctx := start(t)
+	next := pull(t, FollowConfig(ctx, db))
+	equal(t, next(), Config{MaxItems: 10})
+	cluster.StopNode("storage-1")
+	equal(t, SetConfig(ctx, db, Config{MaxItems: 0}) != nil, true)
+	must(t, db.Put(ctx, "config/shop", []byte(`{"max_items": 0}`)))
+	must(t, db.Put(ctx, "config/shop2", []byte(`{"max_items": 2}`)))
+	must(t, SetConfig(ctx, db, Config{5, "Sale"}))
+	equal(t, next(), Config{5, "Sale"})
+	must(t, db.Delete(ctx, "config/shop"))
+	equal(t, next(), Config{MaxItems: 10})
+}

@@ -1,0 +1,47 @@
+"""Service discovery: each instance renews a key with a TTL, and callers watch the keys."""
+
+import logging
+import time
+from collections.abc import Generator
+from contextlib import closing, suppress
+from threading import Event
+
+from pairdb import Client, PairDBError
+
+log = logging.getLogger(__name__)
+
+
+def register(db: Client, service: str, address: str, ttl: float, stop: Event) -> None:
+    """Announce an instance until `stop` is set. If the process dies, the announcement expires after `ttl` seconds.
+
+    Run this function in a thread. The name of the service must not contain a slash.
+    """
+    key = f"service/{service}/{address}"
+    while not stop.is_set():
+        due = time.monotonic() + ttl / 3
+        try:
+            db.put(key, "", ttl=ttl, timeout=ttl / 3)
+        except PairDBError as error:
+            log.warning("%s was not renewed: %s", key, error)  # The next write brings an expired key back.
+        stop.wait(due - time.monotonic())
+    with suppress(PairDBError):  # If the deletion fails, the key expires.
+        db.delete(key, timeout=ttl / 3)
+
+
+def discover(db: Client, service: str) -> Generator[list[str], None, None]:
+    """Yield the sorted addresses of a service: at once, and after each change."""
+    prefix = f"service/{service}/"
+    live: set[str] = set()
+    last = None
+    with closing(db.watch(prefix)) as updates:
+        for update in updates:
+            if update.reset:  # The watch lists all keys anew.
+                live.clear()
+            for change in update.changes:
+                if change.entry:
+                    live.add(change.key.removeprefix(prefix))
+                else:
+                    live.discard(change.key.removeprefix(prefix))
+            if not update.resync and live != last:  # The set is incomplete during a resync.
+                last = live.copy()
+                yield sorted(live)

@@ -1,0 +1,136 @@
+"""Runs each recipe against a real cluster, with a fault."""
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from threading import Event
+
+import pytest
+from pairdb import Client
+from pairdb.testing import Cluster
+
+from config import follow_config, set_config
+from discovery import discover, register
+from index import delete_user, save_user, users_in
+from leader import Deposed, fenced, find_leader, lead
+from outbox import place_order, relay
+from payments import pay
+
+
+@pytest.fixture
+def db(pairdb_cluster: Cluster) -> Iterator[Client]:
+    with pairdb_cluster.client() as client:
+        yield client
+
+
+def stored(db: Client, prefix: str) -> dict[str, str]:
+    return {entry.key: entry.text for entry in db.range(prefix)}
+
+
+def test_payments(pairdb_cluster: Cluster, db: Client) -> None:
+    db.put("balance/ada", 100)
+    pairdb_cluster.lose_responses(1)
+    assert pay(db, "1", "ada", "bob", 30) == "paid"
+    pairdb_cluster.advance(25 * 3600)
+    assert pay(db, "1", "ada", "bob", 30) == "paid"
+    with pytest.raises(ValueError, match="another payment"):
+        pay(db, "1", "ada", "bob", 31)
+    with pytest.raises(ValueError, match="more than 0"):
+        pay(db, "2", "ada", "bob", -1)
+    assert pay(db, "2", "ada", "bob", 80) == "declined"
+    db.increment("balance/ada", 10)
+    assert pay(db, "2", "ada", "bob", 80) == "declined"
+    assert stored(db, "balance/") == {"balance/ada": "80", "balance/bob": "30"}
+
+
+def test_index(pairdb_cluster: Cluster, db: Client) -> None:
+    save_user(db, "1", {"name": "Ada", "city": "Rome"})
+    save_user(db, "2", {"name": "Bob", "city": "Biel/Bienne"})
+    pairdb_cluster.stop_node("storage-1")
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda i: save_user(db, "1", {"name": "Ada", "city": f"City {i}"}), range(3)))
+    pairdb_cluster.lose_responses(1)
+    for _ in range(2):
+        save_user(db, "1", {"name": "Ada", "city": "Biel"})
+    assert list(db.keys("user-by-city/")) == ["user-by-city/Biel%2FBienne/2", "user-by-city/Biel/1"]
+    delete_user(db, "2")
+    assert list(db.keys("user-by-city/")) == ["user-by-city/Biel/1"]
+
+    db.put("user-by-city/Rome/1", "")  # A listing can see such an entry during a move.
+    assert users_in(db, "Biel") == {"1": {"name": "Ada", "city": "Biel"}}
+    assert users_in(db, "Rome") == users_in(db, "Oslo") == {}
+
+
+def test_outbox(pairdb_cluster: Cluster, db: Client) -> None:
+    pairdb_cluster.lose_responses(1)
+    place_order(db, "5", "pear")
+    pairdb_cluster.stop_node("storage-1")
+    published: list[str] = []
+
+    def publish(order_id: str, event: str) -> None:
+        published.append(f"{order_id}={event}")
+        if len(published) == 1:
+            place_order(db, "3", "plum")  # The later event has the lower name.
+        elif len(published) == 3:
+            place_order(db, "5", "pear")
+            place_order(db, "9", "fig")
+        else:
+            raise RuntimeError("crash")
+
+    for _ in range(2):
+        with pytest.raises(RuntimeError, match="crash"):
+            relay(db, publish)
+    assert published == ["5=pear", "3=plum", "3=plum", "9=fig"]
+    assert stored(db, "outbox/") == {"outbox/9": "fig"}
+
+
+def test_leader(pairdb_cluster: Cluster, db: Client) -> None:
+    def report(token: int, text: str) -> None:
+        fenced(db, "billing", token, lambda tx: tx.put("report", text))
+
+    def first_term() -> None:
+        with lead(db, "billing", "a:80") as old:
+            report(old.token, "a")
+            pairdb_cluster.advance(60)  # The first leader is paused, and its lease expires.
+            with lead(db, "billing", "b:80") as new:
+                assert find_leader(db, "billing") == "b:80"
+                with pytest.raises(Deposed):
+                    report(old.token, "late")
+                report(new.token, "b")
+            report(old.token, "late")
+
+    with pytest.raises(Deposed):
+        first_term()
+    assert stored(db, "report") == {"report": "b"}
+    assert find_leader(db, "billing") is None
+
+
+def test_discovery(pairdb_cluster: Cluster, db: Client) -> None:
+    stop = Event()
+    with closing(discover(db, "api")) as lists, ThreadPoolExecutor() as pool:
+        assert next(lists) == []
+        db.put("service/api/dead:80", "", ttl=3600)
+        pairdb_cluster.lose_responses(1)
+        instance = pool.submit(register, db, "api", "live:80", 2, stop)
+        try:
+            assert ["dead:80", "live:80"] in lists  # The operator "in" waits for this list.
+            pairdb_cluster.advance(3600)  # Both keys expire, and only the live instance returns.
+            assert ["live:80"] in lists
+        finally:
+            stop.set()
+        instance.result()
+        assert [] in lists
+
+
+def test_config(pairdb_cluster: Cluster, db: Client) -> None:
+    with closing(follow_config(db)) as configs:
+        assert next(configs) == {"max_items": 10, "banner": ""}
+        pairdb_cluster.stop_node("storage-1")
+        with pytest.raises(ValueError, match="max_items"):
+            set_config(db, {"max_items": 0, "banner": ""})
+        db.put("config/shop", {"max_items": 0})
+        db.put("config/shop2", {"max_items": 2})
+        set_config(db, {"max_items": 5, "banner": "Sale"})
+        assert next(configs) == {"max_items": 5, "banner": "Sale"}
+        db.delete("config/shop")
+        assert next(configs) == {"max_items": 10, "banner": ""}

@@ -1,0 +1,126 @@
+// Runs each recipe against a real cluster, with a fault.
+import assert from "node:assert/strict";
+import test, { after, beforeEach } from "node:test";
+import { isDeepStrictEqual } from "node:util";
+import { startCluster } from "pairdb/testing";
+import { followConfig, setConfig } from "./config.js";
+import { discover, register } from "./discovery.js";
+import { deleteUser, saveUser, usersIn } from "./index.js";
+import { Deposed, fenced, findLeader, lead } from "./leader.js";
+import { placeOrder, relay } from "./outbox.js";
+import { pay } from "./payments.js";
+
+const HOUR = 3_600_000;
+const cluster = await startCluster();
+const db = cluster.client;
+beforeEach(() => cluster.reset());
+after(cluster.close);
+
+/** Returns the keys with a prefix, as KEY=VALUE. */
+async function stored(prefix: string): Promise<string[]> {
+  const all: string[] = [];
+  for await (const item of db.range({ prefix })) all.push(`${item.key}=${item.text()}`);
+  return all;
+}
+
+test("payments", async () => {
+  const send = (id: string, cents: number) => pay(db, id, { payer: "ada", payee: "bob", cents });
+  await db.put("balance/ada", 100);
+  await cluster.loseResponses(1);
+  assert.equal(await send("1", 30), "paid");
+  await cluster.advance(25 * HOUR);
+  assert.equal(await send("1", 30), "paid");
+  await assert.rejects(send("1", 31), /another payment/);
+  await assert.rejects(send("2", -1), /more than 0/);
+  assert.equal(await send("2", 80), "declined");
+  await db.increment("balance/ada", { by: 10 });
+  assert.equal(await send("2", 80), "declined");
+  assert.deepEqual(await stored("balance/"), ["balance/ada=80", "balance/bob=30"]);
+});
+
+test("index", async () => {
+  const move = (city: string) => saveUser(db, "1", { name: "Ada", city });
+  await move("Rome");
+  await saveUser(db, "2", { name: "Bob", city: "Biel/Bienne" });
+  await cluster.stopNode("storage-1");
+  await Promise.all(["City 0", "City 1", "City 2"].map(move));
+  await cluster.loseResponses(1);
+  await move("Biel");
+  await move("Biel");
+  assert.deepEqual(await stored("user-by-city/"), ["user-by-city/Biel%2FBienne/2=", "user-by-city/Biel/1="]);
+  await deleteUser(db, "2");
+  assert.deepEqual(await stored("user-by-city/"), ["user-by-city/Biel/1="]);
+
+  await db.put("user-by-city/Rome/1", ""); // A listing can see such an entry during a move.
+  assert.deepEqual(await usersIn(db, "Biel"), new Map([["1", { name: "Ada", city: "Biel" }]]));
+  for (const city of ["Rome", "Oslo"]) assert.deepEqual(await usersIn(db, city), new Map());
+});
+
+test("outbox", async () => {
+  await cluster.loseResponses(1);
+  await placeOrder(db, "5", "pear");
+  await cluster.stopNode("storage-1");
+  const published: string[] = [];
+  async function publish(id: string, event: string) {
+    published.push(`${id}=${event}`);
+    if (published.length === 1) return placeOrder(db, "3", "plum"); // The later event has the lower name.
+    if (published.length !== 3) throw new Error("crash");
+    await placeOrder(db, "5", "pear");
+    await placeOrder(db, "9", "fig");
+  }
+  await assert.rejects(relay(db, publish), /crash/);
+  await assert.rejects(relay(db, publish), /crash/);
+  assert.deepEqual(published, ["5=pear", "3=plum", "3=plum", "9=fig"]);
+  assert.deepEqual(await stored("outbox/"), ["outbox/9=fig"]);
+});
+
+test("leader", async () => {
+  const report = (token: bigint, text: string) => fenced(db, "billing", token, (tx) => tx.put("report", text));
+  const firstTerm = lead(db, "billing", "a:80", async (old) => {
+    await report(old.token, "a");
+    await cluster.advance(60_000); // The first leader is paused, and its lease expires.
+    await lead(db, "billing", "b:80", async ({ token }) => {
+      assert.equal(await findLeader(db, "billing"), "b:80");
+      await assert.rejects(report(old.token, "late"), Deposed);
+      await report(token, "b");
+    });
+    await report(old.token, "late");
+  });
+  await assert.rejects(firstTerm, Deposed);
+  assert.deepEqual(await stored("report"), ["report=b"]);
+  assert.equal(await findLeader(db, "billing"), undefined);
+});
+
+test("discovery", async (t) => {
+  const lists = discover(db, "api");
+  const stop = new AbortController();
+  t.after(() => stop.abort());
+  async function until(...want: string[]) {
+    while (!isDeepStrictEqual((await lists.next()).value, want));
+  }
+  assert.deepEqual((await lists.next()).value, []);
+  await db.put("service/api/dead:80", "", { ttl: HOUR });
+  await cluster.loseResponses(1);
+  const instance = register(db, "api", "live:80", 2000, stop.signal);
+  await until("dead:80", "live:80");
+  await cluster.advance(HOUR); // Both keys expire, and only the live instance returns.
+  await until("live:80");
+  stop.abort();
+  await instance;
+  await until();
+  await lists.return();
+});
+
+test("config", async () => {
+  const configs = followConfig(db);
+  assert.deepEqual((await configs.next()).value, { max_items: 10, banner: "" });
+  await cluster.stopNode("storage-1");
+  await assert.rejects(setConfig(db, { max_items: 0, banner: "" }), /max_items/);
+  await db.put("config/shop", { max_items: 0 });
+  await db.put("config/shop2", { max_items: 2 });
+  await setConfig(db, { max_items: 5, banner: "Sale" });
+  assert.deepEqual((await configs.next()).value, { max_items: 5, banner: "Sale" });
+  await db.delete("config/shop");
+  assert.deepEqual((await configs.next()).value, { max_items: 10, banner: "" });
+  await configs.return();
+});
