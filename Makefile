@@ -20,7 +20,7 @@ TXN     = ./ops/test/transactions
 DOCS    = ./ops/test/docs
 CLIENTS = ./ops/test/clients
 
-.PHONY: build release dev test test-ci test-soak test-docs applications soak race lint vuln freeze golden proto fuzz sim cluster month faults \
+.PHONY: build release dev test test-ci test-soak test-docs applications redis-suite soak race lint vuln freeze golden proto fuzz sim cluster month faults \
 	planted mutants overload hostile scale upgrade-test bench many image clean
 
 # The first two tags leave Go's template packages out of two dependencies. Templates look up methods by name, which
@@ -76,12 +76,15 @@ test-soak: build ## the process tests that are too slow for CI
 applications: build ## real applications on the Redis port, also the large ones; first run `ops/test/clients/install.sh soak`
 	cd $(CLIENTS) && $(PROCESS) -tags soak -count=1 -v -run 'Applications' .
 
+redis-suite: build ## Redis's own tests on the Redis port; first run `ops/test/clients/install.sh soak`
+	cd $(CLIENTS) && $(PROCESS) -tags soak -count=1 -v -timeout 30m -run 'TestRedisSuite' .
+
 # Each step that passes leaves a stamp with its seconds, so an interrupted soak continues with the
 # next one. The stamps belong to the last commit that changed the program.
 PRODUCT = go.mod main.go backends coord ring rpc ops/cli ops/config ops/internal ops/pairdbtest ops/process \
 	':!*_test.go' ':!*/testdata/*'
 STAMPS  = .soak/$(shell git log -1 --format=%h -- $(PRODUCT))
-SOAK    = test-soak applications sim $(addprefix cluster-,$(shell seq 1 100 500)) month planted fuzz scale hostile \
+SOAK    = test-soak applications redis-suite sim $(addprefix cluster-,$(shell seq 1 100 500)) month planted fuzz scale hostile \
 	$(addprefix faults-,$(shell seq 1 100 600)) race
 
 soak: ## the slowest tier, for about three hours; can be resumed; `.ci/run soak` also installs what it needs
