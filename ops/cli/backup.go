@@ -375,7 +375,7 @@ func (g *backupCommands) printRestore(w io.Writer, r *backup.RestoreResult, repl
 }
 
 func (g *backupCommands) formatChange(c *backup.Change) string {
-	text := fmt.Sprintf("\n  %s %s: %s", c.Tenant, g.out.printable(c.Key), c.Now)
+	text := fmt.Sprintf("\n  %s %s: %s", c.Tenant, human.Text(c.Key), c.Now)
 	if c.Value != "" {
 		text += "\n    now    " + c.Value
 	}

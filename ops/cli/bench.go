@@ -1,19 +1,26 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/ops/internal/bulk"
 	"github.com/pairdb/coordinator/ops/internal/loadgen"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/rpc/client"
 )
 
 // benchCommand is the command "bench".
@@ -24,6 +31,7 @@ type benchCommand struct {
 	load           loadgen.Options
 	connections    int
 	valueSize, mix string
+	keep           bool
 }
 
 func (g *benchCommand) command() *cli.Command {
@@ -32,8 +40,11 @@ func (g *benchCommand) command() *cli.Command {
 		Description: `Each worker sends one request after another (a closed loop). With -rate requests
 are sent at fixed times, whether or not earlier ones have completed, and latency
 counts from the time when a request was due. With -pipeline each connection has
-one stream that carries many requests per message. Overwrites the keys bench-0,
-bench-1, ... of the tenant.
+one stream that carries many requests per message.
+
+Each run has its own keys, bench-RANDOM-0, bench-RANDOM-1, ..., and deletes them
+at the end, also after Ctrl-C. Keys that remain expire after an hour plus twice
+-duration, or with -count after a day.
 
 The measurement ends after -count requests, or after -duration. With -interval
 it prints a line that begins with # for each interval; -json includes them.`,
@@ -48,6 +59,7 @@ it prints a line that begins with # for each interval; -json includes them.`,
 			&cli.StringFlag{Name: "value-size", Destination: &g.valueSize, Value: "100", Usage: "size of a value in `BYTES`, or a range such as 100-4000"},
 			&cli.StringFlag{Name: "mix", Destination: &g.mix, Value: "mixed", Usage: "write, read, mixed (half and half), or the percentage of reads"},
 			&cli.Float64Flag{Name: "rate", Destination: &g.load.Rate, Usage: "requests per second, sent at fixed times; 0: as many as possible"},
+			&cli.BoolFlag{Name: "keep", Destination: &g.keep, Usage: "do not delete the keys at the end"},
 			&cli.BoolFlag{Name: "pipeline", Destination: &g.load.Pipeline, Usage: "send requests in batches on streams"}),
 		Action: g.run,
 	}
@@ -70,6 +82,31 @@ func (g *benchCommand) run(ctx context.Context, _ *cli.Command) error {
 		defer conn.Close()
 		conns[i] = conn
 	}
+	g.load.Prefix = "bench-" + strings.ToLower(rand.Text()[:8]) + "-" // No other run or application has keys with this prefix.
+	err := g.measure(ctx, conns)
+	if g.keep {
+		g.out.notice("the keys begin with %s", g.load.Prefix)
+		return err
+	}
+	left := g.deleteKeys(context.WithoutCancel(ctx), conns[0]) // A second Ctrl-C ends the process.
+	if err != nil && left != nil {
+		g.out.notice("warning: %v", left)
+	}
+	return cmp.Or(err, left)
+}
+
+// deleteKeys deletes the keys of this run.
+func (g *benchCommand) deleteKeys(ctx context.Context, conn *remote.Conn) error {
+	_, err := bulk.DeletePrefix(ctx, conn, g.load.Prefix, client.WriteRequest{Tenant: g.load.Tenant}, g.out)
+	if err == nil || status.Code(err) == codes.NotFound { // A tenant that does not exist has no keys.
+		return nil
+	}
+	p := conn.Describe(err)
+	return fmt.Errorf("keys may remain until they expire (%s); to delete them: coordinator delete -tenant %s -prefix %s",
+		cmp.Or(p.Reason, p.Message), g.load.Tenant, g.load.Prefix)
+}
+
+func (g *benchCommand) measure(ctx context.Context, conns []*remote.Conn) error {
 	report, err := loadgen.Run(ctx, conns, g.load, g.out)
 	if err != nil {
 		return err

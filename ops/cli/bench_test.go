@@ -19,7 +19,7 @@ func TestBenchCountsRequests(t *testing.T) {
 	s := newStore()
 	addr := s.server().start(t)
 	o := run(t, addr, "", "bench", "-count", "300", "-workers", "4", "-mix", "write", "-keys", "20", "-distribution", "zipfian",
-		"-value-size", "5-50", "-interval", "10ms", "-json")
+		"-value-size", "5-50", "-interval", "10ms", "-json", "-keep")
 	var report struct {
 		Distribution string              `json:"distribution"`
 		Least        int                 `json:"value_size_min"`
@@ -42,6 +42,9 @@ func TestBenchCountsRequests(t *testing.T) {
 	if counted != 300 {
 		t.Errorf("%d requests in %d lines", counted, len(report.Series))
 	}
+	if len(s.all()) == 0 {
+		t.Error("-keep has kept no key")
+	}
 	for key, value := range s.all() {
 		if len(value) < 5 || len(value) > 50 {
 			t.Errorf("%s has %d bytes", key, len(value))
@@ -49,7 +52,7 @@ func TestBenchCountsRequests(t *testing.T) {
 	}
 }
 
-// Bench leaves no keys behind, and people see that it works.
+// The keys of a killed bench expire, and people see that it works.
 func TestBenchKeysExpire(t *testing.T) {
 	srv := newStore().server()
 	write := srv.write
@@ -96,7 +99,7 @@ func TestWrongWorkloads(t *testing.T) {
 }
 
 func TestBench(t *testing.T) {
-	s := newStore()
+	s := newStore("bench-0", "mine")
 	srv := s.server()
 	addr := srv.start(t)
 	for _, mix := range []string{"write", "read", "mixed", "90", "mixed -pipeline"} {
@@ -123,8 +126,8 @@ func TestBench(t *testing.T) {
 			}
 		}
 	}
-	if values := s.all(); len(values) != 50 || len(values["bench-0"]) != 10 {
-		t.Errorf("%d keys", len(values))
+	if values := s.all(); len(values) != 1 || string(values["bench-0"]) != "mine" {
+		t.Errorf("the tenant has %q", values)
 	}
 }
 
@@ -139,6 +142,8 @@ func TestBenchAtASetRate(t *testing.T) {
 func TestBenchCountsErrors(t *testing.T) {
 	s := &server{write: func(context.Context, *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
 		return nil, failure(codes.NotFound, "TENANT_NOT_FOUND", "not_applied", "tenant not found")
+	}, keys: func(*pb.ListKeysRequest) (*pb.ListKeysResponse, error) {
+		return nil, failure(codes.NotFound, "TENANT_NOT_FOUND", "", "tenant not found")
 	}}
 	addr := s.start(t)
 	o := run(t, addr, "", "bench", "-duration", "50ms", "-workers", "2", "-mix", "write")
@@ -146,6 +151,40 @@ func TestBenchCountsErrors(t *testing.T) {
 		t.Errorf("%+v", o)
 	}
 	if o := run(t, addr, "", "bench", "-mix", "read", "-keys", "5"); o.code != 3 || !strings.Contains(o.stderr, "TENANT_NOT_FOUND") {
+		t.Errorf("%+v", o)
+	}
+}
+
+// The interrupt comes while writes are in flight, before or during the measurement.
+func TestInterruptedBenchDeletesItsKeys(t *testing.T) {
+	for _, flags := range []string{"-mix read", "-mix write", "-mix write -pipeline"} {
+		ctx, interrupt := context.WithCancel(t.Context())
+		s := newStore("bench-1", "mine")
+		srv := s.server()
+		write := srv.write
+		var written atomic.Int64
+		srv.write = func(ctx context.Context, q *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
+			if written.Add(1) == 20 {
+				interrupt()
+			}
+			return write(ctx, q)
+		}
+		var stderr bytes.Buffer
+		code := Run(ctx, strings.Fields("bench -duration 1h -workers 8 -addr "+srv.start(t)+" "+flags), Env{Stdout: io.Discard, Stderr: &stderr})
+		interrupt()
+		if values := s.all(); code != ExitFailed || stderr.String() != "error: interrupted\n" || len(values) != 1 || string(values["bench-1"]) != "mine" {
+			t.Errorf("%s: exit %d, %d keys: %s", flags, code, len(values), &stderr)
+		}
+	}
+}
+
+func TestBenchNamesKeysThatRemain(t *testing.T) {
+	srv := newStore().server()
+	srv.delete = func(*pb.DeleteKeyValueRequest) (*pb.DeleteKeyValueResponse, error) {
+		return nil, failure(codes.PermissionDenied, "FORBIDDEN", "not_applied", "no")
+	}
+	o := run(t, srv.start(t), "", "bench", "-count", "5", "-mix", "write")
+	if o.code != ExitFailed || !strings.HasPrefix(o.out, "OPERATION") || !strings.Contains(o.stderr, "(FORBIDDEN); to delete them: coordinator delete -tenant default -prefix bench-") {
 		t.Errorf("%+v", o)
 	}
 }

@@ -68,6 +68,7 @@ func newInvocation(words []string, env Env) *invocation {
 
 // Run runs a command line and returns the exit code. The command ends early when ctx ends.
 func Run(ctx context.Context, words []string, env Env) int {
+	words = joinCompletionWords(words)
 	in := newInvocation(words, env)
 	return in.report(ctx, in.root().Run(ctx, append([]string{"coordinator"}, markArguments(words)...)))
 }
@@ -104,10 +105,10 @@ func (in *invocation) root() *cli.Command {
 	root.ExitErrHandler = func(context.Context, *cli.Command, error) {} // Run reports errors itself.
 	root.EnableShellCompletion = true
 	root.ConfigureShellCompletionCommand = func(c *cli.Command) {
-		c.Hidden, c.Category, c.Usage = false, "Tools", "Print a script that completes commands and flags in a shell"
+		c.Hidden, c.Category, c.Usage = false, "Tools", "Print a script that completes command lines in a shell"
 	}
 	_ = root.Walk(func(c *cli.Command) error {
-		c.ShellComplete = complete
+		c.ShellComplete = conn.complete
 		c.HideHelpCommand = len(c.Commands) == 0 // A command without subcommands gets no subcommand "help", because "help" may be a key.
 		return nil
 	})

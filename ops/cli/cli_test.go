@@ -48,7 +48,7 @@ type server struct {
 	export  func(*pb.ExportVersionsRequest) (*pb.ExportVersionsResponse, error) // the next message
 	other   func(request any) (any, error)                                      // the rest
 
-	pipelined atomic.Int64 // operations that came through it
+	pipelined atomic.Int64 // pipelined counts the reads and writes that came through Pipeline.
 }
 
 func (s *server) WriteKeyValue(ctx context.Context, q *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
@@ -111,8 +111,10 @@ func (s *server) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 		if err != nil {
 			return nil
 		}
-		s.pipelined.Add(int64(len(request.GetOperations())))
 		for _, op := range request.GetOperations() {
+			if op.GetKind() != pb.PipelineOperation_KIND_DELETE {
+				s.pipelined.Add(1)
+			}
 			answering.Go(func() {
 				a := s.respond(stream.Context(), op)
 				sending.Lock()
@@ -130,6 +132,8 @@ func (s *server) respond(ctx context.Context, op *pb.PipelineOperation) *pb.Pipe
 		var r *pb.ReadKeyValueResponse
 		r, err = s.read(ctx, &pb.ReadKeyValueRequest{TenantId: op.GetTenantId(), Key: op.GetKey(), Consistency: op.GetConsistency()})
 		a.Value, a.ExpiresAtMs = r.GetValue(), r.GetExpiresAtMs()
+	} else if op.GetKind() == pb.PipelineOperation_KIND_DELETE {
+		_, err = s.delete(&pb.DeleteKeyValueRequest{TenantId: op.GetTenantId(), Key: op.GetKey()})
 	} else {
 		_, err = s.write(ctx, &pb.WriteKeyValueRequest{TenantId: op.GetTenantId(), Key: op.GetKey(), Value: op.GetValue(),
 			Consistency: op.GetConsistency(), IdempotencyKey: op.GetIdempotencyKey(), TtlSeconds: op.GetTtlSeconds(),

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/mitchellh/go-wordwrap"
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -77,7 +79,7 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 			rows = append(rows, row)
 			notes = append(notes, backlogNotes(n)...)
 		}
-		notes = append(notes, zoneNotes(nodes)...)
+		notes = slices.Concat(notes, g.transitionNotes(ctx, nodes), zoneNotes(nodes))
 		if at := a.GetLastBackupAt(); at > 0 {
 			notes = append(notes, fmt.Sprintf("The last backup of all tenants began %s ago, at %s.", age(at), human.Time(at)))
 		}
@@ -87,6 +89,35 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 		return &exit{code: ExitFailed}
 	}
 	return err
+}
+
+// transitionNotes describes the migration of each storage node that joins or leaves.
+func (g *clusterCommands) transitionNotes(ctx context.Context, nodes []*pb.StorageNodeInfo) (notes []string) {
+	moving := map[string]string{}
+	for _, n := range nodes {
+		if word := transitions[n.GetStatus()]; word != "" {
+			moving[n.GetNodeId()] = word
+		}
+	}
+	if len(moving) == 0 {
+		return nil
+	}
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ListMigrations, &pb.ListMigrationsRequest{})
+	if err != nil {
+		return []string{"The migrations are unknown: " + g.conn.endpoint.Describe(err).String()}
+	}
+	for _, m := range a.GetMigrations() {
+		word, p := moving[m.GetNodeId()], m.GetProgress()
+		subject := fmt.Sprintf("Node %s is %s: %s", m.GetNodeId(), word, m.GetMigrationId())
+		switch {
+		case word == "":
+		case m.GetStatus() == string(coord.MigrationPending):
+			notes = append(notes, subject+" has not begun yet.")
+		case m.GetStatus() == string(coord.MigrationInProgress):
+			notes = append(notes, fmt.Sprintf("%s has moved %d of about %d keys.", subject, p.GetKeysMigrated(), p.GetTotalKeys()))
+		}
+	}
+	return notes
 }
 
 // printVerdict prints each finding with its consequence and its remedy, and then an empty line.

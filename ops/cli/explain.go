@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -37,7 +38,7 @@ func (g *keyCommands) explainKey(ctx context.Context, cmd *cli.Command) error {
 }
 
 func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
-	if err := properties(w, "key", a.GetKey(), "tenant", fmt.Sprintf("%s, replication factor %d", a.GetTenantId(), a.GetReplicationFactor()),
+	if err := properties(w, "key", human.Text(a.GetKey()), "tenant", fmt.Sprintf("%s, replication factor %d", a.GetTenantId(), a.GetReplicationFactor()),
 		"token", fmt.Sprintf("%016x, at %.2f%% of the ring of epoch %d", a.GetToken(), float64(a.GetToken())/(1<<64)*100, a.GetEpoch())); err != nil {
 		return err
 	}

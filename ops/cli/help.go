@@ -8,9 +8,13 @@ import (
 	"io"
 	"strings"
 	"text/tabwriter"
+	"time"
 
 	"github.com/mitchellh/go-wordwrap"
 	"github.com/urfave/cli/v3"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // Package urfave/cli has one global help printer for all commands.
@@ -57,16 +61,68 @@ func printHelp(w io.Writer, _ string, data any) {
 	_ = t.Flush() // A failure to print the help cannot be reported either.
 }
 
+// completionTimeout is how long a completion waits for a coordinator.
+const completionTimeout = time.Second
+
+// joinCompletionWords repairs a request for completions, in which bash has split words such as HOST:PORT at ":" and "=".
+func joinCompletionWords(words []string) []string {
+	if len(words) < 2 || words[len(words)-1] != "--generate-shell-completion" {
+		return words
+	}
+	last := len(words) - 1
+	line := strings.NewReplacer(mark+":"+mark, ":", mark+"="+mark, "=").Replace(strings.Join(words[:last], mark))
+	return append(strings.Split(line, mark), words[last])
+}
+
+// candidates returns the levels, tenants or storage nodes that may follow the word typed. Errors yield no candidates.
+func (c *connection) candidates(ctx context.Context, cmd *cli.Command, typed string) (names []string) {
+	wanted := ""
+	switch group := cmd.Lineage()[min(1, len(cmd.Lineage())-1)].Name; {
+	case strings.HasPrefix(typed, "-"):
+		wanted = strings.TrimLeft(typed, "-")
+	case strings.HasPrefix(cmd.ArgsUsage, "ID") && cmd.Name != "create" && cmd.Name != "add" && (cmd.NArg() == 0 || cmd.ArgsUsage == "ID..."):
+		wanted = group
+	}
+	if wanted == "consistency" {
+		return []string{"one", "quorum", "all"}
+	}
+	for _, f := range cmd.Flags {
+		_ = f.PostParse() // PostParse reads the flag's environment variable, which the parser omits for a completion.
+	}
+	if c.endpoint.Addr == "" { // The command calls no coordinator.
+		return nil
+	}
+	c.endpoint.Timeout, c.endpoint.Warnings = completionTimeout, io.Discard
+	switch wanted {
+	case "tenant":
+		a, _ := call(ctx, c, pb.CoordinatorServiceClient.ListTenants, &pb.ListTenantsRequest{PageSize: 1000})
+		for _, t := range a.GetTenants() {
+			names = append(names, t.GetTenantId())
+		}
+	case "node":
+		a, _ := call(ctx, c, pb.CoordinatorServiceClient.ListStorageNodes, &pb.ListStorageNodesRequest{})
+		for _, n := range a.GetNodes() {
+			names = append(names, n.GetNodeId())
+		}
+	}
+	return names
+}
+
 // complete prints the shell completions of a command line. Flags get as many dashes as the user has typed.
-func complete(ctx context.Context, c *cli.Command) {
-	root, typed := c.Root(), ""
-	if n := c.NArg(); n > 0 {
-		typed = c.Args().Get(n - 1)
+func (c *connection) complete(ctx context.Context, cmd *cli.Command) {
+	root, typed := cmd.Root(), ""
+	if n := cmd.NArg(); n > 0 {
+		typed = cmd.Args().Get(n - 1)
+	}
+	for _, name := range c.candidates(ctx, cmd, typed) {
+		if human.ShellLine(name) == name { // Bash inserts a completion without quotes, so a name must not contain shell syntax.
+			fmt.Fprintln(root.Writer, strings.ReplaceAll(name, ":", `\:`))
+		}
 	}
 	var found bytes.Buffer
 	out := root.Writer
 	root.Writer = &found
-	cli.DefaultCompleteWithFlags(ctx, c)
+	cli.DefaultCompleteWithFlags(ctx, cmd)
 	root.Writer = out
 	for line := range strings.Lines(found.String()) {
 		if !strings.HasPrefix(typed, "--") && strings.HasPrefix(line, "--") {

@@ -94,7 +94,7 @@ func (g *keyCommands) put(ctx context.Context, cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, printf("stored %s at %s: %s%s\n", a.GetKey(), a.GetConsistency(), human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
+	return g.out.message(a, printf("stored %s at %s: %s%s\n", human.Text(a.GetKey()), a.GetConsistency(), human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
 }
 
 func (g *keyCommands) getCommand() *cli.Command {
@@ -145,7 +145,7 @@ func (g *keyCommands) delete(ctx context.Context, cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, printf("deleted %s at %s: %s%s\n", a.GetKey(), a.GetConsistency(), human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
+	return g.out.message(a, printf("deleted %s at %s: %s%s\n", human.Text(a.GetKey()), a.GetConsistency(), human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
 }
 
 func (g *keyCommands) deletePrefix(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
@@ -209,9 +209,9 @@ func (g *keyCommands) keysCommand() *cli.Command {
 	return &cli.Command{
 		Name: "keys", Aliases: []string{"ls"}, Usage: "Print the keys of a tenant, one per line",
 		Description: `Keys are listed in the order of their bytes. With -values, a tab and the value
-follow each key. If keys or values may contain newlines or other control
-characters, use -json: it prints one JSON string per line, or with -values one
-object.`,
+follow each key. What is not printable text is quoted, except that a pipe gets
+keys unchanged without -values. Programs should use -json: it prints one JSON
+string per line, or with -values one object.`,
 		Flags: g.conn.flags("tenant", prefixFlag(&r.Prefix),
 			&cli.StringFlag{Name: "start", Destination: &r.Start, Usage: "only this `KEY` and higher keys"},
 			&cli.StringFlag{Name: "end", Destination: &r.End, Usage: "only keys below this `KEY`"},
@@ -262,9 +262,11 @@ func (g *keyCommands) printEntry(w io.Writer, e *client.Entry) (err error) {
 	case g.out.json:
 		err = json.NewEncoder(w).Encode(e.Key)
 	case values:
-		_, err = fmt.Fprintf(w, "%s\t%s\n", g.out.printable(e.Key), g.out.printable(string(e.Value)))
-	default:
-		_, err = fmt.Fprintln(w, g.out.printable(e.Key))
+		_, err = fmt.Fprintf(w, "%s\t%s\n", human.Text(e.Key), human.Text(string(e.Value)))
+	case g.out.isTerminal(g.out.stdout):
+		_, err = fmt.Fprintln(w, human.Text(e.Key))
+	default: // Scripts pass these keys to other commands.
+		_, err = fmt.Fprintln(w, e.Key)
 	}
 	return err
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/internal/supervisor"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -119,7 +120,7 @@ func (g *leaseCommands) get(ctx context.Context, cmd *cli.Command) error {
 			return g.out.message(&pb.GetLeaseResponse{}, printf("free\n"))
 		}
 		held := &pb.HeldLease{Name: name, Holder: h.Holder, Value: h.Value, FencingToken: h.Token, LeftMs: h.Left.Milliseconds()}
-		return g.out.message(&pb.GetLeaseResponse{Lease: held}, printf("held %d %s %s\n", h.Token, g.out.printable(h.Holder), cmp.Or(g.out.printable(h.Value), "-")))
+		return g.out.message(&pb.GetLeaseResponse{Lease: held}, printf("held %d %s %s\n", h.Token, human.Word(h.Holder), human.Text(cmp.Or(h.Value, "-"))))
 	}
 	if !g.follow {
 		return show(c.LeaseHolder(ctx, "", name))
@@ -150,7 +151,7 @@ func (g *leaseCommands) list(ctx context.Context, _ *cli.Command, conn *remote.C
 	rows := [][]string{{"NAME", "HOLDER", "TOKEN", "LEFT", "VALUE"}}
 	for _, l := range leases {
 		left := time.Duration(l.GetLeftMs()) * time.Millisecond
-		rows = append(rows, []string{g.out.printable(l.GetName()), g.out.printable(l.GetHolder()), strconv.FormatInt(l.GetFencingToken(), 10), left.String(), cmp.Or(g.out.printable(l.GetValue()), "-")})
+		rows = append(rows, []string{human.Word(l.GetName()), human.Word(l.GetHolder()), strconv.FormatInt(l.GetFencingToken(), 10), left.String(), human.Text(cmp.Or(l.GetValue(), "-"))})
 	}
 	return g.out.message(&pb.ListLeasesResponse{Leases: leases}, func(w io.Writer) error { return table(w, rows) })
 }

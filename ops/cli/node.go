@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v3"
 	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ring"
@@ -193,13 +194,16 @@ func (g *nodeCommands) list(ctx context.Context, _ *cli.Command) error {
 
 var nodeHeader = []string{"NODE", "ADDRESS", "STATUS", "VNODES", "KEYS", "DISK"}
 
+// transitions maps the API's status of a node that joins or leaves to the word for people.
+var transitions = map[string]string{string(coord.NodeInactive): "joining", string(coord.NodeDraining): "leaving"}
+
 func nodeRow(n *pb.StorageNodeInfo) []string {
 	keys, disk := strconv.FormatInt(n.GetKeysCount(), 10), percent(n.GetDiskUsagePercent())
 	if n.GetKeysCount() == 0 && n.GetDiskUsagePercent() == 0 { // The coordinator has no heartbeat from the node yet.
 		keys, disk = "-", "-"
 	}
 	return []string{
-		n.GetNodeId(), net.JoinHostPort(n.GetHost(), strconv.Itoa(int(n.GetPort()))), n.GetStatus(),
+		n.GetNodeId(), net.JoinHostPort(n.GetHost(), strconv.Itoa(int(n.GetPort()))), cmp.Or(transitions[n.GetStatus()], n.GetStatus()),
 		strconv.Itoa(int(n.GetVirtualNodes())), keys, disk,
 	}
 }

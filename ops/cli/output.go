@@ -154,7 +154,7 @@ type colours struct{ io.Writer }
 // stateColours are the colours of words in columns that show a state.
 var stateColours = map[string]string{
 	"active": green, "yes": green, "completed": green, "preferred": green,
-	"inactive": yellow, "draining": yellow, "pending": yellow, "in_progress": yellow, "slow": yellow,
+	"joining": yellow, "leaving": yellow, "pending": yellow, "in_progress": yellow, "slow": yellow,
 	"no": red, "failed": red, "down": red,
 }
 

@@ -6,11 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"github.com/urfave/cli/v3"
 
@@ -55,17 +53,6 @@ func (t *terminal) Show(line fmt.Stringer) (stop func()) {
 		}
 	})
 	return func() { close(done); printer.Wait() }
-}
-
-// printable returns a key or a name for standard output. On a terminal, a text with control characters is quoted,
-// because control characters could move the cursor or run commands. A text that begins with a quote is quoted, too.
-// A pipe or a file gets the bytes unchanged.
-func (t *terminal) printable(text string) string {
-	unsafe := func(r rune) bool { return !strconv.IsGraphic(r) || r == utf8.RuneError }
-	if t.isTerminal(t.stdout) && (strings.HasPrefix(text, `"`) || strings.ContainsFunc(text, unsafe)) {
-		return strconv.QuoteToGraphic(text)
-	}
-	return text
 }
 
 // Printf prints one line about a command's progress on standard error. Printf is safe for concurrent use.

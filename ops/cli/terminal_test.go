@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
+	"net"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -12,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -238,6 +241,75 @@ read h (the value does not fit into the response)
 	} {
 		if o := run(t, addr, "{\"then\":\n[{"+step+"}]}", "transact", "-"); o.code != ExitFailed || !strings.Contains(o.stderr, want) {
 			t.Errorf("%s: %+v", step, o)
+		}
+	}
+}
+
+func TestValuesCannotForgeLines(t *testing.T) {
+	g := &keyCommands{out: new(terminal)}
+	g.listRequest.Values = true
+	var out bytes.Buffer
+	for _, e := range []client.Entry{{Key: "a", Value: []byte(`{"b": 1}`)}, {Key: "c\td", Value: []byte("1\ne\t2")}} {
+		if err := errors.Join(g.printEntry(&out, &e), g.printChange(&out, &client.Change{Key: e.Key, Value: e.Value}, true, false)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want := "a\t{\"b\": 1}\nstored a `{\"b\": 1}`\n" + `"c\td"` + "\t" + `"1\ne\t2"` + "\n" + `stored "c\td" "1\ne\t2"` + "\n"; out.String() != want {
+		t.Errorf("got %q, want %q", &out, want)
+	}
+	run(t, newStore().server().start(t), "", "put", "\x1b[2J", "v").expect(t, 0, `stored "\x1b[2J" at quorum: 2 replicas`+"\n", "")
+}
+
+func TestStatusShowsJoiningAndLeavingNodes(t *testing.T) {
+	status := new(pb.GetStatusResponse)
+	for id, state := range map[string]string{"a": "active", "b": "inactive", "c": "draining"} {
+		status.Nodes = append(status.Nodes, &pb.NodeStatus{Node: &pb.StorageNodeInfo{NodeId: id, Host: "h", Port: 1, Status: state, VirtualNodes: 8}, Reachable: true})
+	}
+	addr := (&server{other: func(q any) (any, error) {
+		switch q.(type) {
+		case *pb.ListCoordinatorsRequest:
+			return new(pb.ListCoordinatorsResponse), nil
+		case *pb.ListMigrationsRequest:
+			return &pb.ListMigrationsResponse{Migrations: []*pb.GetMigrationStatusResponse{
+				{MigrationId: "m-old", NodeId: "c", Status: "completed"}, {MigrationId: "m-2", NodeId: "b", Status: "pending"},
+				{MigrationId: "m-1", NodeId: "c", Status: "in_progress", Progress: &pb.MigrationProgress{KeysMigrated: 5, TotalKeys: 10}},
+			}}, nil
+		}
+		return status, nil
+	}}).start(t)
+	out := human.OneLine(run(t, addr, "", "status").out)
+	for _, want := range []string{"a h:1 active", "b h:1 joining", "c h:1 leaving", "Node b is joining: m-2 has not begun yet.", "Node c is leaving: m-1 has moved 5 of about 10 keys."} {
+		if !strings.Contains(out, want) || strings.Contains(out, "m-old") {
+			t.Errorf("want %q: %s", want, out)
+		}
+	}
+	if out := run(t, addr, "", "status", "-json").out; !strings.Contains(out, `"status": "inactive"`) {
+		t.Errorf("-json lacks the API's status: %s", out)
+	}
+}
+
+func TestCompletionOfLevelsTenantsAndNodes(t *testing.T) {
+	addr := (&server{other: func(q any) (any, error) {
+		if _, tenants := q.(*pb.ListTenantsRequest); tenants {
+			return &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{{TenantId: "bank"}, {TenantId: "shop"}}}, nil
+		}
+		return &pb.ListStorageNodesResponse{Nodes: []*pb.StorageNodeInfo{{NodeId: "n:1"}, {NodeId: "$(id)"}, {NodeId: "n2"}}}, nil
+	}}).start(t)
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	const tenants, nodes = "bank\nshop\n", "n\\:1\nn2\n"
+	for _, test := range []struct{ addr, line, want string }{
+		{addr, "get k -consistency", "one\nquorum\nall\n"}, {addr, "ls --tenant", tenants}, {addr, "backup -tenant", tenants},
+		{addr, "tenant delete -yes", tenants}, {addr, "tenant set-rf", tenants}, {addr, "tenant set-rf bank", ""}, {addr, "tenant create", ""},
+		{addr, "node remove", nodes}, {addr, "node accept-older n2", nodes}, {addr, "node add", ""}, {addr, "migration cancel", ""},
+		{"127.0.0.1:1", "get -addr " + strings.Replace(addr, ":", " : ", 1) + " -tenant", tenants},
+		{"127.0.0.1:1", "get -tenant", ""}, {silent.Addr().String(), "node remove", ""},
+	} {
+		if o := run(t, test.addr, "", append(strings.Fields(test.line), "--generate-shell-completion")...); o != (outcome{out: test.want}) {
+			t.Errorf("%s: %+v, want %q", test.line, o, test.want)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -17,8 +18,8 @@ func (g *keyCommands) watchCommand() *cli.Command {
 	return &cli.Command{
 		Name: "watch", Usage: "Print keys when they change",
 		Description: `The first lines are the keys that exist. After a failure the command continues
-without missing a change, until it is interrupted. If keys may contain newlines
-or other control characters, use -json, which prints one JSON object per line.
+without missing a change, until it is interrupted. What is not printable text is
+quoted. Programs should use -json, which prints one JSON object per line.
 Its field resync is true for keys that exist and may not have changed. Its field
 value_omitted is true if there is a value that is not printed. A key whose time
 to live has ended is printed as expired.`,
@@ -90,13 +91,13 @@ func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync 
 	case k.Omitted:
 		value = " (the value is too large)"
 	case values && k.Type != "":
-		value = " " + string(k.Value)
+		value = " " + human.Text(string(k.Value))
 	case values && !k.Deleted:
-		value = fmt.Sprintf(" %q", k.Value)
+		value = " " + human.Quote(string(k.Value))
 	}
 	if k.Type != "" {
 		value = " (" + k.Type + ")" + value
 	}
-	_, err := fmt.Fprintf(w, "%s %s%s\n", what, g.out.printable(k.Key), value)
+	_, err := fmt.Fprintf(w, "%s %s%s\n", what, human.Word(k.Key), value)
 	return err
 }

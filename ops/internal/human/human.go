@@ -81,9 +81,9 @@ func ParsePeriod(text string) (time.Duration, error) {
 	return d * unit, nil
 }
 
-// Quote quotes text as a Go string. Text that contains double quotes gets backquotes, to avoid backslashes.
+// Quote quotes text as a Go string. Printable text with double quotes gets backquotes, to avoid backslashes.
 func Quote(text string) string {
-	if strings.Contains(text, `"`) {
+	if strings.Contains(text, `"`) && !strings.ContainsFunc(text, unprintable) {
 		return fmt.Sprintf("%#q", text)
 	}
 	return fmt.Sprintf("%q", text)
@@ -92,12 +92,13 @@ func Quote(text string) string {
 // Text returns printable text unchanged, and anything else as a quoted Go string, which can neither control a terminal
 // nor span lines. Text is also quoted if it is empty, begins with a quote, or begins or ends with a space.
 func Text(text string) string {
-	unsafe := func(r rune) bool { return !strconv.IsGraphic(r) || r == utf8.RuneError }
-	if text == "" || text[0] == '"' || strings.TrimSpace(text) != text || strings.ContainsFunc(text, unsafe) {
+	if text == "" || text[0] == '"' || strings.TrimSpace(text) != text || strings.ContainsFunc(text, unprintable) {
 		return strconv.QuoteToGraphic(text)
 	}
 	return text
 }
+
+func unprintable(r rune) bool { return !strconv.IsGraphic(r) || r == utf8.RuneError }
 
 // Word is like Text, but also quotes text that contains a space, so that more words can follow in the line.
 func Word(text string) string {

@@ -12,3 +12,17 @@ func TestEnumerate(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyPrintableTextIsUnquoted(t *testing.T) {
+	for text, want := range map[string]string{
+		"schön 梨": "schön 梨", `{"a": "\n"}`: `{"a": "\n"}`, "": `""`, " a": `" a"`, `"a"`: `"\"a\""`, "a\tb\r\n": `"a\tb\r\n"`,
+		"\x1b[2J\x7f": `"\x1b[2J\x7f"`, "a\u009bb": `"a\u009bb"`, "a\u2028\u202eb": `"a\u2028\u202eb"`, "\xff": `"\xff"`,
+	} {
+		if got := Text(text); got != want {
+			t.Errorf("Text(%q) is %s, want %s", text, got, want)
+		}
+	}
+	if got := Word("a b") + Word("c") + Quote("\"\u0085"); got != `"a b"c"\"\u0085"` {
+		t.Errorf("got %s", got)
+	}
+}

@@ -2,6 +2,7 @@
 package loadgen
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -26,6 +27,7 @@ type Options struct {
 	Duration     time.Duration // Duration is how long to measure, unless Count is set.
 	Count        int64         // Count is the number of requests to send; 0 means to send until Duration ends.
 	Keys         int
+	Prefix       string // Prefix precedes the number of each key; empty means "bench-".
 	Distribution string // Distribution is how keys are chosen: "uniform" or "zipfian".
 	Sizes        Sizes  // Sizes is the range of value sizes.
 	ReadPercent  int
@@ -60,7 +62,7 @@ func Run(ctx context.Context, conns []*remote.Conn, opts Options, reporter progr
 	return Measure(ctx, conns, opts, reporter)
 }
 
-// Measure sends requests for the keys bench-0, bench-1, ... Failed requests are counted in the report.
+// Measure sends requests for the keys that Options.Prefix and Options.Keys describe. Failed requests are counted in the report.
 func Measure(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (*Report, error) {
 	report := newGenerator(conns, opts, reporter).measure(ctx)
 	if err := ctx.Err(); err != nil {
@@ -96,15 +98,18 @@ func newGenerator(conns []*remote.Conn, o Options, reporter progress.Reporter) *
 	return g
 }
 
+// write waits for the response or the timeout even if ctx ends, because an abandoned write could take effect after the
+// caller has deleted the keys.
 func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value []byte, ifPresent bool) error {
+	ctx = context.WithoutCancel(ctx)
 	if g.Pipeline {
 		_, err := conn.Pipelined.Write(ctx, client.WriteRequest{
-			Tenant: g.TenantOf(key), Key: benchKey(key), Value: value, Level: client.Level(g.Consistency), TTL: g.keep, IfPresent: ifPresent,
+			Tenant: g.TenantOf(key), Key: g.key(key), Value: value, Level: client.Level(g.Consistency), TTL: g.keep, IfPresent: ifPresent,
 		})
 		return err
 	}
 	request := &pb.WriteKeyValueRequest{
-		TenantId: g.TenantOf(key), Key: benchKey(key), Value: value, Consistency: g.Consistency, TtlSeconds: int64(g.keep / time.Second),
+		TenantId: g.TenantOf(key), Key: g.key(key), Value: value, Consistency: g.Consistency, TtlSeconds: int64(g.keep / time.Second),
 	}
 	if g.Keyed {
 		request.IdempotencyKey = strconv.FormatUint(rand.Uint64(), 36)
@@ -120,16 +125,16 @@ func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value
 
 func (g *generator) read(ctx context.Context, conn *remote.Conn, key int) error {
 	if g.Pipeline {
-		_, err := conn.Pipelined.Read(ctx, client.ReadRequest{Tenant: g.TenantOf(key), Key: benchKey(key), Level: client.Level(g.Consistency)})
+		_, err := conn.Pipelined.Read(ctx, client.ReadRequest{Tenant: g.TenantOf(key), Key: g.key(key), Level: client.Level(g.Consistency)})
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: g.TenantOf(key), Key: benchKey(key), Consistency: g.Consistency})
+	_, err := conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: g.TenantOf(key), Key: g.key(key), Consistency: g.Consistency})
 	return err
 }
 
-func benchKey(i int) string { return "bench-" + strconv.Itoa(i) }
+func (g *generator) key(i int) string { return cmp.Or(g.Prefix, "bench-") + strconv.Itoa(i) }
 
 // Fill writes every key once, with the largest value. Fill retries writes after temporary errors,
 // and returns how many attempts have failed.

@@ -72,6 +72,7 @@ maintenance { bytes_per_second = 4000 }
 	load := start(t, "bench", "-addr", grpc, "-duration", "10m", "-workers", "2", "-rate", "100", "-keys", "200")
 	allIsWell(t, ctx)
 	waitFor(t, ctx, `document.querySelector('#latency .u-legend').textContent.includes('ms')`)
+	waitFor(t, ctx, `['p95', 'hints'].every((name) => [...document.querySelectorAll('#nodes th')].some((th) => th.textContent === name))`)
 	waitFor(t, ctx, `document.getElementById('coordinators').textContent.includes('coordinator-1 (this one)')`)
 	waitFor(t, ctx, `/^[1-9].* kB$/.test(document.querySelector("#tenants td:nth-child(2)").textContent)`)
 	if !evaluate[bool](t, ctx, `document.getElementById('key-form').hidden && document.getElementById('browse-card').hidden`) {
@@ -127,7 +128,7 @@ maintenance { bytes_per_second = 4000 }
 	allIsWell(t, ctx)
 
 	// So much data that bytes_per_second keeps the migration from ending.
-	client(t, "bench", "-addr", grpc, "-tenant", "bank", "-mix", "write", "-workers", "2", "-count", "40", "-keys", "40", "-value-size", "1000000")
+	client(t, "bench", "-addr", grpc, "-tenant", "bank", "-mix", "write", "-workers", "2", "-count", "40", "-keys", "40", "-value-size", "1000000", "-keep")
 	storage(4)
 	verdict(t, ctx, "warn", "Data is moving: storage-4 joins.")
 	waitFor(t, ctx, `document.getElementById('migration').textContent.includes('storage-4 joins: ')`)

@@ -9,7 +9,7 @@ const maxPoints = 720;
 const charts = [
   { target: $('throughput'), format: number, lines: [['reads', 1, '--reads'], ['writes', 2, '--writes'], ['failures', 3, '--bad']],
     scale: { range: (_, low, high) => [0, Math.max(high * 1.1, 10)] } },
-  { target: $('latency'), format: duration, lines: [['reads, median', 4, '--reads', true], ['reads, 99 %', 5, '--reads'], ['writes, median', 6, '--writes', true], ['writes, 99 %', 7, '--writes']],
+  { target: $('latency'), format: duration, lines: [['reads, p50', 4, '--reads', true], ['reads, p99', 5, '--reads'], ['writes, p50', 6, '--writes', true], ['writes, p99', 7, '--writes']],
     scale: { distr: 3, range: (_, low, high) => (high > 0 ? [10 ** Math.floor(Math.log10(low)), 10 ** Math.ceil(Math.log10(high * 1.01))] : [1e-4, 1]) },
     splits: (_, __, low, high) => Array.from({ length: Math.round(Math.log10(high / low)) + 1 }, (___, i) => low * 10 ** i) },
 ];
