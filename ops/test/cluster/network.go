@@ -24,6 +24,7 @@ const (
 type Route struct {
 	cluster  *Cluster
 	from, to string
+	distance atomic.Int64 // distance is added to the latency of each message, in nanoseconds.
 
 	mu      sync.Mutex
 	reach   Reach
@@ -46,6 +47,9 @@ func (r *Route) Set(reach Reach) {
 	}
 }
 
+// SetRoundTrip adds half of d to the latency of each request, and of each response.
+func (r *Route) SetRoundTrip(d time.Duration) { r.distance.Store(int64(d / 2)) }
+
 func (r *Route) state() (Reach, <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -62,7 +66,7 @@ const (
 // carry delays a message, and reports whether it arrives. If the message
 // vanishes, carry returns when ctx ends or the route changes.
 func (r *Route) carry(ctx context.Context, d direction) bool {
-	time.Sleep(r.cluster.network.latency())
+	time.Sleep(r.cluster.network.latency() + time.Duration(r.distance.Load()))
 	reach, changed := r.state()
 	if reach == Silent || reach == OneWay && d == response {
 		select {

@@ -1,0 +1,90 @@
+package regions
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+func expect(t *testing.T, what string, got, least, most float64) {
+	t.Helper()
+	t.Logf("%-50s %v", what, got)
+	if got < least || got > most {
+		t.Errorf("%s: %v round trips, want %v to %v", what, got, least, most)
+	}
+}
+
+func (w world) expectUsualCosts(t *testing.T, when string) {
+	t.Helper()
+	w.openRecords()
+	for _, op := range operations {
+		expect(t, op.name+when, w.trips(op.send, w.prepare(op)), op.trips, op.trips)
+	}
+}
+
+func TestRoundTrips(t *testing.T) {
+	run(t, func(t *testing.T, w world) {
+		expect(t, "transaction that must open a record", w.trips(transfer, w.request()), 7, 7)
+		w.expectUsualCosts(t, "")
+		// A transaction unlocks its keys after the response.
+		r := w.request()
+		w.Must(transfer(r))
+		expect(t, "transaction on the keys of the last one", w.trips(transfer, r), 7, 7)
+		r.key += "a"
+		expect(t, "read of a key of the last transaction", w.trips(read(coord.Quorum), r), 1, 4)
+	})
+}
+
+// A coordinator does not always ask the nearer of the other regions, so only the farther region bounds the cost.
+func TestUnequalDistances(t *testing.T) {
+	run(t, func(t *testing.T, w world) {
+		w.Coordinators[0].Route(w.Nodes()[2]).SetRoundTrip(2 * roundTrip)
+		w.openRecords()
+		for _, op := range operations {
+			expect(t, op.name, w.trips(op.send, w.prepare(op)), op.trips, 2*op.trips)
+		}
+	})
+}
+
+// The region is lost once during each operation. No request fails.
+func TestLossOfARegion(t *testing.T) {
+	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
+		t.Run(string(reach), func(t *testing.T) {
+			run(t, func(t *testing.T, w world) {
+				w.openRecords()
+				for _, op := range operations {
+					w.setReach(cluster.Up)
+					r, lost := w.prepare(op), make(chan struct{})
+					time.AfterFunc(time.Duration(w.Rand.Float64()*op.trips*float64(roundTrip)), func() {
+						w.setReach(reach)
+						close(lost)
+					})
+					expect(t, op.name+", during the loss", w.trips(op.send, r), op.trips, op.trips+4)
+					<-lost
+				}
+				// Without the metadata store, the coordinator soon takes a provisional id, and so needs new transaction records.
+				time.Sleep(5 * time.Second)
+				w.expectUsualCosts(t, ", afterwards")
+			})
+		})
+	}
+}
+
+// The coordinator of a region that is cut off has no quorum, and reads old values at level one.
+func TestRegionThatIsCutOff(t *testing.T) {
+	run(t, func(t *testing.T, w world) {
+		r := w.request()
+		r.engine = w.Coordinators[2].Engine()
+		w.Must(write(coord.Quorum)(r))
+		w.setReach(cluster.Rejected)
+		_, err := w.Engine().KV.Write(r.ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: r.key, Delete: true})
+		w.Must(err)
+		w.Must(read(coord.One)(r))
+		if err := read(coord.Quorum)(r); !errors.Is(err, coord.ErrNoQuorum) {
+			t.Errorf("read at quorum: %v, want %v", err, coord.ErrNoQuorum)
+		}
+	})
+}
