@@ -177,6 +177,20 @@ func (c *coordinator) runningMigrations() []metrics.Migration {
 // register adds the embedded and the configured storage nodes to the cluster. In dev mode, register also creates
 // the tenant "default".
 func (c *coordinator) register(ctx context.Context, k *core) error {
+	for attempt := 1; ; attempt++ {
+		// Embedded nodes are never unreachable, but can respond too late on an overloaded machine.
+		err := c.tryToRegister(ctx, k)
+		if len(k.nodes) == 0 || !errors.Is(err, coord.ErrNoQuorum) || attempt == registerAttempts || ctx.Err() != nil {
+			return err
+		}
+		c.log.Warn("the embedded storage nodes are slow; trying again", "error", err)
+	}
+}
+
+// registerAttempts bounds the start of a process whose embedded nodes are broken.
+const registerAttempts = 20
+
+func (c *coordinator) tryToRegister(ctx context.Context, k *core) error {
 	var embedded []coord.StorageNode
 	for _, id := range embeddedIDs(k.cfg) {
 		embedded = append(embedded, coord.StorageNode{ID: id, Host: embeddedHost, VirtualNodes: c.cfg.VirtualNodes})
