@@ -147,9 +147,9 @@ func backlogNotes(n *pb.NodeStatus) (notes []string) {
 		notes = append(notes, fmt.Sprintf("Node "+n.GetNode().GetNodeId()+" "+format, args...))
 	}
 	if at := n.GetOldestHintAt(); at > 0 {
-		add("has missed %d writes, the oldest %s ago. It gets them when it is up.", n.GetHints(), age(at))
+		add("has missed %s, the oldest %s ago. It gets them when it is up.", human.Count(n.GetHints(), "write"), age(at))
 	} else if n.GetHints() > 0 {
-		add("has missed %d writes. It gets them when it is up.", n.GetHints())
+		add("has missed %s. It gets them when it is up.", human.Count(n.GetHints(), "write"))
 	}
 	if n.GetDirtyRanges() > 0 {
 		add("has missed writes that were not kept. %d ranges will be compared with other replicas.", n.GetDirtyRanges())

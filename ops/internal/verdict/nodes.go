@@ -98,7 +98,7 @@ func (j *judgement) judgeDown(how Severity, means string) {
 	}
 	const mostReasons = 5
 	j.add(how, fmt.Sprintf("%d of %s %s down: %s.%s", len(down), human.Count(int64(len(j.Status.Nodes)), "storage node"), choose(len(down), "is", "are"), strings.Join(down, ", "), j.lostZones()),
-		means, fmt.Sprintf("%s Start %s again: a node catches up by itself. If it is gone for good: `coordinator node remove -force %s`",
+		means, fmt.Sprintf("%s Start %s again: a node catches up by itself, even with an empty disk. If it is gone for good: `coordinator node remove -force %s`",
 			strings.Join(reasons[:min(len(reasons), mostReasons)], " "), them, down[0]))
 }
 
