@@ -3,7 +3,7 @@ package process
 import "runtime/debug"
 
 // version is the number of the release. `make release` reads this line, and the Helm chart repeats the number.
-const version = "0.1.0"
+const version = "0.2.0"
 
 // Version returns the number of the release.
 func Version() string { return version }
