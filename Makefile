@@ -82,7 +82,7 @@ redis-suite: build ## Redis's own tests on the Redis port; first run `ops/test/c
 # Each step that passes leaves a stamp with its seconds, so an interrupted soak continues with the
 # next one. The stamps belong to the last commit that changed the program.
 PRODUCT = go.mod main.go backends coord ring rpc ops/cli ops/config ops/internal ops/pairdbtest ops/process \
-	':!*_test.go' ':!*/testdata/*'
+	':!*_test.go' ':!*/testdata/*' ':!rpc/clients'
 STAMPS  = .soak/$(shell git log -1 --format=%h -- $(PRODUCT))
 SOAK    = test-soak applications redis-suite sim $(addprefix cluster-,$(shell seq 1 100 500)) month planted fuzz scale hostile \
 	$(addprefix faults-,$(shell seq 1 100 600)) race
