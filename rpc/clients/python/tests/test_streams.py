@@ -10,7 +10,7 @@ import pytest
 from conftest import Connect, Relay, eventually
 
 import pairdb
-from pairdb import AsyncClient, Client
+from pairdb import AsyncClient, Client, _watch
 from pairdb.testing import Cluster
 
 
@@ -156,6 +156,22 @@ def test_fetched_value_is_not_followed_by_an_older_one(connect: Connect, db: Cli
             eventually(partial(received.count, version.encode()))
         entries = (change.entry for update in updates for change in update.changes)
         assert [entry and entry.text for entry in islice(entries, 3)] == ["newer"] * 3
+
+
+def test_watch_remembers_a_bounded_number_of_deleted_keys(
+    cluster: Cluster, tenant: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_watch, "_MAX_AHEAD", 2)
+    ahead: dict[str, None] = {}
+
+    async def main() -> None:
+        async with cluster.async_client(tenant=tenant) as db:
+            for key in "abac":
+                event = {"key": key, "deleted": True, "expired": False, "value_omitted": True}
+                await _watch._change(db._session, event, ahead)
+
+    asyncio.run(main())
+    assert list(ahead) == ["a", "c"]
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # anyio leaves such a socket to the garbage collector.

@@ -24,7 +24,7 @@ export type Reason =
   | (typeof TEMPORARY)[number]
   | (typeof STORED)[number]
   | "BAD_CERTIFICATE" // No coordinator has a certificate that the client trusts.
-  | "BAD_RESPONSE" // Something other than a coordinator has responded, as with a redirect.
+  | "UNEXPECTED_RESPONSE" // Something other than a coordinator has responded, as with a redirect.
   | "CANCELED" // The caller's signal has aborted.
   | "CLOSED" // The client or the mirror was closed.
   | "FORBIDDEN"

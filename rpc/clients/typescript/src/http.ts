@@ -75,7 +75,7 @@ export async function rejectionOf(response: Response, coordinator: Coordinator):
     const body = await readJson<(ErrorBody & { status?: string }) | null>(response);
     if (body?.status === "error" && body.reason) return fromBody(body, headers.get("PairDB-Version") ?? undefined);
   }
-  const reason = status >= 500 || status === 408 || status === 429 ? "UNAVAILABLE" : "BAD_RESPONSE";
+  const reason = status >= 500 || status === 408 || status === 429 ? "UNAVAILABLE" : "UNEXPECTED_RESPONSE";
   return new PairDBError(reason, `${coordinator.url} sent the status ${status}, but not as PairDB 0.2.0 or newer does`);
 }
 

@@ -163,7 +163,7 @@ function blamesCoordinator(error: PairDBError): boolean {
   return hasReason(
     error,
     "UNAVAILABLE",
-    "BAD_RESPONSE",
+    "UNEXPECTED_RESPONSE",
     "DEADLINE_EXCEEDED",
     "QUORUM_NOT_REACHED",
     "SHUTTING_DOWN",

@@ -38,6 +38,15 @@ interface UpdateBody {
   resync?: boolean;
 }
 
+/** The most keys that a watch remembers as `ahead`. No event catches up with a deleted key, so the oldest is dropped. */
+export const MAX_AHEAD = 10_000;
+
+/** Adds a key to `ahead`, within the bound. */
+export function remember(ahead: Set<string>, key: string): void {
+  ahead.add(key);
+  if (ahead.size > MAX_AHEAD) ahead.delete(ahead.values().next().value!);
+}
+
 export function watch(transport: Transport, prefix: string, options: WatchOptions): AsyncGenerator<WatchUpdate, void> {
   let { fromNow, resumeToken } = options;
   // A value that is too large for an event is fetched, and may be newer than the next events. Such a key is fetched
@@ -58,8 +67,8 @@ export function watch(transport: Transport, prefix: string, options: WatchOption
         let entry = deleted ? undefined : entryOf(key, body);
         if (value_omitted || ahead.has(key)) {
           entry = await get(transport, key, { ...options, consistency: "quorum" });
-          if (entry && entry.version === body.version) ahead.delete(key);
-          else ahead.add(key);
+          ahead.delete(key);
+          if (!entry || entry.version !== body.version) remember(ahead, key);
         }
         changes.push({ key, entry, expired: expired && !entry });
       }

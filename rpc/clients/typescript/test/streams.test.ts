@@ -4,6 +4,7 @@ import { createServer } from "node:http";
 import test from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Lease, WatchUpdate } from "../src/index.js";
+import { MAX_AHEAD, remember } from "../src/watch.js";
 import { cluster, DEAD, Link, listen, until } from "./support.js";
 
 const db = cluster.client;
@@ -46,6 +47,12 @@ test("a key does not go back in time after a value that was too large for its ev
   await next(watch, ({ changes }) => seen.push(...changes.map((c) => c.entry!.text())) && seen.includes("end"));
   assert.deepEqual(new Set(seen), new Set(["newer", "end"]));
   await watch.return();
+});
+
+test("a watch remembers a bounded number of keys that were deleted during their fetch", () => {
+  const ahead = new Set<string>();
+  for (let i = 0; i <= MAX_AHEAD; i++) remember(ahead, `k${i}`);
+  assert.deepEqual([ahead.size, ahead.has("k0"), ahead.has("k1")], [MAX_AHEAD, false, true]);
 });
 
 test("a mirror whose first listing breaks off fails with the timeout", async (t) => {

@@ -11,6 +11,9 @@ from ._errors import DeadlineExceeded, PairDBError
 from ._keys import read
 from ._session import Request, Session, backoff, log
 
+_MAX_AHEAD = 10_000
+"""The most keys that a watch remembers as `ahead`. No event catches up with a deleted key, so the oldest is dropped."""
+
 
 @dataclass(frozen=True, slots=True)
 class Change:
@@ -31,17 +34,17 @@ class WatchUpdate:
     """Whether a listing of all existing keys begins with this update: at the start, or if changes were missed."""
     resync: bool
     """Whether the listing continues. Once it has ended, the keys that were not listed no longer exist."""
-    token: str | None
+    resume_token: str | None
     """Continues a watch after this update, at any coordinator. There is no token during a listing."""
 
 
 async def watch(
-    session: Session, prefix: str = "", *, from_now: bool = False, token: str | None = None
+    session: Session, prefix: str = "", *, from_now: bool = False, resume_token: str | None = None
 ) -> AsyncGenerator[WatchUpdate, None]:
     """Iterate over the changes of the keys with a prefix, beginning with all existing keys.
 
-    `from_now` leaves out the existing keys, and `token` continues after an earlier update. The watch begins with
-    the iteration. Each change arrives at least once and in order, but intermediate states of a key may be skipped.
+    `from_now` leaves out the existing keys, and `resume_token` continues after an earlier update. The watch begins
+    with the iteration. Each change arrives at least once and in order, but intermediate states of a key may be skipped.
 
     A broken or silent connection is replaced without missing a change. The watch fails only if the first update
     does not arrive within the client's timeout, or after a permanent error such as TenantNotFound.
@@ -49,21 +52,21 @@ async def watch(
 
     def request() -> Request:
         query = {"prefix": prefix, "include_values": True, "from_now": from_now}
-        return Request("GET", "watch", query, {"Accept": "text/event-stream", "Last-Event-ID": token or None})
+        return Request("GET", "watch", query, {"Accept": "text/event-stream", "Last-Event-ID": resume_token or None})
 
     resync = False
-    ahead: set[str] = set()
+    ahead: dict[str, None] = {}
     async with aclosing(session.events(request)) as events:
         async for event, first in events:
             body: Any = event.json() if event.data else {"changes": [], "resync": False}
-            reset = (first and not token and not from_now) or (body["resync"] and (first or not resync))
+            reset = (first and not resume_token and not from_now) or (body["resync"] and (first or not resync))
             resync, from_now = body["resync"], False
-            token = None if resync else event.id  # An interrupted listing begins again.
+            resume_token = None if resync else event.id  # An interrupted listing begins again.
             changes = [await _change(session, change, ahead) for change in body["changes"]]
-            yield WatchUpdate(changes, reset, resync, token)
+            yield WatchUpdate(changes, reset, resync, resume_token)
 
 
-async def _change(session: Session, body: Mapping[str, Any], ahead: set[str]) -> Change:
+async def _change(session: Session, body: Mapping[str, Any], ahead: dict[str, None]) -> Change:
     """Decode a change, and read its value if that is too large for an event.
 
     Such a read may overtake the events. The key is then `ahead`, and is read for each event until one has caught up.
@@ -78,10 +81,11 @@ async def _change(session: Session, body: Mapping[str, Any], ahead: set[str]) ->
                 raise
             await session.driver.sleep(max(error.retry_after, backoff(1, 0.2)))
         else:
-            if entry and entry.version == body["version"]:
-                ahead.discard(key)
-            else:
-                ahead.add(key)
+            ahead.pop(key, None)
+            if not entry or entry.version != body["version"]:
+                ahead[key] = None
+            if len(ahead) > _MAX_AHEAD:
+                del ahead[next(iter(ahead))]
             break
     return Change(key, entry, entry is None and body["expired"])
 
