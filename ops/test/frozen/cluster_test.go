@@ -20,8 +20,10 @@ func nodeIDs() []string { return []string{"storage-1", "storage-2", "storage-3"}
 
 func TestClusterWithSQLiteAndBadger(t *testing.T) { testCluster(t, withBadger) }
 
+func TestClusterWithTheClusterStore(t *testing.T) { testCluster(t, withCluster, firstRelease) }
+
 // testCluster starts the cluster of each release, which ended with a crash of all processes.
-func testCluster(t *testing.T, kind string) {
+func testCluster(t *testing.T, kind string, except ...string) {
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, release string) {
 		s := emptyStores(t, kind, unpack(t, filepath.Join(release, kind+".zip")))
@@ -50,10 +52,14 @@ func testCluster(t *testing.T, kind string) {
 			t.Errorf("a repeated increment returns %v", got)
 		}
 		wantTokens(t, client, was)
-		if kind == withBadger {
+		if filepath.Base(release) != firstRelease {
+			if got := must(client.Transact(t.Context(), transactOnce()))(t); !got.IsDuplicate || string(got.Results[1].Value) != "5" {
+				t.Errorf("a repeated transaction returns %v", got)
+			}
+		} else if kind == withBadger {
 			wantNewChain(t, coordinator, release)
 		}
-	})
+	}, except...)
 }
 
 // register adds a node, or tells the cluster its new address.

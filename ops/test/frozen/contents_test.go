@@ -84,6 +84,13 @@ func incrementOnce() *pb.IncrementKeyValueRequest {
 	return &pb.IncrementKeyValueRequest{TenantId: tenant, Key: counter, Initial: 40, Delta: 2, IdempotencyKey: "increment-1"}
 }
 
+func transactOnce() *pb.TransactRequest {
+	return &pb.TransactRequest{TenantId: tenant, IdempotencyKey: "transaction-1", Then: []*pb.Step{
+		{Kind: pb.Step_KIND_INCREMENT, Key: "from", Delta: -5},
+		{Kind: pb.Step_KIND_INCREMENT, Key: "to", Delta: 5},
+	}}
+}
+
 // observed is what the release told its clients, who may have kept it.
 type observed struct {
 	Versions     map[string]string // of the keys that exist, by their quoted name

@@ -23,16 +23,24 @@ import (
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
+// recordingDir holds the files of a cluster that is being recorded. The topology contains the path of Badger, so that
+// path must be the same on every machine.
+const recordingDir = "/tmp/pairdb"
+
 // TestFreeze writes the files of the current release. It needs Postgres, pg_dump and Redis.
 func TestFreeze(t *testing.T) {
 	release := filepath.Join(releases, programVersion(t))
 	if _, err := os.Stat(release); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("%s is frozen already", release)
 	}
+	check(t, os.Mkdir(recordingDir, 0o700))
+	t.Cleanup(func() { os.RemoveAll(recordingDir) })
 	out := t.TempDir()
 	check(t, os.WriteFile(filepath.Join(out, descriptorsFile), must(proto.Marshal(compile(t, sources(t))))(t), 0o644))
-	for _, kind := range []string{withBadger, withPostgres, withRedis} {
-		s, backups := emptyStores(t, kind, t.TempDir()), t.TempDir()
+	for _, kind := range []string{withBadger, withCluster, withPostgres, withRedis} {
+		dir := filepath.Join(recordingDir, kind)
+		check(t, os.Mkdir(dir, 0o700))
+		s, backups := emptyStores(t, kind, dir), t.TempDir()
 		if kind == withBadger {
 			backups = out
 		}
@@ -70,7 +78,7 @@ func (r *recording) record(backups string) {
 	for _, p := range append([]*harness.Process{r.coordinator}, r.nodes...) {
 		p.Terminate()
 	}
-	if r.stores.database == "" {
+	if r.stores.kind == withBadger {
 		r.stores.prolongBadger(r.T, keyspace)
 	}
 	r.start()
@@ -126,6 +134,7 @@ func (r *recording) write(now stage) {
 func (r *recording) writeOthers() {
 	must(r.client.WriteKeyValue(r.Context(), writeOnce()))(r.T)
 	must(r.client.IncrementKeyValue(r.Context(), incrementOnce()))(r.T)
+	must(r.client.Transact(r.Context(), transactOnce()))(r.T)
 	must(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{TenantId: tenant, Key: expired, Value: []byte("gone"), TtlSeconds: 1}))(r.T)
 }
 
@@ -194,7 +203,7 @@ func pack(t *testing.T, dir, path string) {
 	var archive bytes.Buffer
 	w := zip.NewWriter(&archive)
 	transient := regexp.MustCompile(`(\.lock|-shm|LOCK|BALLAST)$`)
-	private := []string{os.TempDir() + "/"}
+	private := []string{filepath.Dir(t.TempDir()), must(os.UserHomeDir())(t) + "/"}
 	if host := must(os.Hostname())(t); len(host) > 4 { // a shorter name occurs by chance
 		private = append(private, host)
 	}

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
@@ -15,16 +16,21 @@ import (
 
 const releases = "../../../testdata/releases"
 
+// firstRelease has cluster version 1, and so lacks the cluster store, snapshots and receipts that outlast a day.
+const firstRelease = "0.1.0"
+
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// eachRelease runs a test with the directory of each release.
-func eachRelease(t *testing.T, test func(t *testing.T, release string)) {
+// eachRelease runs a test with the directory of each release, except those named.
+func eachRelease(t *testing.T, test func(t *testing.T, release string), except ...string) {
 	entries, err := os.ReadDir(releases)
 	if err != nil || len(entries) == 0 {
 		t.Fatalf("no releases: %v", err)
 	}
 	for _, entry := range entries {
-		t.Run(entry.Name(), func(t *testing.T) { test(t, filepath.Join(releases, entry.Name())) })
+		if !slices.Contains(except, entry.Name()) {
+			t.Run(entry.Name(), func(t *testing.T) { test(t, filepath.Join(releases, entry.Name())) })
+		}
 	}
 }
 

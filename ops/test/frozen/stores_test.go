@@ -16,10 +16,11 @@ import (
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
-// Each release has the archive of a cluster for each kind of idempotency store. The one
-// with Badger has its metadata in SQLite, the others in Postgres.
+// Each release has the archive of a cluster for each kind of idempotency store that it supports. Those
+// with Badger and the cluster store have their metadata in SQLite, the others in Postgres.
 const (
 	withBadger   = "badger"
+	withCluster  = "cluster"
 	withPostgres = "postgres"
 	withRedis    = "redis"
 )
@@ -34,14 +35,15 @@ const (
 
 // stores are the metadata store and the idempotency store of a cluster.
 type stores struct {
+	kind     string
 	dir      string            // of the cluster's files
 	database string            // the URL of Postgres, or empty
 	redis    *redistest.Server // or nil
 }
 
 func emptyStores(t *testing.T, kind, dir string) *stores {
-	s := &stores{dir: dir}
-	if kind != withBadger {
+	s := &stores{kind: kind, dir: dir}
+	if kind == withPostgres || kind == withRedis {
 		s.database = postgrestest.Start(t).Database(t)
 	}
 	if kind == withRedis {
@@ -55,12 +57,19 @@ func (s *stores) path(name string) string { return filepath.Join(s.dir, name) }
 func (s *stores) startCoordinator(t *testing.T) *harness.Process {
 	metadata, idempotency := fmt.Sprintf(`"postgres" { url = %q }`, s.database), `"postgres" {}`
 	if s.database == "" {
-		metadata, idempotency = fmt.Sprintf(`"sqlite" { path = %q }`, s.path(sqliteFile)), fmt.Sprintf(`"badger" { path = %q }`, s.path(badgerDir))
-	} else if s.redis != nil {
+		metadata = fmt.Sprintf(`"sqlite" { path = %q }`, s.path(sqliteFile))
+	}
+	switch s.kind {
+	case withBadger:
+		idempotency = fmt.Sprintf(`"badger" { path = %q }`, s.path(badgerDir))
+	case withCluster:
+		idempotency = `"cluster" {}`
+	case withRedis:
 		idempotency = fmt.Sprintf(`"redis" { address = %q }`, s.redis.Addr())
 	}
 	return harness.StartFromText(t, fmt.Sprintf(`
-node_id = %q
+node_id  = %q
+data_dir = %q
 server { listen = "127.0.0.1:0" }
 metrics { listen = "127.0.0.1:0" }
 consistency {
@@ -68,7 +77,7 @@ consistency {
   write_timeout = "10s"
 }
 metadata %s
-idempotency %s`, coordinatorID, metadata, idempotency))
+idempotency %s`, coordinatorID, t.TempDir(), metadata, idempotency))
 }
 
 const coordinatorID = "coordinator-1"
