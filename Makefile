@@ -172,11 +172,11 @@ scale: build ## topology changes, lost disks, repairs and tombstones at full siz
 	$(PROCESS) -tags soak ./ops/test/topology -parallel 1 -count=1 -v -timeout 30m -topology.keys=100000 -repair.keys=1000000 \
 		-run 'TestTopologyUnderLoad|TestReplacedDiskIsRebuilt|TestReplicasConverge|TestEqualReplicas|TestTombstonesAreForgotten'
 
-upgrade-test: build ## upgrade a cluster under load from the commit FROM to this tree, roll back, and finish; without FROM, or with NEXT=1, to a made-up successor with a new cluster version; OPERATIONS=n, SEED=n
+upgrade-test: build ## upgrade a cluster under load from the commit FROM to this tree, roll back, and finish; without FROM, or with NEXT=1, to a made-up successor with a new cluster version; KEYS=n, OPERATIONS=n, SEED=n
 	old=$$(mktemp -d) && trap 'rm -rf "$$old"' EXIT && \
 	$(if $(FROM),git archive -o "$$old/tree.tar" "$(FROM)" && (cd "$$old" && tar xf tree.tar && $(GO) build -buildvcs=false -o coordinator .) &&) \
 	$(PROCESS) -tags soak ./ops/test/upgrade -count=1 -v -timeout 0 -run 'TestUpgrade$$' $(if $(FROM),-upgrade.old="$$old/coordinator") \
-		$(if $(NEXT),-upgrade.next) $(if $(OPERATIONS),-upgrade.operations=$(OPERATIONS)) $(if $(SEED),-upgrade.seed=$(SEED))
+		-upgrade.keys=$(or $(KEYS),1000000) $(if $(NEXT),-upgrade.next) $(if $(OPERATIONS),-upgrade.operations=$(OPERATIONS)) $(if $(SEED),-upgrade.seed=$(SEED))
 
 bench: ## CPU time per operation; BENCH="-against PROGRAM" compares with another build, BENCH=-h lists all flags
 	$(GO) run ./ops/test/bench $(BENCH)

@@ -22,8 +22,8 @@ const (
 	registers = 500
 )
 
-// load is clients that write, read, delete and increment through all coordinators. They retry
-// as the Go client does by itself, with idempotency keys. Any error fails the test.
+// load is clients that write, read, delete, increment and transfer through all coordinators. They
+// retry as the Go client does by itself, with idempotency keys. Any error fails the test.
 type load struct {
 	t       *testing.T
 	client  *client.Client
@@ -61,7 +61,9 @@ func (l *load) work(worker int) {
 			err = l.increment(fmt.Sprint("counter", worker), count)
 		case 1:
 			err = l.register(worker, key, harness.Register{Write: true})
-		case 2, 4, 6, 8:
+		case 2:
+			err = l.transfer()
+		case 4, 6, 8:
 			err = l.register(worker, key, harness.Register{Write: true, Value: fmt.Sprint(worker, "-", n)})
 		default:
 			err = l.register(worker, key, harness.Register{})
@@ -119,7 +121,7 @@ func (l *load) checkListings() {
 	want := slices.Sorted(slices.Values(l.listed))
 	for _, reverse := range []bool{false, true} {
 		var got []string
-		harness.Eventually(l.t, time.Minute, func() error {
+		harness.Eventually(l.t, 5*time.Minute, func() error {
 			got = nil
 			for e, err := range l.client.List(l.t.Context(), client.ListRequest{Start: "listed/", End: "listed0", Reverse: reverse, Values: true}) {
 				if err != nil {

@@ -33,7 +33,7 @@ const processes = 5
 
 // TestUpgrade replaces every process in a random order, goes back, replaces them again, and
 // finishes the upgrade. No operation fails, and the history is linearizable. After the finish,
-// ordered listings have the keys that any mix of builds has stored.
+// ordered listings have the keys that any mix of builds has stored, and a backup is one moment.
 func TestUpgrade(t *testing.T) {
 	from, to := *oldProgram, harness.Program()
 	if from == "" || *successor {
@@ -50,6 +50,7 @@ func TestUpgrade(t *testing.T) {
 
 	d := deploy(t, from)
 	before := d.status().GetClusterVersion()
+	store(t, d.Coordinators[0])
 	l := startLoad(t, d.Coordinators)
 	l.addListed()
 	share := *operations/(4*processes) + 1
@@ -85,7 +86,9 @@ func TestUpgrade(t *testing.T) {
 	if now := d.status().GetClusterVersion(); now != target {
 		t.Fatalf("the cluster has version %d, want %d", now, target)
 	}
+	finished := time.Now()
 	l.checkListings()
+	t.Logf("ordered listings work %v after the finish", time.Since(finished).Round(time.Millisecond))
 	roll("restarted", to, func(int) { l.checkListings() })
 	if target > before {
 		for _, i := range []int{1, processes - 1} {
@@ -95,7 +98,9 @@ func TestUpgrade(t *testing.T) {
 		}
 		l.await(1)
 	}
-	l.stop()
+	checkStored(t, l.client, false)
+	checkStored(t, l.client, true)
+	l.checkBackup(d.Coordinators[1])
 	l.history.Check(t)
 	if !t.Failed() {
 		t.Logf("%d operations, none failed; cluster version %d, then %d", l.done.Load(), before, target)
