@@ -162,12 +162,13 @@ type simAttempt struct {
 	left              bool // its client has left
 
 	// The following fields are only for the checks.
-	committed coord.Head // the key's committed version when the attempt started
-	seen      int64      // highest timestamp that it received before it issued a version
-	known     coord.Head // the write's version when it was last checked
-	sent      coord.Head // the version that was sent first
-	record    *record    // of known
-	records   []*record
+	fromRecord bool       // the response is the one in the idempotency record, whatever earlier Paxos rounds have found
+	committed  coord.Head // the key's committed version when the attempt started
+	seen       int64      // highest timestamp that it received before it issued a version
+	known      coord.Head // the write's version when it was last checked
+	sent       coord.Head // the version that was sent first
+	record     *record    // of known
+	records    []*record
 }
 
 // simSlots is the maximum number of calls of an attempt.

@@ -120,6 +120,7 @@ func (c *simCoordinator) stepped(m *simStep) {
 	}
 	a.awaited = 0
 	a.machine.(protocol.Recorder).Recorded(m.step, m.record, m.err, s.now, &a.fx)
+	a.fromRecord = a.fx.Respond && m.step == protocol.StepReserve
 	a.dispatch()
 }
 

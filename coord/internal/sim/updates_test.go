@@ -178,7 +178,7 @@ func (a *simAttempt) finishedUpdate() {
 	if s.traced(k) {
 		s.note(k, "attempt %d responds: %s, %v", a.serial, s.name(result), err)
 	}
-	if err == nil && state.Ballot != (coord.Ballot{}) { // otherwise the response is in the idempotency record
+	if err == nil && !a.fromRecord {
 		if compareIdentity(result, &a.committed) < 0 && !k.wasCollected(&a.committed) {
 			s.violate(k, "P3/P4/P10", "attempt %d ends with %s, but before it began a client knew of %s", a.serial, s.name(result), s.name(&a.committed))
 		}
