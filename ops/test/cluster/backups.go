@@ -43,7 +43,7 @@ func TakeBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (*
 func BeginBackup(ctx context.Context, e *engine.Coordinator, previous *Backup) (*Backup, error) {
 	begin := coord.BackupRequest{Snapshot: true}
 	if previous != nil {
-		begin.Previous = &previous.mark
+		begin.Previous = new(previous.mark) // A pointer into previous would keep the whole chain of backups in memory.
 	}
 	start, err := e.Backups.BeginBackup(ctx, begin)
 	if err != nil {

@@ -108,7 +108,9 @@ func (q *quietCluster) liveDay() {
 	var err error
 	q.backup, err = cluster.TakeBackup(q.Context(), q.Engine(), q.backup)
 	q.Must(err)
-	clear(q.backup.Versions) // The test's own heap must not grow.
+	// The test's own heap must not grow.
+	clear(q.backup.Versions)
+	clear(q.backup.Undecided)
 }
 
 // measure returns what the cluster holds now, and the work since the start.
