@@ -264,7 +264,7 @@ func (g *group) stepAside() {
 func (g *group) respond(d *decision) {
 	for _, o := range d.outcomes {
 		if o.err != nil {
-			o.member.fail(o.err)
+			o.member.do(func() error { return o.err }) // A function that has used up the time is not worth a retry.
 		} else {
 			g.m.store.Charge(g.tenant, o.shared)
 			o.member.succeed(o.result)

@@ -142,8 +142,8 @@ func (r *member) await(ctx context.Context) {
 		case <-ctx.Done():
 			r.do(func() error {
 				err, expired := cluster.AbandonError(ctx), errors.Is(ctx.Err(), context.DeadlineExceeded)
-				if expired && !r.hurried {
-					err = errSilent // The client still has time, and may try another coordinator.
+				if expired {
+					err = r.timedOut(err)
 				}
 				switch {
 				case r.committing:
@@ -165,9 +165,21 @@ func (r *member) inTime(need time.Duration) error {
 	case r.heldUp && left <= max(need, r.margin):
 		return errHeldUp
 	case left <= need && need > 0:
-		return errTooLate
+		return r.timedOut(errTooLate)
 	}
 	return nil
+}
+
+// timedOut returns the error that the client gets instead of err. Only the client's own deadline is reported as
+// coord.ErrDeadlineExceeded. After the write timeout, the client still has time, and may try another coordinator.
+func (r *member) timedOut(err error) error {
+	if r.hurried || !errors.Is(err, coord.ErrDeadlineExceeded) || errors.Is(err, coord.ErrNoQuorum) {
+		return err
+	}
+	if errors.Is(err, errCommitInDoubt) {
+		return fmt.Errorf("%w: %w", errCommitInDoubt, errSilent)
+	}
+	return errSilent
 }
 
 // panicked carries the panic of a request's function from the group's goroutine to the client's goroutine.
@@ -194,8 +206,8 @@ func (r *member) do(work func() error) (alive bool) {
 	return !r.ended()
 }
 
-// fail ends the member with an error, unless the member has ended.
-func (r *member) fail(err error) { r.do(func() error { return err }) }
+// fail ends the member with an error of its group, unless the member has ended.
+func (r *member) fail(err error) { r.do(func() error { return r.timedOut(err) }) }
 
 // succeed ends the member with a result, unless the member has ended.
 func (r *member) succeed(result coord.TransactionResult) {

@@ -91,10 +91,13 @@ consistency {
 	t.Logf("%d MiB of disks were used before the deletion, %d MiB are, %v after the last was forgotten", full>>20, diskUsed(c)>>20, time.Since(began).Round(time.Second))
 	const besideTables = 220 << 20 // ops/docs/operations/limits.md
 	for _, s := range c.Storage {
-		used := spaceOf(t, s.Dir, func(extension string) bool { return extension != ".sst" })
-		if t.Logf("a node keeps %d MiB of other files", used>>20); used > besideTables {
-			t.Errorf("want at most %d MiB", besideTables>>20)
-		}
+		// Each memtable that waits for its flush has a further log.
+		harness.Eventually(t, time.Minute, func() error {
+			if used := spaceOf(t, s.Dir, func(extension string) bool { return extension != ".sst" }); used > besideTables {
+				return fmt.Errorf("a node keeps %d MiB of other files, want at most %d", used>>20, besideTables>>20)
+			}
+			return nil
+		})
 	}
 }
 

@@ -41,7 +41,7 @@ func TestTopologyUnderLoad(t *testing.T) {
 	sent := func() (n float64) {
 		for i, c := range f.coordinators {
 			if !f.killed[i].Load() {
-				n += harness.Metric(t, c, "coordinator_repairs_triggered_total")
+				n += harness.Metric(t, c, "coordinator_repairs_triggered_total") + harness.Metric(t, c, "coordinator_migration_keys_copied_total")
 			}
 		}
 		return n

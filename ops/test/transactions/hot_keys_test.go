@@ -96,3 +96,30 @@ func TestReadAtTheWriteTimeoutIsNoQuorum(t *testing.T) {
 		}
 	})
 }
+
+// With slow links, the write timeout ends a transaction in each of its phases. DEADLINE_EXCEEDED would tell the client
+// that its own time is up, and the client would not try again.
+func TestWriteTimeoutIsNeverTheClientsDeadline(t *testing.T) {
+	t.Parallel()
+	const latency = 50 * time.Millisecond
+	succeeded, failed := 0, 0
+	for timeout := 4 * latency; timeout <= 24*latency; timeout += latency {
+		cluster.Run(t, cluster.Config{Seed: 1, Coordinators: 1, Latency: latency, Options: func(o *engine.Options) { o.WriteTimeout = timeout }}, func(c *cluster.Cluster) {
+			for i := range 4 {
+				_, err := c.Engine().Transactions.Transact(c.Context(), cluster.Transfer(fmt.Sprint("from", i), fmt.Sprint("to", i), 1))
+				switch {
+				case err == nil:
+					succeeded++
+				case errors.Is(err, coord.ErrNoQuorum), errors.Is(err, coord.ErrContention):
+					failed++
+				default:
+					c.Errorf("with a write timeout of %v: %v", timeout, err)
+				}
+				time.Sleep(5 * time.Second)
+			}
+		})
+	}
+	if succeeded == 0 || failed == 0 {
+		t.Errorf("%d transactions succeeded and %d failed, want both", succeeded, failed)
+	}
+}
