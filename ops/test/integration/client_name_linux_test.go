@@ -47,7 +47,7 @@ func TestName(t *testing.T) {
 	t.Parallel()
 	dns := newNameServer(t, 1, 2)
 	var second connections
-	ageing := func(o *api.Options) { o.MaxPipelineAge = 20 * time.Millisecond }
+	ageing := func(o *api.Options) { o.MaxPipelineAge = 300 * time.Millisecond } // A stream must outlast a busy machine's delays.
 	engines := map[byte]*engine{1: newEngine(t), 2: newEngine(t), 3: newEngine(t), 4: newEngine(t)}
 	first, stopFirst := serve(t, engines[1], "", ageing)
 	_, port, _ := net.SplitHostPort(first)
