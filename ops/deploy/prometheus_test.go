@@ -221,20 +221,34 @@ func TestEveryMetricIsDocumented(t *testing.T) {
 	}
 }
 
-// Without Grafana's variables, the queries must be valid PromQL.
-func TestDashboardQueriesAreValid(t *testing.T) {
-	var dashboard struct {
-		Panels []struct {
-			Title   string
-			Targets []struct{ Expr string }
-		}
-	}
+// panel is a part of the Grafana dashboard. A heading is a panel without queries.
+type panel struct {
+	Title, Description string
+	Targets            []struct{ Expr string }
+}
+
+func panels(t *testing.T) []panel {
+	t.Helper()
+	var dashboard struct{ Panels []panel }
 	if err := json.Unmarshal([]byte(read(t, "helm/grafana/dashboard.json")), &dashboard); err != nil {
 		t.Fatal(err)
 	}
+	return dashboard.Panels
+}
+
+func TestDashboardPanelsAreDescribed(t *testing.T) {
+	for _, panel := range panels(t) {
+		if len(panel.Targets) > 0 && panel.Description == "" {
+			t.Errorf("the panel %q has no description", panel.Title)
+		}
+	}
+}
+
+// Without Grafana's variables, the queries must be valid PromQL.
+func TestDashboardQueriesAreValid(t *testing.T) {
 	rules := []byte("groups:\n- name: dashboard\n  rules:\n")
 	queries := 0
-	for _, panel := range dashboard.Panels {
+	for _, panel := range panels(t) {
 		for _, target := range panel.Targets {
 			expr, err := json.Marshal(strings.ReplaceAll(target.Expr, "$__rate_interval", "5m")) // JSON is YAML
 			if err != nil {
