@@ -28,7 +28,8 @@ type disk struct {
 
 	mu       sync.Mutex
 	resumed  chan struct{}   // nil unless the disk is stalled
-	unsynced map[string]bool // keys that were written during the stall
+	writing  map[string]int  // the number of unfinished writes of each key
+	unsynced map[string]bool // keys with a write that was unfinished at any time of the stall
 }
 
 // access is how a call uses the disk.
@@ -38,12 +39,17 @@ type access struct {
 }
 
 func (d *disk) stall() (changed bool) {
+	// Virtual time advances only after the commits that an earlier stall has delayed are synced.
+	time.Sleep(time.Nanosecond)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.resumed != nil {
 		return false
 	}
 	d.resumed, d.unsynced = make(chan struct{}), map[string]bool{}
+	for key := range d.writing { // These writes wait for the end of a backup's hold.
+		d.unsynced[key] = true
+	}
 	return true
 }
 
@@ -64,14 +70,28 @@ func (d *disk) stalled() bool {
 	return d.resumed != nil
 }
 
+// write records a write of a key. The caller calls finish when the node has responded.
+func (d *disk) write(key string) (finish func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.writing[key]++
+	if d.resumed != nil {
+		d.unsynced[key] = true
+	}
+	return func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if d.writing[key]--; d.writing[key] == 0 {
+			delete(d.writing, key)
+		}
+	}
+}
+
 // admit waits while the disk is stalled, if the access may read unsynced data.
 func (d *disk) admit(a access) {
 	for {
 		d.mu.Lock()
 		resumed := d.resumed
-		if resumed != nil && a.writes != "" {
-			d.unsynced[a.writes] = true
-		}
 		waits := resumed != nil && (a.everything || d.unsynced[a.reads])
 		d.mu.Unlock()
 		if !waits {

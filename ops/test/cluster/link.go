@@ -81,6 +81,9 @@ func exchange[T any](ctx context.Context, l *link, a access, serve func(context.
 	net.inFlight.Go(func() {
 		arrived <- l.route.carry(ctx, request) && !net.loses() &&
 			p.run(ctx, func(ctx context.Context) {
+				if a.writes != "" {
+					defer p.disk.write(a.writes)()
+				}
 				p.disk.admit(a)
 				result, err = serve(ctx, p.replica())
 				synced = p.store.Heartbeat().Synced

@@ -58,7 +58,7 @@ func (n *Node) Start() {
 		return
 	}
 	n.cluster.Logf("%s starts", n.ID)
-	d := &disk{FS: n.files}
+	d := &disk{FS: n.files, writing: map[string]int{}}
 	store, err := pebble.OpenNode(pebble.NodeOptions{
 		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: n.cluster.config.MemoryBytes, Wall: n.clock.now, ScrubPeriod: n.cluster.config.ScrubPeriod,
 		KeyCacheBytes: n.cluster.config.KeyCacheBytes, Supports: n.Supports,
