@@ -23,16 +23,14 @@ import (
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
-// recordingDir holds the files of a cluster that is being recorded. The topology contains the path of Badger, so that
-// path must be the same on every machine.
-const recordingDir = "/tmp/pairdb"
-
 // TestFreeze writes the files of the current release. It needs Postgres, pg_dump and Redis.
 func TestFreeze(t *testing.T) {
 	release := filepath.Join(releases, programVersion(t))
 	if _, err := os.Stat(release); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("%s is frozen already", release)
 	}
+	// The frozen topology contains Badger's absolute path, so TMPDIR must not name a user or a machine.
+	recordingDir := filepath.Join(os.TempDir(), "pairdb")
 	check(t, os.Mkdir(recordingDir, 0o700))
 	t.Cleanup(func() { os.RemoveAll(recordingDir) })
 	out := t.TempDir()
