@@ -161,11 +161,12 @@ func TestStallCoversQueuedWrites(t *testing.T) {
 		"behind an earlier stall": func(_ *cluster.Cluster, n *cluster.Node, write func()) {
 			n.StallDisk()
 			write()
+			time.Sleep(10 * time.Second) // The node gives up the call, but the commit goes on.
 			n.ResumeDisk()
 			n.StallDisk()
 		},
 	}
-	// Without a cache, the read of a long value goes to the database, which shows unsynced records.
+	// The value does not fit in the cache, so its read goes to the database, which shows unsynced records.
 	config := cluster.Config{Nodes: 1, ReplicationFactor: 1, KeyCacheBytes: 2 << 10}
 	for name, story := range stories {
 		t.Run(name, scenario{config, func(c *cluster.Cluster) {
