@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/backup"
+	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/gc"
 	"github.com/pairdb/coordinator/coord/internal/handoff"
@@ -66,6 +67,9 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		return nil, err
 	}
 	o.Metadata = state.Catalog()
+	if o.Hints != nil {
+		o.Hints = catalog.FencedHints(state.Catalog(), o.Hints)
+	}
 	hints, err := handoff.New(ctx, state, o.Hints, handoff.Options{HintLifetime: o.HintLifetime, ReplayInterval: o.ReplayInterval})
 	if err != nil {
 		return nil, errors.Join(err, state.Disconnect())

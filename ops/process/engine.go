@@ -148,7 +148,7 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 	e.MetadataRestored = func(r coord.Recovery) {
 		what := "the metadata store had gone back in time, and was restored from the storage nodes"
 		if r.StoredEpoch == 0 {
-			what = "the metadata store was empty, and was filled from the storage nodes; if its address is a mistake, correct it and run: coordinator recover"
+			what = "the metadata store was empty, and was filled from the storage nodes"
 		}
 		c.log.Warn(what, "stored_epoch", r.StoredEpoch, "epoch", r.Epoch, "tenants", r.Tenants, "deletions", r.Deletions)
 	}

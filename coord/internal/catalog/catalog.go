@@ -38,7 +38,6 @@ type Catalog struct {
 	fence   *fence        // fence is the embedded Metadata, with its concrete type.
 	guard   *versionGuard // guard is the store behind the fence.
 	leads   leads
-	former  predecessor
 	options Options
 	memory  memory
 
@@ -134,7 +133,7 @@ func (c *Catalog) Stats() coord.CatalogStats {
 	defer c.memory.mu.Unlock()
 	return coord.CatalogStats{
 		Restorations: c.restorations.Load(), Diverged: c.memory.diverged, Unrecorded: c.memory.unrecorded,
-		Fenced: errorIn(&c.fence.reason), NotFounded: errorIn(&c.leads.awaited),
+		Fenced: c.fence.fenced(), NotFounded: errorIn(&c.leads.awaited),
 	}
 }
 

@@ -21,11 +21,10 @@ const (
 
 // comparison collects the newest topology and tenant records that this coordinator or any storage node knows.
 type comparison struct {
-	known        state
-	reached      []reply             // reached has the storage nodes' latest replies, with their topologies and tenant records.
-	consulted    coord.TopologyStamp // consulted identifies the last topology whose nodes were asked for a newer one.
-	consultation *round              // consultation is the exchange with those nodes.
-	sought       bool                // sought is set once the configured nodes were asked for a cluster.
+	known     state
+	reached   []reply             // reached has the storage nodes' latest replies, with their topologies and tenant records.
+	consulted coord.TopologyStamp // consulted identifies the last topology whose nodes were asked for a newer one.
+	sought    bool                // sought is set once the configured nodes were asked for a cluster.
 }
 
 // compare exchanges the topology and the tenant records in s with the storage nodes, and restores the metadata store
@@ -49,21 +48,23 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 		switch lost := foreign || k.known.ahead(&stored); {
 		case stored.topology.Version == 0 && k.known.topology.Version == 0 && !k.sought && c.leads.any():
 			err = c.seek(ctx, p, &k)
+		case stored.topology.Version == 0 && k.known.topology.Version > 0:
+			c.memory.remember(&k.known.topology)
+			return nil, c.fenceOff(ctx, "it is empty;")
 		case otherStore(&k.known.topology, &stored.topology) && k.known.topology.Stamp().After(stored.topology.Stamp()):
 			return nil, c.fenceOff(ctx, replacedStore)
 		case lost && !s.all:
 			err = c.escalate(ctx, p, k, restorations)
 			k = comparison{known: c.memory.recall(s)}
-		case foreign && len(k.known.tenants) == 0 && !k.sought:
+		case foreign && len(k.known.tenants) == 0 && !k.sought && c.fence.open():
 			// The metadata store holds another cluster. Its topology is adopted, as the former cluster had no tenants.
 			k.known.topology = stored.topology
-		case foreign && len(stored.tenants) > 0:
-			return nil, c.memory.diverge(fmt.Errorf("%w: it holds cluster %s, but this coordinator has served cluster %s;"+
-				" check the metadata block of the configuration, and restart the coordinator", coord.ErrDiverged, stored.topology.Cluster, k.known.topology.Cluster))
+		case foreign:
+			c.memory.remember(&k.known.topology)
+			reason := fmt.Sprintf("it holds cluster %s, not %s;", stored.topology.Cluster, k.known.topology.Cluster)
+			return nil, c.fenceOff(ctx, reason)
 		case lost && k.consulted != k.known.topology.Stamp():
 			err = c.consult(ctx, p, &k, &stored)
-		case lost && c.refills(&k.known.topology, &stored.topology):
-			err = c.refill(ctx, &k, &stored)
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
 		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp():
@@ -91,7 +92,6 @@ func (c *Catalog) accept(r *round) *round {
 	c.memory.note(r)
 	c.fence.reason.Store(nil)
 	if r.stored.topology.Version > 0 {
-		c.former.set(&r.stored.topology, true)
 		c.leads.awaited.Store(nil)
 	}
 	return r
@@ -132,7 +132,7 @@ func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored
 	}
 	k.consulted = k.known.topology.Stamp()
 	r, err := c.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
-	if k.consultation = r; err == nil {
+	if err == nil {
 		k.absorb(r) // Two rings that claim one epoch are dealt with later, after the metadata store is restored.
 	}
 	return err
@@ -172,7 +172,7 @@ func (k *comparison) candidates(r *round) []*coord.Topology {
 // store has changed since r began, which may explain the nodes' epoch.
 func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch uint64) error {
 	stored := &r.stored.topology
-	if winner := k.winner(r, true); winner != nil && otherStore(winner, stored) {
+	if winner := k.winner(r); winner != nil && otherStore(winner, stored) {
 		return c.fenceOff(ctx, replacedStore)
 	} else if winner != nil {
 		k.known.topology = topology.Reissued(winner, epoch)
@@ -186,12 +186,12 @@ func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch u
 		" start the nodes that are down, or name those with the right ring in: coordinator recover HOST:PORT", coord.ErrDiverged, stored.Epoch, epoch))
 }
 
-// winner returns the newest topology with the ring that a majority holds at the epoch of r, or nil. For forRing, see round.count.
-func (k *comparison) winner(r *round, forRing bool) *coord.Topology {
+// winner returns the newest topology with the ring that a majority holds at the epoch of r, or nil.
+func (k *comparison) winner(r *round) *coord.Topology {
 	candidates := k.candidates(r)
 	for _, t := range candidates {
 		ring := t.Stamp()
-		have, need := r.count(t, forRing, func(r *reply) bool {
+		have, need := r.count(t, true, func(r *reply) bool {
 			return (r.err == nil || errors.Is(r.err, coord.ErrFenced)) && r.Stamp.Epoch == ring.Epoch && !r.Stamp.Conflicts(ring)
 		})
 		if t.Epoch == r.stored.topology.Epoch && have >= max(need, 1) {

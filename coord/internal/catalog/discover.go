@@ -19,7 +19,6 @@ const startWait = 2 * time.Second
 // wraps coord.ErrMetadataUnavailable, unless this build does not support the cluster's version.
 func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coord.Topology) (coord.Topology, error) {
 	c.leads.seeds, c.leads.last = seeds, last
-	c.former.set(&last, false)
 	bounded, cancel := ctx, func() {}
 	if c.leads.any() {
 		bounded, cancel = context.WithTimeout(ctx, startWait)
@@ -28,14 +27,13 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 	cancel()
 	if down == nil && t.Version == 0 && c.leads.any() {
 		t, down = c.loadEmpty(ctx)
-	} else if down == nil && t.Version > 0 {
-		c.former.set(&t, true)
 	}
 	if !errors.Is(down, coord.ErrMetadataUnavailable) || !c.leads.any() {
 		c.memory.remember(&t)
 		return t, down
 	}
 	c.outage.Store(true)
+	c.fence.reason.Store(&down) // Nobody has seen yet which cluster the store holds.
 	held := new(round)
 	t, err := c.discover(ctx, seeds, last)
 	if err == nil {
@@ -65,6 +63,10 @@ func (c *Catalog) discover(ctx context.Context, seeds []coord.StorageNode, last 
 		})
 	}
 	all.Wait()
+	if slices.ContainsFunc(replies, func(r reply) bool { return r.topology != nil && r.Stamp.Cluster == last.Cluster }) {
+		// The cluster is beyond doubt, so another machine with a wrong disk must not stop this coordinator.
+		replies = slices.DeleteFunc(replies, func(r reply) bool { return r.Stamp.Cluster != last.Cluster })
+	}
 	candidates, cluster, source := []*coord.Topology{&last}, last.Cluster, "the last topology in data_dir"
 	for _, r := range replies {
 		if r.topology == nil {

@@ -23,10 +23,10 @@
 // epoch. Without such a majority the catalog has diverged: changes fail until more nodes
 // respond, or an operator chooses with Recover.
 //
-// The topology names the one store that may order changes. An empty store is filled only after a
-// majority holds a new epoch that names the store. Every change through the former store meets a
-// node of that majority, and fails. The epoch is thus a fencing token (Burrows, "The Chubby lock
-// service", 2006, section 2.4).
+// The topology names the one store that may order changes. Any other store counts as down, and so does an empty
+// store, whose address may be a mistake. Only Recover gives the cluster to another store, in a new epoch. Once a
+// majority holds that epoch, every change through the former store meets a node of that majority, and fails. The epoch
+// is thus a fencing token (Burrows, "The Chubby lock service", 2006, section 2.4).
 //
 // The command "go test ./ops/test/cluster ./ops/test/refill ./ops/test/upgrade" tests this package.
 package catalog

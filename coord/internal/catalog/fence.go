@@ -2,8 +2,10 @@ package catalog
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,7 +17,17 @@ import (
 // begins with a comparison. Comparisons bypass the fence, and so notice when the store is the cluster's again.
 type fence struct {
 	coord.Metadata
-	reason atomic.Pointer[error] // reason is why the store is fenced, or nil.
+	reason atomic.Pointer[error] // reason is why the store is not used, or nil.
+}
+
+func (f *fence) open() bool { return errorIn(&f.reason) == nil }
+
+// fenced returns why the store is not the cluster's. The result is nil for a store that has never responded.
+func (f *fence) fenced() error {
+	if err := errorIn(&f.reason); errors.Is(err, coord.ErrFenced) {
+		return err
+	}
+	return nil
 }
 
 func errorIn(p *atomic.Pointer[error]) error {
@@ -62,15 +74,60 @@ func (f *fence) AcquireLease(ctx context.Context, name, holder string, ttl time.
 	return unlessFenced(f, func() (bool, error) { return f.Metadata.AcquireLease(ctx, name, holder, ttl) })
 }
 
-// The error of a fence consists of a reason, such as replacedStore, and of recoverAdvice.
-const (
-	replacedStore = "the storage nodes have been given to another store;"
-	recoverAdvice = "correct the metadata block of the configuration and restart, or choose this store with: coordinator recover HOST:PORT"
-)
+// FencedHints returns a wrapper of the hint store that neither stores nor lists hints while c does not use the
+// metadata store. Nobody would replay hints from a wrong store, and the hints there may be another cluster's.
+func FencedHints(c *Catalog, store coord.Hints) coord.Hints { return fencedHints{store, c.fence} }
+
+// hintStore gives the embedded store a name that differs from the method Hints.
+type hintStore = coord.Hints
+
+// fencedHints omits the methods that only follow a listing of the backlogs.
+type fencedHints struct {
+	hintStore
+	fence *fence
+}
+
+// PutHints implements coord.Hints.
+func (h fencedHints) PutHints(ctx context.Context, coordinator string, hints []coord.Hint) error {
+	if err := errorIn(&h.fence.reason); err != nil {
+		return err
+	}
+	return h.hintStore.PutHints(ctx, coordinator, hints)
+}
+
+// MarkDirty implements coord.Hints.
+func (h fencedHints) MarkDirty(ctx context.Context, node string, ranges []uint16) error {
+	if err := errorIn(&h.fence.reason); err != nil {
+		return err
+	}
+	return h.hintStore.MarkDirty(ctx, node, ranges)
+}
+
+// Backlogs implements coord.Hints.
+func (h fencedHints) Backlogs(ctx context.Context) ([]coord.HintBacklog, error) {
+	return unlessFenced(h.fence, func() ([]coord.HintBacklog, error) { return h.hintStore.Backlogs(ctx) })
+}
+
+const replacedStore = "the storage nodes have been given to another store;"
+
+// recoverAdvice ends the error of a fence. The configured nodes come before those of the topology, which on copied
+// disks names the machines of the original cluster.
+func recoverAdvice(configured, registered []coord.StorageNode) string {
+	if len(configured) == 0 {
+		configured = registered
+	}
+	var addresses []string
+	for _, n := range configured[:min(len(configured), coord.UsualReplicationFactor)] {
+		addresses = append(addresses, n.Address())
+	}
+	return "if the cluster's store still exists, correct the metadata block of the configuration and restart;" +
+		" if that store is lost, choose this one with: coordinator recover " + strings.Join(addresses, " ")
+}
 
 // fenceOff stops using the metadata store until a comparison succeeds, and returns a coord.ErrFenced with the reason.
 func (c *Catalog) fenceOff(ctx context.Context, reason string) error {
-	err := fmt.Errorf("%w: %s %s", coord.ErrFenced, reason, recoverAdvice)
+	advice := recoverAdvice(c.leads.seeds, c.memory.recall(onlyTopology).topology.Nodes)
+	err := fmt.Errorf("%w: %s %s", coord.ErrFenced, reason, advice)
 	c.outage.Store(true)
 	if old := c.fence.reason.Swap(&err); old == nil || (*old).Error() != err.Error() {
 		c.options.Report(ctx, "use the metadata store", err)

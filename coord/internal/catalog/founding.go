@@ -115,6 +115,7 @@ func (c *Catalog) loadEmpty(ctx context.Context) (coord.Topology, error) {
 	case err == nil:
 		return r.stored.topology, nil
 	case errors.Is(err, coord.ErrFenced), errors.Is(err, coord.ErrDiverged):
+		_, _ = c.fromNodes(ctx, onlyTopology, brief) // Reader.Follow asks again if too few nodes respond.
 		return c.memory.recall(onlyTopology).topology, nil
 	}
 	return coord.Topology{}, err

@@ -1,7 +1,9 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"slices"
 
@@ -50,8 +52,7 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 }
 
 // takeOver gives k a topology that names the metadata store, above every epoch of that store and of the members.
-func (c *Catalog) takeOver(ctx context.Context, k *comparison, stored *state, epoch uint64, plan bool) (err error) {
-	id := stored.topology.Store
+func (c *Catalog) takeOver(ctx context.Context, k *comparison, stored *state, epoch uint64, plan bool) error {
 	for step := 0; !plan && step < maxSteps && k.consulted != k.known.topology.Stamp(); step++ {
 		// The named nodes may lag. The store is left out, because a fenced store's topology must not reach the nodes.
 		named := k.reached
@@ -63,19 +64,9 @@ func (c *Catalog) takeOver(ctx context.Context, k *comparison, stored *state, ep
 	if stored.topology.Cluster == k.known.topology.Cluster {
 		epoch = max(epoch, stored.topology.Epoch)
 	}
-	if id == "" && !plan {
-		id, err = c.identity(ctx)
-	}
-	next := topology.Reissued(&k.known.topology, epoch)
-	if r := k.consultation; r != nil && stored.topology.Version == 0 && epoch <= k.known.topology.Epoch {
-		// Another coordinator may be refilling the same store. Both must issue the same ring, or the nodes could split.
-		if _, disputed := (&comparison{known: k.known}).absorb(r); !disputed {
-			next.TenantsEpoch = k.known.topology.TenantsEpoch
-		}
-	}
-	next.Store = id
-	k.known.topology = next
-	return err
+	k.known.topology = topology.Reissued(&k.known.topology, epoch)
+	k.known.topology.Store = cmp.Or(stored.topology.Store, rand.Text())
+	return nil
 }
 
 // survey reads the topology and all tenant records from each node. epoch is the highest epoch that a node has seen.

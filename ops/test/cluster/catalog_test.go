@@ -92,14 +92,6 @@ var olderMetadataIsRestored = scenario{cluster.Config{}, func(c *cluster.Cluster
 
 func TestOlderMetadataIsRestored(t *testing.T) { olderMetadataIsRestored.run(t) }
 
-func TestRunningCoordinatorsRefillTheStore(t *testing.T) {
-	scenario{cluster.Config{}, func(c *cluster.Cluster) {
-		changeEverything(c)
-		c.RevertMetadata(c.EmptyDump())
-		expectEverything(c)
-	}}.run(t)
-}
-
 // The store loses a migration that has not begun. A coordinator that has not heard of it restores
 // the store. The second case is a known weakness (ops/docs/concepts.md).
 func TestQueuedMigrationIsRestored(t *testing.T) {
@@ -619,30 +611,5 @@ func TestReadOnlyStoreCountsAsDown(t *testing.T) {
 		expectError(c, "create a tenant", err, coord.ErrMetadataUnavailable)
 		_, err = c.Engine().Members.AddNode(c.Context(), c.NewNode().Registration())
 		expectError(c, "add a node", err, coord.ErrMetadataUnavailable)
-	}}.run(t)
-}
-
-// An operator runs recover while c2 refills the store. Each may reach half of the nodes first with the next epoch.
-func TestRecoverDuringARefill(t *testing.T) {
-	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
-		var nodes []coord.StorageNode
-		for _, n := range c.Nodes() {
-			nodes = append(nodes, n.Registration())
-		}
-		c.SetDelay(30 * time.Millisecond)
-		for pause := time.Duration(0); pause < 300*time.Millisecond; pause += 10 * time.Millisecond {
-			c.Coordinators[0].Crash()
-			c.Coordinators[1].Metadata.Set(cluster.Rejected)
-			c.RevertMetadata(c.EmptyDump())
-			c.Coordinators[0].Start()
-			c.Coordinators[1].Metadata.Set(cluster.Up)
-			c.Coordinators[1].Engine().Cluster.Catalog().Compare()
-			time.Sleep(pause)
-			_, _ = c.Engine().Cluster.Recover(c.Context(), nodes, false) // The refill may win.
-			time.Sleep(3 * time.Second)
-			for _, co := range c.Coordinators {
-				c.Must(co.Engine().Cluster.Catalog().Replicate(c.Context(), ""))
-			}
-		}
 	}}.run(t)
 }

@@ -123,10 +123,13 @@ func TestStorageNodesOfTheConfiguration(t *testing.T) {
 	nodes[0].Kill()
 	second := harness.StartConfigured(t, "coordinator-2", t.TempDir(), extra)
 	if stdout, stderr, _ := second.Command("get", "k"); stdout != "w" {
-		t.Errorf("get from the refilled store: %q, %s", stdout, stderr)
+		t.Errorf("get with an empty store: %q, %s", stdout, stderr)
+	}
+	if _, stderr, code := second.Command("recover", nodes[1].GRPC); code != 0 {
+		t.Fatal(stderr)
 	}
 	if _, stderr, code := second.Command("tenant", "create", "shop"); code != 0 {
-		t.Errorf("create a tenant in the refilled store: %s", stderr)
+		t.Errorf("create a tenant in the recovered store: %s", stderr)
 	}
 	if _, stderr, _ := c.Command("tenant", "create", "bank"); !strings.Contains(stderr, "METADATA_UNAVAILABLE") {
 		t.Errorf("create a tenant in the former store: %s", stderr)

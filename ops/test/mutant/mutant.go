@@ -93,7 +93,7 @@ const (
 	StoreTrusted
 	CatalogFromOne
 	ReliesOnStore
-	RefillKeepsIdentity
+	FillsEmptyStore
 	FoundsWhileSilent
 	AbsenceDeletes
 	RebuildsWaitForEachOther

@@ -35,7 +35,7 @@ func TestEmptyStoreHidesNoTenant(t *testing.T) {
 				co := w.found(w.seeds)
 				w.loseStore()
 				if err := lookup(w.Context(), co.Engine()); err != nil {
-					t.Errorf("before the refill: %v", err)
+					t.Errorf("with an empty store: %v", err)
 				}
 				together(func() {
 					w.loseStore()
@@ -57,7 +57,9 @@ func TestFormerStoreHidesNoTenant(t *testing.T) {
 		c1 := w.found(w.seeds)
 		time.Sleep(35 * time.Second) // A periodic comparison confirms the list of tenants.
 		other, _ := w.emptyStore()
-		w.Must(w.create(w.start(w.seeds, other), "shop"))
+		c2 := w.start(w.seeds, other)
+		w.recover(c2)
+		w.Must(w.create(c2, "shop"))
 		w.wantServes(c1, "shop")
 	})
 }

@@ -16,7 +16,7 @@ func TestPlantedBugs(t *testing.T) {
 		bug      mutant.Bug
 		scenario func(world)
 	}{
-		{"RefillKeepsIdentity", mutant.RefillKeepsIdentity, formerStoreIsFenced},
+		{"FillsEmptyStore", mutant.FillsEmptyStore, emptyStoreWaitsForRecover},
 		{"FoundsWhileSilent", mutant.FoundsWhileSilent, silentClusterIsNotFoundedAgain},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -131,52 +131,59 @@ func (w world) recover(co *cluster.Coordinator) {
 	w.Must(err)
 }
 
-func TestRunningCoordinatorsGiveAnEmptyStoreANewIdentity(t *testing.T) {
-	run(t, cluster.Config{}, func(w world) {
-		c1, c2 := w.found(), w.start()
-		w.Node("n3").Crash()
-		for round := range 2 {
-			before := w.Topology()
-			w.loseStore()
-			w.wantOrders(c1, fmt.Sprint("a", round))
-			w.wantOrders(c2, fmt.Sprint("b", round))
-			if after := w.Topology(); before.Store == "" || after.Store == before.Store || after.Cluster != before.Cluster {
-				t.Errorf("store %q of cluster %s became %q of %s", before.Store, before.Cluster, after.Store, after.Cluster)
-			}
+func emptyStoreWaitsForRecover(w world) {
+	c1, c2 := w.found(), w.start()
+	w.Node("n3").Crash()
+	for round := range 2 {
+		before := w.Topology()
+		w.loseStore()
+		time.Sleep(40 * time.Second)
+		for _, co := range []*cluster.Coordinator{c1, c2} {
+			w.wantFenced(co, "it is empty")
+			w.wantServes(co, cluster.Tenant)
 		}
-	})
+		w.recover(c1)
+		w.wantOrders(c1, fmt.Sprint("a", round))
+		w.wantOrders(c2, fmt.Sprint("b", round))
+		if after := w.Topology(); after.Store == before.Store || after.Cluster != before.Cluster {
+			w.Errorf("store %q of cluster %s became %q of %s", before.Store, before.Cluster, after.Store, after.Cluster)
+		}
+	}
 }
 
-func TestStartingCoordinatorsRefillTheStore(t *testing.T) {
+func TestEmptyStoreWaitsForRecover(t *testing.T) {
+	t.Parallel()
+	if err := try(t, emptyStoreWaitsForRecover); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestStartWithAnEmptyStoreLeavesTheRealOneAlone(t *testing.T) {
 	for _, source := range []string{"seeds", "last topology"} {
 		t.Run(source, func(t *testing.T) {
 			run(t, cluster.Config{}, func(w world) {
-				var last coord.Topology
+				c1 := w.found()
 				leads := w.seeds
 				if source != "seeds" {
-					leads = func(o *engine.Options) { o.LastTopology = last }
+					leads = func(o *engine.Options) { o.LastTopology = w.Topology() }
 				}
-				all := []*cluster.Coordinator{w.found(leads), w.start(leads), w.start(leads)}
-				for round, starting := range [][]*cluster.Coordinator{all, all[:1]} {
-					for _, co := range all {
-						co.Crash()
-					}
-					last = w.Topology()
-					together(w.loseStore, starting...)
-					for _, co := range starting {
-						w.wantServes(co, cluster.Tenant)
-						w.Must(w.create(co, fmt.Sprint(co.ID, "-", round)))
-					}
-					if now := w.Topology(); now.Epoch != last.Epoch+1 {
-						t.Errorf("epoch %d became %d, want one new epoch", last.Epoch, now.Epoch)
-					}
+				mistyped, store := w.emptyStore()
+				c2 := w.start(leads, mistyped)
+				w.Node("n3").Crash()
+				w.wantServes(c2, cluster.Tenant)
+				time.Sleep(5 * time.Second)
+				w.wantFenced(c2, "coordinator recover n1:1 n2:1 n3:1")
+				w.Must(w.create(c1, "shop"))
+				w.wantServes(c2, "shop")
+				if backlogs, err := store.Backlogs(w.Context()); err != nil || len(backlogs) > 0 {
+					t.Errorf("the wrong store has the hints %v: %v", backlogs, err)
 				}
 			})
 		})
 	}
 }
 
-func TestRefillWaitsForAMajority(t *testing.T) {
+func TestMinorityOfAClusterPreventsFounding(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
 		together(func() {
@@ -185,16 +192,17 @@ func TestRefillWaitsForAMajority(t *testing.T) {
 			w.Node("n2").SetReach(cluster.Silent)
 		}, co)
 		time.Sleep(10 * time.Second)
-		w.wantFenced(co, "majority")
+		w.wantFenced(co, "it is empty")
 		if _, err := co.Engine().Members.RegisterNode(w.Context(), w.Node("n1").Registration()); err == nil || w.Topology().Version != 0 {
 			t.Fatalf("a second cluster was founded: %v", err)
 		}
 		w.Node("n1").Start()
+		w.recover(co)
 		w.wantOrders(co, "shop")
 	})
 }
 
-func TestNodesThatDisagreeDoNotRefill(t *testing.T) {
+func TestRecoverChoosesAmongNodesThatDisagree(t *testing.T) {
 	run(t, cluster.Config{}, func(w world) {
 		co := w.found(w.seeds)
 		together(func() {
@@ -220,6 +228,7 @@ func formerStoreIsFenced(w world) {
 	c1 := w.found(w.seeds)
 	mistyped, _ := w.emptyStore()
 	c2 := w.start(w.seeds, mistyped)
+	w.recover(c2)
 	w.Must(w.create(c2, "shop"))
 	w.wantFenced(c1, "another store")
 	w.wantServes(c1, "shop")
@@ -250,6 +259,7 @@ func silentClusterIsNotFoundedAgain(w world) {
 		w.Fatalf("register a node: got %v, want ErrNotFounded", err)
 	}
 	w.Heal()
+	w.recover(co)
 	w.wantOrders(co, "shop")
 }
 
@@ -264,43 +274,6 @@ func TestSilentClusterIsNotFoundedAgain(t *testing.T) {
 	t.Parallel()
 	if err := try(t, silentClusterIsNotFoundedAgain); err != nil {
 		t.Error(err)
-	}
-}
-
-func TestOneOfTwoEmptyStoresWins(t *testing.T) {
-	for seed := range uint64(6) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			run(t, cluster.Config{Seed: seed}, func(w world) {
-				w.found().Crash()
-				stores := []option{func(*engine.Options) {}, func(*engine.Options) {}}
-				rivals := make([]*cluster.Coordinator, len(stores))
-				for i := range rivals {
-					rivals[i] = w.start(w.seeds, func(o *engine.Options) { stores[i](o) })
-				}
-				together(func() {
-					for i := range stores {
-						stores[i], _ = w.emptyStore()
-					}
-				}, rivals...)
-				winners := map[string]bool{}
-				for round := range 5 {
-					for _, co := range rivals {
-						if w.create(co, fmt.Sprint(co.ID, "-", round)) == nil {
-							winners[co.ID] = true
-						}
-					}
-					time.Sleep(3 * time.Second)
-				}
-				if len(winners) != 1 {
-					t.Fatalf("changes were acknowledged by %v, want one coordinator", winners)
-				}
-				for _, co := range rivals {
-					if w.wantServes(co, cluster.Tenant); !winners[co.ID] {
-						w.wantFenced(co, "another store")
-					}
-				}
-			})
-		})
 	}
 }
 
@@ -322,14 +295,15 @@ func TestStoresOfClusterVersion1(t *testing.T) {
 	run(t, cluster.Config{Supports: coord.ClusterVersions{Oldest: 1, Newest: 1}}, func(w world) {
 		c1 := w.found(w.seeds)
 		w.loseStore()
+		w.wantFenced(c1, "it is empty")
+		w.recover(c1)
 		w.wantOrders(c1, "shop")
 		if now := w.Topology(); now.Store != "" || now.ClusterVersion() != 1 {
 			t.Errorf("store %q at cluster version %d, want none at 1", now.Store, now.ClusterVersion())
 		}
-		// Nothing could fence c1's store, so only an operator may fill another one.
 		mistyped, _ := w.emptyStore()
 		c2 := w.start(w.seeds, mistyped)
-		w.wantFenced(c2, "cluster version 2")
+		w.wantFenced(c2, "it is empty")
 		w.wantServes(c2, "shop")
 		c1.Crash()
 		w.recover(c2)
@@ -415,13 +389,6 @@ func TestOneNodeOfAClusterPreventsFounding(t *testing.T) {
 	})
 }
 
-// unfillable is a metadata store that fails at the last step of a refill.
-type unfillable struct{ coord.Metadata }
-
-func (unfillable) Restore(context.Context, coord.Restoration) error {
-	return coord.ErrMetadataUnavailable
-}
-
 // deaf is a storage node that no topology reaches.
 type deaf struct{ coord.Replica }
 
@@ -430,54 +397,4 @@ func (d deaf) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.Cata
 		return coord.CatalogResponse{}, coord.ErrReplicaUnavailable
 	}
 	return d.Replica.Catalog(ctx, req)
-}
-
-// The coordinator of a new store dies when some nodes have the store's identity, but the store is still empty.
-func TestCrashDuringARefill(t *testing.T) {
-	for reached := range 4 {
-		t.Run(fmt.Sprint(reached, " nodes"), func(t *testing.T) {
-			run(t, cluster.Config{}, func(w world) {
-				c1 := w.found(w.seeds)
-				c1.Crash()
-				before, dying := w.Topology(), true
-				other, store := w.emptyStore()
-				c2 := w.start(w.seeds, other, func(o *engine.Options) {
-					if connect := o.Connect; dying {
-						o.Metadata = unfillable{o.Metadata}
-						o.Connect = func(n coord.StorageNode) (coord.Replica, error) {
-							r, err := connect(n)
-							if n.ID > fmt.Sprint("n", reached) {
-								r = deaf{r}
-							}
-							return r, err
-						}
-					}
-				})
-				c2.Crash()
-				claims := 0
-				for _, n := range w.Nodes() {
-					if who, err := n.Store().Describe(w.Context()); err == nil && who.Epoch > before.Epoch {
-						claims++
-					}
-				}
-				if held, err := store.Topology(w.Context()); err != nil || held.Version != 0 || claims != reached {
-					t.Fatalf("at the crash, %d nodes have the new epoch, and the store has version %d: %v", claims, held.Version, err)
-				}
-
-				c1.Start()
-				if w.wantServes(c1, cluster.Tenant); reached == 0 {
-					w.Must(w.create(c1, "early"))
-				} else {
-					w.wantFenced(c1, "another store")
-				}
-				dying = false
-				c2.Start()
-				w.Must(w.create(c2, "shop"))
-				w.wantFenced(c1, "another store")
-				if w.wantServes(c1, "shop"); reached == 0 {
-					w.wantServes(c2, "early")
-				}
-			})
-		})
-	}
 }

@@ -60,6 +60,7 @@ func TestIdleCoordinatorNoticesTheFence(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		mistyped, _ := w.emptyStore()
 		c2 := w.start(w.seeds, mistyped)
+		w.recover(c2)
 		noticed(c1)
 		w.recover(c1)
 		noticed(c2)
