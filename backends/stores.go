@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -47,6 +48,8 @@ type Options struct {
 	// Opening is called when a store is about to be opened. The function ping fails unless the store is open,
 	// responds and accepts writes. The function may be called at any time and concurrently.
 	Opening func(store string, ping func(context.Context) error)
+	// Admit, unless nil, gets the metadata store before the node id is taken. An error ends Open.
+	Admit func(coord.Metadata) error
 	// Waiting is called with the error each time that opening a store has failed and will be retried.
 	Waiting func(doing string, err error)
 }
@@ -119,6 +122,11 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	s.mu.Lock()
 	s.open.metadata, s.open.failure = s.Metadata, nil
 	s.mu.Unlock()
+	if o.Admit != nil {
+		if err := o.Admit(s.Metadata); err != nil {
+			return err
+		}
+	}
 	// The node id is taken before opening stores that only one process can open, because the error
 	// about a node id in use names the other process.
 	s.Identity, err = Retry(ctx, o.Waiting, "take a node id", func() (coord.Identity, error) { return o.identify(ctx, s.Metadata) })
@@ -209,14 +217,19 @@ func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) erro
 	return nil
 }
 
-// Retry calls the function try again while a store is unavailable or the cluster is not founded, until ctx ends.
+// Transient reports whether a start may succeed later: a store is unavailable, or other processes have yet to respond.
+func Transient(err error) bool {
+	kinds := []error{coord.ErrMetadataUnavailable, coord.ErrIdempotencyUnavailable, coord.ErrNotFounded, coord.ErrUnverified}
+	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
+}
+
+// Retry calls the function try again while its error is Transient, until ctx ends.
 // The callback waiting gets each failure.
 func Retry[T any](ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error)) (T, error) {
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {
 		value, err := try()
-		unavailable := errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrIdempotencyUnavailable) || errors.Is(err, coord.ErrNotFounded)
-		if !unavailable || ctx.Err() != nil {
+		if !Transient(err) || ctx.Err() != nil {
 			return value, err
 		}
 		waiting(doing, err)

@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/handoff"
 	"github.com/pairdb/coordinator/coord/internal/isolation"
 	"github.com/pairdb/coordinator/coord/internal/kv"
+	"github.com/pairdb/coordinator/coord/internal/ownership"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/internal/repair"
@@ -49,6 +50,15 @@ type Coordinator struct {
 	background sync.WaitGroup
 }
 
+// Disk is the open data directory of a process's own storage node.
+type Disk = ownership.Disk
+
+// CheckStart returns nil if a process may take a node id, serve its disk, which may be nil, and call New. Only Metadata,
+// Connect and Discovery need to be set. The error wraps coord.ErrWrongCluster, or coord.ErrUnverified if it may pass.
+func CheckStart(ctx context.Context, o Options, disk Disk) error {
+	return o.checker().MayStart(ctx, &o.LastTopology, disk)
+}
+
 // New loads the topology, and starts to connect to the storage nodes. If neither the metadata store
 // nor a majority of the nodes responds, the error wraps coord.ErrMetadataUnavailable.
 func New(ctx context.Context, o Options) (*Coordinator, error) {
@@ -57,7 +67,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	}
 	state, err := cluster.New(ctx, cluster.Options{
 		Identity: o.Identity, NodeID: o.NodeID, Metadata: o.Metadata, Connect: o.Connect,
-		Seeds: o.Seeds, LastTopology: o.LastTopology, KeepTopology: o.KeepTopology,
+		Seeds: o.Seeds, LastTopology: o.LastTopology, KeepTopology: o.KeepTopology, Ownership: o.checker(),
 		Zone: o.Zone, Version: o.Version, Supports: o.Supports, GRPCAddress: o.GRPCAddress, OpsAddress: o.OpsAddress,
 		OperationTimeout: max(o.WriteTimeout, o.ReadTimeout), MaxClockOffset: o.MaxClockOffset,
 		TenantTTL: o.TenantTTL, TenantCacheSize: o.TenantCacheSize, TopologyInterval: o.TopologyInterval,

@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/ownership"
 	"github.com/pairdb/coordinator/coord/internal/storename"
 )
 
@@ -86,6 +88,8 @@ type Discovery struct {
 	// zero. If Metadata does not respond, New asks the nodes of both for the catalog.
 	Seeds        []coord.StorageNode
 	LastTopology coord.Topology
+	// Embedded are the storage nodes that only this process can reach.
+	Embedded []coord.StorageNode
 	// KeepTopology is called with each new topology in use, in order and never concurrently. KeepTopology may be nil.
 	KeepTopology func(coord.Topology)
 }
@@ -133,6 +137,11 @@ func (o *Options) stores(onNodes coord.Idempotency) storename.Options {
 		stores.Previous = at(o.PreviousIdempotency, o.PreviousPlace)
 	}
 	return stores
+}
+
+func (o *Options) checker() *ownership.Checker {
+	blocks := slices.Concat(o.Seeds, o.Embedded)
+	return &ownership.Checker{Store: o.Metadata, Connect: o.Connect, Blocks: blocks, NodeID: func() string { return "" }}
 }
 
 func (o *Options) complete() error {

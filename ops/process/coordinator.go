@@ -12,7 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/backends"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/console"
 	"github.com/pairdb/coordinator/ops/internal/faults"
@@ -177,7 +177,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	if c.stopOthers, err = c.serveOthers(others, connections); err != nil {
 		return err
 	}
-	if err := c.serveOwnNode(); err != nil {
+	if err := c.openOwnNode(); err != nil {
 		return err
 	}
 	c.onClose("state", c.closeCore)
@@ -189,7 +189,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		return err
 	}
 	if err := c.startFirstCore(ctx, k); err != nil {
-		if ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, coord.ErrMetadataUnavailable)) {
+		if ctx.Err() != nil && (errors.Is(err, context.Canceled) || backends.Transient(err)) {
 			return errInterrupted
 		}
 		return err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/backends"
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/console"
@@ -18,13 +19,14 @@ import (
 // In dev mode, a reset replaces the core while the clients stay connected.
 type core struct {
 	*scope
-	cfg    *config.Config
-	faults *faults.Injector // faults is nil outside dev mode.
-	wall   func() time.Time
-	stores backends.Stores
-	nodes  embedded
-	engine *engine.Coordinator
-	admin  *admin.Engine
+	cfg       *config.Config
+	faults    *faults.Injector // faults is nil outside dev mode.
+	wall      func() time.Time
+	stores    backends.Stores
+	nodes     embedded
+	discovery engine.Discovery
+	engine    *engine.Coordinator
+	admin     *admin.Engine
 }
 
 // newCore returns a holder for stores, embedded nodes and engine, none open yet, with files in cfg's data directory.
@@ -43,6 +45,8 @@ func (c *coordinator) openStores(ctx context.Context, k *core, opening func(stor
 	k.onClose("stores", k.stores.Close)
 	options := storeOptions(k.cfg, c.guard, c.health, c.log)
 	options.Opening, options.Wall, options.InMemory = opening, k.wall, c.inMemory
+	k.discovery = c.discovery(k)
+	options.Admit = func(store coord.Metadata) error { return c.admit(ctx, k, store) }
 	if options.Badger != nil {
 		options.Badger.AcceptOlder = c.dev // Dev mode accepts a data directory that was restored from an outdated copy.
 	}

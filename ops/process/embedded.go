@@ -79,6 +79,17 @@ func (k *core) checkEmbedded(ctx context.Context, t *coord.Topology) (taken erro
 	return taken
 }
 
+// recoverEmbedded fills the metadata store from the embedded nodes, and reports whether it did. No operator is needed
+// if the whole cluster is in this process, because nobody else can be using another store.
+func (k *core) recoverEmbedded(ctx context.Context) bool {
+	plan, err := k.engine.Cluster.Recover(ctx, k.discovery.Embedded, true)
+	if err != nil || slices.ContainsFunc(plan.Nodes, func(n coord.NodeState) bool { return k.nodes[n.ID] == nil }) {
+		return false
+	}
+	_, err = k.engine.Cluster.Recover(ctx, k.discovery.Embedded, false)
+	return err == nil
+}
+
 // connect returns the replica for a registered storage node: the embedded node, or else a network client
 // with the given options.
 func (e embedded) connect(n coord.StorageNode, remote storage.Options) (coord.Replica, error) {

@@ -24,10 +24,6 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	if err := c.openEmbedded(k); err != nil {
 		return err
 	}
-	remote := storage.Options{TLS: c.guard.Storage, Messages: &c.messages}
-	if c.traces != nil {
-		remote.StatsHandler = c.traces.ClientHandler()
-	}
 	clients, err := reachable(c.clients)
 	if err != nil {
 		return err
@@ -46,18 +42,9 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	if options.IdempotencyPlace = stores.Place(); stores.Previous != nil {
 		options.PreviousIdempotency, options.PreviousPlace = k.stores.Previous, stores.Previous.Place()
 	}
-	options.Connect = func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) }
+	options.Connect, options.Discovery = c.connector(k), k.discovery
 	options.Version, options.GRPCAddress, options.OpsAddress = Version(), clients, operators
 	options.Wall, options.Events = k.wall, c.engineEvents(c.server)
-	options.Seeds = c.cfg.StorageNodes
-	if k.cfg.Metadata.Postgres != nil && k.cfg.DataDir != "" { // A process with SQLite never starts without the store.
-		owner := lasttopology.Owner{Store: stores.Postgres.Place(), Address: c.addresses.GRPC}
-		file, last := lasttopology.Open(k.cfg.DataDir, owner, func(err error) {
-			c.log.Warn("the last topology is not kept, so a start without the metadata store needs storage_node blocks", "error", err)
-		})
-		k.onClose("last topology", file.Close)
-		options.LastTopology, options.KeepTopology = last, file.Keep
-	}
 	what := "open the metadata store"
 	if len(options.Seeds)+len(options.LastTopology.Nodes) > 0 {
 		what = "reach the metadata store or a majority of the storage nodes"
@@ -70,6 +57,33 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	k.onCloseWithin(c.cfg.ShutdownTimeout, "engine", k.engine.Close)
 	k.watch(k.engine.Cluster.Failed())
 	return nil
+}
+
+// connector returns the function with which the engine opens a storage node.
+func (c *coordinator) connector(k *core) func(coord.StorageNode) (coord.Replica, error) {
+	remote := storage.Options{TLS: c.guard.Storage, Messages: &c.messages}
+	if c.traces != nil {
+		remote.StatsHandler = c.traces.ClientHandler()
+	}
+	return func(n coord.StorageNode) (coord.Replica, error) { return k.nodes.connect(n, remote) }
+}
+
+// discovery returns what the configuration and the data directory say about the storage nodes.
+func (c *coordinator) discovery(k *core) engine.Discovery {
+	d := engine.Discovery{Seeds: c.cfg.StorageNodes}
+	for _, id := range embeddedIDs(k.cfg) {
+		d.Embedded = append(d.Embedded, coord.StorageNode{ID: id, Host: embeddedHost, VirtualNodes: c.cfg.VirtualNodes})
+	}
+	if k.cfg.Metadata.Postgres == nil || k.cfg.DataDir == "" { // A process with SQLite never starts without the store.
+		return d
+	}
+	owner := lasttopology.Owner{Store: k.cfg.Metadata.Postgres.Options().Place(), Address: c.addresses.GRPC}
+	file, last := lasttopology.Open(k.cfg.DataDir, owner, func(err error) {
+		c.log.Warn("the last topology is not kept, so a start without the metadata store needs storage_node blocks", "error", err)
+	})
+	k.onClose("last topology", file.Close)
+	d.LastTopology, d.KeepTopology = last, file.Keep
+	return d
 }
 
 // startFirstCore starts the engine and registers the storage nodes of the configuration. The
@@ -105,6 +119,8 @@ func (c *coordinator) registerSoon(ctx context.Context, k *core) error {
 	switch {
 	case errors.Is(err, coord.ErrNotFounded):
 		c.log.Warn("starting without storage nodes, until all nodes of the configuration have responded", "error", err)
+	case errors.Is(err, coord.ErrUnverified):
+		c.log.Warn("the storage nodes of the configuration are not registered yet", "error", err)
 	case errors.Is(err, coord.ErrMetadataUnavailable) && ctx.Err() == nil:
 		c.log.Warn("starting without the metadata store; tenants and nodes cannot be changed until it is back", "error", err)
 	default:
@@ -114,7 +130,10 @@ func (c *coordinator) registerSoon(ctx context.Context, k *core) error {
 	var attempts sync.WaitGroup
 	attempts.Go(func() {
 		register := func() (struct{}, error) { return struct{}{}, c.register(later, k) }
-		if _, err := backends.Retry(later, func(string, error) {}, "register storage nodes", register); err != nil && later.Err() == nil {
+		_, err := backends.Retry(later, func(string, error) {}, "register storage nodes", register)
+		if errors.Is(err, coord.ErrWrongCluster) {
+			c.fail(err)
+		} else if err != nil && later.Err() == nil {
 			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
 		}
 	})
@@ -191,20 +210,25 @@ func (c *coordinator) register(ctx context.Context, k *core) error {
 const registerAttempts = 20
 
 func (c *coordinator) tryToRegister(ctx context.Context, k *core) error {
-	var embedded []coord.StorageNode
-	for _, id := range embeddedIDs(k.cfg) {
-		embedded = append(embedded, coord.StorageNode{ID: id, Host: embeddedHost, VirtualNodes: c.cfg.VirtualNodes})
-	}
 	ours := func(t *coord.Topology) error { return k.checkEmbedded(ctx, t) }
-	for _, n := range embedded {
+	for _, n := range k.discovery.Embedded {
 		_, err := k.engine.Members.AddNodeIf(ctx, n, ours)
-		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) || errors.Is(err, coord.ErrFenced) { // The metadata store contradicts the embedded nodes, so its topology is rebuilt from the nodes automatically.
-			if _, failed := k.engine.Cluster.Recover(ctx, embedded, false); failed == nil {
+		if errors.Is(err, coord.ErrNodeInUse) || errors.Is(err, coord.ErrDiverged) || errors.Is(err, coord.ErrFenced) {
+			if k.recoverEmbedded(ctx) {
 				_, err = k.engine.Members.AddNodeIf(ctx, n, ours)
+			} else if errors.Is(err, coord.ErrNodeInUse) && k.engine.Cluster.View().Topology.Version == 0 {
+				err = fmt.Errorf("%w: %w", coord.ErrFenced, err) // The command "recover" needs a running coordinator.
 			}
 		}
 		if err != nil {
 			return fmt.Errorf("register embedded storage node %s: %w", n.ID, err)
+		}
+	}
+	if len(k.nodes) > 0 && k.cfg.Metadata.Postgres != nil { // Only Postgres can be shared with a copy of the directory.
+		state := k.engine.Cluster
+		err := state.Ownership.MayMove(ctx, &state.View().Topology, k.discovery.Embedded[0])
+		if errors.Is(err, coord.ErrWrongCluster) {
+			return err
 		}
 	}
 	if c.dev && !c.inMemory && len(k.nodes) > 0 { // Dev mode accepts a data directory that was restored from an outdated copy.

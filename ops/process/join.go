@@ -7,9 +7,11 @@ import (
 	"io"
 	"net"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/remote"
@@ -18,7 +20,8 @@ import (
 
 const joinTimeout, joinRetryMin, joinRetryMax = 10 * time.Second, 20 * time.Millisecond, time.Second
 
-// keepJoining calls attempt in the background, until the call succeeds, returns errRemoved, or the scope is closed.
+// keepJoining calls attempt in the background, until the call succeeds, the node was removed, or the scope is closed.
+// A coord.ErrWrongCluster ends the process, because a copy that kept trying would succeed when its original restarts.
 // An error is logged if it differs from the previous error. The success is logged with the given fields.
 func (s *scope) keepJoining(attempt func(context.Context) error, fields ...any) {
 	ctx, stop := context.WithCancel(context.Background())
@@ -26,7 +29,12 @@ func (s *scope) keepJoining(attempt func(context.Context) error, fields ...any) 
 	joining.Go(func() {
 		retry, last := backoff.Backoff{First: joinRetryMin, Limit: joinRetryMax}, ""
 		for err := attempt(ctx); err != nil; err = attempt(ctx) {
-			if errors.Is(err, errRemoved) {
+			// The text is compared, because the error of -join has crossed the network.
+			if strings.Contains(err.Error(), coord.ErrWrongCluster.Error()) {
+				s.onFailure(err)
+				return
+			}
+			if errors.Is(err, coord.ErrNodeRemoved) {
 				return // The registration of the storage_node blocks has logged the remedy.
 			}
 			if ctx.Err() == nil && err.Error() != last {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/pairdb/coordinator/coord"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
@@ -18,7 +20,7 @@ import (
 func TestRemovedNodeDoesNotLogThatItJoined(t *testing.T) {
 	var log strings.Builder
 	s, tried := newScope(hclog.New(&hclog.LoggerOptions{Output: &log}), func(error) {}), make(chan struct{})
-	s.keepJoining(func(context.Context) error { close(tried); return errRemoved })
+	s.keepJoining(func(context.Context) error { close(tried); return coord.ErrNodeRemoved })
 	<-tried
 	if err := s.close(nil); err != nil || strings.Contains(log.String(), "joined") || strings.Contains(log.String(), "trying again") {
 		t.Errorf("the log says: %s", &log)

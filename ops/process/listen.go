@@ -14,6 +14,19 @@ import (
 
 // listen opens a listener that is closed when the process ends. An error names the flag that changes the address.
 func (p *process) listen(address, flag string) (net.Listener, error) {
+	l, err := p.bind(address, flag)
+	if err != nil {
+		return nil, err
+	}
+	p.onClose("listener", func() error {
+		_ = l.Close() // A server that was started has closed the listener already.
+		return nil
+	})
+	return l, nil
+}
+
+// bind is listen for a listener that the caller hands to a server at once.
+func (p *process) bind(address, flag string) (net.Listener, error) {
 	l, err := net.Listen("tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return nil, &addressInUse{address, flag}
@@ -21,10 +34,6 @@ func (p *process) listen(address, flag string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s (%s): %w", address, flag, err)
 	}
-	p.onClose("listener", func() error {
-		_ = l.Close() // A server that was started has closed the listener already.
-		return nil
-	})
 	return &listener{Listener: l, log: p.log, some: rate.Sometimes{Interval: logEvery}}, nil
 }
 

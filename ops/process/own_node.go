@@ -2,12 +2,13 @@ package process
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
+	"github.com/pairdb/coordinator/backends"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 )
@@ -32,8 +33,31 @@ func newOwnNode(p *process, cfg *config.Config) *storageNode {
 	return s
 }
 
-// serveOwnNode starts the process's storage node, if there is one. The node must serve before the stores and the
-// engine are opened: processes that start at once need each other's nodes, and the node then stops after the engine.
+// openOwnNode opens the disk of the process's storage node, if there is one.
+func (c *coordinator) openOwnNode() error {
+	if c.node == nil {
+		return nil
+	}
+	c.node.measure(&c.metrics.Page)
+	return c.node.open(c.guard.Node, c.traces, &c.metrics.Page)
+}
+
+// admit waits until the process is known to belong to the cluster of the metadata store, and then lets its node serve.
+func (c *coordinator) admit(ctx context.Context, k *core, store coord.Metadata) error {
+	var disk engine.Disk
+	if c.node != nil {
+		disk = c.node.store
+	}
+	options := engine.Options{Metadata: store, Connect: c.connector(k), Discovery: k.discovery}
+	check := func() (struct{}, error) { return struct{}{}, engine.CheckStart(ctx, options, disk) }
+	if _, err := backends.Retry(ctx, waitingFor(c.health, c.log), "verify its membership", check); err != nil {
+		return err
+	}
+	return c.serveOwnNode()
+}
+
+// serveOwnNode starts the process's storage node, if there is one. The node must serve before the engine is opened,
+// because processes that start at once need each other's nodes.
 //
 // The engine reaches the node through the network like any other, because the transport rejects a replaced disk.
 func (c *coordinator) serveOwnNode() error {
@@ -41,14 +65,11 @@ func (c *coordinator) serveOwnNode() error {
 		return nil
 	}
 	own := c.cfg.OwnNode
-	coordinators, err := c.listen(own.Listen, fmt.Sprintf("storage_node %q, address =", own.ID))
+	coordinators, err := c.bind(own.Listen, fmt.Sprintf("storage_node %q, address =", own.ID))
 	if err != nil {
 		return err
 	}
-	c.node.measure(&c.metrics.Page)
-	if err := c.node.serveCoordinators(coordinators, c.guard.Node, c.traces, &c.metrics.Page); err != nil {
-		return err
-	}
+	c.node.serveCoordinators(coordinators)
 	c.log.Info("the storage node serves", "node", own.ID, "address", coordinators.Addr().String(), "memory_bytes", c.node.opts.Memory)
 	return nil
 }
@@ -65,23 +86,7 @@ func (c *coordinator) joinOwnNode(k *core) {
 		if err != nil {
 			return err
 		}
-		// An ordinary restart changes nothing, and so does not need the metadata store.
-		if n := k.engine.Cluster.View().Topology.Node(own.ID); n != nil && n.UUID == who.UUID && n.Address() == own.Address() && (own.Zone == "" || n.Zone == own.Zone) {
-			return nil
-		}
-		if reached, err := k.engine.Cluster.Identify(ctx, own); err != nil {
-			return err
-		} else if reached.UUID != who.UUID {
-			return fmt.Errorf("the address %s leads to another process with the node %s; each machine needs its own -storage-node", own.Address(), own.ID)
-		}
-		_, err = k.engine.Members.AddNodeIf(ctx, own, func(t *coord.Topology) error {
-			if t.Known(own.ID) && t.Node(own.ID) == nil {
-				return errRemoved
-			}
-			return nil
-		})
-		return err
+		own.UUID = who.UUID
+		return k.engine.Members.JoinOwnNode(ctx, own)
 	}, "node", own.ID)
 }
-
-var errRemoved = errors.New("the storage node was removed")

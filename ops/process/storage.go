@@ -39,6 +39,7 @@ type storageNode struct {
 	connections int   // connections limits the connections of coordinators.
 	joins       bool  // joins is set if the process registers the node with the cluster.
 	store       *pebble.Node
+	server      *storage.Server
 }
 
 // RunStorage runs a storage node until ctx ends, or until the store fails in a way that only a restart repairs.
@@ -110,9 +111,10 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 		return err
 	}
 
-	if err := s.serveCoordinators(coordinators, protection.Clients, traces, page); err != nil {
+	if err := s.open(protection.Clients, traces, page); err != nil {
 		return err
 	}
+	s.serveCoordinators(coordinators)
 	s.log.Info("serving", "node_id", s.opts.ID, "grpc", coordinators.Addr().String(), "advertise", advertise, "ops", opsAddress, "sync", s.opts.Sync, "memory_bytes", s.opts.Memory, "version", Version())
 
 	if s.joins {
@@ -130,8 +132,8 @@ func (s *storageNode) measure(page *metrics.Page) {
 	page.Gauge("storage_memory_budget_bytes", "Memory that the process stays within (-memory).", func() float64 { return float64(s.opts.Memory) })
 }
 
-// serveCoordinators opens the store, and serves on l until the process's scope is closed. Both tls and traces may be nil.
-func (s *storageNode) serveCoordinators(l net.Listener, tls credentials.TransportCredentials, traces *tracing.Tracing, page *metrics.Page) (err error) {
+// open opens the store and its server, until the process's scope is closed. Both tls and traces may be nil.
+func (s *storageNode) open(tls credentials.TransportCredentials, traces *tracing.Tracing, page *metrics.Page) (err error) {
 	if s.store, err = s.openNode(page); err != nil {
 		return err
 	}
@@ -144,15 +146,20 @@ func (s *storageNode) serveCoordinators(l net.Listener, tls credentials.Transpor
 		return err
 	}
 	measureStorageServer(page, server)
-	s.serve(func() error { return server.Serve(l) })
+	s.server = server
 	s.onCloseWithin(storageShutdownTimeout, "storage server", func(ctx context.Context) error {
 		s.health.Draining()
 		server.Stop(ctx)
 		return nil
 	})
+	return nil
+}
+
+// serveCoordinators serves the open store on l, in the background.
+func (s *storageNode) serveCoordinators(l net.Listener) {
+	s.serve(func() error { return s.server.Serve(l) })
 	s.health.Opened()
 	s.health.RingLoaded()
-	return nil
 }
 
 func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {

@@ -76,6 +76,8 @@ var verdicts = [...]verdict{
 	{coord.ErrTenantNotFound, NotFound, "TENANT_NOT_FOUND", "tenant"},
 	{coord.ErrTenantExists, AlreadyExists, "TENANT_EXISTS", "tenant"},
 	{coord.ErrNodeNotFound, NotFound, "NODE_NOT_FOUND", "node"},
+	{coord.ErrWrongCluster, FailedPrecondition, "NODE_IN_USE", "node"},
+	{coord.ErrUnverified, Unavailable, "QUORUM_NOT_REACHED", ""},
 	{coord.ErrNodeInUse, FailedPrecondition, "NODE_IN_USE", "node"},
 	{coord.ErrNodeIDTaken, FailedPrecondition, "NODE_IN_USE", "node"},
 	{coord.ErrMigrationNotFound, NotFound, "MIGRATION_NOT_FOUND", "migration"},

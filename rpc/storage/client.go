@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/stats"
 
 	"github.com/pairdb/coordinator/coord"
@@ -184,6 +185,10 @@ func (c *Client) waits() grpc.CallOption {
 	return grpc.WaitForReady(c.small.unavailable() == nil)
 }
 
+// diskHeader carries the UUID of the disk for which a unary call is meant. Such calls have their own connection, so
+// the check at the start of a stream does not cover them.
+const diskHeader = "pairdb-disk"
+
 // failFast is the option of a unary call that never waits for a connection in backoff.
 var failFast = grpc.WaitForReady(false)
 
@@ -194,6 +199,9 @@ func unary[Request, Response any](ctx context.Context, c *Client, action string,
 	method func(context.Context, *Request, ...grpc.CallOption) (*Response, error), req *Request) (*Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
+	if c.opts.UUID != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, diskHeader, c.opts.UUID)
+	}
 	resp, err := method(ctx, req, wait)
 	if err != nil {
 		return nil, unaryError(ctx, action+" "+c.opts.name(), err)

@@ -1,7 +1,9 @@
 package storage
 
 import (
+	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/pairdb/coordinator/backends/pebble"
@@ -101,5 +103,21 @@ func TestNodeIsToldOfItsLastSyncedCommit(t *testing.T) {
 				t.Errorf("the first read: got error %v", err)
 			}
 		})
+	}
+}
+
+func TestUnaryCallsReachOnlyTheExpectedDisk(t *testing.T) {
+	t.Parallel()
+	s := servePebble(t, pebble.NodeOptions{ID: "storage-1", Dir: t.TempDir(), MinFreeBytes: 1}, Options{})
+	stranger, err := Dial(Options{Address: s.opts.Address, UUID: "another-disk"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stranger.Close()
+	if _, err := stranger.RaiseGeneration(t.Context(), 0, 100); !strings.Contains(fmt.Sprint(err), "want another-disk") {
+		t.Errorf("got %v, want a refusal", err)
+	}
+	if who, err := s.Describe(t.Context()); err != nil || who.Generation >= 100 {
+		t.Errorf("the disk has generation %d: %v", who.Generation, err)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/stats"
 	"google.golang.org/grpc/status"
@@ -168,6 +169,15 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
 	defer cancel()
+	if want := metadata.ValueFromIncomingContext(ctx, diskHeader); len(want) > 0 {
+		who, err := s.opts.Replica.Describe(ctx)
+		if err != nil {
+			return nil, unaryStatus(err)
+		}
+		if who.UUID != want[0] {
+			return nil, status.Errorf(codes.Unavailable, "the data directory there is %s, want %.64s", who.UUID, want[0])
+		}
+	}
 	return handle(ctx, req)
 }
 

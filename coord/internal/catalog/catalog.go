@@ -12,9 +12,16 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
+// Ownership keeps a coordinator away from a cluster that is not its own (see ownership.Checker).
+type Ownership interface {
+	MayServe(ctx context.Context, t *coord.Topology) error
+	MayRecover(ctx context.Context, t *coord.Topology, named []coord.StorageNode) error
+}
+
 // Options configures a Catalog.
 type Options struct {
-	Store coord.Metadata
+	Store     coord.Metadata
+	Ownership Ownership
 	// Call passes a request to a storage node, which need not be a member.
 	Call func(context.Context, coord.StorageNode, coord.CatalogRequest) (coord.CatalogResponse, error)
 	// Interval is the longest time between two checks of the topology and all tenant records against the nodes.

@@ -27,6 +27,8 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 	cancel()
 	if down == nil && t.Version == 0 && c.leads.any() {
 		t, down = c.loadEmpty(ctx)
+	} else if down == nil {
+		down = c.options.Ownership.MayServe(ctx, &t)
 	}
 	if !errors.Is(down, coord.ErrMetadataUnavailable) || !c.leads.any() {
 		c.memory.remember(&t)
@@ -48,7 +50,7 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 
 // discover returns the newest topology among last and the copies on the seeds. The result only says whom to ask next.
 func (c *Catalog) discover(ctx context.Context, seeds []coord.StorageNode, last coord.Topology) (coord.Topology, error) {
-	ctx, cancel := context.WithCancel(ctx)
+	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
 	cutoff := time.AfterFunc(decisive.majority, cancel)
 	defer cutoff.Stop()
@@ -57,7 +59,7 @@ func (c *Catalog) discover(ctx context.Context, seeds []coord.StorageNode, last 
 	var all sync.WaitGroup
 	for i, n := range seeds {
 		all.Go(func() {
-			if replies[i], errs[i] = c.readNode(ctx, n, onlyTopology); errs[i] == nil {
+			if replies[i], errs[i] = c.readNode(asking, n, onlyTopology); errs[i] == nil {
 				responded()
 			}
 		})
@@ -89,6 +91,9 @@ func (c *Catalog) discover(ctx context.Context, seeds []coord.StorageNode, last 
 	})
 	if last.Version == 0 && 2*len(strangers) > len(seeds) {
 		return last, errors.Join(fmt.Errorf("%d of the %d configured nodes have shown no topology", len(strangers), len(seeds)), errors.Join(errs...))
+	}
+	if err := c.options.Ownership.MayServe(ctx, newest); err != nil {
+		return last, err
 	}
 	return *newest, c.guard.tooNew(newest.Epoch)
 }

@@ -80,6 +80,9 @@ func (c *Catalog) seek(ctx context.Context, p timeouts, k *comparison) error {
 		return nil
 	}
 	t, err := c.discover(ctx, c.leads.seeds, c.leads.last)
+	if errors.Is(err, coord.ErrWrongCluster) {
+		return err
+	}
 	if err != nil && !errors.Is(err, coord.ErrClusterVersion) {
 		return c.fenceOff(ctx, fmt.Sprintf("it is empty, and the configured nodes do not agree on a cluster (%v);", err))
 	}

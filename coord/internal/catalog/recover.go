@@ -20,11 +20,22 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	if err != nil {
 		return coord.Recovery{}, err
 	}
+	var named []coord.StorageNode
+	for _, r := range k.reached {
+		named = append(named, coord.StorageNode{ID: r.NodeID, UUID: r.UUID, Host: r.node.Host, Port: r.node.Port})
+	}
 	stored, err := c.load(ctx, everything)
 	if err != nil {
 		return coord.Recovery{}, err
 	}
 	found, old := k.known.topology.Stamp(), stored.topology.Stamp()
+	newest := &k.known.topology
+	if old.After(found) {
+		newest = &stored.topology
+	}
+	if err := c.options.Ownership.MayRecover(ctx, newest, named); err != nil {
+		return coord.Recovery{}, err
+	}
 	switch {
 	case found.Foreign(old) && len(stored.tenants) > 0:
 		return coord.Recovery{}, fmt.Errorf("%w: the nodes belong to cluster %s, but the metadata store has tenants of cluster %s; use an empty store",

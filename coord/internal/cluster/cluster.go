@@ -11,6 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
+	"github.com/pairdb/coordinator/coord/internal/ownership"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -22,6 +23,7 @@ type Options struct {
 	Metadata coord.Metadata
 	Connect  func(coord.StorageNode) (coord.Replica, error)
 
+	Ownership    *ownership.Checker
 	Seeds        []coord.StorageNode
 	LastTopology coord.Topology
 	KeepTopology func(coord.Topology)
@@ -46,11 +48,12 @@ type Options struct {
 
 // Cluster is what one coordinator knows about the cluster. Cluster is safe for concurrent use.
 type Cluster struct {
-	Clock    *Clock
-	HLC      *protocol.HLC // HLC issues the versions of this coordinator's writes.
-	Identity *Identity
-	Tenants  *Tenants
-	InFlight InFlight
+	Clock     *Clock
+	HLC       *protocol.HLC // HLC issues the versions of this coordinator's writes.
+	Identity  *Identity
+	Ownership *ownership.Checker
+	Tenants   *Tenants
+	InFlight  InFlight
 
 	options  Options
 	catalog  *catalog.Catalog
@@ -77,9 +80,11 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	c.view.Store(&View{Ring: &ring.Ring{}})
 	c.catalog = catalog.New(catalog.Options{
 		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval, Restored: c.catalogRestored, Report: c.Report,
-		Supports: options.Supports, Outdated: c.fail, Learned: c.learned,
+		Supports: options.Supports, Outdated: c.fail, Learned: c.learned, Ownership: options.Ownership,
 	})
 	c.Identity = &Identity{options: &c.options, catalog: c.catalog, hlc: c.HLC, report: c.Report, startedAt: startedAt, nonce: rand.Text()[:13], held: c.options.Identity}
+	c.Ownership = options.Ownership
+	c.Ownership.NodeID = func() string { return c.Identity.Writer().ID }
 	c.Tenants = newTenants(c.catalog, &c.view, c.Refresh, c.Clock, &c.options)
 	t, err := c.catalog.Load(ctx, options.Seeds, options.LastTopology)
 	if err = cmp.Or(err, options.Supports.CheckEpoch(t.Epoch)); err != nil {

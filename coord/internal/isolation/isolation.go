@@ -22,12 +22,13 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/witness"
 )
 
 // These entries of the metadata store hold the question "does any coordinator reach the nodes?" and its answer.
 const (
-	questionName = "isolation/question"
-	reportName   = "isolation/report"
+	questionName = witness.QuestionName
+	reportName   = witness.MajorityName
 )
 
 const (
@@ -91,15 +92,36 @@ func (d *Detector) step(ctx context.Context) {
 		d.report, d.asking = d.load(ctx, reportName)
 	}
 	d.save(ctx, questionName)
+	d.testify(ctx)
 }
 
 // respond tells the other coordinators, if one has newly asked, that a majority of the nodes responds to a probe.
 // Heartbeats are not enough, because a heartbeat may be older than the question.
 func (d *Detector) respond(ctx context.Context) {
 	question, ok := d.load(ctx, questionName)
-	if ok && !bytes.Equal(question, d.question) && !d.cluster.InFlight.Draining() && d.probeMajority(ctx) && d.save(ctx, reportName) {
+	if !ok || bytes.Equal(question, d.question) {
+		return
+	}
+	defer d.testify(ctx)
+	if !d.cluster.InFlight.Draining() && d.probeMajority(ctx) && d.save(ctx, reportName) {
 		d.question = question
 	}
+}
+
+// testify reports which disks this coordinator hears, because the question may come from witness.Ask.
+func (d *Detector) testify(ctx context.Context) {
+	if d.cluster.Identity.Provisional() {
+		return // Nobody looks for the report of a coordinator that is not announced.
+	}
+	heard := map[string]coord.Heartbeat{}
+	for _, p := range d.cluster.View().Peers {
+		if p.Replica.Unavailable() == nil {
+			heard[p.Node.UUID] = p.Replica.Heartbeat()
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_ = witness.Report(ctx, d.store, d.cluster.Identity.Writer().ID, heard) // The asker repeats the question.
 }
 
 func (d *Detector) set(isolated bool) {

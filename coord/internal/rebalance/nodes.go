@@ -30,6 +30,9 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 			if registered = t.Node(n.ID) != nil; registered || t.Known(n.ID) {
 				return coord.TopologyStep{}, cluster.ErrUnchanged
 			}
+			if err := r.cluster.Ownership.MayAdd(ctx, t); err != nil {
+				return coord.TopologyStep{}, err
+			}
 			registered = true
 			step, _, err := r.join(ctx, t, n, direct)
 			return step, err
@@ -73,6 +76,7 @@ func (r *Rebalancer) addNode(ctx context.Context, n coord.StorageNode, check fun
 		return coord.Migration{}, err
 	}
 	n.UUID = who.UUID
+	vacated := n.Address() // The check of a move takes seconds, and so is not repeated after a conflict.
 	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		if err := cmp.Or(check(t), topology.CheckDescription(t, n, who)); err != nil {
 			return coord.TopologyStep{}, err
@@ -92,6 +96,12 @@ func (r *Rebalancer) addNode(ctx context.Context, n coord.StorageNode, check fun
 			step, begun, err = r.join(ctx, t, n, true)
 			return step, err
 		case known.UUID == "" || known.UUID == who.UUID:
+			if known.UUID != "" && known.Address() != n.Address() && known.Address() != vacated {
+				if err := r.cluster.Ownership.MayMove(ctx, t, n); err != nil {
+					return coord.TopologyStep{}, err
+				}
+				vacated = known.Address()
+			}
 			same := *known
 			same.UUID, same.Host, same.Port, same.Zone = who.UUID, n.Host, n.Port, cmp.Or(n.Zone, known.Zone)
 			if same == *known {

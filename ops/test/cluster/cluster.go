@@ -84,6 +84,9 @@ type Cluster struct {
 	metadataPath  string
 	emptyMetadata Dump
 
+	hosts  sync.Map // hosts has every *Node by its host, including those of spare machines.
+	extras []func() // extras close the processes of Boot and the stores of NewStore.
+
 	mu       sync.Mutex
 	nodes    []*Node
 	log      []string
@@ -195,6 +198,9 @@ func (c *Cluster) Bootstrap() {
 func (c *Cluster) close() {
 	c.Stop()
 	c.clients.stopObservers()
+	for _, end := range slices.Backward(c.extras) {
+		end()
+	}
 	for _, co := range c.Coordinators {
 		co.Crash()
 	}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 )
@@ -37,16 +38,21 @@ type coordinatorProcess struct {
 // AddCoordinator starts another coordinator. Unless options is nil, it is
 // applied after Config.Options. No workload may be running.
 func (c *Cluster) AddCoordinator(options func(*engine.Options)) *Coordinator {
-	id := fmt.Sprint("c", len(c.Coordinators)+1)
-	co := &Coordinator{ID: id, cluster: c, options: options, Metadata: newRoute(c, id, "metadata"), Idempotency: newRoute(c, id, "idempotency")}
+	co := c.SpareCoordinator(fmt.Sprint("c", len(c.Coordinators)+1))
+	co.options = options
 	c.Coordinators = append(c.Coordinators, co)
 	co.Start()
 	return co
 }
 
+// SpareCoordinator returns a coordinator that is down, and that no workload uses.
+func (c *Cluster) SpareCoordinator(id string) *Coordinator {
+	return &Coordinator{ID: id, cluster: c, Metadata: newRoute(c, id, "metadata"), Idempotency: newRoute(c, id, "idempotency")}
+}
+
 // Route returns the route from the coordinator to a storage node.
 func (co *Coordinator) Route(n *Node) *Route {
-	r, _ := co.routes.LoadOrStore(n.ID, newRoute(co.cluster, co.ID, n.ID))
+	r, _ := co.routes.LoadOrStore(n.host, newRoute(co.cluster, co.ID, n.host))
 	return r.(*Route)
 }
 
@@ -57,7 +63,7 @@ func (co *Coordinator) Start() {
 	}
 	identity, err := co.cluster.Metadata.AcquireIdentity(co.cluster.ctx, co.ID)
 	co.cluster.Must(err)
-	if err := co.start(func(o *engine.Options) { o.Identity = identity }); err != nil {
+	if err := co.start(co.cluster.Metadata, func(o *engine.Options) { o.Identity = identity }); err != nil {
 		co.cluster.Must(errors.Join(err, identity.Release()))
 	}
 }
@@ -67,7 +73,7 @@ func (co *Coordinator) Start() {
 // After an error, the coordinator is down.
 func (co *Coordinator) RestartInOutage(seeds ...*Node) error {
 	co.Crash()
-	return co.start(func(o *engine.Options) {
+	return co.start(co.cluster.Metadata, func(o *engine.Options) {
 		o.NodeID = co.ID
 		for _, n := range seeds {
 			o.Seeds = append(o.Seeds, n.Registration())
@@ -78,17 +84,18 @@ func (co *Coordinator) RestartInOutage(seeds ...*Node) error {
 	})
 }
 
-func (co *Coordinator) start(prepare func(*engine.Options)) error {
-	c, p := co.cluster, newProcess()
-	c.Logf("%s starts", co.ID)
+// configure returns the options of a process with a metadata store.
+func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*engine.Options)) engine.Options {
+	c := co.cluster
 	metadata := storeLink{p, co.Metadata, coord.ErrMetadataUnavailable}
 	options := engine.Options{
-		Metadata:    metadataLink{metadata, c.Metadata},
-		Hints:       hintsLink{metadata, c.Metadata},
+		Metadata:    metadataLink{metadata, store},
+		Hints:       hintsLink{metadata, store},
 		Idempotency: idempotencyLink{storeLink{p, co.Idempotency, coord.ErrIdempotencyUnavailable}, c.idempotency},
 		Connect: func(target coord.StorageNode) (coord.Replica, error) {
-			n := c.Node(target.Host)
-			if n == nil {
+			host, _ := c.hosts.Load(target.Host)
+			n, known := host.(*Node)
+			if !known {
 				return nil, fmt.Errorf("unknown host %q", target.Host)
 			}
 			return newLink(p, co.Route(n), n, target), nil
@@ -113,7 +120,13 @@ func (co *Coordinator) start(prepare func(*engine.Options)) error {
 	if co.options != nil {
 		co.options(&options)
 	}
-	e, err := engine.New(c.ctx, options)
+	return options
+}
+
+func (co *Coordinator) start(store *sqlite.Store, prepare func(*engine.Options)) error {
+	c, p := co.cluster, newProcess()
+	c.Logf("%s starts", co.ID)
+	e, err := engine.New(c.ctx, co.configure(p, store, prepare))
 	if err != nil {
 		p.kill()
 		p.calls.Wait()

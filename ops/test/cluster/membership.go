@@ -32,7 +32,7 @@ func (c *Cluster) Refresh() {
 
 // Registration returns the node as an operator would register it.
 func (n *Node) Registration() coord.StorageNode {
-	return coord.StorageNode{ID: n.ID, Host: n.ID, Port: 1, VirtualNodes: n.cluster.config.VirtualNodes, Zone: n.Zone}
+	return coord.StorageNode{ID: n.ID, Host: n.host, Port: 1, VirtualNodes: n.cluster.config.VirtualNodes, Zone: n.Zone}
 }
 
 // Add starts to add a node, or to rebuild a member that has lost its disk.

@@ -5,11 +5,14 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing/synctest"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 )
@@ -20,7 +23,7 @@ type Dump map[string][][]any
 // DumpMetadata copies the metadata store.
 func (c *Cluster) DumpMetadata() Dump {
 	dump := Dump{}
-	c.inMetadata(func(tx *sql.Tx) error {
+	c.inMetadata(c.metadataPath, func(tx *sql.Tx) error {
 		tables, err := selectRows(tx, "SELECT name FROM sqlite_schema WHERE type = 'table'")
 		for _, table := range tables {
 			if err == nil {
@@ -37,7 +40,22 @@ func (c *Cluster) DumpMetadata() Dump {
 // are not told.
 func (c *Cluster) RevertMetadata(dump Dump) {
 	c.Logf("the metadata store goes back")
-	c.inMetadata(func(tx *sql.Tx) (err error) {
+	c.restoreDump(c.metadataPath, dump)
+}
+
+// NewStore returns another metadata store, with the contents of a dump.
+func (c *Cluster) NewStore(dump Dump) *sqlite.Store {
+	path := filepath.Join(filepath.Dir(c.metadataPath), c.uniqueID(), "metadata.db")
+	c.Must(os.Mkdir(filepath.Dir(path), 0o700))
+	store, err := sqlite.Open(c.ctx, sqlite.Options{Path: path})
+	c.Must(err)
+	c.extras = append(c.extras, func() { c.Must(store.Close()) })
+	c.restoreDump(path, dump)
+	return store
+}
+
+func (c *Cluster) restoreDump(path string, dump Dump) {
+	c.inMetadata(path, func(tx *sql.Tx) (err error) {
 		for table, rows := range dump {
 			_, failed := tx.Exec("DELETE FROM " + table)
 			err = errors.Join(err, failed)
@@ -53,9 +71,9 @@ func (c *Cluster) RevertMetadata(dump Dump) {
 // EmptyDump returns the metadata store at the moment of its creation.
 func (c *Cluster) EmptyDump() Dump { return c.emptyMetadata }
 
-func (c *Cluster) inMetadata(f func(*sql.Tx) error) {
+func (c *Cluster) inMetadata(path string, f func(*sql.Tx) error) {
 	synctest.Wait() // no other transaction is open
-	db, err := sql.Open("sqlite", "file:"+c.metadataPath+"?_txlock=immediate&_busy_timeout=5000")
+	db, err := sql.Open("sqlite", "file:"+path+"?_txlock=immediate&_busy_timeout=5000")
 	c.Must(err)
 	defer db.Close()
 	tx, err := db.Begin()

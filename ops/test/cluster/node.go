@@ -21,6 +21,7 @@ type Node struct {
 	Supports coord.ClusterVersions
 
 	cluster *Cluster
+	host    string // host is the id, except on a spare machine.
 	clock   clock
 	files   *vfs.MemFS
 	running atomic.Pointer[nodeProcess] // nil while the node is down
@@ -46,7 +47,9 @@ func (p *nodeProcess) replica() coord.Replica {
 func (c *Cluster) NewNode() *Node {
 	c.mu.Lock()
 	n := &Node{ID: fmt.Sprint("n", len(c.nodes)+1), Supports: c.config.Supports, cluster: c, files: vfs.NewCrashableMem()}
+	n.host = n.ID
 	c.nodes = append(c.nodes, n)
+	c.hosts.Store(n.host, n)
 	c.mu.Unlock()
 	n.Start()
 	return n
@@ -54,10 +57,14 @@ func (c *Cluster) NewNode() *Node {
 
 // Start starts the node, unless it is running.
 func (n *Node) Start() {
-	if n.running.Load() != nil {
-		return
+	if n.running.Load() == nil {
+		n.running.Store(n.open())
 	}
-	n.cluster.Logf("%s starts", n.ID)
+}
+
+// open returns a process that nobody can reach yet.
+func (n *Node) open() *nodeProcess {
+	n.cluster.Logf("%s starts", n.host)
 	d := &disk{FS: n.files, writing: map[string]int{}}
 	store, err := pebble.OpenNode(pebble.NodeOptions{
 		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: n.cluster.config.MemoryBytes, Wall: n.clock.now, ScrubPeriod: n.cluster.config.ScrubPeriod,
@@ -65,7 +72,7 @@ func (n *Node) Start() {
 		Warn: func(message string) { n.cluster.Logf("%s: %s", n.ID, message) },
 	})
 	n.cluster.Must(err)
-	n.running.Store(&nodeProcess{process: newProcess(), store: store, disk: d})
+	return &nodeProcess{process: newProcess(), store: store, disk: d}
 }
 
 // Crash cuts the node's power, so that it loses all data that was not synced.
@@ -74,7 +81,7 @@ func (n *Node) Crash() {
 	if p == nil {
 		return
 	}
-	n.cluster.Logf("%s crashes", n.ID)
+	n.cluster.Logf("%s crashes", n.host)
 	// A dead process sends no responses, so the clone has all that was acknowledged.
 	p.kill()
 	n.files = n.files.CrashClone(vfs.CrashCloneCfg{})
@@ -162,9 +169,15 @@ func (n *Node) Snapshot() Snapshot {
 func (n *Node) Revert(s Snapshot) {
 	n.Crash()
 	n.cluster.Logf("%s gets an older disk", n.ID)
-	n.files = s.files.CrashClone(vfs.CrashCloneCfg{})
+	n.Mount(s)
 	n.Start()
 }
+
+// EmptyDisk returns a disk that no node has used.
+func EmptyDisk() Snapshot { return Snapshot{vfs.NewCrashableMem()} }
+
+// Mount gives a node that is down a copy of a disk.
+func (n *Node) Mount(s Snapshot) { n.files = s.files.CrashClone(vfs.CrashCloneCfg{}) }
 
 // Store returns the running node, bypassing the network. It ends the scenario
 // if the node is down.

@@ -13,7 +13,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 	const (
 		contract  = ".coord coord/acceptor coord/backoff coord/headcodec coord/idempotency coord/keyname ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
-		knowledge = decisions + " coord/internal/catalog coord/internal/cluster"
+		knowledge = decisions + " coord/internal/catalog coord/internal/cluster coord/internal/witness"
 		tools     = contract + " rpc/collection rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
 	)
 	// The first line that matches a package applies.
@@ -22,7 +22,9 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/protocol", contract},
 		{"coord/internal/topology", contract},
 		{"coord/internal/catalog", decisions},
-		{"coord/internal/cluster", decisions + " coord/internal/catalog"},
+		{"coord/internal/witness", contract},
+		{"coord/internal/ownership", contract + " coord/internal/witness"},
+		{"coord/internal/cluster", decisions + " coord/internal/catalog coord/internal/ownership"},
 		{"coord/internal/handoff", knowledge},
 		{"coord/internal/receipt", decisions},
 		{"coord/internal/gc", knowledge + " coord/internal/receipt"},
