@@ -102,7 +102,11 @@ metadata "postgres" {
   port     = 5432
   database = "pairdb_metadata"
   user     = "coordinator"
-  password = "" # better: DATABASE_PASSWORD
+  password = "" # better: password_file or DATABASE_PASSWORD
+
+  # A file with the password, which is read for each new connection. It excludes
+  # password, and overrides DATABASE_PASSWORD and a password in url.
+  # password_file = "/etc/pairdb/postgres.password"
 
   # The server itself, or a pooler in session mode, if the address above is a
   # pooler in transaction mode. Locks and notifications need sessions.
@@ -152,6 +156,10 @@ idempotency "redis" {
   # username = "coordinator"
   password = ""
 
+  # A file with the password, which is read for each new connection. It excludes
+  # password, and overrides REDIS_PASSWORD.
+  # password_file = "/etc/pairdb/redis.password"
+
   # Number of Redis replicas that must store a record before it counts, 0 to 16.
   # Unless it is the number of all replicas, a failover may lose records, and the
   # coordinator warns. While fewer replicas respond, requests with an idempotency
@@ -188,6 +196,8 @@ idempotency "redis" {
 #   url             = "postgres://coordinator@localhost:5432/pairdb_idempotency"
 #   max_connections = 20
 #   ttl             = "24h"
+#   # The password of url, as in metadata "postgres".
+#   password_file = "/etc/pairdb/postgres.password"
 #   # TLS of url, as in metadata "postgres".
 #   tls {
 #     ca_file = "/etc/pairdb/postgres-ca.pem"

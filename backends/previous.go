@@ -14,7 +14,7 @@ func (s *Stores) openPrevious(ctx context.Context, o *Options) error {
 		return nil
 	}
 	previous := *o.Previous
-	previous.Wall, previous.InMemory = o.Wall, o.InMemory
+	previous.Wall, previous.InMemory, previous.refused = o.Wall, o.InMemory, o.refused
 	store, err := Retry(ctx, o.Waiting, "open the previous idempotency store", func() (coord.Idempotency, error) { return previous.openIdempotency(ctx, s.Metadata) })
 	if err != nil {
 		return fmt.Errorf("open the previous idempotency store: %w", err)

@@ -22,6 +22,9 @@ const (
 // writeProbe finds out whether a store accepts writes, because a store that is full, read-only or without a
 // required standby still responds to pings. One write is in flight at most. A writeProbe is safe for concurrent use.
 type writeProbe struct {
+	store  string
+	failed func(doing string, err error) // failed is Options.Failed.
+
 	mu      sync.Mutex
 	began   time.Time // began is when the test write in flight began, or zero.
 	failure error     // failure is the error of the last test write to the store, or nil.
@@ -39,6 +42,9 @@ func (p *writeProbe) run(ctx context.Context, write func(context.Context) error)
 		p.mu.Lock()
 		p.began, p.failure = time.Time{}, err
 		p.mu.Unlock()
+		if err != nil && ctx.Err() == nil && p.failed != nil {
+			p.failed("write to the "+p.store+" store", err)
+		}
 		if pause = probeInterval; err != nil {
 			pause = probeRetry
 		}

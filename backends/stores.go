@@ -52,6 +52,10 @@ type Options struct {
 	Admit func(coord.Metadata) error
 	// Waiting is called with the error each time that opening a store has failed and will be retried.
 	Waiting func(doing string, err error)
+	// Failed, unless nil, is called concurrently with the error of each periodic test write that fails.
+	Failed func(doing string, err error)
+
+	refused func(error) // refused is the postgres.Options.Refused of all stores.
 }
 
 // Metadata is a store of metadata and hints.
@@ -74,6 +78,8 @@ type Stores struct {
 	Identity coord.Identity
 	// Previous is the watched store of Options.Previous, or nil.
 	Previous coord.Idempotency
+	// Refusal is why a Postgres has refused its first connection, or nil. Such a store behaves as in an outage.
+	Refusal error
 
 	metadataWrites, idempotencyWrites writeProbe
 	stopProbes                        context.CancelFunc // stopProbes ends the periodic test writes to the stores, and is nil until they have started.
@@ -101,6 +107,7 @@ const (
 // Open opens the stores and takes the node id. Postgres and Redis connect in the background if they are unavailable.
 // Open waits for SQLite and Badger until ctx ends, and fails at once if waiting would not help. Close must be called even after a failure.
 func (s *Stores) Open(ctx context.Context, o Options) (err error) {
+	o.refused = func(err error) { s.Refusal = cmp.Or(s.Refusal, err) }
 	waiting := o.Waiting
 	o.Waiting = func(doing string, err error) {
 		s.mu.Lock()
@@ -189,9 +196,9 @@ func (s *Stores) name(o *Options) string {
 }
 
 // impatient returns a copy of the options with which a store connects in the background if Postgres is unavailable.
-func impatient(o postgres.Options) postgres.Options {
-	o.OpenWait = briefWait
-	return o
+func (o *Options) impatient(database postgres.Options) postgres.Options {
+	database.OpenWait, database.Refused = briefWait, o.refused
+	return database
 }
 
 // startProbes starts periodic test writes to the stores, except for stores in memory, which refuse nothing, and Badger.
@@ -201,9 +208,11 @@ func (s *Stores) startProbes(o *Options) {
 	s.stopProbes = stop
 	id := s.name(o)
 	if o.SQLite == nil || !o.InMemory {
+		s.metadataWrites.store, s.metadataWrites.failed = "metadata", o.Failed
 		s.probes.Go(func() { s.metadataWrites.run(ctx, writeCheckpoint(s.Metadata, id)) })
 	}
 	if o.Badger == nil && s.Idempotency != nil {
+		s.idempotencyWrites.store, s.idempotencyWrites.failed = "idempotency", o.Failed
 		s.probes.Go(func() { s.idempotencyWrites.run(ctx, writeRecords(s.Idempotency, id)) })
 	}
 }
@@ -256,7 +265,7 @@ func (o *Options) openMetadata(ctx context.Context) (Metadata, error) {
 		}
 	case o.Postgres != nil:
 		var store *postgres.Store
-		if store, err = postgres.Open(ctx, impatient(*o.Postgres)); err == nil {
+		if store, err = postgres.Open(ctx, o.impatient(*o.Postgres)); err == nil {
 			return store, nil
 		}
 	default:
@@ -289,7 +298,7 @@ func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord
 		} else if o.IdempotencyDatabase == nil {
 			return nil, fmt.Errorf("%w: idempotency records in Postgres need a database", ErrNoStore)
 		} else {
-			store, err = postgres.OpenIdempotency(ctx, impatient(*o.IdempotencyDatabase), *o.PostgresIdempotency)
+			store, err = postgres.OpenIdempotency(ctx, o.impatient(*o.IdempotencyDatabase), *o.PostgresIdempotency)
 		}
 		if err == nil {
 			return store, nil

@@ -54,6 +54,8 @@ type settings struct {
 	idle      time.Duration // idle is how long a connection may be idle inside a transaction.
 	session   bool          // session marks the long-lived connection that holds locks, whose failure the server must notice soon.
 
+	passwordFile string
+
 	later []sqlstore.Migration // later has additional schema migrations, for tests.
 }
 
@@ -179,7 +181,7 @@ func (s settings) dial(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, 
 
 func (s settings) dialAs(ctx context.Context, config *pgx.ConnConfig, pooled bool) (conn *pgx.Conn, found server, err error) {
 	config = config.Copy()
-	if err := renewTLS(ctx, config); err != nil {
+	if err := s.renewCredentials(config); err != nil {
 		return nil, server{}, err
 	}
 	s.apply(config, pooled)

@@ -40,13 +40,13 @@ func openPool(config *pgxpool.Config, opts *Options) (*database, error) {
 	config.PingTimeout = opts.ConnectTimeout
 	d := &database{settings: opts.settings(), timeout: opts.ConnectTimeout + opts.StatementTimeout}
 	d.target.Store(&target{err: errDisconnected})
-	config.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
+	config.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error {
 		to := d.target.Load()
 		if to.err != nil {
 			return to.err
 		}
 		d.settings.apply(c, to.pooled)
-		return renewTLS(ctx, c)
+		return d.settings.renewCredentials(c)
 	}
 	var err error
 	if d.pool, err = pgxpool.NewWithConfig(context.Background(), config); err != nil {

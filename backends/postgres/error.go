@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/puddle/v2"
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
+	"github.com/pairdb/coordinator/backends/secret"
 )
 
 func failed(ctx context.Context, doing string, err error) error {
@@ -28,6 +29,7 @@ const (
 	classShutdown         = "57P"
 	codeProtocolViolation = "08P01"
 	codeReadOnly          = "25006"
+	codeNoPrivilege       = "42501"
 	codeNoTable           = "42P01"
 	codeLockTimeout       = "55P03"
 )
@@ -58,7 +60,11 @@ func isRejected(err error) bool {
 
 // isLasting is isRejected for an open store, which creates its tables again if the database has been replaced.
 // A table that a migration's script lacks (the error then has a context in Where) will not appear.
+// A refused connection or a missing privilege is an outage, because the statement is not at fault.
 func isLasting(err error) bool {
+	if errors.As(err, new(*pgconn.ConnectError)) || errors.Is(err, errDisconnected) || code(err) == codeNoPrivilege {
+		return false
+	}
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && isRejected(err) && (e.Code != codeNoTable || e.Where != "")
 }
@@ -67,6 +73,12 @@ func isLasting(err error) bool {
 // database, so that another attempt to connect will fail too.
 func isMisdirected(err error) bool {
 	return hasClass(err, classAuthorization, classCatalogName)
+}
+
+// isRefusal reports whether opening a store has failed for a reason that only an operator can remove.
+func isRefusal(err error) bool {
+	return isMisdirected(err) || isRejected(err) || errors.Is(err, secret.ErrFile) ||
+		errors.Is(err, errUnsuitable) || errors.Is(err, sqlstore.ErrUnsupportedSchema)
 }
 
 // isAbsent reports whether connecting has failed, and another attempt to connect may succeed.

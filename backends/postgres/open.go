@@ -33,6 +33,8 @@ type Options struct {
 	// SessionURL leads to the same database, directly or through a pooler in session mode. The default is URL.
 	// A SessionURL without a password gets the password of URL, if both name the same user.
 	SessionURL string
+	// PasswordFile names a file that is read for each new connection, and replaces the password of URL.
+	PasswordFile string
 
 	MaxConnections  int           // MaxConnections bounds the pool. The default is 10.
 	MinConnections  int           // MinConnections is how many connections the pool keeps open, even if idle.
@@ -54,6 +56,9 @@ type Options struct {
 	// With a positive OpenWait, opening waits only that long for the server, and succeeds even if the server is
 	// unavailable. The store then connects in the background, and calls fail as in any other outage.
 	OpenWait time.Duration
+	// A non-nil Refused receives what would be a permanent error of the first connection, such as a wrong password.
+	// Opening then succeeds, and the store connects in the background.
+	Refused func(error)
 
 	later []sqlstore.Migration // later has additional schema migrations, for tests.
 }
@@ -93,7 +98,7 @@ func (o *Options) complete() error {
 func (o *Options) settings() settings {
 	return settings{
 		name: o.ApplicationName, connect: o.ConnectTimeout, statement: o.StatementTimeout,
-		lock: o.LockTimeout, idle: o.ConnectTimeout + o.StatementTimeout, later: o.later,
+		lock: o.LockTimeout, idle: o.ConnectTimeout + o.StatementTimeout, later: o.later, passwordFile: o.PasswordFile,
 	}
 }
 
@@ -112,7 +117,8 @@ var (
 
 // Open connects to the database and creates or migrates the tables. Coordinators that open the database at the same
 // time wait for each other until ctx ends. The error wraps coord.ErrMetadataUnavailable if another attempt may
-// succeed. Wrong credentials, an unsuitable server and tables of a newer release are permanent errors.
+// succeed. Wrong credentials, an unsuitable server and tables of a newer release are permanent errors,
+// unless Options.Refused is set.
 func Open(ctx context.Context, opts Options) (*Store, error) {
 	const doing = "open metadata in Postgres"
 	if err := opts.complete(); err != nil {
@@ -136,6 +142,9 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 		return nil, fmt.Errorf("%s: %w", doing, err)
 	}
 	session := newSession(sessionConfig.ConnConfig, db)
+	if c := sessionConfig.ConnConfig; c.User != config.ConnConfig.User || c.Password != config.ConnConfig.Password {
+		session.settings.passwordFile = "" // The session has credentials of its own.
+	}
 	if opts.SessionURL != "" {
 		session.poolConfig = config.ConnConfig
 	}
@@ -174,7 +183,9 @@ func (o *Options) firstAttempt(ctx context.Context, doing string, unavailable er
 	}
 	defer cancel()
 	switch err := connect(attempt); {
-	case isMisdirected(err) || isRejected(err) || errors.Is(err, errUnsuitable) || errors.Is(err, sqlstore.ErrUnsupportedSchema):
+	case isRefusal(err) && o.Refused != nil:
+		o.Refused(fmt.Errorf("%s: %w", doing, err))
+	case isRefusal(err):
 		return fmt.Errorf("%s: %w", doing, err)
 	case err != nil && (o.OpenWait <= 0 || ctx.Err() != nil):
 		return sqlstore.Unavailable(ctx, unavailable, doing, err)

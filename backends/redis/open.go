@@ -31,6 +31,8 @@ type Options struct {
 	Password, SentinelPassword secret.Value
 	DB                         int         // DB is the number of the database, and must be 0 with Cluster.
 	TLS                        *tls.Config // TLS also applies to Sentinels. Nil means no TLS.
+	// PasswordFile names a file that is read for each new connection, and replaces Password.
+	PasswordFile string
 	// A non-nil Dial connects to servers, and overrides TLS and DialTimeout.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
@@ -182,6 +184,12 @@ func newClient(o *Options) driver.UniversalClient {
 		PoolSize:              o.PoolSize, MinIdleConns: o.MinIdleConns, PipelinePoolSize: -1,
 		DialerRetries: 5, DialerRetryTimeout: dialPause, MaxRetries: -1, MaxRedirects: 1,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+	}
+	if o.PasswordFile != "" {
+		shared.CredentialsProviderContext = func(context.Context) (string, string, error) {
+			password, err := secret.ReadFile(o.PasswordFile)
+			return o.Username, password.Reveal(), err
+		}
 	}
 	switch {
 	case o.cluster():

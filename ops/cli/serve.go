@@ -97,10 +97,15 @@ func (g *processCommands) validateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "validate", ArgsUsage: "FILE", Usage: "Check a configuration file", Flags: []cli.Flag{g.storageNodeFlag()},
 		Action: func(_ context.Context, cmd *cli.Command) error {
-			if _, err := config.Load(config.Source{Path: args(cmd)[0], Env: os.LookupEnv, Flags: config.Flags{StorageNode: g.source.Flags.StorageNode}}); err != nil {
+			flags := config.Flags{StorageNode: g.source.Flags.StorageNode}
+			cfg, err := config.Load(config.Source{Path: args(cmd)[0], Env: os.LookupEnv, Flags: flags})
+			if err != nil {
 				return g.ended(err)
 			}
-			_, err := fmt.Fprintf(g.out.stdout, "%s: valid\n", args(cmd)[0])
+			for _, warning := range cfg.Warnings {
+				fmt.Fprintln(g.out.stderr, "warning:", warning)
+			}
+			_, err = fmt.Fprintf(g.out.stdout, "%s: valid\n", args(cmd)[0])
 			return err
 		},
 	}

@@ -125,6 +125,7 @@ func (b *block) metadata(dst *Metadata) (address postgresAddress) {
 		case "postgres":
 			p := &Postgres{Pool: postgres.Options{MaxConnections: 50, MinConnections: 10, ConnMaxLifetime: postgres.DefaultConnMaxLifetime}}
 			address = b.postgresAddress()
+			b.passwordFile(&p.Pool.PasswordFile, address.password)
 			b.postgresURL(&p.SessionURL, "session_url")
 			b.integer(&p.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
 			b.integer(&p.Pool.MinConnections, "min_connections", 0, maxPoolSize)
@@ -228,6 +229,7 @@ func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block
 			b.redisAddress(r)
 			b.text(&r.Username, "username", checkID)
 			b.secret(&r.Password, "password")
+			b.passwordFile(&r.PasswordFile, r.Password)
 			b.integer(&r.WaitReplicas, "wait_replicas", 0, 16)
 			b.secret(&r.SentinelPassword, "sentinel_password")
 			b.clientTLS(&dst.RedisTLS)
@@ -246,6 +248,11 @@ func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block
 		case "postgres":
 			*dst = Idempotency{Postgres: &Postgres{Pool: postgres.Options{MaxConnections: 20}}}
 			b.postgresURL(&dst.Postgres.URL, "url")
+			b.passwordFile(&dst.Postgres.Pool.PasswordFile, secret.Value{})
+			if file := b.attr("password_file"); file != nil && b.attr("url") == nil {
+				b.report(file.Range, "Password file without url",
+					kind+".password_file needs "+kind+".url; the metadata database uses metadata.password_file.")
+			}
 			b.integer(&dst.Postgres.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
 			if t := b.postgresTLS(&dst.Postgres.URL); t != nil && b.attr("url") == nil {
 				b.report(b.opened[kind+".tls"][0].at, "TLS without url", kind+".tls needs "+kind+".url; the metadata database is configured by metadata.tls.")

@@ -90,6 +90,7 @@ func parse(src Source, text []byte) (*Config, error) {
 	}
 	d.flags(c, src.Flags)
 	d.finish(c, address)
+	c.checkPasswordFiles()
 	d.exposed(c, src)
 	d.ownNode(c, src.Flags)
 	if len(d.faults) > 0 {

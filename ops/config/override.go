@@ -91,7 +91,9 @@ func (d *decoder) environment(c *Config, address *postgresAddress, lookup func(s
 		port(&address.port, "DATABASE_PORT")
 		text(&address.database, "DATABASE_NAME", checkID)
 		text(&address.user, "DATABASE_USER", checkID)
-		if password := get("DATABASE_PASSWORD"); password != "" {
+		if c.Metadata.Postgres.Pool.PasswordFile != "" {
+			unused("metadata has a password_file", "DATABASE_PASSWORD")
+		} else if password := get("DATABASE_PASSWORD"); password != "" {
 			address.password = secret.New(password)
 		}
 	} else {
@@ -106,7 +108,9 @@ func (d *decoder) environment(c *Config, address *postgresAddress, lookup func(s
 			text(&portText, "REDIS_PORT", checkPort)
 			r.Addresses = []string{net.JoinHostPort(host, portText)}
 		}
-		if password := get("REDIS_PASSWORD"); password != "" {
+		if r.PasswordFile != "" {
+			unused("idempotency has a password_file", "REDIS_PASSWORD")
+		} else if password := get("REDIS_PASSWORD"); password != "" {
 			r.Password = secret.New(password)
 		}
 	} else {

@@ -49,7 +49,8 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	if len(options.Seeds)+len(options.LastTopology.Nodes) > 0 {
 		what = "reach the metadata store or a majority of the storage nodes"
 	}
-	k.engine, err = backends.Retry(ctx, waitingFor(c.health, c.log), what, func() (*engine.Coordinator, error) { return engine.New(ctx, options) })
+	start := func() (*engine.Coordinator, error) { return c.newEngine(ctx, k, options) }
+	k.engine, err = backends.Retry(ctx, waitingFor(c.health, c.log), what, start)
 	if err != nil {
 		return err
 	}
@@ -57,6 +58,35 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	k.onCloseWithin(c.cfg.ShutdownTimeout, "engine", k.engine.Close)
 	k.watch(k.engine.Cluster.Failed())
 	return nil
+}
+
+// newEngine tries once to start the engine. A Postgres that refuses is an outage for a member of a cluster. A process
+// that neither remembers nor finds a cluster has nothing to serve, and fails with the refusal.
+func (c *coordinator) newEngine(ctx context.Context, k *core, options engine.Options) (*engine.Coordinator, error) {
+	e, err := engine.New(ctx, options)
+	if k.stores.Refusal == nil || ctx.Err() != nil || c.remembersCluster(ctx, k) {
+		return e, err
+	}
+	refusal := fmt.Errorf("%w; only a member of a cluster starts without this store", k.stores.Refusal)
+	switch {
+	case backends.Transient(err):
+		return nil, refusal
+	case err == nil && len(e.Cluster.View().Members) == 0:
+		return nil, errors.Join(refusal, e.Close(ctx))
+	}
+	return e, err
+}
+
+// remembersCluster reports whether the data directory has been a part of a cluster.
+func (c *coordinator) remembersCluster(ctx context.Context, k *core) bool {
+	if len(k.discovery.LastTopology.Nodes) > 0 {
+		return true
+	}
+	if c.node == nil {
+		return false
+	}
+	who, err := c.node.store.Describe(ctx)
+	return err == nil && who.Epoch > 0
 }
 
 // connector returns the function with which the engine opens a storage node.

@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/backends/redis"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
+	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 )
 
@@ -19,6 +20,7 @@ func storeOptions(cfg *config.Config, protection *guard, state *health.Health, l
 	warn := func(message string) { log.Warn(message, "store", "idempotency") }
 	ttl := cfg.Engine.IdempotencyTTL
 	o := backends.Options{NodeID: cfg.NodeID, Waiting: waitingFor(state, log), IdempotencyTTL: ttl, Lost: warn}
+	o.Failed = logging.Background(log)
 	if s := cfg.Metadata.SQLite; s != nil {
 		o.SQLite = new(*s)
 	}

@@ -65,14 +65,25 @@ func (f *Facts) Store(d health.Dependency) string {
 
 func (f *Facts) starting() bool { return strings.HasPrefix(f.Reason, "starting") }
 
-// Trouble says how a dependency that is down fails: "rejects the credentials", "refuses writes" or "does not respond".
+// Trouble says how a dependency that is down fails: "rejects the credentials", "refuses writes",
+// "refuses access", "cannot be used" or "does not respond".
 func Trouble(d health.Dependency) string {
+	mentions := func(texts ...string) bool {
+		return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(d.Error, text) })
+	}
 	// These are the codes of Postgres (class 28, invalid authorization) and of Redis.
-	if slices.ContainsFunc([]string{"(SQLSTATE 28", "WRONGPASS", "NOAUTH"}, func(code string) bool { return strings.Contains(d.Error, code) }) {
+	if mentions("(SQLSTATE 28", "WRONGPASS", "NOAUTH") {
 		return "rejects the credentials"
 	}
 	if strings.HasPrefix(d.Error, coord.ErrWritesRefused.Error()) {
 		return "refuses writes"
+	}
+	// The database is missing or closed, a privilege is missing, or there are too many connections.
+	if mentions("SQLSTATE 3D", "SQLSTATE 55000", "SQLSTATE 42501", "SQLSTATE 53300", "NOPERM", "number of clients") {
+		return "refuses access"
+	}
+	if mentions("tls: ", "password_file", "unsuitable Postgres", "unsupported schema") {
+		return "cannot be used"
 	}
 	return "does not respond"
 }

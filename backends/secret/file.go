@@ -1,0 +1,38 @@
+package secret
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+)
+
+// ErrFile means that a file yields no password.
+var ErrFile = errors.New("cannot use password_file")
+
+// maxFileBytes leaves room for the signed tokens that hosted databases take as passwords.
+const maxFileBytes = 64 << 10
+
+// ReadFile returns the password in a file, without the line breaks at its end. An empty file is an error, because
+// the file is probably being rewritten. Errors wrap ErrFile, and quote nothing of the contents.
+func ReadFile(path string) (Value, error) {
+	// Opening a named pipe would block.
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return Value{}, fmt.Errorf("%w: %s is not a regular file", ErrFile, path)
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return Value{}, fmt.Errorf("%w: %w", ErrFile, err)
+	}
+	defer f.Close()
+	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
+	if err != nil {
+		return Value{}, fmt.Errorf("%w: %w", ErrFile, err)
+	}
+	password := strings.TrimRight(string(text), "\r\n")
+	if password == "" || len(text) > maxFileBytes {
+		return Value{}, fmt.Errorf("%w: %s must contain a password of 1 to %d bytes", ErrFile, path, maxFileBytes)
+	}
+	return New(password), nil
+}
