@@ -36,7 +36,7 @@ func (k MigrationKind) Type() string {
 // MigrationStatus is the state of a migration.
 type MigrationStatus string
 
-// A pending migration waits for other migrations to end, or for nodes to drop the keys of former ranges.
+// A pending migration waits for other migrations to end, or for nodes to respond or to drop the keys of former ranges.
 const (
 	MigrationPending    MigrationStatus = "pending"
 	MigrationInProgress MigrationStatus = "in_progress"
@@ -109,6 +109,15 @@ type MigrationState struct {
 	// Ends is the expected or actual end of the migration, or zero if there is no estimate.
 	Ends time.Time
 }
+
+// Loss names the tenants that had all replicas of a part of the ring on disks that were replaced.
+type Loss struct {
+	Nodes   []string // Nodes are the ids of the nodes whose disks were replaced together.
+	Tenants []string // Tenants are sorted ids.
+}
+
+// LossReported is how long Status reports a Loss after the end of the rebuild.
+const LossReported = 24 * time.Hour
 
 // Removal is how to remove a node.
 type Removal struct {

@@ -61,6 +61,7 @@ type NodeState struct {
 	Backlog          HintBacklog
 	DamagedShare     float64 // DamagedShare is the fraction of the token ring, from 0 to 1, whose data is corrupt on the node's disk.
 	Rebuilding       bool    // Rebuilding is set while other replicas refill all or part of the node's disk.
+	EmptyDiskAt      string  // EmptyDiskAt is the address of an empty disk that waits to replace the node's disk.
 	DiskFull         bool    // DiskFull is set while the node rejects writes for lack of space.
 	Foreign          bool    // Foreign is set if the node is Unavailable because the node holds the data of another cluster.
 }
@@ -108,6 +109,7 @@ type Status struct {
 	InFlight    int // InFlight counts the operations in progress.
 	Nodes       []NodeState
 	Migration   *MigrationState // Migration is the topology change in progress, or nil.
+	Losses      []Loss          // Losses are the recent replacements of disks by which tenants have lost keys.
 	// MetadataLost is set while the storage nodes hold a cluster that the metadata store does not know.
 	MetadataLost bool
 	Maintenance  MaintenanceStats

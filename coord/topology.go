@@ -135,6 +135,21 @@ func (t *Topology) Rebuilding(id string) bool {
 	})
 }
 
+// WaitingReplacement returns the migration that would give a node an empty disk, but has not begun, or nil.
+// The node's registered disk keeps its vote meanwhile.
+func (t *Topology) WaitingReplacement(id string) *Migration {
+	for i := range t.Migrations {
+		m := &t.Migrations[i]
+		if m.Status != MigrationPending || m.Kind != MigrationReplace || m.Node != id || m.Older != 0 {
+			continue
+		}
+		if current := t.Current(); current == nil || !slices.Contains(current.AlsoLost, id) {
+			return m
+		}
+	}
+	return nil
+}
+
 // Node returns the registered node with an id, or nil.
 func (t *Topology) Node(id string) *StorageNode {
 	at := slices.IndexFunc(t.Nodes, func(n StorageNode) bool { return n.ID == id })

@@ -34,6 +34,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 	}
 	return coord.Status{
 		Migration:    migration,
+		Losses:       c.Members.Losses(),
 		MetadataLost: v.MetadataLost() != nil,
 		NodeID:       writer.ID,
 		Incarnation:  writer.Incarnation,

@@ -201,7 +201,7 @@ func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
 	switch member := t.Node(who.ID); {
 	case err != nil || member == nil:
 		return err
-	case t.Rebuilding(who.ID), member.UUID != "" && member.UUID != who.UUID:
+	case t.Rebuilding(who.ID) && t.WaitingReplacement(who.ID) == nil, member.UUID != "" && member.UUID != who.UUID:
 		return errors.New("the node is being rebuilt")
 	default:
 		return coord.CheckGeneration(who.Generation, max(member.Generation, who.LostGeneration))

@@ -83,7 +83,8 @@ func (r *round) count(t *coord.Topology, forRing bool, counts func(*reply) bool)
 		}
 	}
 	topology.Unfinished(t, func(m *coord.Migration) bool {
-		if topology.Lost(m, m.Node) {
+		waits := m.Status == coord.MigrationPending && !m.Force && t.WaitingReplacement(m.Node) != nil
+		if topology.Lost(m, m.Node) && !waits {
 			delete(voters, m.Node)
 		}
 		if m.AcceptLoss && forRing {

@@ -127,6 +127,18 @@ func (c *Catalog) KnownFactors() (factors []int) {
 	return factors
 }
 
+// KnownTenants returns the records of the remembered tenants that are not deleted, in any order, without I/O.
+func (c *Catalog) KnownTenants() (tenants []coord.TenantRecord) {
+	c.memory.mu.Lock()
+	defer c.memory.mu.Unlock()
+	for _, r := range c.memory.seen.tenants {
+		if r.ID != "" && !r.Deleted {
+			tenants = append(tenants, r)
+		}
+	}
+	return tenants
+}
+
 // CreateTenant creates a tenant in the store, and replicates the record to a majority of the nodes.
 func (c *Catalog) CreateTenant(ctx context.Context, id string, replicationFactor int, epoch uint64) (t coord.Tenant, err error) {
 	err = c.changeTenant(ctx, id, func() (err error) {

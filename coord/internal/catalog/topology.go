@@ -52,6 +52,10 @@ func (c *Catalog) admit(ctx context.Context, t coord.Topology, seen, offered coo
 		c.memory.remember(&t)
 		return t, nil
 	}
+	replaces := func(m coord.Migration) bool { return m.Kind == coord.MigrationReplace && m.Joint > seen.Epoch }
+	if slices.ContainsFunc(t.Migrations, replaces) {
+		c.Compare() // The status needs all tenants now, to name those that have lost keys with the disk.
+	}
 	r, err := c.compare(ctx, onlyTopology, brief)
 	if err != nil {
 		return coord.Topology{}, err
@@ -117,6 +121,10 @@ func exempt(now, next *coord.Topology) bool {
 		return m.AcceptLoss || m.Kind == coord.MigrationReplace && m.Joining != nil && (old == nil || old.Joining == nil || *old.Joining != *m.Joining)
 	}) != nil || slices.ContainsFunc(next.Nodes, func(n coord.StorageNode) bool {
 		old := now.Node(n.ID)
+		dropped := now.WaitingReplacement(n.ID) != nil && topology.Unfinished(next, topology.Of(n.ID)) == nil
+		if dropped && now.Epoch == next.Epoch {
+			return true // Dropping a replacement needs no more nodes than queueing it did.
+		}
 		return old == nil && n.UUID == "" || old != nil && now.Epoch == next.Epoch && (old.UUID != n.UUID || old.Address() != n.Address())
 	})
 }

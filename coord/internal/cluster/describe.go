@@ -123,6 +123,9 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 			addDescription(&s, who, &v.Topology)
 		}
 		s.Rebuilding = v.Topology.Rebuilding(n.ID)
+		if m := v.Topology.WaitingReplacement(n.ID); m != nil {
+			s.EmptyDiskAt, s.Rebuilding = m.Joining.Address(), s.Unavailable != nil
+		}
 		if s.Unavailable == nil {
 			s.Unavailable = p.frozen(now)
 		}

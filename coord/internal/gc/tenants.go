@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -75,8 +73,11 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	}
 	v := k.cluster.View()
 	whole := true
-	for _, id := range slices.Sorted(maps.Keys(v.Peers)) {
-		peer := v.Peers[id]
+	holders := v.Members // A node that waits to join has no keys, or drops them before it joins.
+	if len(v.NextMembers) > len(holders) {
+		holders = v.NextMembers
+	}
+	for _, peer := range holders {
 		if peer.Unavailable() != nil {
 			whole = false
 			continue
@@ -89,7 +90,7 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 	defer cancel2()
 	if whole && final {
 		// A disk snapshot would still have the purged keys. Raising the disks' counters exposes a node started on one.
-		if err := k.cluster.RaiseGenerations(ctx, slices.Collect(maps.Values(v.Peers))); err != nil {
+		if err := k.cluster.RaiseGenerations(ctx, holders); err != nil {
 			return err
 		}
 		if err := k.metadata.ForgetKeyspace(bounded, keyspace); err != nil {

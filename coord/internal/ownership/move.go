@@ -23,6 +23,15 @@ func (c *Checker) MayMove(ctx context.Context, t *coord.Topology, to coord.Stora
 	return err
 }
 
+// Reached reports whether n's registered disk responds to this process or to another coordinator.
+func (c *Checker) Reached(ctx context.Context, n coord.StorageNode) (bool, error) {
+	answer, err := witness.Ask(ctx, c.Store, witness.Question{Asker: c.NodeID(), Disk: n.UUID})
+	if err != nil {
+		return false, err
+	}
+	return answer.ReachedBy != "" || c.visit(ctx, n).has(n.UUID), nil
+}
+
 // checkTwin fails if n's disk responds at n's address, in another process than the one with the incarnation.
 func (c *Checker) checkTwin(ctx context.Context, n coord.StorageNode, incarnation uint64) error {
 	at := c.visit(ctx, n)

@@ -16,6 +16,11 @@
 // reconfiguration of RAMBO (Lynch and Shvartsman, 2002), with the order of
 // configurations decided by compare-and-set in the metadata store.
 //
+// A quorum keeps reads correct, but leaves no replica to spare. So step 1 also waits until the
+// targets, the nodes that gain ranges, respond, and step 3 until they have the data. Step 1 of
+// a replacement retires the old disk for good, and so waits until the other replicas suffice.
+// A migration that waits for step 1 changes no vote, and is overtaken by the others.
+//
 // Every step can be repeated, so another coordinator continues from the last
 // checkpoint if the lease holder dies.
 //

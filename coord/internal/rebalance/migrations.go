@@ -60,7 +60,9 @@ func (r *Rebalancer) migrate(ctx context.Context) {
 
 // step does the next piece of a migration or cleanup. more is true if step should be called again at once.
 func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
-	if v := r.cluster.View(); v.Migration == nil && topology.Next(&v.Topology) == nil && !topology.NeedsCleanup(&v.Topology) && time.Since(r.polled) < migrationPoll {
+	v := r.cluster.View()
+	idle := v.Migration == nil && topology.Pending(&v.Topology) == nil && !topology.NeedsCleanup(&v.Topology)
+	if idle && time.Since(r.polled) < migrationPoll {
 		return false, nil // An idle Rebalancer rarely polls the topology: most metadata stores announce changes.
 	}
 	r.polled = time.Now()
@@ -70,14 +72,28 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	v := r.cluster.View()
+	v = r.cluster.View()
 	if v.Migration != nil {
 		return true, r.note(v.Migration.ID, withWayOut(v.Migration, r.execute(ctx, v)))
 	}
-	next := topology.Next(&v.Topology)
-	if next == nil {
-		return r.cleanUpNext(ctx, v)
+	for _, next := range topology.Pending(&v.Topology) {
+		err := withWayOut(next, r.ready.check(ctx, v, next))
+		if err == nil {
+			more, err = r.start(ctx, v, next)
+			if err == nil || next.Kind != coord.MigrationReplace {
+				return more, r.note(next.ID, err)
+			}
+		}
+		// A migration that cannot begin holds up neither the others nor the cleanup, and may wait for a long time.
+		if err.Error() != r.waiting(next.ID) {
+			r.cluster.Report(ctx, "begin migration "+next.ID, r.note(next.ID, err))
+		}
 	}
+	return r.cleanUpNext(ctx, v)
+}
+
+// start prepares the nodes for a pending migration, or begins the migration. The results are those of step.
+func (r *Rebalancer) start(ctx context.Context, v *cluster.View, next *coord.Migration) (more bool, err error) {
 	if must := topology.NodesToClean(&v.Topology, next); len(must) > 0 {
 		for _, id := range must {
 			err := r.cleanUp(ctx, v, id)
@@ -85,7 +101,7 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 				err = nil
 			}
 			if err != nil {
-				return false, r.note(next.ID, fmt.Errorf("remove keys that node %s does not own, before it receives more: %w", id, err))
+				return false, fmt.Errorf("remove keys that node %s does not own, before it receives more: %w", id, err)
 			}
 		}
 		return true, nil
@@ -93,13 +109,13 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 	if next.Older != 0 {
 		wiped, err := r.wipe(ctx, v, next)
 		if err != nil {
-			return false, r.note(next.ID, err)
+			return false, err
 		}
 		if !wiped { // An operator has accepted the outdated disk, or has put the up-to-date disk back.
 			return true, r.CancelMigration(ctx, next.ID)
 		}
 	}
-	return true, r.note(next.ID, withWayOut(next, r.begin(ctx, next.ID)))
+	return true, withWayOut(next, r.begin(ctx, v, next.ID))
 }
 
 // giveUp ensures that the data of a node never counts again, even if the node returns.
@@ -115,6 +131,13 @@ func (r *Rebalancer) giveUp(ctx context.Context, id string) error {
 
 // withWayOut extends the error of a migration that waits for nodes with the command that continues without the nodes.
 func withWayOut(m *coord.Migration, err error) error {
+	if target := (*targetError)(nil); errors.As(err, &target) {
+		way := "coordinator migration cancel " + m.ID
+		if m.Kind == coord.MigrationReplace {
+			way = "coordinator node remove -force " + target.node
+		}
+		return fmt.Errorf("%w; start that node, or if it is gone for good: %s", err, way)
+	}
 	if !errors.Is(err, coord.ErrReplicaUnavailable) && !errors.Is(err, coord.ErrNoQuorum) {
 		return err
 	}
@@ -154,12 +177,15 @@ func (r *Rebalancer) waiting(id string) string {
 }
 
 // begin starts a pending migration, or marks the migration as failed if the migration has become impossible.
-func (r *Rebalancer) begin(ctx context.Context, id string) error {
+func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string) error {
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	err := r.cluster.ChangeTopology(bounded, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		next := t.Migration(id)
 		if next == nil || next.Status != coord.MigrationPending || t.Current() != nil {
+			return coord.TopologyStep{}, cluster.ErrUnchanged
+		}
+		if !sameDisks(&checked.Topology, t, id) {
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
 		if len(topology.NodesToClean(t, next)) > 0 {

@@ -17,7 +17,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// RegisterNode adds a node from the configuration, without contacting the node, unless the id is or was a member's.
+// RegisterNode adds a node from the configuration, which need not be running, unless the id is or was a member's.
 // So a removed node stays removed. If the members hold keys, the node joins only after a migration has copied the
 // node's ranges. registered reports whether the node is registered now.
 func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (registered bool, err error) {
@@ -46,8 +46,9 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 
 // AddNode identifies a storage node and adds the node. The returned migration copies the node's ranges, and has no
 // id if no copy is needed. If the node's id is registered with the same UUID, only the address and the zone are
-// updated; placement uses a new zone after ApplyZones. With another UUID, the node replaces a lost disk, and has
-// no vote until the data is rebuilt. AddNode fails with ErrNodeInUse if the id or the data directory belongs to
+// updated; placement uses a new zone after ApplyZones. With another UUID, the node replaces a lost disk once
+// the other replicas suffice to rebuild it, and has no vote until the data is rebuilt.
+// AddNode fails with ErrNodeInUse if the id or the data directory belongs to
 // another node. A node that has only restarted needs no metadata store, but a majority of the nodes.
 func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun coord.Migration, err error) {
 	t := &r.cluster.View().Topology
@@ -110,12 +111,17 @@ func (r *Rebalancer) addNode(ctx context.Context, n coord.StorageNode, check fun
 			return coord.TopologyStep{Next: topology.WithNode(t, same)}, nil
 		}
 		if who.Keys > 0 {
-			return coord.TopologyStep{}, fmt.Errorf("%w: node %q has data directory %s, the node at %s has %s, which is not empty",
+			return coord.TopologyStep{}, fmt.Errorf("%w: node %q has data directory %s, the node at %s has %s,"+
+				" which is not empty; that directory is wrong or was replaced, and is neither used nor erased;"+
+				" keep it, and start the node on its registered directory, or on an empty one",
 				coord.ErrNodeInUse, n.ID, known.UUID, n.Address(), who.UUID)
 		}
 		if r.cluster.Holds(ctx, known) {
 			return coord.TopologyStep{}, fmt.Errorf("%w: node id %q is held by the node at %s, which responds; only a lost node can be replaced",
 				coord.ErrNodeInUse, n.ID, known.Address())
+		}
+		if known.Status == coord.NodeInactive {
+			return coord.TopologyStep{Next: topology.WithJoiningDisk(t, n)}, nil
 		}
 		n.VirtualNodes = known.VirtualNodes
 		if m := topology.Replacement(t, n.ID); m != nil {
@@ -141,6 +147,9 @@ func (r *Rebalancer) addNode(ctx context.Context, n coord.StorageNode, check fun
 // returns the rebuild's migration. For a node with corrupt data on its disk, AcceptLostDisks begins the rebuild.
 func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild coord.Migration, err error) {
 	defer r.notify()
+	if err := r.ready.dropObsolete(ctx); err != nil {
+		return coord.Migration{}, err
+	}
 	var damaged []ring.Span
 	if p := r.cluster.View().Peers[id]; p != nil && p.Unavailable() == nil {
 		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
@@ -169,15 +178,21 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 
 // join returns the topology change that adds a new member. No copy is needed while every tenant's replication factor
 // exceeds the number of members. Otherwise join queues a migration. A migration is also needed if so many members were
-// lost that a quorum might include none of the remaining members.
+// lost that a quorum might include none of the remaining members, and for a node that does not respond.
 func (r *Rebalancer) join(ctx context.Context, t *coord.Topology, n coord.StorageNode, direct bool) (coord.TopologyStep, coord.Migration, error) {
 	factors, err := r.metadata.ReplicationFactors(ctx)
 	if err != nil {
 		return coord.TopologyStep{}, coord.Migration{}, err
 	}
 	members := t.Members()
-	if direct && !slices.ContainsFunc(factors, func(rf int) bool { return rf <= members || members > 0 && members < protocol.Fence(rf, rf) }) &&
-		n.CleanupEpoch == 0 && topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil {
+	needsCopy := func(rf int) bool { return rf <= members || members > 0 && members < protocol.Fence(rf, rf) }
+	direct = direct && !slices.ContainsFunc(factors, needsCopy) && n.CleanupEpoch == 0 &&
+		topology.Unfinished(t, func(*coord.Migration) bool { return true }) == nil
+	if direct && n.UUID == "" && t.Version > 0 && !t.Founding() { // The founding has checked all configured nodes.
+		who, err := r.cluster.Identify(ctx, n)
+		direct = err == nil && topology.CheckDescription(t, n, who) == nil
+	}
+	if direct {
 		return coord.TopologyStep{Next: topology.WithMember(t, n), LeastReplicas: members + 1}, coord.Migration{}, nil
 	}
 	m := r.newMigration(coord.MigrationAdd, n.ID)
@@ -193,14 +208,20 @@ func (r *Rebalancer) newMigration(kind coord.MigrationKind, node string) coord.M
 func newMigrationID() string { return "migration-" + strings.ToLower(rand.Text()[:12]) }
 
 // RemoveNode starts to remove a member. The returned migration copies the member's ranges to the new replicas.
+// The forced removal of a node that is still being added cancels that migration, and returns it.
 func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Removal) (begun coord.Migration, err error) {
 	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		n := t.Node(id)
 		if n == nil {
 			return coord.TopologyStep{}, fmt.Errorf("%w: %q", coord.ErrNodeNotFound, id)
 		}
-		if m := topology.Unfinished(t, func(m *coord.Migration) bool { return m.Node == id }); m != nil {
+		conflicts := func(m *coord.Migration) bool { return m.Node == id && !topology.Yields(t, m, how.Force) }
+		if m := topology.Unfinished(t, conflicts); m != nil {
 			switch {
+			case m.Kind == coord.MigrationAdd && how.Force:
+				begun = *m
+				step.Next, err = topology.Cancel(t, m.ID, r.cluster.Clock.Wall().UTC())
+				return step, err
 			case !m.Force && (m.Kind != coord.MigrationRemove || !how.AcceptLoss):
 				next := "first run: coordinator migration cancel " + m.ID
 				if _, err := topology.Cancel(t, m.ID, time.Time{}); err != nil {
@@ -257,16 +278,9 @@ func (r *Rebalancer) queueRemoval(t *coord.Topology, m coord.Migration, factors 
 // which is queued in t, would then wait for the missing nodes, and so would client operations. The check is
 // skipped while another migration is in progress, or if v lacks a node of t.
 func rebuildable(v *cluster.View, t coord.Topology, migration string, factors []int, usable func(*cluster.Peer) bool) error {
-	joint, err := topology.Begin(&t, migration, time.Time{})
-	if err != nil {
-		return nil
-	}
-	planned, err := v.Planned(joint)
-	if err != nil {
-		return fmt.Errorf("plan migration %s: %w", migration, err)
-	}
+	planned, err := plannedView(v, t, migration)
 	if planned == nil {
-		return nil // The topology has a node that this coordinator does not know yet, so nothing can be checked.
+		return err
 	}
 	for _, s := range rangeMoves(planned, factors) {
 		if err := s.fenced(planned.Migration, factors, usable); err != nil {
@@ -274,6 +288,20 @@ func rebuildable(v *cluster.View, t coord.Topology, migration string, factors []
 		}
 	}
 	return nil
+}
+
+// plannedView returns the View in which a migration that is queued in t has begun. The result is nil while another
+// migration is in progress, or if v lacks a node of t.
+func plannedView(v *cluster.View, t coord.Topology, migration string) (*cluster.View, error) {
+	joint, err := topology.Begin(&t, migration, time.Time{})
+	if err != nil {
+		return nil, nil
+	}
+	planned, err := v.Planned(joint)
+	if err != nil {
+		return nil, fmt.Errorf("plan migration %s: %w", migration, err)
+	}
+	return planned, nil
 }
 
 // SetReplicationFactor starts to change a tenant's replication factor, and returns the tenant's state before the

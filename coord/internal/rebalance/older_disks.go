@@ -21,8 +21,9 @@ func (r *Rebalancer) watchDisks(ctx context.Context) {
 }
 
 func (r *Rebalancer) tendDisks(ctx context.Context) error {
+	err := r.ready.dropReturned(ctx)
 	v := r.cluster.View()
-	err := r.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Values(v.Peers)))
+	err = errors.Join(err, r.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Values(v.Peers))))
 	if v.Migration == nil { // Nodes that run on an outdated copy of their disks are rebuilt only between migrations.
 		err = errors.Join(err, r.replaceOlder(ctx, v))
 	}

@@ -68,7 +68,13 @@ func (r *Rebalancer) RunningMigration() (m coord.MigrationState, ok bool) {
 		m.MigrationProgress = p.MigrationProgress
 	}
 	m.Total = max(m.Total, m.Keys)
+	m.Waiting = r.waiting(m.ID)
 	return m, true
+}
+
+// Losses returns the recent replacements of disks by which tenants have lost keys, without I/O.
+func (r *Rebalancer) Losses() []coord.Loss {
+	return topology.Losses(&r.cluster.View().Topology, r.cluster.Catalog().KnownTenants, r.cluster.Clock.Wall())
 }
 
 // Migration returns a migration with its progress, or ErrMigrationNotFound.
@@ -106,7 +112,9 @@ func (r *Rebalancer) stateOf(ctx context.Context, m *coord.Migration) (coord.Mig
 	}
 	s := coord.MigrationState{Migration: *m, MigrationProgress: p}
 	s.Total = max(s.Total, s.Keys)
-	s.Waiting = r.waiting(m.ID)
+	if m.EndedAt.IsZero() {
+		s.Waiting = r.waiting(m.ID)
+	}
 	switch m.Status {
 	case coord.MigrationCompleted:
 		s.Part, s.Total = 1, s.Keys

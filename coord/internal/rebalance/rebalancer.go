@@ -33,6 +33,7 @@ type Rebalancer struct {
 	cluster  *cluster.Cluster
 	kv       *kv.Executor
 	metadata Metadata
+	ready    readiness
 
 	wake     chan struct{} // wake makes Rebalancer.migrate look for work now, and has capacity 1.
 	polled   time.Time     // polled is when Rebalancer.migrate last read the topology from the metadata store.
@@ -48,7 +49,10 @@ type Rebalancer struct {
 
 // New returns a Rebalancer that copies keys through x.
 func New(c *cluster.Cluster, x *kv.Executor, metadata Metadata, options Options) *Rebalancer {
-	return &Rebalancer{options: options, cluster: c, kv: x, metadata: metadata, wake: make(chan struct{}, 1)}
+	return &Rebalancer{
+		options: options, cluster: c, kv: x, metadata: metadata,
+		ready: readiness{c, metadata}, wake: make(chan struct{}, 1),
+	}
 }
 
 // Run runs the queued migrations, and rebuilds disks that are corrupt or were restored from an outdated copy, until

@@ -21,6 +21,7 @@ type streaming struct {
 	m        *coord.Migration
 	keyspace string // keyspace restricts the copy to one tenant's keys, or is empty.
 	factors  []int
+	targets  []*cluster.Peer
 	window   int
 	throttle *rate.Limiter
 	saved    time.Time
@@ -41,6 +42,10 @@ func (cp *streaming) run(ctx context.Context) error {
 	}
 	cp.throttle = cluster.NewThrottle(cp.r.options.CopyRate)
 	moves := rangeMoves(cp.v, cp.factors)
+	cp.targets = targets(cp.v, moves, cp.factors)
+	if err := checkTargets(ctx, cp.targets); err != nil {
+		return err
+	}
 	if err := cp.moveMarks(ctx, moves); err != nil {
 		return err
 	}
@@ -78,7 +83,7 @@ func (cp *streaming) run(ctx context.Context) error {
 			}
 		}
 	}
-	return nil
+	return checkTargets(ctx, cp.targets)
 }
 
 // lastKeyspace sorts after every real keyspace, so a position with lastKeyspace follows all keys of a token.
@@ -124,6 +129,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 	offers := make([]cluster.Offer, 0, len(found))
 	var offered []kv.Key // offered[i] is the key of offers[i].
 	var unused int64     // unused is the size of the scanned values that need no copy.
+	owed := map[*cluster.Peer][]*cluster.FoundKey{}
 	for i := range found {
 		k := &found[i]
 		tenant, err := cp.r.cluster.Tenants.OfKeyspace(ctx, cp.v, k.Keyspace)
@@ -136,6 +142,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		var where cluster.Placement
 		cp.v.Place(&where, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
 		pending, key := where.Pending[:where.PendingCount], kv.Key{Tenant: tenant, Name: k.Key}
+		cp.noteOwed(owed, k, &where)
 		switch {
 		case !k.Lacking(pending):
 			unused += int64(len(k.Value))
@@ -172,9 +179,28 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 	if err != nil {
 		return nil, err
 	}
+	if len(keys) > 0 { // Unlike a direct write, a quorum read may succeed without the target.
+		for p, lacked := range owed {
+			if err := checkStored(ctx, p, req, lacked); err != nil {
+				return nil, err
+			}
+		}
+	}
 	cp.Keys += int64(len(found))
 	cp.r.copied.Store(&copied{cp.m.ID, cp.MigrationProgress})
 	return next, ctx.Err()
+}
+
+// noteOwed adds a key to the list of each target that must receive the key.
+func (cp *streaming) noteOwed(owed map[*cluster.Peer][]*cluster.FoundKey, k *cluster.FoundKey, at *cluster.Placement) {
+	if !slices.ContainsFunc(k.Holders, at.IsCurrent) {
+		return // The version may be a leftover on a former replica, which is not copied.
+	}
+	for _, p := range at.Pending[:at.PendingCount] {
+		if cluster.Contains(cp.targets, p) && !cluster.Contains(k.Holders, p) {
+			owed[p] = append(owed[p], k)
+		}
+	}
 }
 
 // scanValueBytes limits the values in a node's response to one scan.

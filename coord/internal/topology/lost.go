@@ -56,6 +56,17 @@ func WithReplacement(t *coord.Topology, joining coord.StorageNode) coord.Topolog
 	return next
 }
 
+// WithJoiningDisk returns t with another empty disk for a node that is still being added. No rebuild is needed,
+// because a quorum of the members has every acknowledged write.
+func WithJoiningDisk(t *coord.Topology, joining coord.StorageNode) coord.Topology {
+	next := NextVersion(t)
+	installDisk(&next, &joining)
+	if m := next.Current(); m != nil && m.Node == joining.ID {
+		restart(&next)
+	}
+	return next
+}
+
 // AcceptLostDisks returns t with the operator's consent to rebuild a node from whichever replicas are left.
 //
 // A rebuild needs a survivor of every former quorum, and so waits forever if another member of a quorum has lost

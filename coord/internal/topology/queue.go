@@ -7,15 +7,15 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Next returns the oldest of the most urgent pending migrations, or nil.
-func Next(t *coord.Topology) (next *coord.Migration) {
+// Pending returns the pending migrations, the most urgent first, and otherwise the oldest first.
+func Pending(t *coord.Topology) (pending []*coord.Migration) {
 	for i := range t.Migrations {
-		m := &t.Migrations[i]
-		if m.Status == coord.MigrationPending && (next == nil || urgency(m) > urgency(next)) {
-			next = m
+		if m := &t.Migrations[i]; m.Status == coord.MigrationPending {
+			pending = append(pending, m)
 		}
 	}
-	return next
+	slices.SortStableFunc(pending, func(a, b *coord.Migration) int { return urgency(b) - urgency(a) })
+	return pending
 }
 
 // urgency is higher for a migration that rebuilds a lost node's data. Until the rebuild, keys have too few replicas,
@@ -42,12 +42,21 @@ func Unfinished(t *coord.Topology, f func(*coord.Migration) bool) *coord.Migrati
 	return nil
 }
 
+// Of returns a filter for Unfinished that selects the migrations of a node.
+func Of(node string) func(*coord.Migration) bool {
+	return func(m *coord.Migration) bool { return m.Node == node }
+}
+
 // Queue returns t with m as a pending migration. A node that m adds is registered at once, as inactive.
 // Queue fails with ErrMigrationConflict if the queue is full, or has a migration of the same node or tenant.
+// But m cancels a replacement that has not begun, and a forced removal may wait behind any other replacement.
 func Queue(t *coord.Topology, m coord.Migration) (coord.Topology, error) {
 	waiting := 0
 	other := Unfinished(t, func(u *coord.Migration) bool {
 		waiting++
+		if Yields(t, u, m.Force) {
+			return false
+		}
 		return m.Node != "" && u.Node == m.Node || m.Tenant != "" && u.Tenant == m.Tenant || m.Kind == coord.MigrationZones && u.Kind == m.Kind
 	})
 	if other != nil {
@@ -57,6 +66,9 @@ func Queue(t *coord.Topology, m coord.Migration) (coord.Topology, error) {
 		return coord.Topology{}, fmt.Errorf("%w: %d migrations are already waiting", coord.ErrMigrationConflict, waiting)
 	}
 	next := NextVersion(t)
+	if replacement := next.WaitingReplacement(m.Node); replacement != nil {
+		replacement.Status, replacement.EndedAt = coord.MigrationCancelled, m.CreatedAt
+	}
 	if m.Kind == coord.MigrationAdd {
 		n := *m.Joining
 		n.Status = coord.NodeInactive
@@ -65,6 +77,11 @@ func Queue(t *coord.Topology, m coord.Migration) (coord.Topology, error) {
 	m.Status = coord.MigrationPending
 	next.Migrations = append(next.Migrations, m)
 	return next, nil
+}
+
+// Yields reports whether m, a migration in t, lets Queue add another one of the same node, which may be forced.
+func Yields(t *coord.Topology, m *coord.Migration, forced bool) bool {
+	return m.Kind == coord.MigrationReplace && (forced || m == t.WaitingReplacement(m.Node))
 }
 
 func targetOf(m *coord.Migration) string {

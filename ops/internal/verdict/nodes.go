@@ -45,8 +45,8 @@ func (j *judgement) judgeNodes() {
 		case isOlder(n):
 			add("has no vote, because its disk is an older copy.",
 				fmt.Sprintf("It is rebuilt by itself if enough other nodes are up. If the whole cluster was restored from copies: `coordinator node accept-older %s`", n.ID))
-		case n.Rebuilding && n.Unavailable != nil: // A node with a new disk is unavailable until its rebuild begins.
-			add("is being rebuilt, but is not usable yet.", "The rebuild needs this node and a majority to be up: "+quote(n.Unavailable.Error()))
+		case awaited(n):
+			add(describeAwaited(n))
 		case n.Rebuilding:
 			add("is being rebuilt, and has no vote for these keys until that ends.", "Follow the progress: `coordinator migration list`")
 		case n.Unavailable != nil:
@@ -84,7 +84,7 @@ func (j *judgement) judgeDown(how Severity, means string) {
 	var down, reasons []string
 	var waiting int64
 	for i := range j.Status.Nodes {
-		if n := &j.Status.Nodes[i]; n.Unavailable != nil && !n.Foreign && !isOlder(n) && !n.Rebuilding {
+		if n := &j.Status.Nodes[i]; n.Unavailable != nil && !n.Foreign && !isOlder(n) && !awaited(n) {
 			down, waiting = append(down, n.ID), waiting+n.Backlog.Hints
 			reasons = append(reasons, fmt.Sprintf("Node %s is down: %s.", n.ID, quote(n.Unavailable.Error())))
 		}

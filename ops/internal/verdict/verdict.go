@@ -112,6 +112,7 @@ func Judge(f Facts) Verdict {
 	}
 	if f.Running && !f.starting() { // A starting coordinator has yet to register the nodes, and to connect to the nodes.
 		j.judgeNodes()
+		j.judgeLosses()
 		j.judgeClocks()
 	}
 	if f.Insecure {

@@ -86,7 +86,7 @@ func TestSickStorageNodeIsNotReady(t *testing.T) {
 	<-c.Storage[0].Done
 	c.Storage[0].Kill() // reserves its address
 	restart()
-	awaitStatus("Node storage-1 is being rebuilt")
+	awaitStatus("Node storage-1 was started on an empty disk")
 	awaitHealth(http.StatusServiceUnavailable, "vote: ")
 	c.Restart(1)
 	awaitHealth(http.StatusOK, "ready")

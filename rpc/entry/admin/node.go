@@ -52,7 +52,7 @@ func (s *Service) AddNode(ctx context.Context, n NodeToAdd) (migration, message 
 	case n.AcceptDataLoss:
 		message = "storage node " + n.ID + " is being rebuilt from the replicas that are left"
 	case begun.ID != "" && begun.Kind == coord.MigrationReplace:
-		message = "storage node " + n.ID + " replaces a lost disk: what that held is being rebuilt"
+		message = "storage node " + n.ID + " replaces a lost disk: it is rebuilt once the other replicas suffice"
 	case begun.ID != "":
 		message = "storage node " + n.ID + " joins: its ranges are being copied to it"
 	default:
@@ -113,6 +113,9 @@ func (s *Service) RemoveNode(ctx context.Context, n NodeToRemove) (migration, me
 	begun, err := s.Engine().Members.RemoveNode(ctx, n.ID, how)
 	if err != nil {
 		return "", "", err
+	}
+	if begun.Kind == coord.MigrationAdd {
+		return begun.ID, "storage node " + n.ID + " is given up: it had not joined yet", nil
 	}
 	if n.Force {
 		return begun.ID, "storage node " + n.ID + " is given up: what it held is being rebuilt from the others", nil
