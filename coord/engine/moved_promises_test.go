@@ -1,6 +1,7 @@
 package engine_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // conflict is a key on n1, n2 and n3 for which two writes are unfinished. The first two
@@ -53,13 +55,43 @@ func (r *conflict) deliver(t *testing.T) {
 	}
 }
 
+// downAt is a node that is down for one token and for low-water marks, but can receive other ranges.
+type downAt struct {
+	coord.Replica
+	token ring.Token
+}
+
+func (d downAt) Do(call *coord.Call) {
+	if call.Token == d.token {
+		call.Finish(coord.ErrReplicaUnavailable)
+		return
+	}
+	d.Replica.Do(call)
+}
+
+func (d downAt) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+	if req.Span.Contains(d.token) {
+		return coord.ScanPage{}, coord.ErrReplicaUnavailable
+	}
+	return d.Replica.Scan(ctx, req)
+}
+
+func (downAt) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+	return nil, coord.ErrReplicaUnavailable
+}
+
 // move makes these nodes a quorum of the key.
 func (r *conflict) move(t *testing.T) {
+	n2 := r.cluster.Node("n2")
+	n2.Intercept(downAt{n2.Store(), ring.KeyToken(cluster.Tenant, r.key)})
+	n2.SetReach(cluster.Up)
 	begun, err := r.coordinator.Members.RemoveNode(t.Context(), "n1", coord.Removal{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	completed(t, r.coordinator, begun)
+	n2.SetReach(cluster.Rejected)
+	n2.Intercept(n2.Store())
 }
 
 // Once the plain write was read, the condition of the other write no longer holds.

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
 // streaming copies the keys that a topology change moves.
@@ -197,7 +198,8 @@ func (cp *streaming) noteOwed(owed map[*cluster.Peer][]*cluster.FoundKey, k *clu
 		return // The version may be a leftover on a former replica, which is not copied.
 	}
 	for _, p := range at.Pending[:at.PendingCount] {
-		if cluster.Contains(cp.targets, p) && !cluster.Contains(k.Holders, p) {
+		gains := !at.IsCurrent(p) || topology.LostAt(cp.m, p.Node.ID, k.Token)
+		if gains && cluster.Contains(cp.targets, p) && !cluster.Contains(k.Holders, p) {
 			owed[p] = append(owed[p], k)
 		}
 	}
