@@ -118,8 +118,9 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	detector := isolation.New(state, o.Metadata, o.Events.Isolated)
 	c.lease = &maintenanceLease{
 		metadata: o.Metadata, report: state.Report, isolated: detector.Isolated,
-		holder: state.Identity.Writer().ID + "/" + rand.Text(),
-		tasks:  []task{c.Members.Run, c.Repairs.Run, c.collector.Run},
+		holder:  state.Identity.Writer().ID + "/" + rand.Text(),
+		changes: taskGroup{tasks: []task{c.Members.Run}},
+		upkeep:  taskGroup{tasks: []task{c.Repairs.Run, c.collector.Run}},
 	}
 
 	running, stop := context.WithCancel(context.Background())

@@ -23,29 +23,20 @@ type maintenanceLease struct {
 	report   func(ctx context.Context, what string, err error)
 	isolated func() bool // isolated reports that this coordinator reaches no majority of the nodes, while another one does.
 	holder   string      // holder names this process as the lease's owner, and is unique even among processes with the same node id.
-	tasks    []task
 
-	held    atomic.Bool
-	stop    context.CancelFunc // stop ends the maintenance tasks that run while the lease is held, and is nil while none runs.
-	running sync.WaitGroup
+	responded time.Time // responded is when the store last granted or denied the lease.
+	changes   taskGroup // changes needs the metadata store, and runs only while the lease is held.
+	upkeep    taskGroup // upkeep also runs while the store is down, and then in every coordinator.
 }
 
-// run runs the tasks while this coordinator holds the lease, until ctx ends.
+// run competes for the lease and runs the tasks, until ctx ends.
 func (l *maintenanceLease) run(ctx context.Context) {
 	tick := time.NewTicker(leaseRenewal)
 	defer tick.Stop()
 	defer l.release(context.WithoutCancel(ctx))
-	for renewed := time.Now(); ; {
-		if l.isolated() {
-			if l.held.Load() {
-				l.release(ctx)
-			}
-		} else if owned, err := l.acquire(ctx); err == nil && owned {
-			renewed = time.Now()
-			l.startTasks(ctx)
-		} else if err == nil || time.Since(renewed) > leaseTTL-leaseRenewal {
-			l.stopTasks()
-		}
+	l.responded = time.Now()
+	for {
+		l.step(ctx)
 		select {
 		case <-ctx.Done():
 			return
@@ -54,6 +45,36 @@ func (l *maintenanceLease) run(ctx context.Context) {
 	}
 }
 
+// step tries once to take or renew the lease, and starts or stops the tasks accordingly.
+func (l *maintenanceLease) step(ctx context.Context) {
+	if l.isolated() {
+		if l.held() {
+			l.release(ctx)
+		}
+		l.upkeep.stop()
+		return
+	}
+	owned, err := l.acquire(ctx)
+	if err != nil {
+		if time.Since(l.responded) > leaseTTL-leaseRenewal {
+			l.changes.stop()
+			l.upkeep.start(ctx)
+		}
+		return
+	}
+	l.responded = time.Now()
+	if owned {
+		l.changes.start(ctx)
+		l.upkeep.start(ctx)
+	} else {
+		l.changes.stop()
+		l.upkeep.stop()
+	}
+}
+
+// held reports whether this coordinator holds the lease, and is safe for concurrent use.
+func (l *maintenanceLease) held() bool { return l.changes.active.Load() }
+
 func (l *maintenanceLease) acquire(ctx context.Context) (owned bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
 	defer cancel()
@@ -61,28 +82,37 @@ func (l *maintenanceLease) acquire(ctx context.Context) (owned bool, err error) 
 }
 
 func (l *maintenanceLease) release(ctx context.Context) {
-	l.stopTasks()
+	l.changes.stop()
+	l.upkeep.stop()
 	bounded, cancel := context.WithTimeout(ctx, leaseTimeout)
 	defer cancel()
 	l.report(ctx, "release the maintenance lease", l.metadata.ReleaseLease(bounded, leaseName, l.holder))
 }
 
-func (l *maintenanceLease) startTasks(ctx context.Context) {
-	if l.stop != nil {
+// taskGroup is tasks that start and stop together. Only the field active is safe for concurrent use.
+type taskGroup struct {
+	tasks   []task
+	active  atomic.Bool
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+}
+
+// start starts the tasks, unless they are running.
+func (g *taskGroup) start(ctx context.Context) {
+	if g.active.Swap(true) {
 		return
 	}
-	ctx, l.stop = context.WithCancel(ctx)
-	l.held.Store(true)
-	for _, run := range l.tasks {
-		l.running.Go(func() { run(ctx) })
+	ctx, g.cancel = context.WithCancel(ctx)
+	for _, run := range g.tasks {
+		g.running.Go(func() { run(ctx) })
 	}
 }
 
-func (l *maintenanceLease) stopTasks() {
-	if l.stop != nil {
-		l.stop()
-		l.running.Wait()
-		l.stop = nil
-		l.held.Store(false)
+// stop ends the tasks, if they are running, and waits for them.
+func (g *taskGroup) stop() {
+	if g.active.Load() {
+		g.cancel()
+		g.running.Wait()
+		g.active.Store(false)
 	}
 }

@@ -43,7 +43,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 		InFlight:     state.InFlight,
 		Nodes:        nodes,
 		Maintenance: coord.MaintenanceStats{
-			LeaseHolder: c.lease.held.Load(),
+			LeaseHolder: c.lease.held(),
 			KeysCopied:  copied.Keys,
 			BytesCopied: copied.Bytes,
 			Repairs:     c.Repairs.Stats(),

@@ -13,7 +13,7 @@ import (
 )
 
 // fence wraps the metadata store, and makes a store that is not the cluster's look like a store that is down. Tenants
-// are then read from the nodes, and maintenance stops with the lease. Changes need no method here, because every change
+// are then read from the nodes, and migrations stop with the lease. Changes need no method here, because every change
 // begins with a comparison. Comparisons bypass the fence, and so notice when the store is the cluster's again.
 type fence struct {
 	coord.Metadata

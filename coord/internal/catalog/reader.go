@@ -11,7 +11,7 @@ import (
 )
 
 // Reader reads tenants from the metadata store, or from a majority of the storage nodes if the store does not respond.
-// If neither responds, the error wraps coord.ErrNoQuorum. Migrations and garbage collection use the Catalog
+// If neither responds, the error wraps coord.ErrNoQuorum. Migrations and drops of keys use the Catalog
 // instead, because they must also see changes that were never acknowledged. Reader is safe for concurrent use.
 type Reader struct{ catalog *Catalog }
 

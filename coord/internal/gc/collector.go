@@ -14,7 +14,6 @@ import (
 // Metadata is the part of coord.Metadata that this package uses.
 type Metadata interface {
 	coord.Checkpoints
-	ReplicationFactors(ctx context.Context) ([]int, error)
 	DeletedKeyspaces(ctx context.Context, after string, limit int) ([]string, error)
 	ForgetKeyspace(ctx context.Context, keyspace string) error
 }
@@ -65,6 +64,8 @@ func (k *Collector) Run(ctx context.Context) {
 	others.Wait()
 	k.oldestDeath.Store(nil) // A stopped Collector reports no age of garbage, as another coordinator takes over.
 }
+
+func (k *Collector) storeDown() bool { return k.cluster.Catalog().Reader().StoreDown() }
 
 // Stats contains the totals of a Collector since the start.
 type Stats struct {

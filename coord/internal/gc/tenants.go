@@ -21,6 +21,9 @@ func (k *Collector) purgeAll(ctx context.Context) {
 }
 
 func (k *Collector) purgeOnce(ctx context.Context) error {
+	if k.storeDown() {
+		return nil
+	}
 	for after := ""; ; {
 		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 		keyspaces, err := k.metadata.DeletedKeyspaces(bounded, after, 100)

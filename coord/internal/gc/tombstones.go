@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -19,17 +20,22 @@ func (k *Collector) collectAll(ctx context.Context) {
 
 func (k *Collector) pass(ctx context.Context) error {
 	v := k.cluster.View()
-	if v.Migration != nil {
-		return nil // No tombstones are collected during a migration.
+	if v.Migration != nil && !k.storeDown() {
+		return nil // Collection waits for a migration, unless the migration itself waits for the metadata store.
 	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-	factors, err := k.metadata.ReplicationFactors(bounded)
+	factors, err := k.cluster.Catalog().Reader().ReplicationFactors(bounded)
 	cancel()
 	if err != nil || len(factors) == 0 {
 		return err
 	}
 	var left oldest
-	for _, s := range v.ReplicaRanges(ring.Everything(), factors[len(factors)-1]) {
+	ranges := v.ReplicaRanges(ring.Everything(), factors[len(factors)-1])
+	if k.storeDown() {
+		// All coordinators are collecting. In different orders, they share the deletions instead of contending.
+		rand.Shuffle(len(ranges), func(i, j int) { ranges[i], ranges[j] = ranges[j], ranges[i] })
+	}
+	for _, s := range ranges {
 		if err := k.collectRange(ctx, v, &s, &left); err != nil {
 			return err
 		}
@@ -68,6 +74,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		}
 		found, next := cluster.MergeScans(responses)
 		drops, removed := map[*cluster.Peer][]coord.ScanItem{}, map[coord.Position]bool{}
+		mayDrop := v.Migration == nil && !k.storeDown()
 		var ended []coord.Position
 		var abandoned []cluster.FoundKey
 		for i := range found {
@@ -84,7 +91,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 				continue
 			}
 			natural := cluster.First(s.Replicas, tenant.ReplicationFactor)
-			droppable := len(natural) == tenant.ReplicationFactor && collectable(key, natural)
+			droppable := mayDrop && len(natural) == tenant.ReplicationFactor && collectable(key, natural)
 			if coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone || !droppable && coord.EndsByAge(key.Key, &key.Newest) {
 				if holders(key, natural) >= coord.Majority(tenant.ReplicationFactor) {
 					ended = append(ended, key.Position)

@@ -19,9 +19,9 @@ func dirtySpan(r uint16) ring.Span {
 }
 
 // repairDirty repairs the ranges for which hints were lost. A node's range is marked as clean only if that node
-// has taken part in the comparison.
+// has taken part in the comparison. The ranges are in the metadata store, so in an outage the rounds must suffice.
 func (r *Repairer) repairDirty(ctx context.Context) error {
-	if r.cluster.View().Migration != nil {
+	if r.cluster.View().Migration != nil || r.cluster.Catalog().Reader().StoreDown() {
 		return nil
 	}
 	var failures error

@@ -157,7 +157,7 @@ func (j *judgement) judgeProcess() {
 		case d.Name == "idempotency":
 			j.add(Failing, what, "Writes with an idempotency key are rejected. All other requests work.", check)
 		default:
-			j.add(Degraded, what, "All keys can be read and written. Tenants and nodes cannot be changed, and repairs and migrations wait.", check)
+			j.add(Degraded, what, "All keys can be read and written. Tenants and nodes cannot be changed, and rebuilds and migrations wait.", check)
 		}
 	}
 	if starting {
@@ -182,7 +182,7 @@ func (j *judgement) judgeCatalog() {
 		j.add(Failing, "The metadata store contradicts the storage nodes.", onlyKnownTenants, quote(err.Error()))
 	}
 	if err := s.Catalog.Fenced; err != nil {
-		j.add(Degraded, "This coordinator does not use its metadata store.", "Keys are served, but this coordinator neither changes tenants and nodes nor runs repairs and migrations.", quote(err.Error()))
+		j.add(Degraded, "This coordinator does not use its metadata store.", "Keys are served, but this coordinator neither changes tenants and nodes nor runs rebuilds and migrations.", quote(err.Error()))
 	}
 	if err := s.IdempotencyRejection; err != nil {
 		j.add(Failing, "This coordinator cannot use the cluster's idempotency store.", "Writes with an idempotency key are rejected. All other requests work.",

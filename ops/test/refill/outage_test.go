@@ -122,8 +122,10 @@ func (c counted) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.C
 }
 
 func TestUnchangedTenantsAreNotComparedDuringAnOutage(t *testing.T) {
+	// Each round of anti-entropy or garbage collection reads all tenants once.
+	rareRounds := func(o *engine.Options) { o.RepairInterval, o.TombstoneGrace = time.Hour, 24*time.Hour }
 	run(t, cluster.Config{}, func(w world) {
-		co, n1 := w.found(), w.Node("n1")
+		co, n1 := w.found(rareRounds), w.Node("n1")
 		co.Metadata.Set(cluster.Rejected)
 		time.Sleep(10 * time.Second)
 		var calls atomic.Int64
