@@ -51,3 +51,14 @@ func TestEveryRefusalIsAnOutage(t *testing.T) {
 		})
 	}
 }
+
+func TestPingNamesAMissingPrivilege(t *testing.T) {
+	server := postgrestest.Shared(t)
+	address := server.Database(t)
+	s := opened(t, Options{URL: address})
+	server.Administer(t, address, "REVOKE UPDATE ON tenants FROM "+postgrestest.User)
+	err := s.Ping(t.Context())
+	if !errors.Is(err, coord.ErrMetadataUnavailable) || !strings.Contains(err.Error(), "UPDATE on table tenants") {
+		t.Errorf("got %v, want an outage that names the privilege", err)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	_ "embed"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -43,6 +44,35 @@ func (s settings) schema() sqlstore.Schema {
 			return tx.Exec("DO $block$ BEGIN EXECUTE $script$" + script + "$script$; END $block$")
 		},
 	}
+}
+
+// tableNames returns the names of the tables that the first migration creates.
+func tableNames() (names []string) {
+	for _, definition := range strings.Split(tables, "CREATE TABLE ")[1:] {
+		name, _, _ := strings.Cut(definition, " ")
+		names = append(names, name)
+	}
+	return names
+}
+
+// Ping implements coord.Metadata. Ping also fails if a single table is off limits, which would otherwise stop
+// one kind of work unnoticed.
+func (s *Store) Ping(ctx context.Context) error {
+	const missing = `SELECT name, privilege
+		FROM unnest(string_to_array($1, ',')) name, unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege
+		WHERE NOT has_table_privilege(to_regclass(name)::oid, privilege) LIMIT 1`
+	if err := s.Store.Ping(ctx); err != nil {
+		return err
+	}
+	var table, privilege string
+	err := s.db.Read(ctx, func(tx sqlstore.Tx) error {
+		_, err := tx.Get([]any{&table, &privilege}, missing, strings.Join(tableNames(), ","))
+		return err
+	})
+	if err == nil && table != "" {
+		err = fmt.Errorf("the user lacks %s on table %s (SQLSTATE %s)", privilege, table, codeNoPrivilege)
+	}
+	return failed(ctx, "ping", err)
 }
 
 // limitTransaction sets the timeouts for the rest of a transaction. 0 means no limit.
