@@ -377,3 +377,19 @@ func TestChangeWakesEachOfItsWatchesOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestSuccessiveWatchesBeginAtOnce(t *testing.T) {
+	run(t, func(t *testing.T) {
+		e := start(newCluster(t, 3), nil)
+		put(t, e, "k", "v", coord.All)
+		for i := range 12 {
+			began := time.Now()
+			w := watch(t, e, coord.WatchRequest{})
+			defer w.end()
+			w.sees(map[string]string{"k": "v"})
+			if took := time.Since(began); took > 10*time.Millisecond {
+				t.Errorf("watch %d begins after %v of virtual time", i, took)
+			}
+		}
+	})
+}

@@ -16,7 +16,7 @@ type keyRead struct {
 	began   time.Time
 	least   coord.Ballot // least is the key's version that a node has logged. The read must find it or a higher one.
 	wanted  time.Time    // wanted is when a watch last asked for a higher version of the key (see least).
-	tries   int          // tries counts the reads of the key since a watch last asked for a higher version.
+	tries   int          // tries counts the successive reads that have failed, or have missed the version least.
 	running bool
 	protocol.Transfer
 	encoding *coord.Encoding // encoding belongs to the version that was read, and is nil unless that is a collection.
@@ -96,13 +96,20 @@ func (l *keyRead) begin(least coord.Ballot, committed bool) bool {
 			time.AfterFunc(l.pause(), l.wake)
 		}
 	}
-	if f.reading >= maxReading || !committed && now.Sub(l.wanted) < l.pause() || l.tries > 0 && now.Sub(l.began) < l.pause() {
+	// A new watch accepts any version, and so does not wait for a version that only other watches miss.
+	backsOff := l.tries > 0 && l.missed(least) && now.Sub(l.began) < l.pause()
+	if f.reading >= maxReading || !committed && now.Sub(l.wanted) < l.pause() || backsOff {
 		return false
 	}
 	f.forget(l)
 	f.reading++
 	l.running, l.began, l.err, l.Transfer = true, now, nil, protocol.Transfer{Awaited: true}
 	return true
+}
+
+// missed reports whether the last read has failed, or has found a version below least.
+func (l *keyRead) missed(least coord.Ballot) bool {
+	return l.err != nil || l.Version.Ballot().Compare(least) < 0
 }
 
 func (l *keyRead) wake() {
@@ -141,7 +148,6 @@ func (l *keyRead) Found(result coord.ReadResult, err error) {
 	if l.running, l.encoding = false, nil; l.Version.Type != coord.TypeString {
 		l.encoding = new(coord.Encoding)
 	}
-	l.tries++
 	f.reading--
 	f.finished = append(f.finished, l)
 	f.bytes += len(l.Version.Value)
@@ -152,9 +158,12 @@ func (l *keyRead) Found(result coord.ReadResult, err error) {
 	}
 	f.audiences.wake(l.key)
 	f.wakeQueued()
-	if l.err != nil || l.Version.Ballot().Compare(l.least) < 0 {
-		time.AfterFunc(l.pause(), l.wake)
+	if !l.missed(l.least) {
+		l.tries = 0
+		return
 	}
+	l.tries++
+	time.AfterFunc(l.pause(), l.wake)
 }
 
 // wakeQueued offers a free read to the watch that has waited longest. That watch may no longer need a read,
