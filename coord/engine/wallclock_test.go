@@ -87,3 +87,28 @@ func TestMostStorageNodesAreBehind(t *testing.T) {
 		}
 	})
 }
+
+// With one of three processes stopped, a wrong clock is half of the remaining ones.
+func TestCombinedProcessKeepsItsCorrection(t *testing.T) {
+	for _, skew := range []time.Duration{30 * time.Second, -30 * time.Second, 300 * time.Millisecond} {
+		t.Run(skew.String(), func(t *testing.T) {
+			run(t, func(t *testing.T) {
+				const ttl, margin = 2 * time.Second, 50 * time.Millisecond
+				c := cluster.New(t, cluster.Config{Combined: true, Latency: 100 * time.Microsecond})
+				c.Node("n1").SetSkew(skew)
+				wrong, right := start(c, nil), start(c, nil)
+				putUntil(t, right, "lock", time.Now().Add(ttl))
+				c.Node("n3").Crash()
+				time.Sleep(ttl - margin)
+				for _, want := range []error{nil, coord.ErrKeyNotFound} {
+					for i, e := range []*engine.Coordinator{wrong, right} {
+						if _, err := get(t, e, "lock", coord.Quorum); !errors.Is(err, want) {
+							t.Errorf("c%d reads the lock with the error %v, want %v", i+1, err, want)
+						}
+					}
+					time.Sleep(2 * margin)
+				}
+			})
+		})
+	}
+}

@@ -50,8 +50,8 @@ func TestWatchSendsExpiry(t *testing.T) {
 		"no fault":        func(*cluster.Cluster) {},
 		"node down":       func(c *cluster.Cluster) { c.Node("n1").Crash() },
 		"node silent":     func(c *cluster.Cluster) { c.Node("n1").SetReach(cluster.Silent) },
-		"nodes ahead":     skewNodes(1900 * time.Millisecond),
-		"nodes behind":    skewNodes(-1900 * time.Millisecond),
+		"nodes ahead":     skewNodes(90 * time.Millisecond),
+		"nodes behind":    skewNodes(-90 * time.Millisecond),
 		"wrong own clock": func(c *cluster.Cluster) { c.Coordinators[0].SetSkew(time.Hour) },
 		"wrong node clocks": func(c *cluster.Cluster) {
 			c.Node("n1").SetSkew(time.Hour)
@@ -119,10 +119,11 @@ func TestResumedWatchSendsExpiry(t *testing.T) {
 // The nodes have logged the expiry for a coordinator whose clock is ahead, before a watch lists the key as live.
 func TestWatchOfSlowerCoordinatorSendsExpiry(t *testing.T) {
 	run(t, func(t *testing.T) {
-		c := newCluster(t, 3)
+		// Two nodes have no majority for either clock, so neither coordinator is corrected.
+		c := cluster.New(t, cluster.Config{Nodes: 2, ReplicationFactor: 2, Combined: true})
+		c.Node("n1").SetSkew(1900 * time.Millisecond)
+		c.Node("n2").SetSkew(-1900 * time.Millisecond)
 		fast, slow := start(c, nil), start(c, nil)
-		c.Coordinators[0].SetSkew(1900 * time.Millisecond)
-		c.Coordinators[1].SetSkew(-1900 * time.Millisecond)
 		putUntil(t, fast, "k", time.Now().Add(5*time.Second))
 		first := watch(t, fast, coord.WatchRequest{})
 		defer first.end()

@@ -7,12 +7,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
 const (
-	// clockTolerance is how far the local wall clock may differ from most storage nodes without being corrected.
-	clockTolerance = 2 * time.Second
+	// The local wall clock may differ from most storage nodes by clockTolerance plus the measured round trip, and at
+	// most by MaxClockTolerance, without being corrected.
+	clockTolerance    = 100 * time.Millisecond
+	MaxClockTolerance = 2 * time.Second
 	// clockReading is how long a comparison with the nodes' clocks is reused. The result advances with the monotonic
 	// clock, so a jump of the local wall clock has no effect even between comparisons.
 	clockReading = 10 * time.Millisecond
@@ -30,9 +33,9 @@ func Middle(walls []int64, members int) (low, high int64) {
 	return walls[(len(walls)-1)/2], walls[len(walls)/2]
 }
 
-// CorrectClock clamps the local time own to the range from low to high, if own is off by more than clockTolerance.
-func CorrectClock(own, low, high int64) int64 {
-	if corrected := min(max(own, low), high); max(corrected-own, own-corrected) > int64(clockTolerance) {
+// CorrectClock clamps the local time own to the range from low to high, if own is off by more than tolerance.
+func CorrectClock(own, low, high int64, tolerance time.Duration) int64 {
+	if corrected := min(max(own, low), high); max(corrected-own, own-corrected) > int64(tolerance) {
 		return corrected
 	}
 	return own
@@ -44,6 +47,9 @@ func CorrectClock(own, low, high int64) int64 {
 // node's clock, and a version that is far behind may lose to an older version. So Clock compares the local
 // wall clock with the clocks of the storage nodes, which come with every response. If a majority of the
 // nodes disagrees with the local clock, Clock uses the time of the nodes instead.
+//
+// That time changes only as far as a majority of all members contradicts it. So a correction outlasts the stop of a
+// node, even if the wrong clock then has half of the votes, through the storage node on the same machine.
 type Clock struct {
 	origin    time.Time // origin is the time at which the monotonic clock (Clock.Now) was 0.
 	localWall func() time.Time
@@ -51,27 +57,28 @@ type Clock struct {
 
 	due    atomic.Int64 // due is the protocol.Instant of the next comparison with the nodes' clocks.
 	agreed atomic.Bool  // agreed is set if the local clock matched the nodes' clocks at the last comparison.
-	// low and high are the lower and upper median of the nodes' wall clocks as last read, extrapolated back to c.origin.
-	low, high atomic.Int64
+	// nodes is the result of the last comparison, or nil if the local clock is used unchecked.
+	nodes atomic.Pointer[nodesTime]
+}
+
+// nodesTime is the range in which the median of the nodes' wall clocks lies. A nodesTime is immutable.
+type nodesTime struct {
+	low, high int64 // low and high are in Unix nanoseconds, extrapolated back to Clock.origin.
+	tolerance time.Duration
 }
 
 func newClock(localWall func() time.Time, members func() []*Peer) *Clock {
-	c := &Clock{origin: time.Now(), localWall: localWall, members: members}
-	c.low.Store(math.MinInt64)
-	c.high.Store(math.MaxInt64)
-	return c
+	return &Clock{origin: time.Now(), localWall: localWall, members: members}
 }
 
-// correct clamps own, the local wall clock at the instant now, to the nodes' clocks (see CorrectClock).
+// correct clamps own, the local wall clock just after the instant now, to the nodes' clocks (see CorrectClock).
 func (c *Clock) correct(own time.Time, now protocol.Instant) int64 {
-	low, high := c.low.Load(), c.high.Load()
-	if low != math.MinInt64 {
-		low += int64(now)
+	n, local := c.nodes.Load(), own.UnixNano()
+	if n == nil || CorrectClock(local, n.low+int64(now), n.high+int64(now), n.tolerance) == local {
+		return local
 	}
-	if high != math.MaxInt64 {
-		high += int64(now)
-	}
-	return CorrectClock(own.UnixNano(), low, high)
+	// A pause of the goroutine since the instant now must not look like a fast clock.
+	return CorrectClock(local, n.low+int64(now), n.high+int64(c.Now()), n.tolerance)
 }
 
 // Wall returns the time by the wall clock, corrected if necessary.
@@ -128,22 +135,39 @@ func (c *Clock) compare(now protocol.Instant) {
 		walls[i] -= int64(now)
 	}
 	low, high := Middle(walls, len(members))
-	c.low.Store(low)
-	c.high.Store(high)
-	c.agreed.Store(c.correct(own, now) == own.UnixNano())
 	if low == math.MinInt64 { // Too few nodes are reachable, so their clocks are compared again at the next use.
 		c.due.Store(int64(now))
+		if c.agreed.Load() { // There is no correction to keep.
+			c.nodes.Store(nil)
+		}
+		return
 	}
+	if last := c.nodes.Load(); last != nil {
+		majority := coord.Majority(len(members))
+		earliest, latest := walls[len(walls)-majority], walls[majority-1]
+		low = min(max(last.low, earliest), latest)
+		high = min(max(last.high, earliest), latest)
+	}
+	c.nodes.Store(&nodesTime{low, high, min(clockTolerance+medianRoundTrip(members), MaxClockTolerance)})
+	c.agreed.Store(c.correct(own, now) == own.UnixNano())
+}
+
+// medianRoundTrip returns the response time of the median member, by which the reading of a clock may be late.
+func medianRoundTrip(members []*Peer) time.Duration {
+	trips := make([]int64, len(members))
+	for i, p := range members {
+		trips[i] = p.Mean.Load()
+	}
+	slices.Sort(trips)
+	return time.Duration(trips[len(trips)/2])
 }
 
 // correction returns the duration that Wall adds to the local wall clock.
 func (c *Clock) correction() time.Duration {
+	now := c.Now()
+	c.compare(now)
 	own := c.localWall()
-	// A small difference is no correction, but only the time that passed between reading the two clocks.
-	if by := c.Wall().Sub(own); by.Abs() > clockTolerance/2 {
-		return by.Round(time.Millisecond)
-	}
-	return 0
+	return time.Duration(c.correct(own, now) - own.UnixNano()).Round(time.Millisecond)
 }
 
 // offset returns how far a node's wall clock is ahead of Wall. known is false before the node's first heartbeat.

@@ -46,3 +46,44 @@ func TestClockFollowsMajorityOfNodes(t *testing.T) {
 		})
 	}
 }
+
+func TestClockToleratesTheRoundTrip(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct{ trip, ahead, want time.Duration }{
+		{ms, 102 * ms, 102 * ms}, {200 * ms, 300 * ms, 0}, {200 * ms, 301 * ms, 301 * ms},
+		{time.Minute, 2001 * ms, 2001 * ms},
+	} {
+		virtualtime.Test(t, func(t *testing.T) {
+			node := &Peer{Replica: skewedReplica{ahead: c.ahead}}
+			node.Mean.Store(int64(c.trip))
+			if got := newClock(time.Now, func() []*Peer { return []*Peer{node} }).correction(); got != c.want {
+				t.Errorf("%+v: the correction is %v", c, got)
+			}
+		})
+	}
+}
+
+func TestOnlyAMajorityOfAllMembersEndsACorrection(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		same, other := &Peer{Replica: skewedReplica{}}, &Peer{Replica: skewedReplica{ahead: -time.Minute}}
+		down := &Peer{Replica: idleReplica{}}
+		var members []*Peer
+		clock := newClock(time.Now, func() []*Peer { return members })
+		for i, step := range []struct {
+			members []*Peer
+			want    time.Duration
+		}{
+			{[]*Peer{same, same, other, other, other}, -time.Minute},
+			{[]*Peer{same, same, other, down, down}, -time.Minute},
+			{[]*Peer{same, down, down, down, down}, -time.Minute},
+			{[]*Peer{same, other}, -time.Minute},
+			{[]*Peer{same, same, down}, 0},
+		} {
+			members = step.members
+			time.Sleep(time.Second)
+			if got := time.Until(clock.Wall()); got != step.want {
+				t.Errorf("step %d: the correction is %v, want %v", i, got, step.want)
+			}
+		}
+	})
+}

@@ -68,7 +68,7 @@ func (c *simCoordinator) start() {
 	}
 }
 
-// wall returns the corrected clock, as Cluster.Wall does.
+// wall corrects the clock as cluster.Clock does at worst: with the widest tolerance, and just after a start.
 func (c *simCoordinator) wall() time.Time {
 	walls := make([]int64, 0, maxSimNodes)
 	now := c.s.now
@@ -78,7 +78,7 @@ func (c *simCoordinator) wall() time.Time {
 		}
 	}
 	low, high := cluster.Middle(walls, len(c.view.Members))
-	ns := cluster.CorrectClock(c.clock.read(now), low, high)
+	ns := cluster.CorrectClock(c.clock.read(now), low, high, cluster.MaxClockTolerance)
 	c.highest = max(c.highest, ns)
 	return time.Unix(0, ns)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// clockApart is the offset from the other nodes' clocks at which the health diagnosis warns about a storage node.
+	// clockApart is the offset from the other nodes' clocks at which the health diagnosis warns about a clock.
 	clockApart = 2 * time.Second
 	// diskFilling is the used share of a disk above which a node is reported, as in the alert StorageDiskFilling.
 	diskFilling = 0.85
@@ -168,7 +168,7 @@ const checkClock = "Check the time synchronisation (NTP) of that machine."
 
 // judgeClocks reports clocks of this coordinator or of storage nodes that are off, but do not make requests fail.
 func (j *judgement) judgeClocks() {
-	if by := j.Status.ClockCorrection; by != 0 {
+	if by := j.Status.ClockCorrection; by.Abs() >= clockApart {
 		j.add(Degraded, fmt.Sprintf("The clock of this coordinator is %s most storage nodes.", apart(-by)),
 			"Reads and writes work, because it uses the time of the nodes.", checkClock)
 	}

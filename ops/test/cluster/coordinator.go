@@ -22,7 +22,7 @@ type Coordinator struct {
 
 	cluster *Cluster
 	options func(*engine.Options)
-	clock   clock
+	clock   *clock
 	routes  sync.Map                           // *Route by node id
 	running atomic.Pointer[coordinatorProcess] // nil while the coordinator is down
 	kept    atomic.Pointer[coord.Topology]     // kept is the last topology in the data directory.
@@ -40,6 +40,10 @@ type coordinatorProcess struct {
 func (c *Cluster) AddCoordinator(options func(*engine.Options)) *Coordinator {
 	co := c.SpareCoordinator(fmt.Sprint("c", len(c.Coordinators)+1))
 	co.options = options
+	co.clock = new(clock)
+	if c.config.Combined {
+		co.clock = &c.Nodes()[len(c.Coordinators)].clock
+	}
 	c.Coordinators = append(c.Coordinators, co)
 	co.Start()
 	return co

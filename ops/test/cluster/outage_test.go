@@ -83,9 +83,8 @@ func TestStoreOutagesSparePlainRequests(t *testing.T) {
 	}
 }
 
-var coordinatorUsesMedianClock = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+var coordinatorUsesMedianClock = scenario{cluster.Config{Combined: true}, func(c *cluster.Cluster) {
 	for _, skew := range []time.Duration{time.Hour, -time.Hour} {
-		c.Coordinators[0].SetSkew(skew)
 		c.Node("n1").SetSkew(skew)
 		c.Put("k", skew.String())
 		got, err := readKey(c, "k")

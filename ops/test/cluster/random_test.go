@@ -70,7 +70,9 @@ func eachSeed(t *testing.T, workloads ...cluster.Workload) {
 			t.Parallel()
 			// The caches hold everything, most heads, or hardly anything.
 			cache := [...]int64{0, 8 << 10, 2 << 10}[seed%3]
-			cluster.Run(t, cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache, ClusterStore: seed%2 == 0}, randomFaults(seed, workloads))
+			config := cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache, ClusterStore: seed%2 == 0}
+			config.Combined = seed%5 < 2
+			cluster.Run(t, config, randomFaults(seed, workloads))
 		})
 	}
 }
