@@ -3,6 +3,7 @@ package engine_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -384,6 +385,105 @@ func TestListedValuesAreBounded(t *testing.T) {
 		}
 		if values != keys {
 			t.Errorf("the pages have %d values, want %d", values, keys)
+		}
+	})
+}
+
+// listAll returns the sorted names on all pages of a listing.
+func listAll(t *testing.T, e *engine.Coordinator, req coord.KeysRequest) (names []string) {
+	t.Helper()
+	for req.Limit = coord.MaxScanPage; ; {
+		page := listPage(t, e, req)
+		names = append(names, page.Keys...)
+		for _, lease := range page.Leases {
+			names = append(names, lease.Name)
+		}
+		if page.Next == nil {
+			slices.Sort(names)
+			return names
+		}
+		req.After = page.Next
+	}
+}
+
+// Deletions and creations have reached only n1. What a listing has shown must hold once n1 is gone.
+func TestListingSettlesUnfinishedWrites(t *testing.T) {
+	for name, tc := range map[string]struct {
+		request coord.KeysRequest
+		prefix  string
+		keys    int
+	}{
+		"by name":        {keys: 600},
+		"reversed":       {request: coord.KeysRequest{Reverse: true, Values: true}, keys: 2},
+		"Redis by token": {coord.KeysRequest{After: new(coord.Cursor), Database: 1}, keyname.Prefix(1, ""), 2},
+		"leases":         {coord.KeysRequest{Leases: true}, coord.LeaseKey(""), 2},
+		"watch":          {keys: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(t *testing.T) {
+				c := newCluster(t, 3)
+				e := start(c, nil)
+				lease, _ := coord.AcquireLease("holder", "", time.Hour)(coord.State{}, time.Now())
+				var want []string
+				for i := range tc.keys {
+					key := queueKey(tc.prefix, i)
+					next := versionAt(time.Now().Add(time.Second).UnixNano(), string(lease.Value))
+					if i%2 == 0 {
+						put(t, e, key, string(lease.Value), coord.All)
+						next.Tombstone, next.Value = true, nil
+					} else {
+						want = append(want, coord.LeaseName(key))
+					}
+					write := coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Key: key, Version: next}
+					mustAsk(t, c.Node("n1"), write)
+				}
+				for _, away := range []string{"n3", "n1"} {
+					c.Node(away).SetReach(cluster.Rejected)
+					var got []string
+					if name == "watch" {
+						got = firstListing(t, e)
+					} else {
+						got = listAll(t, e, tc.request)
+					}
+					if !slices.Equal(got, want) {
+						t.Errorf("without %s: got %.80s, want %.80s", away, fmt.Sprint(got), fmt.Sprint(want))
+					}
+					c.Node(away).SetReach(cluster.Up)
+				}
+			})
+		})
+	}
+}
+
+// firstListing returns the sorted keys with which a watch begins.
+func firstListing(t *testing.T, e *engine.Coordinator) []string {
+	w := watch(t, e, coord.WatchRequest{})
+	defer w.end()
+	for w.token == nil {
+		w.next()
+	}
+	return slices.Sorted(maps.Keys(w.values))
+}
+
+// Only n1 has accepted the extension of a value's lifetime, and is away when a listing finds the value expired.
+func TestListingSettlesExpiry(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		putUntil(t, e, "k", time.Now().Add(time.Second))
+		time.Sleep(100 * time.Millisecond)
+		extension := coord.Call{Kind: coord.CallPrepare, Intent: coord.IntentPropose, Key: "k"}
+		extension.Version = versionAt(time.Now().UnixNano(), "v")
+		mustAsk(t, c.Node("n2"), extension)
+		extension.Kind = coord.CallApply
+		mustAsk(t, c.Node("n1"), extension)
+		for _, away := range []string{"n1", "n3"} {
+			c.Node(away).SetReach(cluster.Rejected)
+			time.Sleep(time.Second)
+			if got := listAll(t, e, coord.KeysRequest{}); len(got) > 0 {
+				t.Errorf("without %s, the listing is %q, want nothing", away, got)
+			}
+			c.Node(away).SetReach(cluster.Up)
 		}
 	})
 }

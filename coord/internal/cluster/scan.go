@@ -115,6 +115,19 @@ func (k *FoundKey) Committed(v *View, t *coord.Tenant) bool {
 	return where.PendingCount == 0 && !where.lost && where.IsMajority(k.Holders)
 }
 
+// OnQuorum is like Committed, but also holds for a moving key if a majority of the future replicas has the version too.
+func (k *FoundKey) OnQuorum(v *View, t *coord.Tenant) bool {
+	var where Placement
+	v.Place(&where, t.Keyspace, k.Token, t.ReplicationFactor)
+	future := 0
+	for _, p := range k.Holders {
+		if where.isPending(p) {
+			future++
+		}
+	}
+	return where.IsMajority(k.Holders) && (where.PendingCount == 0 || future >= coord.Majority(where.rf[1]))
+}
+
 // Lacking reports whether any of the peers lacks the newest version of the key, or did not respond.
 func (k *FoundKey) Lacking(peers []*Peer) bool {
 	return slices.ContainsFunc(peers, func(p *Peer) bool { return !Contains(k.Holders, p) })

@@ -16,15 +16,15 @@ import (
 
 // Locks waits for the locks of transactions.
 type Locks interface {
-	// Settle replaces each locked version by the version that a client's read finds after waiting for the lock.
+	// Settle replaces each locked or undecided version by the version that a client's read finds.
 	// Values may be omitted if headOnly is set.
 	Settle(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error
 }
 
 // Keys lists a page of a tenant's keys or leases, in the order that coord.KeysRequest.After describes. Deleted and
 // expired keys are omitted. Keys asks every node, and works as long as every majority of each key's replicas includes
-// a node that responds. A key that is written or deleted at the same time may or may not be listed. locks may be nil
-// with req.Undecided, which lists all locked keys.
+// a node that responds. A key that is written or deleted at the same time may or may not be listed. A key that the
+// responses leave undecided is read at quorum, so that no later request contradicts the page.
 func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		return coord.KeysPage{}, err
@@ -83,8 +83,13 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 	for first := true; ; first = false {
 		responses, err := members.Page(ctx, scan)
 		found, next := cluster.MergeInOrder(scan.Order, responses)
-		if err == nil && !req.Undecided {
-			err = settle(ctx, tenant, found, locks)
+		now := x.cluster.Clock.Wall()
+		unsettled, end := l.unsettled(found, now)
+		if end < len(found) {
+			found, next = found[:end], &found[end-1].Position
+		}
+		if err == nil {
+			err = l.settle(ctx, unsettled, locks)
 		}
 		if first {
 			began = time.Now()
@@ -95,7 +100,7 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 			break // An extra scan has failed and the time is up, so the keys listed so far are returned as a smaller page.
 		}
 		skipped := l.skipped
-		scan.After = l.add(found, next, scan.Order, responses, x.cluster.Clock.Wall())
+		scan.After = l.add(found, next, scan.Order, responses, now)
 		// A scan by token also stops early at the keys of other tenants, whose number nothing bounds.
 		stalled := !l.page.Ordered && l.skipped == skipped
 		if scan.After == nil || l.room == 0 || stalled || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
@@ -140,20 +145,64 @@ func (l *listing) firstScan() coord.ScanRequest {
 	return scan
 }
 
-// settle waits for transactions' locks on the found keys, and then updates each such key's version metadata.
-func settle(ctx context.Context, tenant *coord.Tenant, found []cluster.FoundKey, locks Locks) error {
-	var locked []*cluster.FoundKey
-	var keys []coord.KeyVersion
+// selects reports whether the key is of the kind, and in the database, that the request lists.
+func (l *listing) selects(key *cluster.FoundKey) bool {
+	inDatabase := l.Database == coord.AllDatabases || l.Database == keyname.Database(key.Key)
+	return inDatabase && coord.IsInternalKey(key.Key) == l.Leases
+}
+
+// undecided reports whether the key's newest version is locked, or may belong to a write that never takes effect.
+func (l *listing) undecided(key *cluster.FoundKey) bool {
+	return key.Newest.Lock != nil || !key.OnQuorum(l.view, l.tenant)
+}
+
+// needsRead reports whether the key must be read at quorum before the page lists or omits the key.
+func (l *listing) needsRead(key *cluster.FoundKey, now time.Time) bool {
+	if l.undecided(key) {
+		return !l.Undecided
+	}
+	// A scan does not show an unfinished update that extends the lifetime (see "Expiry" in package protocol).
+	return key.Newest.Expired(now) && !key.Newest.Stripped
+}
+
+// maxUnsettled limits the quorum reads that follow one scan.
+const maxUnsettled = 512
+
+// unsettled returns the keys in found[:end] that need a quorum read. The keys from end on are left to a later scan,
+// because they would need too many reads, or probably do not fit into the page.
+func (l *listing) unsettled(found []cluster.FoundKey, now time.Time) (keys []*cluster.FoundKey, end int) {
+	live := 0
 	for i := range found {
-		if k := &found[i]; k.Newest.Lock != nil && !coord.IsInternalKey(k.Key) {
-			locked, keys = append(locked, k), append(keys, coord.KeyVersion{Key: k.Key, Version: coord.Version{Head: k.Newest}})
+		key := &found[i]
+		if !l.selects(key) {
+			continue
+		}
+		if l.needsRead(key, now) {
+			if len(keys) == maxUnsettled || live > l.room {
+				return keys, i
+			}
+			keys = append(keys, key)
+		}
+		if key.Newest.Live(now) {
+			live++
 		}
 	}
-	err := locks.Settle(ctx, tenant.ID, keys, true)
-	for i, k := range locked {
-		k.Newest, k.Valued = keys[i].Version.Head, false
+	return keys, len(found)
+}
+
+// settle gives each key the version that a quorum read finds. Only a lease keeps a value.
+func (l *listing) settle(ctx context.Context, keys []*cluster.FoundKey, locks Locks) error {
+	read := make([]coord.KeyVersion, len(keys))
+	for i, key := range keys {
+		read[i] = coord.KeyVersion{Key: key.Key, Undecided: true}
 	}
-	return err
+	if err := locks.Settle(ctx, l.tenant.ID, read, !l.Leases); err != nil {
+		return err
+	}
+	for i, key := range keys {
+		key.Newest, key.Value, key.Valued = read[i].Version.Head, read[i].Version.Value, l.Leases
+	}
+	return nil
 }
 
 // listing is a page of keys or leases that is being filled.
@@ -177,8 +226,7 @@ func (l *listing) add(found []cluster.FoundKey, next *coord.Position, order coor
 	for i := range found {
 		key := &found[i]
 		var lease *coord.LeaseState
-		listed := key.Newest.Live(now) || l.Undecided && (key.Newest.Lock != nil || !key.Committed(l.view, l.tenant))
-		listed = listed && coord.IsInternalKey(key.Key) == l.Leases && (l.Database == coord.AllDatabases || l.Database == keyname.Database(key.Key))
+		listed := l.selects(key) && (key.Newest.Live(now) || l.Undecided && l.undecided(key))
 		if listed && l.Leases {
 			lease = leaseOf(key, order, responses)
 			listed = lease != nil && lease.Left > 0
@@ -216,6 +264,9 @@ func leaseOf(key *cluster.FoundKey, order coord.Order, responses []cluster.ScanR
 		if seen := items[at].Lease; seen != nil && (lease == nil || seen.Left < lease.Left) {
 			lease = seen
 		}
+	}
+	if lease == nil && key.Valued { // The read in settle has found a version that is newer than the scan.
+		lease, _ = coord.ReadLease(&coord.Version{Head: key.Newest, Value: key.Value}, 0)
 	}
 	return lease
 }

@@ -99,21 +99,21 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 	}
 }
 
-// settleWindow is how many locked keys Settle reads at once.
+// settleWindow is how many keys Settle reads at once.
 const settleWindow = 64
 
-// Settle replaces each locked version by the version that a quorum read finds after waiting for the lock. The new
-// version may have a later lock. Values may be omitted if headOnly is set.
+// Settle replaces each locked or undecided version by the version that a quorum read finds after waiting for any lock.
+// The new version may have a later lock. Values may be omitted if headOnly is set.
 func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(settleWindow)
 	for i := range keys {
 		k := &keys[i]
-		if k.Version.Lock == nil {
+		if k.Version.Lock == nil && !k.Undecided {
 			continue
 		}
 		group.Go(func() error {
-			found := new(protocol.Transfer)
+			found := &protocol.Transfer{Awaited: true}
 			req := coord.ReadRequest{Tenant: tenant, Key: k.Key, Level: coord.Quorum}
 			if _, err := m.read(ctx, req, protocol.ReadOptions{Transfer: found, HeadOnly: headOnly}); unlessAbsent(err) != nil {
 				return err

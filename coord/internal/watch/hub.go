@@ -13,6 +13,7 @@ import (
 
 // Locks ends transactions whose coordinators have died.
 type Locks interface {
+	kv.Locks
 	// Follow starts background work that removes a transaction's lock from a key, and returns at once.
 	Follow(tenant, key string, lock coord.TransactionID)
 }

@@ -304,7 +304,9 @@ func (w *watch) list(ctx context.Context) error {
 	if !w.listing || w.listed || len(w.follower.pending) > maxPending/2 {
 		return nil
 	}
-	page, err := w.hub.kv.Keys(ctx, coord.KeysRequest{Tenant: w.req.Tenant, Prefix: w.req.Prefix, After: w.after, Limit: cluster.ChangesPage, Undecided: true}, nil)
+	page, err := w.hub.kv.Keys(ctx, coord.KeysRequest{
+		Tenant: w.req.Tenant, Prefix: w.req.Prefix, After: w.after, Limit: cluster.ChangesPage, Undecided: true,
+	}, w.hub.locks)
 	if err != nil {
 		return err
 	}
