@@ -558,3 +558,49 @@ func TestPartialFileIsReplacedOnlyIfItIsABackup(t *testing.T) {
 		t.Errorf("%+v", o)
 	}
 }
+
+func TestBackupFailsForATenantThatIsCreatedAgain(t *testing.T) {
+	// The tenant shop gets a new keyspace right after the first request of one of these types.
+	for _, after := range []string{"BeginBackupRequest", "GetStatusRequest"} {
+		t.Chdir(t.TempDir())
+		server := (&origin{cluster: "c1"}).server()
+		other, export := server.other, server.export
+		var again atomic.Bool
+		tenant := func(id string) *pb.GetTenantResponse {
+			if id == "shop" && again.Load() {
+				return &pb.GetTenantResponse{TenantId: id, ReplicationFactor: 3, Keyspace: "second"}
+			}
+			return &pb.GetTenantResponse{TenantId: id, ReplicationFactor: 3, Keyspace: "first"}
+		}
+		server.other = func(request any) (any, error) {
+			again.CompareAndSwap(false, strings.HasSuffix(fmt.Sprintf("%T", request), after))
+			switch q := request.(type) {
+			case *pb.ListTenantsRequest:
+				return &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{tenant("cache"), tenant("shop")}}, nil
+			case *pb.GetTenantRequest:
+				return tenant(q.GetTenantId()), nil
+			}
+			return other(request)
+		}
+		server.export = func(q *pb.ExportVersionsRequest) (*pb.ExportVersionsResponse, error) {
+			if q.GetKeyspace() == tenant(q.GetTenantId()).GetKeyspace() {
+				q.Keyspace = ""
+			}
+			return export(q)
+		}
+		addr := server.start(t)
+		for _, line := range []string{"backup -out all", "backup -out one -tenant shop"} {
+			again.Store(false)
+			o := run(t, addr, "", strings.Fields(line)...)
+			if o.code != ExitFailed || !strings.Contains(o.stderr, `"shop": it was deleted and created again`) {
+				t.Errorf("%s, after %s: %+v", line, after, o)
+			}
+		}
+		if got := keysOf(t, "cache", "all"); got != "a b" {
+			t.Errorf("the other tenant has %q", got)
+		}
+		if o := run(t, "", "", "restore", "-check", "-tenant", "shop", "all"); o.code != ExitFailed {
+			t.Errorf("the backup passes for one of shop: %+v", o)
+		}
+	}
+}

@@ -94,6 +94,8 @@ type attempt struct {
 	file     *Writer
 	missing  remote.MissingNodes
 	unread   []string // unread lists the tenants that could not be read.
+	// keyspaces has the keyspace that each tenant had at the cut, by the tenant's id.
+	keyspaces map[string]string
 }
 
 func (b *backupJob) String() string {
@@ -209,9 +211,12 @@ func (b *backupJob) result(path string) *Result {
 
 // stream takes a snapshot, writes the backup to w, and closes the snapshot.
 func (b *backupJob) stream(ctx context.Context, w io.Writer) (err error) {
-	b.attempt = attempt{}
+	b.attempt = attempt{keyspaces: map[string]string{}}
 	b.Records.Store(0)
 	b.Bytes.Store(0)
+	if err := b.pinKeyspaces(ctx); err != nil {
+		return err
+	}
 	if err := b.begin(ctx); err != nil {
 		return err
 	}

@@ -1,34 +1,49 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// list adds the tenants and the storage nodes to the contents of a backup.
-func (b *backupJob) list(ctx context.Context, c *Contents) error {
+// pinKeyspaces adds the keyspace of each selected tenant to b.keyspaces, unless the tenant already has one there.
+//
+// The backup calls pinKeyspaces on both sides of the cut. The first call keeps a tenant that is created again after the
+// cut from passing for the one in the snapshot. The second call adds the tenants that were created just before the cut.
+func (b *backupJob) pinKeyspaces(ctx context.Context) error {
+	pin := func(id, keyspace string) { b.keyspaces[id] = cmp.Or(b.keyspaces[id], keyspace) }
 	if b.opts.Tenant != "" {
-		if _, err := b.tenant(ctx, b.opts.Tenant); err != nil {
+		t, err := b.tenant(ctx, b.opts.Tenant)
+		if err == nil {
+			pin(t.ID, t.Keyspace)
+		}
+		return err
+	}
+	for token := ""; ; {
+		page, err := b.conn.TenantPage(ctx, token)
+		if err != nil {
 			return err
 		}
-		c.Tenants = []string{b.opts.Tenant}
-	} else {
-		for token := ""; ; {
-			page, err := b.conn.TenantPage(ctx, token)
-			if err != nil {
-				return err
-			}
-			for _, t := range page.GetTenants() {
-				c.Tenants = append(c.Tenants, t.GetTenantId())
-			}
-			if token = page.GetNextPageToken(); token == "" {
-				break
-			}
+		for _, t := range page.GetTenants() {
+			pin(t.GetTenantId(), t.GetKeyspace())
+		}
+		if token = page.GetNextPageToken(); token == "" {
+			return nil
 		}
 	}
+}
+
+// list adds the tenants and the storage nodes to the contents of a backup.
+func (b *backupJob) list(ctx context.Context, c *Contents) error {
+	if err := b.pinKeyspaces(ctx); err != nil {
+		return err
+	}
+	c.Tenants = slices.Sorted(maps.Keys(b.keyspaces))
 	return b.conn.Retry(ctx, func(ctx context.Context) error {
 		known, err := b.conn.GetStatus(ctx, &pb.GetStatusRequest{})
 		if err != nil {

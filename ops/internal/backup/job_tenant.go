@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"google.golang.org/grpc/codes"
@@ -32,6 +33,18 @@ func (b *backupJob) tenant(ctx context.Context, id string) (t *Tenant, err error
 	return t, err
 }
 
+var errCreatedAgain = errors.New("it was deleted and created again during the backup; " +
+	"only earlier backups have its former keys")
+
+// pinnedTenant is like tenant, but fails with errCreatedAgain if the tenant no longer has its keyspace of the cut.
+func (b *backupJob) pinnedTenant(ctx context.Context, id string) (*Tenant, error) {
+	t, err := b.tenant(ctx, id)
+	if err == nil && t.Keyspace != b.keyspaces[id] {
+		return nil, errCreatedAgain
+	}
+	return t, err
+}
+
 // tenants backs up all tenants. A tenant that the cluster cannot read is recorded as missing, so that the tenant does
 // not stop the others. A backup without any readable tenant fails.
 func (b *backupJob) tenants(ctx context.Context) error {
@@ -42,6 +55,10 @@ func (b *backupJob) tenants(ctx context.Context) error {
 		cause, err := b.writeTenant(ctx, id)
 		if err != nil {
 			return err
+		}
+		if status.Code(cause) == codes.NotFound { // An export does not tell whether the id is in use again.
+			_, err := b.pinnedTenant(ctx, id)
+			cause = cmp.Or(err, cause)
 		}
 		failure := fmt.Errorf("back up tenant %q: %w", id, b.suggest(cause))
 		switch gone := status.Code(cause) == codes.NotFound; {
@@ -72,6 +89,9 @@ func (b *backupJob) tenants(ctx context.Context) error {
 // ofTenant reports whether an error may concern only one tenant. Errors of the output, the connection, the token and
 // the request would recur with every tenant.
 func ofTenant(err error) bool {
+	if errors.Is(err, errCreatedAgain) {
+		return true
+	}
 	s := status.Convert(err)
 	reason, _ := remote.Details(s)
 	return reason != "" && s.Code() != codes.Unauthenticated && s.Code() != codes.PermissionDenied && s.Code() != codes.InvalidArgument
@@ -80,7 +100,7 @@ func ofTenant(err error) bool {
 // writeTenant writes a tenant's settings and versions. The result cause says why the export has ended early.
 // The result err means that not even the Tenant block was written.
 func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err error) {
-	t, cause := b.tenant(ctx, id)
+	t, cause := b.pinnedTenant(ctx, id)
 	if cause != nil {
 		return cause, b.file.Tenant(&Tenant{ID: id})
 	}
