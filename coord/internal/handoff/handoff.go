@@ -73,6 +73,8 @@ const (
 	replayPageBytes = 4 << 20
 	replayTimeout   = 3 * time.Second
 	maxReplayWindow = 128
+	// replayTimePerByte extends replayTimeout, so that a large hint on a slow link does not block all later hints.
+	replayTimePerByte = time.Microsecond
 )
 
 // Options configures a Handoff.

@@ -118,6 +118,9 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 	v := h.cluster.View()
 	out := cluster.NewCallGroup()
 	deadline := time.Now().Add(replayTimeout)
+	for i := range hints {
+		deadline = deadline.Add(time.Duration(len(hints[i].Version.Value)) * replayTimePerByte)
+	}
 	owners := make([][]*coord.Call, len(hints))
 	for i := range hints {
 		hint := &hints[i]

@@ -50,7 +50,7 @@ type proposer struct {
 	undecided      int64                  // undecided is the highest ballot timestamp that a replica promised to an unfinished change.
 	oldestPriority coord.Priority         // oldestPriority is the claim on the key (coord.Priority) of the oldest waiting request.
 	began          time.Time              // began is when the current Paxos round began, by the wall clock.
-	fetches        quorumCall
+	transfer       valueTransfer
 	proposals      quorumCall
 	version        coord.Version // version is what the current Paxos round has proposed.
 	earlier        coord.Version // earlier is the last version that one of this proposer's earlier Paxos rounds has proposed.
@@ -165,18 +165,8 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 		if c.prepares.tally.verdict() == won {
 			c.decide(now, fx)
 		}
-	case p == phaseFound && c.stage == proposerFetching:
-		switch {
-		case err == nil && held.Compare(&c.found.Head) == 0:
-			c.found.TakeValue(held)
-			c.valued = true
-			c.decide(now, fx)
-		case err == nil: // The replica's version has changed since its promise, so a new Paxos round must begin.
-			c.exceed(held.Timestamp, now, fx)
-		default:
-			c.fetches.fail(i, err)
-			c.fetch(now, fx)
-		}
+	case p == phaseFound:
+		c.fetchReply(i, held, err, now, fx)
 	case p == PhasePropose && c.stage >= proposerProposing: // Replies count even after the round, so failed replicas get hints.
 		switch {
 		case err != nil:
@@ -187,6 +177,7 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 			c.proposals.tally.ack(i)
 		}
 		if c.stage == proposerProposing {
+			c.timeProposal(now)
 			c.conclude(now, fx)
 		}
 	}

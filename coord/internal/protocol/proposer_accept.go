@@ -17,7 +17,10 @@ func (c *proposer) propose(next coord.Version, now Instant, fx *Effects) {
 		c.attempts = append(c.attempts, next.Head)
 	}
 	c.stage = proposerProposing
-	c.resumeAt = now.Add(c.silence)
+	c.resumeAt, c.transfer.began = now.Add(c.silence), now
+	if isLarge(&next) { // Another round would only preempt this proposal, and send the value again.
+		c.resumeAt = c.deadline
+	}
 	for i := range c.Targets {
 		if c.Targets[i].Down == nil {
 			c.proposals.asked = c.proposals.asked.With(i)

@@ -26,7 +26,7 @@ func (c *proposer) round(now Instant, fx *Effects) {
 	c.proposals, c.waiting, c.stale = quorumCall{}, 0, false
 	c.began, c.undecided, c.oldestPriority = c.hlc.wall(), 0, coord.Priority{}
 	c.prepares.open(c.Targets, c.at(coord.Quorum))
-	c.fetches.open(c.Targets, groups{{voters: FirstN(len(c.Targets)), need: 1}})
+	c.transfer.fetches.open(c.Targets, groups{{voters: FirstN(len(c.Targets)), need: 1}})
 	c.resumeAt = now.Add(c.roundTrip)
 	c.prepare(now, fx)
 }
@@ -47,7 +47,7 @@ func (c *proposer) prepare(now Instant, fx *Effects) {
 
 func (c *proposer) ask(i int, fx *Effects) {
 	fx.call(coord.CallPrepare, c.intent, PhasePrepare, i)
-	fx.hold, fx.repeats = holdTrips*c.roundTrip, c.repeats
+	fx.hold, fx.repeats = holdTrips*c.roundTrip+c.transfer.hold(), c.repeats
 }
 
 // meet records the version that replica i has returned with its Paxos promise.
@@ -87,6 +87,10 @@ var errForgotten = fmt.Errorf("%w: the change got no response, and other clients
 func (c *proposer) decide(now Instant, fx *Effects) {
 	if c.found.Compare(&c.seen.Head) < 0 {
 		c.found, c.valued = c.seen, true
+	}
+	if !c.valued && c.found.Compare(&c.transfer.fetched.Head) == 0 {
+		c.found.TakeValue(&c.transfer.fetched)
+		c.valued = true
 	}
 	if !c.valued && c.found.Compare(&c.earlier.Head) == 0 {
 		c.found.TakeValue(&c.earlier)
@@ -163,18 +167,4 @@ func (c *proposer) count(own coord.Clock) coord.Clock {
 	id := c.ballot.Writer.ID
 	counter := max(c.ballot.Clock.Counter(id), c.found.Clock.Counter(id)+1, own.Counter(id))
 	return c.found.Clock.Join(own).With(id, counter, c.ballot.Timestamp)
-}
-
-// fetch asks one replica that holds the highest version (c.found) for that version's value.
-func (c *proposer) fetch(now Instant, fx *Effects) {
-	for i := range c.Targets {
-		if c.heads[i].Compare(&c.found.Head) == 0 && !c.fetches.asked.has(i) && !c.fetches.tally.no.has(i) {
-			c.fetches.asked = c.fetches.asked.With(i)
-			fx.call(coord.CallRead, 0, phaseFound, i)
-			return
-		}
-	}
-	if c.fetches.outstanding() == 0 {
-		c.backOff(now, fx)
-	}
 }

@@ -53,6 +53,7 @@ func (c *proposer) release(fx *Effects) {
 func (c *proposer) restart(now Instant, fx *Effects) {
 	c.stale = true
 	c.proposals, c.rejected, c.waiting = quorumCall{}, 0, 0 // These sets hold indexes into the former ring's replicas.
+	c.transfer.inFlight = 0
 	if c.stage < proposerDecided && c.stage != proposerIdle {
 		c.round(now, fx)
 	}
@@ -89,6 +90,9 @@ func (c *proposer) wake(now Instant, fx *Effects) {
 		c.lose(&c.prepares, "prepare a change", now, fx)
 	case c.stage == proposerProposing && c.proposals.contested():
 		c.lose(&c.proposals, "change", now, fx)
+	case c.stage == proposerFetching && c.unaskedHolders() != 0:
+		c.fetch(now, fx)
+		fx.hedged()
 	case c.stage == proposerPaused:
 		c.round(now, fx)
 	default: // Too few replicas have responded in time, so a new Paxos round begins, with twice the timeout.
@@ -116,6 +120,11 @@ func (c *proposer) hedge(now Instant, fx *Effects) {
 
 // expire ends the operation because there is no time for another Paxos round.
 func (c *proposer) expire() {
+	if q := &c.transfer.fetches; c.transfer.inFlight != 0 && c.lost == 0 && c.stage <= proposerFetching {
+		q.asked, q.expired = c.transfer.inFlight, true
+		c.fail(q.shortfall("fetch the value to change", c.ReplicaPlan))
+		return
+	}
 	for _, q := range []*quorumCall{&c.prepares, &c.proposals} {
 		if preempted, _, _ := q.preempted(); !preempted && q.asked != 0 && q.tally.verdict() != won {
 			q.expired = true
