@@ -107,16 +107,9 @@ func (k *FoundKey) Add(item *coord.ScanItem, p *Peer) {
 }
 
 // Committed reports whether the scan shows that the newest version cannot disappear any more. Otherwise the
-// version may belong to a failed write, and only a quorum read decides. A key that is moving never counts as
-// committed, because the version might not reach the future replicas.
+// version may belong to a failed write, and only a quorum read decides. A key that is moving also needs a majority
+// of the future replicas, which the version might otherwise never reach.
 func (k *FoundKey) Committed(v *View, t *coord.Tenant) bool {
-	var where Placement
-	v.Place(&where, t.Keyspace, k.Token, t.ReplicationFactor)
-	return where.PendingCount == 0 && !where.lost && where.IsMajority(k.Holders)
-}
-
-// OnQuorum is like Committed, but also holds for a moving key if a majority of the future replicas has the version too.
-func (k *FoundKey) OnQuorum(v *View, t *coord.Tenant) bool {
 	var where Placement
 	v.Place(&where, t.Keyspace, k.Token, t.ReplicationFactor)
 	future := 0

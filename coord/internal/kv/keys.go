@@ -153,7 +153,7 @@ func (l *listing) selects(key *cluster.FoundKey) bool {
 
 // undecided reports whether the key's newest version is locked, or may belong to a write that never takes effect.
 func (l *listing) undecided(key *cluster.FoundKey) bool {
-	return key.Newest.Lock != nil || !key.OnQuorum(l.view, l.tenant)
+	return key.Newest.Lock != nil || !key.Committed(l.view, l.tenant)
 }
 
 // needsRead reports whether the key must be read at quorum before the page lists or omits the key.
