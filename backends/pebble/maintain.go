@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/compaction"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -124,10 +125,11 @@ func (n *Node) reclaim() {
 		case <-ticker.C:
 		}
 		deleted := n.space.Reclaimable(func() uint64 { return n.Stats().FileBytes })
-		if deleted == 0 {
+		if deleted == 0 || n.db.Metrics().Snapshots.Count > 0 { // A snapshot would keep the deleted values.
 			continue
 		}
-		err := n.db.Compact(n.background, []byte{layout.Expiry}, []byte{layout.Value + 1}, true)
+		start, end := []byte{layout.Expiry}, []byte{layout.Value + 1}
+		err := compaction.InSteps(n.background, n.db.DB, start, end, n.space.Free()/4)
 		if n.background.Err() != nil {
 			return // The count of deleted bytes stays, so that the node compacts again after a restart.
 		}

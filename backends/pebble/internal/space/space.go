@@ -192,14 +192,25 @@ func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is
 // A node counts as idle if fewer bytes were written between two calls of Reclaimable.
 const reclaimLeast = 4 << 20
 
+// tight is the used share of a disk above which operators are asked to make room.
+const tight = 0.85
+
 // Wiped records that all data was deleted, so that a compaction follows even if the files are small.
 func (m *Monitor) Wiped(fileBytes uint64) { m.Deleted.Add(max(int64(fileBytes), reclaimLeast)) }
 
 // Reclaimable returns the count of deleted bytes if a compaction of all files is worthwhile, and otherwise 0. That is
 // the case if the node was idle since the previous call and the deleted bytes amount to a quarter of the files.
+// A smaller share is enough on a tight disk, and any share on a full one, where no writes cause compactions.
 func (m *Monitor) Reclaimable(fileBytes func() uint64) int64 {
 	idle, deleted := m.recent.Swap(0) < reclaimLeast, m.Deleted.Load()
-	if !idle || deleted < reclaimLeast || deleted < int64(fileBytes()/4) {
+	if free := m.Free(); free < m.minFree && deleted >= int64(min(m.minFree-free, reclaimLeast)) {
+		return deleted
+	}
+	parts := uint64(4)
+	if m.UsedFraction() > tight {
+		parts = 32
+	}
+	if !idle || deleted < reclaimLeast || deleted < int64(fileBytes()/parts) {
 		return 0
 	}
 	return deleted

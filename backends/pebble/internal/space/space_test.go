@@ -52,6 +52,17 @@ func TestTheReserveIsGivenOutInSteps(t *testing.T) {
 	}
 }
 
+func TestTightDiskReclaimsASmallShare(t *testing.T) {
+	fs := vfs.NewMem()
+	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 20 * mib, UsedBytes: 200 * mib})
+	m := NewMonitor(fs, "", 0)
+	err := m.Measure()
+	m.Deleted.Add(10 * mib)
+	if got := m.Reclaimable(func() uint64 { return 200 * mib }); err != nil || got != 10*mib {
+		t.Errorf("got %d, %v", got, err)
+	}
+}
+
 func TestReclaimable(t *testing.T) {
 	for name, c := range map[string]struct{ written, deleted, files, want int64 }{
 		"idle":        {0, 10 * mib, 40 * mib, 10 * mib},

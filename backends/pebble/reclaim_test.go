@@ -1,0 +1,71 @@
+package pebble
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/pairdb/coordinator/ops/test/virtualtime"
+)
+
+// meteredDisk records the highest size that the tables have had before a file was removed.
+type meteredDisk struct {
+	*vfs.MemFS
+	mu   sync.Mutex
+	peak int64
+}
+
+func (d *meteredDisk) Remove(name string) error {
+	d.measure(false)
+	return d.MemFS.Remove(name)
+}
+
+func (d *meteredDisk) measure(reset bool) (size, peak int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	names, _ := d.List("/")
+	for _, name := range names {
+		if info, err := d.Stat(name); err == nil && strings.HasSuffix(name, ".sst") {
+			size += info.Size()
+		}
+	}
+	if reset || size > d.peak {
+		d.peak = size
+	}
+	return size, d.peak
+}
+
+func TestFullDiskFreesASmallShareWithinItsReserve(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		const keys, reserve = 2000, 64 * mib
+		disk := &meteredDisk{MemFS: testDisk(900 * mib)}
+		n := openTestNode(t, NodeOptions{Dir: "/", FS: disk, MinFreeBytes: reserve})
+		random := rand.NewChaCha8([32]byte{})
+		for i := range keys {
+			value := make([]byte, mib/16)
+			_, _ = random.Read(value)
+			mustApply(t, n, fmt.Sprint(i), testVersion(1, value))
+		}
+		if err := n.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		before, _ := disk.measure(true)
+		setFree(disk.MemFS, reserve-mib)
+		backup := n.db.NewSnapshot()
+		for i := range keys / 10 {
+			mustApply(t, n, fmt.Sprint(i), deletion(2))
+		}
+		time.Sleep(3 * reclaimEvery)
+		backup.Close()
+		time.Sleep(3 * reclaimEvery)
+		if after, peak := disk.measure(false); after > before-12*mib || peak > before+reserve {
+			t.Errorf("the tables had %d MiB, then up to %d, and now %d", before/mib, peak/mib, after/mib)
+		}
+	})
+}
