@@ -215,6 +215,15 @@ func (s *Store) Ping(ctx context.Context) error {
 	return nil
 }
 
+// TryConnection is like Ping on new connections. Those of the pool outlive their credentials.
+func (s *Store) TryConnection(ctx context.Context) error {
+	fresh := &Store{opts: s.opts, where: s.where}
+	fresh.opts.MinIdleConns = 0
+	fresh.client = newClient(&fresh.opts)
+	defer fresh.client.Close()
+	return fresh.Ping(ctx)
+}
+
 // eachPrimary calls ask for each primary. In a cluster, the calls are concurrent and get the primary's address.
 func (s *Store) eachPrimary(ctx context.Context, ask func(ctx context.Context, server driver.Cmdable, address string) error) error {
 	if cluster, ok := s.client.(*driver.ClusterClient); ok {

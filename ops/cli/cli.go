@@ -19,6 +19,7 @@ import (
 
 	"github.com/agext/levenshtein"
 	"github.com/urfave/cli/v3"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -45,6 +46,8 @@ type Env struct {
 	IsTerminal func(stream any) bool
 	Version    string
 	Commit     string
+	// DialOptions apply to connections to coordinators, and can replace the network.
+	DialOptions []grpc.DialOption
 
 	// Coordinator runs a coordinator, and Storage runs a storage node. Both return after the shutdown.
 	Coordinator func(context.Context, config.Source) error
@@ -63,6 +66,7 @@ type invocation struct {
 func newInvocation(words []string, env Env) *invocation {
 	out := &terminal{stdin: env.Stdin, stdout: env.Stdout, stderr: env.Stderr, detect: env.IsTerminal}
 	conn := &connection{out: out, endpoint: remote.Endpoint{Version: env.Version, Warnings: env.Stderr}}
+	conn.endpoint.DialOptions = env.DialOptions
 	return &invocation{env: env, out: out, conn: conn, words: words}
 }
 

@@ -62,7 +62,9 @@ func (d *decoder) ownNode(c *Config, f Flags) {
 		if t.Cert == "" {
 			report("Missing certificate", "The node serves with cert_file and key_file of storage { tls { ... } }.")
 		}
-		if n.TLS = *t; t.CA != "" {
+		t.NodeHost = n.Host
+		n.TLS = *t
+		if t.CA != "" {
 			n.TLS.Names = []string{certs.CoordinatorName} // The authority may also sign the certificates of applications.
 		}
 	}

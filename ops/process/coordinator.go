@@ -141,7 +141,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	measureHealth(&c.metrics.Page, c.health, "coordinator")
 	c.judge.Observer = verdict.Observer{
 		Health: c.health, Products: products(c.cfg), Failed: func() uint64 { return c.metrics.Snapshot().Failed },
-		Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil),
+		Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil), Files: c.files,
 	}
 	c.health.Verdict = func() any { return c.judge.verdict() }
 	c.metrics.Gauge("coordinator_verdict", "0 if all is well, 1 if something needs attention, 2 if requests fail.", func() float64 { return float64(c.judge.verdict().Severity()) })
@@ -158,6 +158,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	if c.gate, err = entry.New(c.requestOptions()); err != nil {
 		return err
 	}
+	c.judge.limiter = c.gate.Limiter()
 	c.admin = admin.New(c.gate, func() *admin.Engine { return c.core.Load().admin })
 	var stopped func() map[string]bool
 	if c.dev {
@@ -195,6 +196,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		return err
 	}
 	c.joinOwnNode(k)
+	c.keepInspecting()
 	c.server.Ready()
 	where := []any{"node_id", k.engine.Cluster.Identity.Writer().ID, "grpc", c.addresses.GRPC, "ops", c.addresses.Ops, "version", Version()}
 	if others.redis != nil {

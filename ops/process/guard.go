@@ -71,9 +71,6 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 		g.Storage = c
 	}
 	if n := cfg.OwnNode; n != nil && n.TLS.Cert != "" {
-		if err := certs.CheckBothRoles(n.TLS, n.Host); err != nil {
-			return nil, fmt.Errorf("storage.tls with -storage-node: %w", err)
-		}
 		c, err := g.server("storage.tls of the storage node", n.TLS)
 		if err != nil {
 			return nil, err
@@ -117,16 +114,25 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 	return g, nil
 }
 
-// terms returns when the certificates expire, by file.
-func (g *guard) terms() map[string]auth.Term {
-	terms := map[string]auth.Term{}
+// expiries returns when the certificates expire, by file.
+func (g *guard) expiries() map[string]certs.Expiry {
+	all := map[string]certs.Expiry{}
 	for _, source := range g.certificates {
 		for _, e := range source.Expiries(time.Now()) {
-			// Two components have different certificates from one file if only one has reloaded it. The earlier expiry counts.
-			if other, ok := terms[e.File]; !ok || e.Expires.Before(other.Expires) {
-				terms[e.File] = e.Term
+			// Two components have different certificates from one file if only one has reloaded it.
+			if other, ok := all[e.File]; !ok || e.Expires.Before(other.Expires) {
+				all[e.File] = e
 			}
 		}
+	}
+	return all
+}
+
+// terms is expiries for the metrics.
+func (g *guard) terms() map[string]auth.Term {
+	terms := map[string]auth.Term{}
+	for file, e := range g.expiries() {
+		terms[file] = e.Term
 	}
 	return terms
 }

@@ -1,19 +1,29 @@
 package process
 
 import (
+	"context"
+	"maps"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/limit"
+	"github.com/pairdb/coordinator/rpc/storage"
 )
 
 // judge diagnoses the cluster's health as this coordinator sees it, and is safe for concurrent use.
 type judge struct {
 	verdict.Observer
-	engine atomic.Pointer[engine.Coordinator] // engine is nil until an engine has started.
+	engine  atomic.Pointer[engine.Coordinator] // engine is nil until an engine has started.
+	limiter *limit.Limiter
 }
 
 // verdict diagnoses the cluster's health from the last known states of the storage nodes.
@@ -26,9 +36,80 @@ func (j *judge) verdict() verdict.Verdict {
 
 // status returns a diagnosis of the cluster's health and the stores' state, for clients. The engine must have started.
 func (j *judge) status(nodes []coord.NodeState) (_ *coordinatorpb.Verdict, stores []*coordinatorpb.StoreStatus) {
+	j.measureQuotas(context.Background())
 	f := j.Facts(j.engine.Load(), nodes)
 	for _, d := range f.Dependencies {
 		stores = append(stores, &coordinatorpb.StoreStatus{Name: d.Name, Product: f.Products[d.Name], Reachable: d.State == "up", UnavailableReason: strings.ToValidUTF8(d.Error, "\uFFFD")})
 	}
 	return verdict.Judge(f).Message(), stores
+}
+
+func (j *judge) measureQuotas(ctx context.Context) {
+	cluster := j.engine.Load().Cluster
+	j.Quotas.Measure(ctx, cluster.Catalog().KnownTenants(), cluster, j.limiter)
+}
+
+// keepInspecting tries new connections and measures the quotas until the process closes, and logs each latent
+// problem once. The engine must have started.
+func (c *coordinator) keepInspecting() {
+	ctx, stop := context.WithCancel(context.Background())
+	var inspecting sync.WaitGroup
+	inspecting.Go(func() {
+		var logged []verdict.Finding
+		for pause := time.Duration(0); backoff.Sleep(ctx, pause); {
+			k := c.core.Load()
+			pause = c.judge.Prober.Round(ctx, k.peers(ctx, c.guard))
+			c.judge.measureQuotas(ctx)
+			if ctx.Err() != nil {
+				return
+			}
+			found := verdict.Latent(c.judge.Facts(k.engine, nil))
+			for _, f := range found {
+				if !slices.ContainsFunc(logged, func(old verdict.Finding) bool { return old.What == f.What }) {
+					c.log.Warn(f.What, "means", f.Means, "remedy", f.Do)
+				}
+			}
+			logged = found
+		}
+	})
+	c.onClose("inspection", func() error {
+		stop()
+		inspecting.Wait()
+		return nil
+	})
+}
+
+// peers returns the stores and the responding storage nodes that are in other processes, or reached like those.
+func (k *core) peers(ctx context.Context, g *guard) (peers []verdict.Peer) {
+	addStore := func(name string, store any) {
+		if remote, ok := store.(interface{ TryConnection(context.Context) error }); ok {
+			connect := func(ctx context.Context) (time.Time, error) { return time.Time{}, remote.TryConnection(ctx) }
+			peers = append(peers, verdict.Peer{Store: name, Connect: connect})
+		}
+	}
+	addStore("metadata", k.stores.Metadata)
+	addStore("idempotency", k.stores.Idempotency)
+	for _, n := range k.engine.Status(ctx).Nodes {
+		if k.nodes[n.ID] == nil && n.Unavailable == nil {
+			options := storage.Options{Address: n.Address(), NodeID: n.ID, TLS: g.Storage}
+			connect := func(ctx context.Context) (time.Time, error) { return storage.TryConnection(ctx, options) }
+			peers = append(peers, verdict.Peer{Node: n.ID, Connect: connect})
+		}
+	}
+	return peers
+}
+
+// files describes the certificates in use, and the files that could not be reloaded.
+func (c *coordinator) files() verdict.Files {
+	files := verdict.Files{Unusable: c.guard.watcher.Failures()}
+	listeners := []*certs.Files{c.cfg.Server.TLS, c.cfg.HTTP.TLS, c.cfg.Redis.TLS}
+	expiries := c.guard.expiries()
+	for _, name := range slices.Sorted(maps.Keys(expiries)) {
+		uses := func(f *certs.Files) bool { return f != nil && (f.Cert == name || f.CA == name) }
+		files.Certificates = append(files.Certificates, verdict.Certificate{
+			Name: name, Expires: expiries[name].Expires, Authority: expiries[name].Authority,
+			Clients: slices.ContainsFunc(listeners, uses),
+		})
+	}
+	return files
 }

@@ -56,6 +56,9 @@ type quota struct {
 	admitted Need // admitted is the total bytes of storage that this coordinator has let the tenant add.
 	covered  Need // covered is the part of the field admitted that the storage nodes' last size report includes.
 
+	refused   Need // refused is the growth of the last rejected request, until an equal one passes.
+	refusedAt int64
+
 	freshUntil int64         // freshUntil is the earliest time at which a request over the quota may query the stored size again.
 	measured   chan struct{} // measured is closed when the last size query that a request has caused ends.
 }
@@ -95,6 +98,12 @@ func (q *quota) rejection(quota int64, resource int) error {
 		ErrQuota, bounds(quota)[resource], what, q.estimate(resource), advice)}
 }
 
+// parts returns how much of each part of a quota is in use.
+func parts(u coord.Usage) Need {
+	records := u.LeasesAndReceipts
+	return Need{Data: u.Live, Records: records, Names: u.Tombstones + records, Locks: u.Tombstones}
+}
+
 // record stores the sizes that the nodes have reported. The argument before is q.admitted from before they were asked.
 func (q *quota) record(u coord.Usage, before Need, above bool) {
 	for r := range before {
@@ -102,7 +111,7 @@ func (q *quota) record(u coord.Usage, before Need, above bool) {
 			return // The result of a newer size query has already been stored.
 		}
 	}
-	for r, size := range (Need{Data: u.Live, Records: u.LeasesAndReceipts, Names: u.Tombstones + u.LeasesAndReceipts, Locks: u.Tombstones}) {
+	for r, size := range parts(u) {
 		if above && q.known {
 			size = min(size, q.stored[r]+before[r]-q.covered[r])
 		}
@@ -131,6 +140,7 @@ func (l *Limiter) Store(id string, need Need) error {
 	defer t.mu.Unlock()
 	if full := l.charge(t, id, need, now); full >= 0 {
 		l.limited.Add(1)
+		t.quota.refused, t.quota.refusedAt = need, now
 		return t.quota.rejection(t.limits.StoredBytes, full)
 	}
 	return nil
@@ -159,6 +169,9 @@ func (l *Limiter) charge(t *tenant, id string, need Need, now int64) int {
 	l.measureSoon(t, now)
 	if full := t.quota.lacks(t.limits.StoredBytes, need); full >= 0 {
 		return full
+	}
+	if need[Data] > 0 && need[Data] >= t.quota.refused[Data] && need[Records] >= t.quota.refused[Records] {
+		t.quota.refused = Need{}
 	}
 	if slices.Min(need[:]) < 0 {
 		t.quota.freshUntil = 0
@@ -279,4 +292,31 @@ func (l *Limiter) Quotas(n int) []QuotaUse {
 		return cmp.Or(cmp.Compare(float64(b.Stored)/float64(b.Limit), float64(a.Stored)/float64(a.Limit)), cmp.Compare(a.Tenant, b.Tenant))
 	})
 	return all[:min(n, len(all))]
+}
+
+// A part of a quota counts as full if at most 1/fullWithin of it is free, or if it has no room for a request that
+// was rejected within refusalMemory.
+const (
+	fullWithin    = 20
+	refusalMemory = time.Minute
+)
+
+// FullPart returns the first full part of a tenant's quota, such as Data, or -1. The tenant must have a quota.
+func (l *Limiter) FullPart(of *coord.Tenant, u coord.Usage) int {
+	var refused Need
+	if found, ok := l.tenants.Load(of.ID); ok {
+		t := found.(*tenant)
+		t.mu.Lock()
+		if l.now()-t.quota.refusedAt < int64(refusalMemory) {
+			refused = t.quota.refused
+		}
+		t.mu.Unlock()
+	}
+	stored, most := parts(u), bounds(l.InForce(of.Limits).StoredBytes)
+	for _, r := range []int{Data, Records, Names} {
+		if free := most[r] - stored[r]; free <= most[r]/fullWithin || free < refused[r] {
+			return r
+		}
+	}
+	return -1
 }

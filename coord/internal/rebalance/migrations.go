@@ -134,7 +134,7 @@ func withWayOut(m *coord.Migration, err error) error {
 	if target := (*targetError)(nil); errors.As(err, &target) {
 		way := "coordinator migration cancel " + m.ID
 		if m.Kind == coord.MigrationReplace {
-			way = "coordinator node remove -force " + target.node
+			way = "start " + target.node + " on another machine, with an empty disk"
 		}
 		return fmt.Errorf("%w; start that node, or if it is gone for good: %s", err, way)
 	}

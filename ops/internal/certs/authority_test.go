@@ -216,7 +216,8 @@ func TestOnlyAHostHasBothRoles(t *testing.T) {
 		}
 		files := Files{Cert: filepath.Join(issued.Dir, role+".pem"), Key: filepath.Join(issued.Dir, role+"-key.pem")}
 		for _, host := range []string{"10.0.0.1", "10.0.0.2"} {
-			if err := CheckBothRoles(files, host); (err == nil) != (role == HostRole && host == "10.0.0.1") {
+			files.NodeHost = host
+			if _, err := NewServer(files); (err == nil) != (role == HostRole && host == "10.0.0.1") {
 				t.Errorf("%s at %s: %v", role, host, err)
 			}
 		}

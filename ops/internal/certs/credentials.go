@@ -31,6 +31,8 @@ type Files struct {
 	// Names applies to servers: a client's certificate must be valid for one of these DNS
 	// names. If Names is empty, all client certificates signed by CA are accepted.
 	Names []string
+	// NodeHost, unless empty, is the host of a storage node that shares the certificate with a coordinator.
+	NodeHost string
 }
 
 // Credentials secure connections with the last valid contents of the files, and are safe for concurrent use.
@@ -83,6 +85,9 @@ func (c *Credentials) Reload() error {
 	if c.files.Cert != "" {
 		pair, text, err := readPair(c.files.Cert, c.files.Key)
 		if err != nil {
+			return err
+		}
+		if err := c.files.checkBothRoles(pair.Leaf); err != nil {
 			return err
 		}
 		config.Certificates = []tls.Certificate{pair}
@@ -150,21 +155,22 @@ func readFile(path string) ([]byte, error) {
 	return os.ReadFile(path)
 }
 
-// CheckBothRoles fails unless the certificate can be that of a coordinator, and of a storage node at the host.
+// checkBothRoles fails unless the certificate can be that of a coordinator, and of a storage node at f.NodeHost.
 // A failed handshake would say only "bad certificate".
-func CheckBothRoles(f Files, host string) error {
-	pair, _, err := readPair(f.Cert, f.Key)
-	if err != nil {
-		return err
+func (f Files) checkBothRoles(leaf *x509.Certificate) error {
+	suits := func(name string, u x509.ExtKeyUsage) bool {
+		all := leaf.ExtKeyUsage
+		allowed := len(all) == 0 || slices.Contains(all, u) || slices.Contains(all, x509.ExtKeyUsageAny)
+		return allowed && leaf.VerifyHostname(name) == nil
 	}
-	allows := func(u x509.ExtKeyUsage) bool {
-		all := pair.Leaf.ExtKeyUsage
-		return len(all) == 0 || slices.Contains(all, u) || slices.Contains(all, x509.ExtKeyUsageAny)
+	if f.NodeHost == "" {
+		return nil
 	}
-	if pair.Leaf.VerifyHostname(host) != nil || pair.Leaf.VerifyHostname(CoordinatorName) != nil || !allows(x509.ExtKeyUsageServerAuth) || !allows(x509.ExtKeyUsageClientAuth) {
-		return fmt.Errorf("%s must be a server certificate for %q and a client certificate for %q, like host.pem of: coordinator certs -authority DIR %[2]s", f.Cert, host, CoordinatorName)
+	if suits(f.NodeHost, x509.ExtKeyUsageServerAuth) && suits(CoordinatorName, x509.ExtKeyUsageClientAuth) {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("with -storage-node, %s must be a server certificate for %q and a client certificate for %q, "+
+		"like host.pem of: coordinator certs -authority DIR %[2]s", f.Cert, f.NodeHost, CoordinatorName)
 }
 
 // checkNames fails unless the client's certificate is valid for one of the given names.

@@ -13,7 +13,8 @@ import (
 
 // Expiry says when the certificates in a file expire.
 type Expiry struct {
-	File string
+	File      string
+	Authority bool // Authority is set for a CA bundle.
 	auth.Term
 }
 
@@ -45,7 +46,7 @@ func expiries(files []contents, now time.Time) (all []Expiry) {
 			terms = terms[1:]
 		}
 		if len(terms) > 0 {
-			all = append(all, Expiry{c.file, terms[0]})
+			all = append(all, Expiry{c.file, c.authorities, terms[0]})
 		}
 	}
 	return all

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -28,6 +29,8 @@ type Watcher struct {
 
 	mu      sync.Mutex // mu guards watched, and serializes checks.
 	watched []*watched
+
+	failures atomic.Pointer[[]error]
 }
 
 type watched struct {
@@ -62,16 +65,29 @@ func (w *Watcher) Run(ctx context.Context, now <-chan os.Signal) {
 	}
 }
 
+// Failures returns why files that have changed are not in use. A start would fail for the same reasons.
+func (w *Watcher) Failures() []error {
+	if all := w.failures.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
 func (w *Watcher) reload(all bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	var failures []error
+	defer w.failures.Store(&failures)
 	for _, f := range w.watched {
 		// The files' checksum is taken before the reload, so that the next check detects a change during the reload.
 		now := look(f.source.Paths())
-		if now == f.seen && !all {
+		if now == f.seen && f.reason == "" && !all {
 			continue
 		}
 		err := f.source.Reload()
+		if err != nil {
+			failures = append(failures, fmt.Errorf("%s: %w", f.what, err))
+		}
 		switch {
 		case err == nil:
 			f.seen, f.reason = now, ""

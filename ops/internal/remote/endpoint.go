@@ -33,6 +33,8 @@ type Endpoint struct {
 	SystemTLS     bool          // SystemTLS enables TLS even without CA and Cert.
 	Version       string        // Version is this program's release, sent in the user agent.
 	Warnings      io.Writer     // Warnings receives a warning if a token is sent unencrypted.
+
+	DialOptions []grpc.DialOption // DialOptions are added to those of each connection.
 }
 
 // Conn is a connection to each coordinator of an Endpoint. A Conn is safe for concurrent use.
@@ -59,7 +61,7 @@ func (e *Endpoint) Dial() (*Conn, error) {
 // Client returns a client. The endpoint overrides the timeout, connections and credentials in opts.
 func (e *Endpoint) Client(opts client.Options) (*client.Client, error) {
 	opts.Timeout, opts.Connections = e.Timeout, 1
-	opts.DialOptions = []grpc.DialOption{grpc.WithUserAgent("coordinator-cli/" + e.Version)}
+	opts.DialOptions = append([]grpc.DialOption{grpc.WithUserAgent("coordinator-cli/" + e.Version)}, e.DialOptions...)
 	opts.CA, opts.Cert, opts.Key = e.CA, e.Cert, e.Key
 	if e.SystemTLS && e.CA == "" && e.Cert == "" {
 		opts.TLS = &tls.Config{MinVersion: tls.VersionTLS12}

@@ -24,60 +24,81 @@ const (
 func (j *judgement) judgeNodes() {
 	nodes := j.Status.Nodes
 	if err := j.Status.Catalog.NotFounded; len(nodes) == 0 && err != nil {
-		j.add(Failing, "The cluster is not founded yet.", "No key can be read or written.", "Start the silent nodes, or correct the storage_node blocks: "+quote(err.Error()))
+		j.add(Failing, "The cluster is not founded yet.", "No key can be read or written.", StartFounders, err)
 		return
 	}
 	if len(nodes) == 0 {
-		j.add(Failing, "There are no storage nodes.", "No key can be read or written.",
-			"Start one: `coordinator storage -id ID -listen HOST:PORT -data DIRECTORY -join COORDINATOR`. If the metadata store was lost: `coordinator recover HOST:PORT...`")
+		j.add(Failing, "There are no storage nodes.", "No key can be read or written.", StartFirstNode)
 		return
 	}
-	before := len(j.findings)
 	how, means := j.reach()
 	j.judgeDown(how, means)
+	const older = "has no vote, because its disk is an older copy."
 	var filling []string
 	for i := range nodes {
 		n := &nodes[i]
-		add := func(what, do string) { j.add(how, "Node "+n.ID+" "+what, means, do) }
+		add := func(what string, r Remedy, details ...any) { j.add(how, "Node "+n.ID+" "+what, means, r, details...) }
 		switch rejects := n.RejectsWrites(); {
 		case n.Foreign && !j.Status.MetadataLost:
-			add("belongs to another cluster, so it has no vote.", "Check its address and its data directory: "+quote(n.Unavailable.Error()))
+			add("belongs to another cluster, so it has no vote.", CheckDirectory, n.Unavailable)
+		case isOlder(n) && how == Failing:
+			add(older, AcceptOlder, strings.Join(j.olderNodes(), " "))
 		case isOlder(n):
-			add("has no vote, because its disk is an older copy.",
-				fmt.Sprintf("It is rebuilt by itself if enough other nodes are up. If the whole cluster was restored from copies: `coordinator node accept-older %s`", n.ID))
+			add(older, AwaitRebuild)
+		case awaited(n) && n.EmptyDiskAt != "":
+			add("was started on an empty disk, and its rebuild has not begun.", FindOldDisk, n.ID, n.EmptyDiskAt)
+		case awaited(n) && n.Status == coord.NodeInactive:
+			add("is to join, but does not respond.", StartJoiner, n.Address(), n.Unavailable, n.ID)
 		case awaited(n):
-			add(describeAwaited(n))
+			add("is being rebuilt, but is not usable yet.", EnableRebuild, n.Unavailable)
 		case n.Rebuilding:
-			add("is being rebuilt, and has no vote for these keys until that ends.", "Follow the progress: `coordinator migration list`")
+			add("is being rebuilt, and has no vote for these keys until that ends.", AwaitMigration)
 		case n.Unavailable != nil:
 		case n.DamagedShare > 0:
-			add(fmt.Sprintf("has corrupt tables in %.3g %% of the ring, and no vote for these keys.", 100*n.DamagedShare),
-				fmt.Sprintf("It is healed by itself if the other replicas have these keys. If they are lost for good: `coordinator node add -accept-data-loss %s %s`", n.ID, n.Address()))
+			what := fmt.Sprintf("has corrupt tables in %.3g %% of the ring, and no vote for these keys.",
+				100*n.DamagedShare)
+			if how == Failing {
+				add(what, AcceptDamage, n.ID, n.Address())
+			} else {
+				add(what, AwaitRebuild)
+			}
 		case errors.Is(rejects, coord.ErrDiskFull):
-			add("rejects writes: disk full.", "Enlarge the disk, delete keys, or add a storage node.")
+			add("rejects writes: disk full.", FreeDisk)
 		case rejects != nil:
-			add(fmt.Sprintf("rejects new writes: its clock is %s the others.", apart(n.ClockOffset)), checkClock)
+			add(fmt.Sprintf("rejects new writes: its clock is %s the others.", apart(n.ClockOffset)), CheckClock)
 		}
 		if n.DiskUsedFraction > diskFilling && !n.DiskFull {
 			filling = append(filling, fmt.Sprintf("%s (%.0f %%)", n.ID, 100*n.DiskUsedFraction))
 		}
 	}
 	if m := j.Status.Migration; m != nil {
-		do := "Follow the progress: `coordinator migration list`"
+		what := fmt.Sprintf("Data is moving: %s.", Describe(&m.Migration))
 		if m.Waiting != "" {
-			do = "It waits: " + quote(m.Waiting)
+			j.add(how, what, means, UnblockMigration, m.Waiting)
+		} else {
+			j.add(how, what, means, AwaitMigration)
 		}
-		j.add(how, fmt.Sprintf("Data is moving: %s.", Describe(&m.Migration)), means, do)
 	}
-	if how == Failing && len(j.findings) == before && !j.Status.MetadataLost {
-		j.add(how, "There are too few storage nodes for the replication factor.", means, "Add a storage node, or lower the factor: `coordinator tenant set-rf ID N`")
+	if !j.Status.MetadataLost {
+		j.judgeSpares(how, means)
 	}
 	if len(filling) > 0 {
-		j.add(Degraded, fmt.Sprintf("The disk of %s is filling up.", strings.Join(filling, ", ")), "A node rejects writes when less than 1 GiB is free.", "Add a storage node, or enlarge the disk.")
+		j.add(Degraded, fmt.Sprintf("The disk of %s is filling up.", strings.Join(filling, ", ")),
+			"A node rejects writes when less than 1 GiB is free.", GrowDisk)
 	}
 }
 
 func isOlder(n *coord.NodeState) bool { return errors.As(n.Unavailable, new(*coord.OlderDiskError)) }
+
+// olderNodes returns the ids of all nodes with an older disk. If only some were accepted, the rest would be erased.
+func (f *Facts) olderNodes() (ids []string) {
+	for i := range f.Status.Nodes {
+		if n := &f.Status.Nodes[i]; isOlder(n) {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
 
 // judgeDown adds a single Finding that lists all storage nodes that do not respond.
 func (j *judgement) judgeDown(how Severity, means string) {
@@ -86,7 +107,7 @@ func (j *judgement) judgeDown(how Severity, means string) {
 	for i := range j.Status.Nodes {
 		if n := &j.Status.Nodes[i]; n.Unavailable != nil && !n.Foreign && !isOlder(n) && !awaited(n) {
 			down, waiting = append(down, n.ID), waiting+n.Backlog.Hints
-			reasons = append(reasons, fmt.Sprintf("Node %s is down: %s.", n.ID, quote(n.Unavailable.Error())))
+			reasons = append(reasons, fmt.Sprintf("Node %s is down: %s.", n.ID, n.Unavailable))
 		}
 	}
 	if len(down) == 0 {
@@ -97,9 +118,17 @@ func (j *judgement) judgeDown(how Severity, means string) {
 		means += fmt.Sprintf(" %s %s for %s.", human.Count(waiting, "write"), choose(waiting, "waits", "wait"), them)
 	}
 	const mostReasons = 5
-	j.add(how, fmt.Sprintf("%d of %s %s down: %s.%s", len(down), human.Count(int64(len(j.Status.Nodes)), "storage node"), choose(len(down), "is", "are"), strings.Join(down, ", "), j.lostZones()),
-		means, fmt.Sprintf("%s Start %s again: a node catches up by itself, even with an empty disk. If it is gone for good: `coordinator node remove -force %s`",
-			strings.Join(reasons[:min(len(reasons), mostReasons)], " "), them, down[0]))
+	why := strings.Join(reasons[:min(len(reasons), mostReasons)], " ")
+	what := fmt.Sprintf("%d of %s %s down: %s.%s", len(down), human.Count(int64(len(j.Status.Nodes)), "storage node"),
+		choose(len(down), "is", "are"), strings.Join(down, ", "), j.lostZones())
+	switch left := len(j.Status.Nodes) - len(down); {
+	case how == Failing:
+		j.add(how, what, means, StartWithDisks, why, them)
+	case left < max(j.highestFactor(), coord.UsualReplicationFactor): // A removal would leave too few nodes.
+		j.add(how, what, means, StartOrReplace, why, them)
+	default:
+		j.add(how, what, means, StartOrRemove, why, them, down[0])
+	}
 }
 
 // reach returns a severity, and a sentence on what share of the keys cannot be read or written in the worst case.
@@ -164,17 +193,16 @@ func Describe(m *coord.Migration) string {
 	return fmt.Sprintf("tenant %s gets %d replicas instead of %d", m.Tenant, m.To, m.From)
 }
 
-const checkClock = "Check the time synchronisation (NTP) of that machine."
-
 // judgeClocks reports clocks of this coordinator or of storage nodes that are off, but do not make requests fail.
 func (j *judgement) judgeClocks() {
 	if by := j.Status.ClockCorrection; by.Abs() >= clockApart {
 		j.add(Degraded, fmt.Sprintf("The clock of this coordinator is %s most storage nodes.", apart(-by)),
-			"Reads and writes work, because it uses the time of the nodes.", checkClock)
+			"Reads and writes work, because it uses the time of the nodes.", CheckClock)
 	}
 	for i := range j.Status.Nodes {
 		if n := &j.Status.Nodes[i]; n.ClockKnown && n.Unavailable == nil && n.RejectsWrites() == nil && n.ClockOffset.Abs() >= clockApart {
-			j.add(Degraded, fmt.Sprintf("Node %s has a clock that is %s the others.", n.ID, apart(n.ClockOffset)), "Reads and writes work.", checkClock)
+			j.add(Degraded, fmt.Sprintf("Node %s has a clock that is %s the others.", n.ID, apart(n.ClockOffset)),
+				"Reads and writes work.", CheckClock)
 		}
 	}
 }

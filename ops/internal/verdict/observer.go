@@ -16,6 +16,7 @@ const failureWindow = 10 * time.Second
 type Engine interface {
 	Status(context.Context) coord.Status
 	Outages([]coord.NodeState) []coord.Outage
+	ReplicationFactors() []int
 }
 
 // Observer collects this process's inputs for a diagnosis of the cluster's health, and is safe for concurrent use.
@@ -24,6 +25,9 @@ type Observer struct {
 	Products map[string]string // Products names the product behind each dependency, such as Redis.
 	Insecure bool              // Insecure is set if other machines may connect without TLS and tokens.
 	Failed   func() uint64     // Failed returns how many requests have failed since the start.
+	Files    func() Files      // Files may be nil.
+	Prober   Prober
+	Quotas   Quotas
 
 	mu     sync.Mutex
 	totals []total // totals holds the failure counts seen within failureWindow, oldest first, at most one per second.
@@ -39,7 +43,18 @@ type total struct {
 func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 	f := Facts{Dependencies: o.Health.Dependencies(), Products: o.Products, Insecure: o.Insecure, Failed: o.recentFailures()}
 	f.Ready, f.Reason = o.Health.Ready()
+	f.Now = time.Now()
+	if o.Files != nil {
+		f.Files = o.Files()
+	}
+	if probes := o.Prober.last.Load(); probes != nil {
+		f.Probes = *probes
+	}
+	if full := o.Quotas.last.Load(); full != nil {
+		f.FullQuotas = *full
+	}
 	if engine != nil {
+		f.Factors = engine.ReplicationFactors()
 		if f.Running, f.Status = true, engine.Status(context.Background()); nodes != nil {
 			f.Status.Nodes = nodes
 		}

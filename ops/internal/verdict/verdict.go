@@ -1,5 +1,7 @@
 // Package verdict decides whether the requests of a coordinator work, and says what to do if not. The console,
 // the command "status", the health page and the metric coordinator_verdict all show the result of Judge.
+//
+// "All is well" means that tenants with three replicas survive the restart of any one process.
 package verdict
 
 import (
@@ -7,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/human"
@@ -53,6 +56,11 @@ type Facts struct {
 	Status       coord.Status
 	Outages      []coord.Outage
 	Failed       uint64 // Failed counts the requests that failed within the last failureWindow.
+	Factors      []int  // Factors are the replication factors of the tenants.
+	Now          time.Time
+	Files        Files
+	Probes       []Probe
+	FullQuotas   FullQuotas
 }
 
 // Store returns the display name of a store that the process depends on, such as "Redis (idempotency store)".
@@ -95,7 +103,8 @@ type judgement struct {
 }
 
 // add records a problem for operators. Invalid UTF-8 from error texts is replaced, because protobuf and HTML need text.
-func (j *judgement) add(s Severity, what, means, do string) {
+func (j *judgement) add(s Severity, what, means string, r Remedy, details ...any) {
+	do := r.with(details...)
 	j.findings = append(j.findings, Finding{s, what, strings.ToValidUTF8(means, "\uFFFD"), strings.ToValidUTF8(do, "\uFFFD")})
 }
 
@@ -114,17 +123,21 @@ func Judge(f Facts) Verdict {
 		j.judgeNodes()
 		j.judgeLosses()
 		j.judgeClocks()
+		j.judgeQuotas()
 	}
+	j.judgeFiles()
+	j.judgeConnections()
 	if f.Insecure {
 		j.add(Degraded, "This coordinator is open to everybody.", "Anyone who can reach its ports can read and change all data.",
-			"Configure tokens and certificates (auth and server.tls), and remove insecure = true.")
+			Secure)
 	}
 	if f.Failed > 0 && !j.failing() {
 		j.add(Degraded, fmt.Sprintf("%s failed in the last %.0f seconds.", human.Count(int64(f.Failed), "request"), failureWindow.Seconds()),
-			"Other requests work.", "The log has the reasons, and the console lists the requests under “Slow and failed requests”.")
+			"Other requests work.", ReadLog)
 	}
 	if n := len(f.Status.Nodes); len(j.findings) == 0 {
-		j.add(OK, "All is well.", fmt.Sprintf("%s %s up. All keys can be read and written.", human.Count(int64(n), "storage node"), choose(n, "is", "are")), "")
+		j.add(OK, "All is well.", fmt.Sprintf("%s %s up. All keys can be read and written.",
+			human.Count(int64(n), "storage node"), choose(n, "is", "are")), NoRemedy)
 	}
 	slices.SortStableFunc(j.findings, func(a, b Finding) int { return int(b.Severity - a.Severity) })
 	return Verdict{j.findings[0].Severity.String(), j.findings}
@@ -136,32 +149,39 @@ const onlyKnownTenants = "Tenants and nodes cannot be changed, and tenants that 
 func (j *judgement) judgeProcess() {
 	switch {
 	case strings.HasPrefix(j.Reason, "draining"):
-		j.add(Degraded, "This coordinator is shutting down.", "It finishes its requests and rejects new ones. Other coordinators are not affected.", "")
+		j.add(Degraded, "This coordinator is shutting down.",
+			"It finishes its requests and rejects new ones. Other coordinators are not affected.", NoRemedy)
 		return
 	case strings.HasPrefix(j.Reason, "isolated"):
 		j.add(Failing, "This coordinator is cut off from most storage nodes.", "Its requests fail, and it is not ready. Other coordinators reach the nodes.",
-			"Check the network between this machine and the storage nodes.")
+			CheckNetwork)
 	}
 	starting := j.starting()
 	for _, d := range j.Dependencies {
-		what, check := j.Store(d)+" "+Trouble(d)+".", fmt.Sprintf("Check %s: %s", cmp.Or(j.Products[d.Name], "it"), quote(d.Error))
+		what, product, reason := j.Store(d)+" "+Trouble(d)+".", cmp.Or(j.Products[d.Name], "it"), d.Error
 		switch {
 		case d.State == "up":
 		case starting && !strings.HasPrefix(j.Reason, "starting: cannot"): // No attempt to open the store has failed yet.
 		case starting:
 			if strings.Contains(j.Reason, "storage nodes") && !j.Running {
-				check += ". A majority of the storage nodes would be enough, but does not respond either."
+				reason += ". A majority of the storage nodes would be enough, but does not respond either."
 			}
-			j.add(Failing, "This coordinator cannot start, because "+what, "It rejects all requests until then.", check)
+			j.add(Failing, "This coordinator cannot start, because "+what, "It rejects all requests until then.",
+				CheckStore, product, reason)
 			return
 		case d.Name == "idempotency":
-			j.add(Failing, what, "Writes with an idempotency key are rejected. All other requests work.", check)
+			j.add(Failing, what, "Writes with an idempotency key are rejected. All other requests work.",
+				CheckStore, product, reason)
 		default:
-			j.add(Degraded, what, "All keys can be read and written. Tenants and nodes cannot be changed, and rebuilds and migrations wait.", check)
+			j.add(Degraded, what,
+				"All keys can be read and written. Tenants and nodes cannot be changed, "+
+					"and rebuilds and migrations wait.",
+				CheckStore, product, reason)
 		}
 	}
 	if starting {
-		j.add(Degraded, "This coordinator is starting.", "It rejects all requests until then.", "Wait: "+strings.TrimPrefix(j.Reason, "starting: "))
+		j.add(Degraded, "This coordinator is starting.", "It rejects all requests until then.",
+			AwaitStart, strings.TrimPrefix(j.Reason, "starting: "))
 	}
 }
 
@@ -176,27 +196,36 @@ func (j *judgement) judgeCatalog() {
 			}
 		}
 		j.add(Failing, "The metadata store is lost, or belongs to another cluster.", "No key can be read or written. The storage nodes keep their data.",
-			fmt.Sprintf("If the configuration names the right store, fill it from the nodes: `coordinator recover %s`", strings.Join(addresses, " ")))
+			Recover, strings.Join(addresses, " "))
 	}
 	if err := s.Catalog.Diverged; err != nil {
-		j.add(Failing, "The metadata store contradicts the storage nodes.", onlyKnownTenants, quote(err.Error()))
+		j.add(Failing, "The metadata store contradicts the storage nodes.", onlyKnownTenants, ChooseRing, err)
 	}
 	if err := s.Catalog.Fenced; err != nil {
-		j.add(Degraded, "This coordinator does not use its metadata store.", "Keys are served, but this coordinator neither changes tenants and nodes nor runs rebuilds and migrations.", quote(err.Error()))
+		j.add(Degraded, "This coordinator does not use its metadata store.",
+			"Keys are served, but this coordinator neither changes tenants and nodes "+
+				"nor runs rebuilds and migrations.",
+			ChooseStore, err)
 	}
 	if err := s.IdempotencyRejection; err != nil {
 		j.add(Failing, "This coordinator cannot use the cluster's idempotency store.", "Writes with an idempotency key are rejected. All other requests work.",
-			quote(err.Error())+". Start the store, correct the configuration, or change the cluster's store: `coordinator idempotency switch`")
+			SwitchIdempotency, err)
 	}
 	for _, keyspace := range s.Catalog.Unrecorded {
 		id := coord.TenantOfKeyspace(keyspace)
 		j.add(Degraded, fmt.Sprintf("Storage nodes hold keys of the unknown tenant %q.", id), "The keys are kept, but cannot be read.",
-			fmt.Sprintf("To use them, or to delete them afterwards: `coordinator tenant create %s`", id))
+			CreateTenant, id)
 	}
 }
 
-// quote prepares an error's text for Finding.Do, in which backquotes mark commands.
-func quote(text string) string { return strings.ReplaceAll(text, "`", "'") }
+// enumerate joins the first names with commas, and counts the rest.
+func enumerate(names []string) string {
+	const most = 100
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
+}
 
 // choose returns the singular form for n == 1, and otherwise the plural form.
 func choose[N int | int64](n N, one, many string) string {

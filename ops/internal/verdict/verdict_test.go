@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -53,6 +54,32 @@ func foreign(f *Facts) {
 	f.Status.Nodes[0].Foreign, f.Status.Nodes[0].Unavailable = true, errors.New("another cluster")
 }
 
+func factors(all ...int) func(*Facts) { return func(f *Facts) { f.Factors = all } }
+
+func certificate(daysLeft int, clients bool) func(*Facts) {
+	return func(f *Facts) {
+		f.Now = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+		f.Files.Certificates = []Certificate{{Name: "a.pem", Expires: f.Now.AddDate(0, 0, daysLeft), Clients: clients}}
+	}
+}
+
+func TestOnlyRepeatedFailuresToConnectCount(t *testing.T) {
+	var p Prober
+	refused := errors.New("refused")
+	for i, err := range []error{refused, nil, refused, refused, nil} {
+		connect := func(context.Context) (time.Time, error) { return time.Time{}, err }
+		p.Round(t.Context(), []Peer{{Node: "storage-1", Connect: connect}})
+		f := cluster(3, func(f *Facts) { f.Probes = *p.last.Load() })
+		if got := Judge(f); (got.Severity() == Degraded) != (i == 3) {
+			t.Errorf("round %d: %+v", i, got)
+		}
+		stop(1)(&f)
+		if got := Latent(f); got != nil {
+			t.Errorf("round %d: a node that is down is reported twice: %+v", i, got)
+		}
+	}
+}
+
 func TestVerdict(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -73,10 +100,12 @@ func TestVerdict(t *testing.T) {
 			stop(2, 5)(f)
 		}), Degraded, []string{"2 of 6 storage nodes are down: storage-2, storage-5. Nothing is left in zone b. All keys can be read and written"}},
 		{"the worst outage", cluster(3, func(f *Facts) { stop(2)(f); outage(f, 1, 0.33, 0.33); outage(f, 2, 0.66, 0.66) }), Failing, []string{"66 %", "tenants with 2 replicas"}},
-		{"too few nodes", cluster(1, func(f *Facts) { outage(f, 3, 1, 1) }), Failing, []string{"too few storage nodes", "tenant set-rf"}},
+		{"too few nodes", cluster(1, func(f *Facts) { outage(f, 3, 1, 1); f.Factors = []int{3} }), Failing,
+			[]string{"too few storage nodes", "node add"}},
 		{"full disk", cluster(3, func(f *Facts) { f.Status.Nodes[0].DiskFull = true }), Degraded, []string{"Node storage-1 rejects writes: disk full.", "except at level all"}},
 		{"full disks", cluster(1, func(f *Facts) { f.Status.Nodes[0].DiskFull = true; outage(f, 1, 0, 1) }), Failing, []string{"disk full", "No key can be written", "Reads work."}},
-		{"damaged", cluster(3, func(f *Facts) { f.Status.Nodes[0].DamagedShare = 0.25 }), Degraded, []string{"Node storage-1 has corrupt tables in 25 %", "-accept-data-loss storage-1 h:1"}},
+		{"damaged", cluster(3, func(f *Facts) { f.Status.Nodes[0].DamagedShare = 0.25 }), Degraded,
+			[]string{"Node storage-1 has corrupt tables in 25 %", "rebuilt by itself"}},
 		{"foreign node", cluster(3, foreign), Degraded, []string{"Node storage-1 belongs to another cluster"}},
 		{"lost metadata", cluster(1, func(f *Facts) { foreign(f); outage(f, 1, 1, 1); f.Status.MetadataLost = true }), Failing, []string{"metadata store is lost", "`coordinator recover h:1`"}},
 		{"diverged", cluster(3, func(f *Facts) { f.Status.Catalog.Diverged = errors.New("two rings") }), Failing, []string{"contradicts", "two rings"}},
@@ -99,7 +128,8 @@ func TestVerdict(t *testing.T) {
 		{"clock a little wrong", cluster(3, func(f *Facts) { f.Status.Nodes[2].ClockOffset = 5 * time.Second }), Degraded, []string{"5s ahead of the others", "Reads and writes work."}},
 		{"older disk", cluster(3, func(f *Facts) {
 			f.Status.Nodes[0].Unavailable = fmt.Errorf("rejected: %w", &coord.OlderDiskError{Generation: 1, Known: 2})
-		}), Degraded, []string{"storage-1 has no vote, because its disk is an older copy", "All keys can be read", "coordinator node accept-older storage-1"}},
+		}), Degraded, []string{"storage-1 has no vote, because its disk is an older copy",
+			"All keys can be read", "rebuilt by itself"}},
 		{"filling disk", cluster(3, func(f *Facts) { f.Status.Nodes[0].DiskUsedFraction = 0.93 }), Degraded, []string{"The disk of storage-1 (93 %) is filling up."}},
 		{"isolated", cluster(3, func(f *Facts) { f.Ready, f.Reason = false, "isolated: no majority" }), Failing, []string{"cut off", "not ready"}},
 		{"draining", cluster(3, func(f *Facts) { f.Ready, f.Reason = false, "draining: the process is shutting down" }), Degraded, []string{"shutting down", "rejects new ones"}},
@@ -116,6 +146,13 @@ func TestVerdict(t *testing.T) {
 			outage(f, 3, 1, 1)
 			f.Reason = "starting: the ring is not loaded yet"
 		}), Degraded, []string{"is starting"}},
+		{"no spare", cluster(2, factors(1, 3)), Degraded, []string{"2, for tenants with 3", "No replica is spare"}},
+		{"one spare", cluster(4, factors(5)), Degraded, []string{"only 1 spare replica"}},
+		{"few replicas by choice", cluster(2, factors(1, 2)), OK, nil},
+		{"15 days left", cluster(3, certificate(15, true)), OK, nil},
+		{"13 days left", cluster(3, certificate(13, true)), Degraded, []string{"a.pem expires on 2030-01-14"}},
+		{"expired for nodes", cluster(3, certificate(-1, false)), Degraded, []string{"restart nothing"}},
+		{"expired for clients", cluster(3, certificate(-1, true)), Failing, []string{"No client can connect"}},
 		{"failures", cluster(3, func(f *Facts) { f.Failed = 12 }), Degraded, []string{"12 requests failed in the last 10 seconds.", "The log has the reasons"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -25,11 +26,37 @@ import (
 // virtual time. Such reads therefore wait in admit, before they reach the node.
 type disk struct {
 	vfs.FS
+	size atomic.Pointer[diskSize] // size is nil until Node.LimitDisk.
 
 	mu       sync.Mutex
 	resumed  chan struct{}   // nil unless the disk is stalled
 	writing  map[string]int  // the number of unfinished writes of each key
 	unsynced map[string]bool // keys with a write that was unfinished at any time of the stall
+}
+
+// diskSize is the room for the node's files, and what other programs use, in bytes.
+type diskSize struct{ room, others int64 }
+
+// LimitDisk gives the disk a size until the node crashes, so that the free space follows the node's files. The
+// arguments are the bytes that are now free beyond the node's reserve, and the share of the disk that is now used.
+func (n *Node) LimitDisk(spare int64, used float64) {
+	free, own := 2*n.cluster.config.MemoryBytes+spare, n.DiskBytes()
+	n.running.Load().disk.size.Store(&diskSize{own + free, max(int64(float64(free)*used/(1-used))-own, 0)})
+}
+
+func (d *disk) GetDiskUsage(path string) (vfs.DiskUsage, error) {
+	size := d.size.Load()
+	if size == nil {
+		return d.FS.GetDiskUsage(path)
+	}
+	names, err := d.List("/")
+	var own int64
+	for _, name := range names {
+		if info, err := d.Stat(name); err == nil { // A compaction may have removed the file.
+			own += info.Size()
+		}
+	}
+	return vfs.DiskUsage{AvailBytes: uint64(max(size.room-own, 0)), UsedBytes: uint64(size.others + own)}, err
 }
 
 // access is how a call uses the disk.

@@ -217,7 +217,7 @@ func TestNodeThatDiesInItsRebuildCanBeRemoved(t *testing.T) {
 		f.n1.LoseDisk()
 		f.beginFilling(f.n1)
 		f.n1.Crash()
-		f.wantStatus("is being rebuilt", "`coordinator node remove -force n1`")
+		f.wantStatus("is being rebuilt", "an empty one of any machine")
 		f.Await(f.Remove(f.n1, coord.Removal{Force: true}))
 		f.wantHealthy()
 	})

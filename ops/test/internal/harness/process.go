@@ -60,7 +60,7 @@ func (p *Process) Output() string {
 }
 
 // Start runs the binary. The function up gets the lines of its standard output and log,
-// until it returns true.
+// until it returns true. With a nil function, Start does not wait.
 func Start(t *testing.T, up func(p *Process, line string) bool, args ...string) *Process {
 	t.Helper()
 	return StartProgram(t, Program(), up, args...)
@@ -97,7 +97,10 @@ func startWith(t *testing.T, start func(*Process) error, program string, up func
 	})
 	ready := make(chan struct{})
 	go func() {
-		isUp := false
+		isUp := up == nil
+		if isUp {
+			close(ready)
+		}
 		for scan := bufio.NewScanner(lines); scan.Scan(); {
 			if !isUp && up(p, scan.Text()) {
 				isUp = true
