@@ -83,7 +83,7 @@ func eachSeed(t *testing.T, workloads ...cluster.Workload) {
 func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Cluster) {
 	const rounds, minSucceeded = 4, 60
 	return func(c *cluster.Cluster) {
-		n := &nemesis{c: c, rand: rand.New(rand.NewPCG(seed, 2))}
+		n := &nemesis{c: c, rand: rand.New(rand.NewPCG(seed, 2)), slips: rand.New(rand.NewPCG(seed, 3))}
 		c.Start(workloads...)
 		n.dumps = []cluster.Dump{c.EmptyDump(), c.DumpMetadata()}
 		enough := func() bool {
@@ -93,7 +93,9 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 		// Some faults let hardly any request succeed.
 		for round := 0; round < rounds || round < 2*rounds && !enough(); round++ {
 			n.pause(time.Second)
+			n.misconfigure()
 			await := n.changeTopology()
+			undo := n.startBeside()
 			for range 1 + n.rand.IntN(3) {
 				n.injectFault()
 				n.dumps = append(n.dumps, c.DumpMetadata())
@@ -102,6 +104,7 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 			if seed/2%2 == 1 {
 				n.restartInOutage()
 			}
+			undo()
 			if n.rand.IntN(3) == 0 {
 				n.revertMetadata()
 			}
@@ -120,6 +123,7 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 type nemesis struct {
 	c     *cluster.Cluster
 	rand  *rand.Rand
+	slips *rand.Rand     // slips chooses the mistakes of operators.
 	dumps []cluster.Dump // of the metadata store, at earlier moments
 	// reverted is the topology that the metadata store had when it last went back.
 	reverted coord.Topology
