@@ -39,7 +39,9 @@ type shell struct {
 func (s shell) with(env ...string) shell { return shell{s.T, slices.Concat(s.env, env)} }
 
 // at returns a shell for the commands of a coordinator.
-func (s shell) at(p *harness.Process) shell { return s.with("COORDINATOR_ADDR=" + p.GRPC) }
+func (s shell) at(p *harness.Process) shell {
+	return s.with(p.Env()...).with("COORDINATOR_ADDR=" + p.GRPC)
+}
 
 func (s shell) command(args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(s.Context(), harness.Program(), args...)

@@ -5,23 +5,22 @@ package backups
 import (
 	"bufio"
 	"bytes"
-	"context"
-	"encoding/json"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/client"
 )
 
 const accounts, balance = 2000, 100
+
+func startCluster(t *testing.T) *harness.Cluster {
+	synced := []string{"-sync=true"}
+	return harness.StartCluster(t, harness.Shape{Coordinators: 1, Nodes: 3, Embedded: true, NodeFlags: synced})
+}
 
 func TestBackupsHaveTheRightTotal(t *testing.T) {
 	t.Parallel()
@@ -30,50 +29,29 @@ func TestBackupsHaveTheRightTotal(t *testing.T) {
 
 // testTotals restores backups that were made under transfers. Each export loses a storage node.
 func testTotals(t *testing.T, backups int) {
-	c := harness.StartCluster(t, "", "-sync=true")
-	source, client := shell{T: t}.at(c.Process), c.Dial()
+	c := startCluster(t)
+	source, api := shell{T: t}.at(c.Coordinators[0].Process), c.Dial()
 	var lines strings.Builder
 	for i := range accounts {
-		fmt.Fprintf(&lines, `{"key":"%d","value":"%d"}`+"\n", i, balance)
+		fmt.Fprintf(&lines, `{"key":"%s%d","value":"%d"}`+"\n", harness.Account, i, balance)
 	}
 	source.feed(lines.String(), "load", "-")
 	// The tenant ballast is exported first and does not fit into a pipe, so the test decides when the export goes on.
 	source.run("tenant", "create", "ballast")
 	source.feed(strings.Repeat("b", 2<<20), "put", "-tenant", "ballast", "k", "-")
 
-	var transfers atomic.Int64
-	var tellers sync.WaitGroup
-	ctx, stop := context.WithCancel(t.Context())
-	defer tellers.Wait()
-	defer stop()
-	for range 4 {
-		tellers.Go(func() {
-			for ctx.Err() == nil {
-				from := rand.N(accounts)
-				_, err := client.Transact(ctx, &pb.TransactRequest{TenantId: "default", Then: []*pb.Step{
-					{Kind: pb.Step_KIND_INCREMENT, Key: strconv.Itoa(from), Delta: -7},
-					{Kind: pb.Step_KIND_INCREMENT, Key: strconv.Itoa((from + 1 + rand.N(accounts-1)) % accounts), Delta: 7},
-				}})
-				if err == nil {
-					transfers.Add(1)
-				}
-			}
-		})
-	}
+	l := harness.NewLoad(t)
+	defer l.Stop()
+	l.Run(4, 0, l.Transfers(c.Client(client.Options{}), accounts).Excusing(func(error) bool { return true }))
 	for round := range backups {
-		before := transfers.Load()
-		harness.Eventually(t, harness.StartTimeout, func() error {
-			if transfers.Load() < before+10 {
-				return fmt.Errorf("only %d transfers have succeeded", transfers.Load())
-			}
-			return harness.Write(t, client, "probe", "0", "all")
-		})
-		file := source.backUpWithout(c.Storage[0])
-		c.Restart(0, "-sync=true")
+		l.Await(3, harness.StartTimeout)
+		harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, api, "probe", "0", "all") })
+		file := source.backUpWithout(c.Nodes[0])
+		c.Nodes[0].Start()
 		dev := harness.StartDev(t)
 		target := shell{T: t}.at(dev)
 		target.with("TMPDIR="+t.TempDir()).feed(file, "restore", "-tenant", "default", "-")
-		if total := target.total(); total != accounts*balance {
+		if total := dev.Total(); total != accounts*balance {
 			t.Errorf("backup %d has a total of %d, want %d", round+1, total, accounts*balance)
 		}
 		dev.Kill()
@@ -91,7 +69,7 @@ func (s shell) feed(text string, args ...string) {
 }
 
 // backUpWithout returns a backup during whose export a storage node was killed.
-func (s shell) backUpWithout(node *harness.Process) string {
+func (s shell) backUpWithout(node *harness.Member) string {
 	var stderr bytes.Buffer
 	cmd := s.command("backup", "-out", "-")
 	cmd.Stderr = &stderr
@@ -110,34 +88,20 @@ func (s shell) backUpWithout(node *harness.Process) string {
 	return string(file)
 }
 
-// total returns the sum of all accounts, whose keys are numbers.
-func (s shell) total() (total int) {
-	for lines := json.NewDecoder(strings.NewReader(s.run("dump"))); lines.More(); {
-		var record struct{ Key, Value string }
-		must(s.T, lines.Decode(&record))
-		if _, err := strconv.Atoi(record.Key); err == nil {
-			amount, err := strconv.Atoi(record.Value)
-			must(s.T, err)
-			total += amount
-		}
-	}
-	return total
-}
-
 // A tenant that cannot be read neither stops the others, nor loses its earlier backups, nor counts as a success.
 func TestTenantThatCannotBeRead(t *testing.T) {
 	t.Parallel()
-	c, location := harness.StartCluster(t, "", "-sync=true"), t.TempDir()
-	source := shell{T: t}.at(c.Process)
+	c, location := startCluster(t), t.TempDir()
+	source := shell{T: t}.at(c.Coordinators[0].Process)
 	source.run("tenant", "create", "cache", "-rf", "1")
 	source.run("put", "-tenant", "cache", "k", "cached")
 	source.run("put", "k", "first")
 	source.run("backup", "-out", location)
-	recorded := harness.Metric(t, c.Process, lastBackup)
+	recorded := harness.Metric(t, c.Coordinators[0].Process, lastBackup)
 	source.run("put", "k", "second")
-	c.Storage[0].Kill()
+	c.Nodes[0].Kill()
 	source.fails("the backup lacks 1 tenant that could not be read: cache", "backup", "-out", location, "-keep", "1ns")
-	if at := harness.Metric(t, c.Process, lastBackup); at != recorded {
+	if at := harness.Metric(t, c.Coordinators[0].Process, lastBackup); at != recorded {
 		t.Errorf("the incomplete backup has counted: %v, and before %v", at, recorded)
 	}
 	complete := source.expect(location, "full full")[0]

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -14,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
-func awaitCommand(p *harness.Process, want string, args ...string) {
+func awaitCommand(p *harness.Member, want string, args ...string) {
 	p.T.Helper()
 	harness.Eventually(p.T, harness.StartTimeout, func() error {
 		if out, said, _ := p.Command(args...); !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
@@ -36,27 +37,30 @@ func TestStoresRefuseAMember(t *testing.T) {
 
 func storesRefuseAMember(t *testing.T, records string) {
 	const rejected = "password authentication failed"
-	stores, s := harness.StartProduction(t), &site{t: t, dir: t.TempDir()}
+	c, dir := harness.NewCluster(t, harness.Shape{Idempotency: records}), t.TempDir()
+	machines, a := c.Nodes, c.Nodes[0]
 	login := url.UserPassword(postgrestest.User, postgrestest.Password).String()
-	database := fmt.Sprintf("url = %q", strings.Replace(stores.Database, login, postgrestest.User, 1))
+	database := fmt.Sprintf("url = %q", strings.Replace(c.Database, login, postgrestest.User, 1))
 	address, password, reason := database, postgrestest.Password, rejected
 	if records == "redis" {
-		address, password, reason = fmt.Sprintf("address = %q", stores.Redis.Addr()), harness.RedisPassword, "WRONGPASS"
+		address, password, reason = fmt.Sprintf("address = %q", c.Redis.Addr()), harness.RedisPassword, "WRONGPASS"
 	}
 	const block = "%s %q {\n %s\n password_file = %q\n}\n"
-	s.text = fmt.Sprintf(block, "metadata", "postgres", database, s.path("metadata")) +
-		fmt.Sprintf(block, "idempotency", records, address, s.path("records"))
-	s.addBlocks("a", "b", "c")
+	config := fmt.Sprintf(block, "metadata", "postgres", database, filepath.Join(dir, "metadata")) +
+		fmt.Sprintf(block, "idempotency", records, address, filepath.Join(dir, "records"))
+	for _, m := range machines {
+		m.Config = config
+	}
 	setPasswords := func(metadata, records string) {
 		for name, text := range map[string]string{"metadata": metadata, "records": records} {
-			if err := os.WriteFile(s.path(name), []byte(text+"\n"), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte(text+"\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 
-	_, warnings, code := harness.RunCommand(t, nil, "validate", s.args("a")[1])
-	if code != 0 || !strings.Contains(warnings, s.path("records")) {
+	_, warnings, code := harness.RunCommand(t, nil, "validate", a.Args()[1])
+	if code != 0 || !strings.Contains(warnings, filepath.Join(dir, "records")) {
 		t.Errorf("validate without the files: exit %d: %s", code, warnings)
 	}
 
@@ -66,48 +70,41 @@ func storesRefuseAMember(t *testing.T, records string) {
 	} else {
 		setPasswords("wrong", password)
 	}
-	_, said, code := harness.RunCommand(t, nil, s.args("a", "-storage-node", "a")...)
-	if code != 1 || !strings.Contains(said, rejected) {
-		t.Fatalf("exit %d: %s", code, said)
-	}
+	wantRefusal(t, rejected, a)
 	setPasswords(postgrestest.Password, password)
-	machines := s.start("a", "b", "c")
-	run(machines[0], "tenant", "create", "shop")
-	run(machines[0], "put", "-tenant", "shop", "cart", "apples")
+	start(machines...)
+	a.Run("tenant", "create", "shop")
+	a.Run("put", "-tenant", "shop", "cart", "apples")
 
 	t.Log("A member waits for the other nodes, even if only its disk names the cluster. Then it serves, and reports.")
 	for _, p := range machines {
 		p.Terminate()
 	}
 	setPasswords("wrong", "wrong")
-	if err := os.Remove(s.path("a/topology.json")); err != nil {
+	if err := os.Remove(filepath.Join(a.Dir, "topology.json")); err != nil {
 		t.Fatal(err)
 	}
-	a := harness.Start(t, harness.NodeLine, s.args("a", "-storage-node", "a")...)
+	a.StartUntil(nil)
 	harness.Eventually(t, harness.StartTimeout, a.Logged("cannot start yet"))
-	s.start("b", "c")
+	start(machines[1:]...)
 	a.AwaitServing()
 	awaitCommand(a, "apples", "get", "-tenant", "shop", "cart")
 	harness.Eventually(t, harness.StartTimeout, a.Logged("write to the idempotency store"))
 	for _, want := range []string{rejected, reason} {
 		harness.Eventually(t, harness.StartTimeout, a.Logged(want))
-		awaitReadiness(a, http.StatusOK, want)
+		a.AwaitReadiness(harness.StartTimeout, http.StatusOK, want)
 		awaitCommand(a, want, "status")
 	}
 
 	t.Log("A new coordinator finds the cluster through its blocks, even without its database.")
-	s.text = strings.ReplaceAll(s.text, "/test_", "/missing_")
+	diskless := c.AddCoordinator("diskless")
+	diskless.Config = strings.ReplaceAll(config, "/test_", "/missing_")
 	setPasswords(postgrestest.Password, password)
-	diskless := harness.Start(t, harness.ServingLine, s.args("diskless")...)
+	diskless.Start()
 	awaitCommand(diskless, "apples", "get", "-tenant", "shop", "cart")
 	awaitCommand(diskless, "Postgres (metadata store) refuses access", "status")
 
 	t.Log("The corrected files need no restart.")
 	awaitCommand(a, "All is well", "status")
-	harness.Eventually(t, harness.StartTimeout, func() error {
-		if _, said, code := a.Command("put", "-tenant", "shop", "-idempotency-key", "once", "k", "v"); code != 0 {
-			return fmt.Errorf("exit %d: %s", code, said)
-		}
-		return nil
-	})
+	a.Await("", "put", "-tenant", "shop", "-idempotency-key", "once", "k", "v")
 }

@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -20,13 +19,8 @@ import (
 // under both names of the service.
 func TestErrorTable(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, "")
-	conn, err := grpc.NewClient(c.GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(32<<20)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
+	c := harness.StartCluster(t, harness.Shape{Coordinators: 1, Nodes: 3, Embedded: true})
+	conn := c.Connect(grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(32 << 20)))
 	client := c.Dial()
 	if err := harness.Write(t, client, "k", "v", "all"); err != nil {
 		t.Fatal(err)
@@ -34,7 +28,7 @@ func TestErrorTable(t *testing.T) {
 	if _, err := client.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: "k", Value: []byte("v"), IdempotencyKey: "once"}); err != nil {
 		t.Fatal(err)
 	}
-	spare := harness.StartStorage(t, "storage-9", t.TempDir())
+	spare := c.Apart().AddNode("storage-9").Start()
 	host, port := harness.SplitAddress(t, spare.GRPC)
 	// A finished migration.
 	resized, err := client.UpdateReplicationFactor(t.Context(), &pb.UpdateReplicationFactorRequest{TenantId: "default", NewReplicationFactor: 2})
@@ -106,8 +100,8 @@ func TestErrorTable(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) { check(t, r.method, r.request, r.code, r.reason, r.outcome, r.word) })
 	}
-	c.Storage[0].Kill()
-	c.Storage[1].Kill()
+	c.Nodes[0].Kill()
+	c.Nodes[1].Kill()
 	t.Run("no quorum, write", func(t *testing.T) {
 		check(t, "WriteKeyValue", w(func(*pb.WriteKeyValueRequest) {}), codes.Unavailable, "QUORUM_NOT_REACHED", notApplied, "storage-1")
 	})

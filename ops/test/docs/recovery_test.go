@@ -15,15 +15,15 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// disaster is a cluster to which the page "Disaster recovery" is applied.
+// disaster applies the page "Disaster recovery" to a cluster.
 type disaster struct {
 	*testing.T
 	page    string
 	backups string // directory
-	stores  *harness.Production
+	cluster *harness.Cluster
 
-	coordinator *harness.Process
-	nodes       []*harness.Process
+	coordinator *harness.Member
+	nodes       []*harness.Member
 }
 
 // One cluster suffers each loss of the page in turn, and keeps its keys.
@@ -33,7 +33,10 @@ func TestDisasterRecovery(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &disaster{T: t, page: string(page), backups: t.TempDir(), stores: harness.StartProduction(t)}
+	c := harness.NewCluster(t, harness.Shape{
+		Coordinators: 1, Idempotency: "redis", Pool: 2, Config: harness.QuickTimeouts,
+	})
+	d := &disaster{T: t, page: string(page), backups: t.TempDir(), cluster: c, coordinator: c.Coordinators[0]}
 	d.startCluster(4)
 	d.run("tenant create default")
 	d.run("put -consistency all sunday yes")
@@ -52,20 +55,20 @@ func TestDisasterRecovery(t *testing.T) {
 	losses := map[string]func(){
 		"The metadata store went back in time": func() {
 			d.coordinator.Terminate()
-			d.stores.Postgres.Administer(t, d.stores.Database, "DELETE FROM tenants")
+			c.Postgres.Administer(t, c.Database, "DELETE FROM tenants")
 			d.startCoordinator()
 			harness.Eventually(t, harness.StartTimeout, d.coordinator.Logged("had gone back in time"))
 		},
 		"The metadata store is lost": func() {
 			d.coordinator.Terminate()
-			d.stores.Database = d.stores.Postgres.Database(t)
+			c.Database = c.Postgres.Database(t)
 			d.startCoordinator()
 		},
 		"One disk":            func() { d.loseDisk(0) },
 		"A majority of disks": func() { d.loseDisk(0); d.loseDisk(1) },
 		"A zone":              d.nodes[2].Kill,
 		"Redis": func() {
-			if _, err := d.stores.Redis.Do(t.Context(), "FLUSHALL"); err != nil {
+			if _, err := c.Redis.Do(t.Context(), "FLUSHALL"); err != nil {
 				t.Fatal(err)
 			}
 		},
@@ -73,7 +76,7 @@ func TestDisasterRecovery(t *testing.T) {
 			for _, p := range append(d.nodes, d.coordinator) {
 				p.Kill()
 			}
-			d.stores.Database = d.stores.Postgres.Database(t)
+			c.Database = c.Postgres.Database(t)
 			d.startCluster(3)
 		},
 	}
@@ -94,7 +97,7 @@ func TestDisasterRecovery(t *testing.T) {
 }
 
 func (d *disaster) startCoordinator() {
-	d.coordinator = harness.StartFromText(d.T, d.stores.Config("coordinator-1", "127.0.0.1:0", d.stores.RedisBlock(), ""))
+	d.coordinator.Start()
 	harness.Eventually(d.T, harness.StartTimeout, func() error {
 		_, err := d.coordinator.Dial().ListMigrations(d.Context(), &pb.ListMigrationsRequest{})
 		return err
@@ -103,7 +106,7 @@ func (d *disaster) startCoordinator() {
 
 func (d *disaster) startCluster(nodes int) {
 	d.startCoordinator()
-	d.nodes = make([]*harness.Process, nodes)
+	d.nodes = make([]*harness.Member, nodes)
 	for i := range d.nodes {
 		d.startNode(i)
 		d.run(fmt.Sprintf("node add -virtual-nodes 8 storage-%d 10.0.0.%[1]d:7001", i+1))
@@ -111,7 +114,7 @@ func (d *disaster) startCluster(nodes int) {
 }
 
 func (d *disaster) startNode(i int) {
-	d.nodes[i] = harness.StartStorage(d.T, fmt.Sprint("storage-", i+1), d.TempDir(), "-sync=false")
+	d.nodes[i] = d.cluster.Apart().AddNode(fmt.Sprint("storage-", i+1)).Start()
 }
 
 func (d *disaster) loseDisk(i int) {
@@ -133,9 +136,7 @@ func (d *disaster) run(command string) {
 			args[i] = d.backups
 		}
 	}
-	if stdout, stderr, code := d.coordinator.Command(args...); code != 0 {
-		d.Fatalf("%s: exit %d\n%s%s", command, code, stdout, stderr)
-	}
+	d.coordinator.Run(args...)
 }
 
 // awaitHealth waits until no migration is left, and all replicas have the keys.

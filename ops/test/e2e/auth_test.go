@@ -55,30 +55,23 @@ auth {
 }
 audit { file = %q }
 `, key, at("audit.jsonl")))
-	run := func(want int, contains string, args ...string) {
-		t.Helper()
-		out, stderr, code := c.Command(args...)
-		if code != want || !strings.Contains(out+stderr, contains) {
-			t.Errorf("%v: exit %d, want %d with %q:\n%s%s", args, code, want, contains, out, stderr)
-		}
-	}
-	run(0, "created", "tenant", "create", "shop", "-token-file", admin)
-	run(0, "created", "tenant", "create", "other", "-token-file", admin)
-	run(1, "unauthenticated", "put", "k", "v", "-tenant", "shop")
-	run(1, "the token lacks the role admin", "tenant", "delete", "shop", "-token-file", shop)
-	run(0, "", "put", "k", "v", "-tenant", "shop", "-token-file", shop)
-	run(1, "forbidden", "put", "k", "v", "-tenant", "other", "-token-file", shop)
-	run(1, "forbidden", "get", "k", "-tenant", "nobody", "-token-file", shop)
+	c.Expect(0, "created", "tenant", "create", "shop", "-token-file", admin)
+	c.Expect(0, "created", "tenant", "create", "other", "-token-file", admin)
+	c.Expect(1, "unauthenticated", "put", "k", "v", "-tenant", "shop")
+	c.Expect(1, "the token lacks the role admin", "tenant", "delete", "shop", "-token-file", shop)
+	c.Expect(0, "", "put", "k", "v", "-tenant", "shop", "-token-file", shop)
+	c.Expect(1, "forbidden", "put", "k", "v", "-tenant", "other", "-token-file", shop)
+	c.Expect(1, "forbidden", "get", "k", "-tenant", "nobody", "-token-file", shop)
 
-	run(0, "IN FORCE", "tenant", "set-limits", "shop", "-operations", "1", "-token-file", admin)
-	run(0, "1", "tenant", "limits", "shop", "-token-file", admin, "-json")
+	c.Expect(0, "IN FORCE", "tenant", "set-limits", "shop", "-operations", "1", "-token-file", admin)
+	c.Expect(0, "1", "tenant", "limits", "shop", "-token-file", admin, "-json")
 	harness.Eventually(t, harness.StartTimeout, func() error {
 		if _, stderr, code := c.Command("get", "k", "-tenant", "shop", "-token-file", shop, "-timeout", "900ms"); code == 0 {
 			return fmt.Errorf("not limited: %s", stderr)
 		}
 		return nil
 	})
-	run(0, "none", "tenant", "set-limits", "shop", "-operations", "none", "-token-file", admin)
+	c.Expect(0, "none", "tenant", "set-limits", "shop", "-operations", "none", "-token-file", admin)
 	harness.Eventually(t, harness.StartTimeout, func() error {
 		if _, stderr, code := c.Command("get", "k", "-tenant", "shop", "-token-file", shop); code != 0 {
 			return fmt.Errorf("limited: %s", stderr)
@@ -96,7 +89,7 @@ audit { file = %q }
 		}
 		return nil
 	})
-	run(0, "", "get", "k", "-tenant", "shop", "-token-file", write("new", token(next, jwt.MapClaims{"tenant_id": "shop"})))
+	c.Expect(0, "", "get", "k", "-tenant", "shop", "-token-file", write("new", token(next, jwt.MapClaims{"tenant_id": "shop"})))
 
 	f, err := os.Open(at("audit.jsonl"))
 	if err != nil {

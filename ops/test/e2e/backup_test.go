@@ -95,12 +95,13 @@ func exportOf(t *testing.T, client pb.CoordinatorServiceClient) map[string]*pb.S
 
 // cutOff runs a command and kills it with SIGKILL when enough returns true. The command
 // reaches the coordinator through a slow link, so that it does not end early on a fast machine.
-func cutOff(t *testing.T, coordinator *harness.Process, enough func() bool, args ...string) {
+func cutOff(t *testing.T, coordinator harness.Endpoint, enough func() bool, args ...string) {
 	t.Helper()
 	link := harness.StartLink(t)
 	link.LeadTo(coordinator.GRPC)
 	link.Slow(20 * time.Millisecond)
 	cmd := exec.Command(harness.Program(), append(args, "-addr", link.Address)...)
+	cmd.Env = append(os.Environ(), coordinator.Env()...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Start(); err != nil {
@@ -143,7 +144,7 @@ func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "all.backup")
 	want := func() map[string]*pb.StoredVersion {
-		a := harness.StartCluster(t, "")
+		a := harness.StartCluster(t, separate(1, ""))
 		client := a.Dial()
 		for _, id := range []string{"brief", "zeta"} {
 			if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: 2}); err != nil {
@@ -153,8 +154,8 @@ func TestBackupAndRestore(t *testing.T) {
 		a.Command("tenant", "set-limits", "brief", "-operations", "77")
 		a.Command("put", "-tenant", "brief", "k", "v")
 		fillForBackup(t, client)
-		l := startLoad(t, []*harness.Process{a.Process})
-		cutOff(t, a.Process, func() bool {
+		l := startLoad(t, a)
+		cutOff(t, a.Endpoint, func() bool {
 			info, err := os.Stat(file + ".partial")
 			return err == nil && info.Size() > 600_000
 		}, "backup", "-out", file)
@@ -165,7 +166,7 @@ func TestBackupAndRestore(t *testing.T) {
 			t.Fatal("zeta was not deleted")
 		}
 		stdout, stderr, code := a.Command("backup", "-out", file)
-		l.end()
+		l.Stop()
 		if code != 0 {
 			t.Fatalf("backup: %d, %s%s", code, stdout, stderr)
 		}
@@ -174,7 +175,7 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 		versions := exportOf(t, client)
 		refusedBackups(a)
-		for _, p := range append(a.Storage, a.Process) {
+		for _, p := range append(a.Nodes, a.Coordinators...) {
 			p.Kill()
 		}
 		return versions
@@ -183,30 +184,20 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatalf("%d keys, want %d", len(want), backedUpKeys+3)
 	}
 
-	b := harness.StartConfigured(t, "coordinator-9", t.TempDir(), "")
+	other := harness.NewCluster(t, harness.Shape{Coordinators: 1, Join: true, Embedded: true})
+	other.Coordinators[0].ID = "coordinator-9"
+	b := other.Coordinators[0].Start().Process
 	client := b.Dial()
-	var nodes []*harness.Process
-	join := func(ids ...string) {
-		t.Helper()
-		for _, id := range ids {
-			nodes = append(nodes, harness.StartStorage(t, id, t.TempDir(), "-join", b.GRPC, "-sync=false"))
-		}
-	}
-	join("other-1", "other-2")
-	harness.Eventually(t, harness.StartTimeout, func() error {
-		resp, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
-		if err == nil && len(resp.GetNodes()) != 2 {
-			err = fmt.Errorf("%d nodes have joined", len(resp.GetNodes()))
-		}
-		return err
-	})
+	first := other.AddNode("other-1")
+	harness.StartAll(first, other.AddNode("other-2"))
+	b.AwaitNodes(2, harness.StartTimeout)
 	if _, stderr, code := b.Command("restore", "-create=false", file); code != 1 || !strings.Contains(stderr, `tenant "brief" of the backup does not exist here, and -create=false`) {
 		t.Errorf("restore of tenants that do not exist: %d, %s", code, stderr)
 	}
 	if _, stderr, code := b.Command("restore", "-tenant", "default", file); code != 1 || !strings.Contains(stderr, `tenant "default" has replication factor 3 in the backup`) {
 		t.Errorf("restore with too few nodes: %d, %s", code, stderr)
 	}
-	join("other-3", "other-4")
+	harness.StartAll(other.AddNode("other-3"), other.AddNode("other-4"))
 	harness.Eventually(t, harness.StartTimeout, func() error {
 		_, stderr, code := b.Command("tenant", "create", "default", "-rf", "3")
 		if code != 0 {
@@ -232,7 +223,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("%d keys of a damaged file were restored", n)
 	}
 
-	cutOff(t, b, func() bool { return storedKeys(t, nodes[0]) > 1500 }, "restore", file)
+	cutOff(t, b.Endpoint, func() bool { return harness.Metric(t, first.Process, "storage_keys") > 1500 }, "restore", file)
 	r := restoreFile(t, b, file)
 	if r.Tenants != 2 || r.Kept < 1000 || r.Written < 1000 || r.Kept+r.Written != r.Versions {
 		t.Errorf("the second restore: %+v, want some versions found and the others written", r)
@@ -276,17 +267,6 @@ func TestBackupAndRestore(t *testing.T) {
 	if _, err := harness.Read(t, client, "k00002", "quorum"); status.Code(err) != codes.NotFound {
 		t.Errorf("what was deleted since: %v", err)
 	}
-}
-
-// storedKeys returns the number of keys on a storage node.
-func storedKeys(t *testing.T, node *harness.Process) (n int) {
-	t.Helper()
-	_, page := harness.HTTPGet(t, "http://"+node.Ops+"/metrics")
-	_, rest, found := strings.Cut(page, "\nstorage_keys ")
-	if _, err := fmt.Sscan(rest, &n); !found || err != nil {
-		t.Fatalf("no storage_keys in\n%s", page)
-	}
-	return n
 }
 
 // sameStored compares timestamps, writers, clocks, deletions, expiry and values.
@@ -333,19 +313,17 @@ func refusedBackups(c *harness.Cluster) {
 
 func TestBackupAndDumpOfTheLastNode(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, "")
+	c := harness.StartCluster(t, separate(1, ""))
 	const line = `{"key":"k","value":"v","expires_at_ms":4102444800123}` + "\n"
 	input := line + `{"key":"expired","value":"v","expires_at_ms":1}`
-	if _, stderr, code := harness.RunCommand(t, strings.NewReader(input), "load", "-addr", c.GRPC, "-consistency", "all", "-"); code != 0 {
+	if _, stderr, code := c.Feed(strings.NewReader(input), "load", "-consistency", "all", "-"); code != 0 {
 		t.Fatal(stderr)
 	}
-	if _, stderr, code := c.Command("delete", "-consistency", "all", "warm"); code != 0 {
-		t.Fatal(stderr)
-	}
-	c.Storage[0].Kill()
-	c.Storage[1].Kill()
+	c.Run("delete", "-consistency", "all", "warm")
+	c.Nodes[0].Kill()
+	c.Nodes[1].Kill()
 	file := filepath.Join(t.TempDir(), "left.backup")
-	expect := func(p *harness.Process, wantOut, wantErr string, args ...string) string {
+	expect := func(p harness.Endpoint, wantOut, wantErr string, args ...string) string {
 		t.Helper()
 		stdout, stderr, code := p.Command(args...)
 		if code != 0 || !strings.Contains(stdout, wantOut) || !strings.Contains(stderr, wantErr) {
@@ -354,13 +332,13 @@ func TestBackupAndDumpOfTheLastNode(t *testing.T) {
 		return stdout
 	}
 	const missing = "storage-1 and storage-2 could not be read"
-	if got := expect(c.Process, "", missing, "dump", "-accept-data-loss"); got != line {
+	if got := expect(c.Endpoint, "", missing, "dump", "-accept-data-loss"); got != line {
 		t.Errorf("dump: %s", got)
 	}
-	expect(c.Process, "3 versions", missing, "backup", "-accept-data-loss", "-out", file)
-	expect(c.Process, "it was read without a quorum", "", "restore", "-check", file)
+	expect(c.Endpoint, "3 versions", missing, "backup", "-accept-data-loss", "-out", file)
+	expect(c.Endpoint, "it was read without a quorum", "", "restore", "-check", file)
 
-	other := harness.StartDev(t)
+	other := harness.StartDev(t).Endpoint
 	expect(other, "3 written", "was read without a quorum", "restore", file)
 	if got := expect(other, "", "", "dump"); got != line {
 		t.Errorf("dump after the restore: %s", got)
@@ -370,24 +348,24 @@ func TestBackupAndDumpOfTheLastNode(t *testing.T) {
 // Each limit would refuse the keys of the backup, or need hours for them.
 func TestLimitsDoNotStopARestore(t *testing.T) {
 	t.Parallel()
-	source, target := harness.StartDev(t), harness.StartCluster(t, "limits {\n max_value_bytes = 10\n}\n").Process
+	source, target := harness.StartDev(t), harness.StartCluster(t, harness.Shape{Config: "limits { max_value_bytes = 10 }"})
 	file, value := filepath.Join(t.TempDir(), "slow.backup"), strings.Repeat("v", 50_000)
-	mustRun(t, source, "tenant", "create", "slow")
+	source.Run("tenant", "create", "slow")
 	for _, key := range []string{"a", "b", "c"} {
-		mustRun(t, source, "put", "-tenant", "slow", key, value)
+		source.Run("put", "-tenant", "slow", key, value)
 	}
-	mustRun(t, source, "tenant", "set-limits", "slow", "-bytes", "777", "-stored-bytes", "1000")
-	mustRun(t, source, "backup", "-out", file)
-	mustRun(t, target, "restore", file)
-	if limits := mustRun(t, target, "tenant", "limits", "slow"); !strings.Contains(limits, "777") {
+	source.Run("tenant", "set-limits", "slow", "-bytes", "777", "-stored-bytes", "1000")
+	source.Run("backup", "-out", file)
+	target.Run("restore", file)
+	if limits := target.Run("tenant", "limits", "slow"); !strings.Contains(limits, "777") {
 		t.Errorf("limits after the restore:\n%s", limits)
 	}
-	mustRun(t, target, "restore", file)
-	mustRun(t, target, "delete", "-tenant", "slow", "a")
-	mustRun(t, target, "restore", "-as-new", "-tenant", "slow", file)
-	if got := mustRun(t, target, "get", "-tenant", "slow", "a"); got != value {
+	target.Run("restore", file)
+	target.Run("delete", "-tenant", "slow", "a")
+	target.Run("restore", "-as-new", "-tenant", "slow", file)
+	if got := target.Run("get", "-tenant", "slow", "a"); got != value {
 		t.Errorf("the restored value has %d bytes", len(got))
 	}
 	// The read has overdrawn the byte rate.
-	mustRun(t, target, "restore", "-as-new", "-tenant", "slow", file)
+	target.Run("restore", "-as-new", "-tenant", "slow", file)
 }

@@ -80,9 +80,7 @@ func TestConsoleStreamsEndWithTheirToken(t *testing.T) {
 	_, auth, _ = strings.Cut(auth, "in the configuration:\n")
 	p := harness.StartConfigured(t, "coordinator-1", t.TempDir(), "storage { embedded = 3 }\n"+auth)
 	must(t, os.WriteFile(dir+"/admin", []byte(token), 0o600))
-	if _, stderr, code := p.Command("tenant", "create", "shop", "-token-file", dir+"/admin"); code != 0 {
-		t.Fatal(stderr)
-	}
+	p.Run("tenant", "create", "shop", "-token-file", dir+"/admin")
 	ctx, cancel := context.WithTimeout(t.Context(), harness.StartTimeout)
 	defer cancel()
 	var streams []io.Reader

@@ -21,12 +21,8 @@ var bulkKeys = flag.Int64("bulk.keys", 30_000, "keys that TestBulkLoadIsNotRejec
 // none is refused.
 func TestBulkLoadIsNotRejected(t *testing.T) {
 	const workers = 512
-	cluster := harness.StartCluster(t, "", "-sync=true")
-	c, err := client.Dial(cluster.GRPC, client.Options{MaxAttempts: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	cluster := harness.StartCluster(t, separate(1, "", "-sync=true"))
+	c := cluster.Client(client.Options{MaxAttempts: 1})
 	var next, failed atomic.Int64
 	var all sync.WaitGroup
 	for range workers {

@@ -30,14 +30,8 @@ func TestCacheStaysWithinQuota(t *testing.T) {
 	const ttl, keyBytes, workers = 10, 10, 64 // ttl in seconds
 	live := int64(*cacheRate * ttl * (keyBytes + *cacheValue))
 	p := harness.StartDev(t, "-data", t.TempDir())
-	if _, stderr, code := p.Command("tenant", "set-limits", "default", "-stored-bytes", fmt.Sprint(2*live)); code != 0 {
-		t.Fatal(stderr)
-	}
-	c, err := client.Dial(p.GRPC, client.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	p.Run("tenant", "set-limits", "default", "-stored-bytes", fmt.Sprint(2*live))
+	c := p.Client(client.Options{})
 
 	// Writes that are over a second late are dropped, because catching up would raise the live size.
 	due := make(chan int, *cacheRate)

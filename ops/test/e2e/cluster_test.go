@@ -20,9 +20,9 @@ const patient = "consistency {\n write_timeout = \"1m\"\n read_timeout = \"1m\"\
 
 func TestStorageNodesDie(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, patient)
+	c := harness.StartCluster(t, separate(1, patient))
 	client := c.Dial()
-	c.Storage[1].Kill()
+	c.Nodes[1].Kill()
 	for i := range 20 {
 		if err := harness.Write(t, client, fmt.Sprint(i), "v", "quorum"); err != nil {
 			t.Errorf("quorum write with one node dead: %v", err)
@@ -38,7 +38,7 @@ func TestStorageNodesDie(t *testing.T) {
 	if reason, outcome := harness.InfoOf(err); reason != "QUORUM_NOT_REACHED" || outcome != "not_applied" || !strings.Contains(err.Error(), "storage-2") {
 		t.Errorf("write at all with storage-2 dead: %v, outcome %q", err, outcome)
 	}
-	c.Storage[2].Kill()
+	c.Nodes[2].Kill()
 	err = harness.Write(t, client, "k", "v", "quorum")
 	if reason, _ := harness.InfoOf(err); reason != "QUORUM_NOT_REACHED" || status.Code(err) != codes.Unavailable ||
 		!strings.Contains(err.Error(), "storage-2") || !strings.Contains(err.Error(), "storage-3") {
@@ -51,7 +51,7 @@ func TestStorageNodesDie(t *testing.T) {
 		t.Errorf("read at one with two nodes dead: %q, %v", v, err)
 	}
 	for _, i := range []int{1, 2} {
-		c.Restart(i)
+		c.Nodes[i].Start()
 	}
 	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "k", "back", "all") })
 	if v, err := harness.Read(t, client, "k", "all"); err != nil || v != "back" {
@@ -62,9 +62,9 @@ func TestStorageNodesDie(t *testing.T) {
 // Quorum operations do not wait for a paused node.
 func TestPausedStorageNode(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, patient)
+	c := harness.StartCluster(t, separate(1, patient))
 	client := c.Dial()
-	c.Storage[0].Pause()
+	c.Nodes[0].Pause()
 	var workers sync.WaitGroup
 	for w := range 4 {
 		workers.Go(func() {
@@ -80,7 +80,7 @@ func TestPausedStorageNode(t *testing.T) {
 		})
 	}
 	workers.Wait()
-	c.Storage[0].Resume()
+	c.Nodes[0].Resume()
 	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "k", "v", "all") })
 }
 
@@ -88,23 +88,17 @@ func TestPausedStorageNode(t *testing.T) {
 // A coordinator with an empty metadata store then finds the cluster on a majority of the nodes, and fences the first.
 func TestStorageNodesOfTheConfiguration(t *testing.T) {
 	t.Parallel()
-	nodes := []*harness.Process{}
-	extra := ""
-	for i := range 3 {
-		id := fmt.Sprintf("storage-%d", i+1)
-		p := harness.StartStorage(t, id, t.TempDir(), "-sync=false")
-		nodes = append(nodes, p)
-		extra += fmt.Sprintf("storage_node %q { address = %q }\n", id, p.GRPC)
-	}
-	nodes[2].Kill()
-	c := harness.StartConfigured(t, "coordinator-1", t.TempDir(), extra)
+	cluster := harness.NewCluster(t, separate(1, ""))
+	nodes := cluster.Nodes
+	harness.StartAll(nodes[:2]...)
+	c := cluster.Coordinators[0].Start()
 	if code, body := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready"); code != 200 {
 		t.Errorf("ready: %d %s", code, body)
 	}
 	if stdout, _, code := c.Command("status"); code != 1 || !strings.Contains(stdout, "not founded yet") || !strings.Contains(stdout, "storage-3") {
 		t.Errorf("status before the founding: exit %d, %s", code, stdout)
 	}
-	harness.Start(t, harness.ServingLine, "storage", "-id", "storage-3", "-data", nodes[2].Dir, "-listen", nodes[2].GRPC, "-sync=false")
+	nodes[2].Start()
 	client := c.Dial()
 	harness.Eventually(t, harness.StartTimeout, func() error {
 		if stdout, _, _ := c.Command("status"); !strings.Contains(stdout, "3 storage nodes are up") {
@@ -116,18 +110,16 @@ func TestStorageNodesOfTheConfiguration(t *testing.T) {
 		t.Fatal(err)
 	}
 	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "k", "w", "all") })
-	if _, stderr, code := c.Command("upgrade", "finish"); code != 0 { // The founding may not have raised the version yet.
-		t.Fatal(stderr)
-	}
+	c.Run("upgrade", "finish") // The founding may not have raised the version yet.
 
 	nodes[0].Kill()
-	second := harness.StartConfigured(t, "coordinator-2", t.TempDir(), extra)
+	second := cluster.AddCoordinator("coordinator-2")
+	second.Config = `metadata "sqlite" {}`
+	second.Start()
 	if stdout, stderr, _ := second.Command("get", "k"); stdout != "w" {
 		t.Errorf("get with an empty store: %q, %s", stdout, stderr)
 	}
-	if _, stderr, code := second.Command("recover", nodes[1].GRPC); code != 0 {
-		t.Fatal(stderr)
-	}
+	second.Run("recover", nodes[1].GRPC)
 	if _, stderr, code := second.Command("tenant", "create", "shop"); code != 0 {
 		t.Errorf("create a tenant in the recovered store: %s", stderr)
 	}
@@ -156,14 +148,15 @@ func TestStorageDataDirectoryBelongsToOneProcess(t *testing.T) {
 // A node that lost its disk does not vote under its old ID.
 func TestWipedStorageNodeDoesNotVote(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, "")
+	c := harness.StartCluster(t, separate(1, ""))
 	client := c.Dial()
 	if err := harness.Write(t, client, "k", "v", "all"); err != nil {
 		t.Fatal(err)
 	}
-	old := c.Storage[0]
+	old := c.Nodes[0]
 	old.Kill()
-	harness.Start(t, harness.ServingLine, "storage", "-id", "storage-1", "-data", t.TempDir(), "-listen", old.GRPC, "-sync=false")
+	old.Dir = t.TempDir()
+	old.Start()
 	// It answers at the old address, with another data directory. No matter how
 	// often the coordinator connects, it must not use the node. Each write waits for
 	// the right directory, and the coordinator connects several times meanwhile.

@@ -24,22 +24,17 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-// conditionalPair has the subtests of TestConditionalOperations.
-type conditionalPair struct{ *harness.Pair }
+// conditionalTests has the subtests of TestConditionalOperations.
+type conditionalTests struct{ *harness.Cluster }
 
 // connect returns a client of one of the coordinators.
-func (p conditionalPair) connect(i int) *client.Client {
+func (p conditionalTests) connect(i int) *client.Client {
 	p.T.Helper()
-	c, err := client.Dial(p.Coordinators[i%2].GRPC, client.Options{Connections: 1, Timeout: time.Minute})
-	if err != nil {
-		p.T.Fatal(err)
-	}
-	p.T.Cleanup(func() { c.Close() })
-	return c
+	return p.Coordinators[i%len(p.Coordinators)].Client(client.Options{Connections: 1, Timeout: time.Minute})
 }
 
-// all runs a function concurrently for each of n clients, half of them on each coordinator.
-func (p conditionalPair) all(n int, run func(i int, c *client.Client)) {
+// all runs a function concurrently for each of n clients, spread over the coordinators.
+func (p conditionalTests) all(n int, run func(i int, c *client.Client)) {
 	p.T.Helper()
 	var running sync.WaitGroup
 	for i := range n {
@@ -51,10 +46,7 @@ func (p conditionalPair) all(n int, run func(i int, c *client.Client)) {
 
 func TestConditionalOperations(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	p := conditionalPair{harness.StartPair(t, func(i int, listen string) *harness.Process {
-		return harness.StartConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, "")
-	})}
+	p := conditionalTests{harness.StartCluster(t, harness.Shape{})}
 	t.Run("cart", p.fillCart)
 	t.Run("counter", p.count)
 	t.Run("lease", p.passLease)
@@ -68,7 +60,7 @@ func TestConditionalOperations(t *testing.T) {
 var transactFor = flag.Duration("e2e.transact-for", time.Second, "how long clients compete in the tests of transactions")
 
 // Sixteen clients transfer among ten accounts. None fails, and the total stays.
-func (p conditionalPair) transfer(t *testing.T) {
+func (p conditionalTests) transfer(t *testing.T) {
 	const clients, accounts = 16, 10
 	var done [clients]int
 	var slowest [clients]time.Duration
@@ -77,7 +69,7 @@ func (p conditionalPair) transfer(t *testing.T) {
 		for began := time.Now(); done[i] == 0 || began.Before(ends); began = time.Now() {
 			order := rand.Perm(accounts)
 			if _, err := c.Commit(t.Context(), client.TransactRequest{Then: []client.Step{
-				{Kind: client.StepIncrement, Key: fmt.Sprint("account/", order[0]), Delta: -1}, {Kind: client.StepIncrement, Key: fmt.Sprint("account/", order[1]), Delta: 1},
+				{Kind: client.StepIncrement, Key: fmt.Sprint(harness.Account, order[0]), Delta: -1}, {Kind: client.StepIncrement, Key: fmt.Sprint(harness.Account, order[1]), Delta: 1},
 			}}); err != nil {
 				t.Error(err)
 				return
@@ -85,20 +77,14 @@ func (p conditionalPair) transfer(t *testing.T) {
 			done[i], slowest[i] = done[i]+1, max(slowest[i], time.Since(began))
 		}
 	})
-	total, c := 0, p.connect(0)
-	for i := range accounts {
-		value, _ := c.Get(t.Context(), fmt.Sprint("account/", i))
-		balance, _ := strconv.Atoi(string(value))
-		total += balance
-	}
-	if total != 0 {
+	if total := p.Total(); total != 0 {
 		t.Errorf("the total is %d", total)
 	}
 	t.Logf("each client made %d to %d transfers; the slowest took %v", slices.Min(done[:]), slices.Max(done[:]), slices.Max(slowest[:]))
 }
 
 // A transaction of 1,000 keys succeeds while plain writes and increments change them.
-func (p conditionalPair) transactAmongWriters(t *testing.T) {
+func (p conditionalTests) transactAmongWriters(t *testing.T) {
 	var req client.TransactRequest
 	for i := range coord.MaxTransactionKeys {
 		req.Then = append(req.Then, client.Step{Kind: client.StepIncrement, Key: fmt.Sprint("many/", i), Delta: 1})
@@ -129,7 +115,7 @@ func (p conditionalPair) transactAmongWriters(t *testing.T) {
 	t.Logf("beside %d writes, the transactions took %v", writes.Load(), took)
 }
 
-func (p conditionalPair) transactCommand(t *testing.T) {
+func (p conditionalTests) transactCommand(t *testing.T) {
 	const create = `{"compare": [{"key": "unique", "absent": true}], "then": [{"kind": "KIND_INCREMENT", "key": "unique", "delta": 7}]}`
 	for _, c := range []struct {
 		request string
@@ -154,7 +140,7 @@ func (p conditionalPair) transactCommand(t *testing.T) {
 
 // A conditional write with an idempotency key takes effect once, and each repetition gets the
 // first answer, even if the key has changed since.
-func (p conditionalPair) repeatConditions(t *testing.T) {
+func (p conditionalTests) repeatConditions(t *testing.T) {
 	c := p.connect(0)
 	create := client.WriteRequest{Key: "once", Value: []byte("first"), IfAbsent: true, IdempotencyKey: "create"}
 	refused := client.WriteRequest{Key: "once", Value: []byte("other"), IfAbsent: true, IdempotencyKey: "refused"}
@@ -182,7 +168,7 @@ func (p conditionalPair) repeatConditions(t *testing.T) {
 }
 
 // Clients add an item each to one cart at the same time, and all items are there.
-func (p conditionalPair) fillCart(t *testing.T) {
+func (p conditionalTests) fillCart(t *testing.T) {
 	const clients = 20
 	p.all(clients, func(i int, c *client.Client) {
 		if err := c.Update(t.Context(), "cart", func(old []byte) ([]byte, error) {
@@ -214,9 +200,9 @@ func (p conditionalPair) fillCart(t *testing.T) {
 	}
 }
 
-// Clients increment a number through both coordinators. Each result occurs once, and the sum
+// Clients increment a number through all coordinators. Each result occurs once, and the sum
 // is exact. Under contention, a few outcomes may be in doubt.
-func (p conditionalPair) count(t *testing.T) {
+func (p conditionalTests) count(t *testing.T) {
 	const clients, each = 64, 5
 	var mu sync.Mutex
 	seen, doubts := map[int64]bool{}, 0
@@ -243,7 +229,7 @@ func (p conditionalPair) count(t *testing.T) {
 }
 
 // A lease has one holder at a time, also if holders die, and their tokens increase.
-func (p conditionalPair) passLease(t *testing.T) {
+func (p conditionalTests) passLease(t *testing.T) {
 	var mu sync.Mutex
 	holders, last := 0, int64(0)
 	p.all(8, func(i int, c *client.Client) {
@@ -274,7 +260,7 @@ func (p conditionalPair) passLease(t *testing.T) {
 	})
 }
 
-func (p conditionalPair) conditionalCommands(t *testing.T) {
+func (p conditionalTests) conditionalCommands(t *testing.T) {
 	for _, c := range []struct {
 		line string
 		code int

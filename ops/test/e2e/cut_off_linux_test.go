@@ -21,19 +21,16 @@ func TestClientLeavesCutOffCoordinator(t *testing.T) {
 		"refused": func(l *harness.Link, during func()) { l.Cut(); during() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir, p := t.TempDir(), &harness.Pair{T: t}
-			for i := range 2 {
-				p.Coordinators = append(p.Coordinators, harness.StartConfigured(t, fmt.Sprintf("coordinator-%d", i+1), dir, harness.QuickRing))
-			}
+			shape := separate(2, harness.QuickRing)
+			shape.Join = true
+			p := harness.NewCluster(t, shape)
+			first := p.Coordinators[0].Start()
 			var links [3]*harness.Link
-			for i := range links {
-				links[i] = harness.StartLink(t)
-				links[i].Only(func(client net.Addr) bool { return connectsFrom(p.Coordinators[0], client) })
-				node := harness.StartStorage(t, fmt.Sprintf("storage-%d", i+1), t.TempDir(),
-					"-advertise", links[i].Address, "-join", p.Coordinators[1].GRPC, "-sync=false")
-				links[i].LeadTo(node.GRPC)
+			for i, node := range p.Nodes {
+				links[i] = node.AddLink()
+				links[i].Only(func(client net.Addr) bool { return connectsFrom(first.Process, client) })
 			}
-			p.Prepare()
+			p.Start()
 			clientContinues(t, p, func(during func()) {
 				fault(links[0], func() {
 					fault(links[1], func() {

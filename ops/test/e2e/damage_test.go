@@ -19,18 +19,10 @@ import (
 // A storage node is healed, and loses its directory. It is ready only while it has its vote.
 func TestSickStorageNodeIsNotReady(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, "")
+	c := harness.StartCluster(t, separate(1, ""))
 	client := c.Dial()
-	restart := func() { c.Restart(0, "-ops-listen", "127.0.0.1:0", "-join", c.GRPC) }
-	awaitHealth := func(code int, text string) {
-		t.Helper()
-		harness.Eventually(t, time.Minute, func() error {
-			if got, body := harness.HTTPGet(t, "http://"+c.Storage[0].Ops+"/health/ready"); got != code || !strings.Contains(body, text) {
-				return fmt.Errorf("readiness is %d %s, want %d with %q", got, body, code, text)
-			}
-			return nil
-		})
-	}
+	sick := c.Nodes[0]
+	sick.Join = c.GRPC
 	awaitStatus := func(text string) {
 		t.Helper()
 		harness.Eventually(t, time.Minute, func() error {
@@ -48,11 +40,11 @@ func TestSickStorageNodeIsNotReady(t *testing.T) {
 		}
 		harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, fmt.Sprint(i), value, "all") })
 	}
-	c.Storage[0].Terminate()
-	restart() // writes a table
-	c.Storage[0].Terminate()
-	c.Storage[1].Terminate()
-	tables, _ := filepath.Glob(filepath.Join(c.Storage[0].Dir, "*.sst")) // the pattern is valid
+	sick.Terminate()
+	sick.Start() // writes a table
+	sick.Terminate()
+	c.Nodes[1].Terminate()
+	tables, _ := filepath.Glob(filepath.Join(sick.Dir, "*.sst")) // the pattern is valid
 	table, err := os.ReadFile(slices.Max(tables))
 	if err == nil {
 		table[len(table)/2] ^= 0xff
@@ -61,12 +53,12 @@ func TestSickStorageNodeIsNotReady(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	restart()
-	awaitHealth(http.StatusServiceUnavailable, "corrupt")
+	sick.Start()
+	sick.AwaitReadiness(time.Minute, http.StatusServiceUnavailable, "corrupt")
 	awaitStatus("Node storage-1 has corrupt tables")
-	c.Restart(1)
-	awaitHealth(http.StatusOK, "ready")
-	if who, err := c.Storage[0].Describe(); err != nil || who.Damaged != nil {
+	c.Nodes[1].Start()
+	sick.AwaitReadiness(time.Minute, http.StatusOK, "ready")
+	if who, err := sick.Describe(); err != nil || who.Damaged != nil {
 		t.Errorf("after healing: %+v, error %v", who, err)
 	}
 
@@ -77,17 +69,16 @@ func TestSickStorageNodeIsNotReady(t *testing.T) {
 		return nil
 	})
 
-	c.Storage[1].Terminate() // the rebuild waits for it
-	if err := os.Rename(c.Storage[0].Dir, filepath.Join(t.TempDir(), "moved")); err != nil {
+	c.Nodes[1].Terminate() // the rebuild waits for it
+	if err := os.Rename(sick.Dir, filepath.Join(t.TempDir(), "moved")); err != nil {
 		t.Fatal(err)
 	}
 	// A compaction may notice it before the periodic check does.
-	harness.Eventually(t, harness.StartTimeout, c.Storage[0].Logged("no such file or directory"))
-	<-c.Storage[0].Done
-	c.Storage[0].Kill() // reserves its address
-	restart()
+	harness.Eventually(t, harness.StartTimeout, sick.Logged("no such file or directory"))
+	<-sick.Done
+	sick.Start()
 	awaitStatus("Node storage-1 was started on an empty disk")
-	awaitHealth(http.StatusServiceUnavailable, "vote: ")
-	c.Restart(1)
-	awaitHealth(http.StatusOK, "ready")
+	sick.AwaitReadiness(time.Minute, http.StatusServiceUnavailable, "vote: ")
+	c.Nodes[1].Start()
+	sick.AwaitReadiness(time.Minute, http.StatusOK, "ready")
 }

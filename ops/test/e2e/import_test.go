@@ -19,11 +19,7 @@ func TestImportRedis(t *testing.T) {
 	if _, err := server.Do(t.Context(), "SET", "with-expiry", "live", "PXAT", 4102444800124); err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.Dial(dev.GRPC, client.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := dev.Client(client.Options{})
 	file := "../../internal/bulk/testdata/rdb/redis-7.0.15.rdb"
 	for _, step := range []struct {
 		args    []string

@@ -16,3 +16,9 @@ func must(t *testing.T, err error) {
 		t.Fatal(err)
 	}
 }
+
+// separate is the shape of most tests here: coordinators and three storage nodes that fail one by one, and embedded
+// stores.
+func separate(coordinators int, config string, nodeFlags ...string) harness.Shape {
+	return harness.Shape{Coordinators: coordinators, Nodes: 3, Embedded: true, Config: config, NodeFlags: nodeFlags}
+}

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,10 +15,7 @@ import (
 )
 
 func TestClientLeavesPausedCoordinator(t *testing.T) {
-	dir := t.TempDir()
-	p := harness.StartPair(t, func(i int, listen string) *harness.Process {
-		return harness.StartConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, harness.QuickRing)
-	})
+	p := harness.StartCluster(t, separate(2, harness.QuickRing))
 	clientContinues(t, p, func(during func()) {
 		p.Coordinators[0].Pause()
 		defer p.Coordinators[0].Resume()
@@ -31,49 +26,30 @@ func TestClientLeavesPausedCoordinator(t *testing.T) {
 // clientContinues checks that a client of two coordinators regains its rate, and keeps its lease,
 // during a fault of one of them. The log has the time that this took. Package integration
 // asserts it, in virtual time.
-func clientContinues(t *testing.T, p *harness.Pair, fault func(during func())) {
+func clientContinues(t *testing.T, p *harness.Cluster, fault func(during func())) {
 	// Workers pause between operations, so that the rate depends little on the machine.
 	const workers, pause, interval = 16, 20 * time.Millisecond, 250 * time.Millisecond
-	c, err := client.Dial(p.Coordinators[0].GRPC+","+p.Coordinators[1].GRPC, client.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := p.All().Client(client.Options{})
 	lease, err := c.Lease(t.Context(), client.LeaseRequest{Name: "leader", TTL: 6 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var succeeded, doubts atomic.Int64
-	var stopped atomic.Bool
-	var running sync.WaitGroup
-	for worker := range workers {
-		running.Go(func() {
-			for n := worker; !stopped.Load(); n++ {
-				time.Sleep(pause)
-				var err error
-				if n%2 == 0 {
-					err = c.Put(t.Context(), fmt.Sprint("k", worker), nil)
-				} else {
-					_, err = c.Get(t.Context(), "warm")
-				}
-				var failed *client.Error
-				switch {
-				case err == nil:
-					succeeded.Add(1)
-				case errors.As(err, &failed) && failed.Outcome == client.InDoubt:
-					doubts.Add(1)
-				default:
-					t.Error(err)
-					return
-				}
-			}
-		})
+	l := harness.NewLoad(t)
+	// A write in doubt may take effect after the fault, so each key is written once.
+	var write harness.Step = func(worker, n int) error { return l.Write(c.Put, fmt.Sprint(worker, "/", n), 10) }
+	inDoubt := func(err error) bool {
+		_, outcome := harness.InfoOf(err)
+		return outcome == string(client.InDoubt)
 	}
+	l.Run(workers, pause, write.Excusing(inDoubt), func(_, _ int) error {
+		_, err := c.Get(t.Context(), "warm")
+		return err
+	})
 	rates := func(span time.Duration) (perSecond []int64) {
 		for range span / interval {
-			before, began := succeeded.Load(), time.Now()
+			before, began := l.Done.Load(), time.Now()
 			time.Sleep(interval)
-			perSecond = append(perSecond, int64(float64(succeeded.Load()-before)/time.Since(began).Seconds()))
+			perSecond = append(perSecond, int64(float64(l.Done.Load()-before)/time.Since(began).Seconds()))
 		}
 		return perSecond
 	}
@@ -94,7 +70,5 @@ func clientContinues(t *testing.T, p *harness.Pair, fault func(during func())) {
 			t.Error(err)
 		}
 	})
-	stopped.Store(true)
-	running.Wait()
-	t.Logf("%d writes are in doubt", doubts.Load())
+	l.Check(p.Coordinators[1].Client(client.Options{}))
 }

@@ -6,10 +6,8 @@ import (
 	"context"
 	"fmt"
 	"net/url"
-	"os"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,14 +17,19 @@ import (
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/backends/redistest"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
+
+// withRecordsIn is two coordinators, three storage nodes, Postgres, and an idempotency store outside the cluster.
+func withRecordsIn(store string) harness.Shape {
+	return harness.Shape{Coordinators: 2, Nodes: 3, Join: true, Idempotency: store, Pool: 2, Config: harness.QuickTimeouts}
+}
 
 // Two coordinators, three storage processes, Postgres and Redis.
 func TestProductionEndToEnd(t *testing.T) {
 	t.Parallel()
-	stores := harness.StartProduction(t)
-	p := stores.StartPair(t, stores.RedisBlock())
+	p := harness.StartCluster(t, withRecordsIn("redis"))
 	clients := []pb.CoordinatorServiceClient{p.Coordinators[0].Dial(), p.Coordinators[1].Dial()}
 
 	// A tenant created through one can be used through the other at once.
@@ -105,11 +108,9 @@ func keyedThroughBoth(t *testing.T, clients []pb.CoordinatorServiceClient, key s
 
 func TestOneKeyOneEffect(t *testing.T) {
 	t.Parallel()
-	stores := harness.StartProduction(t)
-	for name, block := range map[string]string{"redis": stores.RedisBlock(), "postgres": "idempotency \"postgres\" {}\n"} {
-		t.Run(name, func(t *testing.T) {
-			stores := &harness.Production{Postgres: stores.Postgres, Database: stores.Postgres.Database(t), Redis: stores.Redis, Dir: t.TempDir()}
-			p := stores.StartPair(t, block)
+	for _, store := range []string{"redis", "postgres"} {
+		t.Run(store, func(t *testing.T) {
+			p := harness.StartCluster(t, withRecordsIn(store))
 			clients := []pb.CoordinatorServiceClient{p.Coordinators[0].Dial(), p.Coordinators[1].Dial()}
 			keyedThroughBoth(t, clients, "order")
 
@@ -162,7 +163,7 @@ func TestOneKeyOneEffect(t *testing.T) {
 				time.Sleep(time.Duration(round) * 2 * time.Millisecond) // at a different moment in each round
 				p.Coordinators[0].Kill()
 				running.Wait()
-				p.Restart[0]()
+				p.Coordinators[0].Start()
 				client := p.Coordinators[0].Dial()
 				harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "warm", "again", "all") })
 			}
@@ -221,9 +222,9 @@ func TestLostIdempotencyRecords(t *testing.T) {
 // Requests that do not need a failed Postgres or Redis are still served.
 func TestDegradation(t *testing.T) {
 	t.Parallel()
-	stores := harness.StartProduction(t)
-	p := stores.StartPair(t, stores.RedisBlock())
+	p := harness.StartCluster(t, withRecordsIn("redis"))
 	c := p.Coordinators[0]
+	once := c.Client(client.Options{MaxAttempts: 1})
 	client := c.Dial()
 	if err := harness.Write(t, client, "k", "v", "quorum"); err != nil {
 		t.Fatal(err)
@@ -237,7 +238,7 @@ func TestDegradation(t *testing.T) {
 	harness.Eventually(t, 10*time.Second, func() error { return keyed("before") })
 
 	t.Run("redis", func(t *testing.T) {
-		if err := stores.Redis.Kill(); err != nil {
+		if err := p.Redis.Kill(); err != nil {
 			t.Fatal(err)
 		}
 		err := keyed("during")
@@ -252,7 +253,7 @@ func TestDegradation(t *testing.T) {
 		if code, body := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready"); code != 200 || !strings.Contains(body, "idempotency") {
 			t.Errorf("ready: %d %s", code, body)
 		}
-		if err := stores.Redis.Restart(); err != nil {
+		if err := p.Redis.Restart(); err != nil {
 			t.Fatal(err)
 		}
 		harness.Eventually(t, 10*time.Second, func() error { return keyed("after") })
@@ -260,18 +261,9 @@ func TestDegradation(t *testing.T) {
 
 	t.Run("postgres", func(t *testing.T) {
 		// Writes continue during the outage without an error.
-		ctx, stop := context.WithCancel(t.Context())
-		var load sync.WaitGroup
-		var done atomic.Int64
-		load.Go(func() {
-			for ; ctx.Err() == nil; done.Add(1) {
-				if err := harness.Write(t, client, fmt.Sprint("load-", done.Load()%100), "v", "quorum"); err != nil {
-					t.Errorf("a write of a cached tenant: %v", err)
-				}
-			}
-		})
-		stores.Postgres.Kill(t)
-		down := done.Load()
+		load := harness.NewLoad(t)
+		load.Run(1, 0, load.OwnKeys(once))
+		p.Postgres.Kill(t)
 		_, err := client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: "unseen", Key: "k"})
 		if harness.ReasonOf(err) != "TENANT_NOT_FOUND" {
 			t.Errorf("an unknown tenant without Postgres: %v", err)
@@ -283,13 +275,8 @@ func TestDegradation(t *testing.T) {
 			t.Errorf("ready: %d %s", code, body)
 		}
 		// The outage lasts until enough writes succeeded, independent of the machine's speed.
-		harness.Eventually(t, 30*time.Second, func() error {
-			if n := done.Load() - down; n < 100 {
-				return fmt.Errorf("%d writes during the outage", n)
-			}
-			return nil
-		})
-		stores.Postgres.Start(t)
+		load.Await(200, 30*time.Second)
+		p.Postgres.Start(t)
 		harness.Eventually(t, 20*time.Second, func() error {
 			_, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "new"})
 			if status.Code(err) == codes.AlreadyExists {
@@ -297,8 +284,7 @@ func TestDegradation(t *testing.T) {
 			}
 			return err
 		})
-		stop()
-		load.Wait()
+		load.Check(once)
 	})
 	// Passwords must not appear in logs, errors or pages.
 	hidden := []string{harness.RedisPassword, url.QueryEscape(harness.RedisPassword), postgrestest.Password, url.QueryEscape(postgrestest.Password), url.PathEscape(postgrestest.Password)}
@@ -324,16 +310,12 @@ func TestDegradation(t *testing.T) {
 // A coordinator that knows no storage node waits for its database.
 func TestStartsBeforePostgres(t *testing.T) {
 	t.Parallel()
-	stores := harness.StartProduction(t)
-	stores.Postgres.Stop(t)
-	file := t.TempDir() + "/coordinator.hcl"
-	if err := os.WriteFile(file, []byte(stores.Config("coordinator-1", "127.0.0.1:0", stores.RedisBlock(), "")), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	grpc, ops := harness.FreeAddress(t), harness.FreeAddress(t)
-	c := harness.Start(t, func(_ *harness.Process, line string) bool { return strings.Contains(line, "cannot start yet") },
-		"-config", file, "-listen", grpc, "-ops-listen", ops)
-	c.GRPC, c.Ops = grpc, ops
+	p := harness.NewCluster(t, harness.Shape{Coordinators: 1, Idempotency: "redis"})
+	p.Postgres.Stop(t)
+	c, ops := p.Coordinators[0], harness.FreeAddress(t)
+	c.Flags = []string{"-ops-listen", ops}
+	c.StartUntil(func(_ *harness.Process, line string) bool { return strings.Contains(line, "cannot start yet") })
+	c.Ops = ops
 
 	// Everybody who asks learns at once why it waits.
 	const reason = "cannot open the metadata store yet"
@@ -356,13 +338,8 @@ func TestStartsBeforePostgres(t *testing.T) {
 		t.Error("metrics have the epoch of a ring that is not known")
 	}
 
-	stores.Postgres.Start(t)
-	harness.Eventually(t, harness.StartTimeout, func() error {
-		if code, body := harness.HTTPGet(t, "http://"+ops+"/health/ready"); code != 200 {
-			return fmt.Errorf("ready: %d %s", code, body)
-		}
-		return nil
-	})
+	p.Postgres.Start(t)
+	c.AwaitReadiness(harness.StartTimeout, 200, "")
 	if out, errs, code := c.Command("status"); code != 1 || !strings.HasPrefix(out, "FAILING: There are no storage nodes.") {
 		t.Errorf("status: exit code %d: %s%s", code, out, errs)
 	}
@@ -370,20 +347,14 @@ func TestStartsBeforePostgres(t *testing.T) {
 
 // Thirty coordinators start together with an empty database.
 func TestThirtyCoordinators(t *testing.T) {
-	stores := harness.StartProduction(t)
-	started := make([]*harness.Process, 30)
-	var all sync.WaitGroup
-	for i := range started {
-		all.Go(func() {
-			started[i] = harness.StartFromText(t, stores.Config("auto", "127.0.0.1:0", stores.RedisBlock(), ""))
-		})
+	cluster := harness.NewCluster(t, harness.Shape{Coordinators: 30, Idempotency: "redis", Pool: 2})
+	started := cluster.Coordinators
+	for _, m := range started {
+		m.ID = "auto"
 	}
-	all.Wait()
-	ids := map[string]*harness.Process{}
+	harness.StartAll(started...)
+	ids := map[string]*harness.Member{}
 	for _, p := range started {
-		if p == nil {
-			continue // the test has failed already
-		}
 		resp, err := p.Dial().GetStatus(t.Context(), &pb.GetStatusRequest{})
 		if err != nil {
 			t.Fatal(err)
@@ -399,7 +370,7 @@ func TestThirtyCoordinators(t *testing.T) {
 		t.Fatalf("nobody is coordinator-7")
 	}
 	victim.Kill()
-	next := harness.StartFromText(t, stores.Config("auto", "127.0.0.1:0", stores.RedisBlock(), ""))
+	next := cluster.AddCoordinator("auto").Start()
 	resp, err := next.Dial().GetStatus(t.Context(), &pb.GetStatusRequest{})
 	if err != nil || resp.GetNodeId() != "coordinator-7" {
 		t.Errorf("the next one is %q, %v; want coordinator-7", resp.GetNodeId(), err)

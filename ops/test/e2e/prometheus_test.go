@@ -114,15 +114,12 @@ func query(t *testing.T, address, expr string) (float64, error) {
 // have quantiles, all alerts evaluate, and a killed node triggers its alert.
 func TestPrometheusWatchesACluster(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	p := harness.StartPair(t, func(i int, listen string) *harness.Process {
-		return harness.StartConfiguredAt(t, fmt.Sprintf("coordinator-%d", i+1), dir, listen, "hash_ring {\n update_interval = \"1s\"\n}")
-	})
+	p := harness.StartCluster(t, separate(2, harness.QuickRing))
 	jobs := map[string][]string{}
 	for _, c := range p.Coordinators {
 		jobs["coordinator"] = append(jobs["coordinator"], c.Ops)
 	}
-	for _, s := range p.Storage {
+	for _, s := range p.Nodes {
 		jobs["storage"] = append(jobs["storage"], s.Ops)
 	}
 	address := startPrometheus(t, jobs)
@@ -200,8 +197,8 @@ func TestPrometheusWatchesACluster(t *testing.T) {
 	if firing("StorageNodeUnavailable", "node", "storage-2") == nil {
 		t.Fatal("StorageNodeUnavailable fires while all nodes are up")
 	}
-	p.Storage[1].Kill()
+	p.Nodes[1].Kill()
 	harness.Eventually(t, harness.StartTimeout, func() error {
-		return errors.Join(firing("StorageNodeUnavailable", "node", "storage-2"), firing("StorageDown", "instance", p.Storage[1].Ops))
+		return errors.Join(firing("StorageNodeUnavailable", "node", "storage-2"), firing("StorageDown", "instance", p.Nodes[1].Ops))
 	})
 }

@@ -16,9 +16,7 @@ import (
 func TestStorageQuota(t *testing.T) {
 	t.Parallel()
 	p := harness.StartDev(t)
-	if _, stderr, code := p.Command("tenant", "set-limits", "default", "-stored-bytes", "100000"); code != 0 {
-		t.Fatal(stderr)
-	}
+	p.Run("tenant", "set-limits", "default", "-stored-bytes", "100000")
 	value := strings.Repeat("v", 10_000)
 	put := func(i int) error {
 		_, stderr, code := p.Command("put", fmt.Sprint("k", i), value)

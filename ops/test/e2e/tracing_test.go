@@ -138,7 +138,7 @@ const service = "pairdb.coordinator.v1.CoordinatorService/"
 func TestTracesGoThroughProcesses(t *testing.T) {
 	t.Parallel()
 	collector := startCollector(t)
-	c := harness.StartCluster(t, fmt.Sprintf(`
+	c := harness.StartCluster(t, separate(1, fmt.Sprintf(`
 consistency {
   write_timeout = "1s"
   read_timeout  = "2s"
@@ -147,7 +147,7 @@ tracing {
   endpoint     = %q
   insecure     = true
   sample_ratio = 0
-}`, collector.address), "-trace-endpoint", "http://"+collector.address)
+}`, collector.address), "-trace-endpoint", "http://"+collector.address))
 	client := c.Dial()
 	traces := 0
 	sampled := func() (ctx context.Context, trace string) {
@@ -222,7 +222,7 @@ tracing {
 			t.Fatal(err)
 		}
 		slow := explained.Replicas[0].NodeId
-		process := c.Storage[slow[len(slow)-1]-'1']
+		process := c.Nodes[slow[len(slow)-1]-'1']
 		process.Pause()
 		defer process.Resume()
 		ctx, trace := sampled()
@@ -246,7 +246,7 @@ tracing {
 	})
 
 	t.Run("failed write", func(t *testing.T) {
-		for _, p := range c.Storage[1:] {
+		for _, p := range c.Nodes[1:] {
 			p.Kill()
 		}
 		ctx, trace := sampled()
@@ -275,9 +275,7 @@ tracing {
 	if _, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "default", Key: "secret-cart", Consistency: "one"}); err != nil {
 		t.Fatal(err)
 	}
-	if code := c.Terminate(); code != 0 {
-		t.Errorf("exit code %d\n%s", code, c.Output())
-	}
+	c.Coordinators[0].Stop()
 	if len(collector.of(trace)) == 0 {
 		t.Error("the last span is lost")
 	}

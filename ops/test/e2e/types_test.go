@@ -38,15 +38,6 @@ func sendRedis(t *testing.T, p *harness.Process, tenant string, db int, commands
 	return fmt.Sprint(answers)
 }
 
-func mustRun(t *testing.T, p *harness.Process, args ...string) (stdout string) {
-	t.Helper()
-	stdout, stderr, code := p.Command(args...)
-	if code != 0 {
-		t.Fatalf("%v: exit %d, %s%s", args, code, stdout, stderr)
-	}
-	return stdout
-}
-
 func TestTypesAndDatabasesAreCopied(t *testing.T) {
 	t.Parallel()
 	dev, other, dir := harness.StartDev(t), harness.StartDev(t), t.TempDir()
@@ -57,7 +48,7 @@ func TestTypesAndDatabasesAreCopied(t *testing.T) {
 			[]any{"SET", "", db}, []any{"SET", "\x01lease\x02a", "v", "PXAT", int64(1) << 53}, []any{"HSET", longest, "f", db, "\xff", large},
 			[]any{"SADD", "p:\x00set", "a"}, []any{"ZADD", "p:sorted", "-inf", "a", 0.1, "b"}, []any{"RPUSH", "list", "a", "", "a"}, []any{"PEXPIREAT", "list", 4102444800123})
 		if db == 0 {
-			mustRun(t, dev, "backup", "-out", full)
+			dev.Run("backup", "-out", full)
 		}
 	}
 	contents := func(p *harness.Process, tenant string) (all string) {
@@ -76,23 +67,23 @@ func TestTypesAndDatabasesAreCopied(t *testing.T) {
 		}
 	}
 
-	mustRun(t, dev, "backup", "-since", full, "-out", incremental)
-	mustRun(t, other, "restore", full, incremental)
+	dev.Run("backup", "-since", full, "-out", incremental)
+	other.Run("restore", full, incremental)
 	check("a restore", other, "default")
 
 	sendRedis(t, other, "default", 15, []any{"SET", "list", "a string"})
-	if plan := mustRun(t, other, "restore", "-as-new", "-all-tenants", "-plan", full, incremental); !strings.Contains(plan, `list [`) {
+	if plan := other.Run("restore", "-as-new", "-all-tenants", "-plan", full, incremental); !strings.Contains(plan, `list [`) {
 		t.Errorf("the plan does not show the list: %s", plan)
 	}
-	mustRun(t, other, "restore", "-as-new", "-all-tenants", full, incremental)
+	other.Run("restore", "-as-new", "-all-tenants", full, incremental)
 	check("a restore as new versions", other, "default")
 
-	mustRun(t, dev, "dump", "-out", dump)
-	mustRun(t, dev, "tenant", "create", "copy")
-	mustRun(t, dev, "load", "-tenant", "copy", dump)
+	dev.Run("dump", "-out", dump)
+	dev.Run("tenant", "create", "copy")
+	dev.Run("load", "-tenant", "copy", dump)
 	check("dump and load", dev, "copy")
 
-	lines := slices.Sorted(strings.Lines(mustRun(t, dev, "dump", "-prefix", "p:s")))
+	lines := slices.Sorted(strings.Lines(dev.Run("dump", "-prefix", "p:s")))
 	if !slices.Equal(lines, []string{
 		`{"key":"p:sorted","db":15,"type":"zset","members":{"a":"-inf","b":0.1}}` + "\n",
 		`{"key":"p:sorted","type":"zset","members":{"a":"-inf","b":0.1}}` + "\n",
@@ -107,11 +98,7 @@ func TestOtherProtocolsShowCollections(t *testing.T) {
 	dev, ctx, key := harness.StartDev(t), t.Context(), keyname.Stored(0, "user:\x00")
 	sendRedis(t, dev, "default", 0, []any{"HSET", "user:\x00", "name", "Ada"})
 	sendRedis(t, dev, "default", 1, []any{"SET", "hidden", "v"})
-	c, err := client.Dial(dev.GRPC, client.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := dev.Client(client.Options{})
 	shown := func(where, kind string, value []byte, err error) {
 		t.Helper()
 		if kind != "hash" || string(value) != members || err != nil {

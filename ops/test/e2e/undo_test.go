@@ -100,40 +100,40 @@ func TestRestoreIntoAnotherTenant(t *testing.T) {
 	t.Parallel()
 	p, dir := harness.StartDev(t), t.TempDir()+"/"
 	for _, tenant := range []string{"shop", "live", "empty"} {
-		mustRun(t, p, "tenant", "create", tenant)
+		p.Run("tenant", "create", tenant)
 	}
-	mustRun(t, p, "put", "-tenant", "live", "own", "1")
+	p.Run("put", "-tenant", "live", "own", "1")
 	for _, value := range []string{"full", "incremental"} {
 		for i := range 4 {
-			mustRun(t, p, "put", "-tenant", "shop", fmt.Sprint("k", i), value)
+			p.Run("put", "-tenant", "shop", fmt.Sprint("k", i), value)
 		}
-		mustRun(t, p, "backup", "-out", dir)
+		p.Run("backup", "-out", dir)
 	}
-	mustRun(t, p, "put", "-tenant", "shop", "k0", "later")
+	p.Run("put", "-tenant", "shop", "k0", "later")
 	if _, stderr, code := p.Command("restore", dir, "-tenant", "shop", "-into", "live"); code != 1 || !strings.Contains(stderr, "not empty") {
 		t.Errorf("into a live tenant: exit %d, %s", code, stderr)
 	}
 	for _, into := range [][]string{{"copy"}, {"empty"}, {"live", "-create=false"}} {
-		if out := mustRun(t, p, append([]string{"restore", dir, "-tenant", "shop", "-into"}, into...)...); !strings.Contains(out, "4 versions of 1 tenant: 4 written") {
+		if out := p.Run(append([]string{"restore", dir, "-tenant", "shop", "-into"}, into...)...); !strings.Contains(out, "4 versions of 1 tenant: 4 written") {
 			t.Errorf("into %v: %s", into, out)
 		}
 		for i := range 4 {
-			if got := mustRun(t, p, "get", "-tenant", into[0], fmt.Sprint("k", i)); got != "incremental" {
+			if got := p.Run("get", "-tenant", into[0], fmt.Sprint("k", i)); got != "incremental" {
 				t.Errorf("k%d of %s is %q", i, into[0], got)
 			}
 		}
 	}
-	if got := mustRun(t, p, "get", "-tenant", "shop", "k0"); got != "later" {
+	if got := p.Run("get", "-tenant", "shop", "k0"); got != "later" {
 		t.Errorf("the live tenant has %q", got)
 	}
 
 	// The tenant copy fails, and comes before shop.
-	mustRun(t, p, "backup", "-out", dir)
-	mustRun(t, p, "tenant", "delete", "-yes", "copy")
-	mustRun(t, p, "delete", "-tenant", "shop", "k0")
+	p.Run("backup", "-out", dir)
+	p.Run("tenant", "delete", "-yes", "copy")
+	p.Run("delete", "-tenant", "shop", "k0")
 	_, stderr, code := p.Command("restore", dir, "-as-new", "-all-tenants", "-create=false")
 	if code != 1 || !strings.Contains(stderr, `"copy" of the backup does not exist`) || !strings.Contains(stderr, "1 tenant could not be restored completely: copy") {
 		t.Errorf("exit %d, %s", code, stderr)
 	}
-	mustRun(t, p, "get", "-tenant", "shop", "k0")
+	p.Run("get", "-tenant", "shop", "k0")
 }

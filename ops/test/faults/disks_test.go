@@ -48,7 +48,7 @@ func runTool(name string, args ...string) error {
 
 // fillDisk shrinks the disk of a storage node until it is practically full.
 func fillDisk(s *server, hold func()) {
-	disk := filepath.Dir(s.dir)
+	disk := filepath.Dir(s.Dir)
 	resize := func(bytes uint64) error {
 		return runTool("mount", "-o", fmt.Sprintf("remount,size=%d", bytes), disk)
 	}
@@ -66,13 +66,13 @@ func fillDisk(s *server, hold func()) {
 func restoreOldDisk(s *server, hold func()) {
 	before := s.await(func(coord.NodeDescription) error { return nil })
 	old := s.t.TempDir()
-	s.process.Terminate()
-	must(s.t, os.CopyFS(old, os.DirFS(s.dir)))
+	s.Terminate()
+	must(s.t, os.CopyFS(old, os.DirFS(s.Dir)))
 	s.start()
 	s.unharmed(func() {
 		s.await(func(now coord.NodeDescription) error {
 			// A generation that only one coordinator knows could be lost with it.
-			topology, err := s.process.Topology()
+			topology, err := s.Topology()
 			if n := topology.Node(now.ID); err == nil && (n == nil || n.Generation <= before.Generation) {
 				err = fmt.Errorf("generation %d of %s is not raised and recorded", now.Generation, now.ID)
 			}
@@ -81,20 +81,20 @@ func restoreOldDisk(s *server, hold func()) {
 		hold()
 	})
 	s.kill()
-	must(s.t, os.RemoveAll(s.dir))
-	must(s.t, os.CopyFS(s.dir, os.DirFS(old)))
+	must(s.t, os.RemoveAll(s.Dir))
+	must(s.t, os.CopyFS(s.Dir, os.DirFS(old)))
 	s.start()
 	s.await(func(now coord.NodeDescription) error {
 		if now.UUID == before.UUID {
 			return fmt.Errorf("the disk of %s is not cleared", now.ID)
 		}
-		return s.bed.settled()
+		return s.round.settled()
 	})
 }
 
 // freezeDisk lasts until the node reports that its disk is frozen, and then a little longer.
 func freezeDisk(s *server, hold func()) {
-	s.disk.Freeze(func() {
+	s.Disk.Freeze(func() {
 		s.await(func(now coord.NodeDescription) error {
 			if now.Stalled == 0 {
 				return fmt.Errorf("%s does not report its frozen disk", now.ID)
@@ -106,36 +106,36 @@ func freezeDisk(s *server, hold func()) {
 }
 
 // pad writes enough records for damageTable.
-func (b *testbed) pad() {
+func (r *round) pad() {
 	for i := range 60 {
 		value := make([]byte, 800)
 		rand.Read(value) // so that it cannot be compressed
 		key := fmt.Sprint("padding-", i)
-		harness.Eventually(b.t, harness.StartTimeout, func() error { return harness.Write(b.t, b.api(0), key, string(value), "all") })
+		harness.Eventually(r.t, harness.StartTimeout, func() error { return harness.Write(r.t, r.api(0), key, string(value), "all") })
 	}
 }
 
 // damageTable restarts a storage node with a corrupt block of records, and waits until it is healed.
 func damageTable(s *server, _ func()) {
 	harness.Eventually(s.t, time.Minute, func() error {
-		s.process.Terminate()
-		err := corruptNewestTable(s.dir)
+		s.Terminate()
+		err := corruptNewestTable(s.Dir)
 		s.start() // writes the log to a table
 		if err != nil {
 			return err
 		}
 		// The node reads all records when it starts, but it may no longer use that block.
-		noticed := s.process.Logged("is corrupt")
+		noticed := s.Logged("is corrupt")
 		for end := time.Now().Add(5 * time.Second); noticed() != nil && time.Now().Before(end); {
 			time.Sleep(50 * time.Millisecond)
 		}
 		return noticed()
 	})
 	s.await(func(now coord.NodeDescription) error {
-		if now.Damaged != nil || s.process.Logged("removed a damaged range")() != nil {
+		if now.Damaged != nil || s.Logged("removed a damaged range")() != nil {
 			return fmt.Errorf("%s has not removed its damage", now.ID)
 		}
-		return s.bed.settled()
+		return s.round.settled()
 	})
 }
 

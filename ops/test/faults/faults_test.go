@@ -58,7 +58,8 @@ func TestFaults(t *testing.T) {
 	end := time.Now().Add(*faultsFor)
 	for seed := *faultsSeed; time.Now().Before(end) && interrupted.Err() == nil; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			r := newRound(startTestbed(t, faults), faults, seed)
+			r := newRound(t, faults, seed)
+			r.startServers()
 			ctx, cancel := context.WithTimeout(interrupted, roundTime)
 			defer cancel()
 			go func() { // on a slow machine, a short round lasts until it is evidence

@@ -14,10 +14,12 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"testing"
 	"text/tabwriter"
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -35,7 +37,15 @@ const (
 
 // round is one sequence of faults and what clients saw during it.
 type round struct {
-	*testbed
+	t          *testing.T
+	cluster    *harness.Cluster
+	servers    []*server
+	conns      []*grpc.ClientConn // to the coordinators
+	client     *client.Client
+	tenants    []string   // with a key "k", and missed by a standby
+	rebuilding sync.Mutex // held while a storage node has no vote
+	shifted    sync.Mutex // held while the clock of a storage node is wrong
+
 	seed   uint64
 	faults []fault
 	seen   *harness.History
@@ -82,8 +92,8 @@ type failure struct {
 	err          error
 }
 
-func newRound(b *testbed, faults []fault, seed uint64) *round {
-	return &round{testbed: b, seed: seed, faults: faults, once: map[string]string{},
+func newRound(t *testing.T, faults []fault, seed uint64) *round {
+	return &round{t: t, seed: seed, faults: faults, once: map[string]string{},
 		seen: harness.NewHistory(), libraries: libraries{holders: map[string]*holder{}, passed: []int{0}}}
 }
 
@@ -299,26 +309,14 @@ func (r *round) lead(ctx context.Context, rng *rand.Rand) {
 
 func (r *round) read(id int, key string) error {
 	began := time.Now()
-	value, err := r.client.Get(context.Background(), key)
-	if errors.Is(err, client.ErrKeyNotFound) {
-		err = nil
-	}
-	if err == nil {
-		r.seen.Add(id, key, harness.Register{}, began, time.Since(r.seen.Began).Nanoseconds(), harness.Register{Value: string(value)})
-	}
+	err := r.seen.Read(r.client, id, key)
 	r.count(failure{what: "read", from: began, err: err})
 	return err
 }
 
 func (r *round) write(id int, req client.WriteRequest) (client.WriteResult, error) {
 	began := time.Now()
-	result, err := r.client.Write(context.Background(), req)
-	in := harness.Register{Write: true, Value: string(req.Value)}
-	if err == nil {
-		r.seen.Add(id, req.Key, in, began, time.Since(r.seen.Began).Nanoseconds(), harness.Register{})
-	} else if _, outcome := harness.InfoOf(err); outcome != string(client.NotApplied) {
-		r.seen.Add(id, req.Key, in, began, harness.InDoubt, harness.Register{})
-	}
+	result, err := r.seen.Write(r.client, id, req)
 	r.count(failure{what: "write", from: began, write: true, keyed: req.IdempotencyKey != "", err: err})
 	return result, err
 }
@@ -431,7 +429,7 @@ func (r *round) judge() {
 	for _, w := range r.watches {
 		harness.Eventually(r.t, time.Minute, func() error { return w.knows(values, r.client) })
 	}
-	harness.Eventually(r.t, time.Minute, func() error { return r.pair().Converged(keys...) })
+	harness.Eventually(r.t, time.Minute, func() error { return r.cluster.Converged(keys...) })
 }
 
 // tally adds up rounds.

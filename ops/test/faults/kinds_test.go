@@ -73,9 +73,9 @@ func crash(s *server, hold func()) {
 }
 
 func suspend(s *server, hold func()) {
-	s.process.Pause()
+	s.Pause()
 	hold()
-	s.process.Resume()
+	s.Resume()
 }
 
 // restartQuickly restarts the server three times, each time as soon as it is up.
@@ -87,30 +87,30 @@ func restartQuickly(s *server, _ func()) {
 
 // promoteStandby replaces Postgres by a standby that has missed a tenant with a key.
 func promoteStandby(s *server, hold func()) {
-	b := s.bed
+	r := s.round
 	var promote func()
 	s.unharmed(func() {
-		promote = b.postgres.LaggingStandby(s.t)
-		b.addTenant()
+		promote = r.cluster.Postgres.LaggingStandby(s.t)
+		r.addTenant()
 		hold()
 	})
 	promote()
 }
 
 // addTenant creates a tenant with the key "k", through whichever coordinator works.
-func (b *testbed) addTenant() {
+func (r *round) addTenant() {
 	id := fmt.Sprint("tenant-", time.Now().UnixNano())
 	attempt := 0
-	harness.Eventually(b.t, time.Minute, func() error {
-		ctx, cancel := context.WithTimeout(b.t.Context(), time.Second)
+	harness.Eventually(r.t, time.Minute, func() error {
+		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
 		defer cancel()
 		attempt++
-		api := b.api(attempt % len(b.conns))
+		api := r.api(attempt % len(r.conns))
 		_, _ = api.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: id}) // the write shows whether it exists
 		_, err := api.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: id, Key: "k"})
 		return err
 	})
-	b.tenants = append(b.tenants, id)
+	r.tenants = append(r.tenants, id)
 }
 
 func cutLink(s *server, hold func()) {
@@ -137,8 +137,8 @@ func slowLink(s *server, hold func()) {
 // of most storage nodes stay right.
 func shiftClock(s *server, hold func()) {
 	if s.role == roleStorage {
-		s.bed.shifted.Lock()
-		defer s.bed.shifted.Unlock()
+		s.round.shifted.Lock()
+		defer s.round.shifted.Unlock()
 	}
 	s.restart(s.skewed)
 	hold()
@@ -178,7 +178,7 @@ func exhaustDescriptors(s *server, hold func()) {
 	const allowed = 128
 	s.restart("/bin/sh", "-c", fmt.Sprintf(`ulimit -n %d; exec "$0" "$@"`, allowed), harness.Program())
 	for range 2 * allowed {
-		if conn, err := net.DialTimeout("tcp", s.process.GRPC, time.Second); err == nil {
+		if conn, err := net.DialTimeout("tcp", s.GRPC, time.Second); err == nil {
 			defer conn.Close()
 		}
 	}
@@ -190,7 +190,7 @@ func exhaustDescriptors(s *server, hold func()) {
 func (s *server) await(check func(coord.NodeDescription) error) (d coord.NodeDescription) {
 	s.t.Helper()
 	harness.Eventually(s.t, 2*time.Minute, func() (err error) {
-		if d, err = s.process.Describe(); err == nil {
+		if d, err = s.Describe(); err == nil {
 			err = check(d)
 		}
 		return err

@@ -17,8 +17,7 @@ func TestClocksAreSetBack(t *testing.T) {
 	dir := t.TempDir()
 	for run, program := range []string{buildSkewed(t), harness.Program(), harness.Program()} {
 		p := harness.StartDevProgram(t, program, "-data", dir)
-		c, err := client.Dial(p.GRPC, client.Options{})
-		must(t, err)
+		c := p.Client(client.Options{})
 		var all sync.WaitGroup
 		for w := range clients {
 			all.Go(func() {

@@ -263,8 +263,8 @@ func (r *round) judgeBank() {
 		r.bank.transfers, r.bank.audits, len(r.bank.deaths), r.bank.locksLeft, judged, slowest.Round(time.Millisecond))
 	var commits, grouped float64
 	for _, s := range r.coordinators() {
-		commits += harness.Metric(r.t, s.process, "coordinator_transaction_commits_total")
-		grouped += harness.Metric(r.t, s.process, "coordinator_transaction_group_commits_total")
+		commits += harness.Metric(r.t, s.Process, "coordinator_transaction_commits_total")
+		grouped += harness.Metric(r.t, s.Process, "coordinator_transaction_group_commits_total")
 	}
 	r.t.Logf("%.0f of the %.0f commits since the coordinators last started had more than one transaction", grouped, commits)
 	if r.bank.transfers == 0 {

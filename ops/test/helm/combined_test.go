@@ -108,7 +108,7 @@ func testCombined(n *namespace) {
 			r.address(pod, 7000)
 		}
 		for _, pod := range pods[first:] {
-			r.storage = append(r.storage, harness.StartProgram(t, "env", harness.NodeLine, r.command(pod)...))
+			r.storage = append(r.storage, harness.StartProgram(t, "env", nil, r.command(pod)...))
 		}
 		for i, p := range r.storage {
 			p.AwaitServing()

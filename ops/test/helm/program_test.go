@@ -58,7 +58,7 @@ func testRealProgram(n *namespace) {
 
 func startRelease(n *namespace) *running {
 	t := n.t
-	stores, cert := harness.StartProduction(t), harness.MakeCerts(t)
+	stores, cert := harness.StartStores(t, harness.Shape{Idempotency: "redis"}), harness.MakeCerts(t)
 	database, err := url.Parse(stores.Database)
 	check(t, err)
 	password, _ := database.User.Password()
@@ -119,11 +119,7 @@ func (n *namespace) createSecret(name string, data map[string]string) {
 // operate runs a command as an administrator.
 func (r *running) operate(args ...string) string {
 	r.t.Helper()
-	out, said, code := r.coordinator.Command(append(args, r.admin...)...)
-	if code != 0 {
-		r.t.Fatalf("%q: exit %d\n%s%s", args, code, out, said)
-	}
-	return out
+	return r.coordinator.Run(append(args, r.admin...)...)
 }
 
 func (r *running) awaitNodes(count int) {

@@ -8,56 +8,39 @@ import (
 	"crypto/rand"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/golang-jwt/jwt/v5"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-const secret = "0123456789abcdef0123456789abcdef"
-
 // target is a coordinator with the tenants "good" and "bad". Its storage nodes have processes of
 // their own, so that their caches do not count as its memory.
 type target struct {
 	*harness.Process
+	cluster   *harness.Cluster
 	addresses map[string]string // by protocol
 }
 
 func startTarget(t *testing.T) *target {
 	// As in a container. Without a limit, garbage may grow to twice the live heap.
 	t.Setenv("GOMEMLIMIT", fmt.Sprint(maxHeldBytes))
-	key := filepath.Join(t.TempDir(), "key")
-	must(t, os.WriteFile(key, []byte(secret), 0o600))
-	p := harness.StartConfiguredAt(t, "coordinator-1", t.TempDir(), "127.0.0.1:0", fmt.Sprintf(`
+	config := fmt.Sprintf(`
 redis {
   listen      = "127.0.0.1:0"
   max_members = 65536
 }
-http { listen = "127.0.0.1:0" }
-limits { max_held_bytes = %d }
-auth {
-  jwt {
-    key "k" {
-      algorithm = "HS256"
-      file      = %q
-    }
-  }
-}`, maxHeldBytes, key), fmt.Sprint("max_connections = ", maxConnections))
-	c := &target{p, map[string]string{"grpc": p.GRPC, "redis": p.Redis, "http": p.HTTP}}
-	admin, ctx := p.Dial(), withToken(t.Context(), c.token("*", "admin"))
-	for i := range 3 {
-		id := fmt.Sprint("storage-", i+1)
-		host, port := harness.SplitAddress(t, harness.StartStorage(t, id, t.TempDir(), "-sync=false").GRPC)
-		harness.Eventually(t, harness.StartTimeout, func() error {
-			_, err := admin.AddStorageNode(ctx, &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: port})
-			return err
-		})
-	}
+limits { max_held_bytes = %d }`, maxHeldBytes)
+	cluster := harness.StartCluster(t, harness.Shape{
+		Coordinators: 1, Nodes: 3, Embedded: true, NoTLS: true, HTTP: true,
+		Config: config, Server: fmt.Sprint("max_connections = ", maxConnections),
+	})
+	p := cluster.Coordinators[0].Process
+	p.Token = "" // Each request brings the token of its tenant.
+	c := &target{p, cluster, map[string]string{"grpc": p.GRPC, "redis": p.Redis, "http": p.HTTP}}
+	admin, ctx := cluster.Dial(), t.Context()
 	for _, tenant := range []string{"good", "bad"} {
 		_, err := admin.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: tenant})
 		must(t, err)
@@ -74,13 +57,7 @@ auth {
 }
 
 func (c *target) token(tenant string, roles ...string) string {
-	token := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{
-		"sub": tenant, "tenant_id": tenant, "roles": strings.Join(roles, " "), "exp": time.Now().Add(time.Hour).Unix(),
-	})
-	token.Header["kid"] = "k"
-	text, err := token.SignedString([]byte(secret))
-	must(c.T, err)
-	return text
+	return c.cluster.Sign(tenant, time.Hour, roles...)
 }
 
 // resident returns a size in bytes from the status of the process.

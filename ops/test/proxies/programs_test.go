@@ -80,7 +80,7 @@ func (p program) start(t *testing.T, cert func(string) string, coordinator strin
 		t.Fatalf("%s has no snippet for %s", page, p.heading)
 	}
 	x := &proxy{program: p, t: t, address: harness.FreeAddress(t), dir: t.TempDir(), snippet: string(section[1])}
-	for name, from := range map[string]string{"ca.pem": "ca", "proxy.pem": "server", "proxy-key.pem": "server-key", "proxy.pem.key": "server-key"} {
+	for name, from := range map[string]string{"ca.pem": "ca", "proxy.pem": "host", "proxy-key.pem": "host-key", "proxy.pem.key": "host-key"} {
 		harness.CopyFile(t, cert(from), filepath.Join(x.dir, name))
 	}
 	x.configure(coordinator)

@@ -48,50 +48,60 @@ func behindEachProxy(t *testing.T, duration time.Duration) {
 }
 
 func behind(t *testing.T, p program, duration time.Duration) {
-	s := startSite(t, p)
-	busy, slow, idle := s.dial(), s.dial(), s.dial()
+	p.find(t)
+	c := harness.StartCluster(t, harness.Shape{Coordinators: 1, Nodes: 1, Embedded: true})
+	proxy := p.start(t, c.PEM, c.GRPC)
+	front := c.Via(proxy.address)
+	front.AwaitNodes(1, patience)
+	front.Expect(0, "created", "tenant", "create", "other", "-rf", "1")
+	dial := func() *client.Client { return front.Client(client.Options{Timeout: patience}) }
+	busy, slow, idle := dial(), dial(), dial()
 	lease, err := slow.Lease(t.Context(), client.LeaseRequest{Name: "leader", TTL: 30 * time.Second})
 	must(t, err)
-	watched := watch(t, s.dial(), "idle/")
+	watched := watch(t, dial(), "idle/")
 
-	l := newLoad(t)
-	for i := range 8 {
-		l.repeat(busy.Put, fmt.Sprint("small/", i), 500, 40*time.Millisecond)
+	// Each key is written once, without an idempotency key, so that the client cannot hide a doubt.
+	l := harness.NewLoad(t)
+	repeat := func(put harness.Put, prefix string, size int, pause time.Duration) {
+		l.Run(1, pause, func(_, n int) error { return l.Write(put, fmt.Sprint(prefix, "/", n), size) })
 	}
-	l.repeat(busy.Put, "medium", 200<<10, duration/40)  // these fill streams
-	l.repeat(busy.Put, "large", 300<<10, duration/20)   // these are unary RPCs
-	l.repeat(slow.Put, "slow", 10, 10*time.Millisecond) // these streams age
-	l.repeat(func(ctx context.Context, key string, value []byte) error {
+	for i := range 8 {
+		repeat(busy.Put, fmt.Sprint("small/", i), 500, 40*time.Millisecond)
+	}
+	repeat(busy.Put, "medium", 200<<10, duration/40)  // these fill streams
+	repeat(busy.Put, "large", 300<<10, duration/20)   // these are unary RPCs
+	repeat(slow.Put, "slow", 10, 10*time.Millisecond) // these streams age
+	repeat(func(ctx context.Context, key string, value []byte) error {
 		_, err := slow.Commit(ctx, client.TransactRequest{Then: []client.Step{{Kind: client.StepWrite, Key: key, Value: value}}})
 		return err
 	}, "transaction", 10, 50*time.Millisecond)
 
-	l.write(idle.Put, "idle/first", 10)
+	must(t, l.Write(idle.Put, "idle/first", 10))
 	harness.Pause(t.Context(), duration/2)
-	l.write(idle.Put, "idle/second", 10)
+	must(t, l.Write(idle.Put, "idle/second", 10))
 	for i := range *restarts {
-		s.restart(func() {
-			if i == 0 {
-				s.command(1, "outcome not_applied", "put", "never", "written")
-			}
-		})
-		l.write(idle.Put, fmt.Sprint("idle/restarted/", i), 10)
+		c.Coordinators[0].Stop()
+		if i == 0 {
+			front.Expect(1, "outcome not_applied", "put", "never", "written")
+		}
+		c.Coordinators[0].Start()
+		must(t, l.Write(idle.Put, fmt.Sprint("idle/restarted/", i), 10))
 		harness.Pause(t.Context(), duration/time.Duration(4**restarts))
 	}
 	reading := client.TransactRequest{Then: []client.Step{{Kind: client.StepRead, Key: "idle/first"}}} // an RPC of its own
-	s.proxy.reconfigure(s.coordinator.GRPC, func() error { _, err := busy.Commit(t.Context(), reading); return err })
+	proxy.reconfigure(c.GRPC, func() error { _, err := busy.Commit(t.Context(), reading); return err })
 	harness.Pause(t.Context(), duration/4)
-	l.write(idle.Put, "idle/last", 10)
-	l.check(busy)
+	must(t, l.Write(idle.Put, "idle/last", 10))
+	l.Check(busy)
 
 	watched("idle/first", "idle/second", "idle/restarted/0", "idle/last")
 	must(t, lease.Err())
 	must(t, lease.Release())
 
 	backup := filepath.Join(t.TempDir(), "backup")
-	s.command(0, "", "backup", "-out", backup)
-	s.command(0, "", "restore", backup)
-	s.checkHugeValue(busy)
+	front.Expect(0, "", "backup", "-out", backup)
+	front.Expect(0, "", "restore", backup)
+	checkHugeValue(proxy, c.GRPC, busy)
 }
 
 // watch watches keys. The function that it returns waits until it has reported some of them.
@@ -122,16 +132,16 @@ func watch(t *testing.T, c *client.Client, prefix string) func(keys ...string) {
 }
 
 // checkHugeValue writes a value above the limit of nginx, which the comment in its snippet raises.
-func (s *site) checkHugeValue(c *client.Client) {
-	t, value := s.t, valueOf("huge", 3<<20)
-	if before, after, limited := strings.Cut(s.proxy.snippet, "# client_max_body_size"); limited {
+func checkHugeValue(proxy *proxy, coordinator string, c *client.Client) {
+	t, value := proxy.t, make([]byte, 3<<20)
+	if before, after, limited := strings.Cut(proxy.snippet, "# client_max_body_size"); limited {
 		err := c.Put(t.Context(), "huge", value)
 		e, _ := errors.AsType[*client.Error](err)
 		if !errors.Is(err, client.ErrInvalidRequest) || e.Outcome != client.NotApplied || !strings.Contains(e.Message, "413") {
 			t.Errorf("a value above the limit: %v", err)
 		}
-		s.proxy.snippet = before + "client_max_body_size" + after
-		s.proxy.reconfigure(s.coordinator.GRPC, func() error { return c.Put(t.Context(), "huge", value) })
+		proxy.snippet = before + "client_max_body_size" + after
+		proxy.reconfigure(coordinator, func() error { return c.Put(t.Context(), "huge", value) })
 	}
 	must(t, c.Put(t.Context(), "huge", value))
 	if got, err := c.Get(t.Context(), "huge"); err != nil || len(got) != len(value) {

@@ -3,7 +3,6 @@
 package scenarios
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"slices"
@@ -27,8 +26,8 @@ const (
 	tokenLifetime = 8 * time.Second
 )
 
-// load is the workers of all clients, which increment their counters.
-type load struct {
+// nemesis causes faults while all clients increment their counters.
+type nemesis struct {
 	*group
 	t *testing.T
 	// inFlight is locked for reading during each increment.
@@ -43,9 +42,9 @@ type tally struct{ lost, limited, overQuota, abandoned, forgotten atomic.Int64 }
 
 // Each client increments its counters while the faults strike in turn. A fast client makes more increments than asked for.
 func incrementsUnderFaults(t *testing.T, g *group) {
-	faults := []func(*load, int){(*load).loseResponses, (*load).stopNode, (*load).killCoordinator, (*load).pauseCoordinator, (*load).limitRate, (*load).fillQuota}
+	faults := []func(*nemesis, int){(*nemesis).loseResponses, (*nemesis).stopNode, (*nemesis).killCoordinator, (*nemesis).pauseCoordinator, (*nemesis).limitRate, (*nemesis).fillQuota}
 	rounds := max(*increments/incrementsPerRound, 1)
-	l := &load{group: g, t: t, share: *increments/(2*rounds*len(faults)) + 1, tallies: map[*session]*tally{}}
+	n := &nemesis{group: g, t: t, share: *increments/(2*rounds*len(faults)) + 1, tallies: map[*session]*tally{}}
 	watches := map[*session]*watch{}
 	for _, s := range g.sessions {
 		for len(s.counters) < counters {
@@ -54,86 +53,71 @@ func incrementsUnderFaults(t *testing.T, g *group) {
 		s.fillAllowance(t)
 		must(t, s.issueToken(time.Now().Add(tokenLifetime)))
 		s.reconnect(t)
-		l.tallies[s], watches[s] = &tally{}, s.watch(counter)
+		n.tallies[s], watches[s] = &tally{}, s.watch(counter)
 	}
 	began := time.Now()
-	var renewing, working sync.WaitGroup
-	defer renewing.Wait()
-	tokens, stopRenewing := context.WithCancel(t.Context())
-	defer stopRenewing()
-	defer working.Wait()
-	work, stopWorking := context.WithCancel(t.Context())
-	defer stopWorking()
+	renewing, working := harness.NewLoad(t), harness.NewLoad(t)
+	defer renewing.Stop()
+	defer working.Stop()
 	for _, s := range g.sessions {
-		renewing.Go(func() { l.renewTokens(tokens, s) })
-		for range workers {
-			working.Go(func() { l.work(work, s) })
-		}
+		renewing.Run(1, 250*time.Millisecond, func(_, _ int) error {
+			return s.issueToken(time.Now().Add(tokenLifetime))
+		})
+		working.Run(workers, 0, func(_, _ int) error { return n.increment(s) })
 	}
 
 	for round := range rounds {
 		for _, fault := range faults {
-			fault(l, round)
+			fault(n, round)
 			// No increment meets two faults: a rejection after an attempt in doubt would rightly stay in doubt.
-			l.inFlight.Lock()
-			l.inFlight.Unlock() //lint:ignore SA2001 The lock only waits for the increments in flight.
-			l.progress(l.share)
+			n.inFlight.Lock()
+			n.inFlight.Unlock() //lint:ignore SA2001 The lock only waits for the increments in flight.
+			n.progress(n.share)
 		}
 	}
-	l.await("enough increments", func(s *session) bool { return s.succeeded() >= *increments && time.Since(began) > tokenLifetime })
-	stopWorking()
-	working.Wait()
+	n.await("enough increments", func(s *session) bool { return s.succeeded() >= *increments && time.Since(began) > tokenLifetime })
+	working.Stop()
 	g.each(t, func(t *testing.T, s *session) {
 		must(t, watches[s].await(t, counter, s.checkCounters(t)))
-		n := l.tallies[s]
+		seen := n.tallies[s]
 		t.Logf("%d increments succeeded in %d rounds of faults and %.0f s; connections broke at %d responses; not applied: %d at the rate limit, %d at the quota; in doubt: %d with OUTCOME_UNKNOWN, %d at a limit",
-			len(s.numbers), rounds, time.Since(began).Seconds(), n.lost.Load(), n.limited.Load(), n.overQuota.Load(), n.forgotten.Load(), n.abandoned.Load())
+			len(s.numbers), rounds, time.Since(began).Seconds(), seen.lost.Load(), seen.limited.Load(), seen.overQuota.Load(), seen.forgotten.Load(), seen.abandoned.Load())
 		if int(s.unknown.Load()) > rounds*len(faults)*workers {
 			t.Error("more outcomes are unknown than increments were in flight when the faults struck")
 		}
 	})
 }
 
-func (l *load) renewTokens(ctx context.Context, s *session) {
-	for ; ctx.Err() == nil; harness.Pause(ctx, 250*time.Millisecond) {
-		if err := s.issueToken(time.Now().Add(tokenLifetime)); err != nil {
-			l.t.Error(err)
-		}
+// increment is a step of the load. Only the failures that the documentation explains are allowed.
+func (n *nemesis) increment(s *session) error {
+	// A client that is far ahead leaves the processors to the other clients.
+	for waits := 0; waits < 20 && slices.ContainsFunc(n.sessions, func(o *session) bool { return s.succeeded() > o.succeeded()+n.share }); waits++ {
+		time.Sleep(5 * time.Millisecond)
 	}
-}
-
-// work increments until ctx ends. Only the failures that the documentation explains are allowed.
-func (l *load) work(ctx context.Context, s *session) {
-	for ctx.Err() == nil {
-		// A client that is far ahead leaves the processors to the other clients.
-		for waits := 0; waits < 20 && slices.ContainsFunc(l.sessions, func(o *session) bool { return s.succeeded() > o.succeeded()+l.share }); waits++ {
-			harness.Pause(ctx, 5*time.Millisecond)
-		}
-		l.inFlight.RLock()
-		r := s.increment()
-		l.inFlight.RUnlock()
-		switch {
-		case r.Error == "":
-			continue
-		case r.rejected("QUOTA_EXCEEDED"):
-			l.tallies[s].overQuota.Add(1)
-		case r.rejected("RATE_LIMIT_EXCEEDED") && s.driver.grpc: // The Go client has a retry budget.
-			l.tallies[s].limited.Add(1)
-		case r.Reason == "OUTCOME_UNKNOWN" && s.driver.grpc:
-			// A key remembers only its last changes (concepts.md, "Known weaknesses"). The other clients increment
-			// in a transaction, which always learns its outcome.
-			l.tallies[s].forgotten.Add(1)
-			s.unknown.Add(1)
-		case r.Outcome == string(client.InDoubt) && (r.Reason == "QUOTA_EXCEEDED" || r.Reason == "RATE_LIMIT_EXCEEDED" && s.driver.grpc):
-			// The client has abandoned a slow attempt on a busy machine, and the retry met the limit (errors.md).
-			l.tallies[s].abandoned.Add(1)
-			s.unknown.Add(1)
-		default:
-			l.t.Errorf("%s: %v", s.driver.name, r.err())
-			return
-		}
-		harness.Pause(ctx, 20*time.Millisecond)
+	n.inFlight.RLock()
+	r := s.increment()
+	n.inFlight.RUnlock()
+	switch {
+	case r.Error == "":
+		return nil
+	case r.rejected("QUOTA_EXCEEDED"):
+		n.tallies[s].overQuota.Add(1)
+	case r.rejected("RATE_LIMIT_EXCEEDED") && s.driver.grpc: // The Go client has a retry budget.
+		n.tallies[s].limited.Add(1)
+	case r.Reason == "OUTCOME_UNKNOWN" && s.driver.grpc:
+		// A key remembers only its last changes (concepts.md, "Known weaknesses"). The other clients increment
+		// in a transaction, which always learns its outcome.
+		n.tallies[s].forgotten.Add(1)
+		s.unknown.Add(1)
+	case r.Outcome == string(client.InDoubt) && (r.Reason == "QUOTA_EXCEEDED" || r.Reason == "RATE_LIMIT_EXCEEDED" && s.driver.grpc):
+		// The client has abandoned a slow attempt on a busy machine, and the retry met the limit (errors.md).
+		n.tallies[s].abandoned.Add(1)
+		s.unknown.Add(1)
+	default:
+		return fmt.Errorf("%s: %w", s.driver.name, r.err())
 	}
+	time.Sleep(20 * time.Millisecond)
+	return harness.ErrExcused
 }
 
 func (s *session) succeeded() int {
@@ -143,12 +127,12 @@ func (s *session) succeeded() int {
 }
 
 // await waits until a condition has held for each client.
-func (l *load) await(what string, holds func(*session) bool) {
-	l.t.Helper()
-	for _, s := range l.sessions {
-		harness.Eventually(l.t, timeout, func() error {
-			if l.t.Failed() {
-				l.t.FailNow()
+func (n *nemesis) await(what string, holds func(*session) bool) {
+	n.t.Helper()
+	for _, s := range n.sessions {
+		harness.Eventually(n.t, timeout, func() error {
+			if n.t.Failed() {
+				n.t.FailNow()
 			}
 			if !holds(s) {
 				return fmt.Errorf("%s waits for %s", s.driver.name, what)
@@ -158,74 +142,74 @@ func (l *load) await(what string, holds func(*session) bool) {
 	}
 }
 
-// progress waits until n more increments of each client have succeeded.
-func (l *load) progress(n int) {
-	l.t.Helper()
+// progress waits until so many more increments of each client have succeeded.
+func (n *nemesis) progress(more int) {
+	n.t.Helper()
 	before := map[*session]int{}
-	for _, s := range l.sessions {
+	for _, s := range n.sessions {
 		before[s] = s.succeeded()
 	}
-	l.await("progress", func(s *session) bool { return s.succeeded() >= before[s]+n })
+	n.await("progress", func(s *session) bool { return s.succeeded() >= before[s]+more })
 }
 
 // loseResponses breaks a client's connections at a response, whenever a few more increments have succeeded.
-func (l *load) loseResponses(int) {
-	for _, s := range l.sessions {
+func (n *nemesis) loseResponses(int) {
+	for _, s := range n.sessions {
 		var due atomic.Int64
 		s.beforeResponses(func() {
 			if now, at := int64(s.succeeded()), due.Load(); now >= at && due.CompareAndSwap(at, now+workers) {
-				l.tallies[s].lost.Add(1)
+				n.tallies[s].lost.Add(1)
 				s.breakConnections()
 			}
 		})
 		defer s.beforeResponses(nil)
 	}
-	l.progress(l.share)
+	n.progress(n.share)
 }
 
-func (l *load) stopNode(round int) {
-	i := round % len(l.nodes)
-	l.nodes[i].Terminate()
-	l.progress(l.share)
-	l.startNode(i)
+func (n *nemesis) stopNode(round int) {
+	i := round % len(n.cluster.Nodes)
+	n.cluster.Nodes[i].Terminate()
+	n.progress(n.share)
+	startNode(n.cluster, i)
 }
 
-func (l *load) killCoordinator(round int) {
-	i := round % len(l.coordinators)
-	l.coordinators[i].Kill()
-	l.progress(l.share)
-	l.startCoordinator(i)
+func (n *nemesis) killCoordinator(round int) {
+	i := round % len(n.cluster.Coordinators)
+	n.cluster.Coordinators[i].Kill()
+	n.progress(n.share)
+	n.cluster.Coordinators[i].Start()
 }
 
 // pauseCoordinator suspends the coordinator that was not killed, because clients may still avoid the killed one.
-func (l *load) pauseCoordinator(round int) {
-	p := l.coordinators[(round+1)%len(l.coordinators)]
+func (n *nemesis) pauseCoordinator(round int) {
+	p := n.cluster.Coordinators[(round+1)%len(n.cluster.Coordinators)]
 	p.Pause()
 	defer p.Resume()
-	l.progress(l.share)
+	n.progress(n.share)
 }
 
-func (l *load) limitRate(int) {
-	rejections := func(s *session) int { return l.metric(l.t, "coordinator_tenant_rejections_total", s.tenant) }
+func (n *nemesis) limitRate(int) {
+	rejections := func(s *session) int { return metric(n.t, n.cluster, "coordinator_tenant_rejections_total", s.tenant) }
 	before := map[*session]int{}
-	for _, s := range l.sessions {
+	for _, s := range n.sessions {
 		before[s] = rejections(s)
-		s.setLimits(l.t, 3, unlimited)
-		defer s.setLimits(l.t, unlimited, unlimited)
+		s.setLimits(n.t, 3, unlimited)
+		defer s.setLimits(n.t, unlimited, unlimited)
 	}
-	l.await("the rate limit", func(s *session) bool { return rejections(s) > before[s] })
-	l.progress(1)
+	n.await("the rate limit", func(s *session) bool { return rejections(s) > before[s] })
+	n.progress(1)
 }
 
 // fillQuota lasts until an increment of each client is rejected. The idempotency record of an increment needs room.
-func (l *load) fillQuota(int) {
+func (n *nemesis) fillQuota(int) {
 	before := map[*session]int64{}
-	for _, s := range l.sessions {
-		before[s] = l.tallies[s].overQuota.Load()
-		s.setLimits(l.t, unlimited, 1)
-		defer s.setLimits(l.t, unlimited, unlimited)
+	for _, s := range n.sessions {
+		before[s] = n.tallies[s].overQuota.Load()
+		s.setLimits(n.t, unlimited, 1)
+		defer s.setLimits(n.t, unlimited, unlimited)
 	}
-	l.await("the quota", func(s *session) bool { return l.tallies[s].overQuota.Load() > before[s] })
+	n.await("the quota", func(s *session) bool { return n.tallies[s].overQuota.Load() > before[s] })
 }
 
 // fillAllowance stores more than 128 KiB of receipts, which even the smallest quota allows.

@@ -18,7 +18,7 @@ import (
 func TestScenarios(t *testing.T) {
 	t.Parallel()
 	drivers := startDrivers(t)
-	c := startCluster(t)
+	c := harness.StartCluster(t, harness.Shape{Coordinators: 2, Nodes: 3, HTTP: true})
 	play := func(name string, scenario func(*testing.T, *group)) bool {
 		return t.Run(name, func(t *testing.T) {
 			g := newGroup(t, c, drivers, name)
@@ -114,7 +114,7 @@ func rateLimit(t *testing.T, s *session) {
 	s.setLimits(t, 2, unlimited)
 	harness.Eventually(t, timeout, func() error {
 		s.incrementAtOnce(t)
-		switch rejections := s.metric(t, "coordinator_tenant_rejections_total", s.tenant); {
+		switch rejections := metric(t, s.cluster, "coordinator_tenant_rejections_total", s.tenant); {
 		case rejections == 0:
 			return fmt.Errorf("none of %d increments has met the limit", len(s.numbers))
 		case rejections > 10*workers:
@@ -184,27 +184,27 @@ func lostLease(t *testing.T, s *session) {
 
 // One stopped node changes nothing. Without a quorum, operations wait until a node returns.
 func stoppedNode(t *testing.T, g *group) {
-	g.nodes[0].Terminate()
+	g.cluster.Nodes[0].Terminate()
 	g.each(t, func(t *testing.T, s *session) { s.incrementAtOnce(t) })
-	g.nodes[1].Terminate()
+	g.cluster.Nodes[1].Terminate()
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
 	for _, s := range g.sessions {
-		before := g.metric(t, "coordinator_tenant_failures_total", s.tenant)
+		before := metric(t, g.cluster, "coordinator_tenant_failures_total", s.tenant)
 		waiting.Go(func() {
 			if err := s.increment().err(); err != nil {
 				t.Errorf("%s: %v", s.driver.name, err)
 			}
 		})
 		harness.Eventually(t, timeout, func() error {
-			if g.metric(t, "coordinator_tenant_failures_total", s.tenant) == before {
+			if metric(t, g.cluster, "coordinator_tenant_failures_total", s.tenant) == before {
 				return fmt.Errorf("no attempt of %s has failed", s.driver.name)
 			}
 			return nil
 		})
 	}
-	g.startNode(0)
-	g.startNode(1)
+	startNode(g.cluster, 0)
+	startNode(g.cluster, 1)
 }
 
 // useBothCoordinators increments until the client has connections to both coordinators.
@@ -223,17 +223,17 @@ func useBothCoordinators(t *testing.T, s *session) {
 
 func deadCoordinator(t *testing.T, g *group) {
 	g.each(t, useBothCoordinators)
-	g.coordinators[0].Kill()
+	g.cluster.Coordinators[0].Kill()
 	g.each(t, func(t *testing.T, s *session) { s.incrementAtOnce(t) })
-	g.startCoordinator(0)
+	g.cluster.Coordinators[0].Start()
 }
 
 // A suspended coordinator accepts connections and requests, and executes the requests after the client has left.
 func silentCoordinator(t *testing.T, g *group) {
 	g.each(t, useBothCoordinators)
-	g.coordinators[1].Pause()
+	g.cluster.Coordinators[1].Pause()
 	g.each(t, func(t *testing.T, s *session) { s.incrementAtOnce(t) })
-	g.coordinators[1].Resume()
+	g.cluster.Coordinators[1].Resume()
 }
 
 // A watch delivers what has changed while the client could reach no coordinator, also a deletion.
@@ -258,14 +258,14 @@ func watchAcrossRestart(t *testing.T, g *group) {
 		write(t, s, "config/changed", "newer")
 		must(t, watches[s].await(t, "config/changed", "newer"))
 	})
-	g.coordinators[0].Terminate()
-	g.coordinators[1].Kill()
+	g.cluster.Coordinators[0].Terminate()
+	g.cluster.Coordinators[1].Kill()
 	for _, s := range g.sessions {
 		s.links[0].Cut()
 		s.links[1].Cut()
 	}
-	g.startCoordinator(0)
-	g.startCoordinator(1)
+	g.cluster.Coordinators[0].Start()
+	g.cluster.Coordinators[1].Start()
 	g.each(t, func(t *testing.T, s *session) {
 		changes := map[string]string{"config/changed": "newest", "config/removed": deleted, "config/added": "new"}
 		for key, value := range changes {

@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -36,7 +35,7 @@ const (
 
 // session is one client in one scenario. A session has its own tenant, token and links to the coordinators.
 type session struct {
-	*cluster
+	*group
 	driver    *driver
 	tenant    string
 	tokenFile string
@@ -50,25 +49,28 @@ type session struct {
 
 // group is the sessions of all clients in one scenario.
 type group struct {
-	*cluster
+	cluster  *harness.Cluster
+	observer *client.Client // observer reaches all tenants, and no fault of a link affects it.
+	admin    pb.CoordinatorServiceClient
 	sessions []*session
 }
 
-func newGroup(t *testing.T, c *cluster, drivers []*driver, scenario string) *group {
-	g := &group{cluster: c}
+func newGroup(t *testing.T, c *harness.Cluster, drivers []*driver, scenario string) *group {
+	g := &group{cluster: c, observer: c.All().Client(client.Options{Timeout: timeout, IdempotentWrites: true})}
+	g.admin = pb.NewCoordinatorServiceClient(g.observer.Conn())
 	for _, d := range drivers {
 		s := &session{
-			cluster: c, driver: d, numbers: map[int64]bool{},
+			group: g, driver: d, numbers: map[int64]bool{},
 			tenant: strings.ReplaceAll(scenario+" "+d.name, " ", "-"), tokenFile: filepath.Join(t.TempDir(), "token"),
 		}
-		for i, p := range c.coordinators {
+		for i, p := range c.Coordinators {
 			s.links[i] = harness.StartLink(t)
 			if s.links[i].LeadTo(p.HTTP); d.grpc {
 				s.links[i].LeadTo(p.GRPC)
 			}
 		}
 		harness.Eventually(t, timeout, func() error {
-			if _, err := c.admin.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: s.tenant}); status.Code(err) != codes.OK && status.Code(err) != codes.AlreadyExists {
+			if _, err := g.admin.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: s.tenant}); status.Code(err) != codes.OK && status.Code(err) != codes.AlreadyExists {
 				return err
 			}
 			return s.addCounter(t)
@@ -95,7 +97,7 @@ func (g *group) each(t *testing.T, step func(*testing.T, *session)) {
 
 func (s *session) connect(t *testing.T) {
 	t.Helper()
-	s.do(t, request{Op: "connect", Addresses: []string{s.links[0].Address, s.links[1].Address}, CA: s.ca, TokenFile: s.tokenFile, Millis: timeout.Milliseconds()})
+	s.do(t, request{Op: "connect", Addresses: []string{s.links[0].Address, s.links[1].Address}, CA: s.cluster.CA, TokenFile: s.tokenFile, Millis: timeout.Milliseconds()})
 }
 
 // reconnect replaces the client, so that no earlier token is in use.
@@ -107,7 +109,7 @@ func (s *session) reconnect(t *testing.T) {
 
 // issueToken replaces the token that the client's token function returns.
 func (s *session) issueToken(expiry time.Time) error {
-	token := sign(jwt.MapClaims{"tenant_id": s.tenant}, expiry)
+	token := s.cluster.Sign(s.tenant, time.Until(expiry))
 	return errors.Join(os.WriteFile(s.tokenFile+".new", []byte(token), 0o600), os.Rename(s.tokenFile+".new", s.tokenFile))
 }
 

@@ -17,19 +17,9 @@ import (
 // the coordinator.
 func TestHintBacklogIsReplayed(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	p := &harness.Pair{T: t, Coordinators: []*harness.Process{harness.StartConfigured(t, "coordinator-1", dir, "")}}
-	for i := range 3 {
-		p.Storage = append(p.Storage, harness.StartStorage(t, fmt.Sprintf("storage-%d", i+1), t.TempDir(), "-join", p.Coordinators[0].GRPC, "-sync=false"))
-	}
-	c := p.Coordinators[0]
+	cluster := startCluster(t, "")
+	c, dead := cluster.Coordinators[0], cluster.Nodes[2]
 	client := c.Dial()
-	harness.Eventually(t, harness.StartTimeout, func() error {
-		_, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "default"})
-		return err
-	})
-	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "warm", "up", "all") })
-	dead := p.Storage[2]
 	dead.Kill()
 	const keys = 200
 	for i := range keys {
@@ -37,7 +27,7 @@ func TestHintBacklogIsReplayed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	owed := func(c *harness.Process) int64 {
+	owed := func(c *harness.Member) int64 {
 		resp, err := c.Dial().GetStatus(t.Context(), &pb.GetStatusRequest{})
 		if err != nil {
 			t.Fatal(err)
@@ -55,15 +45,11 @@ func TestHintBacklogIsReplayed(t *testing.T) {
 	if out, _, _ := c.Command("status"); !strings.Contains(out, fmt.Sprint(keys)) {
 		t.Errorf("status does not show what is owed:\n%s", out)
 	}
-	if code := c.Terminate(); code != 0 {
-		t.Errorf("exit %d", code)
-	}
-	c = harness.StartConfiguredAt(t, "coordinator-1", dir, c.GRPC, "")
-	p.Coordinators[0] = c
+	c.Restart()
 	if n := owed(c); n != keys {
 		t.Errorf("after a restart of the coordinator storage-3 is owed %d hints, want %d", n, keys)
 	}
-	p.Storage[2] = harness.Start(t, harness.ServingLine, "storage", "-id", "storage-3", "-data", dead.Dir, "-listen", dead.GRPC, "-sync=false")
+	dead.Start()
 	harness.Eventually(t, 30*time.Second, func() error {
 		if n := owed(c); n != 0 {
 			return fmt.Errorf("storage-3 is owed %d hints", n)
@@ -71,7 +57,7 @@ func TestHintBacklogIsReplayed(t *testing.T) {
 		return nil
 	})
 	for i := range keys {
-		if err := p.Converged(fmt.Sprint("k", i)); err != nil {
+		if err := cluster.Converged(fmt.Sprint("k", i)); err != nil {
 			t.Fatal(err)
 		}
 	}

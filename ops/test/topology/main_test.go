@@ -4,10 +4,13 @@
 package topology
 
 import (
+	"fmt"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/rpc/client"
 )
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
@@ -17,4 +20,26 @@ func must(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+const valueBytes = 100
+
+func bulkKey(i int) string { return fmt.Sprint("bulk-", i) }
+
+// once returns a client that never retries.
+func once(e harness.Endpoint, level client.Level) *client.Client {
+	return e.Client(client.Options{MaxAttempts: 1, Level: level})
+}
+
+// fill returns a load that has written so many keys.
+func fill(c *harness.Cluster, count, size int) *harness.Load {
+	c.T.Helper()
+	keys := make([]string, count)
+	for i := range keys {
+		keys[i] = bulkKey(i)
+	}
+	l, writer, began := harness.NewLoad(c.T), once(c.Endpoint, client.Quorum), time.Now()
+	l.Each(keys, func(key string) error { return l.Write(writer.Put, key, size) })
+	c.T.Logf("%d keys written in %v", count, time.Since(began).Round(time.Millisecond))
+	return l
 }

@@ -11,27 +11,27 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 var topologyKeys = flag.Int("topology.keys", 2000, "keys that tests of topology changes write")
 
-// startWithSlowLeader starts a pair whose first coordinator leads. Until it is restarted, it
-// needs about a minute to copy as many keys as a foreground writes, so that a test can
+// startWithSlowLeader starts a cluster whose first coordinator leads. Until it is restarted, it
+// needs about a minute to copy as many keys as fill writes, so that a test can
 // interrupt it on a machine of any speed.
-func startWithSlowLeader(t *testing.T, keys int, start func(id, listen, extra string) *harness.Process) *harness.Pair {
+func startWithSlowLeader(t *testing.T, keys int, shape harness.Shape) *harness.Cluster {
 	t.Helper()
 	slow := strings.Replace(harness.QuickMaintenance, "}", fmt.Sprintf("  bytes_per_second = %d\n}", max(keys*valueBytes/100, 1024)), 1)
-	var leader *harness.Process
-	return harness.StartPair(t, func(i int, listen string) *harness.Process {
-		id := fmt.Sprint("coordinator-", i+1)
-		if leader != nil {
-			return start(id, listen, harness.QuickMaintenance)
-		}
-		leader = start(id, listen, slow)
-		awaitLead(t, leader)
-		return leader
-	})
+	c := harness.NewCluster(t, shape)
+	leader := c.Coordinators[0]
+	leader.Config += slow
+	awaitLead(t, leader.Start().Process)
+	for _, m := range c.Coordinators {
+		m.Config = shape.Config + harness.QuickMaintenance
+	}
+	c.Start()
+	return c
 }
 
 // awaitLead waits until a coordinator does the background work.
@@ -60,25 +60,23 @@ func awaitCopying(t *testing.T, client pb.CoordinatorServiceClient, id string) {
 // continues.
 func TestLeaseHolderDiesInMidMigration(t *testing.T) {
 	t.Parallel()
-	stores := harness.StartProduction(t)
-	p := startWithSlowLeader(t, *topologyKeys, func(id, listen, extra string) *harness.Process {
-		return harness.StartFromText(t, stores.Config(id, listen, stores.RedisBlock(), extra))
+	c := startWithSlowLeader(t, *topologyKeys, harness.Shape{
+		Coordinators: 2, Nodes: 3, Join: true, Idempotency: "redis", Pool: 2, Config: harness.QuickTimeouts,
 	})
-	f := startForeground(t, p.Coordinators, *topologyKeys)
-	f.fill()
-	survivor := p.Coordinators[1].Dial()
-	joining := harness.StartStorage(t, "storage-4", t.TempDir(), "-sync=false")
+	l := fill(c, *topologyKeys, valueBytes)
+	survivor := c.Coordinators[1].Dial()
+	joining := c.Apart().AddNode("storage-4").Start()
 	host, port := harness.SplitAddress(t, joining.GRPC)
 	a, err := survivor.AddStorageNode(t.Context(), &pb.AddStorageNodeRequest{NodeId: "storage-4", Host: host, Port: port})
 	if err != nil {
 		t.Fatal(err)
 	}
 	awaitCopying(t, survivor, a.GetMigrationId())
-	f.kill(0)
+	c.Coordinators[0].Kill()
 	killed := time.Now()
 	m := harness.AwaitMigration(t, survivor, a.GetMigrationId(), "completed")
 	t.Logf("completed %v after the leader was killed: %v", time.Since(killed).Round(time.Millisecond), m.GetProgress())
 	// Reads would repair what the copy has missed, so the keys are counted first.
 	checkShares(t, survivor, []string{"storage-1", "storage-2", "storage-3", "storage-4"}, *topologyKeys, 3)
-	f.readAll(1)
+	l.Check(once(c.Coordinators[1].Endpoint, client.All))
 }

@@ -20,19 +20,19 @@ import (
 func copyDisks(c *harness.Cluster, nodes ...int) {
 	c.T.Helper()
 	for _, i := range nodes {
-		before, err := c.Storage[i].Describe()
+		before, err := c.Nodes[i].Describe()
 		if err != nil {
 			c.T.Fatal(err)
 		}
-		c.Storage[i].Terminate()
-		dir := c.Storage[i].Dir
+		c.Nodes[i].Terminate()
+		dir := c.Nodes[i].Dir
 		if err := os.CopyFS(dir+".copy", os.DirFS(dir)); err != nil {
 			c.T.Fatal(err)
 		}
 		c.T.Cleanup(func() { os.RemoveAll(dir + ".copy") })
-		c.Restart(i)
+		c.Nodes[i].Start()
 		harness.Eventually(c.T, harness.StartTimeout, func() error {
-			now, err := c.Storage[i].Describe()
+			now, err := c.Nodes[i].Describe()
 			if err == nil && now.Generation <= before.Generation {
 				err = fmt.Errorf("generation %d of %s is not raised", now.Generation, now.ID)
 			}
@@ -45,14 +45,14 @@ func copyDisks(c *harness.Cluster, nodes ...int) {
 func restoreDisks(c *harness.Cluster, nodes ...int) {
 	c.T.Helper()
 	for _, i := range nodes {
-		c.Storage[i].Terminate()
+		c.Nodes[i].Terminate()
 	}
 	for _, i := range nodes {
-		dir := c.Storage[i].Dir
+		dir := c.Nodes[i].Dir
 		if err := errors.Join(os.RemoveAll(dir), os.Rename(dir+".copy", dir)); err != nil {
 			c.T.Fatal(err)
 		}
-		c.Restart(i)
+		c.Nodes[i].Start()
 	}
 }
 
@@ -60,14 +60,14 @@ func restoreDisks(c *harness.Cluster, nodes ...int) {
 // values back. It is rebuilt from the others.
 func TestOlderDiskIsRebuilt(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, "")
+	c := startCluster(t, "")
 	client := c.Dial()
 	if err := harness.Write(t, client, "k", "old", "all"); err != nil {
 		t.Fatal(err)
 	}
 	copyDisks(c, 0)
 	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "k", "new", "all") })
-	before, err := c.Storage[0].Describe()
+	before, err := c.Nodes[0].Describe()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func TestOlderDiskIsRebuilt(t *testing.T) {
 		if v, err := harness.Read(t, client, "k", "quorum"); err != nil || v != "new" {
 			t.Fatalf("with an older disk: read %q, %v", v, err)
 		}
-		now, err := c.Storage[0].Describe()
+		now, err := c.Nodes[0].Describe()
 		if err == nil && now.UUID == before.UUID {
 			err = errors.New("the disk is not cleared yet")
 		}
@@ -88,7 +88,7 @@ func TestOlderDiskIsRebuilt(t *testing.T) {
 	}
 	harness.AwaitMigration(t, client, l.GetMigrations()[0].GetMigrationId(), "completed")
 	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "other", "v", "all") })
-	c.Storage[1].Kill() // the rebuilt node completes the quorum
+	c.Nodes[1].Kill() // the rebuilt node completes the quorum
 	if v, err := harness.Read(t, client, "k", "quorum"); err != nil || v != "new" {
 		t.Errorf("after the rebuild: read %q, %v", v, err)
 	}
@@ -98,7 +98,7 @@ func TestOlderDiskIsRebuilt(t *testing.T) {
 // accepts the older ones.
 func TestOlderDisksAreAccepted(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, "")
+	c := startCluster(t, "")
 	client := c.Dial()
 	if err := harness.Write(t, client, "k", "old", "all"); err != nil {
 		t.Fatal(err)

@@ -13,22 +13,27 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
+// startCluster starts one coordinator and three separate storage nodes.
+func startCluster(t *testing.T, config string) *harness.Cluster {
+	return harness.StartCluster(t, harness.Shape{Coordinators: 1, Nodes: 3, Embedded: true, Config: config})
+}
+
 // A node that comes back with an empty disk does not vote until its data is
 // rebuilt, which needs no reads by clients.
 func TestReplacedDiskIsRebuilt(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.QuickMaintenance)
+	c := startCluster(t, harness.QuickMaintenance)
 	client := c.Dial()
-	f := startForeground(t, []*harness.Process{c.Process}, *topologyKeys)
-	f.fill()
+	load := fill(c, *topologyKeys, valueBytes)
 	// What had no other replica is lost, and does not keep the rest from being rebuilt.
 	if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "single", ReplicationFactor: 1}); err != nil {
 		t.Fatal(err)
 	}
-	old := c.Storage[0]
+	old := c.Nodes[0]
 	old.Kill()
 	began := time.Now()
-	harness.StartStorage(t, "storage-1", t.TempDir(), "-listen", old.GRPC, "-join", c.GRPC, "-sync=false")
+	old.Dir, old.Join = t.TempDir(), c.GRPC
+	old.Start()
 	var id string
 	harness.Eventually(t, 30*time.Second, func() error {
 		l, err := client.ListMigrations(t.Context(), &pb.ListMigrationsRequest{})
@@ -50,21 +55,20 @@ func TestReplacedDiskIsRebuilt(t *testing.T) {
 		return err
 	})
 	// It votes again: with another node dead, it completes the quorum.
-	c.Storage[1].Kill()
-	f.readEach(1, "quorum")
+	c.Nodes[1].Kill()
+	load.Check(once(c.Endpoint, "quorum"))
 }
 
 // A replica that missed writes and lost its hints gets the writes without a
 // client reading the keys, and the command repair reports it.
 func TestReplicasConvergeWithoutReads(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, strings.Replace(harness.QuickMaintenance, `repair_interval = "2s"`, `repair_interval = "168h"
+	c := startCluster(t, strings.Replace(harness.QuickMaintenance, `repair_interval = "2s"`, `repair_interval = "168h"
   hint_lifetime   = "1s"`, 1))
 	client := c.Dial()
-	c.Storage[2].Kill()
+	c.Nodes[2].Kill()
 	keys := *topologyKeys
-	f := startForeground(t, []*harness.Process{c.Process}, keys)
-	f.fill()
+	fill(c, keys, valueBytes)
 	// The hints expire, so their ranges must be compared.
 	harness.Eventually(t, time.Minute, func() error {
 		s, err := client.GetStatus(t.Context(), &pb.GetStatusRequest{})
@@ -76,10 +80,10 @@ func TestReplicasConvergeWithoutReads(t *testing.T) {
 		}
 		return nil
 	})
-	if out, _, code := c.Command("repair"); code != 1 || harness.Metric(t, c.Process, "coordinator_repair_spans_skipped_total") == 0 {
+	if out, _, code := c.Command("repair"); code != 1 || harness.Metric(t, c.Coordinators[0].Process, "coordinator_repair_spans_skipped_total") == 0 {
 		t.Errorf("a repair without storage-3 ended with %d, %q; want 1, and skipped ranges in the metrics", code, out)
 	}
-	c.Restart(2)
+	c.Nodes[2].Start()
 	began := time.Now()
 	harness.Eventually(t, 2*time.Minute, func() error {
 		l, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
@@ -100,7 +104,7 @@ func TestReplicasConvergeWithoutReads(t *testing.T) {
 	if code != 0 || !strings.Contains(out, "0 differed") {
 		t.Errorf("repair of equal replicas: exit %d, %q, %q", code, out, errs)
 	}
-	c.Storage[2].Kill()
+	c.Nodes[2].Kill()
 	out, errs, code = c.Command("repair")
 	if code != 1 || !strings.Contains(out, "did not respond") || !strings.Contains(errs, "not all replicas were compared") {
 		t.Errorf("repair with a dead node: exit %d, %q, %q", code, out, errs)
@@ -112,15 +116,12 @@ var repairKeys = flag.Int("repair.keys", 20_000, "keys of which a test compares 
 // Comparing equal replicas transfers little data.
 func TestEqualReplicasExchangeLittle(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, "maintenance {\n  repair_interval = \"168h\"\n}\n")
+	c := startCluster(t, "maintenance {\n  repair_interval = \"168h\"\n}\n")
 	keys := *repairKeys
-	f := startForeground(t, []*harness.Process{c.Process}, keys)
-	began := time.Now()
-	f.fill()
-	t.Logf("%d keys written in %v", keys, time.Since(began).Round(time.Millisecond))
+	fill(c, keys, valueBytes)
 	exchanged := func() (bytes float64) {
-		for _, s := range c.Storage {
-			bytes += harness.Metric(t, s, "storage_compared_bytes_total")
+		for _, s := range c.Nodes {
+			bytes += harness.Metric(t, s.Process, "storage_compared_bytes_total")
 		}
 		return bytes
 	}
@@ -134,7 +135,7 @@ func TestEqualReplicasExchangeLittle(t *testing.T) {
 		return err
 	})
 	before := exchanged()
-	began = time.Now()
+	began := time.Now()
 	out, errs, code := c.Command("repair")
 	took := time.Since(began)
 	if code != 0 || !strings.Contains(out, " 0 differed") {

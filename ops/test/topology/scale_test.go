@@ -9,35 +9,20 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // A StatefulSet becomes smaller and larger again. The last node keeps its volume.
 func TestStorageNodesAreScaled(t *testing.T) {
 	t.Parallel()
-	c := harness.StartConfigured(t, "coordinator-1", t.TempDir(), harness.QuickMaintenance)
-	join := func(i int, dir string) *harness.Process {
-		return harness.StartStorage(t, fmt.Sprint("storage-", i), dir, "-join", c.GRPC)
+	c := harness.NewCluster(t, harness.Shape{
+		Coordinators: 1, Join: true, Embedded: true, Config: harness.QuickMaintenance,
+		NodeFlags: []string{"-sync=true"},
+	})
+	for i := range 4 {
+		c.AddNode(fmt.Sprint("storage-", i))
 	}
-	members := func(want int) {
-		t.Helper()
-		harness.Eventually(t, time.Minute, func() error {
-			if out, said, _ := c.Command("node", "list"); strings.Count(out, " active ") != want {
-				return fmt.Errorf("want %d active nodes\n%s%s", want, out, said)
-			}
-			return nil
-		})
-	}
-	for i := range 3 {
-		join(i, t.TempDir())
-	}
-	volume := t.TempDir()
-	last := join(3, volume)
-	members(4)
-	client := c.Dial()
-	if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "default"}); err != nil {
-		t.Fatal(err)
-	}
+	c.Start()
+	client, last := c.Dial(), c.Nodes[3]
 	writeAll := func(value string) {
 		t.Helper()
 		for i := range 50 {
@@ -51,12 +36,12 @@ func TestStorageNodesAreScaled(t *testing.T) {
 	if out, said, code := c.Command("node", "scale-down", "storage", "3"); code != 0 || out != "removed storage-3\n" {
 		t.Fatalf("exit %d\n%s%s", code, out, said)
 	}
-	members(3)
+	c.AwaitNodes(3, time.Minute)
 	last.Terminate()
 	writeAll("new")
 
-	join(3, volume)
-	members(4)
+	last.Start()
+	c.AwaitNodes(4, time.Minute)
 	for i := range 50 {
 		if value, err := harness.Read(t, client, fmt.Sprint("key-", i), "one"); value != "new" {
 			t.Errorf("key-%d is %q, %v", i, value, err)

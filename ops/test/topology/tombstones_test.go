@@ -22,20 +22,14 @@ import (
 // that have expired.
 func TestTombstonesAreForgotten(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, `
+	c := startCluster(t, `
 idempotency "badger" {
   ttl = "2s"
 }
-consistency {
-  write_timeout = "1s"
-  read_timeout  = "1s"
-}
-`+strings.Replace(harness.QuickMaintenance, "repair_interval", "hint_lifetime = \"2s\"\n  repair_interval", 1))
+`+harness.QuickTimeouts+strings.Replace(harness.QuickMaintenance, "repair_interval", "hint_lifetime = \"2s\"\n  repair_interval", 1))
 	api := c.Dial()
 	keys := *topologyKeys
-	f := startForeground(t, []*harness.Process{c.Process}, keys)
-	f.value = func(n int32) []byte { return append([]byte(bulkValue(n)), randomBytes(1<<10)...) }
-	f.fill()
+	load, direct := fill(c, keys, valueBytes+1<<10), once(c.Endpoint, client.Quorum)
 	const brief = 500
 	for i := range brief {
 		if _, err := api.WriteKeyValue(t.Context(), &pb.WriteKeyValueRequest{TenantId: "default", Key: fmt.Sprint("brief-", i), Value: []byte("v"), TtlSeconds: 2}); err != nil {
@@ -43,11 +37,8 @@ consistency {
 		}
 	}
 	full := diskUsed(c)
-	c.Storage[1].Kill()
-	f.each(1, func(c *client.Client, i int) error {
-		_, err := c.Write(t.Context(), client.WriteRequest{Key: bulkKey(i), Delete: true, Level: client.Quorum})
-		return err
-	})
+	c.Nodes[1].Kill()
+	load.Each(load.Keys(), func(key string) error { return direct.Delete(t.Context(), key) })
 	for i := range brief {
 		harness.Eventually(t, 5*time.Second, func() error {
 			if _, err := harness.Read(t, api, fmt.Sprint("brief-", i), "quorum"); harness.ReasonOf(err) != "KEY_NOT_FOUND" {
@@ -56,7 +47,7 @@ consistency {
 			return nil
 		})
 	}
-	c.Restart(1)
+	c.Nodes[1].Start()
 	began := time.Now()
 	harness.Eventually(t, 4*time.Minute, func() error {
 		l, err := api.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
@@ -71,8 +62,8 @@ consistency {
 		return nil
 	})
 	t.Logf("%d deleted keys and %d expired ones were forgotten %v after the node was back", keys, brief, time.Since(began).Round(time.Millisecond))
-	f.each(1, func(c *client.Client, i int) error {
-		if _, err := c.Read(t.Context(), client.ReadRequest{Key: bulkKey(i), Level: client.All}); !errors.Is(err, client.ErrKeyNotFound) {
+	load.Each(load.Keys(), func(key string) error {
+		if _, err := direct.Read(t.Context(), client.ReadRequest{Key: key, Level: client.All}); !errors.Is(err, client.ErrKeyNotFound) {
 			return fmt.Errorf("came back: %w", err)
 		}
 		return nil
@@ -90,7 +81,7 @@ consistency {
 	})
 	t.Logf("%d MiB of disks were used before the deletion, %d MiB are, %v after the last was forgotten", full>>20, diskUsed(c)>>20, time.Since(began).Round(time.Second))
 	const besideTables = 220 << 20 // ops/docs/operations/limits.md
-	for _, s := range c.Storage {
+	for _, s := range c.Nodes {
 		// Each memtable that waits for its flush has a further log.
 		harness.Eventually(t, time.Minute, func() error {
 			if used := spaceOf(t, s.Dir, func(extension string) bool { return extension != ".sst" }); used > besideTables {
@@ -104,7 +95,7 @@ consistency {
 // diskUsed returns the disk space of the storage nodes' tables, in bytes. Write-ahead logs are
 // recycled, so their space does not depend on the data.
 func diskUsed(c *harness.Cluster) (bytes int64) {
-	for _, s := range c.Storage {
+	for _, s := range c.Nodes {
 		bytes += spaceOf(c.T, s.Dir, func(extension string) bool { return extension == ".sst" })
 	}
 	return bytes
@@ -134,7 +125,7 @@ func spaceOf(t testing.TB, dir string, counts func(extension string) bool) (byte
 // same ID does not see its data.
 func TestDeletedTenantsDataIsRemoved(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.QuickMaintenance)
+	c := startCluster(t, harness.QuickMaintenance)
 	client := c.Dial()
 	const keys = 500
 	for i := range keys {

@@ -3,13 +3,9 @@
 package topology
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,34 +16,27 @@ import (
 // Three zones are 5 ms apart. One of them is cut off under load. No quorum operation
 // fails, and the replicas agree afterwards.
 func TestZoneIsCutOff(t *testing.T) {
-	c := harness.StartConfigured(t, "coordinator-1", t.TempDir(), "zone = \"a\"\n"+harness.QuickMaintenance)
-	client := c.Dial()
+	c := harness.NewCluster(t, harness.Shape{
+		Coordinators: 1, Nodes: 6, Join: true, Embedded: true, Config: `zone = "a"` + harness.QuickMaintenance,
+	})
 	links := map[string][]*harness.Link{}
-	for i := range 6 {
-		zone, l := string("abc"[i%3]), harness.StartLink(t)
+	for i, m := range c.Nodes {
+		zone, l := string("abc"[i%3]), m.AddLink()
 		links[zone] = append(links[zone], l)
-		node := harness.StartStorage(t, fmt.Sprintf("storage-%d", i+1), t.TempDir(), "-sync=false", "-join", c.GRPC, "-zone", zone, "-advertise", l.Address)
-		l.LeadTo(node.GRPC)
+		m.Flags = append(m.Flags, "-zone", zone)
 		if zone != "a" {
 			l.Slow(5 * time.Millisecond / 2) // in each direction
 		}
 	}
-	harness.Eventually(t, harness.StartTimeout, func() error {
-		resp, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
-		if err == nil && len(resp.GetNodes()) != 6 {
-			err = fmt.Errorf("%d nodes have joined", len(resp.GetNodes()))
+	c.Start()
+	client := c.Dial()
+	resp, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
+	must(t, err)
+	for _, n := range resp.GetNodes() {
+		if n.GetZone() == "" || n.GetPlacedZone() != n.GetZone() {
+			t.Fatalf("%v", n)
 		}
-		for _, n := range resp.GetNodes() {
-			if n.GetZone() == "" || n.GetPlacedZone() != n.GetZone() {
-				t.Fatalf("%v", n)
-			}
-		}
-		return err
-	})
-	if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "default"}); err != nil {
-		t.Fatal(err)
 	}
-	harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, client, "warm", "up", "all") })
 
 	median := func(operation func(i int) error) time.Duration {
 		var took []time.Duration
@@ -63,55 +52,21 @@ func TestZoneIsCutOff(t *testing.T) {
 		median(func(i int) error { return harness.Write(t, client, fmt.Sprint(i), "v", "quorum") }),
 		median(func(i int) error { _, err := harness.Read(t, client, fmt.Sprint(i), "quorum"); return err }))
 
-	ctx, stop := context.WithCancel(t.Context())
-	var done atomic.Int64
-	var workers sync.WaitGroup
-	for w := range 8 {
-		workers.Go(func() {
-			for i := 0; ctx.Err() == nil; i++ {
-				key, value := fmt.Sprintf("%d-%d", w, i%100), fmt.Sprint(i)
-				if err := harness.Write(t, client, key, value, "quorum"); err != nil {
-					t.Errorf("write %s: %v", key, err)
-				}
-				if got, err := harness.Read(t, client, key, "quorum"); err != nil || got != value {
-					t.Errorf("read %s: %q, %v, want %q", key, got, err, value)
-				}
-				done.Add(2)
-			}
-		})
-	}
-	goesOn := func(what string) {
-		t.Helper()
-		before := done.Load()
-		harness.Eventually(t, 20*time.Second, func() error {
-			if n := done.Load() - before; n < 1000 {
-				return fmt.Errorf("%d operations %s", n, what)
-			}
-			return nil
-		})
-	}
-	goesOn("with all zones")
+	load, quorum := harness.NewLoad(t), once(c.Endpoint, "quorum")
+	load.Run(8, 0, load.OwnKeys(quorum))
+	load.Await(125, 20*time.Second)
 	for _, l := range links["b"] {
 		l.Cut()
 	}
-	goesOn("without a zone")
+	load.Await(125, 20*time.Second)
 	for _, l := range links["b"] {
 		l.Mend()
 	}
-	goesOn("since the zone is back")
-	stop()
-	workers.Wait()
+	load.Await(125, 20*time.Second)
+	load.Stop()
 
 	// What was missed is delivered. Then a comparison of all replicas finds nothing to repair.
-	harness.Eventually(t, 30*time.Second, func() error {
-		s, err := client.GetStatus(t.Context(), &pb.GetStatusRequest{})
-		for _, n := range s.GetNodes() {
-			if !n.GetReachable() || n.GetHints() > 0 || n.GetDirtyRanges() > 0 {
-				err = fmt.Errorf("%v", n)
-			}
-		}
-		return err
-	})
+	c.AwaitCaughtUp(30 * time.Second)
 	repair, err := client.RepairReplicas(t.Context(), &pb.RepairReplicasRequest{})
 	must(t, err)
 	var last *pb.RepairReplicasResponse
@@ -122,15 +77,11 @@ func TestZoneIsCutOff(t *testing.T) {
 	if !last.GetDone() || last.GetKeysRepaired() > 0 || last.GetCompared() == 0 {
 		t.Errorf("comparison of the replicas: %v", last)
 	}
+	load.Check(quorum) // Reads repair, so they come last.
 }
 
 func TestZoneWithoutJoinIsReported(t *testing.T) {
 	t.Parallel()
 	node := harness.StartStorage(t, "storage-1", t.TempDir(), "-zone", "a")
-	harness.Eventually(t, harness.StartTimeout, func() error {
-		if log := node.Output(); !strings.Contains(log, "no effect without -join") {
-			return fmt.Errorf("no warning in the log:\n%s", log)
-		}
-		return nil
-	})
+	harness.Eventually(t, harness.StartTimeout, node.Logged("no effect without -join"))
 }

@@ -8,8 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
-	"strconv"
-	"strings"
+	"slices"
 	"testing"
 	"time"
 
@@ -19,18 +18,16 @@ import (
 
 var storedKeys = flag.Int("upgrade.keys", 20_000, "the number of keys that the old program stores before the load begins")
 
-const accounts = 200
-
 func storedKey(i int) string   { return fmt.Sprintf("stored/%09d", i) }
 func storedValue(i int) string { return fmt.Sprintf("%0100d", i) }
 
 // store loads the keys that no worker changes.
-func store(t *testing.T, through *harness.Process) {
+func store(t *testing.T, through harness.Endpoint) {
 	var lines bytes.Buffer
 	for i := range *storedKeys {
 		fmt.Fprintf(&lines, "{\"key\":%q,\"value\":%q}\n", storedKey(i), storedValue(i))
 	}
-	if _, stderr, code := harness.RunCommand(t, &lines, "load", "-", "-addr", through.GRPC); code != 0 {
+	if _, stderr, code := through.Feed(&lines, "load", "-"); code != 0 {
 		t.Fatalf("load: exit code %d: %s", code, stderr)
 	}
 }
@@ -55,46 +52,59 @@ func checkStored(t *testing.T, c *client.Client, reverse bool) {
 	t.Logf("listed %d keys with reverse %t in %v", n, reverse, time.Since(began).Round(time.Millisecond))
 }
 
-// transfer moves an amount between two accounts, so that the sum of all accounts stays 0.
-func (l *load) transfer() error {
-	amount := 1 + rand.Int64N(1_000_000)
-	_, err := l.client.Commit(l.t.Context(), client.TransactRequest{Then: []client.Step{
-		{Kind: client.StepIncrement, Key: fmt.Sprint("account/", rand.IntN(accounts)), Delta: -amount},
-		{Kind: client.StepIncrement, Key: fmt.Sprint("account/", rand.IntN(accounts)), Delta: amount},
-	}})
-	return err
-}
-
 // checkBackup restores a backup that was made during transfers into a new cluster. That cluster must have
 // all stored keys, and no part of a transfer without the other.
-func (l *load) checkBackup(through *harness.Process) {
-	t, file := l.t, filepath.Join(l.t.TempDir(), "backup")
-	run := func(p *harness.Process, args ...string) {
-		stdout, stderr, code := p.Command(args...)
-		if code != 0 {
-			t.Fatalf("%s: exit code %d: %s", args[0], code, stderr)
-		}
-		t.Log(strings.TrimSpace(stdout + stderr))
-	}
-	before := l.done.Load()
-	run(through, "backup", "-out", file)
-	t.Logf("%d operations ran during the backup", l.done.Load()-before)
-	l.stop()
+func checkBackup(t *testing.T, l *harness.Load, through *harness.Member) {
+	file, before := filepath.Join(t.TempDir(), "backup"), l.Done.Load()
+	t.Log(through.Run("backup", "-out", file))
+	t.Logf("%d operations ran during the backup", l.Done.Load()-before)
+	l.Stop()
 
 	dev := harness.StartDev(t, "-data", t.TempDir())
-	run(dev, "restore", file)
-	restored, err := client.Dial(dev.GRPC, client.Options{})
-	must(t, err)
-	defer restored.Close()
-	checkStored(t, restored, false)
-	var found, sum int64
-	for e, err := range restored.List(t.Context(), client.ListRequest{Prefix: "account/", Values: true}) {
-		must(t, err)
-		balance, err := strconv.ParseInt(string(e.Value), 10, 64)
-		must(t, err)
-		found, sum = found+1, sum+balance
+	t.Log(dev.Run("restore", file))
+	checkStored(t, dev.Client(client.Options{}), false)
+	if total := dev.Total(); total != 0 {
+		t.Errorf("the accounts of the backup have the sum %d, want 0", total)
 	}
-	if found == 0 || sum != 0 {
-		t.Errorf("the backup has %d accounts with the sum %d, want the sum 0", found, sum)
+}
+
+// listing is keys that are written between restarts, by each mix of builds.
+type listing struct {
+	t      *testing.T
+	client *client.Client
+	live   []string
+}
+
+// add writes keys that the workers do not change, and deletes the oldest such key.
+func (l *listing) add() {
+	for range 10 {
+		key := fmt.Sprint("listed/", rand.Uint64())
+		must(l.t, l.client.Put(l.t.Context(), key, []byte(key)))
+		l.live = append(l.live, key)
+	}
+	must(l.t, l.client.Delete(l.t.Context(), l.live[0]))
+	l.live = l.live[1:]
+}
+
+// check lists the keys of add in both directions. A listing may fail while the nodes build their
+// indexes, but must never be wrong.
+func (l *listing) check() {
+	want := slices.Sorted(slices.Values(l.live))
+	for _, reverse := range []bool{false, true} {
+		var got []string
+		harness.Eventually(l.t, 5*time.Minute, func() error {
+			got = nil
+			for e, err := range l.client.List(l.t.Context(), client.ListRequest{Start: "listed/", End: "listed0", Reverse: reverse, Values: true}) {
+				if err != nil {
+					return err
+				}
+				got = append(got, string(e.Value))
+			}
+			return nil
+		})
+		if !slices.Equal(got, want) {
+			l.t.Fatalf("with reverse %t, the listing has %q, want %q", reverse, got, want)
+		}
+		slices.Reverse(want)
 	}
 }

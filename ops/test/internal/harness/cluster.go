@@ -1,45 +1,231 @@
 package harness
 
 import (
+	"cmp"
 	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ring"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// Cluster is a coordinator and storage nodes, each in its own process.
-type Cluster struct {
-	*Process // the coordinator
-	Storage  []*Process
+// Shape says how a cluster deviates from the one in ops/docs/operations/deploy.md. The zero value is that cluster:
+// three processes with both roles, Postgres, idempotency "cluster", TLS and tokens.
+type Shape struct {
+	// Coordinators and Nodes are numbers of processes with one role, which replace the three combined ones.
+	Coordinators, Nodes int
+	// Join makes those nodes register with -join at each start. The configuration then names no node.
+	Join bool
+	// NodeFlags are further flags of those nodes, which do not sync unless a flag says so.
+	NodeFlags []string
+
+	// Embedded selects SQLite and a Badger store for each coordinator, so that the test needs only Go.
+	// Coordinators cannot share Badger, so only one of them then accepts idempotency keys.
+	Embedded bool
+	// Idempotency is the label of another idempotency store.
+	Idempotency string
+	// Pool limits a coordinator's connections to Postgres.
+	Pool int
+
+	NoTLS, NoTokens bool
+	// HTTP adds the HTTP API.
+	HTTP bool
+	// Config is added to the configuration, and Server to its server block. A store's block in Config replaces
+	// the generated one.
+	Config, Server string
+	// Program is another build of the program.
+	Program string
 }
 
-// StartCluster starts a coordinator and three storage nodes, and creates the tenant "default".
-func StartCluster(t *testing.T, extra string, storage ...string) *Cluster {
+// Cluster is real processes with their stores. Its Endpoint reaches the first coordinator as an administrator.
+// A change of a field takes effect when a member next starts.
+type Cluster struct {
+	Endpoint
+	Stores
+	// Coordinators and Nodes list the members by role, so a combined process is in both.
+	Coordinators, Nodes []*Member
+
+	shape Shape
+	dir   string
+}
+
+// StartCluster returns a running cluster with the tenant "default".
+func StartCluster(t *testing.T, shape Shape) *Cluster {
 	t.Helper()
-	c := &Cluster{Process: StartConfigured(t, "coordinator-1", t.TempDir(), extra)}
-	for i := range 3 {
-		c.Storage = append(c.Storage, StartStorage(t, fmt.Sprintf("storage-%d", i+1), t.TempDir(), append([]string{"-join", c.GRPC, "-sync=false"}, storage...)...))
-	}
-	client := c.Dial()
-	Eventually(t, StartTimeout, func() error {
-		resp, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
-		if err == nil && len(resp.GetNodes()) != 3 {
-			err = fmt.Errorf("%d nodes have joined", len(resp.GetNodes()))
-		}
-		return err
-	})
-	if _, err := client.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: "default"}); err != nil {
-		t.Fatal(err)
-	}
-	Eventually(t, StartTimeout, func() error { return Write(t, client, "warm", "up", "all") })
+	c := NewCluster(t, shape)
+	c.Start()
 	return c
 }
 
-// Restart starts storage node i again, at the same address and with its data.
-func (c *Cluster) Restart(i int, args ...string) {
-	c.T.Helper()
-	old := c.Storage[i]
-	c.Storage[i] = Start(c.T, ServingLine, append([]string{"storage", "-id", fmt.Sprintf("storage-%d", i+1),
-		"-data", old.Dir, "-listen", old.GRPC, "-sync=false"}, args...)...)
-	c.Storage[i].Dir = old.Dir
+// NewCluster starts only the stores, so that a test can adjust the members first.
+func NewCluster(t *testing.T, shape Shape) *Cluster {
+	t.Helper()
+	c := &Cluster{Endpoint: Endpoint{T: t}, Stores: StartStores(t, shape), shape: shape, dir: t.TempDir()}
+	if _, stderr, code := RunCommand(t, nil, "certs", "-authority", c.authority(), "-out", c.dir, "host"); code != 0 {
+		t.Fatal(stderr)
+	}
+	if !shape.NoTLS {
+		c.CA = c.PEM("ca")
+	}
+	if !shape.NoTokens {
+		c.Token = c.Sign("*", 24*time.Hour, "admin")
+	}
+	for i := range shape.Coordinators {
+		c.AddCoordinator(fmt.Sprint("coordinator-", i+1))
+	}
+	for i := range shape.Nodes {
+		c.AddNode(fmt.Sprint("storage-", i+1))
+	}
+	if shape.Coordinators == 0 {
+		for i := range 3 {
+			c.AddCombined(fmt.Sprint("storage-", shape.Nodes+i+1))
+		}
+	}
+	c.GRPC = c.Coordinators[0].Address
+	return c
 }
+
+func (c *Cluster) authority() string { return filepath.Join(c.dir, "authority") }
+
+// PEM returns the path of a file that all members have: "ca", "host", "host-key" or "token".
+func (c *Cluster) PEM(name string) string { return filepath.Join(c.dir, "host", name+".pem") }
+
+// Sign returns an access token for a tenant. The cluster allows no leeway after ttl.
+func (c *Cluster) Sign(tenant string, ttl time.Duration, roles ...string) string {
+	claims := certs.Token{KeyID: certs.TokenKeyID, Subject: tenant, Tenants: []string{tenant}, Roles: roles, TTL: ttl}
+	token, _, err := certs.Sign(c.authority(), claims)
+	must(c.T, err)
+	return token
+}
+
+func (c *Cluster) newMember(id string) *Member {
+	launcher := []string{cmp.Or(c.shape.Program, Program())}
+	return &Member{cluster: c, ID: id, Dir: c.T.TempDir(), Launcher: launcher}
+}
+
+// AddCoordinator adds a coordinator without starting it. The id may be "auto".
+func (c *Cluster) AddCoordinator(id string) *Member {
+	m := c.newMember(id)
+	m.Address, m.Config = FreeAddress(c.T), c.shape.Config
+	if c.shape.HTTP {
+		m.httpAddress = FreeAddress(c.T)
+	}
+	c.Coordinators = append(c.Coordinators, m)
+	return m
+}
+
+// AddNode adds a storage node without starting it.
+func (c *Cluster) AddNode(id string) *Member {
+	m := c.newMember(id)
+	m.NodeAddress, m.Flags = FreeAddress(c.T), slices.Clone(c.shape.NodeFlags)
+	if c.shape.Join && len(c.Coordinators) > 0 {
+		m.Join = c.Coordinators[0].Address
+	}
+	c.Nodes = append(c.Nodes, m)
+	return m
+}
+
+// AddCombined adds a process with both roles without starting it. The id is that of the storage node.
+func (c *Cluster) AddCombined(id string) *Member {
+	m := c.AddCoordinator(id)
+	m.NodeAddress = FreeAddress(c.T)
+	c.Nodes = append(c.Nodes, m)
+	return m
+}
+
+// Apart returns a cluster with the same shape, stores and authority, but no members. Neither cluster's
+// configuration names the members of the other.
+func (c *Cluster) Apart() *Cluster {
+	other := *c
+	other.Coordinators, other.Nodes = nil, nil
+	return &other
+}
+
+// Start starts the members that have never run, and creates the tenant "default". It returns when each coordinator
+// has written the key "warm" to all replicas.
+func (c *Cluster) Start() {
+	c.T.Helper()
+	order := [][]*Member{c.Nodes, c.Coordinators}
+	if c.shape.Join {
+		slices.Reverse(order)
+	}
+	for _, members := range order {
+		StartAll(slices.DeleteFunc(slices.Clone(members), func(m *Member) bool { return m.Process != nil })...)
+	}
+	c.AwaitNodes(len(c.Nodes), StartTimeout)
+	for _, m := range c.Coordinators {
+		m.AwaitReadiness(StartTimeout, http.StatusOK, "")
+	}
+	c.Expect(0, "created", "tenant", "create", "default", "-rf", fmt.Sprint(min(len(c.Nodes), 3)))
+	for _, m := range c.Coordinators {
+		api := m.Dial()
+		Eventually(c.T, StartTimeout, func() error { return Write(c.T, api, "warm", "up", "all") })
+	}
+}
+
+// All returns an endpoint with the addresses of all coordinators, for the Go client and the command line.
+func (c *Cluster) All() Endpoint {
+	var addresses []string
+	for _, m := range c.Coordinators {
+		addresses = append(addresses, m.Address)
+	}
+	return c.Via(strings.Join(addresses, ","))
+}
+
+// AwaitCaughtUp waits until each coordinator reaches all storage nodes, and owes them no writes.
+func (c *Cluster) AwaitCaughtUp(within time.Duration) {
+	c.T.Helper()
+	for _, m := range c.Coordinators {
+		api := m.Dial()
+		Eventually(c.T, within, func() error {
+			status, err := api.GetStatus(c.T.Context(), &pb.GetStatusRequest{})
+			for _, n := range status.GetNodes() {
+				if !n.GetReachable() || n.GetHints() > 0 || n.GetDirtyRanges() > 0 {
+					return fmt.Errorf("%s: %v", m.ID, n)
+				}
+			}
+			return err
+		})
+	}
+}
+
+// Converged returns an error unless all storage nodes hold the same versions of keys of the tenant "default".
+func (c *Cluster) Converged(keys ...string) error {
+	first := make([]coord.Head, len(keys))
+	for i, m := range c.Nodes {
+		node := m.dialNode()
+		defer node.Close()
+		for deadline := time.Now().Add(2 * time.Second); node.Unavailable() != nil; time.Sleep(5 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				return fmt.Errorf("%s: %w", m.ID, node.Unavailable())
+			}
+		}
+		for k, key := range keys {
+			done := make(answer, 1)
+			node.Do(&coord.Call{
+				Kind: coord.CallHead, Keyspace: "default", Key: key, Token: ring.KeyToken("default", key),
+				Deadline: time.Now().Add(time.Second), Caller: done,
+			})
+			switch call := <-done; {
+			case call.Err != nil:
+				return call.Err
+			case i == 0:
+				first[k] = call.Held.Head
+			case call.Held.Compare(&first[k]) != 0:
+				return fmt.Errorf("%s: %s holds %v, %s holds %v", key, c.Nodes[0].ID, &first[k], m.ID, &call.Held.Head)
+			}
+		}
+	}
+	return nil
+}
+
+type answer chan *coord.Call
+
+func (a answer) Done(c *coord.Call) { a <- c }

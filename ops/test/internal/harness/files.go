@@ -27,3 +27,17 @@ func CopyFile(t *testing.T, from, to string) {
 		t.Fatal(err)
 	}
 }
+
+// writeFile returns the path of a new temporary file.
+func writeFile(t *testing.T, name, text string) string {
+	path := filepath.Join(t.TempDir(), name)
+	must(t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

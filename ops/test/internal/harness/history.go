@@ -2,6 +2,8 @@ package harness
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sort"
@@ -11,6 +13,8 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"github.com/pairdb/coordinator/rpc/client"
 )
 
 // Register is an operation on a register for porcupine. Values are unique, so the
@@ -76,6 +80,30 @@ func (h *History) Add(client int, key string, in Register, call time.Time, retur
 	if returned == InDoubt {
 		h.inDoubt++
 	}
+}
+
+// Read reads a key and records the result. An absent key is no error.
+func (h *History) Read(c *client.Client, worker int, key string) error {
+	began := time.Now()
+	value, err := c.Get(context.Background(), key)
+	if err != nil && !errors.Is(err, client.ErrKeyNotFound) {
+		return err
+	}
+	h.Add(worker, key, Register{}, began, time.Since(h.Began).Nanoseconds(), Register{Value: string(value)})
+	return nil
+}
+
+// Write sends an unconditional write or delete, and records it unless it certainly had no effect.
+func (h *History) Write(c *client.Client, worker int, req client.WriteRequest) (client.WriteResult, error) {
+	began := time.Now()
+	result, err := c.Write(context.Background(), req)
+	in := Register{Write: true, Value: string(req.Value)}
+	if err == nil {
+		h.Add(worker, req.Key, in, began, time.Since(h.Began).Nanoseconds(), Register{})
+	} else if _, outcome := InfoOf(err); outcome != string(client.NotApplied) {
+		h.Add(worker, req.Key, in, began, InDoubt, Register{})
+	}
+	return result, err
 }
 
 // MinOperations is the size of the shortest history that is evidence.

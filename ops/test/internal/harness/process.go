@@ -9,17 +9,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // StartTimeout limits how long a process may take to start on a machine that
@@ -31,9 +25,8 @@ const shownOnFailure = 4 << 10
 
 // Process is a running coordinator or storage node.
 type Process struct {
-	T     *testing.T
+	Endpoint
 	Cmd   *exec.Cmd
-	GRPC  string
 	Ops   string // HOST:PORT
 	Redis string // likewise; empty: Redis clients cannot connect
 	HTTP  string // likewise
@@ -74,7 +67,7 @@ func StartProgram(t *testing.T, program string, up func(p *Process, line string)
 
 func startWith(t *testing.T, start func(*Process) error, program string, up func(p *Process, line string) bool, args []string) *Process {
 	t.Helper()
-	p := &Process{T: t, Cmd: exec.Command(program, args...), Done: make(chan struct{})}
+	p := &Process{Endpoint: Endpoint{T: t}, Cmd: exec.Command(program, args...), Done: make(chan struct{})}
 	// A process that is killed leaves its temporary files behind. Main removes them.
 	p.Cmd.Env = append(os.Environ(), "TMPDIR="+filepath.Dir(binary))
 	lines, w := io.Pipe()
@@ -98,9 +91,6 @@ func startWith(t *testing.T, start func(*Process) error, program string, up func
 	ready := make(chan struct{})
 	go func() {
 		isUp := up == nil
-		if isUp {
-			close(ready)
-		}
 		for scan := bufio.NewScanner(lines); scan.Scan(); {
 			if !isUp && up(p, scan.Text()) {
 				isUp = true
@@ -109,6 +99,9 @@ func startWith(t *testing.T, start func(*Process) error, program string, up func
 		}
 		io.Copy(io.Discard, lines)
 	}()
+	if up == nil {
+		return p
+	}
 	select {
 	case <-ready:
 	case <-p.Done:
@@ -162,39 +155,6 @@ func (p *Process) Terminate() int {
 	return p.Cmd.ProcessState.ExitCode()
 }
 
-// Dial returns a client of a coordinator.
-func (p *Process) Dial() pb.CoordinatorServiceClient {
-	p.T.Helper()
-	conn, err := grpc.NewClient(p.GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(32<<20)))
-	if err != nil {
-		p.T.Fatal(err)
-	}
-	p.T.Cleanup(func() { conn.Close() })
-	return pb.NewCoordinatorServiceClient(conn)
-}
-
-// Command runs a client command and returns what it printed and its exit code.
-func (p *Process) Command(args ...string) (stdout, stderr string, code int) {
-	flags := slices.Index(args, "--") // ends them
-	if flags < 0 {
-		flags = len(args)
-	}
-	return RunCommand(p.T, nil, slices.Insert(slices.Clone(args), flags, "-addr", p.GRPC)...)
-}
-
-// RunCommand runs the program, and returns what it printed and its exit code.
-func RunCommand(t *testing.T, stdin io.Reader, args ...string) (stdout, stderr string, code int) {
-	t.Helper()
-	var out, errs bytes.Buffer
-	cmd := exec.Command(Program(), args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &out, &errs
-	if err := cmd.Run(); err != nil && !errors.As(err, new(*exec.ExitError)) {
-		t.Fatal(err)
-	}
-	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
-}
-
 // Logged returns a check for Eventually: the process has printed the text.
 func (p *Process) Logged(text string) func() error {
 	return func() error {
@@ -205,34 +165,33 @@ func (p *Process) Logged(text string) func() error {
 	}
 }
 
-// HTTPAddress returns the URL at which a coordinator in dev mode serves the HTTP API.
-func (p *Process) HTTPAddress() string {
+// AwaitReadiness waits until the readiness page has the status code and contains the text.
+func (p *Process) AwaitReadiness(within time.Duration, code int, text string) {
 	p.T.Helper()
-	var address string
-	Eventually(p.T, StartTimeout, func() error {
-		for line := range strings.Lines(p.Output()) {
-			if rest, ok := strings.CutPrefix(line, "http "); ok {
-				address = strings.TrimSpace(rest)
-				return nil
-			}
+	Eventually(p.T, within, func() error {
+		if got, body := HTTPGet(p.T, "http://"+p.Ops+"/health/ready"); got != code || !strings.Contains(body, text) {
+			return fmt.Errorf("readiness is %d %s, want %d with %q", got, body, code, text)
 		}
-		return errors.New("no address of the HTTP API is printed")
+		return nil
 	})
-	return address
 }
 
+// HTTPAddress returns the URL at which a coordinator in dev mode serves the HTTP API.
+func (p *Process) HTTPAddress() string { return p.printed("http ") }
+
 // RedisAddress returns where a coordinator in dev mode serves Redis clients.
-func (p *Process) RedisAddress() string {
-	p.T.Helper()
-	var address string
+func (p *Process) RedisAddress() string { return p.printed("redis ") }
+
+// printed waits for a line with the prefix, and returns the rest of the line.
+func (p *Process) printed(prefix string) (text string) {
 	Eventually(p.T, StartTimeout, func() error {
 		for line := range strings.Lines(p.Output()) {
-			if rest, ok := strings.CutPrefix(line, "redis "); ok {
-				address = strings.TrimSpace(rest)
+			if rest, ok := strings.CutPrefix(line, prefix); ok {
+				text = strings.TrimSpace(rest)
 				return nil
 			}
 		}
-		return errors.New("no address for Redis clients is printed")
+		return fmt.Errorf("no line begins with %q", prefix)
 	})
-	return address
+	return text
 }

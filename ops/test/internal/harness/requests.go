@@ -12,9 +12,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/status"
 
-	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/storage"
 )
 
 // Write writes a key of the tenant "default" at a consistency level.
@@ -81,28 +79,4 @@ func Metric(t *testing.T, p *Process, name string) float64 {
 		t.Fatalf("metric %s of %s is %q, %v", name, p.Ops, text, err)
 	}
 	return v
-}
-
-// Describe asks a storage node for its description.
-func (p *Process) Describe() (coord.NodeDescription, error) {
-	client, err := storage.Dial(storage.Options{Address: p.GRPC})
-	if err != nil {
-		return coord.NodeDescription{}, err
-	}
-	defer client.Close()
-	return client.Describe(p.T.Context())
-}
-
-// Topology returns the topology that a storage node holds.
-func (p *Process) Topology() (coord.Topology, error) {
-	client, err := storage.Dial(storage.Options{Address: p.GRPC})
-	if err != nil {
-		return coord.Topology{}, err
-	}
-	defer client.Close()
-	catalog, err := client.Catalog(p.T.Context(), coord.CatalogRequest{})
-	if err != nil {
-		return coord.Topology{}, err
-	}
-	return coord.DecodeTopology(catalog.Topology)
 }

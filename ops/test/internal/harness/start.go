@@ -3,7 +3,6 @@ package harness
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -70,7 +69,6 @@ func StartConfiguredAt(t *testing.T, id, dir, listen, extra string, server ...st
 // Configuration writes a configuration file.
 func Configuration(t *testing.T, id, dir, listen, extra string, server ...string) string {
 	t.Helper()
-	file := filepath.Join(t.TempDir(), "coordinator.hcl")
 	if !strings.Contains(extra, "idempotency ") {
 		extra += "\nidempotency \"badger\" {}\n"
 	}
@@ -84,20 +82,13 @@ server {
 metrics { listen = "127.0.0.1:0" }
 metadata "sqlite" { path = %q }
 %s`, id, filepath.Join(dir, id), listen, strings.Join(server, ""), filepath.Join(dir, "metadata.db"), extra)
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return file
+	return writeFile(t, "coordinator.hcl", text)
 }
 
 // StartFromText starts a coordinator with this configuration.
 func StartFromText(t *testing.T, text string) *Process {
 	t.Helper()
-	file := t.TempDir() + "/coordinator.hcl"
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return Start(t, ServingLine, "-config", file)
+	return Start(t, ServingLine, "-config", writeFile(t, "coordinator.hcl", text))
 }
 
 // QuickMaintenance makes coordinators clean up immediately.
@@ -108,12 +99,11 @@ maintenance {
 }
 `
 
+// QuickTimeouts makes coordinators wait only a second for replicas.
+const QuickTimeouts = "consistency {\n read_timeout = \"1s\"\n write_timeout = \"1s\"\n}\n"
+
 // QuickRing makes coordinators poll the ring every second.
 const QuickRing = "hash_ring {\n update_interval = \"1s\"\n}"
-
-// NodeLine reports whether the storage node of a process with -storage-node serves. The coordinator may still wait
-// for the nodes of other processes, so a test starts them all, and then calls AwaitServing.
-func NodeLine(_ *Process, line string) bool { return strings.Contains(line, "the storage node serves") }
 
 // AwaitServing waits until the process serves, and reads its addresses.
 func (p *Process) AwaitServing() {

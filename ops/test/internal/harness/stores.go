@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"testing"
@@ -9,63 +10,51 @@ import (
 	"github.com/pairdb/coordinator/backends/redistest"
 )
 
-// Production holds the stores that a production cluster shares: Postgres and Redis.
-type Production struct {
+// Stores are the servers that coordinators share. A server that the Shape does not need is nil.
+type Stores struct {
 	Postgres *postgrestest.Server
-	Database string // URL
 	Redis    *redistest.Server
-	Dir      string // Dir contains the data directories of the coordinators.
+	// Database is the URL of Postgres in the configuration, and RedisAddress the address of Redis.
+	Database, RedisAddress string
 }
 
 // RedisPassword is the password of the Redis server.
 const RedisPassword = "r3dis-p@ss"
 
-// StartProduction starts Postgres and Redis.
-func StartProduction(t *testing.T) *Production {
+// StartStores starts the servers that a shape needs.
+func StartStores(t *testing.T, shape Shape) (s Stores) {
 	t.Helper()
-	p := &Production{Dir: t.TempDir(), Postgres: postgrestest.Start(t), Redis: redistest.Start(t, redistest.Options{
-		Password: RedisPassword, AppendOnly: true,
-		// Killing the process does not need fsync to keep its data, and a busy disk must not
-		// delay idempotency records for longer than the coordinator waits.
-		Settings: []string{"appendfsync no"},
-	})}
-	p.Database = p.Postgres.Database(t)
-	return p
+	if !shape.Embedded {
+		s.Postgres = postgrestest.Start(t)
+		s.Database = s.Postgres.Database(t)
+	}
+	if shape.Idempotency == "redis" {
+		s.Redis = redistest.Start(t, redistest.Options{
+			Password: RedisPassword, AppendOnly: true,
+			// Killing the process does not need fsync to keep its data, and a busy disk must not
+			// delay idempotency records for longer than the coordinator waits.
+			Settings: []string{"appendfsync no"},
+		})
+		s.RedisAddress = s.Redis.Addr()
+	}
+	return s
 }
 
-// Config returns a coordinator's configuration with this idempotency block.
-func (p *Production) Config(id, listen, idempotency, extra string) string {
-	return fmt.Sprintf(`
-node_id  = %q
-data_dir = %q
-server {
-  listen = %q
-}
-metrics {
-  listen = "127.0.0.1:0"
-}
-consistency {
-  read_timeout  = "1s"
-  write_timeout = "1s"
-}
-metadata "postgres" {
-  url             = %q
-  max_connections = 2
-  min_connections = 0
-}
-%s
-%s`, id, filepath.Join(p.Dir, id), listen, p.Database, idempotency, extra)
+func (c *Cluster) metadataBlock() string {
+	if c.shape.Embedded {
+		return block(`metadata "sqlite"`, set("path", filepath.Join(c.dir, "metadata.db")))
+	}
+	pool := set("max_connections", cmp.Or(c.shape.Pool, 15)) + set("min_connections", 0)
+	return block(`metadata "postgres"`, set("url", c.Database), pool)
 }
 
-// RedisBlock returns the idempotency block for the Redis server.
-func (p *Production) RedisBlock() string {
-	return fmt.Sprintf("idempotency \"redis\" {\n  address = %q\n  password = %q\n}\n", p.Redis.Addr(), RedisPassword)
-}
-
-// StartPair starts a pair that uses the stores.
-func (p *Production) StartPair(t *testing.T, idempotency string) *Pair {
-	t.Helper()
-	return StartPair(t, func(i int, listen string) *Process {
-		return StartFromText(t, p.Config(fmt.Sprintf("coordinator-%d", i+1), listen, idempotency, ""))
-	})
+func (c *Cluster) idempotencyBlock() string {
+	if c.Redis != nil {
+		return block(`idempotency "redis"`, set("address", c.RedisAddress), set("password", RedisPassword))
+	}
+	usual := "cluster"
+	if c.shape.Embedded {
+		usual = "badger"
+	}
+	return block(fmt.Sprintf("idempotency %q", cmp.Or(c.shape.Idempotency, usual)))
 }
