@@ -87,6 +87,7 @@ func TestThreeProcessesWithoutPostgres(t *testing.T) {
 	step("Postgres is empty")
 	postgres.Empty(t, database)
 	postgres.Administer(t, database, "ALTER ROLE "+postgrestest.User+" RESET ALL")
+	m[0].Await("", "recover", m[0].NodeAddress)
 	m[0].Await("created", "tenant", "create", "new")
 	serves(t, "new", m...)
 	for i := range 4 {
