@@ -62,7 +62,7 @@ func TestDisasterRecovery(t *testing.T) {
 		"The metadata store is lost": func() {
 			d.coordinator.Terminate()
 			c.Database = c.Postgres.Database(t)
-			d.startCoordinator()
+			harness.Eventually(t, harness.StartTimeout, d.coordinator.Start().Logged("coordinator recover"))
 		},
 		"One disk":            func() { d.loseDisk(0) },
 		"A majority of disks": func() { d.loseDisk(0); d.loseDisk(1) },
@@ -77,11 +77,15 @@ func TestDisasterRecovery(t *testing.T) {
 				p.Kill()
 			}
 			c.Database = c.Postgres.Database(t)
+			d.coordinator.Dir = t.TempDir()
 			d.startCluster(3)
 		},
 	}
 	for _, section := range strings.Split(d.page, "\n## ")[1:] {
 		title, text, _ := strings.Cut(section, "\n")
+		if title == "A staging copy" || title == "A rehearsal" {
+			continue // These sections describe no loss.
+		}
 		t.Log(title)
 		if losses[title] == nil || !strings.Contains(text, "\n    coordinator ") {
 			t.Fatal("the section has no loss in this test, or no command")
