@@ -24,7 +24,8 @@ func (v *version) set(c coord.ChangeID) string {
 
 func (s *service) IncrementKeyValue(ctx context.Context, req *coordinatorpb.IncrementKeyValueRequest) (*coordinatorpb.IncrementKeyValueResponse, error) {
 	r := &entry.KeyRequest{
-		Tenant: req.TenantId, Key: req.Key, TTLSeconds: req.TtlSeconds, IdempotencyKey: req.IdempotencyKey, Trace: newTrace(ctx),
+		Tenant: req.TenantId, Key: req.Key, Expiry: entry.AfterSeconds(req.TtlSeconds),
+		IdempotencyKey: req.IdempotencyKey, Trace: newTrace(ctx),
 	}
 	number, result, err := s.gate.Increment(ctx, r, &entry.Increment{Delta: req.Delta, Min: req.Min, Max: req.Max, Initial: req.Initial})
 	sendTrace(ctx, r.Trace)

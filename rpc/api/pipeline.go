@@ -18,7 +18,6 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
-	"github.com/pairdb/coordinator/rpc/internal/batch"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
@@ -274,7 +273,7 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 		misplaced = "value"
 	case op.Kind != coordinatorpb.PipelineOperation_KIND_WRITE && op.Type != "":
 		misplaced = "type"
-	case read && (op.Condition != nil || op.KeepTtl || op.TtlSeconds != 0 || op.ExpiresAtMs != 0):
+	case read && (op.Condition != nil || entry.ExpiryOf(op) != entry.Expiry{}):
 		misplaced = "condition, keep_ttl, ttl_seconds or expires_at_ms"
 	case read:
 		return nil
@@ -299,13 +298,11 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 	r := entry.KeyRequest{
 		// These fields may share the received message's memory, because they are not used once the operation has started.
 		Consistency: op.Consistency,
-		Condition:   batch.ConditionOf(op.Condition),
+		Condition:   entry.ConditionOf(op.Condition),
 		Type:        op.Type,
 		Raw:         op.Raw,
-		KeepTTL:     op.KeepTtl,
-		ExpiresAt:   op.ExpiresAtMs,
+		Expiry:      entry.ExpiryOf(op),
 		Timeout:     time.Duration(op.TimeoutMs) * time.Millisecond,
-		TTLSeconds:  op.TtlSeconds,
 		Delete:      op.Kind == coordinatorpb.PipelineOperation_KIND_DELETE,
 	}
 	idempotencyKey, value := op.IdempotencyKey, op.Value

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -20,28 +21,21 @@ type Checker struct {
 // write validates a write or delete, and converts it to a coord.WriteRequest. The timeout counts from the time began.
 func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, error) {
 	level, err := c.Address(r)
-	if err != nil {
-		return coord.WriteRequest{}, err
-	}
-	if err := check.Text("idempotency_key", r.IdempotencyKey, 0, coord.MaxIDBytes); err != nil {
-		return coord.WriteRequest{}, err
+	err = cmp.Or(err, check.Text("idempotency_key", r.IdempotencyKey, 0, coord.MaxIDBytes),
+		check.Value(r.Value, c.opts.MaxValue), r.Expiry.invalid, r.Condition.Invalid)
+	switch {
+	case err != nil || !r.Delete:
+	case len(r.Value) > 0 || r.Expiry.Kind != ExpiryNever:
+		err = check.Invalid("a delete has a value or an expiry, want neither")
+	case r.Condition.Kind == ConditionAbsent:
+		err = check.Invalid("condition is absent, want present or version for a delete")
 	}
 	write := coord.WriteRequest{
 		Tenant: r.Tenant, Key: r.Key, Delete: r.Delete, Level: level, IdempotencyKey: r.IdempotencyKey,
-		Deadline: deadline(began, c.opts.WriteTimeout, r.Timeout),
+		Deadline: deadline(began, c.opts.WriteTimeout, r.Timeout), TTL: r.Expiry.timeIf(ExpiryAfter),
 	}
-	if r.Delete {
-		if len(r.Value) > 0 || r.TTLSeconds != 0 || r.TTL != 0 {
-			return coord.WriteRequest{}, fmt.Errorf("%w: a delete has a value or a TTL, want neither", coord.ErrInvalidRequest)
-		}
-		return write, nil
-	}
-	if err := check.Value(r.Value, c.opts.MaxValue); err != nil {
-		return coord.WriteRequest{}, err
-	}
-	write.Value = r.Value
-	if write.TTL = r.TTL; write.TTL == 0 {
-		write.TTL, err = check.TTL(r.TTLSeconds)
+	if !r.Delete {
+		write.Value = r.Value
 	}
 	return write, err
 }
@@ -110,7 +104,10 @@ func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update
 		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, r.IdempotencyKey, update),
 		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
 	}
-	return request, makeIdempotent(&request, r.IdempotencyKey, append(arguments, r.Value, r.Delete, r.TTLSeconds, r.TTL)...)
+	// A TTL counts in the form in which the client has sent it, as seconds or as a duration. The other form is 0.
+	seconds := r.Expiry.seconds
+	arguments = append(arguments, r.Value, r.Delete, seconds, write.TTL-time.Duration(seconds)*time.Second)
+	return request, makeIdempotent(&request, r.IdempotencyKey, arguments...)
 }
 
 // observe records a key's computed change, which may still fail, in the list of large Redis collections, and may log it.

@@ -1,23 +1,49 @@
 package entry
 
 import (
-	"fmt"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
-// maxExpiresAt is the latest expiry in Unix milliseconds, in the year 2262.
-const maxExpiresAt = math.MaxInt64 / int64(time.Millisecond)
-
-// Condition is what a write or delete requires of the current value. The zero Condition requires nothing.
+// Condition is what a write, a delete or a comparison requires of the current value. The zero Condition requires
+// nothing. Like an Expiry, a Condition carries the error of invalid fields. Fingerprints contain the JSON form.
 type Condition struct {
 	Kind    ConditionKind
-	Version string // Version is the version that ConditionVersion requires.
+	Version string // Version is the version that ConditionVersion requires. Only ConditionOf may set Version.
 	// The current version must be in OneOf, and must not be in NoneOf. A nil set requires nothing.
 	OneOf, NoneOf *Versions `json:",omitempty"`
+
+	Invalid error `json:"-"`
+	version coord.ChangeID
+}
+
+// ConditionOf returns the condition in a message, which may be nil. An unknown test makes the Condition invalid,
+// so that the write is rejected instead of being applied unconditionally.
+func ConditionOf[M interface {
+	comparable
+	GetAbsent() bool
+	GetPresent() bool
+	GetVersion() string
+}](m M) (c Condition) {
+	var none M
+	switch {
+	case m == none:
+	case m.GetAbsent():
+		c.Kind = ConditionAbsent
+	case m.GetPresent():
+		c.Kind = ConditionPresent
+	case m.GetVersion() == "":
+		c.Invalid = check.Invalid("condition is empty or unknown, want absent, present or version")
+	default:
+		c.Kind, c.Version = ConditionVersion, m.GetVersion()
+		if c.version, c.Invalid = coord.ParseChangeID(c.Version); c.Invalid != nil {
+			c.Invalid = check.Invalid("condition.version: %w", c.Invalid)
+		}
+	}
+	return c
 }
 
 // Versions is a set of versions of a key that a client has named in a condition, not yet validated.
@@ -38,13 +64,12 @@ const (
 	ConditionAbsent                // The key must have no value.
 	ConditionPresent               // The key must have a value.
 	ConditionVersion               // The key must have a value with Condition.Version.
-	ConditionUnknown               // The client sent a condition that the protocol does not know.
 )
 
 // conditional reports whether a write or delete must run as an atomic read-modify-write (coord.UpdateFunc), because
 // of a condition, an expiry or a type.
 func (r *KeyRequest) conditional() bool {
-	return r.Condition.Kind != ConditionNone || r.Condition.OneOf != nil || r.Condition.NoneOf != nil || r.KeepTTL || r.ExpiresAt != 0 || r.Type != ""
+	return r.Condition != Condition{} || !r.Expiry.IsPlain() || r.Type != ""
 }
 
 // conditional validates a conditional write or delete, and converts it to an atomic read-modify-write request.
@@ -53,65 +78,28 @@ func (c *Checker) conditional(r *KeyRequest, began time.Time) (coord.UpdateReque
 	if err != nil {
 		return coord.UpdateRequest{}, err
 	}
-	condition, err := checkCondition(r)
-	if err != nil {
-		return coord.UpdateRequest{}, err
-	}
 	t, err := c.valueType(r)
 	if err != nil {
 		return coord.UpdateRequest{}, err
 	}
-	return c.updateRequest(r, &write, writeIf(condition, &write, t, r.KeepTTL, r.ExpiresAt), r.Condition, r.KeepTTL, r.ExpiresAt, t)
+	keep, atMs := r.Expiry.Kind == ExpiryKeep, r.Expiry.timeIf(ExpiryAt).Milliseconds()
+	return c.updateRequest(r, &write, writeIf(r, t), r.Condition, keep, atMs, t)
 }
 
-func checkCondition(r *KeyRequest) (c condition, err error) {
+// Unmet returns why the found value does not meet a valid condition, or "" if the condition holds.
+func (c Condition) Unmet(found *coord.State) string {
 	switch {
-	case r.KeepTTL && r.Delete:
-		return c, fmt.Errorf("%w: keep_ttl is set for a delete", coord.ErrInvalidRequest)
-	case r.KeepTTL && r.TTLSeconds != 0:
-		return c, fmt.Errorf("%w: both ttl_seconds and keep_ttl are set, want one of them", coord.ErrInvalidRequest)
-	case r.ExpiresAt != 0 && (r.Delete || r.KeepTTL || r.TTLSeconds != 0):
-		return c, fmt.Errorf("%w: expires_at_ms is set together with ttl_seconds or keep_ttl, or for a delete", coord.ErrInvalidRequest)
-	case r.ExpiresAt < 0 || r.ExpiresAt > maxExpiresAt:
-		return c, fmt.Errorf("%w: expires_at_ms is %d, want 0 (see ttl_seconds) to %d", coord.ErrInvalidRequest, r.ExpiresAt, maxExpiresAt)
-	case r.Condition.Kind >= ConditionUnknown:
-		return c, fmt.Errorf("%w: condition is empty or unknown, want absent, present or version", coord.ErrInvalidRequest)
-	case r.Condition.Kind == ConditionAbsent && r.Delete:
-		return c, fmt.Errorf("%w: condition is absent, want present or version for a delete", coord.ErrInvalidRequest)
+	case found.Exists && (c.Kind == ConditionAbsent || c.NoneOf != nil && c.NoneOf.All):
+		return "the key exists"
+	case !found.Exists && (c.Kind >= ConditionPresent || c.OneOf != nil):
+		return "the key is absent"
+	case c.Kind == ConditionVersion && found.Change != c.version,
+		c.OneOf != nil && !c.OneOf.Contains(found.Change.String()):
+		return "the key has another version"
+	case found.Exists && c.NoneOf != nil && c.NoneOf.Contains(found.Change.String()):
+		return "the key has an excluded version"
 	}
-	c.kind, c.oneOf, c.noneOf = r.Condition.Kind, r.Condition.OneOf, r.Condition.NoneOf
-	if c.kind == ConditionVersion {
-		if c.version, err = coord.ParseChangeID(r.Condition.Version); err != nil {
-			return c, fmt.Errorf("%w: condition.version: %w", coord.ErrInvalidRequest, err)
-		}
-	}
-	return c, nil
-}
-
-// condition is a Condition after validation.
-type condition struct {
-	kind    ConditionKind
-	version coord.ChangeID
-
-	oneOf, noneOf *Versions
-}
-
-// check returns an error if the found value does not meet the condition.
-func (c condition) check(found *coord.State) error {
-	text := ""
-	switch {
-	case found.Exists && (c.kind == ConditionAbsent || c.noneOf != nil && c.noneOf.All):
-		text = "the key exists"
-	case !found.Exists && (c.kind >= ConditionPresent || c.oneOf != nil):
-		text = "the key is absent"
-	case c.kind == ConditionVersion && found.Change != c.version, c.oneOf != nil && !c.oneOf.Contains(found.Change.String()):
-		text = "the key has another version"
-	case found.Exists && c.noneOf != nil && c.noneOf.Contains(found.Change.String()):
-		text = "the key has an excluded version"
-	default:
-		return nil
-	}
-	return &rejectedError{kind: errConditionNotMet, text: text, current: currentOf(found)}
+	return ""
 }
 
 // OtherVersion returns the error of a read that has found a version which the client excluded.
@@ -119,26 +107,17 @@ func OtherVersion(found string) error {
 	return &rejectedError{kind: errConditionNotMet, text: "the key has another version", current: &Current{Omitted: true, Version: found}}
 }
 
-// writeIf returns a function that writes or deletes a value if the current value meets a condition. The function
-// responds with nil or an error. The arguments keepTTL and expiresAt mean the same as in KeyRequest.
-func writeIf(c condition, write *coord.WriteRequest, t coord.ValueType, keepTTL bool, expiresAt int64) coord.UpdateFunc {
-	value, ttl, kind := write.Value, write.TTL, coord.MutationSet
-	if write.Delete {
-		kind = coord.MutationDelete
-	}
+// writeIf returns a function that applies a valid write or delete if its condition holds. The function responds
+// with nil or an error, and does not keep r.
+func writeIf(r *KeyRequest, t coord.ValueType) coord.UpdateFunc {
+	condition, expiry, value, deletes := r.Condition, r.Expiry, r.Value, r.Delete
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
-		if err := c.check(&found); err != nil {
-			return coord.Mutation{}, err
+		if why := condition.Unmet(&found); why != "" {
+			return coord.Mutation{}, &rejectedError{kind: errConditionNotMet, text: why, current: currentOf(&found)}
 		}
-		next := coord.Mutation{Kind: kind, Value: value, Type: t}
-		switch {
-		case keepTTL && found.Exists:
-			next.Expires = found.Expires
-		case expiresAt > 0:
-			next.Expires = expiresAt * int64(time.Millisecond)
-		case ttl > 0:
-			next.Expires = now.Add(ttl).UnixNano()
+		if deletes {
+			return coord.Mutation{Kind: coord.MutationDelete}, nil
 		}
-		return next, nil
+		return coord.Mutation{Kind: coord.MutationSet, Value: value, Type: t, Expires: expiry.End(&found, now)}, nil
 	}
 }

@@ -46,8 +46,7 @@ func (c *Checker) Step(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
 	if by != nil {
 		return increment(*by, write.TTL), by.check(r)
 	}
-	condition, err := checkCondition(r)
-	return writeIf(condition, &write, coord.TypeString, r.KeepTTL, r.ExpiresAt), err
+	return writeIf(r, coord.TypeString), nil
 }
 
 // StartTransaction starts a transaction like StartWrite. Each key counts as one operation in the tenant's limits.

@@ -1,12 +1,14 @@
 package entry
 
 import (
+	"encoding/hex"
 	"errors"
 	"math"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -34,12 +36,16 @@ func run(update coord.UpdateFunc, found coord.State) (next coord.Mutation, respo
 	return next, response, nil
 }
 
+func ifVersion(id coord.ChangeID) Condition {
+	return ConditionOf(&pb.Condition{Test: &pb.Condition_Version{Version: id.String()}})
+}
+
 func TestConditions(t *testing.T) {
-	absent, present := condition{kind: ConditionAbsent}, condition{kind: ConditionPresent}
-	same, other := condition{kind: ConditionVersion, version: someID}, condition{kind: ConditionVersion, version: otherID}
+	absent, present := Condition{Kind: ConditionAbsent}, Condition{Kind: ConditionPresent}
+	same, other := ifVersion(someID), ifVersion(otherID)
 	for _, c := range []struct {
 		name  string
-		need  condition
+		need  Condition
 		found coord.State
 		holds bool
 	}{
@@ -53,11 +59,12 @@ func TestConditions(t *testing.T) {
 		{"version, changed", other, value("old"), false},
 		{"version, never written", same, coord.State{}, false},
 		{"version, deleted", same, deleted, false},
-		{"none", condition{}, coord.State{}, true},
+		{"none", Condition{}, coord.State{}, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for _, write := range []coord.WriteRequest{{Value: []byte("new"), TTL: time.Minute}, {Delete: true}} {
-				next, _, kind := run(writeIf(c.need, &write, coord.TypeString, false, 0), c.found)
+			for _, write := range []KeyRequest{{Value: []byte("new"), Expiry: AfterSeconds(60)}, {Delete: true}} {
+				write.Condition = c.need
+				next, _, kind := run(writeIf(&write, coord.TypeString), c.found)
 				want := coord.MutationSet
 				if write.Delete {
 					want = coord.MutationDelete
@@ -77,12 +84,69 @@ func TestConditions(t *testing.T) {
 }
 
 func TestKeepTTL(t *testing.T) {
-	update := writeIf(condition{}, &coord.WriteRequest{Value: []byte("new")}, coord.TypeString, true, 0)
+	update := writeIf(&KeyRequest{Expiry: Expiry{Kind: ExpiryKeep}}, coord.TypeString)
 	if next, _, _ := run(update, value("old")); next.Expires != inAnHour {
 		t.Errorf("the new value expires at %d, want %d", next.Expires, inAnHour)
 	}
 	if next, _, _ := run(update, coord.State{Expires: 1}); next.Expires != 0 {
 		t.Errorf("the first value expires at %d, want never", next.Expires)
+	}
+}
+
+func TestExpiryOfAMessage(t *testing.T) {
+	const invalid = -1
+	for m, want := range map[*pb.Step]int64{
+		{}:                              0,
+		{TtlSeconds: 60}:                updateTime.Add(time.Minute).UnixNano(),
+		{KeepTtl: true}:                 inAnHour,
+		{ExpiresAtMs: 7}:                7e6,
+		{ExpiresAtMs: MaxExpiresAt}:     MaxExpiresAt * 1e6,
+		{ExpiresAtMs: MaxExpiresAt + 1}: invalid,
+		{ExpiresAtMs: -1}:               invalid,
+		{TtlSeconds: -1}:                invalid,
+		{TtlSeconds: math.MaxInt64}:     invalid,
+		{TtlSeconds: 1, KeepTtl: true}:  invalid,
+		{TtlSeconds: 1, ExpiresAtMs: 1}: invalid,
+		{KeepTtl: true, ExpiresAtMs: 1}: invalid,
+	} {
+		checker := Checker{opts: new(Options)}
+		r := KeyRequest{Tenant: "t", Key: "k", Expiry: ExpiryOf(m)}
+		got := r.Expiry.End(new(value("old")), updateTime)
+		if _, err := checker.write(&r, updateTime); errors.Is(err, coord.ErrInvalidRequest) {
+			got = invalid
+		}
+		if got != want {
+			t.Errorf("{%v} ends at %d, want %d", m, got, want)
+		}
+		r.Delete = true
+		if _, err := checker.write(&r, updateTime); (err == nil) != (want == 0) {
+			t.Errorf("a delete with {%v}: %v", m, err)
+		}
+	}
+}
+
+// A retry may reach a coordinator of another release, which must compute the same fingerprint.
+func TestFingerprintsAreThoseOfEarlierReleases(t *testing.T) {
+	for want, r := range map[string]KeyRequest{
+		"68b3ff3d2ec14b964bd776d78d1777cd": {Expiry: ExpiryOf(&pb.Step{KeepTtl: true})},
+		"9c29925f9259a271fa6d8c9b34919ced": {Expiry: ExpiryOf(&pb.Step{ExpiresAtMs: 4e12})},
+		"b214642327b40749f40c1e277a9f897b": {Expiry: AfterSeconds(60), Condition: Condition{Kind: ConditionAbsent}},
+		"c5e8e51455ae87cd038deca5073df831": {
+			Expiry: Expiry{Kind: ExpiryAfter, Time: time.Minute}, Condition: Condition{NoneOf: &Versions{All: true}},
+		},
+		"7e56a3256ebbdd2561b1890703d4f82c": {Condition: ifVersion(someID)},
+		"4a585d602c3548ce96711bfe5d9a27e0": {Delete: true, Condition: Condition{Kind: ConditionPresent}},
+		"5f438e8fe831b7a8bdcb76e92d1029de": {Expiry: AfterSeconds(60)},
+	} {
+		checker := Checker{opts: new(Options)}
+		r.Tenant, r.Key, r.IdempotencyKey = "t", "k", "once"
+		update, err := checker.conditional(&r, updateTime)
+		if !r.conditional() {
+			update, err = checker.increment(&r, &Increment{Delta: 1}, updateTime)
+		}
+		if got := hex.EncodeToString(update.Fingerprint[:]); err != nil || got != want {
+			t.Errorf("%+v has the fingerprint %s, want %s: %v", r, got, want, err)
+		}
 	}
 }
 

@@ -144,14 +144,14 @@ func (s *service) put(ctx context.Context, in *putInput) (*putOutput, error) {
 		if err != nil {
 			return err
 		}
-		if r.KeepTTL, r.ExpiresAt = in.KeepTTL, in.ExpiresAtMs; in.TTL != "" {
-			if r.KeepTTL || r.ExpiresAt != 0 {
-				return invalid("ttl is set together with keep_ttl or expires_at_ms, want one of them")
-			}
-			if r.TTL, err = time.ParseDuration(in.TTL); err != nil || r.TTL <= 0 || r.TTL > check.MaxTTL {
+		if in.TTL != "" {
+			ttl, err := time.ParseDuration(in.TTL)
+			if err != nil || ttl <= 0 || ttl > check.MaxTTL {
 				return invalid("ttl is not a positive time of at most ten years with a unit, for example 90s or 1h")
 			}
+			r.Expiry = entry.Expiry{Kind: entry.ExpiryAfter, Time: ttl}
 		}
+		r.Expiry = r.Expiry.Or(in.KeepTTL, in.ExpiresAtMs)
 		if err := in.verify(in.RawBody); err != nil {
 			return err
 		}

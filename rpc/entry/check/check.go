@@ -28,6 +28,11 @@ const (
 	maxLimit      = 1 << 50 // maxLimit bounds each of a tenant's limits.
 )
 
+// Invalid returns an error that wraps coord.ErrInvalidRequest, with a text as from fmt.Errorf.
+func Invalid(format string, args ...any) error {
+	return fmt.Errorf("%w: %w", coord.ErrInvalidRequest, fmt.Errorf(format, args...))
+}
+
 func Tenant(id string) error {
 	if err := Text("tenant_id", id, 1, coord.MaxTenantBytes); err != nil {
 		return err

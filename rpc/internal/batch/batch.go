@@ -29,27 +29,6 @@ const (
 // ErrFull is the error of a key whose value did not fit into the response.
 var ErrFull = fmt.Errorf("%w: the response is full, read this key again", coord.ErrOverloaded)
 
-// ConditionOf converts the condition of a write or delete. An unknown condition becomes ConditionUnknown,
-// so that the write is rejected instead of being applied unconditionally.
-func ConditionOf(c *coordinatorpb.Condition) entry.Condition {
-	if c == nil {
-		return entry.Condition{}
-	}
-	switch test := c.Test.(type) {
-	case *coordinatorpb.Condition_Absent:
-		if test.Absent {
-			return entry.Condition{Kind: entry.ConditionAbsent}
-		}
-	case *coordinatorpb.Condition_Present:
-		if test.Present {
-			return entry.Condition{Kind: entry.ConditionPresent}
-		}
-	case *coordinatorpb.Condition_Version:
-		return entry.Condition{Kind: entry.ConditionVersion, Version: test.Version}
-	}
-	return entry.Condition{Kind: entry.ConditionUnknown}
-}
-
 // Write starts the writes as fast as the tenant's limits allow, and returns the ended operations, one for each item.
 // Write runs inside entry.Gate.Serve, after the protocol has checked the caller's access and the number of items.
 // If ctx ends, started writes may still take effect.
@@ -69,9 +48,9 @@ func Write(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchWriteR
 	requests := make([]entry.KeyRequest, len(req.Items))
 	for i, item := range req.Items {
 		requests[i] = entry.KeyRequest{
-			Tenant: tenant, Key: strings.Clone(item.Key), Value: item.Value, Delete: item.Delete, TTLSeconds: item.TtlSeconds,
+			Tenant: tenant, Key: strings.Clone(item.Key), Value: item.Value, Delete: item.Delete,
 			Consistency: req.Consistency, IdempotencyKey: strings.Clone(item.IdempotencyKey),
-			Condition: ConditionOf(item.Condition), KeepTTL: item.KeepTtl, ExpiresAt: item.ExpiresAtMs,
+			Condition: entry.ConditionOf(item.Condition), Expiry: entry.ExpiryOf(item),
 		}
 	}
 	b := newBatch(ctx, gate, requests, false)

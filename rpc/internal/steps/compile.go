@@ -43,20 +43,13 @@ func checkLengths(compare, then, otherwise int) error {
 }
 
 func compileTest(m *pb.Comparison) (func(*coord.State) bool, error) {
-	switch test := m.GetTest().(type) {
-	case *pb.Comparison_Version:
-		version, err := coord.ParseChangeID(test.Version)
-		if err != nil {
-			return nil, fmt.Errorf("%w: version: %w", coord.ErrInvalidRequest, err)
-		}
-		return func(found *coord.State) bool { return found.Exists && found.Change == version }, nil
-	case *pb.Comparison_Value:
+	if test, ok := m.GetTest().(*pb.Comparison_Value); ok {
 		return func(found *coord.State) bool {
 			return found.Exists && found.Type == coord.TypeString && bytes.Equal(found.Value, test.Value)
 		}, nil
 	}
-	if present := m.GetPresent(); present || m.GetAbsent() {
-		return func(found *coord.State) bool { return found.Exists == present }, nil
+	if c := entry.ConditionOf(m); c.Kind != entry.ConditionNone {
+		return func(found *coord.State) bool { return c.Unmet(found) == "" }, c.Invalid
 	}
 	return nil, fmt.Errorf("%w: the test is empty or false, want absent, present, version or value", coord.ErrInvalidRequest)
 }
@@ -80,7 +73,7 @@ func (p *Program) compileSteps(branch string, messages []*pb.Step) ([]step, erro
 func (p *Program) compileStep(m *pb.Step) (coord.UpdateFunc, error) {
 	r := entry.KeyRequest{
 		Tenant: p.Tenant, Key: m.Key, Value: m.Value, Delete: m.Kind == pb.Step_KIND_DELETE,
-		TTLSeconds: m.TtlSeconds, KeepTTL: m.KeepTtl, ExpiresAt: m.ExpiresAtMs,
+		Expiry: entry.ExpiryOf(m),
 	}
 	by := entry.Increment{Delta: m.Delta, Min: m.Min, Max: m.Max, Initial: m.Initial}
 	fault := ""
@@ -95,7 +88,7 @@ func (p *Program) compileStep(m *pb.Step) (coord.UpdateFunc, error) {
 		fault = "delta, min, max or initial is set, want them only for KIND_INCREMENT"
 	case m.Kind != pb.Step_KIND_READ:
 		return p.gate.Checker.Step(&r, nil)
-	case len(m.Value) > 0 || m.TtlSeconds != 0 || m.KeepTtl || m.ExpiresAtMs != 0:
+	case len(m.Value) > 0 || r.Expiry != entry.Expiry{}:
 		fault = "a read has a value or an expiry, want neither"
 	default:
 		return nil, check.Key(m.Key, false)

@@ -47,7 +47,7 @@ func noDigests() resp.Reply {
 // assignment is SET with its options.
 type assignment struct {
 	value      []byte
-	life       lifetime
+	life       entry.Expiry
 	only       condition
 	returnsOld bool
 }
@@ -57,7 +57,7 @@ func (a assignment) op() Op {
 	switch {
 	case a.returnsOld || a.only.comparesValue():
 		return &Update{Run: a.run, Value: a.value}
-	case a.only.name != "" || !a.life.isPlain():
+	case a.only.name != "" || !a.life.IsPlain():
 		return &Update{Run: a.run, Value: a.value, Other: ReplaceOther}
 	}
 	return &Put{a.value, a.life}
@@ -71,7 +71,7 @@ func (a assignment) run(found *coord.State, now time.Time) (coord.Mutation, resp
 	if !a.only.holds(found) {
 		return Keep(refused)
 	}
-	return storeUntil(a.value, a.life.end(found, now), now, stored)
+	return storeUntil(a.value, a.life.End(found, now), now, stored)
 }
 
 func parseSet(env Env, args [][]byte) Task {
@@ -122,14 +122,14 @@ func parseMSet(env Env, args [][]byte) Task {
 	if len(args)%2 == 0 {
 		return BadArguments(ArityError("mset"))
 	}
-	return assignEach(env, args[1:], lifetime{})
+	return assignEach(env, args[1:], entry.Expiry{})
 }
 
 func parseMSetNX(env Env, args [][]byte) Task {
 	if len(args)%2 == 0 {
 		return BadArguments(ArityError("msetnx"))
 	}
-	return allOrNone(assignEach(env, args[1:], lifetime{}), condition{name: "NX"})
+	return allOrNone(assignEach(env, args[1:], entry.Expiry{}), condition{name: "NX"})
 }
 
 func parseMSetEX(env Env, args [][]byte) Task {
@@ -152,7 +152,7 @@ func parseMSetEX(env Env, args [][]byte) Task {
 }
 
 // assignEach returns a command that writes each pair of key and value with a separate operation, as MSET does.
-func assignEach(env Env, pairs [][]byte, life lifetime) Task {
+func assignEach(env Env, pairs [][]byte, life entry.Expiry) Task {
 	t := Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
 	for pair := range slices.Chunk(pairs, 2) {
 		t.Steps = append(t.Steps, Step{string(pair[0]), assignment{value: env.Own(pair[1]), life: life}.op()})

@@ -86,7 +86,7 @@ func parseIncrEX(_ Env, args [][]byte) Task {
 		parse = parseBoundedFloat
 	}
 	increment, rejection := parse(operands, saturate)
-	life := lifetime{kind: kept}
+	life := entry.Expiry{Kind: entry.ExpiryKeep}
 	switch {
 	case rejection != "":
 	case end.name != "":
@@ -104,7 +104,7 @@ func parseIncrEX(_ Env, args [][]byte) Task {
 		case onlyFirst && found.Expires != 0:
 			return store(next, found.Expires, reply)
 		default:
-			return storeUntil(next, life.end(found, now), now, reply)
+			return storeUntil(next, life.End(found, now), now, reply)
 		}
 	}})
 }

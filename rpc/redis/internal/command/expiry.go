@@ -7,7 +7,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
@@ -19,10 +18,14 @@ func expiryCommands() []Command {
 		{Name: "expireat", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("expireat", "EXAT"), Differs: far},
 		{Name: "pexpireat", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("pexpireat", "PXAT"), Differs: far},
 		{Name: "persist", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: persist, SkipQuota: true, Other: PreserveOther})},
-		{Name: "ttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(reportExpiry(relative, time.Second))},
-		{Name: "pttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(reportExpiry(relative, time.Millisecond))},
-		{Name: "expiretime", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(reportExpiry(absolute, time.Second))},
-		{Name: "pexpiretime", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(reportExpiry(absolute, time.Millisecond))},
+		{Name: "ttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly,
+			Parser: inspecting(reportExpiry(entry.ExpiryAfter, time.Second))},
+		{Name: "pttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly,
+			Parser: inspecting(reportExpiry(entry.ExpiryAfter, time.Millisecond))},
+		{Name: "expiretime", Arity: 2, Keys: oneKey(), Flags: ReadOnly,
+			Parser: inspecting(reportExpiry(entry.ExpiryAt, time.Second))},
+		{Name: "pexpiretime", Arity: 2, Keys: oneKey(), Flags: ReadOnly,
+			Parser: inspecting(reportExpiry(entry.ExpiryAt, time.Millisecond))},
 	}
 }
 
@@ -54,7 +57,7 @@ func expiring(name, unit string) Parser {
 			return BadArguments(rejection)
 		}
 		return OnKey(args[1], &Update{SkipQuota: true, Other: PreserveOther, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-			until, next := found.Expires, life.end(found, now)
+			until, next := found.Expires, life.End(found, now)
 			later := next/int64(time.Millisecond) - until/int64(time.Millisecond)
 			if !found.Exists || nx && until != 0 || xx && until == 0 || gt && (until == 0 || later <= 0) || lt && until != 0 && later >= 0 {
 				return Keep(resp.Integer(0))
@@ -81,7 +84,7 @@ func persist(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 
 // reportExpiry returns the function that executes a command like TTL. The reply is -1 for a value that does not
 // expire, and -2 for an absent key.
-func reportExpiry(kind lifetimeKind, unit time.Duration) Func {
+func reportExpiry(kind entry.ExpiryKind, unit time.Duration) Func {
 	return func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		until := time.Duration(found.Expires)
 		switch {
@@ -89,56 +92,15 @@ func reportExpiry(kind lifetimeKind, unit time.Duration) Func {
 			return Keep(resp.Integer(-2))
 		case until == 0:
 			return Keep(resp.Integer(-1))
-		case kind == relative:
+		case kind == entry.ExpiryAfter:
 			until = max(until-time.Duration(now.UnixNano()), 0)
 		}
 		return Keep(resp.Integer((until.Milliseconds() + unit.Milliseconds()/2) / unit.Milliseconds()))
 	}
 }
 
-// lifetime says when a written value expires. The zero lifetime never expires.
-type lifetime struct {
-	kind         lifetimeKind
-	milliseconds int64
-}
-
-type lifetimeKind uint8
-
-const (
-	forever  lifetimeKind = iota
-	kept                  // The new value keeps the expiry of the old value.
-	relative              // The value expires lifetime.milliseconds after the write.
-	absolute              // The value expires at the Unix time lifetime.milliseconds.
-)
-
-// latestMilliseconds is the latest expiry that can be stored, in the year 2262.
-const latestMilliseconds = math.MaxInt64 / int64(time.Millisecond)
-
-// end returns when a value that is written now expires, as in coord.Mutation.Expires. found is the key's old state.
-func (l lifetime) end(found *coord.State, now time.Time) int64 {
-	from := int64(0)
-	switch l.kind {
-	case forever:
-		return 0
-	case kept:
-		return found.Expires
-	case relative:
-		from = now.UnixNano()
-	case absolute:
-	}
-	if l.milliseconds >= latestMilliseconds-from/int64(time.Millisecond) {
-		return latestMilliseconds * int64(time.Millisecond)
-	}
-	return max(from+max(l.milliseconds, -latestMilliseconds)*int64(time.Millisecond), 1) // The expiry time is at least 1, because 0 means never.
-}
-
-// isPlain reports whether the expiry is none or a simple TTL, which a write can set without a round of consensus.
-func (l lifetime) isPlain() bool {
-	return l.kind == forever || l.kind == relative && l.milliseconds <= check.MaxTTL.Milliseconds()
-}
-
 // parseTimeIn parses a time in a unit: EX, PX, EXAT or PXAT. The time may be in the past.
-func parseTimeIn(unit string, text []byte, command string) (l lifetime, rejection string) {
+func parseTimeIn(unit string, text []byte, command string) (l entry.Expiry, rejection string) {
 	n, valid := entry.ParseNumber(text)
 	if !valid {
 		return l, NotIntegerError
@@ -149,24 +111,27 @@ func parseTimeIn(unit string, text []byte, command string) (l lifetime, rejectio
 		}
 		n *= 1000
 	}
+	l.Time = time.Duration(max(min(n, entry.MaxExpiresAt), -entry.MaxExpiresAt)) * time.Millisecond
 	switch {
 	case strings.HasSuffix(unit, "AT"):
-		return lifetime{absolute, n}, ""
-	case n > latestMilliseconds && n > math.MaxInt64-time.Now().UnixMilli():
+		l.Kind = entry.ExpiryAt
+	case n > entry.MaxExpiresAt && n > math.MaxInt64-time.Now().UnixMilli():
 		return l, expiryError(command)
+	default:
+		l.Kind = entry.ExpiryAfter
 	}
-	return lifetime{relative, n}, ""
+	return l, ""
 }
 
 // parseLifetime parses the expiry option of a command like SET.
-func parseLifetime(option choice, command string) (l lifetime, rejection string) {
+func parseLifetime(option choice, command string) (l entry.Expiry, rejection string) {
 	switch option.name {
 	case "", "PERSIST":
-		return lifetime{}, ""
+		return entry.Expiry{}, ""
 	case "KEEPTTL":
-		return lifetime{kind: kept}, ""
+		return entry.Expiry{Kind: entry.ExpiryKeep}, ""
 	}
-	if l, rejection = parseTimeIn(option.name, option.argument, command); rejection == "" && l.milliseconds <= 0 {
+	if l, rejection = parseTimeIn(option.name, option.argument, command); rejection == "" && l.Time <= 0 {
 		rejection = expiryError(command)
 	}
 	return l, rejection

@@ -75,7 +75,7 @@ func parseGetEX(_ Env, args [][]byte) Task {
 	}
 	life, rejection := parseLifetime(option[0], "getex")
 	return OnKey(args[1], &Update{SkipQuota: true, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-		next := life.end(found, now)
+		next := life.End(found, now)
 		switch {
 		case found.Exists && rejection != "":
 			return Keep(resp.Error(rejection))

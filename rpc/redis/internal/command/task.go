@@ -129,17 +129,17 @@ func (r *Read) Reply(o *entry.Operation) resp.Reply {
 // Put stores a string regardless of the key's current value, as a plain SET does. A Put needs no consensus.
 type Put struct {
 	value []byte
-	life  lifetime // life must be no expiry or a simple TTL (see lifetime.isPlain).
+	life  entry.Expiry // life must be no expiry or a simple TTL (see entry.Expiry.IsPlain).
 }
 
 // Request implements KeyOp.
 func (p *Put) Request() entry.KeyRequest {
-	return entry.KeyRequest{Value: p.value, TTL: time.Duration(p.life.milliseconds) * time.Millisecond}
+	return entry.KeyRequest{Value: p.value, Expiry: p.life}
 }
 
 // Apply implements KeyOp.
 func (p *Put) Apply(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-	return storeUntil(p.value, p.life.end(found, now), now, resp.OK())
+	return storeUntil(p.value, p.life.End(found, now), now, resp.OK())
 }
 
 // Reply implements Op.
