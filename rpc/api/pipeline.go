@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
@@ -228,7 +229,7 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	case coordinatorpb.PipelineOperation_KIND_INCREMENT:
 		o.Method = entry.IncrementKey
 	default:
-		o.Method, rejected = entry.WriteKey, fmt.Errorf("%w: kind is %d, want write, delete, read or increment", coord.ErrInvalidRequest, op.Kind)
+		o.Method, rejected = entry.WriteKey, check.Invalid("kind is %d, want write, delete, read or increment", op.Kind)
 	}
 	p.tenant = cmp.Or(p.tenant, r.Tenant)
 	switch p.mixed = p.mixed || r.Tenant != p.tenant; {
@@ -279,7 +280,7 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 		return nil
 	}
 	if misplaced != "" {
-		return fmt.Errorf("%w: %s is set, which %s does not have", coord.ErrInvalidRequest, misplaced, op.Kind)
+		return check.Invalid("%s is set, which %s does not have", misplaced, op.Kind)
 	}
 	// This is the hot path, so look for unknown fields in just three messages, instead of at any depth as checkKnown does.
 	err := checkOwnFields(op.ProtoReflect())

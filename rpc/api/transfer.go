@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // BeginBackup makes the storage nodes take a snapshot of one moment.
@@ -52,7 +53,7 @@ func (s *service) ExportVersions(req *coordinatorpb.ExportVersionsRequest, strea
 	for i, v := range req.Verdicts {
 		id := v.GetTransactionId()
 		if len(id) != len(coord.TransactionID{}) {
-			return fmt.Errorf("%w: verdicts[%d]: transaction_id has %d bytes, want %d", coord.ErrInvalidRequest, i, len(id), len(coord.TransactionID{}))
+			return check.Invalid("verdicts[%d]: transaction_id has %d bytes, want %d", i, len(id), len(coord.TransactionID{}))
 		}
 		export.Verdicts[coord.TransactionID(id)] = v.Committed
 	}
@@ -80,7 +81,7 @@ func (s *service) ImportVersions(ctx context.Context, req *coordinatorpb.ImportV
 	for i, m := range req.Versions {
 		head, err := decodeHead(m)
 		if err != nil {
-			return nil, fmt.Errorf("%w: versions[%d]: %w", coord.ErrInvalidRequest, i, err)
+			return nil, check.Invalid("versions[%d]: %w", i, err)
 		}
 		versions[i] = coord.KeyVersion{Key: m.Key, Version: coord.Version{Head: head, Value: m.Value}, Undecided: m.Undecided}
 	}
@@ -96,7 +97,7 @@ func (s *service) ImportVersions(ctx context.Context, req *coordinatorpb.ImportV
 		return resp, nil
 	}
 	if req.Plan || req.OnlyAbsent {
-		return nil, fmt.Errorf("%w: plan and only_absent need as_new", coord.ErrInvalidRequest)
+		return nil, check.Invalid("plan and only_absent need as_new")
 	}
 	result, err := s.admin.Import(ctx, req.TenantId, versions)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 )
 
@@ -122,6 +122,6 @@ func checkOwnFields(m protoreflect.Message) error {
 		return nil
 	}
 	number, _, _ := protowire.ConsumeTag(unknown)
-	return fmt.Errorf("%w: field %d of %s is unknown; it may be a safeguard, so leave it out or upgrade the coordinator",
-		coord.ErrInvalidRequest, number, m.Descriptor().Name())
+	return check.Invalid("field %d of %s is unknown; it may be a safeguard, so leave it out or upgrade the coordinator",
+		number, m.Descriptor().Name())
 }

@@ -2,7 +2,6 @@ package entry
 
 import (
 	"cmp"
-	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -82,14 +81,14 @@ func (c *Checker) valueType(r *KeyRequest) (coord.ValueType, error) {
 		return coord.TypeString, nil
 	}
 	if !r.Raw || r.Delete {
-		return 0, fmt.Errorf("%w: type is set, want it only for a write with raw", coord.ErrInvalidRequest)
+		return 0, check.Invalid("type is set, want it only for a write with raw")
 	}
 	t, err := collection.ParseType(r.Type)
 	if err == nil {
 		err = collection.Validate(t, r.Value, c.opts.MaxMembers)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("%w: %w", coord.ErrInvalidRequest, err)
+		return 0, check.Invalid("%w", err)
 	}
 	return t, nil
 }
@@ -98,7 +97,7 @@ func (c *Checker) valueType(r *KeyRequest) (coord.ValueType, error) {
 // fingerprint, and must list every input of update except for the value, the delete flag and the TTL.
 func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
 	if r.Consistency == coord.One.String() {
-		return coord.UpdateRequest{}, fmt.Errorf("%w: consistency is one, want quorum or all for an operation that depends on the current value", coord.ErrInvalidRequest)
+		return coord.UpdateRequest{}, check.Invalid("consistency is one, want quorum or all for an operation that depends on the current value")
 	}
 	request := coord.UpdateRequest{
 		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, r.IdempotencyKey, update),

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // Increment describes an addition to the number that a key holds.
@@ -39,10 +40,10 @@ func (c *Checker) increment(r *KeyRequest, by *Increment, began time.Time) (coor
 
 func (by *Increment) check(r *KeyRequest) error {
 	if r.conditional() {
-		return fmt.Errorf("%w: an increment has a condition, keep_ttl, expires_at_ms or type, want min, max and ttl_seconds", coord.ErrInvalidRequest)
+		return check.Invalid("an increment has a condition, keep_ttl, expires_at_ms or type, want min, max and ttl_seconds")
 	}
 	if by.Min != nil && by.Max != nil && *by.Min > *by.Max {
-		return fmt.Errorf("%w: min is %d, want at most max, which is %d", coord.ErrInvalidRequest, *by.Min, *by.Max)
+		return check.Invalid("min is %d, want at most max, which is %d", *by.Min, *by.Max)
 	}
 	return nil
 }

@@ -50,14 +50,14 @@ func checkLease(tenant, name, holder string) error {
 func (r *LeaseRequest) checkAcquire() error {
 	switch {
 	case r.TTLms != 0 && (r.TTLms < minLease.Milliseconds() || r.TTLms > maxLease.Milliseconds()):
-		return fmt.Errorf("%w: ttl_ms is %d, want 0 (for %d), or %d to %d",
-			coord.ErrInvalidRequest, r.TTLms, defaultLease.Milliseconds(), minLease.Milliseconds(), maxLease.Milliseconds())
+		return check.Invalid("ttl_ms is %d, want 0 (for %d), or %d to %d",
+			r.TTLms, defaultLease.Milliseconds(), minLease.Milliseconds(), maxLease.Milliseconds())
 	case r.Token < 0:
-		return fmt.Errorf("%w: fencing_token is %d, want 0, or that of the lease to renew", coord.ErrInvalidRequest, r.Token)
+		return check.Invalid("fencing_token is %d, want 0, or that of the lease to renew", r.Token)
 	case r.Token > 0 && r.Holder == "":
-		return fmt.Errorf("%w: holder is empty, want that of the lease to renew", coord.ErrInvalidRequest)
+		return check.Invalid("holder is empty, want that of the lease to renew")
 	case r.WaitMs < 0 || r.WaitMs > maxLeaseWait.Milliseconds() || r.WaitMs > 0 && r.Token > 0:
-		return fmt.Errorf("%w: wait_ms is %d, want 0 to %d, and 0 in a renewal", coord.ErrInvalidRequest, r.WaitMs, maxLeaseWait.Milliseconds())
+		return check.Invalid("wait_ms is %d, want 0 to %d, and 0 in a renewal", r.WaitMs, maxLeaseWait.Milliseconds())
 	}
 	return cmp.Or(checkLease(r.Tenant, r.Name, r.Holder), check.Text("value", r.Value, 0, coord.MaxLeaseValueBytes))
 }
@@ -94,7 +94,7 @@ func (g *Gate) AcquireLease(ctx context.Context, r *LeaseRequest) (Lease, error)
 // ReleaseLease ends the lease with r.Token. Releasing an ended lease succeeds, unless another holder has acquired the lease.
 func (g *Gate) ReleaseLease(ctx context.Context, r *LeaseRequest) error {
 	if r.Token <= 0 {
-		return fmt.Errorf("%w: fencing_token is %d, want that of the lease", coord.ErrInvalidRequest, r.Token)
+		return check.Invalid("fencing_token is %d, want that of the lease", r.Token)
 	}
 	_, err := g.updateLease(ctx, r, coord.ReleaseLease(r.Token), false)
 	return err

@@ -5,6 +5,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // Clients receive a collection as JSON (see collection.ToJSON), unless KeyRequest.Raw asks for the stored encoding.
@@ -36,8 +37,8 @@ func showRead(found coord.ReadResult) (_ coord.ReadResult, err error) {
 		return coord.ReadResult{}, fmt.Errorf("%w: %w", coord.ErrCorrupt, err)
 	}
 	if len(found.Value) > coord.MaxValueBytes {
-		return coord.ReadResult{}, fmt.Errorf("%w: the %s has %d bytes as JSON, and a response at most %d; read it with the Redis protocol, or dump it",
-			coord.ErrInvalidRequest, found.Type, len(found.Value), coord.MaxValueBytes)
+		return coord.ReadResult{}, check.Invalid("the %s has %d bytes as JSON, and a response at most %d; read it with the Redis protocol, or dump it",
+			found.Type, len(found.Value), coord.MaxValueBytes)
 	}
 	return found, nil
 }

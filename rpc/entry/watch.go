@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -64,7 +65,7 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 	if req.Token != "" {
 		var err error
 		if r.Token, err = base64.RawURLEncoding.DecodeString(req.Token); err != nil || len(r.Token) > maxWatchToken {
-			return fmt.Errorf("%w: invalid resume_token, want one from an earlier update", coord.ErrInvalidRequest)
+			return check.Invalid("invalid resume_token, want one from an earlier update")
 		}
 	}
 	if err := g.limiter.Prepay(req.Tenant, 0); err != nil {

@@ -7,6 +7,8 @@ import (
 	"encoding/base64"
 	"hash"
 	"strings"
+
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // Digests are checksums of the body of a request.
@@ -22,14 +24,14 @@ func (d *Digests) verify(body []byte) error {
 		return base64.StdEncoding.EncodeToString(h.Sum(nil))
 	}
 	if d.MD5 != "" && d.MD5 != sum(md5.New()) {
-		return invalid("Content-MD5 does not match the body")
+		return check.Invalid("Content-MD5 does not match the body")
 	}
 	if d.Digest == "" {
 		return nil
 	}
 	members := strings.SplitN(d.Digest, ",", 3)
 	if len(members) > 2 { // The number of digests is limited, because each costs a pass over the body.
-		return invalid("Content-Digest has more than two digests")
+		return check.Invalid("Content-Digest has more than two digests")
 	}
 	for _, member := range members {
 		var h hash.Hash
@@ -40,10 +42,10 @@ func (d *Digests) verify(body []byte) error {
 		case "sha-512":
 			h = sha512.New()
 		default:
-			return invalid("Content-Digest uses %.20q, want sha-256 or sha-512", algorithm)
+			return check.Invalid("Content-Digest uses %.20q, want sha-256 or sha-512", algorithm)
 		}
 		if digest != ":"+sum(h)+":" {
-			return invalid("Content-Digest does not match the body")
+			return check.Invalid("Content-Digest does not match the body")
 		}
 	}
 	return nil

@@ -2,7 +2,6 @@ package http
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
 	"math"
 	"net/http"
@@ -121,9 +120,4 @@ func (f *failure) of(r *http.Request) *failure {
 		f.Outcome = coord.NotApplied.String()
 	}
 	return f
-}
-
-// invalid returns the error of a request with an invalid argument.
-func invalid(format string, arguments ...any) error {
-	return fmt.Errorf("%w: %s", coord.ErrInvalidRequest, fmt.Sprintf(format, arguments...))
 }

@@ -2,7 +2,6 @@ package http
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"unicode/utf8"
 
@@ -10,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // open marks a JSON body that permits unknown fields, as PairDB's former HTTP gateway did. See unmarshal for exceptions.
@@ -56,7 +56,7 @@ type loadOutput struct {
 	}
 }
 
-var errNotText = fmt.Errorf("%w: the value is not text; its bytes are at /v1/tenants/TENANT/keys/KEY", coord.ErrInvalidRequest)
+var errNotText = check.Invalid("the value is not text; its bytes are at /v1/tenants/TENANT/keys/KEY")
 
 // keyValue adds the JSON routes for keys, which are compatible with PairDB's former HTTP gateway.
 func (s *service) keyValue(api huma.API) {

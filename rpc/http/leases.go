@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 const leasePath = "/v1/tenants/{tenant}/leases/{name}"
@@ -126,7 +127,7 @@ func (s *service) leases(api huma.API) {
 func parseFencingToken(text string) (int64, error) {
 	token, err := strconv.ParseInt(text, 10, 64)
 	if err != nil || token <= 0 {
-		return 0, invalid("fencing_token is %.40q, want that of the lease", text)
+		return 0, check.Invalid("fencing_token is %.40q, want that of the lease", text)
 	}
 	return token, nil
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // MessageInput is a request whose body is a gRPC message in JSON.
@@ -37,16 +39,16 @@ func (in *MessageInput) decode(m message, most length) error {
 	// Count the elements before decoding, because empty elements take far more memory once decoded.
 	var lists struct{ Compare, Then, Otherwise, Items, Keys length }
 	if json.Unmarshal(in.RawBody, &lists) != nil {
-		return invalid("the body is not a JSON object with the lists that /openapi.json describes")
+		return check.Invalid("the body is not a JSON object with the lists that /openapi.json describes")
 	}
 	if longest := max(lists.Compare, lists.Then, lists.Otherwise, lists.Items, lists.Keys); longest > most {
-		return invalid("a list has %d elements, want at most %d", longest, most)
+		return check.Invalid("a list has %d elements, want at most %d", longest, most)
 	}
 	if err := protojson.Unmarshal(in.RawBody, m); err != nil {
-		return invalid("%.200s; values are in base64", err)
+		return check.Invalid("%.200s; values are in base64", err)
 	}
 	if tenant := m.GetTenantId(); tenant != "" && tenant != in.Tenant {
-		return invalid("tenant_id differs from the tenant in the path")
+		return check.Invalid("tenant_id differs from the tenant in the path")
 	}
 	return nil
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // safeguard is a header that changes the meaning of a request. A route honours the header by declaring an input
@@ -66,7 +68,7 @@ func checkSafeguards(ctx huma.Context, next func(huma.Context)) {
 }
 
 func badRequest(format string, arguments ...any) *failure {
-	return malformed(http.StatusBadRequest, invalid(format, arguments...).Error(), nil)
+	return malformed(http.StatusBadRequest, check.Invalid(format, arguments...).Error(), nil)
 }
 
 // checkHeaders rejects a header that changes a request's meaning, such as If-Match, if the header is unsupported,

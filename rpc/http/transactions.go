@@ -8,6 +8,7 @@ import (
 
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
 
@@ -97,7 +98,7 @@ func (in *transactInput) request() (*pb.TransactRequest, error) {
 	case err != nil:
 		return nil, err
 	case req.IdempotencyKey != "" && in.IdempotencyKey != "" && req.IdempotencyKey != in.IdempotencyKey:
-		return nil, invalid("idempotency_key differs from the header Idempotency-Key")
+		return nil, check.Invalid("idempotency_key differs from the header Idempotency-Key")
 	}
 	req.TenantId, req.IdempotencyKey = in.Tenant, cmp.Or(in.IdempotencyKey, req.IdempotencyKey)
 	return req, nil

@@ -147,7 +147,7 @@ func (s *service) put(ctx context.Context, in *putInput) (*putOutput, error) {
 		if in.TTL != "" {
 			ttl, err := time.ParseDuration(in.TTL)
 			if err != nil || ttl <= 0 || ttl > check.MaxTTL {
-				return invalid("ttl is not a positive time of at most ten years with a unit, for example 90s or 1h")
+				return check.Invalid("ttl is not a positive time of at most ten years with a unit, for example 90s or 1h")
 			}
 			r.Expiry = entry.Expiry{Kind: entry.ExpiryAfter, Time: ttl}
 		}

@@ -1,17 +1,15 @@
 package redis
 
 import (
-	"fmt"
-
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 var (
-	errNoDatabase = fmt.Errorf("%w: the last SELECT has failed, want one that succeeds before commands on keys", coord.ErrInvalidRequest)
-	errNoTenant   = fmt.Errorf("%w: the last AUTH has failed, want one that succeeds before commands on keys", coord.ErrInvalidRequest)
-	errAfterFlush = fmt.Errorf("%w: FLUSHDB and FLUSHALL run after their MULTI block, want no command on keys behind them", coord.ErrInvalidRequest)
+	errNoDatabase = check.Invalid("the last SELECT has failed, want one that succeeds before commands on keys")
+	errNoTenant   = check.Invalid("the last AUTH has failed, want one that succeeds before commands on keys")
+	errAfterFlush = check.Invalid("FLUSHDB and FLUSHALL run after their MULTI block, want no command on keys behind them")
 )
 
 // rejection returns the reply to a failed command. The error code never makes a client retry, because a client

@@ -3,7 +3,6 @@ package redis
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -31,7 +30,7 @@ const (
 	flushWidth = 64
 )
 
-var errWalkBytes = fmt.Errorf("%w: the keys take more than %d bytes; use SCAN", coord.ErrInvalidRequest, maxWalkBytes)
+var errWalkBytes = check.Invalid("the keys take more than %d bytes; use SCAN", maxWalkBytes)
 
 // serveCall checks, runs and reports a request that concerns no single key. The result is an error reply, or nil.
 func (c *connection) serveCall(call *entry.Call, timeout time.Duration, handle func(context.Context) error) *resp.Reply {

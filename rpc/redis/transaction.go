@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command/scripts"
@@ -24,7 +25,7 @@ const (
 
 var errTransactionSize = fmt.Errorf("%w: want at most %d bytes of commands and watched keys"+pipelineAdvice, coord.ErrTransactionLimit, maxTransactionBytes)
 
-var errBlockReplies = fmt.Errorf("%w: the replies of the block take more than %d bytes", coord.ErrInvalidRequest, maxBlockReplyBytes)
+var errBlockReplies = check.Invalid("the replies of the block take more than %d bytes", maxBlockReplyBytes)
 
 // pipelineAdvice is appended to the error for a MULTI block that exceeds a limit.
 const pipelineAdvice = "; if it need not be atomic, use a pipeline without MULTI"

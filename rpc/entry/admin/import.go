@@ -29,7 +29,7 @@ func (s *Service) beginImport(ctx context.Context, tenant string, versions []coo
 	}
 	for i := range versions {
 		if err := check.Version(versions[i].Key, &versions[i].Version); err != nil {
-			return nil, fmt.Errorf("%w: versions[%d]: %w", coord.ErrInvalidRequest, i, err)
+			return nil, check.Invalid("versions[%d]: %w", i, err)
 		}
 	}
 	select {

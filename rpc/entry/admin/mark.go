@@ -2,11 +2,11 @@ package admin
 
 import (
 	"encoding/json"
-	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // markText is the JSON form of a coord.BackupMark, the base of an incremental backup. Clients must treat it as opaque.
@@ -54,7 +54,7 @@ func decodeMark(text []byte) (*coord.BackupMark, error) {
 	}
 	var t markText
 	if err := json.Unmarshal(text, &t); err != nil || t.At <= 0 {
-		return nil, fmt.Errorf("%w: invalid mark, want one from EndBackup", coord.ErrInvalidRequest)
+		return nil, check.Invalid("invalid mark, want one from EndBackup")
 	}
 	return t.mark(), nil
 }
@@ -66,7 +66,7 @@ func encodeSnapshot(s *coord.Snapshot) ([]byte, error) {
 func decodeSnapshot(text []byte) (*coord.Snapshot, error) {
 	var t snapshotText
 	if err := json.Unmarshal(text, &t); err != nil || t.Mark == nil || t.Mark.Snapshot == 0 || len(t.Ring) == 0 {
-		return nil, fmt.Errorf("%w: invalid snapshot, want one from BeginBackup", coord.ErrInvalidRequest)
+		return nil, check.Invalid("invalid snapshot, want one from BeginBackup")
 	}
 	return &coord.Snapshot{BackupMark: *t.Mark.mark(), Cluster: t.Cluster, Ring: t.Ring, Base: t.Base.mark()}, nil
 }

@@ -84,7 +84,7 @@ func (n *NodeToAdd) check() (coord.StorageNode, error) {
 		return coord.StorageNode{}, err
 	}
 	if err := coord.CheckZone(n.Zone); err != nil {
-		return coord.StorageNode{}, fmt.Errorf("%w: zone is %.50q, %w", coord.ErrInvalidRequest, n.Zone, err)
+		return coord.StorageNode{}, check.Invalid("zone is %.50q, %w", n.Zone, err)
 	}
 	virtualNodes := cmp.Or(int(n.VirtualNodes), ring.DefaultVirtualNodes)
 	return coord.StorageNode{ID: n.ID, Host: n.Host, Port: int(n.Port), VirtualNodes: virtualNodes, Zone: n.Zone}, nil
@@ -128,7 +128,7 @@ func (n *NodeToRemove) check() (coord.Removal, error) {
 		return coord.Removal{}, err
 	}
 	if n.AcceptDataLoss && !n.Force {
-		return coord.Removal{}, fmt.Errorf("%w: accept_data_loss is set without force; a node that is not lost loses nothing", coord.ErrInvalidRequest)
+		return coord.Removal{}, check.Invalid("accept_data_loss is set without force; a node that is not lost loses nothing")
 	}
 	return coord.Removal{Force: n.Force, AcceptLoss: n.AcceptDataLoss}, nil
 }
@@ -140,7 +140,7 @@ const maxNamedNodes = 1000
 // towards quorums again. The result lists the given nodes that really had such a copy.
 func (s *Service) AcceptOlder(ctx context.Context, ids []string) ([]string, error) {
 	if len(ids) == 0 || len(ids) > maxNamedNodes {
-		return nil, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(ids), maxNamedNodes)
+		return nil, check.Invalid("%d storage nodes are named, want 1 to %d", len(ids), maxNamedNodes)
 	}
 	for _, id := range ids {
 		if err := check.NodeID(id); err != nil {
@@ -154,7 +154,7 @@ func (s *Service) AcceptOlder(ctx context.Context, ids []string) ([]string, erro
 // ports. If the argument plan is set, the call is a dry run.
 func (s *Service) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	if len(nodes) == 0 || len(nodes) > maxNamedNodes {
-		return coord.Recovery{}, fmt.Errorf("%w: %d storage nodes are named, want 1 to %d", coord.ErrInvalidRequest, len(nodes), maxNamedNodes)
+		return coord.Recovery{}, check.Invalid("%d storage nodes are named, want 1 to %d", len(nodes), maxNamedNodes)
 	}
 	for _, n := range nodes {
 		if err := cmp.Or(check.Host(n.Host), check.Port(int32(n.Port))); err != nil {
@@ -195,7 +195,7 @@ func (s *Service) Plan(ctx context.Context, change ChangeToPlan) (coord.Plan, er
 		plan.Remove, plan.How = change.Remove.ID, how
 	}
 	if given != 1 {
-		return coord.Plan{}, fmt.Errorf("%w: want one of add, remove and zones", coord.ErrInvalidRequest)
+		return coord.Plan{}, check.Invalid("want one of add, remove and zones")
 	}
 	return s.Engine().Members.Plan(ctx, plan)
 }

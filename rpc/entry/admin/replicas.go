@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -38,7 +37,7 @@ func (s *Service) Repair(ctx context.Context, tenant string, first, last uint64,
 		span = ring.Everything()
 	}
 	if span.First > span.Last {
-		return fmt.Errorf("%w: first_token is greater than last_token", coord.ErrInvalidRequest)
+		return check.Invalid("first_token is greater than last_token")
 	}
 	return s.gate.Traffic.UntilDrain(ctx, func(ctx context.Context) error {
 		return s.Engine().Repair(ctx, coord.RepairRequest{Tenant: tenant, Span: span}, progress)

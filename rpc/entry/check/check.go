@@ -39,10 +39,10 @@ func Tenant(id string) error {
 	}
 	for _, r := range id {
 		if r == ':' {
-			return fmt.Errorf("%w: tenant_id holds a ':', want none", coord.ErrInvalidRequest)
+			return Invalid("tenant_id holds a ':', want none")
 		}
 		if unicode.IsControl(r) {
-			return fmt.Errorf("%w: tenant_id holds the control character %U, want none", coord.ErrInvalidRequest, r)
+			return Invalid("tenant_id holds the control character %U, want none", r)
 		}
 	}
 	return nil
@@ -54,23 +54,23 @@ func Key(key string, raw bool) error {
 		return Text("key", key, 1, coord.MaxKeyBytes)
 	}
 	if coord.IsInternalKey(key) {
-		return fmt.Errorf("%w: key begins like those of leases and transactions", coord.ErrInvalidRequest)
+		return Invalid("key begins like those of leases and transactions")
 	}
 	if err := Text("key", key, 1, keyname.MaxBytes); err != nil {
 		return err
 	}
 	switch db, original, ok := keyname.Parse(key); {
 	case !ok || db != 0 && !raw:
-		return fmt.Errorf("%w: key has a mark that is reserved for escaped keys, want a name as a listing shows it", coord.ErrInvalidRequest)
+		return Invalid("key has a mark that is reserved for escaped keys, want a name as a listing shows it")
 	case len(original) > coord.MaxKeyBytes:
-		return fmt.Errorf("%w: key is %d bytes, want at most %d", coord.ErrInvalidRequest, len(original), coord.MaxKeyBytes)
+		return Invalid("key is %d bytes, want at most %d", len(original), coord.MaxKeyBytes)
 	}
 	return nil
 }
 
 func Value(value []byte, most int) error {
 	if len(value) > most {
-		return fmt.Errorf("%w: value is %d bytes, want at most %d", coord.ErrInvalidRequest, len(value), most)
+		return Invalid("value is %d bytes, want at most %d", len(value), most)
 	}
 	return nil
 }
@@ -81,7 +81,7 @@ const MaxTTL = maxTTLSeconds * time.Second
 // TTL returns the lifetime of a value. 0 means that the value does not expire.
 func TTL(seconds int64) (time.Duration, error) {
 	if seconds < 0 || seconds > maxTTLSeconds {
-		return 0, fmt.Errorf("%w: ttl_seconds is %d, want 0 (for ever) to %d", coord.ErrInvalidRequest, seconds, maxTTLSeconds)
+		return 0, Invalid("ttl_seconds is %d, want 0 (for ever) to %d", seconds, maxTTLSeconds)
 	}
 	return time.Duration(seconds) * time.Second, nil
 }
@@ -94,7 +94,7 @@ func Level(name string, fallback coord.Level) (coord.Level, error) {
 	case "one", "quorum", "all":
 		return coord.ParseLevel(name)
 	}
-	return 0, fmt.Errorf("%w: consistency is %.20q, want one, quorum or all", coord.ErrInvalidRequest, name)
+	return 0, Invalid("consistency is %.20q, want one, quorum or all", name)
 }
 
 func ReplicationFactor(field string, rf int32) error {
@@ -109,8 +109,8 @@ func ReplicationFactor(field string, rf int32) error {
 func PageSize(asked int32) (int, error) {
 	switch {
 	case asked < 0:
-		return 0, fmt.Errorf("%w: page_size is %d, want 0 (for %d) to %d",
-			coord.ErrInvalidRequest, asked, DefaultPageSize, MaxPageSize)
+		return 0, Invalid("page_size is %d, want 0 (for %d) to %d",
+			asked, DefaultPageSize, MaxPageSize)
 	case asked == 0:
 		return DefaultPageSize, nil
 	}
@@ -131,7 +131,7 @@ func Host(host string) error {
 	}
 	for _, label := range strings.Split(strings.TrimSuffix(host, "."), ".") {
 		if label == "" || len(label) > 63 || strings.IndexFunc(label, notInHost) >= 0 {
-			return fmt.Errorf("%w: host is neither an IP address nor a DNS name", coord.ErrInvalidRequest)
+			return Invalid("host is neither an IP address nor a DNS name")
 		}
 	}
 	return nil
@@ -144,15 +144,15 @@ func notInHost(r rune) bool {
 
 func Port(port int32) error {
 	if port < 1 || port > 65535 {
-		return fmt.Errorf("%w: port is %d, want 1 to 65535", coord.ErrInvalidRequest, port)
+		return Invalid("port is %d, want 1 to 65535", port)
 	}
 	return nil
 }
 
 func VirtualNodes(n int32) error {
 	if n < 0 || n > ring.MaxVirtualNodes {
-		return fmt.Errorf("%w: virtual_nodes is %d, want 0 (for %d) to %d",
-			coord.ErrInvalidRequest, n, ring.DefaultVirtualNodes, ring.MaxVirtualNodes)
+		return Invalid("virtual_nodes is %d, want 0 (for %d) to %d",
+			n, ring.DefaultVirtualNodes, ring.MaxVirtualNodes)
 	}
 	return nil
 }
@@ -160,8 +160,8 @@ func VirtualNodes(n int32) error {
 // Limit checks a new value for one of a tenant's limits. Nil means no change.
 func Limit(field string, limit *int64) error {
 	if limit != nil && (*limit < coord.NoLimit || *limit > maxLimit) {
-		return fmt.Errorf("%w: %s is %d, want %d (no limit), 0 (as configured), or 1 to %d",
-			coord.ErrInvalidRequest, field, *limit, coord.NoLimit, maxLimit)
+		return Invalid("%s is %d, want %d (no limit), 0 (as configured), or 1 to %d",
+			field, *limit, coord.NoLimit, maxLimit)
 	}
 	return nil
 }
@@ -173,7 +173,7 @@ func checkName(field, s string, most int) error {
 	}
 	for _, r := range s {
 		if unicode.IsControl(r) {
-			return fmt.Errorf("%w: %s holds the control character %U, want none", coord.ErrInvalidRequest, field, r)
+			return Invalid("%s holds the control character %U, want none", field, r)
 		}
 	}
 	return nil
@@ -183,15 +183,15 @@ func checkName(field, s string, most int) error {
 func Text(field, s string, least, most int) error {
 	if len(s) < least || len(s) > most {
 		if s == "" {
-			return fmt.Errorf("%w: %s is empty, want %d to %d bytes", coord.ErrInvalidRequest, field, least, most)
+			return Invalid("%s is empty, want %d to %d bytes", field, least, most)
 		}
-		return fmt.Errorf("%w: %s is %d bytes, want %d to %d", coord.ErrInvalidRequest, field, len(s), least, most)
+		return Invalid("%s is %d bytes, want %d to %d", field, len(s), least, most)
 	}
 	if i := strings.IndexByte(s, 0); i >= 0 {
-		return fmt.Errorf("%w: %s holds a NUL at byte %d, want none", coord.ErrInvalidRequest, field, i)
+		return Invalid("%s holds a NUL at byte %d, want none", field, i)
 	}
 	if !utf8.ValidString(s) {
-		return fmt.Errorf("%w: %s is not valid UTF-8", coord.ErrInvalidRequest, field)
+		return Invalid("%s is not valid UTF-8", field)
 	}
 	return nil
 }

@@ -102,7 +102,7 @@ func ParseKeys(r *coord.KeysRequest, token string) (*coord.Cursor, error) {
 	}
 	key, same := bytes.CutPrefix(raw, rangeOf(r))
 	if !same || check.Text("key", string(key), 1, keyname.MaxBytes) != nil {
-		return nil, fmt.Errorf("%w: the page token is not from a listing with the same prefix, start, end and reverse", coord.ErrInvalidRequest)
+		return nil, check.Invalid("the page token is not from a listing with the same prefix, start, end and reverse")
 	}
 	after := &coord.Cursor{Order: coord.ByName, Position: coord.Position{Keyspace: r.Tenant, Key: string(key)}}
 	if r.Reverse {
@@ -169,5 +169,4 @@ func decodePageToken(token string) ([]byte, error) {
 	return raw, nil
 }
 
-var errPageToken = fmt.Errorf("%w: invalid page_token, want next_page_token of the previous page",
-	coord.ErrInvalidRequest)
+var errPageToken = check.Invalid("invalid page_token, want next_page_token of the previous page")

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -41,7 +42,7 @@ func Write(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchWriteR
 		size += len(item.Value)
 	}
 	if size > MaxBytes {
-		return nil, fmt.Errorf("%w: values are %d bytes in all, want at most %d", coord.ErrInvalidRequest, size, MaxBytes)
+		return nil, check.Invalid("values are %d bytes in all, want at most %d", size, MaxBytes)
 	}
 	// Copy the request's strings, because the tenant cache may keep one, which would keep the whole message in memory.
 	tenant := strings.Clone(req.TenantId)
@@ -97,7 +98,7 @@ func Read(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchReadReq
 
 func checkBatch(gate *entry.Gate, tenant, consistency string, items int) error {
 	if items == 0 {
-		return fmt.Errorf("%w: the batch is empty, want 1 to %d items", coord.ErrInvalidRequest, entry.MaxBatchItems)
+		return check.Invalid("the batch is empty, want 1 to %d items", entry.MaxBatchItems)
 	}
 	return gate.Checker.Batch(tenant, consistency)
 }

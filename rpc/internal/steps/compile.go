@@ -35,7 +35,7 @@ func (p *Program) compile(req *pb.TransactRequest) (err error) {
 func checkLengths(compare, then, otherwise int) error {
 	switch longest := max(compare, then, otherwise); {
 	case longest == 0:
-		return fmt.Errorf("%w: the transaction is empty, want a comparison or a step", coord.ErrInvalidRequest)
+		return check.Invalid("the transaction is empty, want a comparison or a step")
 	case longest > MaxElements:
 		return fmt.Errorf("%w: a list has %d elements, want at most %d, with at most %d keys", coord.ErrTransactionLimit, longest, MaxElements, coord.MaxTransactionKeys)
 	}
@@ -51,7 +51,7 @@ func compileTest(m *pb.Comparison) (func(*coord.State) bool, error) {
 	if c := entry.ConditionOf(m); c.Kind != entry.ConditionNone {
 		return func(found *coord.State) bool { return c.Unmet(found) == "" }, c.Invalid
 	}
-	return nil, fmt.Errorf("%w: the test is empty or false, want absent, present, version or value", coord.ErrInvalidRequest)
+	return nil, check.Invalid("the test is empty or false, want absent, present, version or value")
 }
 
 func (p *Program) compileSteps(branch string, messages []*pb.Step) ([]step, error) {
@@ -93,5 +93,5 @@ func (p *Program) compileStep(m *pb.Step) (coord.UpdateFunc, error) {
 	default:
 		return nil, check.Key(m.Key, false)
 	}
-	return nil, fmt.Errorf("%w: %s", coord.ErrInvalidRequest, fault)
+	return nil, check.Invalid("%s", fault)
 }
