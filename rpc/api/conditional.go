@@ -70,7 +70,9 @@ func (s leaseService) ReleaseLease(ctx context.Context, req *coordinatorpb.Relea
 }
 
 func (s leaseService) ListLeases(ctx context.Context, req *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error) {
-	page, next, err := s.gate.Leases(ctx, rangeOf(req, req.PageToken), req.PageSize)
+	r := rangeOf(req, req.PageToken)
+	r.Leases = true
+	page, next, err := s.gate.Listings.Page(ctx, r, req.PageSize)
 	if err != nil {
 		return nil, err
 	}

@@ -17,13 +17,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
-// listing is a script whose listings know their context.
-type listing struct {
+// listingEngine is a script whose listings know their context.
+type listingEngine struct {
 	script
 	keys func(context.Context) (coord.KeysPage, error)
 }
 
-func (l *listing) Keys(ctx context.Context, _ coord.KeysRequest) (coord.KeysPage, error) {
+func (l *listingEngine) Keys(ctx context.Context, _ coord.KeysRequest) (coord.KeysPage, error) {
 	return l.keys(ctx)
 }
 
@@ -39,7 +39,7 @@ func TestClientThatLeaves(t *testing.T) {
 	codes := make(chan entry.Code, 1)
 	var endless bool
 	var once *sync.Once
-	engine := &listing{
+	engine := &listingEngine{
 		script: script{read: func(ctx context.Context, _ coord.ReadRequest) (coord.ReadResult, error) {
 			return coord.ReadResult{}, abandoned(ctx)
 		}},

@@ -186,3 +186,16 @@ func (p *parser) score() float64 {
 	}
 	return score
 }
+
+// Show converts a stored value to the form that clients receive, which is JSON for a collection. Show omits a damaged
+// value, and a value whose size in either form exceeds the argument most. A read of the key reports the cause.
+func Show(t coord.ValueType, value []byte, most int) (shown []byte, omitted bool) {
+	if len(value) > most {
+		return nil, true
+	}
+	shown, err := Readable(t, value)
+	if err != nil || len(shown) > most {
+		return nil, true
+	}
+	return shown, false
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/leasewait"
+	"github.com/pairdb/coordinator/rpc/entry/listing"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -101,10 +102,11 @@ func (o Options) withDefaults() (Options, error) {
 
 // Gate checks, admits and reports client requests. A Gate is safe for concurrent use.
 type Gate struct {
-	Traffic *Traffic
-	Checker *Checker
-	Scripts Scripts
-	Holders Holders
+	Traffic  *Traffic
+	Checker  *Checker
+	Listings *listing.Lister
+	Scripts  Scripts
+	Holders  Holders
 
 	opts          Options
 	opened        atomic.Pointer[Engine]
@@ -134,6 +136,7 @@ func New(opts Options) (*Gate, error) {
 		Stored: g.storedSizes,
 	})
 	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
+	g.addParts()
 	g.Scripts.gate = g
 	g.Holders = Holders{g, leasewait.New(leaseSource{g})}
 	g.audit.open(opts.Audit)

@@ -14,10 +14,6 @@ import (
 // MaxBatchItems limits the operations in a batch and the versions in an import.
 const MaxBatchItems = 1000
 
-// maxRequestDebt is by how many bytes an admitted request may overdraw the tenant's limit of bytes per second, before
-// the request's further reads and updates fail.
-const maxRequestDebt = coord.MaxCollectedBytes
-
 // Group is one request that consists of operations on several keys. A Group is validated and admitted as a whole,
 // runs at the pace that the tenant's limits allow, and fails as a whole.
 //
@@ -91,7 +87,7 @@ func (p *Group) Reserve(tenant string) (fits bool, err error) {
 // start within the timeout, and before the deadline of ctx.
 func (g *Gate) admitAll(ctx context.Context, tenant string, d limit.Demand, timeout time.Duration) (*limit.Grant, error) {
 	_ = g.learnTenant(ctx, tenant) // The operations themselves report a missing tenant later.
-	return g.limiter.Admit(tenant, d, time.Until(earlier(ctx, time.Now().Add(timeout))).Round(time.Millisecond))
+	return g.limiter.Admit(tenant, d, time.Until(limit.Within(ctx, timeout)).Round(time.Millisecond))
 }
 
 // Width returns how many operations may be in flight at once.

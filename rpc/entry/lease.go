@@ -100,11 +100,6 @@ func (g *Gate) ReleaseLease(ctx context.Context, r *LeaseRequest) error {
 	return err
 }
 
-// Leases returns a page of the held leases. The token next is empty after the last page.
-func (g *Gate) Leases(ctx context.Context, r Range, pageSize int32) (page coord.KeysPage, next string, err error) {
-	return g.list(ctx, r, pageSize, true)
-}
-
 // updateLease runs an UpdateFunc on a lease. The result has the fencing token, but no holder and no times.
 func (g *Gate) updateLease(ctx context.Context, r *LeaseRequest, update coord.UpdateFunc, renewal bool) (Lease, error) {
 	b := g.block(ctx)

@@ -32,7 +32,7 @@ func (h *Holders) read(ctx context.Context, tenant, name string) (leasewait.Sigh
 	if err := checkLease(tenant, name, ""); err != nil {
 		return leasewait.Sighting{}, err
 	}
-	pass, err := h.gate.limiter.Enter(tenant, 0, earlier(ctx, time.Now().Add(h.gate.opts.ReadTimeout)))
+	pass, err := h.gate.limiter.Enter(tenant, 0, limit.Within(ctx, h.gate.opts.ReadTimeout))
 	if err != nil {
 		return leasewait.Sighting{}, err
 	}
@@ -154,7 +154,7 @@ type leaseSource struct{ gate *Gate }
 func (s leaseSource) Read(ctx context.Context, id leasewait.ID) (seen leasewait.Sighting, err error) {
 	done := make(chan error, 1)
 	s.gate.engine().Transactions.StartUpdate(ctx, coord.UpdateRequest{
-		Tenant: id.Tenant, Key: id.Name, Lease: true, NeedsValue: true, Deadline: earlier(ctx, time.Now().Add(s.gate.opts.ReadTimeout)),
+		Tenant: id.Tenant, Key: id.Name, Lease: true, NeedsValue: true, Deadline: limit.Within(ctx, s.gate.opts.ReadTimeout),
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) { return coord.Mutation{}, found },
 	}, func(r coord.UpdateResult, err error) {
 		if found, ok := r.Response.(coord.State); ok && err == nil {

@@ -101,7 +101,7 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 	}
 	o.gate, o.waiter, o.Tenant, o.Key, o.Trace = g, w, r.Tenant, r.Key, r.Trace
 	if o.sample(ctx, parent, level); o.blocking != nil {
-		r.Trace, *deadline = o.Trace, earlier(ctx, *deadline)
+		r.Trace, *deadline = o.Trace, limit.Earlier(ctx, *deadline)
 	}
 	switch {
 	case o.Group != nil:
@@ -122,7 +122,7 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 func (o *Operation) awaitSlot(r *KeyRequest) bool {
 	allowed := len(r.Value) + r.OtherBytes
 	if o.Group != nil {
-		allowed = o.Group.demand.Bytes + maxRequestDebt
+		allowed = o.Group.demand.Bytes + limit.MaxRequestDebt
 	}
 	err := o.gate.limiter.AwaitSlot(&o.pass, allowed)
 	if err != nil {

@@ -74,10 +74,10 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time, gr
 		return coord.TransactionResult{}, err
 	}
 	req := t.TransactionRequest
-	req.Deadline = earlier(ctx, began.Add(g.opts.WriteTimeout))
+	req.Deadline = limit.Earlier(ctx, began.Add(g.opts.WriteTimeout))
 	demand := limit.Demand{Operations: max(keys, 1), Bytes: t.Bytes}
 	if t.Continues {
-		demand.Debt = maxRequestDebt
+		demand.Debt = limit.MaxRequestDebt
 	}
 	var grant *limit.Grant
 	if group != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
 )
 
 // These errors say why the value of a key did not permit an operation.
@@ -49,7 +50,7 @@ func currentOf(found *coord.State) *Current {
 	c := &Current{Version: found.Change.String(), Type: TypeName(found.Type), Omitted: true}
 	// The engine does not fetch a large value unless coord.UpdateRequest.NeedsValue is set. The value then stays Omitted.
 	if found.Value != nil {
-		c.Value, c.Omitted = Show(found.Type, found.Value, maxCurrent)
+		c.Value, c.Omitted = collection.Show(found.Type, found.Value, maxCurrent)
 		c.Value = bytes.Clone(c.Value)
 	}
 	return c

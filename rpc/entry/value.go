@@ -18,19 +18,6 @@ func TypeName(t coord.ValueType) string {
 	return t.String()
 }
 
-// Show converts a stored value to the form that clients receive, which is JSON for a collection. Show omits a damaged
-// value, and a value whose size in either form exceeds the argument most. A read of the key reports the cause.
-func Show(t coord.ValueType, value []byte, most int) (shown []byte, omitted bool) {
-	if len(value) > most {
-		return nil, true
-	}
-	shown, err := collection.Readable(t, value)
-	if err != nil || len(shown) > most {
-		return nil, true
-	}
-	return shown, false
-}
-
 // showRead converts the value of a read to the form that clients receive.
 func showRead(found coord.ReadResult) (_ coord.ReadResult, err error) {
 	if found.Value, err = collection.Readable(found.Type, found.Value); err != nil {

@@ -10,7 +10,9 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/listing"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -58,7 +60,7 @@ type KeyState struct {
 // Watch passes the state of each changed key to send, until ctx ends, the coordinator begins to shut down, or the
 // client is too slow. With a slow client, Watch may return while send is still running.
 func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpdate) error) error {
-	if _, err := (&Range{Tenant: req.Tenant, Prefix: req.Prefix}).Check(false); err != nil {
+	if _, err := (&listing.Range{Tenant: req.Tenant, Prefix: req.Prefix}).Check(); err != nil {
 		return err
 	}
 	r := coord.WatchRequest{Tenant: req.Tenant, Prefix: req.Prefix, FromNow: req.FromNow}
@@ -189,9 +191,9 @@ func watchUpdate(u *coord.WatchUpdate, values bool) *WatchUpdate {
 			state.Expires = time.Unix(0, v.Expires)
 		}
 		if state.Type = TypeName(v.Type); values && v.Type == coord.TypeString {
-			state.Value, state.Omitted = Show(v.Type, v.Value, min(maxWatchedValue, room))
+			state.Value, state.Omitted = collection.Show(v.Type, v.Value, min(maxWatchedValue, room))
 		} else if values {
-			shown := u.Encodings[state.Key].Get(func() []byte { shown, _ := Show(v.Type, v.Value, maxWatchedValue); return shown })
+			shown := u.Encodings[state.Key].Get(func() []byte { shown, _ := collection.Show(v.Type, v.Value, maxWatchedValue); return shown })
 			if state.Omitted = shown == nil || len(shown) > room; !state.Omitted {
 				state.Value = shown
 			}

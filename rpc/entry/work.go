@@ -12,7 +12,7 @@ import (
 // must pass all work that handles more than coord.CheapBytes to Compute, except for the functions of updates and
 // transactions. After an error, work has not run.
 func (g *Gate) Compute(ctx context.Context, tenant string, began time.Time, work func()) error {
-	return g.limiter.Compute(ctx, tenant, earlier(ctx, began.Add(g.opts.ReadTimeout)), 0, work)
+	return g.limiter.Compute(ctx, tenant, limit.Earlier(ctx, began.Add(g.opts.ReadTimeout)), 0, work)
 }
 
 // budgeted wraps req.Run, so that t.Budget limits its work, and the transaction's values count as the tenant's memory.

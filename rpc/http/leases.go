@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/listing"
 )
 
 const leasePath = "/v1/tenants/{tenant}/leases/{name}"
@@ -167,8 +168,9 @@ func (s *service) releaseLease(ctx context.Context, in *releaseLeaseInput) (*str
 func (s *service) listLeases(ctx context.Context, in *listLeasesInput) (*listLeasesOutput, error) {
 	out := new(listLeasesOutput)
 	return out, s.serve(ctx, &in.Request, "ListLeases", about{tenant: in.Tenant}, func(ctx context.Context) error {
-		page, next, err := s.gate.Leases(ctx, entry.Range{
+		page, next, err := s.gate.Listings.Page(ctx, listing.Range{
 			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse, Token: in.PageToken,
+			Leases: true,
 		}, in.PageSize)
 		out.Body.Leases, out.Body.NextPageToken, out.Body.Ordered = make([]leaseState, len(page.Leases)), next, page.Ordered
 		for i, l := range page.Leases {

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/listing"
 )
 
 const valuePath = "/v1/tenants/{tenant}/keys/{key}"
@@ -209,7 +210,7 @@ type listOutput struct {
 func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) {
 	out := new(listOutput)
 	return out, s.serve(ctx, &in.Request, "ListKeys", about{tenant: in.Tenant}, func(ctx context.Context) error {
-		page, next, err := s.gate.Keys(ctx, entry.Range{
+		page, next, err := s.gate.Listings.Page(ctx, listing.Range{
 			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse, Token: in.PageToken, Values: in.IncludeValues,
 		}, in.PageSize)
 		if err != nil {

@@ -8,6 +8,10 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
+// MaxRequestDebt is by how many bytes an admitted request may overdraw the tenant's limit of bytes per second, before
+// the request's further reads and updates fail.
+const MaxRequestDebt = coord.MaxCollectedBytes
+
 // Demand is the total that a request with several keys asks of the tenant's limits.
 type Demand struct {
 	Operations int // Operations is the number of the request's operations, at least 1.

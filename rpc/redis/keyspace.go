@@ -52,7 +52,7 @@ func (c *connection) serveCall(call *entry.Call, timeout time.Duration, handle f
 // Page implements command.Keyspace. The cursor is the high bits of the ring token at which the page begins.
 func (c *connection) Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply) {
 	failed = c.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, walkTimeout, func(ctx context.Context) (err error) {
-		page, err = c.server.opts.Gate.KeysFrom(ctx, c.tenant, db, prefix, &coord.Cursor{Position: coord.Position{Token: ring.Token(cursor << cursorShift)}}, limit, c.continues)
+		page, err = c.server.opts.Gate.Listings.KeysFrom(ctx, c.tenant, db, prefix, &coord.Cursor{Position: coord.Position{Token: ring.Token(cursor << cursorShift)}}, limit, c.continues)
 		return err
 	})
 	if failed != nil || page.Next == nil {
@@ -172,7 +172,7 @@ func (c *connection) eachPage(ctx context.Context, db int, prefix string, byName
 		if err := gate.Traffic.Closed(); err != nil {
 			return err
 		}
-		listed, err := gate.KeysFrom(ctx, c.tenant, db, prefix, page.Next, check.MaxPageSize, c.continues)
+		listed, err := gate.Listings.KeysFrom(ctx, c.tenant, db, prefix, page.Next, check.MaxPageSize, c.continues)
 		if err == nil {
 			page = listed
 		}

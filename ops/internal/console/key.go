@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/listing"
 )
 
 const (
@@ -26,9 +27,8 @@ const (
 
 // keyRequest is the page's request for a key, or for a listing. Only a listing uses more of Range than the tenant.
 type keyRequest struct {
-	entry.Range
-	Leases bool   `json:"leases"` // Leases lists the held leases instead of keys.
-	Key    string `json:"key"`
+	listing.Range
+	Key string `json:"key"`
 	// Consistency is the level of a traced read; empty means the default.
 	Consistency string `json:"consistency"`
 }

@@ -43,7 +43,7 @@ func (c *Console) serveKeys(w http.ResponseWriter, r *http.Request, engine *Engi
 	if !ok {
 		return
 	}
-	req, err := q.Check(q.Leases)
+	req, err := q.Check()
 	if err != nil {
 		writeEngineError(w, err)
 		return

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -112,7 +113,7 @@ func describe(result *pb.StepResult, found *coord.State, room int) int {
 		return 0
 	}
 	result.Version, result.Type, result.ExpiresAtMs = found.Change.String(), entry.TypeName(found.Type), milliseconds(found.Expires)
-	result.Value, result.ValueOmitted = entry.Show(found.Type, found.Value, room)
+	result.Value, result.ValueOmitted = collection.Show(found.Type, found.Value, room)
 	return len(result.Value)
 }
 

@@ -1,4 +1,4 @@
-package entry
+package listing
 
 import (
 	"context"
@@ -10,6 +10,8 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 const (
@@ -20,15 +22,15 @@ const (
 )
 
 // showPage converts a page's collections to JSON. Values that would grow much are dropped, so that the page fits a message.
-func showPage(ctx context.Context, g *Gate, tenant string, page *coord.KeysPage) error {
+func (l *Lister) showPage(ctx context.Context, tenant string, page *coord.KeysPage) error {
 	if !slices.ContainsFunc(page.Values, func(v coord.ListedValue) bool { return page.Types[v.Index] != coord.TypeString }) {
 		return nil
 	}
-	return g.Compute(ctx, tenant, time.Now(), func() {
+	return l.Limiter.Compute(ctx, tenant, limit.Within(ctx, l.Timeout), 0, func() {
 		shown := page.Values[:0]
 		for _, v := range page.Values {
 			var omitted bool
-			if v.Value, omitted = Show(page.Types[v.Index], v.Value, 2*len(v.Value)+32); !omitted {
+			if v.Value, omitted = collection.Show(page.Types[v.Index], v.Value, 2*len(v.Value)+32); !omitted {
 				shown = append(shown, v)
 			}
 		}
@@ -44,8 +46,8 @@ type pageValue struct {
 
 // withAllValues reads the values that a listed page lacks, and drops the keys that were deleted meanwhile. The page
 // ends early at maxPageBytes, after half of the timeout, or before a failed read. Only the first key can fail the page.
-func withAllValues(ctx context.Context, g *Gate, r *coord.KeysRequest, listed coord.KeysPage) (coord.KeysPage, error) {
-	if err := showPage(ctx, g, r.Tenant, &listed); err != nil {
+func (l *Lister) withAllValues(ctx context.Context, r *coord.KeysRequest, listed coord.KeysPage) (coord.KeysPage, error) {
+	if err := l.showPage(ctx, r.Tenant, &listed); err != nil {
 		return coord.KeysPage{}, err
 	}
 	values := make([]*pageValue, len(listed.Keys))
@@ -53,12 +55,12 @@ func withAllValues(ctx context.Context, g *Gate, r *coord.KeysRequest, listed co
 		values[v.Index] = &pageValue{ReadResult: coord.ReadResult{Value: v.Value, Type: listed.Types[v.Index], Expires: v.Expires}}
 	}
 	page := coord.KeysPage{Ordered: listed.Ordered, Next: listed.Next}
-	late := time.Now().Add(time.Until(earlier(ctx, time.Now().Add(g.opts.ReadTimeout))) / 2)
+	late := time.Now().Add(time.Until(limit.Within(ctx, l.Timeout)) / 2)
 	room, largest, width := maxPageBytes, 1, 1
 	for i, key := range listed.Keys {
 		if values[i] == nil && (i == 0 || room >= largest && time.Now().Before(late)) {
 			// A value's size is unknown before the read, so the number of concurrent reads begins at 1 and doubles.
-			release := readValues(ctx, g, r.Tenant, listed.Keys[i:], values[i:], min(width, room/largest))
+			release := l.readValues(ctx, r.Tenant, listed.Keys[i:], values[i:], min(width, room/largest))
 			defer release()
 			width = min(2*width, maxPageReads)
 		}
@@ -80,8 +82,8 @@ func withAllValues(ctx context.Context, g *Gate, r *coord.KeysRequest, listed co
 }
 
 // readValues reads the first n missing values concurrently. The values count as the tenant's memory until release is called.
-func readValues(ctx context.Context, g *Gate, tenant string, keys []string, values []*pageValue, n int) (release func()) {
-	account := g.limiter.Account(tenant)
+func (l *Lister) readValues(ctx context.Context, tenant string, keys []string, values []*pageValue, n int) (release func()) {
+	account := l.Limiter.Account(tenant)
 	var reads sync.WaitGroup
 	var read []*pageValue
 	for i := 0; i < len(keys) && len(read) < n; i++ {
@@ -89,7 +91,7 @@ func readValues(ctx context.Context, g *Gate, tenant string, keys []string, valu
 			v := new(pageValue)
 			values[i], read = v, append(read, v)
 			reads.Go(func() {
-				v.ReadResult, v.err = g.Read(ctx, &KeyRequest{Tenant: tenant, Key: keys[i], Consistency: coord.Quorum.String()})
+				v.ReadResult, v.err = l.Read(ctx, tenant, keys[i])
 				account.Hold(len(v.Value))
 			})
 		}

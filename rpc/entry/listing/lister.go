@@ -1,0 +1,155 @@
+// Package listing lists a tenant's keys and leases for all protocols, page by page.
+//
+// Each page counts as one operation in the tenant's limits, and so does each value that must be read separately.
+// A page may end early, but its token never skips a key.
+package listing
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// Lister serves listings. All fields are required. A Lister is safe for concurrent use.
+type Lister struct {
+	// List asks the engine for one page.
+	List func(context.Context, coord.KeysRequest) (coord.KeysPage, error)
+	// Read reads a key from a quorum within the tenant's limits, and returns a collection as JSON.
+	Read func(ctx context.Context, tenant, key string) (coord.ReadResult, error)
+	// Closed returns an error once scans must end, as in a shutdown.
+	Closed  func() error
+	Limiter *limit.Limiter
+	Timeout time.Duration // Timeout bounds the time for one page.
+}
+
+// scanPage is the maximum number of keys in one page that Lister.Scan sends.
+const scanPage = 1000
+
+// Range selects keys or leases by name, as in coord.KeysRequest. A Range comes from a client, and is not validated yet.
+type Range struct {
+	Tenant, Prefix string
+	Start, End     string
+	Reverse        bool
+	Token          string // Token is a page token that continues an earlier listing of the same Range.
+	Values         bool   // Values asks for the values of keys too.
+	Leases         bool   // Leases lists the held leases instead of keys.
+}
+
+// Page returns a page of keys or leases, and the next page's token, which is empty at the end.
+// With Range.Values, the page has a value for every key, and large values make the page shorter.
+func (l *Lister) Page(ctx context.Context, r Range, pageSize int32) (page coord.KeysPage, next string, err error) {
+	request, err := r.Check()
+	if err != nil {
+		return page, "", err
+	}
+	if request.Limit, err = check.PageSize(pageSize); err != nil {
+		return page, "", err
+	}
+	if page, err = l.keys(ctx, request, 0); err == nil && r.Values {
+		page, err = l.withAllValues(ctx, &request, page)
+	}
+	return page, pagetoken.ForKeys(&request, page.Next), err
+}
+
+// ScanRequest asks for all keys of a Range. Only small values come with the keys (see coord.KeysPage.Values).
+type ScanRequest struct {
+	Range
+	Raw      bool // Raw scans all Redis databases, and returns collections as stored, not as JSON.
+	AnyOrder bool // AnyOrder permits the order of tokens, unless the Range needs the order of names.
+}
+
+// Scan passes each page of keys to send, with a token that continues after the page. The last token is empty.
+func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.KeysPage, next string) error) error {
+	request, err := r.Check()
+	if err != nil {
+		return err
+	}
+	request.Limit = scanPage
+	if r.AnyOrder && request.After == nil && !request.Ranged() {
+		request.After = new(coord.Cursor)
+	}
+	if r.Raw {
+		request.Database = coord.AllDatabases
+	}
+	for {
+		if err := l.Closed(); err != nil {
+			return err
+		}
+		page, err := l.keys(ctx, request, 0)
+		if err == nil && !r.Raw {
+			err = l.showPage(ctx, r.Tenant, &page)
+		}
+		if err != nil {
+			return err
+		}
+		if len(page.Keys) > 0 || page.Next == nil {
+			if err := send(page, pagetoken.ForKeys(&request, page.Next)); err != nil {
+				return err
+			}
+		}
+		if request.After = page.Next; request.After == nil {
+			return nil
+		}
+	}
+}
+
+// KeysFrom returns a page of the keys of a Redis database, or of coord.AllDatabases, encoded as in package keyname.
+// The cursor after is as in coord.KeysRequest. Any page may be empty. The prefix is not encoded, may be any bytes, and
+// only narrows the search in one database: the page may include keys whose decoded name lacks the prefix.
+// If continues is set, the request was admitted earlier, and may overdraw the rate by limit.MaxRequestDebt.
+func (l *Lister) KeysFrom(ctx context.Context, tenant string, db int, prefix string, after *coord.Cursor, size int, continues bool) (coord.KeysPage, error) {
+	if err := check.Tenant(tenant); err != nil {
+		return coord.KeysPage{}, err
+	}
+	request := coord.KeysRequest{Tenant: tenant, Database: db, After: after, Limit: min(size, check.MaxPageSize)}
+	if db != coord.AllDatabases {
+		request.Prefix = keyname.Prefix(db, prefix[:min(len(prefix), coord.MaxKeyBytes)])
+	}
+	if continues {
+		return l.keys(ctx, request, limit.MaxRequestDebt)
+	}
+	return l.keys(ctx, request, 0)
+}
+
+// Check validates a Range, and returns the request for the engine. The error wraps coord.ErrInvalidRequest.
+func (r *Range) Check() (request coord.KeysRequest, err error) {
+	name := func(field, text string) error { return check.Text(field, text, 0, coord.MaxKeyBytes) }
+	if err := cmp.Or(check.Tenant(r.Tenant), name("prefix", r.Prefix), name("start", r.Start), name("end", r.End)); err != nil {
+		return request, err
+	}
+	if r.End != "" && r.Start > r.End {
+		return request, check.Invalid("start is above end; start is the lowest key and end lies above the highest, also with reverse")
+	}
+	request = coord.KeysRequest{Tenant: r.Tenant, Prefix: r.Prefix, Start: r.Start, End: r.End, Reverse: r.Reverse, Values: r.Values, Leases: r.Leases}
+	request.After, err = pagetoken.ParseKeys(&request, r.Token)
+	return request, err
+}
+
+// keys lists one page, unless the tenant has overdrawn the byte rate by more than the argument debt.
+func (l *Lister) keys(ctx context.Context, r coord.KeysRequest, debt int) (page coord.KeysPage, err error) {
+	pass, err := l.Limiter.EnterInDebt(r.Tenant, 0, debt, limit.Within(ctx, l.Timeout))
+	if err != nil {
+		return coord.KeysPage{}, err
+	}
+	if err = l.Limiter.AwaitSlot(&pass, debt); err == nil {
+		page, err = l.List(ctx, r)
+	}
+	found := 0
+	for _, key := range page.Keys {
+		found += len(key)
+	}
+	for _, lease := range page.Leases {
+		found += len(lease.Name) + len(lease.Holder) + len(lease.Value)
+	}
+	for _, v := range page.Values {
+		found += len(v.Value)
+	}
+	l.Limiter.Leave(pass, found, err)
+	return page, err
+}
