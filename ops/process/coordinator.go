@@ -266,7 +266,7 @@ func (c *coordinator) opsOptions() opsserver.Options {
 // so that clients learn at once why the coordinator cannot serve yet.
 func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server, error) {
 	measureLimits(c.metrics, c.gate.Limiter())
-	c.metrics.Gauge("coordinator_lease_waiters", "Requests that wait for a lease or follow its holder.", func() float64 { return float64(c.gate.Holders.Waiting()) })
+	c.metrics.Gauge("coordinator_lease_waiters", "Requests that wait for a lease or follow its holder.", func() float64 { return float64(c.gate.Leases.Waiting()) })
 	o := api.Options{Gate: c.gate, Admin: c.admin, Version: Version(), Judge: c.judge.status, TLS: c.guard.Clients, MaxConnections: connections}
 	if c.traces != nil {
 		o.Spans = c.traces.Handler()

@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
 
@@ -53,17 +54,17 @@ func (s *service) Transact(ctx context.Context, req *coordinatorpb.TransactReque
 type leaseService struct{ gate *entry.Gate }
 
 func (s leaseService) AcquireLease(ctx context.Context, req *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error) {
-	lease, err := s.gate.AcquireLease(ctx, &entry.LeaseRequest{
+	held, err := s.gate.Leases.Acquire(ctx, &lease.Request{
 		Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, TTLms: req.TtlMs, Token: req.FencingToken, Value: req.Value, WaitMs: req.WaitMs,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &coordinatorpb.AcquireLeaseResponse{Success: true, FencingToken: lease.Token, TtlMs: lease.TTL.Milliseconds(), WaitedMs: lease.Waited.Milliseconds()}, nil
+	return &coordinatorpb.AcquireLeaseResponse{Success: true, FencingToken: held.Token, TtlMs: held.TTL.Milliseconds(), WaitedMs: held.Waited.Milliseconds()}, nil
 }
 
 func (s leaseService) ReleaseLease(ctx context.Context, req *coordinatorpb.ReleaseLeaseRequest) (*coordinatorpb.ReleaseLeaseResponse, error) {
-	if err := s.gate.ReleaseLease(ctx, &entry.LeaseRequest{Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, Token: req.FencingToken}); err != nil {
+	if err := s.gate.Leases.Release(ctx, &lease.Request{Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, Token: req.FencingToken}); err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.ReleaseLeaseResponse{Success: true}, nil
@@ -84,12 +85,12 @@ func (s leaseService) ListLeases(ctx context.Context, req *coordinatorpb.ListLea
 }
 
 func (s leaseService) GetLease(ctx context.Context, req *coordinatorpb.GetLeaseRequest) (*coordinatorpb.GetLeaseResponse, error) {
-	l, err := s.gate.Holders.Read(ctx, req.TenantId, req.Name)
+	l, err := s.gate.Leases.Read(ctx, req.TenantId, req.Name)
 	return &coordinatorpb.GetLeaseResponse{Lease: heldLease(req.Name, l)}, err
 }
 
 func (s leaseService) WatchLease(req *coordinatorpb.GetLeaseRequest, stream grpc.ServerStreamingServer[coordinatorpb.GetLeaseResponse]) error {
-	return s.gate.Holders.Follow(stream.Context(), req.TenantId, req.Name, func(l coord.LeaseState) error {
+	return s.gate.Leases.Follow(stream.Context(), req.TenantId, req.Name, func(l coord.LeaseState) error {
 		return stream.Send(&coordinatorpb.GetLeaseResponse{Lease: heldLease(req.Name, l)})
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -115,4 +116,37 @@ func (t *Traffic) UntilDrain(ctx context.Context, run func(context.Context) erro
 		return cause
 	}
 	return err
+}
+
+// sendTimeout is how long a client may take to receive one message of a watch.
+const sendTimeout = time.Minute
+
+// Stream is like UntilDrain, but also fails as soon as a send has taken too long. The function run calls sending with
+// true before each send, and with false afterwards. Only the return of its handler interrupts a gRPC send, so run
+// gets its own goroutine, and may outlast Stream.
+func (t *Traffic) Stream(ctx context.Context, run func(ctx context.Context, sending func(bool)) error) error {
+	stalled := time.NewTimer(sendTimeout)
+	stalled.Stop()
+	sending := func(begins bool) {
+		if begins {
+			stalled.Reset(sendTimeout)
+		} else {
+			stalled.Stop()
+		}
+	}
+	return t.UntilDrain(ctx, func(ctx context.Context) error {
+		ended := make(chan error, 1)
+		go func() {
+			var err error
+			defer func() { ended <- err }()
+			defer catch(&err)
+			err = run(ctx, sending)
+		}()
+		select {
+		case err := <-ended:
+			return err
+		case <-stalled.C:
+			return fmt.Errorf("%w: the client has not received an update within %v", coord.ErrOverloaded, sendTimeout)
+		}
+	})
 }

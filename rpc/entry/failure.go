@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -91,7 +92,8 @@ var verdicts = [...]verdict{
 	{errConditionNotMet, FailedPrecondition, "CONDITION_NOT_MET", ""},
 	{errOutOfBounds, FailedPrecondition, "OUT_OF_BOUNDS", ""},
 	{errNotANumber, FailedPrecondition, "NOT_A_NUMBER", ""},
-	{errLeaseHeld, FailedPrecondition, "LEASE_HELD", ""},
+	{lease.ErrEnded, FailedPrecondition, "CONDITION_NOT_MET", ""},
+	{lease.ErrHeld, FailedPrecondition, "LEASE_HELD", ""},
 	{coord.ErrContention, Aborted, "CONTENTION", ""},
 	{limit.ErrQuota, ResourceExhausted, "QUOTA_EXCEEDED", ""},
 	{limit.ErrRate, ResourceExhausted, "RATE_LIMIT_EXCEEDED", ""},
@@ -143,8 +145,11 @@ func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure
 			f.RetryAfter = rejection.After
 		}
 	case FailedPrecondition:
-		if r := (*rejectedError)(nil); errors.As(err, &r) {
-			f.Current, f.Holder, f.RetryAfter = r.current, r.holder, r.after
+		if r, ok := errors.AsType[*rejectedError](err); ok {
+			f.Current = r.current
+		}
+		if held, ok := errors.AsType[*lease.HeldError](err); ok {
+			f.Holder, f.RetryAfter = held.Holder, held.Left
 		}
 		if step, ok := errors.AsType[*StepError](err); ok {
 			f.Step = &step.Index
@@ -210,7 +215,7 @@ func (v verdict) outcome(err error) coord.Outcome {
 	}
 	switch v.kind {
 	case errUnauthenticated, errForbidden, coord.ErrInvalidRequest, ErrMalformed, coord.ErrShuttingDown, errStarting, coord.ErrOverloaded, limit.ErrRate, limit.ErrQuota,
-		errConditionNotMet, errOutOfBounds, errNotANumber, errLeaseHeld, coord.ErrContention:
+		errConditionNotMet, errOutOfBounds, errNotANumber, lease.ErrHeld, lease.ErrEnded, coord.ErrContention:
 		return coord.NotApplied
 	}
 	return coord.InDoubt

@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/collection"
-	"github.com/pairdb/coordinator/rpc/entry/leasewait"
+	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -106,7 +106,7 @@ type Gate struct {
 	Checker  *Checker
 	Listings *listing.Lister
 	Scripts  Scripts
-	Holders  Holders
+	Leases   *lease.Service
 
 	opts          Options
 	opened        atomic.Pointer[Engine]
@@ -138,7 +138,6 @@ func New(opts Options) (*Gate, error) {
 	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
 	g.addParts()
 	g.Scripts.gate = g
-	g.Holders = Holders{g, leasewait.New(leaseSource{g})}
 	g.audit.open(opts.Audit)
 	g.blocked.New = func() any { return &blocked{done: make(chan struct{}, 1)} }
 	if opts.Engine != nil {

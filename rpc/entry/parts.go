@@ -2,8 +2,11 @@ package entry
 
 import (
 	"context"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
 )
 
@@ -18,4 +21,45 @@ func (g *Gate) addParts() {
 		},
 		Closed: g.Traffic.Closed, Limiter: g.limiter, Timeout: g.opts.ReadTimeout,
 	}
+	g.Leases = lease.New(lease.Options{
+		StartUpdate: func(ctx context.Context, r coord.UpdateRequest, done func(coord.UpdateResult, error)) {
+			g.engine().Transactions.StartUpdate(ctx, r, done)
+		},
+		Watch: func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+			return g.engine().Watch(ctx, r, send)
+		},
+		Update: g.updateInternal, ClusterVersion: g.clusterVersion, Resume: resume, NewHolder: RandomID,
+		Traffic: g.Traffic, Limiter: g.limiter, ReadTimeout: g.opts.ReadTimeout, WriteTimeout: g.opts.WriteTimeout,
+	})
+}
+
+func (g *Gate) clusterVersion() coord.ClusterVersion {
+	if version := g.engine().ClusterVersion; version != nil {
+		return version()
+	}
+	return coord.OldestClusterVersion
+}
+
+// resume continues the request in ctx after a wait. Its latency excludes the wait, which says nothing of the cluster.
+func resume(ctx context.Context) error {
+	call := CallOf(ctx)
+	call.Began = time.Now()
+	return call.Caller.StillValid()
+}
+
+// updateInternal runs a conditional operation on a lease or another internal key, within the tenant's limits.
+// The result has only Response and Change. A caller that needs space calls limit.Limiter.Prepare first.
+func (g *Gate) updateInternal(ctx context.Context, u coord.UpdateRequest, renewal bool) (coord.UpdateResult, error) {
+	b := g.block(ctx)
+	defer b.release()
+	r, key := &KeyRequest{Tenant: u.Tenant, SkipQuota: true, renewsLease: renewal}, u.Key
+	if u.Lease {
+		r.Key, key = u.Key, coord.LeaseKey(u.Key)
+	}
+	u.Update = g.Checker.withinLimits(u.Tenant, key, "", u.Update)
+	u.NeedsValue, u.Level, u.Deadline = true, coord.Quorum, b.Began.Add(g.opts.WriteTimeout)
+	b.Method = WriteKey
+	g.startUpdate(ctx, &b.Operation, r, u, "", b, check.Tenant(u.Tenant))
+	err := b.wait()
+	return coord.UpdateResult{Response: b.Response, Change: b.Write.Change}, err
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/collection"
@@ -15,16 +14,13 @@ var (
 	errConditionNotMet = errors.New("condition not met")
 	errNotANumber      = errors.New("not a number")
 	errOutOfBounds     = errors.New("out of bounds")
-	errLeaseHeld       = errors.New("lease held")
 )
 
 // rejectedError is the response of an UpdateFunc that left a key unchanged, because the value did not permit the change.
 type rejectedError struct {
 	kind    error
 	text    string
-	current *Current      // current describes the key's value, and is nil if a request for a lease was rejected.
-	holder  string        // holder names who holds the requested lease.
-	after   time.Duration // The requested lease has this much time left, unless its holder renews it.
+	current *Current // current describes the key's value, and may be nil.
 }
 
 func (r *rejectedError) Error() string { return r.kind.Error() + ": " + r.text }

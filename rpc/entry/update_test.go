@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -227,9 +228,7 @@ func TestContentionHasNoEffect(t *testing.T) {
 }
 
 func TestHeldLeaseNamesItsHolder(t *testing.T) {
-	stored, _ := coord.AcquireLease("a", "", time.Minute)(coord.State{}, updateTime)
-	_, response := leaseUpdate(coord.AcquireLease("b", "", time.Minute))(coord.State{Exists: true, Value: stored.Value, Age: time.Second}, updateTime)
-	f := Explain(response.(error), "")
+	f := Explain(&lease.HeldError{Holder: "a", Left: 59 * time.Second}, "")
 	if f.Reason != "LEASE_HELD" || f.Code != FailedPrecondition || f.Holder != "a" || f.RetryAfter != 59*time.Second {
 		t.Errorf("%+v", f)
 	}

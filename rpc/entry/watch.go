@@ -3,9 +3,7 @@ package entry
 import (
 	"context"
 	"encoding/base64"
-	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -21,9 +19,7 @@ const (
 	maxWatchedValue = 2 << 20
 	// maxWatchedBytes limits the keys and values in one message of a watch, after collections have been converted to JSON.
 	maxWatchedBytes = maxWatchedValue + 1<<20
-	// watchSendTimeout is how long a client may take to receive one message of a watch.
-	watchSendTimeout = time.Minute
-	maxWatchToken    = 64 << 10
+	maxWatchToken   = 64 << 10
 	// pausedHeartbeat is how often a watch that waits for the byte rate sends an empty message. Clients expect one in 15 s.
 	pausedHeartbeat = 10 * time.Second
 )
@@ -73,8 +69,7 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 	if err := g.limiter.Prepay(req.Tenant, 0); err != nil {
 		return err
 	}
-	var sending sendTimer
-	forward := func(u coord.WatchUpdate) error {
+	forward := func(u coord.WatchUpdate, sending func(bool)) error {
 		account, bytes := g.limiter.Account(req.Tenant), sizeOf(&u, true)
 		if bytes > limit.Large && !account.HasRoom(bytes) {
 			return ErrNoMemory // The client can resume the watch later.
@@ -89,19 +84,19 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 		} else if err := g.Compute(ctx, req.Tenant, time.Now(), show); err != nil {
 			return err
 		}
-		sending.set(time.Now())
-		defer sending.set(time.Time{})
+		sending(true)
+		defer sending(false)
 		return send(update)
 	}
-	return g.Traffic.UntilDrain(ctx, func(ctx context.Context) error {
-		return sending.supervise(func() error {
-			return g.engine().Watch(ctx, r, func(u coord.WatchUpdate) error {
-				err := forward(u)
-				if err == nil && len(u.Keys) > 0 {
-					err = g.awaitRate(ctx, req.Tenant, func() error { return forward(coord.WatchUpdate{Token: u.Token, Resync: u.Resync}) })
-				}
-				return err
-			})
+	return g.Traffic.Stream(ctx, func(ctx context.Context, sending func(bool)) error {
+		return g.engine().Watch(ctx, r, func(u coord.WatchUpdate) error {
+			err := forward(u, sending)
+			if err == nil && len(u.Keys) > 0 {
+				err = g.awaitRate(ctx, req.Tenant, func() error {
+					return forward(coord.WatchUpdate{Token: u.Token, Resync: u.Resync}, sending)
+				})
+			}
+			return err
 		})
 	})
 }
@@ -122,48 +117,6 @@ func (g *Gate) awaitRate(ctx context.Context, tenant string, heartbeat func() er
 }
 
 func isCollection(k coord.KeyVersion) bool { return k.Version.Type != coord.TypeString }
-
-// sendTimer limits how long each send of a watch may take, without a goroutine or a timer for each message.
-type sendTimer struct {
-	mu    sync.Mutex
-	began time.Time // began is when the send in progress began, or zero.
-}
-
-func (s *sendTimer) set(began time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.began = began
-}
-
-// left returns the shortest time after which a send can have exceeded watchSendTimeout.
-func (s *sendTimer) left() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.began.IsZero() {
-		return watchSendTimeout
-	}
-	return watchSendTimeout - time.Since(s.began)
-}
-
-// supervise runs a watch in another goroutine, because only the return of its handler interrupts a gRPC send.
-// supervise returns the watch's error, or fails as soon as a send has taken too long.
-func (s *sendTimer) supervise(watch func() error) error {
-	ended := make(chan error, 1)
-	go func() {
-		var err error
-		defer func() { ended <- err }()
-		defer catch(&err)
-		err = watch()
-	}()
-	for left := watchSendTimeout; left > 0; left = s.left() {
-		select {
-		case err := <-ended:
-			return err
-		case <-time.After(left):
-		}
-	}
-	return fmt.Errorf("%w: the client has not received an update within %v", coord.ErrOverloaded, watchSendTimeout)
-}
 
 // sizeOf returns the bytes of the keys in an update, and optionally of the values.
 func sizeOf(u *coord.WatchUpdate, values bool) (bytes int) {

@@ -12,23 +12,20 @@ import (
 
 func TestOnlyASlowSendEndsAWatch(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		var sending sendTimer
 		var stalled time.Time
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		err := sending.supervise(func() error {
+		err := newTraffic(nil).Stream(t.Context(), func(ctx context.Context, sending func(bool)) error {
 			for range 5 {
-				sending.set(time.Now())
-				time.Sleep(watchSendTimeout - time.Second)
-				sending.set(time.Time{})
-				time.Sleep(watchSendTimeout + 7*time.Second)
+				sending(true)
+				time.Sleep(sendTimeout - time.Second)
+				sending(false)
+				time.Sleep(sendTimeout + 7*time.Second)
 			}
 			stalled = time.Now()
-			sending.set(stalled)
+			sending(true)
 			<-ctx.Done()
 			return nil
 		})
-		if !errors.Is(err, coord.ErrOverloaded) || time.Since(stalled) != watchSendTimeout {
+		if !errors.Is(err, coord.ErrOverloaded) || time.Since(stalled) != sendTimeout {
 			t.Errorf("%v after the client has stalled, the watch ends with %v", time.Since(stalled), err)
 		}
 	})

@@ -13,9 +13,9 @@ import (
 	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
 )
 
@@ -137,7 +137,7 @@ func parseFencingToken(text string) (int64, error) {
 func (s *service) acquireLease(ctx context.Context, in *LeaseInput, terms LeaseTerms, waitMs int64, token *string) (*acquireLeaseOutput, error) {
 	out := new(acquireLeaseOutput)
 	return out, s.serve(ctx, &in.Request, "AcquireLease", in.about(), func(ctx context.Context) (err error) {
-		r := &entry.LeaseRequest{Tenant: in.Tenant, Name: in.Name, Holder: terms.Holder, TTLms: terms.TTLms, Value: terms.Value, WaitMs: waitMs}
+		r := &lease.Request{Tenant: in.Tenant, Name: in.Name, Holder: terms.Holder, TTLms: terms.TTLms, Value: terms.Value, WaitMs: waitMs}
 		if token != nil {
 			if r.Token, err = parseFencingToken(*token); err != nil {
 				return err
@@ -149,8 +149,8 @@ func (s *service) acquireLease(ctx context.Context, in *LeaseInput, terms LeaseT
 			}
 			defer conn.EndStream()
 		}
-		lease, err := s.gate.AcquireLease(ctx, r)
-		out.Body = acquiredLease{lease.Holder, strconv.FormatInt(lease.Token, 10), lease.TTL.Milliseconds(), lease.Waited.Milliseconds()}
+		held, err := s.gate.Leases.Acquire(ctx, r)
+		out.Body = acquiredLease{held.Holder, strconv.FormatInt(held.Token, 10), held.TTL.Milliseconds(), held.Waited.Milliseconds()}
 		return err
 	})
 }
@@ -161,7 +161,7 @@ func (s *service) releaseLease(ctx context.Context, in *releaseLeaseInput) (*str
 		if err != nil {
 			return err
 		}
-		return s.gate.ReleaseLease(ctx, &entry.LeaseRequest{Tenant: in.Tenant, Name: in.Name, Token: token})
+		return s.gate.Leases.Release(ctx, &lease.Request{Tenant: in.Tenant, Name: in.Name, Token: token})
 	})
 }
 
@@ -186,7 +186,7 @@ func (s *service) getLease(ctx context.Context, in *getLeaseInput) (*huma.Stream
 	}
 	var l coord.LeaseState
 	err := s.serve(ctx, &in.Request, "GetLease", in.about(), func(ctx context.Context) (err error) {
-		l, err = s.gate.Holders.Read(ctx, in.Tenant, in.Name)
+		l, err = s.gate.Leases.Read(ctx, in.Tenant, in.Name)
 		return err
 	})
 	return &huma.StreamResponse{Body: func(ctx huma.Context) {
@@ -199,7 +199,7 @@ func (s *service) getLease(ctx context.Context, in *getLeaseInput) (*huma.Stream
 func (s *service) followLease(ctx huma.Context, in *LeaseInput) {
 	r, w := humago.Unwrap(ctx)
 	s.events(w, r, &in.Request, "WatchLease", in.about(), func(ctx context.Context, send func([]byte) error) error {
-		return s.gate.Holders.Follow(ctx, in.Tenant, in.Name, func(l coord.LeaseState) error {
+		return s.gate.Leases.Follow(ctx, in.Tenant, in.Name, func(l coord.LeaseState) error {
 			data, err := json.Marshal(stateOf(in.Name, l))
 			if err != nil {
 				return err

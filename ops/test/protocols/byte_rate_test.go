@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/lease"
 )
 
 // slowRate is a byte rate that needs several seconds for one large value.
@@ -178,8 +179,8 @@ func TestWhatGoesOnInDebt(t *testing.T) {
 	withScale(t, slowRate, func(s *scale) {
 		redis, grpc := connectRedis(s.site, "").(*redisClient), connectGRPC(s.site, "").(*grpcClient)
 		s.store(coord.TypeString, []byte(largeText), "large")
-		lease := &entry.LeaseRequest{Tenant: cluster.Tenant, Name: "lease", Holder: "holder"}
-		held, err := s.gate.AcquireLease(s.Context(), lease)
+		request := &lease.Request{Tenant: cluster.Tenant, Name: "lease", Holder: "holder"}
+		held, err := s.gate.Leases.Acquire(s.Context(), request)
 		must(t, err)
 
 		// The first stage of the script causes the debt.
@@ -187,8 +188,8 @@ func TestWhatGoesOnInDebt(t *testing.T) {
 		s.gate.Limiter().Forget()
 		redis.expectReply(eval("return redis.call('set', 'other', #redis.call('get', KEYS[1]))", "large"), "OK")
 		redis.expect("GET other -> ERR RATE_LIMIT_EXCEEDED")
-		lease.Token = held.Token
-		_, err = s.gate.AcquireLease(s.Context(), lease)
+		request.Token = held.Token
+		_, err = s.gate.Leases.Acquire(s.Context(), request)
 		must(t, err)
 
 		for _, r := range grpc.costliest() {

@@ -130,7 +130,7 @@ func TestThousandLeaseWaitersCostLittleAndKeepTheirOrder(t *testing.T) {
 			line = append(line, b.wait(b.ctx, fmt.Sprint(i), time.Hour))
 		}
 		time.Sleep(20 * time.Second)
-		if n, waiting := b.updates.Load(), b.gate.Holders.Waiting(); n > 2 || waiting != len(line) {
+		if n, waiting := b.updates.Load(), b.gate.Leases.Waiting(); n > 2 || waiting != len(line) {
 			t.Fatalf("%d waiters have cost %d operations", waiting, n)
 		}
 		b.updates.Store(0)
@@ -238,7 +238,7 @@ func TestLeaseWaiterThatHasLeftKeepsNothing(t *testing.T) {
 				}
 			}))
 			a.release(held)
-			b.Until("the waiters have left", func() bool { return b.gate.Holders.Waiting() == 0 })
+			b.Until("the waiters have left", func() bool { return b.gate.Leases.Waiting() == 0 })
 			if after := a.holder(); during != "late" || (after == "late") != retries {
 				t.Errorf("with retries %v, the holder was %q, and is %q", retries, during, after)
 			}

@@ -21,11 +21,11 @@ import (
 type ID struct{ Tenant, Name string }
 
 // Source is where a Hub learns of leases.
-type Source interface {
+type Source struct {
 	// Read returns the newest committed state of a lease.
-	Read(context.Context, ID) (Sighting, error)
+	Read func(context.Context, ID) (Sighting, error)
 	// Watch passes changed keys to send until ctx ends, and always returns an error. Concurrent calls of send are safe.
-	Watch(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
+	Watch func(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
 }
 
 // Sighting is the state of a lease at one time. LeaseState is the zero value if nobody holds the lease.
