@@ -6,4 +6,6 @@
 // method of package admin. A protocol starts each request of a batch or stream as an Operation, with a method such
 // as Gate.StartWrite. A blocking method starts an Operation too, and waits. So Gate.start admits every request
 // for one key, and Gate.admitAll every request for several keys.
+//
+// Packages listing, lease and scriptstore serve the other requests. Gate.addParts gives each what it needs.
 package entry

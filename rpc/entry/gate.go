@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/entry/scriptstore"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -105,7 +106,7 @@ type Gate struct {
 	Traffic  *Traffic
 	Checker  *Checker
 	Listings *listing.Lister
-	Scripts  Scripts
+	Scripts  *scriptstore.Store
 	Leases   *lease.Service
 
 	opts          Options
@@ -137,7 +138,6 @@ func New(opts Options) (*Gate, error) {
 	})
 	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
 	g.addParts()
-	g.Scripts.gate = g
 	g.audit.open(opts.Audit)
 	g.blocked.New = func() any { return &blocked{done: make(chan struct{}, 1)} }
 	if opts.Engine != nil {

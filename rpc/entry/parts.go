@@ -8,6 +8,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
+	"github.com/pairdb/coordinator/rpc/entry/scriptstore"
 )
 
 // addParts gives each part what it needs. The functions look up the engine in each call, because Open replaces it.
@@ -31,6 +32,9 @@ func (g *Gate) addParts() {
 		Update: g.updateInternal, ClusterVersion: g.clusterVersion, Resume: resume, NewHolder: RandomID,
 		Traffic: g.Traffic, Limiter: g.limiter, ReadTimeout: g.opts.ReadTimeout, WriteTimeout: g.opts.WriteTimeout,
 	})
+	g.Scripts = &scriptstore.Store{
+		Read: g.readInternal, Update: g.updateInternal, ClusterVersion: g.clusterVersion, Limiter: g.limiter,
+	}
 }
 
 func (g *Gate) clusterVersion() coord.ClusterVersion {
@@ -45,6 +49,19 @@ func resume(ctx context.Context) error {
 	call := CallOf(ctx)
 	call.Began = time.Now()
 	return call.Caller.StillValid()
+}
+
+// readInternal reads an internal key from a quorum, within the tenant's limits.
+func (g *Gate) readInternal(ctx context.Context, tenant, key string) ([]byte, error) {
+	b, r := g.block(ctx), &KeyRequest{Tenant: tenant}
+	defer b.release()
+	b.Method, b.raw = ReadKey, true
+	read := coord.ReadRequest{Tenant: tenant, Key: key, Level: coord.Quorum, Deadline: b.Began.Add(g.opts.ReadTimeout)}
+	if g.start(ctx, &b.Operation, r, read.Level, &read.Deadline, "", b, check.Tenant(tenant)) && b.awaitSlot(r) {
+		g.engine().Transactions.StartRead(ctx, read, &b.Operation)
+	}
+	err := b.wait()
+	return b.Read.Value, err
 }
 
 // updateInternal runs a conditional operation on a lease or another internal key, within the tenant's limits.

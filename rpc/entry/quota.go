@@ -83,8 +83,11 @@ func (c *Checker) withinLimits(tenant, key, idempotencyKey string, update coord.
 	var quota payment
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		next, response := update(found, now)
-		c.observe(tenant, key, &found, &next)
-		if len(next.Value) > max(c.opts.MaxValue, len(found.Value)) && !coord.IsLeaseKey(key) {
+		internal := coord.IsInternalKey(key) // Leases and stored scripts have their own size limits.
+		if !internal {
+			c.observe(tenant, key, &found, &next)
+		}
+		if len(next.Value) > max(c.opts.MaxValue, len(found.Value)) && !internal {
 			text := fmt.Sprintf("the value would have %d bytes, want at most %d", len(next.Value), c.opts.MaxValue)
 			return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
 		}

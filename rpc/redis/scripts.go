@@ -6,6 +6,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/scriptstore"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command/scripts"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
@@ -15,22 +16,29 @@ type scriptStore struct{ *connection }
 
 func newScriptStore(c scripts.Client) scripts.Store { return scriptStore{c.(*connection)} }
 
-// Read implements scripts.Store.
-func (c scriptStore) Read(digit byte) (stored []byte, failed *resp.Reply) {
+// Scripts implements scripts.Store.
+func (c scriptStore) Scripts(digit byte) (stored []scriptstore.Script, failed *resp.Reply) {
 	failed = c.serveChecked(entry.ReadKey, walkTimeout, func(ctx context.Context) (err error) {
-		stored, err = c.server.opts.Gate.Scripts.Read(ctx, c.tenant, digit)
+		stored, err = c.server.opts.Gate.Scripts.Bucket(ctx, c.tenant, digit)
 		return err
 	})
 	return stored, failed
 }
 
-// Update implements scripts.Store. The tenant's limits may reject the first key, but only delay later keys.
-func (c scriptStore) Update(digits string, adds int, timeout time.Duration, change func([]byte) []byte) *resp.Reply {
+// AddScript implements scripts.Store.
+func (c scriptStore) AddScript(digit byte, script scriptstore.Script, timeout time.Duration) *resp.Reply {
+	return c.serveChecked(entry.WriteKey, timeout, func(ctx context.Context) error {
+		return c.server.opts.Gate.Scripts.Add(ctx, c.tenant, digit, script)
+	})
+}
+
+// FlushScripts implements scripts.Store. The tenant's limits may reject the first key, but only delay later keys.
+func (c scriptStore) FlushScripts(timeout time.Duration) *resp.Reply {
 	return c.serveChecked(entry.WriteKey, timeout, func(ctx context.Context) error {
 		i := 0
-		update := func() error { return c.server.opts.Gate.Scripts.Update(ctx, c.tenant, digits[i], adds, change) }
+		update := func() error { return c.server.opts.Gate.Scripts.Clear(ctx, c.tenant, scriptstore.Digits[i]) }
 		err := update()
-		for i = 1; i < len(digits) && err == nil; i++ {
+		for i = 1; i < len(scriptstore.Digits) && err == nil; i++ {
 			if err = retryLimited(ctx, update); err != nil {
 				return &coord.WriteError{Outcome: coord.InDoubt, Err: err}
 			}

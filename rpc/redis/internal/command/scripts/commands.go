@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/scriptstore"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 	"github.com/pairdb/coordinator/rpc/redis/internal/script"
@@ -144,7 +145,8 @@ func (r *Runner) find(c Client, text []byte, bySHA bool) (s *script.Script, fail
 	}
 	s, isNew, err := r.compile(c, text)
 	if isNew && !bySHA && r.cache.mayStore(c.Tenant()) {
-		store(r.stored(c), s.SHA, fromEval, text, evalTimeout) // The script runs even if storing fails, because the client has the source.
+		// The script runs even if storing fails, because the client has the source.
+		r.stored(c).AddScript(s.SHA[0], scriptstore.Script{From: scriptstore.FromEval, Source: text}, evalTimeout)
 	}
 	return s, nil, err
 }
@@ -193,7 +195,8 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 			return command.Replied(failure(err))
 		}
 		// A cached script is stored too, because another coordinator may have flushed the stored scripts.
-		if failed := store(r.stored(c), s.SHA, fromLoad, args[2], storeTimeout); failed != nil {
+		loaded := scriptstore.Script{From: scriptstore.FromLoad, Source: args[2]}
+		if failed := r.stored(c).AddScript(s.SHA[0], loaded, storeTimeout); failed != nil {
 			return storeFault(failed)
 		}
 		return command.Replied(resp.String(s.SHA))
@@ -203,7 +206,7 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 		if mode := strings.ToLower(resp.Printable(args[len(args)-1])); len(args) > 3 || len(args) == 3 && mode != "sync" && mode != "async" {
 			return command.BadArguments("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 		}
-		if failed := r.stored(c).Update(digits, 0, storeTimeout, func([]byte) []byte { return nil }); failed != nil {
+		if failed := r.stored(c).FlushScripts(storeTimeout); failed != nil {
 			return storeFault(failed)
 		}
 		r.cache.flush(c.Tenant())
