@@ -3,6 +3,7 @@ package redis
 import (
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -33,6 +34,13 @@ type job struct {
 }
 
 func newJob(t command.Task) job { return job{Task: t, done: len(t.Steps) == 0 && t.Serial == nil} }
+
+// executor runs the parsed commands of one connection, in rounds.
+type executor struct {
+	*session
+	operations *sync.Pool // operations holds *entry.Operation values.
+	round      round
+}
 
 // round is a set of operations of one connection that run concurrently, each on different keys.
 // The connection waits for all operations of a round before starting the next round.
@@ -84,21 +92,21 @@ func (r *round) reserve(key string) {
 
 // advance runs the parsed commands in jobs, concurrently where keys differ, until the first command is done. The result
 // is the number of leading commands that are done. Commands on the same key run in the order of arrival.
-func (c *connection) advance(jobs []job) (done int) {
+func (e *executor) advance(jobs []job) (done int) {
 	if j := &jobs[0]; !j.done && j.Serial != nil {
-		j.Reply, j.done = j.Serial(c), true
-		c.hold(j, j.Reply.Size())
+		j.Reply, j.done = j.Serial(e), true
+		e.hold(j, j.Reply.Size())
 	}
 	for !jobs[0].done {
-		c.round.left.Store(1)
+		e.round.left.Store(1)
 		for i := range jobs {
-			if j := &jobs[i]; !j.done && (j.Serial != nil || !c.startSteps(j)) {
+			if j := &jobs[i]; !j.done && (j.Serial != nil || !e.startSteps(j)) {
 				break
 			}
 		}
-		c.round.Ended()
-		<-c.round.ended
-		c.finishRound()
+		e.round.Ended()
+		<-e.round.ended
+		e.finishRound()
 	}
 	for done < len(jobs) && jobs[done].done {
 		done++
@@ -108,8 +116,8 @@ func (c *connection) advance(jobs []job) (done int) {
 
 // startSteps starts those operations of command j that can run alongside the operations in flight. The result says
 // whether later commands may start operations too.
-func (c *connection) startSteps(j *job) bool {
-	r, next := &c.round, &j.Steps[j.started]
+func (e *executor) startSteps(j *job) bool {
+	r, next := &e.round, &j.Steps[j.started]
 	otherKeys, alone := next.Conflicts()
 	switch {
 	case len(r.steps) >= r.limit, alone && len(r.steps) > 0, slices.ContainsFunc(otherKeys, r.has):
@@ -120,21 +128,21 @@ func (c *connection) startSteps(j *job) bool {
 		j.Reply, j.done = *j.Guard(), true
 		return true
 	case j.group == nil && len(j.Steps) == 1:
-		c.startNext(j, otherKeys)
+		e.startNext(j, otherKeys)
 		return !alone
 	case j.group == nil:
 		var failure *entry.Failure
-		if j.group, failure = c.admit(j.Steps); failure != nil {
+		if j.group, failure = e.admit(j.Steps); failure != nil {
 			j.Reply, j.done = rejection(failure), true
 			return true
 		}
-		if fits, err := j.group.Reserve(c.tenant); err != nil {
-			j.Reply = rejection(c.fail(err, false))
+		if fits, err := j.group.Reserve(e.tenant); err != nil {
+			j.Reply = rejection(e.fail(err, false))
 			j.end()
 			return true
 		} else if !fits {
 			j.Task = j.Task.Atomic()
-			return c.startSteps(j)
+			return e.startSteps(j)
 		}
 	}
 	if len(r.steps) == 0 {
@@ -144,7 +152,7 @@ func (c *connection) startSteps(j *job) bool {
 		if len(r.steps) >= r.limit || r.has(j.Steps[j.started].Key) || len(r.steps) > 0 && time.Until(j.group.Due()) > 0 {
 			break
 		}
-		if c.startNext(j, otherKeys); j.started == len(j.Steps) {
+		if e.startNext(j, otherKeys); j.started == len(j.Steps) {
 			return true
 		}
 	}
@@ -152,110 +160,101 @@ func (c *connection) startSteps(j *job) bool {
 }
 
 // admit validates the operations of one command, and checks them against the tenant's limits as one request.
-func (c *connection) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
-	group, readOnly := c.server.opts.Gate.NewGroup(), true
+func (e *executor) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
+	group, readOnly := e.gate.NewGroup(), true
 	for _, s := range steps {
-		r := c.request(s.Key, s.Op.(command.KeyOp))
+		r := e.request(s.Key, s.Op.(command.KeyOp))
 		_, reads := s.Op.(*command.Read)
 		group.Add(&r, reads)
 		readOnly = readOnly && reads
 	}
 	err := group.Invalid()
 	if err == nil {
-		err = group.Admit(c.ctx, c.caller, c.tenant)
+		err = group.Admit(e.ctx, e.caller, e.tenant)
 	}
 	if err != nil {
-		return nil, c.fail(err, readOnly)
+		return nil, e.fail(err, readOnly)
 	}
 	return group, nil
 }
 
-// fail records a command that is rejected with err in the metrics, and returns the failure to send to the client.
-func (c *connection) fail(err error, readOnly bool) *entry.Failure {
-	call := entry.Call{Method: entry.WriteKey, Source: c, Tenant: c.tenant, Caller: c.caller, Began: time.Now()}
-	if readOnly {
-		call.Method = entry.ReadKey
-	}
-	return c.server.opts.Gate.Fail(&call, err)
-}
-
-func (c *connection) request(key string, op command.KeyOp) entry.KeyRequest {
+func (e *executor) request(key string, op command.KeyOp) entry.KeyRequest {
 	r := op.Request()
-	r.Tenant, r.Key, r.Raw = c.tenant, key, true
+	r.Tenant, r.Key, r.Raw = e.tenant, key, true
 	return r
 }
 
 // startNext starts the next operation of command j, concurrently with the connection's other operations in flight.
-func (c *connection) startNext(j *job, otherKeys []string) {
+func (e *executor) startNext(j *job, otherKeys []string) {
 	s := &j.Steps[j.started]
 	j.started++
-	o := c.server.operations.Get().(*entry.Operation)
-	o.Caller, o.Source, o.Began, o.Group = c.caller, c, time.Now(), j.group
-	c.round.add(runningStep{s, j, o}, otherKeys)
-	_ = c.server.opts.Gate.Traffic.Enter(1) // A shutdown waits for the commands that were already accepted.
-	c.start(o, s.Key, s.Op, j.cost)
+	o := e.operations.Get().(*entry.Operation)
+	o.Caller, o.Source, o.Began, o.Group = e.caller, e, time.Now(), j.group
+	e.round.add(runningStep{s, j, o}, otherKeys)
+	_ = e.gate.Traffic.Enter(1) // A shutdown waits for the commands that were already accepted.
+	e.start(o, s.Key, s.Op, j.cost)
 }
 
-// start begins to execute op without waiting. When o has the result, entry.Gate calls c.round.Ended.
-func (c *connection) start(o *entry.Operation, key string, op command.Op, cost int) {
-	switch gate := c.server.opts.Gate; op := op.(type) {
+// start begins to execute op without waiting. When o has the result, entry.Gate calls e.round.Ended.
+func (e *executor) start(o *entry.Operation, key string, op command.Op, cost int) {
+	switch op := op.(type) {
 	case *command.Read:
-		gate.StartRead(c.ctx, o, new(c.request(key, op)), 0, "", &c.round)
+		e.gate.StartRead(e.ctx, o, new(e.request(key, op)), 0, "", &e.round)
 	case *command.Put:
-		gate.StartWrite(c.ctx, o, new(c.request(key, op)), "", &c.round)
+		e.gate.StartWrite(e.ctx, o, new(e.request(key, op)), "", &e.round)
 	case *command.Update:
-		r := c.request(key, op)
+		r := e.request(key, op)
 		r.Cost = cost
-		gate.StartUpdate(c.ctx, o, &r, func(found coord.State, now time.Time) (coord.Mutation, any) {
+		e.gate.StartUpdate(e.ctx, o, &r, func(found coord.State, now time.Time) (coord.Mutation, any) {
 			return op.Apply(&found, now)
-		}, "", &c.round)
+		}, "", &e.round)
 	case *command.Transaction:
-		op.Tenant, op.Raw, op.Cost = c.tenant, true, cost
-		gate.StartTransaction(c.ctx, o, (*entry.Transaction)(op), &c.round)
+		op.Tenant, op.Raw, op.Cost = e.tenant, true, cost
+		e.gate.StartTransaction(e.ctx, o, (*entry.Transaction)(op), &e.round)
 	case *command.MultiKey:
-		c.start(o, key, op.Transaction(), cost)
+		e.start(o, key, op.Transaction(), cost)
 	case *command.Script:
-		c.start(o, key, op.Op, cost+op.Cost)
+		e.start(o, key, op.Op, cost+op.Cost)
 	}
 }
 
 // finishRound passes the results of the concurrent operations that have just ended to their commands.
-func (c *connection) finishRound() {
-	r, bytes, built := &c.round, 0, 0
+func (e *executor) finishRound() {
+	r, bytes, built := &e.round, 0, 0
 	for _, s := range r.steps {
 		var reply resp.Reply
 		if s.costly() {
-			reply = s.replyInTurn(c)
+			reply = s.replyInTurn(e)
 		} else {
 			reply = s.reply()
 		}
 		size := reply.Size()
 		// A read has reserved memory only for the stored value, but the reply for a collection can be much larger.
 		if _, reads := s.Op.(*command.Read); reads && size-len(s.operation.Read.Value) > limit.Large {
-			if more := size - len(s.operation.Read.Value); c.memory.HasRoom(built + more) {
+			if more := size - len(s.operation.Read.Value); e.memory.HasRoom(built + more) {
 				built += more
 			} else {
-				reply, size = rejection(c.fail(entry.ErrNoMemory, true)), 0
+				reply, size = rejection(e.fail(entry.ErrNoMemory, true)), 0
 			}
 		}
 		// The tenant's byte rate limit has counted only the stored value, so a much larger reply is charged the difference.
 		if more := size - len(s.operation.Read.Value); more > limit.Large {
-			c.server.opts.Gate.Limiter().Charge(c.tenant, more)
+			e.gate.Limiter().Charge(e.tenant, more)
 		}
 		s.deliver(reply)
 		s.job.held += size
 		bytes += size
 	}
-	c.memory.Hold(bytes)
+	e.memory.Hold(bytes)
 	for _, s := range r.steps {
 		s.operation.Release()
-		c.server.operations.Put(s.operation)
+		e.operations.Put(s.operation)
 		if !s.job.done {
 			s.job.conclude()
 		}
 	}
 	if n := len(r.steps); n > 0 {
-		c.server.opts.Gate.Traffic.Leave(n)
+		e.gate.Traffic.Leave(n)
 		r.limit = max(min(roundBytes/max(bytes/n, 1), max(r.limit, 2*n), maxRound), 1)
 	}
 	clear(r.steps)
@@ -313,8 +312,8 @@ func (s runningStep) costly() bool {
 	return reads && cost > coord.CheapBytes && !s.failed()
 }
 
-func (s runningStep) replyInTurn(c *connection) (reply resp.Reply) {
-	if failed := c.compute(s.operation.Began, func() { reply = s.reply() }); failed != nil {
+func (s runningStep) replyInTurn(e *executor) (reply resp.Reply) {
+	if failed := e.compute(s.operation.Began, func() { reply = s.reply() }); failed != nil {
 		return *failed
 	}
 	return reply
@@ -341,14 +340,14 @@ func (s runningStep) deliver(reply resp.Reply) {
 	}
 }
 
-// hold counts more bytes against the client's memory limit, until connection.drop frees command j.
-func (c *connection) hold(j *job, bytes int) {
+// hold counts more bytes against the client's memory limit, until executor.drop frees command j.
+func (e *executor) hold(j *job, bytes int) {
 	j.held += bytes
-	c.memory.Hold(bytes)
+	e.memory.Hold(bytes)
 }
 
 // drop frees the commands whose replies were sent, or never will be.
-func (c *connection) drop(jobs []job) {
+func (e *executor) drop(jobs []job) {
 	bytes := 0
 	for i := range jobs {
 		j := &jobs[i]
@@ -360,6 +359,6 @@ func (c *connection) drop(jobs []job) {
 		j.end()
 		bytes += j.held
 	}
-	c.memory.Hold(-bytes)
+	e.memory.Hold(-bytes)
 	clear(jobs)
 }

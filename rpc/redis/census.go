@@ -79,27 +79,27 @@ func (m *censuses) forget(tenant string) {
 
 // countKeys returns a count of the tenant's keys, which may come from the cache unless fresh is set.
 // If the keys cannot be listed, the result is the last cached count, or empty.
-func (c *connection) countKeys(fresh bool) census {
-	known := &c.server.censuses
-	last, valid := known.get(c.tenant)
+func (s *session) countKeys(fresh bool) census {
+	known := s.censuses
+	last, valid := known.get(s.tenant)
 	if valid && !fresh {
 		return last
 	}
 	var counted census
 	pages, began := 0, time.Now()
-	failed := c.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, censusTimeout, func(ctx context.Context) error {
-		return c.eachPage(ctx, coord.AllDatabases, "", false, func(page *coord.KeysPage) (bool, error) {
+	failed := s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, censusTimeout, func(ctx context.Context) error {
+		return s.eachPage(ctx, coord.AllDatabases, "", false, func(page *coord.KeysPage) (bool, error) {
 			counted.add(page)
 			if pages++; pages == 1 && page.Next == nil {
-				known.forget(c.tenant)
+				known.forget(s.tenant)
 			} else {
-				known.put(c.tenant, counted)
+				known.put(s.tenant, counted)
 			}
 			return pages < censusPages && time.Since(began) < censusTimeout/2, nil
 		})
 	})
 	if failed != nil && pages == 0 {
-		known.put(c.tenant, last)
+		known.put(s.tenant, last)
 		return last
 	}
 	return counted

@@ -2,7 +2,6 @@ package redis
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"net"
 	"strings"
@@ -29,11 +28,12 @@ const (
 	idleBatch = 32
 )
 
-// connection serves one client.
+// connection reads and parses the commands of one client, and sends the replies.
 type connection struct {
 	server   *Server
+	session  *session
+	executor executor
 	conn     net.Conn
-	ctx      context.Context // ctx is the context of all operations, and ends with the connection.
 	admitted *admission.Conn // admitted is the network connection underneath TLS.
 	memory   *memory
 	socket   *duplex
@@ -41,25 +41,16 @@ type connection struct {
 	id       int64
 	name     string
 
-	resp3  bool
-	tenant string
-	caller *entry.Caller
+	resp3 bool
 	// denied is the reason why the client must send AUTH before other commands, or nil.
 	denied error
 	selection
-	// noTenant is set after AUTH for another tenant has failed. Commands on keys are then rejected.
-	noTenant bool
-	// closed is the reason why the coordinator takes no commands, such as a shutdown, or nil. The reason is not cleared
-	// in the middle of a pipeline, because clients repeat a whole pipeline whose first command was rejected.
-	closed error
 
 	transaction transaction
-	continues   bool // continues is set while a script that has already begun lists keys.
 
 	batch  []job
 	bytes  int // bytes is the memory of the parsed commands that wait in batch.
 	ending bool
-	round  round
 }
 
 // selection is the result of the last SELECT.
@@ -77,7 +68,6 @@ func (c *connection) serve() {
 	c.in = resp.NewReader(c.socket, c.memory)
 	defer c.in.Close()
 	defer c.discard()
-	c.round.limit, c.round.ended = firstRound, make(chan struct{}, 1)
 	for !c.ending {
 		args, more, err := c.in.Next()
 		switch {
@@ -110,11 +100,11 @@ func (c *connection) receive() {
 		c.ending = true
 		return
 	}
-	if c.closed == nil || !within {
-		c.closed = c.server.opts.Gate.Traffic.Closed()
+	if c.session.closed == nil || !within {
+		c.session.closed = c.session.gate.Traffic.Closed()
 	}
 	if c.denied == nil {
-		c.deny(c.caller.StillValid())
+		c.deny(c.session.caller.StillValid())
 	}
 }
 
@@ -126,7 +116,7 @@ func (c *connection) abort(reply string, reason rejections.Reason) {
 }
 
 func (c *connection) count(reason rejections.Reason) {
-	c.server.opts.Gate.Rejections().Add(rejections.Redis, reason)
+	c.session.gate.Rejections().Add(rejections.Redis, reason)
 }
 
 func countRefusal(counter *rejections.Counter, r *resp.Reply) {
@@ -147,25 +137,26 @@ func (c *connection) flush() {
 	out.Reset(c.socket)
 	jobs, err := c.batch, error(nil)
 	for len(jobs) > 0 && err == nil {
-		done := jobs[:c.advance(jobs)]
+		done := jobs[:c.executor.advance(jobs)]
 		for i := range done {
 			if done[i].Reply.IsRefusal() {
-				countRefusal(c.server.opts.Gate.Rejections(), &done[i].Reply)
+				countRefusal(c.session.gate.Rejections(), &done[i].Reply)
 			}
 			done[i].Reply.Encode(out, c.resp3)
 		}
-		c.drop(done)
+		c.executor.drop(done)
 		jobs = jobs[len(done):]
 		_, err = out.Write(nil) // Writing nothing to the buffered writer reveals whether an earlier reply could not be sent.
 	}
 	if len(jobs) > 0 {
-		c.drop(jobs)
+		c.executor.drop(jobs)
 	}
 	c.ending = out.Flush() != nil || c.ending
 	out.Reset(nil)
 	c.server.writers.Put(out)
-	if c.batch, c.bytes = c.batch[:0], 0; max(cap(c.batch), cap(c.round.steps)) > idleBatch {
-		c.batch, c.round.steps, c.round.keys = nil, nil, nil
+	c.batch, c.bytes = c.batch[:0], 0
+	if r := &c.executor.round; max(cap(c.batch), cap(r.steps)) > idleBatch {
+		c.batch, r.steps, r.keys = nil, nil, nil
 	}
 }
 
@@ -177,7 +168,7 @@ func (c *connection) take(args [][]byte) {
 		if c.flush(); c.ending {
 			return
 		}
-		c.noTenant = c.noTenant || c.namesOtherTenant(cmd, args) // Commands on keys are rejected until this login succeeds.
+		c.session.noTenant = c.session.noTenant || c.namesOtherTenant(cmd, args) // Commands on keys are rejected until this login succeeds.
 	}
 	size := len(args) * argumentBytes
 	overhead := size
@@ -201,7 +192,7 @@ func (c *connection) take(args [][]byte) {
 	// counted here. For EXEC, the rest includes the commands that were queued since MULTI.
 	j, more := newJob(t), t.Reply.Size()+max(queued-c.transaction.bytes, 0)
 	if size += more; size > smallCommand {
-		c.hold(&j, overhead+more)
+		c.executor.hold(&j, overhead+more)
 	}
 	j.cost = (size - t.Retains - len(args)*(argumentBytes-argumentCost)) / max(len(t.Steps), 1)
 	c.batch, c.bytes = append(c.batch, j), c.bytes+size
@@ -212,13 +203,14 @@ func (c *connection) take(args [][]byte) {
 
 // parse turns a command into the operations to run. If the command is not accepted, t.Reply is the error.
 func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t command.Task, accepted bool) {
+	fail := func(err error) *entry.Failure { return c.session.fail(err, !cmd.Is(command.Write)) }
 	switch {
 	case cmd == nil:
 		name := resp.Printable(args[0])
 		if strings.EqualFold(name, "cluster") { // Clients probe with CLUSTER, and look for "cluster" in the error.
 			return command.BadArguments("ERR This instance has cluster support disabled"), false
 		}
-		c.server.opts.Gate.Rejections().AddUnknownCommand(name, c.denied == nil)
+		c.session.gate.Rejections().AddUnknownCommand(name, c.denied == nil)
 		return command.BadArguments("ERR unknown command '" + name + "'"), false
 	case !cmd.Accepts(len(args)):
 		c.count(rejections.InvalidRequest)
@@ -230,9 +222,9 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 		c.count(rejections.InvalidRequest)
 		return command.BadArguments("ERR Command not allowed inside a transaction"), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):
-		return command.Replied(rejection(c.fail(entry.ErrNoMemory, !cmd.Is(command.Write)))), false
-	case cmd.Name == "ping" && c.loading():
-		return command.Replied(postponement(entry.Explain(c.closed, ""))), true
+		return command.Replied(rejection(fail(entry.ErrNoMemory))), false
+	case cmd.Name == "ping" && c.session.loading():
+		return command.Replied(postponement(entry.Explain(c.session.closed, ""))), true
 	case cmd.Name == "select":
 		c.noDatabase = true // Commands on keys are rejected unless this SELECT succeeds and clears the flag.
 	}
@@ -243,21 +235,15 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 			c.count(rejections.InvalidRequest)
 		}
 	case c.noDatabase:
-		return command.Replied(rejection(c.fail(errNoDatabase, !cmd.Is(command.Write)))), false
-	case c.noTenant:
-		return command.Replied(rejection(c.fail(errNoTenant, !cmd.Is(command.Write)))), false
+		return command.Replied(rejection(fail(errNoDatabase))), false
+	case c.session.noTenant:
+		return command.Replied(rejection(fail(errNoTenant))), false
 	case c.transaction.flushes && len(t.Steps) > 0:
-		return command.Replied(rejection(c.fail(errAfterFlush, !cmd.Is(command.Write)))), false
+		return command.Replied(rejection(fail(errAfterFlush))), false
 	case t.Memory > limit.Large && !c.memory.HasRoom(t.Memory):
-		return command.Replied(rejection(c.fail(entry.ErrNoMemory, !cmd.Is(command.Write)))), false
-	case c.closed != nil:
-		return command.Replied(postponement(c.fail(c.closed, !cmd.Is(command.Write)))), false
+		return command.Replied(rejection(fail(entry.ErrNoMemory))), false
+	case c.session.closed != nil:
+		return command.Replied(postponement(fail(c.session.closed))), false
 	}
 	return t, t.Fault < command.MultiFault && !t.Reply.IsRefusal()
 }
-
-// ID implements entry.Source.
-func (c *connection) ID() string { return entry.RandomID() }
-
-// Peer implements entry.Source.
-func (c *connection) Peer() string { return c.conn.RemoteAddr().String() }

@@ -30,7 +30,7 @@ func parseInfo(c *connection, args [][]byte) command.Task {
 		return slices.ContainsFunc(args[1:], func(argument []byte) bool { return strings.EqualFold(string(argument), name) })
 	}
 	all := len(args) == 1 || named("all") || named("default") || named("everything")
-	s, loading := c.server, resp.Boolean(c.loading())
+	s, loading := c.server, resp.Boolean(c.session.loading())
 	uptime := int(time.Since(s.started).Seconds())
 	sections := slices.DeleteFunc([]infoSection{
 		{"Server", []string{"redis_version:" + redisVersion, "redis_mode:standalone", "pairdb_version:" + s.opts.Version,
@@ -44,11 +44,11 @@ func parseInfo(c *connection, args [][]byte) command.Task {
 		{"Keyspace", nil},
 	}, func(s infoSection) bool { return !all && !named(s.title) })
 	fresh := named("keyspace")
-	if !all && !fresh || c.closed != nil || c.noTenant || c.noDatabase {
+	if !all && !fresh || c.session.closed != nil || c.session.noTenant || c.noDatabase {
 		return command.Replied(formatInfo(sections))
 	}
 	return command.Task{Serial: func(command.Keyspace) resp.Reply {
-		counted, keyspace := c.countKeys(fresh), &sections[len(sections)-1]
+		counted, keyspace := c.session.countKeys(fresh), &sections[len(sections)-1]
 		for db, n := range counted.databases {
 			if n.keys > 0 {
 				keyspace.lines = append(keyspace.lines, fmt.Sprintf("db%d:keys=%d,expires=%d,avg_ttl=0", db, counted.estimate(n.keys), counted.estimate(n.expiring)))

@@ -32,27 +32,10 @@ const (
 
 var errWalkBytes = check.Invalid("the keys take more than %d bytes; use SCAN", maxWalkBytes)
 
-// serveCall checks, runs and reports a request that concerns no single key. The result is an error reply, or nil.
-func (c *connection) serveCall(call *entry.Call, timeout time.Duration, handle func(context.Context) error) *resp.Reply {
-	ctx, cancel := context.WithTimeout(c.ctx, timeout)
-	defer cancel()
-	call.Source, call.Tenant, call.Caller = c, c.tenant, c.caller
-	failure := c.server.opts.Gate.Serve(ctx, call, entry.Token{}, func(ctx context.Context) error {
-		if err := call.Allow(); err != nil {
-			return err
-		}
-		return handle(ctx)
-	})
-	if failure != nil {
-		return new(rejection(failure))
-	}
-	return nil
-}
-
 // Page implements command.Keyspace. The cursor is the high bits of the ring token at which the page begins.
-func (c *connection) Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply) {
-	failed = c.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, walkTimeout, func(ctx context.Context) (err error) {
-		page, err = c.server.opts.Gate.Listings.KeysFrom(ctx, c.tenant, db, prefix, &coord.Cursor{Position: coord.Position{Token: ring.Token(cursor << cursorShift)}}, limit, c.continues)
+func (s *session) Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply) {
+	failed = s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, walkTimeout, func(ctx context.Context) (err error) {
+		page, err = s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, &coord.Cursor{Position: coord.Position{Token: ring.Token(cursor << cursorShift)}}, limit, s.continues)
 		return err
 	})
 	if failed != nil || page.Next == nil {
@@ -69,13 +52,13 @@ func (c *connection) Page(db int, prefix string, cursor uint64, limit int) (page
 }
 
 // Walk implements command.Keyspace.
-func (c *connection) Walk(db int, prefix string, visit func(key string) (kept int, more bool)) *resp.Reply {
+func (s *session) Walk(db int, prefix string, visit func(key string) (kept int, more bool)) *resp.Reply {
 	held := 0
-	defer func() { c.memory.Hold(-held) }()
-	return c.serveCall(&entry.Call{Method: entry.MethodNamed("ScanKeys")}, walkTimeout, func(ctx context.Context) error {
-		return c.eachPage(ctx, db, prefix, prefix != "", func(page *coord.KeysPage) (bool, error) {
+	defer func() { s.memory.Hold(-held) }()
+	return s.serveCall(&entry.Call{Method: entry.MethodNamed("ScanKeys")}, walkTimeout, func(ctx context.Context) error {
+		return s.eachPage(ctx, db, prefix, prefix != "", func(page *coord.KeysPage) (bool, error) {
 			bytes, kept, more := 0, 0, true
-			err := c.server.opts.Gate.Compute(ctx, c.tenant, time.Now(), func() {
+			err := s.gate.Compute(ctx, s.tenant, time.Now(), func() {
 				for i := 0; more && i < len(page.Keys); i++ {
 					kept, more = visit(page.Keys[i])
 					bytes += kept
@@ -86,46 +69,46 @@ func (c *connection) Walk(db int, prefix string, visit func(key string) (kept in
 				return false, err
 			case held+bytes > maxWalkBytes:
 				return false, errWalkBytes
-			case held+bytes > limit.Large && !c.memory.HasRoom(bytes):
+			case held+bytes > limit.Large && !s.memory.HasRoom(bytes):
 				return false, entry.ErrNoMemory
 			}
 			held += bytes
-			c.memory.Hold(bytes)
+			s.memory.Hold(bytes)
 			return true, nil
 		})
 	})
 }
 
-// Continue implements scripts.Client.
-func (c *connection) Continue(list func()) {
-	c.continues = true
-	defer func() { c.continues = false }()
+// Continue implements scripts.Session.
+func (s *session) Continue(list func()) {
+	s.continues = true
+	defer func() { s.continues = false }()
 	list()
 }
 
 // Compute implements command.Keyspace.
-func (c *connection) Compute(work func()) *resp.Reply { return c.compute(time.Now(), work) }
+func (s *session) Compute(work func()) *resp.Reply { return s.compute(time.Now(), work) }
 
 // compute calls work when the CPU scheduler gives the tenant a turn. The argument began is when the client's command
 // started. The result is an error reply, or nil.
-func (c *connection) compute(began time.Time, work func()) *resp.Reply {
-	if err := c.server.opts.Gate.Compute(c.ctx, c.tenant, began, work); err != nil {
-		return new(rejection(c.fail(err, true)))
+func (s *session) compute(began time.Time, work func()) *resp.Reply {
+	if err := s.gate.Compute(s.ctx, s.tenant, began, work); err != nil {
+		return new(rejection(s.fail(err, true)))
 	}
 	return nil
 }
 
 // Flush implements command.Keyspace.
-func (c *connection) Flush(db int) resp.Reply {
-	call := entry.Call{Method: entry.FlushKeys, Target: c.tenant, NoEffect: true}
+func (s *session) Flush(db int) resp.Reply {
+	call := entry.Call{Method: entry.FlushKeys, Target: s.tenant, NoEffect: true}
 	if db != coord.AllDatabases {
 		call.Target += ":" + strconv.Itoa(db)
 	}
-	defer c.server.censuses.forget(c.tenant)
-	if failed := c.serveCall(&call, walkTimeout, func(ctx context.Context) error {
+	defer s.censuses.forget(s.tenant)
+	if failed := s.serveCall(&call, walkTimeout, func(ctx context.Context) error {
 		var changed atomic.Bool
-		err := c.eachPage(ctx, db, "", db != coord.AllDatabases, func(page *coord.KeysPage) (bool, error) {
-			return true, c.deleteKeys(ctx, page.Keys, &changed)
+		err := s.eachPage(ctx, db, "", db != coord.AllDatabases, func(page *coord.KeysPage) (bool, error) {
+			return true, s.deleteKeys(ctx, page.Keys, &changed)
 		})
 		switch call.NoEffect = !changed.Load(); {
 		case err == nil:
@@ -142,13 +125,13 @@ func (c *connection) Flush(db int) resp.Reply {
 
 // deleteKeys deletes keys, given in the encoding of package keyname, until a delete fails. deleteKeys sets changed
 // if any delete may have taken effect.
-func (c *connection) deleteKeys(ctx context.Context, keys []string, changed *atomic.Bool) error {
+func (s *session) deleteKeys(ctx context.Context, keys []string, changed *atomic.Bool) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(flushWidth)
 	for _, key := range keys {
 		group.Go(func() error {
 			return retryLimited(ctx, func() error {
-				_, err := c.server.opts.Gate.Write(ctx, &entry.KeyRequest{Tenant: c.tenant, Key: key, Delete: true, Raw: true})
+				_, err := s.gate.Write(ctx, &entry.KeyRequest{Tenant: s.tenant, Key: key, Delete: true, Raw: true})
 				if failed, ok := errors.AsType[*coord.WriteError](err); err == nil || ok && failed.Outcome == coord.InDoubt {
 					changed.Store(true)
 				}
@@ -162,17 +145,16 @@ func (c *connection) deleteKeys(ctx context.Context, keys []string, changed *ato
 // eachPage passes each page of a database's keys to visit, until visit returns false or an error.
 // The tenant's rate limits may reject the first page, but only delay later pages.
 // With byName, the cost grows only with the selected keys. The order of tokens is cheaper for most of a tenant's keys.
-func (c *connection) eachPage(ctx context.Context, db int, prefix string, byName bool, visit func(*coord.KeysPage) (more bool, err error)) error {
+func (s *session) eachPage(ctx context.Context, db int, prefix string, byName bool, visit func(*coord.KeysPage) (more bool, err error)) error {
 	var page coord.KeysPage
 	if !byName {
 		page.Next = new(coord.Cursor)
 	}
-	gate := c.server.opts.Gate
 	next := func() error {
-		if err := gate.Traffic.Closed(); err != nil {
+		if err := s.gate.Traffic.Closed(); err != nil {
 			return err
 		}
-		listed, err := gate.Listings.KeysFrom(ctx, c.tenant, db, prefix, page.Next, check.MaxPageSize, c.continues)
+		listed, err := s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, page.Next, check.MaxPageSize, s.continues)
 		if err == nil {
 			page = listed
 		}

@@ -27,7 +27,7 @@ A [differential test](testing.md) compares the replies. [Coming from Redis](redi
 func TestPageOfCommands(t *testing.T) {
 	const path = "../../ops/docs/redis-commands.md"
 	want := pageIntroduction
-	for _, f := range newTable(scripts.NewRunner(false, nil)).Families() {
+	for _, f := range newTable(scripts.NewRunner(false)).Families() {
 		want += describeFamily(f)
 	}
 	if *rewrite {

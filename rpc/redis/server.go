@@ -58,7 +58,7 @@ func New(opts Options) (*Server, error) {
 		return nil, errors.New("options for Redis clients: no gate, or a negative limit")
 	}
 	opts.MaxConnections, opts.MaxMembers = cmp.Or(opts.MaxConnections, entry.DefaultMaxConnections), cmp.Or(opts.MaxMembers, collection.MaxMembers)
-	runner := scripts.NewRunner(opts.NoScripts, newScriptStore)
+	runner := scripts.NewRunner(opts.NoScripts)
 	return &Server{
 		opts: opts, started: time.Now(), commands: newTable(runner), scripts: runner, open: map[*connection]struct{}{},
 		connections: opts.Gate.NewPool(rejections.Redis, opts.MaxConnections, entry.AuthenticationTimeout),
@@ -96,7 +96,11 @@ func (s *Server) Serve(l net.Listener) error {
 }
 
 func (s *Server) accept(conn *admission.Conn) {
-	c := &connection{server: s, conn: conn, admitted: conn, memory: new(memory), id: s.lastID.Add(1), tenant: defaultTenant}
+	c := &connection{server: s, conn: conn, admitted: conn, memory: new(memory), id: s.lastID.Add(1)}
+	c.session = &session{
+		gate: s.opts.Gate, censuses: &s.censuses, peer: conn.RemoteAddr(), memory: c.memory, tenant: defaultTenant,
+	}
+	c.executor = executor{c.session, &s.operations, round{limit: firstRound, ended: make(chan struct{}, 1)}}
 	if s.opts.Secure != nil {
 		c.conn = s.opts.Secure(conn)
 	}
@@ -122,17 +126,14 @@ func (s *Server) run(c *connection) {
 	}()
 	_ = s.opts.Gate.Traffic.OpenStream() // OpenStream fails during a shutdown, which each command then reports to the client.
 	var cancel context.CancelFunc
-	c.ctx, cancel = context.WithCancel(context.Background())
+	c.session.ctx, cancel = context.WithCancel(context.Background())
 	defer cancel()
-	if c.caller, c.denied = s.opts.Gate.Authenticate(noToken); c.denied == nil && !c.acquire(c.caller, c.tenant) {
+	if c.session.caller, c.denied = s.opts.Gate.Authenticate(noToken); c.denied == nil && !c.acquire(c.session.caller, c.session.tenant) {
 		_, _ = io.WriteString(c.conn, "-"+tooManyClients+"\r\n") // The timeout of admission.Pool ends a blocked write.
 		return
 	}
 	c.serve()
 }
-
-// Protocol implements entry.Source.
-func (*connection) Protocol() rejections.Protocol { return rejections.Redis }
 
 // interrupt makes each connection end after replying to the commands already received.
 func (s *Server) interrupt() {

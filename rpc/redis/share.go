@@ -17,7 +17,7 @@ func (c *connection) acquire(caller *entry.Caller, tenant string) bool {
 		c.ending = true
 		return false
 	}
-	c.memory.use(c.server.opts.Gate.Limiter().Account(tenant))
+	c.memory.use(c.session.gate.Limiter().Account(tenant))
 	return true
 }
 

@@ -69,7 +69,7 @@ func (c *connection) Select(db int) { c.selection = selection{db: db} }
 func (c *connection) MaxMembers() int { return c.server.opts.MaxMembers }
 
 // Now implements command.Env.
-func (c *connection) Now() time.Time { return c.server.opts.Gate.Now() }
+func (c *connection) Now() time.Time { return c.session.gate.Now() }
 
 // Seed implements command.Env.
 func (c *connection) Seed() uint64 { return rand.Uint64() }
@@ -84,8 +84,11 @@ func (s *Server) Scripts() map[string]uint64 {
 
 var _ scripts.Client = (*connection)(nil)
 
+// Session implements scripts.Client.
+func (c *connection) Session() scripts.Session { return c.session }
+
 // Tenant implements scripts.Client.
-func (c *connection) Tenant() string { return c.tenant }
+func (c *connection) Tenant() string { return c.session.tenant }
 
 // Commands implements scripts.Client.
 func (c *connection) Commands() *command.Table { return c.server.commands }

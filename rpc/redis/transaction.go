@@ -60,7 +60,7 @@ func (c *connection) grow(bytes int) *entry.Failure {
 	}
 	dropped := c.discard()
 	x.open, x.before, x.broken = dropped.open, dropped.before, true
-	return c.fail(err, false)
+	return c.session.fail(err, false)
 }
 
 // discard ends the current transaction, and returns the ended transaction.
@@ -213,8 +213,8 @@ func (x *transaction) run(keys *command.Draft) resp.Reply {
 func (c *connection) execSerially(t command.Task, x *transaction, after selection) resp.Reply {
 	jobs, tasks := []job{newJob(t)}, x.tasks
 	jobs[0].cost = x.bytes
-	defer c.drop(jobs)
-	c.advance(jobs)
+	defer c.executor.drop(jobs)
+	c.executor.advance(jobs)
 	replies := jobs[0].Reply.Elements()
 	if len(replies) == 0 {
 		return jobs[0].Reply // The MULTI block is empty or was aborted, so nothing is left to run.
@@ -224,10 +224,10 @@ func (c *connection) execSerially(t command.Task, x *transaction, after selectio
 		if tasks[i].Serial == nil {
 			continue
 		}
-		replies[i] = tasks[i].Serial(c)
-		c.hold(&jobs[0], replies[i].Size())
+		replies[i] = tasks[i].Serial(c.session)
+		c.executor.hold(&jobs[0], replies[i].Size())
 		if bytes += replies[i].Size(); bytes > maxBlockReplyBytes {
-			replies[i] = rejection(c.fail(errBlockReplies, true))
+			replies[i] = rejection(c.session.fail(errBlockReplies, true))
 		}
 		if replies[i].IsError() { // A failed KEYS or FLUSHDB makes EXEC return an error, because clients overlook a nested one.
 			return resp.Error(fmt.Sprintf("ERR the block has run, except for command %d and later listings and flushes: %s (in_doubt)", i+1, replies[i].Text()))

@@ -17,12 +17,18 @@ import (
 // Client is what a script needs from the client's connection.
 type Client interface {
 	command.Env
-	command.Keyspace
+	Session() Session
 	Tenant() string
 	Commands() *command.Table
 	Memory() resp.Memory
 	// Block returns the Request that collects the scripts of the open MULTI block, or nil outside MULTI.
 	Block() *Request
+}
+
+// Session makes requests for the client's tenant.
+type Session interface {
+	command.Keyspace
+	Store
 	// Continue calls list, which lists keys for a script. The bytes that the script has used do not stop the listing.
 	Continue(list func())
 }
@@ -42,14 +48,12 @@ const (
 type Runner struct {
 	off      bool
 	cache    *cache
-	stored   func(Client) Store
 	outcomes [Unknown + 1]atomic.Uint64
 }
 
 // NewRunner returns a runner. If off is set, the runner refuses all scripting commands.
-// The function stored returns the stored scripts of a client's tenant.
-func NewRunner(off bool, stored func(Client) Store) *Runner {
-	return &Runner{off: off, stored: stored, cache: newCache(tenantCacheBytes, cacheBytes)}
+func NewRunner(off bool) *Runner {
+	return &Runner{off: off, cache: newCache(tenantCacheBytes, cacheBytes)}
 }
 
 // Count returns how many calls have had an outcome.
@@ -114,7 +118,7 @@ func (r *Runner) parseEval(c Client, args [][]byte, bySHA, readOnly bool) comman
 	var t command.Task
 	request := c.Block()
 	if request == nil {
-		request, call.listings = r.NewRequest(c), &listings{space: c}
+		request, call.listings = r.NewRequest(c), &listings{space: c.Session()}
 		t = request.Task(request.add(call, c.Now()))
 	} else {
 		t = command.OnKey("", request.add(call, c.Now()))
@@ -138,7 +142,7 @@ func (r *Runner) find(c Client, text []byte, bySHA bool) (s *script.Script, fail
 		if s = r.cache.get(c.Tenant(), sha); s != nil {
 			return s, nil, nil
 		}
-		sources, failed := fetch(r.stored(c), sha)
+		sources, failed := fetch(c.Session(), sha)
 		if text = sources[sha]; text == nil {
 			return nil, failed, nil
 		}
@@ -146,7 +150,7 @@ func (r *Runner) find(c Client, text []byte, bySHA bool) (s *script.Script, fail
 	s, isNew, err := r.compile(c, text)
 	if isNew && !bySHA && r.cache.mayStore(c.Tenant()) {
 		// The script runs even if storing fails, because the client has the source.
-		r.stored(c).AddScript(s.SHA[0], scriptstore.Script{From: scriptstore.FromEval, Source: text}, evalTimeout)
+		c.Session().AddScript(s.SHA[0], scriptstore.Script{From: scriptstore.FromEval, Source: text}, evalTimeout)
 	}
 	return s, nil, err
 }
@@ -156,7 +160,7 @@ func (r *Runner) compile(c Client, text []byte) (s *script.Script, isNew bool, e
 	if s := r.cache.get(c.Tenant(), script.SHA(text)); s != nil {
 		return s, false, nil
 	}
-	if failed := c.Compute(func() { s, err = script.Compile(text, fullBudget()) }); failed != nil {
+	if failed := c.Session().Compute(func() { s, err = script.Compile(text, fullBudget()) }); failed != nil {
 		return nil, false, errors.New(strings.TrimPrefix(failed.Text(), "ERR "))
 	}
 	if err == nil {
@@ -196,7 +200,7 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 		}
 		// A cached script is stored too, because another coordinator may have flushed the stored scripts.
 		loaded := scriptstore.Script{From: scriptstore.FromLoad, Source: args[2]}
-		if failed := r.stored(c).AddScript(s.SHA[0], loaded, storeTimeout); failed != nil {
+		if failed := c.Session().AddScript(s.SHA[0], loaded, storeTimeout); failed != nil {
 			return storeFault(failed)
 		}
 		return command.Replied(resp.String(s.SHA))
@@ -206,7 +210,7 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 		if mode := strings.ToLower(resp.Printable(args[len(args)-1])); len(args) > 3 || len(args) == 3 && mode != "sync" && mode != "async" {
 			return command.BadArguments("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 		}
-		if failed := r.stored(c).FlushScripts(storeTimeout); failed != nil {
+		if failed := c.Session().FlushScripts(storeTimeout); failed != nil {
 			return storeFault(failed)
 		}
 		r.cache.flush(c.Tenant())

@@ -39,7 +39,7 @@ const (
 // any number of scripts. A request may run several times, but never concurrently, so no lock is needed.
 type Request struct {
 	runner *Runner
-	space  Client
+	space  Session
 	memory resp.Memory
 	now    time.Time // now is the time that scripts see if they run without any key.
 	calls  []*call
@@ -62,7 +62,7 @@ type Request struct {
 
 // NewRequest returns a request without scripts.
 func (r *Runner) NewRequest(client Client) *Request {
-	return &Request{runner: r, space: client, memory: client.Memory()}
+	return &Request{runner: r, space: client.Session(), memory: client.Memory()}
 }
 
 // add adds the script c to the request. The returned operation runs c, and lists the keys of c's first command on keys.

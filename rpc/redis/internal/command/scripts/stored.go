@@ -43,7 +43,7 @@ func (r *Runner) exists(c Client, names [][]byte) command.Task {
 		sha := strings.ToLower(string(name))
 		cached := r.cache.get(c.Tenant(), sha) != nil
 		if !cached && sha != "" && !read[sha[0]] {
-			sources, failed := fetch(r.stored(c), sha)
+			sources, failed := fetch(c.Session(), sha)
 			if failed != nil {
 				return storeFault(failed)
 			}
