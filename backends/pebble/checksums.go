@@ -87,7 +87,7 @@ func (n *Node) countTree() {
 	if err == nil {
 		load.Finish()
 		n.tree.Complete(counted)
-		n.calls.post(n.correctKeyCount)
+		n.calls.post(func() error { return n.records.correctCount(n.tree) })
 	} else if n.background.Err() == nil {
 		n.warn(fmt.Errorf("count the hash tree: %w", err))
 	}

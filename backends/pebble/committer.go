@@ -386,7 +386,7 @@ func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	c.key = layout.AppendKey(c.key[:0], layout.Record, key.Token, key.Keyspace, key.Key)
 	if ch.lowWater != 0 {
 		n.lowWaterMarks.raise(coord.RangeOf(key.Token), ch.lowWater, b)
-		n.noteDrop(b, ch, c.key)
+		c.noteDrop(b, ch)
 	}
 	if before.head.Exists() {
 		created--

@@ -3,10 +3,7 @@ package pebble
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	iofs "io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
+	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -34,14 +32,6 @@ func (n *Node) Probe() error {
 	return nil
 }
 
-// checkDirectory stops a node whose data directory was removed. Writes to the open files would still succeed,
-// so the node would acknowledge writes that no restart finds.
-func (n *Node) checkDirectory() {
-	if _, err := n.opts.FS.Stat(n.opts.FS.PathJoin(n.opts.Dir, "LOCK")); errors.Is(err, iofs.ErrNotExist) {
-		n.db.files.freeze(fmt.Errorf("the data directory %s is gone: %w", n.opts.Dir, err))
-	}
-}
-
 // scrub checks Pebble's SSTables until the node is closed. Damage to anything but users' data is repaired at once.
 func (n *Node) scrub() {
 	ctx := n.background
@@ -49,7 +39,7 @@ func (n *Node) scrub() {
 	defer tick.Stop()
 	for last := n.opts.Wall(); ; {
 		var err error
-		if slices.ContainsFunc(n.scrubber.Damaged(), func(keys pebble.KeyRange) bool { return tokensOf(keys) == nil }) {
+		if slices.ContainsFunc(n.scrubber.Damaged(), func(keys pebble.KeyRange) bool { return scrub.TokensOf(keys) == nil }) {
 			err = n.calls.run(ctx, 0, func() error { return n.dropDamaged(nil) })
 		}
 		for err == nil && n.records.unindexed.Load() {
@@ -77,42 +67,6 @@ func (n *Node) scrub() {
 	}
 }
 
-// touches reports whether a range of Pebble keys includes keys whose first byte is ns.
-func touches(keys pebble.KeyRange, ns byte) bool {
-	return bytes.Compare(keys.Start, []byte{ns + 1}) < 0 && bytes.Compare(keys.End, []byte{ns}) > 0
-}
-
-// tokensOf returns the ring tokens whose data lies in a range of Pebble keys.
-func tokensOf(keys pebble.KeyRange) (spans []ring.Span) {
-	token := func(key []byte) ring.Token {
-		var padded [8]byte
-		copy(padded[:], key[1:])
-		return ring.Token(binary.BigEndian.Uint64(padded[:]))
-	}
-	for _, ns := range []byte{layout.Record, layout.Value} {
-		if !touches(keys, ns) {
-			continue
-		}
-		s := ring.Everything()
-		if keys.Start[0] == ns {
-			s.First = token(keys.Start)
-		}
-		if keys.End[0] == ns {
-			s.Last = token(keys.End)
-		}
-		spans = append(spans, s)
-	}
-	return spans
-}
-
-// damagedSpans returns the token ranges whose data is unreadable, for coord.NodeDescription.Damaged.
-func (n *Node) damagedSpans() (spans []ring.Span) {
-	for _, keys := range n.scrubber.Damaged() {
-		spans = append(spans, tokensOf(keys)...)
-	}
-	return ring.Union(spans, coord.MaxDamagedSpans)
-}
-
 // DropDamaged implements coord.Replica.
 func (n *Node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	if epoch == 0 {
@@ -137,7 +91,7 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 		return !slices.ContainsFunc(spans, func(s ring.Span) bool { return s.Contains(lost.First) && s.Contains(lost.Last) })
 	}
 	for _, keys := range n.scrubber.Current(n.db.DB) {
-		if slices.ContainsFunc(tokensOf(keys), outside) {
+		if slices.ContainsFunc(scrub.TokensOf(keys), outside) {
 			continue
 		}
 		if err := n.space.Check(); err != nil {
@@ -157,7 +111,7 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 		if err != nil {
 			return layout.Explain(err)
 		}
-		n.opts.Warn(fmt.Sprintf("removed a damaged range; %.2g %% of the tokens are rebuilt from other replicas", 100*ring.Share(tokensOf(keys))))
+		n.opts.Warn(fmt.Sprintf("removed a damaged range; %.2g %% of the tokens are rebuilt from other replicas", 100*ring.Share(scrub.TokensOf(keys))))
 	}
 	return n.db.failure()
 }
@@ -171,27 +125,27 @@ func (n *Node) forget(keys pebble.KeyRange) error {
 	defer b.Close()
 	b.Sync = true
 	n.forgetPast(b)
-	for _, span := range tokensOf(keys) {
+	for _, span := range scrub.TokensOf(keys) {
 		first, end := recordsOf(span, nil)
 		b.Keep(b.DeleteRange(first, end, nil))
 		first[0], end[0] = layout.Value, end[0]-layout.Record+layout.Value
 		b.Keep(b.DeleteRange(first, end, nil))
 	}
 	// If records are deleted, the expiry index is rebuilt: its stale entries would later shrink tenants' sizes wrongly.
-	expiries := touches(keys, layout.Expiry) || tokensOf(keys) != nil && n.expiries.Last() >= 0
+	expiries := scrub.Touches(keys, layout.Expiry) || scrub.TokensOf(keys) != nil && n.expiries.Last() >= 0
 	if expiries {
 		b.RemoveAll(layout.Expiry)
 	}
-	if expiries || touches(keys, layout.Index) {
+	if expiries || scrub.Touches(keys, layout.Index) {
 		b.PutNumber(layout.UnindexedKey, 1)
 		n.records.unindexed.Store(true)
 		n.records.reindexFrom = nil
 	}
-	if touches(keys, layout.Name) {
+	if scrub.Touches(keys, layout.Name) {
 		n.names.Rebuild(b)
 		n.names.signal()
 	}
-	if touches(keys, layout.Change) || touches(keys, layout.Watch) {
+	if scrub.Touches(keys, layout.Change) || scrub.Touches(keys, layout.Watch) {
 		b.RemoveAll(layout.Change, layout.Watch)
 		n.changes.Clear()
 	}
@@ -227,24 +181,24 @@ func (n *Node) saveState(b *layout.Batch) {
 	}
 }
 
-// correctKeyCount takes the number of keys from the hash tree, because dropDamaged cannot count the keys of
-// an unreadable range. Only the committer calls correctKeyCount.
-func (n *Node) correctKeyCount() error {
+// correctCount takes the number of keys from the hash tree, because dropDamaged cannot count the keys of
+// an unreadable range. Only the committer calls correctCount.
+func (s *records) correctCount(tree *hashtree.Tree) error {
 	table := hashtree.NewTable("")
-	if rest := n.tree.Checksums(ring.Everything(), table); len(rest) > 0 {
+	if rest := tree.Checksums(ring.Everything(), table); len(rest) > 0 {
 		return nil // The hash tree, which supplies the number of keys, is still being rebuilt.
 	}
 	var keys int64
-	for _, s := range table.Take() {
-		keys += s.Keys
+	for _, sum := range table.Take() {
+		keys += sum.Keys
 	}
-	if n.records.count.Swap(keys) == keys {
+	if s.count.Swap(keys) == keys {
 		return nil
 	}
-	b := n.db.newBatch()
+	b := s.db.newBatch()
 	defer b.Close()
 	b.PutNumber(layout.KeyCountKey, uint64(keys))
-	return n.db.commit(b)
+	return s.db.commit(b)
 }
 
 // reindexPage limits the work of one commit while the node rebuilds damaged indexes, in entries.

@@ -22,6 +22,7 @@ import (
 // been killed, and the next opening recovers the database as usual.
 type files struct {
 	vfs.FS
+	dir string
 	// sync makes a commit wait for the disk. Otherwise a commit only reaches the operating system.
 	// Pebble's own NoSync option would leave the commit in the memory of the process.
 	sync bool
@@ -41,7 +42,7 @@ type files struct {
 }
 
 func newFiles(fs vfs.FS, dir string, sync bool) *files {
-	return &files{FS: fs, sync: sync, ballast: space.NewBallast(fs, dir), frozen: make(chan struct{})}
+	return &files{FS: fs, dir: dir, sync: sync, ballast: space.NewBallast(fs, dir), frozen: make(chan struct{})}
 }
 
 func (fs *files) freeze(cause error) {
@@ -58,6 +59,14 @@ func (fs *files) failure() error {
 		return fs.cause
 	default:
 		return nil
+	}
+}
+
+// checkDirectory stops a node whose data directory was removed. Writes to the open files would still succeed,
+// so the node would acknowledge writes that no restart finds.
+func (fs *files) checkDirectory() {
+	if _, err := fs.Stat(fs.PathJoin(fs.dir, "LOCK")); errors.Is(err, iofs.ErrNotExist) {
+		fs.freeze(fmt.Errorf("the data directory %s is gone: %w", fs.dir, err))
 	}
 }
 

@@ -33,7 +33,7 @@ func (n *Node) maintain() {
 				n.opts.Warn("ended the snapshot of a backup, because nobody has read it for long, or the disk is filling up")
 			}
 		case <-measure.C:
-			n.checkDirectory()
+			n.db.files.checkDirectory()
 			if n.db.files.failure() != nil {
 				continue
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
+	"github.com/pairdb/coordinator/backends/pebble/internal/snapshot"
 	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/acceptor"
@@ -43,7 +44,8 @@ type Node struct {
 	space     *space.Monitor
 	scrubber  *scrub.Scrubber
 	names     nameIndex
-	snapshotter
+	snapshots snapshot.Table
+	history   snapshot.History
 
 	epoch         epochState
 	catalog       catalog
@@ -99,7 +101,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		space:  space.NewMonitor(opts.FS, opts.Dir, opts.MinFreeBytes),
 		failed: make(chan error, 1),
 	}
-	n.snapshotter.node, n.names.node, n.names.wake = n, n, make(chan struct{}, 1)
+	n.names.node, n.names.wake = n, make(chan struct{}, 1)
 	files := newFiles(opts.FS, opts.Dir, opts.Sync)
 	log := &logger{files: files, warn: n.warn}
 	files.full = func(err error) {
@@ -117,7 +119,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		return nil, err
 	}
 	ids := newInternTable()
-	n.records = records{db: n.db.DB, clock: &n.clock, ids: ids, cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache)), intern: ids.bytes}}
+	n.records = records{db: n.db, clock: &n.clock, ids: ids, cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache)), intern: ids.bytes}}
 	if err = n.loadState(); err == nil {
 		err = n.space.Measure()
 	}
@@ -260,7 +262,7 @@ func (n *Node) Heartbeat() coord.Heartbeat {
 	damaged, _ := n.scrubber.Stats()
 	return coord.Heartbeat{
 		Incarnation: n.clock.incarnation, Clock: n.clock.now(), Wall: n.opts.Wall(), At: time.Now(),
-		Synced: n.disk.State().Synced, Degraded: damaged > 0 && n.damagedSpans() != nil || n.committer.stalled() > 0 || n.space.Full(),
+		Synced: n.disk.State().Synced, Degraded: damaged > 0 && n.scrubber.DamagedSpans() != nil || n.committer.stalled() > 0 || n.space.Full(),
 	}
 }
 
@@ -284,7 +286,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		ID: n.opts.ID, UUID: disk.UUID, Version: n.opts.Version, Supports: n.opts.Supports,
 		Keys: n.records.count.Load(), Bytes: size, DiskUsedFraction: n.space.UsedFraction(),
 		Generation: disk.Generation, Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(n.records.count.Load()),
-		Damaged: n.damagedSpans(), Stalled: n.committer.stalled(), LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(),
+		Damaged: n.scrubber.DamagedSpans(), Stalled: n.committer.stalled(), LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(),
 	}, nil
 }
 

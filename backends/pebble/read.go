@@ -20,7 +20,7 @@ import (
 
 // records reads the durable records of a node, from the cache or the database.
 type records struct {
-	db    *pebble.DB
+	db    *database
 	clock *nodeClock
 	cache *cache
 	ids   *internTable
@@ -231,7 +231,7 @@ func (r *reader) read(i int, now time.Time) {
 		err = fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	default:
 		if snapshot != 0 {
-			err = r.node.snapshotter.load(snapshot, &e, wanted)
+			err = r.node.records.loadHeld(&r.node.snapshots, snapshot, &e, wanted)
 		} else {
 			err = r.node.records.load(&e, &r.key, wanted)
 		}

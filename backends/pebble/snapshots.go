@@ -10,16 +10,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// snapshotter implements coord.Snapshotter for a Node.
-type snapshotter struct {
-	node      *Node
-	snapshots snapshot.Table
-	history   snapshot.History
-}
-
 // HoldCommits implements coord.Replica. The hold is a task of the committer, so all queued writes wait.
-func (s *snapshotter) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
-	n, taken := s.node, make(chan coord.Moment, 1)
+func (n *Node) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
+	taken := make(chan coord.Moment, 1)
 	ended := n.calls.start(ctx, req.Epoch, func() error {
 		if err := cmp.Or(ctx.Err(), n.Unavailable(), n.epoch.check(req.Epoch), n.disk.Check(req.Generation)); err != nil {
 			return err
@@ -27,7 +20,7 @@ func (s *snapshotter) HoldCommits(ctx context.Context, req coord.HoldRequest) (c
 		n.committer.tick() // The snapshot's moment lies between those of the previous commit and the next commit.
 		mark := coord.NodeMark{Snapshot: req.Snapshot, At: n.committer.now.exported()}
 		held := &snapshot.Snapshot{Snapshot: n.db.NewSnapshot(), Mark: mark, Indexed: !n.records.unindexed.Load(), MinFree: n.space.SnapshotFloor()}
-		return s.snapshots.Hold(held, min(req.Limit, coord.MaxHoldTime), n.background.Done(), func() { taken <- mark.At })
+		return n.snapshots.Hold(held, min(req.Limit, coord.MaxHoldTime), n.background.Done(), func() { taken <- mark.At })
 	})
 	select {
 	case at := <-taken:
@@ -43,16 +36,16 @@ func (s *snapshotter) HoldCommits(ctx context.Context, req coord.HoldRequest) (c
 }
 
 // ReleaseCommits implements coord.Replica.
-func (s *snapshotter) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (lineage coord.Lineage, err error) {
-	if err := s.snapshots.Release(id); err != nil || base.Snapshot == 0 {
+func (n *Node) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (lineage coord.Lineage, err error) {
+	if err := n.snapshots.Release(id); err != nil || base.Snapshot == 0 {
 		return coord.LineageUnknown, err
 	}
-	end, err := s.node.beginScan(ctx, 0, 0)
+	end, err := n.beginScan(ctx, 0, 0)
 	if err != nil {
 		return coord.LineageUnknown, fmt.Errorf("look up the mark of the previous backup: %w", err)
 	}
 	defer end()
-	err = s.snapshots.Read(id, func(held *snapshot.Snapshot) (err error) {
+	err = n.snapshots.Read(id, func(held *snapshot.Snapshot) (err error) {
 		lineage, err = snapshot.Lineage(held, base)
 		return err
 	})
@@ -60,18 +53,17 @@ func (s *snapshotter) ReleaseCommits(ctx context.Context, id coord.SnapshotID, b
 }
 
 // CloseSnapshot implements coord.Replica.
-func (s *snapshotter) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remember bool) error {
-	defer s.snapshots.End(mark.Snapshot)
+func (n *Node) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remember bool) error {
+	defer n.snapshots.End(mark.Snapshot)
 	if !remember {
 		return nil
 	}
-	n := s.node
 	return n.calls.run(ctx, 0, func() error {
 		// An earlier call whose response was lost may have stored the mark.
 		if lineage, err := snapshot.Lineage(n.db, mark); err != nil || lineage != coord.LineageUnknown {
 			return err
 		}
-		return s.snapshots.Read(mark.Snapshot, func(held *snapshot.Snapshot) error {
+		return n.snapshots.Read(mark.Snapshot, func(held *snapshot.Snapshot) error {
 			b := n.db.newBatch()
 			defer b.Close()
 			if err := cmp.Or(n.space.CheckSmall(), snapshot.Remember(n.db, b, held.Mark)); err != nil {
@@ -82,11 +74,11 @@ func (s *snapshotter) CloseSnapshot(ctx context.Context, mark coord.NodeMark, re
 	})
 }
 
-// load is like records.load, but reads from a snapshot, and neither reads nor fills the cache.
-func (s *snapshotter) load(id coord.SnapshotID, e *entry, wanted int) error {
-	return s.snapshots.Read(id, func(held *snapshot.Snapshot) error {
+// loadHeld is like load, but reads from a snapshot, and neither reads nor fills the cache.
+func (s *records) loadHeld(snapshots *snapshot.Table, id coord.SnapshotID, e *entry, wanted int) error {
+	return snapshots.Read(id, func(held *snapshot.Snapshot) error {
 		key := layout.AppendKey(nil, layout.Record, e.key.Token, e.key.Keyspace, e.key.Key)
-		rec, err := s.node.records.get(held, key)
+		rec, err := s.get(held, key)
 		if err != nil {
 			return err
 		}
@@ -102,21 +94,22 @@ func (s *snapshotter) load(id coord.SnapshotID, e *entry, wanted int) error {
 
 // forgetPast ends all snapshots and adds the removal of all marks to a batch, before the node deletes whole ranges.
 // Pebble removes an excised range from open snapshots too. The caller runs on the committer and has locked Node.content.
-func (s *snapshotter) forgetPast(b *layout.Batch) {
-	s.snapshots.EndAll()
-	s.history.Clear(b)
+func (n *Node) forgetPast(b *layout.Batch) {
+	n.snapshots.EndAll()
+	n.history.Clear(b)
 }
 
 // noteDrop records in a batch that the batch drops a key's tombstone or expired version, so that no incremental backup
 // builds on a mark from before that version. Backups contain neither internal keys nor the keys of deleted tenants.
-func (s *snapshotter) noteDrop(b *layout.Batch, ch *change, recordKey []byte) {
-	n, key := s.node, &ch.before.key
+// c.key must be the Pebble key of the record.
+func (c *committer) noteDrop(b *layout.Batch, ch *change) {
+	n, key := c.node, &ch.before.key
 	if coord.IsInternalKey(key.Key) || n.catalog.deleted(key.Keyspace) {
 		return
 	}
-	stored := n.committer.now // The present moment is an upper bound if this batch has written the version, or the read fails.
-	if rec, err := n.records.get(n.db, recordKey); err == nil && !ch.applied {
+	stored := c.now // The present moment is an upper bound if this batch has written the version, or the read fails.
+	if rec, err := n.records.get(n.db, c.key); err == nil && !ch.applied {
 		stored = rec.stored
 	}
-	s.history.Drop(b, stored.exported())
+	n.history.Drop(b, stored.exported())
 }
