@@ -93,9 +93,13 @@ func (c *Checker) valueType(r *KeyRequest) (coord.ValueType, error) {
 	return t, nil
 }
 
-// updateRequest turns a checked write into a conditional operation. The arguments go into the idempotency
+// update validates a write, and turns it into a conditional operation. The arguments go into the idempotency
 // fingerprint, and must list every input of update except for the value, the delete flag and the TTL.
-func (c *Checker) updateRequest(r *KeyRequest, write *coord.WriteRequest, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
+func (c *Checker) update(r *KeyRequest, began time.Time, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
+	write, err := c.write(r, began)
+	if err != nil {
+		return coord.UpdateRequest{}, err
+	}
 	if r.Consistency == coord.One.String() {
 		return coord.UpdateRequest{}, check.Invalid("consistency is one, want quorum or all for an operation that depends on the current value")
 	}

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -74,16 +75,10 @@ func (r *KeyRequest) conditional() bool {
 
 // conditional validates a conditional write or delete, and converts it to an atomic read-modify-write request.
 func (c *Checker) conditional(r *KeyRequest, began time.Time) (coord.UpdateRequest, error) {
-	write, err := c.write(r, began)
-	if err != nil {
-		return coord.UpdateRequest{}, err
-	}
-	t, err := c.valueType(r)
-	if err != nil {
-		return coord.UpdateRequest{}, err
-	}
+	t, badType := c.valueType(r)
 	keep, atMs := r.Expiry.Kind == ExpiryKeep, r.Expiry.timeIf(ExpiryAt).Milliseconds()
-	return c.updateRequest(r, &write, writeIf(r, t), r.Condition, keep, atMs, t)
+	update, err := c.update(r, began, writeIf(r, t), r.Condition, keep, atMs, t)
+	return update, cmp.Or(err, badType)
 }
 
 // Unmet returns why the found value does not meet a valid condition, or "" if the condition holds.

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -26,16 +27,9 @@ func (g *Gate) StartIncrement(ctx context.Context, o *Operation, r *KeyRequest, 
 }
 
 func (c *Checker) increment(r *KeyRequest, by *Increment, began time.Time) (coord.UpdateRequest, error) {
-	write, err := c.write(r, began)
-	if err != nil {
-		return coord.UpdateRequest{}, err
-	}
-	if err := by.check(r); err != nil {
-		return coord.UpdateRequest{}, err
-	}
-	update, err := c.updateRequest(r, &write, increment(*by, write.TTL), by)
+	update, err := c.update(r, began, increment(*by, r.Expiry), by)
 	update.NeedsValue = true
-	return update, err
+	return update, cmp.Or(err, by.check(r))
 }
 
 func (by *Increment) check(r *KeyRequest) error {
@@ -49,7 +43,7 @@ func (by *Increment) check(r *KeyRequest) error {
 }
 
 // increment returns a function that adds to a number, and responds with the sum or an error.
-func increment(by Increment, ttl time.Duration) coord.UpdateFunc {
+func increment(by Increment, expiry Expiry) coord.UpdateFunc {
 	least, most := int64(math.MinInt64), int64(math.MaxInt64)
 	if by.Min != nil {
 		least = *by.Min
@@ -68,8 +62,8 @@ func increment(by Increment, ttl time.Duration) coord.UpdateFunc {
 				return coord.Mutation{}, &rejectedError{kind: errNotANumber, text: "the value is not a 64-bit decimal integer", current: currentOf(&found)}
 			}
 			next.Expires = found.Expires
-		case ttl > 0:
-			next.Expires = now.Add(ttl).UnixNano()
+		default:
+			next.Expires = expiry.End(&found, now)
 		}
 		sum := number + by.Delta
 		text := ""

@@ -39,12 +39,11 @@ func (e *StepError) Unwrap() error { return e.Err }
 // Step validates a write, a delete or an increment in a transaction, and returns the function that applies it.
 // The argument by is nil except for an increment. The function responds with an error, the new number, or nil.
 func (c *Checker) Step(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
-	write, err := c.write(r, time.Time{})
-	if err != nil {
+	if _, err := c.write(r, time.Time{}); err != nil {
 		return nil, err
 	}
 	if by != nil {
-		return increment(*by, write.TTL), by.check(r)
+		return increment(*by, r.Expiry), by.check(r)
 	}
 	return writeIf(r, coord.TypeString), nil
 }

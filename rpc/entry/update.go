@@ -59,12 +59,8 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 	if r.Delete {
 		o.Method = DeleteKey
 	}
-	write, err := g.Checker.write(r, o.Began)
-	var request coord.UpdateRequest
-	if err == nil {
-		request, err = g.Checker.updateRequest(r, &write, update)
-		request.NeedsValue, request.Scheduler, request.Cost = !r.Delete, g.limiter, r.Cost
-	}
+	request, err := g.Checker.update(r, o.Began, update)
+	request.NeedsValue, request.Scheduler, request.Cost = !r.Delete, g.limiter, r.Cost
 	g.startUpdate(ctx, o, r, request, parent, w, err)
 }
 

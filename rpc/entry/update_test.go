@@ -178,7 +178,7 @@ func TestIncrement(t *testing.T) {
 		{"too large", Increment{Delta: 1}, value("9223372036854775808"), 0, errNotANumber},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			next, response, kind := run(increment(c.by, minute), c.found)
+			next, response, kind := run(increment(c.by, AfterSeconds(60)), c.found)
 			if kind != c.kind {
 				t.Fatalf("error %v, want %v", kind, c.kind)
 			}
