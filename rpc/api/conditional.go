@@ -86,7 +86,7 @@ func (s leaseService) ListLeases(ctx context.Context, req *coordinatorpb.ListLea
 
 func (s leaseService) GetLease(ctx context.Context, req *coordinatorpb.GetLeaseRequest) (*coordinatorpb.GetLeaseResponse, error) {
 	l, err := s.gate.Leases.Read(ctx, req.TenantId, req.Name)
-	return &coordinatorpb.GetLeaseResponse{Lease: heldLease(req.Name, l)}, err
+	return &coordinatorpb.GetLeaseResponse{Lease: heldLease(req.Name, l.LeaseState)}, err
 }
 
 func (s leaseService) WatchLease(req *coordinatorpb.GetLeaseRequest, stream grpc.ServerStreamingServer[coordinatorpb.GetLeaseResponse]) error {

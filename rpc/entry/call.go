@@ -195,7 +195,7 @@ func (c *Call) rejection() rejections.Reason {
 
 // fail records err in the call, and returns the Failure for the client.
 func (c *Call) fail(err error) *Failure {
-	if broken := (*Broken)(nil); errors.As(err, &broken) {
+	if broken, ok := errors.AsType[*Broken](err); ok {
 		c.Code, c.Err = broken.Code, broken.Err
 		return &Failure{Code: broken.Code, Broken: broken.Err}
 	}

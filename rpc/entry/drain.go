@@ -15,8 +15,7 @@ type Traffic struct {
 	opened   atomic.Bool
 	starting func() string // starting returns why the coordinator is not ready yet (see Options.Starting).
 	requests atomic.Int64
-	streams  atomic.Int64 // streams counts the open connections and streams that each carry many requests.
-	draining atomic.Bool
+	streams  atomic.Int64    // streams counts the open connections and streams that each carry many requests.
 	serving  context.Context // serving ends when the coordinator begins to shut down.
 	drain    context.CancelFunc
 	idle     chan struct{} // idle is signalled when no requests or no streams are left during a shutdown.
@@ -56,7 +55,7 @@ func (t *Traffic) CloseStream() {
 }
 
 func (t *Traffic) wake() {
-	if !t.draining.Load() {
+	if t.serving.Err() == nil {
 		return
 	}
 	select {
@@ -78,7 +77,7 @@ func (t *Traffic) Draining() <-chan struct{} { return t.serving.Done() }
 // A request with a long response must call Closed from time to time, because Drain does not wait for such requests.
 func (t *Traffic) Closed() error {
 	switch {
-	case t.draining.Load():
+	case t.serving.Err() != nil:
 		return coord.ErrShuttingDown
 	case !t.opened.Load():
 		return fmt.Errorf("%w: %s", errStarting, t.starting())
@@ -89,7 +88,6 @@ func (t *Traffic) Closed() error {
 // Drain rejects new requests with coord.ErrShuttingDown, and waits for the requests and streams in flight.
 // If ctx ends first, the error says how many requests were still in flight.
 func (t *Traffic) Drain(ctx context.Context) error {
-	t.draining.Store(true)
 	t.drain()
 	for t.requests.Load() > 0 || t.streams.Load() > 0 {
 		select {

@@ -115,7 +115,7 @@ var verdicts = [...]verdict{
 // judge returns the status code and reason for err. An error that the table verdicts lacks is an internal error.
 func judge(err error) verdict {
 	// The reason CONTENTION promises that the write had no effect, so a write in doubt needs another reason.
-	if failed := (*coord.WriteError)(nil); errors.As(err, &failed) && failed.Outcome == coord.InDoubt && errors.Is(err, coord.ErrContention) {
+	if failed, ok := errors.AsType[*coord.WriteError](err); ok && failed.Outcome == coord.InDoubt && errors.Is(err, coord.ErrContention) {
 		return judge(coord.ErrNoQuorum)
 	}
 	for i := range verdicts {
@@ -141,7 +141,7 @@ func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure
 	switch v.code {
 	case ResourceExhausted, Aborted:
 		f.RetryAfter = overloadRetry
-		if rejection := (*limit.Rejection)(nil); errors.As(err, &rejection) {
+		if rejection, ok := errors.AsType[*limit.Rejection](err); ok {
 			f.RetryAfter = rejection.After
 		}
 	case FailedPrecondition:
@@ -182,7 +182,7 @@ func (v verdict) message(err error, requestID string) string {
 // withoutNodes removes the ids and addresses of storage nodes from a message, but keeps how each replica failed.
 func withoutNodes(err error, message string) string {
 	const hint = "; the coordinator's log names the storage nodes"
-	if quorum := (*coord.QuorumError)(nil); errors.As(err, &quorum) {
+	if quorum, ok := errors.AsType[*coord.QuorumError](err); ok {
 		plain := *quorum
 		plain.Replicas = make([]coord.ReplicaError, len(quorum.Replicas))
 		for i, r := range quorum.Replicas {

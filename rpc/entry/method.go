@@ -1,5 +1,9 @@
 package entry
 
+import (
+	"slices"
+)
+
 // The values of Method.Operation.
 const (
 	OperationRead   = "read"
@@ -43,49 +47,38 @@ var (
 // FlushKeys deletes all keys of a tenant or of one database. The audit log records a flush.
 var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: accessTenant, long: true}
 
-var methods = []*Method{
-	WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys,
-	acquireLease,
-	{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
-	{Name: "ListLeases", Operation: OperationRead, access: accessTenant, readOnly: true},
-	{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},
-	{Name: "WatchLease", Operation: OperationRead, access: accessTenant, readOnly: true, long: true},
-	{Name: "Pipeline", access: accessEachTenant},
-	BatchWrite, BatchRead,
-	{Name: "ListKeys", Operation: OperationRead, access: accessTenant, readOnly: true},
-	{Name: "ScanKeys", Operation: OperationRead, access: accessTenant, readOnly: true, long: true},
-	WatchKeys,
-	{Name: "Explain", Operation: OperationRead, access: accessAdmin, readOnly: true},
+var methods = slices.Concat(
+	[]*Method{
+		WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys, BatchWrite, BatchRead, WatchKeys,
+		acquireLease, importVersions,
+		{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
+		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},
+		{Name: "Pipeline", access: accessEachTenant},
+		{Name: "Explain", Operation: OperationRead, access: accessAdmin, readOnly: true},
+		{Name: "GetTenant", Operation: OperationAdmin, access: accessTenantOrAdmin, readOnly: true},
+		{Name: "AddStorageNode", Operation: OperationAdmin, access: accessJoin},
+	},
+	Method{Operation: OperationRead, access: accessTenant, readOnly: true}.named(
+		"ListLeases", "ListKeys"),
+	Method{Operation: OperationRead, access: accessTenant, readOnly: true, long: true}.named(
+		"WatchLease", "ScanKeys"),
+	Method{Operation: OperationAdmin, access: accessAdmin}.named(
+		"CreateTenant", "UpdateReplicationFactor", "DeleteTenant", "SetTenantLimits", "RemoveStorageNode",
+		"AcceptOlderDisks", "RecoverMetadata", "ApplyZones", "CancelMigration", "RecordBackup", "FinishUpgrade",
+		"SwitchIdempotencyStore"),
+	Method{Operation: OperationAdmin, access: accessAdmin, readOnly: true}.named(
+		"ListTenants", "GetTenantLimits", "ListStorageNodes", "PlanNodeChange", "GetMigrationStatus",
+		"ListMigrations", "BeginBackup", "EndBackup", "GetStatus", "GetUpgradeStatus", "ListCoordinators"),
+	Method{Operation: OperationAdmin, access: accessAdmin, long: true}.named(
+		"RepairReplicas", "ExportVersions"),
+)
 
-	{Name: "CreateTenant", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "UpdateReplicationFactor", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "GetTenant", Operation: OperationAdmin, access: accessTenantOrAdmin, readOnly: true},
-	{Name: "ListTenants", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "DeleteTenant", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "GetTenantLimits", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "SetTenantLimits", Operation: OperationAdmin, access: accessAdmin},
-
-	{Name: "AddStorageNode", Operation: OperationAdmin, access: accessJoin},
-	{Name: "RemoveStorageNode", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "AcceptOlderDisks", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "RecoverMetadata", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "ListStorageNodes", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "ApplyZones", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "PlanNodeChange", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "GetMigrationStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "ListMigrations", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "CancelMigration", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "RepairReplicas", Operation: OperationAdmin, access: accessAdmin, long: true},
-	{Name: "BeginBackup", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "EndBackup", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "RecordBackup", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, long: true},
-	importVersions,
-	{Name: "GetStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "GetUpgradeStatus", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
-	{Name: "FinishUpgrade", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "SwitchIdempotencyStore", Operation: OperationAdmin, access: accessAdmin},
-	{Name: "ListCoordinators", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
+// named returns a copy of m for each name.
+func (m Method) named(names ...string) (all []*Method) {
+	for _, m.Name = range names {
+		all = append(all, new(m))
+	}
+	return all
 }
 
 var acquireLease = &Method{Name: "AcquireLease", Operation: OperationWrite, access: accessTenant, deadlines: true}

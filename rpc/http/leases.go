@@ -185,8 +185,9 @@ func (s *service) getLease(ctx context.Context, in *getLeaseInput) (*huma.Stream
 		return &huma.StreamResponse{Body: func(ctx huma.Context) { s.followLease(ctx, &in.LeaseInput) }}, nil
 	}
 	var l coord.LeaseState
-	err := s.serve(ctx, &in.Request, "GetLease", in.about(), func(ctx context.Context) (err error) {
-		l, err = s.gate.Leases.Read(ctx, in.Tenant, in.Name)
+	err := s.serve(ctx, &in.Request, "GetLease", in.about(), func(ctx context.Context) error {
+		seen, err := s.gate.Leases.Read(ctx, in.Tenant, in.Name)
+		l = seen.LeaseState
 		return err
 	})
 	return &huma.StreamResponse{Body: func(ctx huma.Context) {

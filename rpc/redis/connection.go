@@ -203,7 +203,9 @@ func (c *connection) take(args [][]byte) {
 
 // parse turns a command into the operations to run. If the command is not accepted, t.Reply is the error.
 func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t command.Task, accepted bool) {
-	fail := func(err error) *entry.Failure { return c.session.fail(err, !cmd.Is(command.Write)) }
+	reject := func(err error) command.Task {
+		return command.Replied(rejection(c.session.fail(err, !cmd.Is(command.Write))))
+	}
 	switch {
 	case cmd == nil:
 		name := resp.Printable(args[0])
@@ -222,7 +224,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 		c.count(rejections.InvalidRequest)
 		return command.BadArguments("ERR Command not allowed inside a transaction"), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):
-		return command.Replied(rejection(fail(entry.ErrNoMemory))), false
+		return reject(entry.ErrNoMemory), false
 	case cmd.Name == "ping" && c.session.loading():
 		return command.Replied(postponement(entry.Explain(c.session.closed, ""))), true
 	case cmd.Name == "select":
@@ -235,15 +237,15 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 			c.count(rejections.InvalidRequest)
 		}
 	case c.noDatabase:
-		return command.Replied(rejection(fail(errNoDatabase))), false
+		return reject(errNoDatabase), false
 	case c.session.noTenant:
-		return command.Replied(rejection(fail(errNoTenant))), false
+		return reject(errNoTenant), false
 	case c.transaction.flushes && len(t.Steps) > 0:
-		return command.Replied(rejection(fail(errAfterFlush))), false
+		return reject(errAfterFlush), false
 	case t.Memory > limit.Large && !c.memory.HasRoom(t.Memory):
-		return command.Replied(rejection(fail(entry.ErrNoMemory))), false
+		return reject(entry.ErrNoMemory), false
 	case c.session.closed != nil:
-		return command.Replied(postponement(fail(c.session.closed))), false
+		return command.Replied(postponement(c.session.fail(c.session.closed, !cmd.Is(command.Write)))), false
 	}
 	return t, t.Fault < command.MultiFault && !t.Reply.IsRefusal()
 }

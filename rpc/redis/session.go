@@ -69,3 +69,6 @@ func (s *session) serveCall(call *entry.Call, timeout time.Duration, handle func
 	}
 	return nil
 }
+
+// Memory implements scripts.Session.
+func (s *session) Memory() resp.Memory { return s.memory }

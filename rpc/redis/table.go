@@ -7,7 +7,6 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command/collections"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command/scripts"
-	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
 // newTable returns the table of all commands, including the commands that need a connection.
@@ -92,9 +91,6 @@ func (c *connection) Tenant() string { return c.session.tenant }
 
 // Commands implements scripts.Client.
 func (c *connection) Commands() *command.Table { return c.server.commands }
-
-// Memory implements scripts.Client.
-func (c *connection) Memory() resp.Memory { return c.memory }
 
 // Block implements scripts.Client.
 func (c *connection) Block() *scripts.Request {

@@ -30,7 +30,7 @@ func (c *Client) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.C
 
 // Catalog updates and then reads this node's copy of the topology and the tenant records.
 func (s *service) Catalog(ctx context.Context, m *storagepb.CatalogRequest) (*storagepb.CatalogResponse, error) {
-	resp, err := s.server.opts.Replica.Catalog(ctx, coord.CatalogRequest{
+	resp, err := s.replica.Catalog(ctx, coord.CatalogRequest{
 		NodeID: m.NodeId, UUID: m.Uuid, Stamp: readStamp(m.Stamp), Topology: m.Topology,
 		Tenants: readTenants(m.Tenants), From: m.From, Limit: int(m.Limit),
 	})

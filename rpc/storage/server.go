@@ -118,7 +118,7 @@ func NewServer(opts ServerOptions) (*Server, error) {
 		settings = append(settings, grpc.StatsHandler(opts.Tracing.Handler()))
 	}
 	s.grpc = grpc.NewServer(settings...)
-	storagepb.RegisterStorageServiceServer(s.grpc, &service{server: s})
+	storagepb.RegisterStorageServiceServer(s.grpc, &service{s, opts.Replica})
 	grpc_health_v1.RegisterHealthServer(s.grpc, s.health)
 	reflection.Register(s.grpc)
 	s.health.SetServingStatus(storagepb.StorageService_ServiceDesc.ServiceName, grpc_health_v1.HealthCheckResponse_SERVING)
@@ -183,14 +183,15 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 
 // service contains the gRPC handlers.
 type service struct {
-	server *Server
+	server  *Server
+	replica coord.Replica
 }
 
 var _ storagepb.StorageServiceServer = (*service)(nil)
 
 // Describe returns the node's identity and disk usage.
 func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*storagepb.DescribeResponse, error) {
-	d, err := s.server.opts.Replica.Describe(ctx)
+	d, err := s.replica.Describe(ctx)
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
@@ -207,7 +208,7 @@ func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*stor
 	if len(req.Keyspaces) > coord.MaxSizes {
 		return nil, status.Errorf(codes.InvalidArgument, "%d keyspaces are named, want at most %d", len(req.Keyspaces), coord.MaxSizes)
 	}
-	sizes, err := s.server.opts.Replica.Sizes(ctx, req.Keyspaces)
+	sizes, err := s.replica.Sizes(ctx, req.Keyspaces)
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
@@ -221,7 +222,7 @@ func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*stor
 
 // Strip drops the bytes of expired values.
 func (s *service) Strip(ctx context.Context, req *storagepb.StripRequest) (*storagepb.StripResponse, error) {
-	more, err := s.server.opts.Replica.DropExpiredValues(ctx, req.Before)
+	more, err := s.replica.DropExpiredValues(ctx, req.Before)
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
@@ -235,7 +236,7 @@ func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*st
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	marks, err := s.server.opts.Replica.LowWaterMarks(ctx, req.Epoch, req.Generation, raise)
+	marks, err := s.replica.LowWaterMarks(ctx, req.Epoch, req.Generation, raise)
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
 			return &storagepb.FloorsResponse{StaleEpoch: epoch}, nil
@@ -247,7 +248,7 @@ func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*st
 
 // Advance raises the counter on the disk by which an outdated copy of the disk is recognized.
 func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*storagepb.AdvanceResponse, error) {
-	generation, err := s.server.opts.Replica.RaiseGeneration(ctx, req.Known, req.Least)
+	generation, err := s.replica.RaiseGeneration(ctx, req.Known, req.Least)
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
@@ -259,7 +260,7 @@ func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*stor
 	if req.Uuid == "" || len(req.Uuid) > coord.MaxIDBytes {
 		return nil, status.Errorf(codes.InvalidArgument, "the uuid has %d bytes, want 1 to %d", len(req.Uuid), coord.MaxIDBytes)
 	}
-	cleared, err := s.server.opts.Replica.Wipe(ctx, req.Below, req.Uuid)
+	cleared, err := s.replica.Wipe(ctx, req.Below, req.Uuid)
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
@@ -271,7 +272,7 @@ func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*
 	if len(req.Spans) > coord.MaxDamagedSpans {
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxDamagedSpans)
 	}
-	if err := s.server.opts.Replica.DropDamaged(ctx, req.Epoch, readSpans(req.Spans)); err != nil {
+	if err := s.replica.DropDamaged(ctx, req.Epoch, readSpans(req.Spans)); err != nil {
 		return nil, unaryStatus(err)
 	}
 	return new(storagepb.DiscardResponse), nil
@@ -287,7 +288,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		return nil, err
 	}
 	defer end()
-	page, err := s.server.opts.Replica.Scan(ctx, coord.ScanRequest{
+	page, err := s.replica.Scan(ctx, coord.ScanRequest{
 		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span), Keyspace: req.Keyspace, Prefix: req.Prefix,
 		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor), ReceiptTTL: time.Duration(req.ReceiptTtl), Limit: int(req.Limit),
 		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes), Snapshot: coord.SnapshotID(req.Snapshot),
@@ -325,7 +326,7 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	defer cancel()
 	stop := context.AfterFunc(s.server.life, cancel) // A shutdown ends this long poll, instead of waiting for a key to change.
 	defer stop()
-	page, err := s.server.opts.Replica.Changes(ctx, coord.ChangesRequest{
+	page, err := s.replica.Changes(ctx, coord.ChangesRequest{
 		Keyspace: req.Keyspace, After: req.After, Limit: int(req.Limit), Wait: time.Duration(req.WaitMs) * time.Millisecond, Generation: req.Generation, Now: req.Now,
 	})
 	switch {
@@ -354,7 +355,7 @@ func (s *service) Checksums(ctx context.Context, req *storagepb.ChecksumsRequest
 		return nil, err
 	}
 	defer end()
-	checksums, err := s.server.opts.Replica.Checksums(ctx, coord.ChecksumRequest{Epoch: req.Epoch, Spans: readSpans(req.Spans), Keyspace: req.Keyspace})
+	checksums, err := s.replica.Checksums(ctx, coord.ChecksumRequest{Epoch: req.Epoch, Spans: readSpans(req.Spans), Keyspace: req.Keyspace})
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
 			return &storagepb.ChecksumsResponse{StaleEpoch: epoch}, nil

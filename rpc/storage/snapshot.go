@@ -25,7 +25,7 @@ func (s *service) Hold(ctx context.Context, req *storagepb.HoldRequest) (*storag
 	if req.Snapshot == 0 {
 		return nil, status.Error(codes.InvalidArgument, "the snapshot has no id")
 	}
-	at, err := s.server.opts.Replica.HoldCommits(ctx, coord.HoldRequest{
+	at, err := s.replica.HoldCommits(ctx, coord.HoldRequest{
 		Snapshot: coord.SnapshotID(req.Snapshot), Limit: time.Duration(req.Limit), Epoch: req.Epoch, Generation: req.Generation,
 	})
 	if err != nil && epochOf(err) == 0 {
@@ -42,7 +42,7 @@ func (c *Client) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base c
 
 // Release lets the replica commit again.
 func (s *service) Release(ctx context.Context, req *storagepb.ReleaseRequest) (*storagepb.ReleaseResponse, error) {
-	lineage, err := s.server.opts.Replica.ReleaseCommits(ctx, coord.SnapshotID(req.Snapshot), readMark(req.Base))
+	lineage, err := s.replica.ReleaseCommits(ctx, coord.SnapshotID(req.Snapshot), readMark(req.Base))
 	if err != nil {
 		return nil, unaryStatus(err)
 	}
@@ -57,7 +57,7 @@ func (c *Client) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remembe
 
 // CloseSnapshot ends a snapshot of the replica.
 func (s *service) CloseSnapshot(ctx context.Context, req *storagepb.CloseSnapshotRequest) (*storagepb.CloseSnapshotResponse, error) {
-	if err := s.server.opts.Replica.CloseSnapshot(ctx, readMark(req.Mark), req.Remember); err != nil {
+	if err := s.replica.CloseSnapshot(ctx, readMark(req.Mark), req.Remember); err != nil {
 		return nil, unaryStatus(err)
 	}
 	return new(storagepb.CloseSnapshotResponse), nil

@@ -17,13 +17,8 @@ const waiterBytes = 32 << 10
 // Waiting returns how many requests are waiting for a lease or following a lease.
 func (s *Service) Waiting() int { return s.hub.Members() }
 
-// Read returns a lease. The result is the zero value if nobody holds the lease.
-func (s *Service) Read(ctx context.Context, tenant, name string) (coord.LeaseState, error) {
-	seen, err := s.read(ctx, tenant, name)
-	return seen.LeaseState, err
-}
-
-func (s *Service) read(ctx context.Context, tenant, name string) (leasewait.Sighting, error) {
+// Read returns a lease. The LeaseState is the zero value if nobody holds the lease.
+func (s *Service) Read(ctx context.Context, tenant, name string) (leasewait.Sighting, error) {
 	if err := checkNames(tenant, name, ""); err != nil {
 		return leasewait.Sighting{}, err
 	}
@@ -40,7 +35,7 @@ func (s *Service) read(ctx context.Context, tenant, name string) (leasewait.Sigh
 // every 15 s. Follow ends with ctx, in a shutdown, or if the client is too slow.
 func (s *Service) Follow(ctx context.Context, tenant, name string, send func(coord.LeaseState) error) error {
 	return s.opts.Traffic.Stream(ctx, func(ctx context.Context, sending func(bool)) error {
-		first, err := s.read(ctx, tenant, name)
+		first, err := s.Read(ctx, tenant, name)
 		if err != nil {
 			return err
 		}
@@ -101,7 +96,7 @@ func (s *Service) await(ctx context.Context, r *Request, holder string, attempt 
 			return Lease{}, heldBy(other.Holder, other.Left)
 		case !place.First() && time.Now().Before(end):
 			// A holder that has just released the lease must not pass the line. After a failed read, the holder waits too.
-			if seen, _ := s.read(ctx, r.Tenant, r.Name); seen.Holder != holder {
+			if seen, _ := s.Read(ctx, r.Tenant, r.Name); seen.Holder != holder {
 				place.Found(seen.Holder, seen.Left)
 				continue
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -85,23 +86,20 @@ func (l *Lister) withAllValues(ctx context.Context, r *coord.KeysRequest, listed
 func (l *Lister) readValues(ctx context.Context, tenant string, keys []string, values []*pageValue, n int) (release func()) {
 	account := l.Limiter.Account(tenant)
 	var reads sync.WaitGroup
-	var read []*pageValue
-	for i := 0; i < len(keys) && len(read) < n; i++ {
+	var held atomic.Int64
+	for i := 0; i < len(keys) && n > 0; i++ {
 		if values[i] == nil {
-			v := new(pageValue)
-			values[i], read = v, append(read, v)
+			n--
 			reads.Go(func() {
-				v.ReadResult, v.err = l.Read(ctx, tenant, keys[i])
-				account.Hold(len(v.Value))
+				found, err := l.Read(ctx, tenant, keys[i])
+				values[i] = &pageValue{found, err}
+				account.Hold(len(found.Value))
+				held.Add(int64(len(found.Value)))
 			})
 		}
 	}
 	reads.Wait()
-	return func() {
-		for _, v := range read {
-			account.Hold(-len(v.Value))
-		}
-	}
+	return func() { account.Hold(-int(held.Load())) }
 }
 
 // cursorAt returns the cursor that continues a listing after a key.

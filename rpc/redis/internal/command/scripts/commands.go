@@ -20,7 +20,6 @@ type Client interface {
 	Session() Session
 	Tenant() string
 	Commands() *command.Table
-	Memory() resp.Memory
 	// Block returns the Request that collects the scripts of the open MULTI block, or nil outside MULTI.
 	Block() *Request
 }
@@ -29,6 +28,7 @@ type Client interface {
 type Session interface {
 	command.Keyspace
 	Store
+	Memory() resp.Memory
 	// Continue calls list, which lists keys for a script. The bytes that the script has used do not stop the listing.
 	Continue(list func())
 }

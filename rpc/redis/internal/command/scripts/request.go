@@ -62,7 +62,7 @@ type Request struct {
 
 // NewRequest returns a request without scripts.
 func (r *Runner) NewRequest(client Client) *Request {
-	return &Request{runner: r, space: client.Session(), memory: client.Memory()}
+	return &Request{runner: r, space: client.Session(), memory: client.Session().Memory()}
 }
 
 // add adds the script c to the request. The returned operation runs c, and lists the keys of c's first command on keys.
