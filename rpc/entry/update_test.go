@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"math"
@@ -242,5 +243,17 @@ func TestOnlyTheValueOfALeaseMakesARenewalCostSpace(t *testing.T) {
 		if need := growth(coord.LeaseKey("n"), &found, &next); (need != limit.Need{}) != costs {
 			t.Errorf("the value %q needs %v", value, need)
 		}
+	}
+}
+
+func TestBucketOfScriptsIsNeitherAValueNorACollection(t *testing.T) {
+	warn := func(message string, _ ...any) { t.Error(message) }
+	g, err := New(Options{Engine: &Engine{Tenants: new(instant)}, MaxValue: 1, Warn: warn})
+	if err != nil {
+		t.Fatal(err)
+	}
+	update := writeIf(&KeyRequest{Value: binary.AppendUvarint([]byte{10}, 1<<20)}, coord.ReceiptType)
+	if _, _, err := run(g.Checker.withinLimits("t", coord.ScriptsKey('a'), "", update), deleted); err != nil {
+		t.Error(err)
 	}
 }
