@@ -6,10 +6,11 @@ import (
 	"testing"
 )
 
+const module = "github.com/pairdb/coordinator/"
+
 // TestArrowsPointOneWay checks which packages of this module may import which,
 // and that each driver and framework is used in one place only.
 func TestArrowsPointOneWay(t *testing.T) {
-	const module = "github.com/pairdb/coordinator/"
 	const (
 		contract  = ".coord coord/acceptor coord/backoff coord/headcodec coord/idempotency coord/keyname ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
