@@ -50,10 +50,7 @@ func (s *service) Transact(ctx context.Context, req *coordinatorpb.TransactReque
 	return response, err
 }
 
-// leaseService has the handlers of the RPCs for leases.
-type leaseService struct{ gate *entry.Gate }
-
-func (s leaseService) AcquireLease(ctx context.Context, req *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error) {
+func (s *service) AcquireLease(ctx context.Context, req *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error) {
 	held, err := s.gate.Leases.Acquire(ctx, &lease.Request{
 		Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, TTLms: req.TtlMs, Token: req.FencingToken, Value: req.Value, WaitMs: req.WaitMs,
 	})
@@ -63,14 +60,14 @@ func (s leaseService) AcquireLease(ctx context.Context, req *coordinatorpb.Acqui
 	return &coordinatorpb.AcquireLeaseResponse{Success: true, FencingToken: held.Token, TtlMs: held.TTL.Milliseconds(), WaitedMs: held.Waited.Milliseconds()}, nil
 }
 
-func (s leaseService) ReleaseLease(ctx context.Context, req *coordinatorpb.ReleaseLeaseRequest) (*coordinatorpb.ReleaseLeaseResponse, error) {
+func (s *service) ReleaseLease(ctx context.Context, req *coordinatorpb.ReleaseLeaseRequest) (*coordinatorpb.ReleaseLeaseResponse, error) {
 	if err := s.gate.Leases.Release(ctx, &lease.Request{Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, Token: req.FencingToken}); err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.ReleaseLeaseResponse{Success: true}, nil
 }
 
-func (s leaseService) ListLeases(ctx context.Context, req *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error) {
+func (s *service) ListLeases(ctx context.Context, req *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error) {
 	r := rangeOf(req, req.PageToken)
 	r.Leases = true
 	page, next, err := s.gate.Listings.Page(ctx, r, req.PageSize)
@@ -84,12 +81,12 @@ func (s leaseService) ListLeases(ctx context.Context, req *coordinatorpb.ListLea
 	return resp, nil
 }
 
-func (s leaseService) GetLease(ctx context.Context, req *coordinatorpb.GetLeaseRequest) (*coordinatorpb.GetLeaseResponse, error) {
+func (s *service) GetLease(ctx context.Context, req *coordinatorpb.GetLeaseRequest) (*coordinatorpb.GetLeaseResponse, error) {
 	l, err := s.gate.Leases.Read(ctx, req.TenantId, req.Name)
 	return &coordinatorpb.GetLeaseResponse{Lease: heldLease(req.Name, l.LeaseState)}, err
 }
 
-func (s leaseService) WatchLease(req *coordinatorpb.GetLeaseRequest, stream grpc.ServerStreamingServer[coordinatorpb.GetLeaseResponse]) error {
+func (s *service) WatchLease(req *coordinatorpb.GetLeaseRequest, stream grpc.ServerStreamingServer[coordinatorpb.GetLeaseResponse]) error {
 	return s.gate.Leases.Follow(stream.Context(), req.TenantId, req.Name, func(l coord.LeaseState) error {
 		return stream.Send(&coordinatorpb.GetLeaseResponse{Lease: heldLease(req.Name, l)})
 	})

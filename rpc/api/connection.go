@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // A connection's read buffer has readBuffer bytes. A server that accepts more than manyConnections uses
@@ -61,7 +62,7 @@ func (s *service) newConnection(secured net.Conn, admitted *admission.Conn) net.
 func (s *service) admit(ctx context.Context, _ *tap.Info) (context.Context, error) {
 	p, _ := peer.FromContext(ctx)
 	c := p.LocalAddr.(localAddr).conn
-	why := entry.ErrNoMemory
+	why := limit.ErrNoMemory
 	if !c.acquired && c.rejected == nil {
 		if caller, err := s.gate.Authenticate(tokenOf(ctx)); err != nil {
 			why = err // The RPC's handler reports a bad token. If the RPC gets no memory, the error is reported here instead.
@@ -106,7 +107,7 @@ func decodeWithinLimit(ctx context.Context, decode func(any) error, request any)
 		return broken(decode(request))
 	}
 	done := make(chan error, 2)
-	stream.OnRejection(func() { done <- entry.ErrNoMemory })
+	stream.OnRejection(func() { done <- limit.ErrNoMemory })
 	go func() { done <- broken(decode(request)) }()
 	return <-done
 }

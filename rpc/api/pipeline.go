@@ -21,6 +21,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // noRoom replaces a read's response if too many bytes of unsent responses are queued on the stream.
@@ -94,7 +95,7 @@ func (p *pipeline) run() (err error) {
 	defer age.Stop()
 	received := make(chan error, 2)
 	if m := meterOf(p.stream.Context()); m != nil {
-		m.OnRejection(func() { received <- p.reject(entry.ErrNoMemory) })
+		m.OnRejection(func() { received <- p.reject(limit.ErrNoMemory) })
 	}
 	go func() { received <- p.receive() }()
 	stopped := p.reject(coord.ErrShuttingDown)
@@ -222,10 +223,8 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	switch op.Kind {
 	case coordinatorpb.PipelineOperation_KIND_READ:
 		o.Method = entry.ReadKey
-	case coordinatorpb.PipelineOperation_KIND_DELETE:
-		o.Method = entry.DeleteKey
-	case coordinatorpb.PipelineOperation_KIND_WRITE:
-		o.Method = entry.WriteKey
+	case coordinatorpb.PipelineOperation_KIND_WRITE, coordinatorpb.PipelineOperation_KIND_DELETE:
+		o.Method = r.WriteMethod()
 	case coordinatorpb.PipelineOperation_KIND_INCREMENT:
 		o.Method = entry.IncrementKey
 	default:

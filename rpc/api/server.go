@@ -114,7 +114,6 @@ type Server struct {
 // service has a handler for each RPC. A handler translates the request and the response, and
 // returns errors unconverted.
 type service struct {
-	leaseService
 	opts      Options
 	gate      *entry.Gate
 	admin     *admin.Service
@@ -130,7 +129,7 @@ func New(opts Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		service: &service{leaseService: leaseService{opts.Gate}, opts: opts, gate: opts.Gate, admin: opts.Admin, pipelined: sync.Pool{New: func() any { return new(pipelined) }}},
+		service: &service{opts: opts, gate: opts.Gate, admin: opts.Admin, pipelined: sync.Pool{New: func() any { return new(pipelined) }}},
 		health:  health.NewServer(),
 	}
 	s.connections = &grpcconn.Connections{

@@ -6,9 +6,9 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/internal/batch"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
@@ -33,8 +33,8 @@ func responseLimit(asked int32) int {
 // tooLarge returns the error for a value that does not fit into a response. The message advises
 // setting the given request field.
 func tooLarge(field string) error {
-	return fmt.Errorf("%w: the value does not fit into a response of the size that gRPC clients accept by default; set %s, and raise "+
-		"the client's limit (grpc.MaxCallRecvMsgSize in Go, grpc.max_receive_message_length in other languages)", coord.ErrInvalidRequest, field)
+	return check.Invalid("the value does not fit into a response of the size that gRPC clients accept by default; set %s, and raise "+
+		"the client's limit (grpc.MaxCallRecvMsgSize in Go, grpc.max_receive_message_length in other languages)", field)
 }
 
 // checkOf returns a check that counts the elements of a message before decoding, or nil if the type needs no check.

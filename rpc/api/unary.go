@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // unary wraps a generated handler, so that entry.Gate authenticates, checks and reports each request as method m.
@@ -26,7 +27,7 @@ func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodH
 			}
 			response, err = handle(srv, ctx, r.receive, nil)
 			if err == nil && m.ReadOnly() && !hasRoom(ctx, response) {
-				return entry.ErrNoMemory
+				return limit.ErrNoMemory
 			}
 			return err
 		})

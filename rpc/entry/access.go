@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -202,10 +203,7 @@ func (g *Gate) ServeOperator(ctx context.Context, token Token, handle func(conte
 
 // May fails if the caller's token does not permit a tenant, or the id is invalid.
 func (c *Caller) May(tenant string) error {
-	if err := check.Tenant(tenant); err != nil {
-		return err
-	}
-	return c.mayReach(tenant)
+	return cmp.Or(check.Tenant(tenant), c.mayReach(tenant))
 }
 
 // OnlyTenant returns the tenant of a token that permits exactly one tenant, and "" for any other token.
@@ -221,8 +219,5 @@ func (c *Caller) mayReach(tenant string) error {
 	if c == nil || c.principal.May(tenant) {
 		return c.StillValid()
 	}
-	if err := check.Tenant(tenant); err != nil {
-		return err
-	}
-	return errOtherTenant
+	return cmp.Or(check.Tenant(tenant), errOtherTenant)
 }

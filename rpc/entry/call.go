@@ -144,20 +144,16 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 	if c.Method.long && c.Caller != nil {
 		return c.Caller.whileValid(ctx, handle)
 	}
-	ctx, cancel := g.bound(ctx, c.Method)
+	if c.Method.long || c.Method.deadlines {
+		return handle(ctx)
+	}
+	timeout := g.opts.WriteTimeout
+	if c.Method.readOnly {
+		timeout = g.opts.ReadTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return handle(ctx)
-}
-
-// bound returns ctx with the timeout of a method.
-func (g *Gate) bound(ctx context.Context, m *Method) (context.Context, context.CancelFunc) {
-	switch {
-	case m.long, m.deadlines:
-		return ctx, func() {}
-	case m.readOnly:
-		return context.WithTimeout(ctx, g.opts.ReadTimeout)
-	}
-	return context.WithTimeout(ctx, g.opts.WriteTimeout)
 }
 
 // Allow fails if the caller's token does not permit the request.

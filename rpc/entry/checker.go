@@ -48,13 +48,8 @@ func (c *Checker) read(r *KeyRequest, began time.Time) (coord.ReadRequest, error
 
 // Address checks the tenant, the key and the consistency of a request, and returns the consistency level.
 func (c *Checker) Address(r *KeyRequest) (coord.Level, error) {
-	if err := check.Tenant(r.Tenant); err != nil {
-		return 0, err
-	}
-	if err := check.Key(r.Key, r.Raw); err != nil {
-		return 0, err
-	}
-	return check.Level(r.Consistency, c.opts.DefaultLevel)
+	level, err := check.Level(r.Consistency, c.opts.DefaultLevel)
+	return level, cmp.Or(check.Tenant(r.Tenant), check.Key(r.Key, r.Raw), err)
 }
 
 // deadline returns when a request must end. The argument lower is the client's own timeout, which counts only if it
@@ -68,11 +63,8 @@ func deadline(began time.Time, timeout, lower time.Duration) time.Time {
 
 // Batch checks the tenant and the consistency level that all requests of a batch share.
 func (c *Checker) Batch(tenant, consistency string) error {
-	if err := check.Tenant(tenant); err != nil {
-		return err
-	}
 	_, err := check.Level(consistency, c.opts.DefaultLevel)
-	return err
+	return cmp.Or(check.Tenant(tenant), err)
 }
 
 // valueType returns the type of the value that a request writes.
@@ -95,7 +87,9 @@ func (c *Checker) valueType(r *KeyRequest) (coord.ValueType, error) {
 
 // update validates a write, and turns it into a conditional operation. The arguments go into the idempotency
 // fingerprint, and must list every input of update except for the value, the delete flag and the TTL.
-func (c *Checker) update(r *KeyRequest, began time.Time, update coord.UpdateFunc, arguments ...any) (coord.UpdateRequest, error) {
+func (c *Checker) update(
+	r *KeyRequest, began time.Time, update coord.UpdateFunc, arguments ...any,
+) (coord.UpdateRequest, error) {
 	write, err := c.write(r, began)
 	if err != nil {
 		return coord.UpdateRequest{}, err

@@ -108,7 +108,7 @@ func writeIf(r *KeyRequest, t coord.ValueType) coord.UpdateFunc {
 	condition, expiry, value, deletes := r.Condition, r.Expiry, r.Value, r.Delete
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		if why := condition.Unmet(&found); why != "" {
-			return coord.Mutation{}, &rejectedError{kind: errConditionNotMet, text: why, current: currentOf(&found)}
+			return reject(&found, errConditionNotMet, why)
 		}
 		if deletes {
 			return coord.Mutation{Kind: coord.MutationDelete}, nil

@@ -209,8 +209,7 @@ func replicaFault(err error) error {
 // outcome returns whether a failed write or delete may have taken effect. A *coord.WriteError states the outcome.
 // A request that was rejected before it was started had no effect. Any other error leaves the write in doubt.
 func (v verdict) outcome(err error) coord.Outcome {
-	var failed *coord.WriteError
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*coord.WriteError](err); ok {
 		return failed.Outcome
 	}
 	switch v.kind {

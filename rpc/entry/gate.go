@@ -77,9 +77,7 @@ type Options struct {
 func (o Options) withDefaults() (Options, error) {
 	o.MaxValue = cmp.Or(o.MaxValue, coord.MaxValueBytes)
 	o.ReadTimeout, o.WriteTimeout = cmp.Or(o.ReadTimeout, DefaultTimeout), cmp.Or(o.WriteTimeout, DefaultTimeout)
-	if o.Rejections == nil {
-		o.Rejections = new(rejections.Counter)
-	}
+	o.Rejections = cmp.Or(o.Rejections, new(rejections.Counter))
 	o.Collections = cmp.Or(o.Collections, new(collection.Census))
 	var faults []error
 	if o.Engine == nil && o.Starting == nil {

@@ -9,10 +9,6 @@ import (
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
-// ErrNoMemory rejects a request that would take its tenant over the tenant's share of the memory for requests and
-// unread responses (see limit.Account).
-var ErrNoMemory = limit.ErrNoMemory
-
 // AuthenticationTimeout is how long an HTTP or Redis connection may stay open without a valid token.
 const AuthenticationTimeout = 10 * time.Second
 

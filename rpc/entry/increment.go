@@ -55,26 +55,22 @@ func increment(by Increment, expiry Expiry) coord.UpdateFunc {
 		number, next := by.Initial, coord.Mutation{Kind: coord.MutationSet}
 		switch {
 		case found.Type != coord.TypeString:
-			return coord.Mutation{}, &rejectedError{kind: errNotANumber, text: "the value is a " + found.Type.String(), current: currentOf(&found)}
+			return reject(&found, errNotANumber, "the value is a "+found.Type.String())
 		case found.Exists:
 			var ok bool
 			if number, ok = ParseNumber(found.Value); !ok {
-				return coord.Mutation{}, &rejectedError{kind: errNotANumber, text: "the value is not a 64-bit decimal integer", current: currentOf(&found)}
+				return reject(&found, errNotANumber, "the value is not a 64-bit decimal integer")
 			}
 			next.Expires = found.Expires
 		default:
 			next.Expires = expiry.End(&found, now)
 		}
 		sum := number + by.Delta
-		text := ""
 		switch {
 		case by.Delta > 0 && sum < number, sum > most:
-			text = fmt.Sprintf("%d%+d is more than %d", number, by.Delta, most)
+			return reject(&found, errOutOfBounds, fmt.Sprintf("%d%+d is more than %d", number, by.Delta, most))
 		case by.Delta < 0 && sum > number, sum < least:
-			text = fmt.Sprintf("%d%+d is less than %d", number, by.Delta, least)
-		}
-		if text != "" {
-			return coord.Mutation{}, &rejectedError{kind: errOutOfBounds, text: text, current: currentOf(&found)}
+			return reject(&found, errOutOfBounds, fmt.Sprintf("%d%+d is less than %d", number, by.Delta, least))
 		}
 		next.Value = strconv.AppendInt(nil, sum, 10)
 		return next, sum

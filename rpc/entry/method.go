@@ -75,7 +75,8 @@ var methods = slices.Concat(
 
 // named returns a copy of m for each name.
 func (m Method) named(names ...string) (all []*Method) {
-	for _, m.Name = range names {
+	for _, name := range names {
+		m.Name = name
 		all = append(all, new(m))
 	}
 	return all

@@ -54,10 +54,7 @@ type Waiter interface{ Ended() }
 // If limit.Limiter.MayWait is true, StartWrite may block for a little over a second, for the tenant's limits, stored
 // size, or a slot (see limit.Limiter.AwaitSlot). A goroutine that serves several tenants must not make such a call.
 func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, parent string, w Waiter) {
-	o.Method = WriteKey
-	if r.Delete {
-		o.Method = DeleteKey
-	}
+	o.Method = r.WriteMethod()
 	if r.conditional() {
 		update, err := g.Checker.conditional(r, o.Began)
 		g.startUpdate(ctx, o, r, update, parent, w, err)
@@ -206,7 +203,7 @@ func (o *Operation) keep(r *coord.ReadResult, err error) {
 	}
 	account := o.gate.limiter.AccountOf(o.pass)
 	if !account.MayKeep(len(r.Value)) {
-		*r, err = coord.ReadResult{}, ErrNoMemory
+		*r, err = coord.ReadResult{}, limit.ErrNoMemory
 	}
 	o.held = len(r.Value)
 	account.Hold(o.held)

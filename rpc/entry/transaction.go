@@ -104,7 +104,7 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time, gr
 	memory.Release()
 	failure = err
 	if err == nil && len(t.Writes) == 0 && !g.limiter.AccountOf(pass).MayKeep(meter.found) {
-		return coord.TransactionResult{}, ErrNoMemory
+		return coord.TransactionResult{}, limit.ErrNoMemory
 	}
 	if err == nil {
 		err = responseError(result.Response, result.Duplicate)

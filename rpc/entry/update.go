@@ -26,6 +26,11 @@ type rejectedError struct {
 func (r *rejectedError) Error() string { return r.kind.Error() + ": " + r.text }
 func (r *rejectedError) Unwrap() error { return r.kind }
 
+// reject returns the results of an UpdateFunc for a value that does not permit the change.
+func reject(found *coord.State, kind error, text string) (coord.Mutation, any) {
+	return coord.Mutation{}, &rejectedError{kind, text, currentOf(found)}
+}
+
 // Current is the value that did not permit a conditional operation.
 type Current struct {
 	Absent  bool
@@ -55,10 +60,7 @@ func currentOf(found *coord.State) *Current {
 // StartUpdate starts a conditional operation, and may first block as StartRead does. The response of update becomes
 // o.Response. If r.Delete is set, update may not receive the value. The quota counts what update stores, not r.Value.
 func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateFunc, parent string, w Waiter) {
-	o.Method = WriteKey
-	if r.Delete {
-		o.Method = DeleteKey
-	}
+	o.Method = r.WriteMethod()
 	request, err := g.Checker.update(r, o.Began, update)
 	request.NeedsValue, request.Scheduler, request.Cost = !r.Delete, g.limiter, r.Cost
 	g.startUpdate(ctx, o, r, request, parent, w, err)

@@ -72,7 +72,7 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 	forward := func(u coord.WatchUpdate, sending func(bool)) error {
 		account, bytes := g.limiter.Account(req.Tenant), sizeOf(&u, true)
 		if bytes > limit.Large && !account.HasRoom(bytes) {
-			return ErrNoMemory // The client can resume the watch later.
+			return limit.ErrNoMemory // The client can resume the watch later.
 		}
 		account.Hold(bytes)
 		defer account.Hold(-bytes)

@@ -52,7 +52,7 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case x.full:
 		x.release()
 		a.gate.Rejections().Add(rejections.HTTP, rejections.Overloaded)
-		reject(w, r, unavailable(entry.ErrNoMemory))
+		reject(w, r, unavailable(limit.ErrNoMemory))
 	case x.status >= http.StatusBadRequest && !x.gated:
 		a.gate.Rejections().Add(rejections.HTTP, rejections.InvalidRequest)
 	}
@@ -109,7 +109,7 @@ func (x *exchange) Read(p []byte) (int, error) {
 	n, err := x.body.Read(p)
 	if x.received+n > limit.Large && !x.sender.MayGrow(x.received, n) {
 		x.full = true
-		return 0, entry.ErrNoMemory
+		return 0, limit.ErrNoMemory
 	}
 	x.received += n
 	x.sender.Hold(n)

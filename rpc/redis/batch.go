@@ -234,7 +234,7 @@ func (e *executor) finishRound() {
 			if more := size - len(s.operation.Read.Value); e.memory.HasRoom(built + more) {
 				built += more
 			} else {
-				reply, size = rejection(e.fail(entry.ErrNoMemory, true)), 0
+				reply, size = rejection(e.fail(limit.ErrNoMemory, true)), 0
 			}
 		}
 		// The tenant's byte rate limit has counted only the stored value, so a much larger reply is charged the difference.

@@ -119,11 +119,11 @@ func (c *connection) count(reason rejections.Reason) {
 	c.session.gate.Rejections().Add(rejections.Redis, reason)
 }
 
-func countRefusal(counter *rejections.Counter, r *resp.Reply) {
+func (c *connection) countRefusal(r *resp.Reply) {
 	if cause, name := r.Cause(); cause == resp.Missing {
-		counter.AddUnknownCommand(name, true)
+		c.session.gate.Rejections().AddUnknownCommand(name, true)
 	} else {
-		counter.Add(rejections.Redis, rejections.Reason(cause.String()))
+		c.count(rejections.Reason(cause.String()))
 	}
 }
 
@@ -140,7 +140,7 @@ func (c *connection) flush() {
 		done := jobs[:c.executor.advance(jobs)]
 		for i := range done {
 			if done[i].Reply.IsRefusal() {
-				countRefusal(c.session.gate.Rejections(), &done[i].Reply)
+				c.countRefusal(&done[i].Reply)
 			}
 			done[i].Reply.Encode(out, c.resp3)
 		}
@@ -224,7 +224,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 		c.count(rejections.InvalidRequest)
 		return command.BadArguments("ERR Command not allowed inside a transaction"), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):
-		return reject(entry.ErrNoMemory), false
+		return reject(limit.ErrNoMemory), false
 	case cmd.Name == "ping" && c.session.loading():
 		return command.Replied(postponement(entry.Explain(c.session.closed, ""))), true
 	case cmd.Name == "select":
@@ -243,7 +243,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 	case c.transaction.flushes && len(t.Steps) > 0:
 		return reject(errAfterFlush), false
 	case t.Memory > limit.Large && !c.memory.HasRoom(t.Memory):
-		return reject(entry.ErrNoMemory), false
+		return reject(limit.ErrNoMemory), false
 	case c.session.closed != nil:
 		return command.Replied(postponement(c.session.fail(c.session.closed, !cmd.Is(command.Write)))), false
 	}

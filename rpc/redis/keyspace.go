@@ -35,7 +35,7 @@ var errWalkBytes = check.Invalid("the keys take more than %d bytes; use SCAN", m
 // Page implements command.Keyspace. The cursor is the high bits of the ring token at which the page begins.
 func (s *session) Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply) {
 	failed = s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, walkTimeout, func(ctx context.Context) (err error) {
-		page, err = s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, &coord.Cursor{Position: coord.Position{Token: ring.Token(cursor << cursorShift)}}, limit, s.continues)
+		page, err = s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, &coord.Cursor{Position: coord.Position{Token: ring.Token(cursor << cursorShift)}}, limit, s.debt)
 		return err
 	})
 	if failed != nil || page.Next == nil {
@@ -70,7 +70,7 @@ func (s *session) Walk(db int, prefix string, visit func(key string) (kept int, 
 			case held+bytes > maxWalkBytes:
 				return false, errWalkBytes
 			case held+bytes > limit.Large && !s.memory.HasRoom(bytes):
-				return false, entry.ErrNoMemory
+				return false, limit.ErrNoMemory
 			}
 			held += bytes
 			s.memory.Hold(bytes)
@@ -81,8 +81,8 @@ func (s *session) Walk(db int, prefix string, visit func(key string) (kept int, 
 
 // Continue implements scripts.Session.
 func (s *session) Continue(list func()) {
-	s.continues = true
-	defer func() { s.continues = false }()
+	s.debt = limit.MaxRequestDebt
+	defer func() { s.debt = 0 }()
 	list()
 }
 
@@ -154,7 +154,7 @@ func (s *session) eachPage(ctx context.Context, db int, prefix string, byName bo
 		if err := s.gate.Traffic.Closed(); err != nil {
 			return err
 		}
-		listed, err := s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, page.Next, check.MaxPageSize, s.continues)
+		listed, err := s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, page.Next, check.MaxPageSize, s.debt)
 		if err == nil {
 			page = listed
 		}

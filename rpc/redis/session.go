@@ -26,8 +26,8 @@ type session struct {
 	noTenant bool
 	// closed is the reason why the coordinator takes no commands, such as a shutdown, or nil. The reason is not cleared
 	// in the middle of a pipeline, because clients repeat a whole pipeline whose first command was rejected.
-	closed    error
-	continues bool // continues is set while a script that has already begun lists keys.
+	closed error
+	debt   int // debt is how many bytes a listing may overdraw, and is 0 unless a running script lists keys.
 }
 
 // ID implements entry.Source.

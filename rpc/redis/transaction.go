@@ -52,7 +52,7 @@ func (c *connection) grow(bytes int) *entry.Failure {
 	case x.bytes+bytes > maxTransactionBytes:
 		err = errTransactionSize
 	case x.bytes+bytes > limit.Large && !c.memory.HasRoom(bytes):
-		err = entry.ErrNoMemory
+		err = limit.ErrNoMemory
 	default:
 		x.bytes += bytes
 		c.memory.Hold(bytes)

@@ -68,11 +68,13 @@ func (s *Service) Acquire(ctx context.Context, r *Request) (Lease, error) {
 	if err := r.checkAcquire(); err != nil {
 		return Lease{}, err
 	}
-	if version := s.opts.ClusterVersion(); r.Value != "" && version == 0 {
-		return Lease{}, &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrNotFounded}
-	} else if r.Value != "" && version < coord.ClusterVersion2 {
-		return Lease{}, &coord.WriteError{Outcome: coord.NotApplied, Err: fmt.Errorf(
-			"%w: the value of a lease needs cluster version %d; an operator must run: coordinator upgrade finish", coord.ErrUpgradeUnfinished, coord.ClusterVersion2)}
+	if r.Value != "" && s.opts.ClusterVersion() < coord.ClusterVersion2 {
+		err := coord.ErrNotFounded
+		if s.opts.ClusterVersion() != 0 {
+			err = fmt.Errorf("%w: the value of a lease needs cluster version %d; "+
+				"an operator must run: coordinator upgrade finish", coord.ErrUpgradeUnfinished, coord.ClusterVersion2)
+		}
+		return Lease{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
 	}
 	holder, ttl := cmp.Or(r.Holder, s.opts.NewHolder()), cmp.Or(time.Duration(r.TTLms)*time.Millisecond, defaultTTL)
 	attempt := func(ctx context.Context) (Lease, error) {

@@ -95,7 +95,7 @@ func (s *Service) await(ctx context.Context, r *Request, holder string, attempt 
 		case other.Left > 0:
 			return Lease{}, heldBy(other.Holder, other.Left)
 		case !place.First() && time.Now().Before(end):
-			// A holder that has just released the lease must not pass the line. After a failed read, the holder waits too.
+			// A holder that has just released the lease must not pass the line. After a failed read, it waits too.
 			if seen, _ := s.Read(ctx, r.Tenant, r.Name); seen.Holder != holder {
 				place.Found(seen.Holder, seen.Left)
 				continue

@@ -45,10 +45,10 @@ type Range struct {
 // With Range.Values, the page has a value for every key, and large values make the page shorter.
 func (l *Lister) Page(ctx context.Context, r Range, pageSize int32) (page coord.KeysPage, next string, err error) {
 	request, err := r.Check()
-	if err != nil {
-		return page, "", err
+	if err == nil {
+		request.Limit, err = check.PageSize(pageSize)
 	}
-	if request.Limit, err = check.PageSize(pageSize); err != nil {
+	if err != nil {
 		return page, "", err
 	}
 	if page, err = l.keys(ctx, request, 0); err == nil && r.Values {
@@ -102,8 +102,8 @@ func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.K
 // KeysFrom returns a page of the keys of a Redis database, or of coord.AllDatabases, encoded as in package keyname.
 // The cursor after is as in coord.KeysRequest. Any page may be empty. The prefix is not encoded, may be any bytes, and
 // only narrows the search in one database: the page may include keys whose decoded name lacks the prefix.
-// If continues is set, the request was admitted earlier, and may overdraw the rate by limit.MaxRequestDebt.
-func (l *Lister) KeysFrom(ctx context.Context, tenant string, db int, prefix string, after *coord.Cursor, size int, continues bool) (coord.KeysPage, error) {
+// The tenant may have overdrawn its rate by debt bytes, as for a request that was admitted earlier.
+func (l *Lister) KeysFrom(ctx context.Context, tenant string, db int, prefix string, after *coord.Cursor, size, debt int) (coord.KeysPage, error) {
 	if err := check.Tenant(tenant); err != nil {
 		return coord.KeysPage{}, err
 	}
@@ -111,10 +111,7 @@ func (l *Lister) KeysFrom(ctx context.Context, tenant string, db int, prefix str
 	if db != coord.AllDatabases {
 		request.Prefix = keyname.Prefix(db, prefix[:min(len(prefix), coord.MaxKeyBytes)])
 	}
-	if continues {
-		return l.keys(ctx, request, limit.MaxRequestDebt)
-	}
-	return l.keys(ctx, request, 0)
+	return l.keys(ctx, request, debt)
 }
 
 // Check validates a Range, and returns the request for the engine. The error wraps coord.ErrInvalidRequest.

@@ -144,11 +144,9 @@ func newBatch(ctx context.Context, gate *entry.Gate, requests []entry.KeyRequest
 	}
 	for i := range requests {
 		o := b.next()
-		switch o.Method = entry.WriteKey; {
-		case readOnly:
+		o.Method = requests[i].WriteMethod()
+		if readOnly {
 			o.Method = entry.ReadKey
-		case requests[i].Delete:
-			o.Method = entry.DeleteKey
 		}
 		gate.Reject(&o.Operation, &requests[i], err, o)
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
-	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
@@ -115,7 +114,7 @@ func (r *Request) fetchListing() error {
 	case r.listed+bytes > maxListedBytes:
 		return &lua.BoundError{Limit: maxListedBytes, Unit: "bytes of listed keys"}
 	case r.listed+bytes > limit.Large && !r.memory.HasRoom(bytes):
-		return entry.ErrNoMemory
+		return limit.ErrNoMemory
 	}
 	r.memory.Hold(bytes)
 	l.fetched, r.listed = append(l.fetched, next), r.listed+bytes

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
@@ -257,7 +256,7 @@ func (r *Request) transact(get func(string) (coord.State, bool), now time.Time) 
 func (r *Request) hold(bytes int) error {
 	r.memory.Hold(-r.held)
 	if r.held = 0; !r.hasRoom(bytes) {
-		return entry.ErrNoMemory
+		return limit.ErrNoMemory
 	}
 	r.held = bytes
 	r.memory.Hold(bytes)
