@@ -60,6 +60,12 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 	return r.addNode(ctx, n, func(*coord.Topology) error { return nil }, cluster.ErrRepeated)
 }
 
+// CheckMove returns nil if the process at n's address is the only one with the disk of the member n.ID. For a copy of
+// that disk, the error wraps coord.ErrWrongCluster. CheckMove changes nothing.
+func (r *Rebalancer) CheckMove(ctx context.Context, n coord.StorageNode) error {
+	return r.cluster.Ownership.MayMove(ctx, &r.cluster.View().Topology, n)
+}
+
 // AddNodeIf is like AddNode, but fails with the error that check returns for the topology to be changed. The check
 // and the change are atomic. The function check may be called several times. AddNodeIf serves starting
 // processes, and so waits for no majority if the node is registered already.

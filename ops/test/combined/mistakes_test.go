@@ -14,7 +14,7 @@ import (
 // The rows of the table in ops/test/mistakes that did the most harm in release 0.2.0.
 func TestWorstMistakes(t *testing.T) {
 	t.Parallel()
-	live := harness.NewCluster(t, harness.Shape{NoTokens: true, Config: harness.QuickMaintenance})
+	live := harness.NewCluster(t, harness.Shape{Config: harness.QuickMaintenance})
 	machines, liveStore, emptyStore := live.Nodes, live.Database, live.Postgres.Database(t)
 	start(machines...)
 	live.Run("tenant", "create", "shop")
