@@ -22,7 +22,7 @@ import (
 
 // Options choose a store for metadata and a store for idempotency records.
 type Options struct {
-	// Either SQLite or Postgres keeps the metadata and the hints.
+	// Either SQLite or Postgres keeps the metadata.
 	SQLite   *sqlite.Options
 	Postgres *postgres.Options
 
@@ -58,10 +58,10 @@ type Options struct {
 	refused func(error) // refused is the postgres.Options.Refused of all stores.
 }
 
-// Metadata is a store of metadata and hints.
+// Metadata is a store of metadata and dirty ranges.
 type Metadata interface {
 	coord.Metadata
-	coord.Hints
+	coord.BacklogStore
 	// Traffic returns how many transactions have begun, and how many bytes of
 	// topologies were read and written.
 	Traffic() (transactions, topologyBytes int64)

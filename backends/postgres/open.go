@@ -1,5 +1,5 @@
 // Package postgres keeps what coordinators share in a Postgres database: metadata
-// and hints (Store), and idempotency records (Idempotency).
+// (Store), and idempotency records (Idempotency).
 //
 // A Store has a pool of connections for queries, and one more connection, called the session. Advisory locks of the
 // session hold node ids, and the session listens for changes. The session must lead to the server, or to a pooler in
@@ -46,12 +46,6 @@ type Options struct {
 	StatementTimeout time.Duration
 	LockTimeout      time.Duration
 	ApplicationName  string // The default is pairdb-coordinator.
-
-	// MaxHints and MaxHintBytes bound the hints of all nodes together, in number
-	// and as counted by coord.Hint.Size. Coordinators that share the database
-	// should have the same bounds. The defaults are 1,000,000 and 1 GiB.
-	MaxHints     int64
-	MaxHintBytes int64
 
 	// With a positive OpenWait, opening waits only that long for the server, and succeeds even if the server is
 	// unavailable. The store then connects in the background, and calls fail as in any other outage.
@@ -102,7 +96,7 @@ func (o *Options) settings() settings {
 	}
 }
 
-// Store keeps metadata and hints in Postgres. A Store reconnects automatically and is safe for concurrent use.
+// Store keeps metadata in Postgres. A Store reconnects automatically and is safe for concurrent use.
 type Store struct {
 	*sqlstore.Store
 	db      *database
@@ -110,9 +104,9 @@ type Store struct {
 }
 
 var (
-	_ coord.Metadata = (*Store)(nil)
-	_ coord.Hints    = (*Store)(nil)
-	_ coord.Watcher  = (*Store)(nil)
+	_ coord.Metadata     = (*Store)(nil)
+	_ coord.BacklogStore = (*Store)(nil)
+	_ coord.Watcher      = (*Store)(nil)
 )
 
 // Open connects to the database and creates or migrates the tables. Coordinators that open the database at the same
@@ -169,7 +163,7 @@ func Open(ctx context.Context, opts Options) (*Store, error) {
 				return fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", lockKey("hints", db.target.Load().store, ""))
 			},
 			Rejected: isLasting,
-		}, opts.MaxHints, opts.MaxHintBytes),
+		}),
 		db: db, session: session,
 	}, nil
 }

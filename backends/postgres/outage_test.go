@@ -56,7 +56,7 @@ func TestServerRestarts(t *testing.T) {
 		_, lease := s.AcquireLease(hasty, "l", "c1", time.Minute)
 		for call, err := range map[string]error{
 			"Tenant": tenant, "CreateTenant": create, "AcquireIdentity": acquire, "AcquireLease": lease, "Ping": s.Ping(hasty),
-			"PutHints": s.PutHints(hasty, "c1", hintGroup("n1", 0, 1, nil)), "Topology": topology,
+			"MarkDirty": s.MarkDirty(hasty, "n1", []uint16{1}), "Topology": topology,
 			"SetTopology":    s.SetTopology(hasty, coord.TopologyStep{Next: coord.Topology{Version: version + 1}}),
 			"SaveCheckpoint": s.SaveCheckpoint(hasty, "c", nil),
 		} {

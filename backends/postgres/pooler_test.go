@@ -137,7 +137,7 @@ func TestPoolerForQueries(t *testing.T) {
 					t.Errorf("record %+v, %v", record, err)
 					return
 				}
-				if err := s.PutHints(t.Context(), "c1", hintGroup(string(rune('a'+i)), n, 5, nil)); err != nil {
+				if err := s.MarkDirty(t.Context(), string(rune('a'+i)), []uint16{uint16(n)}); err != nil {
 					t.Error(err)
 					return
 				}
@@ -161,8 +161,8 @@ func TestPoolerForQueries(t *testing.T) {
 		t.Errorf("after 60 nodes were added: version %d, %d nodes", topology.Version, len(topology.Nodes))
 	}
 	backlogs := must(stores[2].Backlogs(t.Context()))(t)
-	if len(backlogs) != 3 || backlogs[0].Hints != 100 {
-		t.Errorf("after 300 hints: %+v", backlogs)
+	if len(backlogs) != 3 || backlogs[0].DirtyRanges != 20 {
+		t.Errorf("after 60 ranges: %+v", backlogs)
 	}
 	must(stores[1].CreateTenant(t.Context(), "shop", 3, 0))(t)
 	for c := range changes {

@@ -80,10 +80,7 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-func TestHintConformance(t *testing.T) {
-	t.Parallel()
-	conformance.Hints(t, func(t *testing.T, bounds conformance.HintBounds) conformance.OpenHints {
-		opts := Options{URL: postgrestest.Shared(t).Database(t), MaxHints: bounds.Hints, MaxHintBytes: bounds.Bytes}
-		return func(t *testing.T) conformance.HintStore { return open(t, opts) }
-	})
+func TestBacklogConformance(t *testing.T) {
+	opts := Options{URL: postgrestest.Shared(t).Database(t)}
+	conformance.Backlogs(t, opened(t, opts), opened(t, opts))
 }

@@ -36,7 +36,7 @@ func OpenMemory(ctx context.Context) (*Memory, error) {
 	if err := (connection{db}).Update(ctx, schema.Open); err != nil {
 		return nil, fmt.Errorf("open metadata in memory: %w", errors.Join(err, db.Close()))
 	}
-	return &Memory{Store: sqlstore.New(connection{db}, dialect(schema), 0, 0), db: db}, nil
+	return &Memory{Store: sqlstore.New(connection{db}, dialect(schema)), db: db}, nil
 }
 
 // connection implements sqlstore.DB without interrupting transactions. An interruption would close the

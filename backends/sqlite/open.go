@@ -1,4 +1,4 @@
-// Package sqlite keeps metadata and hints in one SQLite file, which any number of coordinator processes on one
+// Package sqlite keeps metadata in one SQLite file, which any number of coordinator processes on one
 // machine may share. The file must be on a local disk, because file locks do not work on network file systems.
 package sqlite
 
@@ -24,16 +24,11 @@ type Options struct {
 	Path string
 	// BusyTimeout is how long a call waits at most while other processes write. The default is 5 seconds.
 	BusyTimeout time.Duration
-	// MaxHints and MaxHintBytes bound the hints of all nodes together, in number
-	// and as counted by coord.Hint.Size. Processes that share the file should
-	// have the same bounds. The defaults are 1,000,000 and 1 GiB.
-	MaxHints     int64
-	MaxHintBytes int64
 
 	later []sqlstore.Migration // later has additional schema migrations, for tests.
 }
 
-// Store keeps metadata and hints in an SQLite file. Except for leases, a change is synced to disk before the call
+// Store keeps metadata in an SQLite file. Except for leases, a change is synced to disk before the call
 // returns. Store is safe for concurrent use.
 type Store struct {
 	*sqlstore.Store
@@ -43,8 +38,8 @@ type Store struct {
 }
 
 var (
-	_ coord.Metadata = (*Store)(nil)
-	_ coord.Hints    = (*Store)(nil)
+	_ coord.Metadata     = (*Store)(nil)
+	_ coord.BacklogStore = (*Store)(nil)
 )
 
 func dialect(schema sqlstore.Schema) sqlstore.Dialect {
@@ -89,7 +84,7 @@ func open(ctx context.Context, opts Options) (*Store, error) {
 		return nil, errors.Join(err, db.write.Close())
 	}
 	schema := newSchema(opts.later...)
-	s := &Store{Store: sqlstore.New(&db, dialect(schema), opts.MaxHints, opts.MaxHintBytes), db: &db, path: path}
+	s := &Store{Store: sqlstore.New(&db, dialect(schema)), db: &db, path: path}
 	if err := s.setUp(ctx, schema); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}

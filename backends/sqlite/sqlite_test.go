@@ -238,3 +238,11 @@ func TestCorruptTopology(t *testing.T) {
 		t.Errorf("whole again: %v", err)
 	}
 }
+
+func TestBacklogConformance(t *testing.T) {
+	opts := Options{Path: filepath.Join(t.TempDir(), "metadata.db")}
+	a, b := mustOpen(t, opts), mustOpen(t, opts)
+	defer a.Close()
+	defer b.Close()
+	conformance.Backlogs(t, a, b)
+}

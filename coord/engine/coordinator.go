@@ -78,12 +78,9 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	}
 	o.Metadata = state.Catalog()
 	if o.Hints != nil {
-		o.Hints = catalog.FencedHints(state.Catalog(), o.Hints)
+		o.Hints = catalog.FencedBacklogs(state.Catalog(), o.Hints)
 	}
-	hints, err := handoff.New(ctx, state, o.Hints, handoff.Options{HintLifetime: o.HintLifetime, ReplayInterval: o.ReplayInterval})
-	if err != nil {
-		return nil, errors.Join(err, state.Disconnect())
-	}
+	hints := handoff.New(ctx, state, o.Hints, handoff.Options{HintLifetime: o.HintLifetime, ReplayInterval: o.ReplayInterval})
 	c := &Coordinator{Cluster: state, Tenants: state.Tenants, handoff: hints, level: o.DefaultLevel}
 	keys := kv.Options{
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,

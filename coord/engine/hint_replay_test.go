@@ -24,7 +24,7 @@ func TestTwoCoordinatorsReplay(t *testing.T) {
 			put(t, engines[i%2], "shared", fmt.Sprint(i), coord.Quorum)
 		}
 		for _, e := range engines {
-			eventually(t, "the backlog in the Status of both", func() bool { return backlogOf(t, e, "n2").Hints == 41 })
+			eventually(t, "the backlog in the Status of both", func() bool { return backlogOf(t, e, "n2").Hints == 21 })
 		}
 		c.Node("n2").SetReach(cluster.Up)
 		awaitNoBacklog(t, c, engines...)
@@ -59,7 +59,16 @@ func TestHintsFollowTheirRange(t *testing.T) {
 				if missed == 0 || missed == keys {
 					t.Fatalf("the node missed %d of %d keys, want some", missed, keys)
 				}
-				eventually(t, "the hints stored", func() bool { return int64(len(storedHints(t, c, "n2"))) == missed })
+				hinted := map[string]bool{}
+				for i := range keys {
+					placed, err := e.KV.Explain(t.Context(), cluster.Tenant, fmt.Sprint(i), coord.All)
+					c.Must(err)
+					for _, r := range placed.Replicas {
+						if r.Node.ID == "n2" {
+							hinted[fmt.Sprint(i)] = true
+						}
+					}
+				}
 				forceTopology(t, c, func(topology *coord.Topology) {
 					if leaves {
 						topology.Nodes = slices.Delete(topology.Nodes, 1, 2)
@@ -73,7 +82,6 @@ func TestHintsFollowTheirRange(t *testing.T) {
 				if !leaves {
 					away.SetReach(cluster.Up)
 				}
-				hinted := storedHints(t, c, "n2")
 				awaitNoBacklog(t, c, e)
 				for key := range hinted {
 					for _, owner := range []string{"n1", "n3", "n4"} {
@@ -118,7 +126,7 @@ func TestHintsWaitForAnOwner(t *testing.T) {
 		})
 		c.Node("n2").SetReach(cluster.Rejected)
 		put(t, e, "k", "v", coord.Quorum)
-		eventually(t, "the hint stored", func() bool { return len(storedHints(t, c, "n2")) == 1 })
+		eventually(t, "the hint kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == 1 })
 		var nodes []coord.StorageNode
 		forceTopology(t, c, func(topology *coord.Topology) { nodes, topology.Nodes = topology.Nodes, nil })
 		if err := e.Cluster.Refresh(t.Context()); err != nil {
@@ -126,7 +134,7 @@ func TestHintsWaitForAnOwner(t *testing.T) {
 		}
 		eventually(t, "a replay with nobody to replay to", func() bool { return failures.Load() > 0 })
 		c.Node("n2").SetReach(cluster.Up)
-		if n := len(storedHints(t, c, "n2")); n != 1 {
+		if n := int(backlogOf(t, e, "n2").Hints); n != 1 {
 			t.Errorf("while no node owns its key %d hints are left, want 1", n)
 		}
 		forceTopology(t, c, func(topology *coord.Topology) { topology.Nodes = nodes })
@@ -151,7 +159,7 @@ func TestHintsExpireWhileReplayed(t *testing.T) {
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), "v", coord.Quorum)
 		}
-		eventually(t, "the hints stored", func() bool { return len(storedHints(t, c, "n2")) == keys })
+		eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == keys })
 		away.delay.Store(int64(200 * time.Millisecond))
 		c.Node("n2").SetReach(cluster.Up)
 		eventually(t, "a replay in progress", func() bool { return away.total.Load() > 0 })
@@ -179,7 +187,7 @@ func TestReplayWindow(t *testing.T) {
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), "v", coord.One)
 		}
-		eventually(t, "the hints stored", func() bool { return len(storedHints(t, c, "n2")) == keys })
+		eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == keys })
 		const slow = 100 * time.Millisecond
 		away.delay.Store(int64(slow))
 		c.Node("n2").SetReach(cluster.Up)
@@ -206,7 +214,7 @@ func TestReplayBesideNewHints(t *testing.T) {
 		for i := range keys {
 			put(t, e, fmt.Sprint(i), "v", coord.Quorum)
 		}
-		eventually(t, "the hints stored", func() bool { return len(storedHints(t, c, "n2")) == keys })
+		eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == keys })
 		c.Node("n3").SetReach(cluster.Rejected)
 		ctx, stop := context.WithCancel(t.Context())
 		stopped := make(chan struct{})
@@ -221,15 +229,7 @@ func TestReplayBesideNewHints(t *testing.T) {
 			}
 		}()
 		c.Node("n2").SetReach(cluster.Up)
-		eventually(t, "the first node's hints replayed", func() bool {
-			stored := storedHints(t, c, "n2")
-			for i := range keys {
-				if _, left := stored[fmt.Sprint(i)]; left {
-					return false
-				}
-			}
-			return true
-		})
+		eventually(t, "the first node's hints replayed", func() bool { return backlogOf(t, e, "n2").Hints == 0 })
 		stop()
 		<-stopped
 	})

@@ -25,8 +25,8 @@ type Options struct {
 	// Idempotency keeps the idempotency records. The default is the store on the storage nodes, Coordinator.Records.
 	Idempotency coord.Idempotency
 	IdempotencyPlaces
-	// Hints stores the versions that replicas have missed. Without Hints, only reads and anti-entropy repair replicas.
-	Hints coord.Hints
+	// Hints records where replicas have missed writes. Without Hints, only reads and anti-entropy repair replicas.
+	Hints coord.BacklogStore
 	// Migrate upgrades the stores that do not hold the topology, and may be nil. Migrate runs in the background,
 	// at the start and after each rise of the cluster version.
 	Migrate func(context.Context, coord.ClusterVersion) error

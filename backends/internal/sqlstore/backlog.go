@@ -6,17 +6,13 @@ import (
 	"math/bits"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
-// backlog is the number and size of a node's hints, and a bitmap of the token ranges whose hints were lost (dirty).
+// backlog is a bitmap of a node's dirty ranges, and the number and size of the hints that earlier releases have stored.
 type backlog struct {
 	hints, size int64
 	ranges      [1 << coord.RangeBits / 8]byte
-}
-
-func (d *backlog) add(hints, size int64) {
-	d.hints += hints
-	d.size += size
 }
 
 func (d *backlog) markDirty(r uint16) { d.ranges[r/8] |= 1 << (r % 8) }
@@ -43,16 +39,8 @@ func (l backlogTable) of(node string) *backlog {
 	return l[node]
 }
 
-func (l backlogTable) total() (hints, size int64) {
-	for _, d := range l {
-		hints += d.hints
-		size += d.size
-	}
-	return hints, size
-}
-
-// updateBacklogs calls f in a transaction, and stores what f changes in each node's hint totals and in the token ranges
-// whose hints were lost. Such transactions run one after the other, even across coordinators.
+// updateBacklogs calls f in a transaction, and stores what f changes in each node's hint totals and in the dirty
+// ranges. Such transactions run one after the other, even across coordinators.
 func (s *Store) updateBacklogs(ctx context.Context, doing string, f func(Tx, backlogTable) error) error {
 	return s.update(ctx, doing, func(tx Tx) error {
 		if s.dialect.LockHints != nil {
@@ -97,12 +85,12 @@ func writeBacklog(tx Tx, node string, before, now backlog) error {
 		node, now.hints, now.size, now.ranges[:])
 }
 
-// MarkDirty implements coord.Hints.
+// MarkDirty implements coord.BacklogStore.
 func (s *Store) MarkDirty(ctx context.Context, node string, ranges []uint16) error {
 	return s.updateRanges(ctx, fmt.Sprintf("mark %d ranges dirty for node %q", len(ranges), node), node, ranges, (*backlog).markDirty)
 }
 
-// MarkClean implements coord.Hints.
+// MarkClean implements coord.BacklogStore.
 func (s *Store) MarkClean(ctx context.Context, node string, ranges []uint16) error {
 	return s.updateRanges(ctx, fmt.Sprintf("mark %d ranges clean for node %q", len(ranges), node), node, ranges, (*backlog).markClean)
 }
@@ -121,7 +109,7 @@ func (s *Store) updateRanges(ctx context.Context, doing, node string, ranges []u
 	})
 }
 
-// DirtyRanges implements coord.Hints.
+// DirtyRanges implements coord.BacklogStore.
 func (s *Store) DirtyRanges(ctx context.Context, node string) ([]uint16, error) {
 	var d backlog
 	err := s.read(ctx, fmt.Sprintf("list dirty ranges of node %q", node), func(tx Tx) error {
@@ -136,11 +124,10 @@ func (s *Store) DirtyRanges(ctx context.Context, node string) ([]uint16, error) 
 	return d.dirtyRanges(), nil
 }
 
-// Backlogs implements coord.Hints.
+// Backlogs implements coord.BacklogStore.
 func (s *Store) Backlogs(ctx context.Context) (backlogs []coord.HintBacklog, err error) {
 	err = s.read(ctx, "list hint backlogs", func(tx Tx) (err error) {
-		backlogs, err = list(tx, scanBacklog, `SELECT node, hints, size, ranges,
-			coalesce((SELECT min(since) FROM hints WHERE hints.node = backlogs.node), 0) FROM backlogs ORDER BY node`)
+		backlogs, err = list(tx, scanBacklog, "SELECT node, hints, ranges FROM backlogs ORDER BY node")
 		return err
 	})
 	return backlogs, err
@@ -148,13 +135,27 @@ func (s *Store) Backlogs(ctx context.Context) (backlogs []coord.HintBacklog, err
 
 func scanBacklog(r Row) (found coord.HintBacklog, err error) {
 	var ranges []byte
-	var oldest int64
-	err = r.Scan(&found.Node, &found.Hints, &found.Bytes, &ranges, &oldest)
+	err = r.Scan(&found.Node, &found.Hints, &ranges)
 	for _, b := range ranges {
 		found.DirtyRanges += bits.OnesCount8(b)
 	}
-	if found.Hints > 0 {
-		found.Oldest = fromNanos(oldest)
-	}
 	return found, err
+}
+
+// ConvertHints implements coord.BacklogStore.
+func (s *Store) ConvertHints(ctx context.Context, limit int) error {
+	const statement = `DELETE FROM hints WHERE (node, token, keyspace, key) IN
+		(SELECT node, token, keyspace, key FROM hints ORDER BY node, token LIMIT $1) RETURNING node, token, size`
+	return s.updateBacklogs(ctx, "convert stored hints", func(tx Tx, backlogs backlogTable) error {
+		return tx(statement, [][]any{{limit}}, func(_ int, r Row) error {
+			var node string
+			var token, size int64
+			err := r.Scan(&node, &token, &size)
+			d := backlogs.of(node)
+			d.hints--
+			d.size -= size
+			d.markDirty(coord.RangeOf(ring.Token(token) ^ 1<<63)) // The table has the highest bit flipped.
+			return err
+		})
+	})
 }

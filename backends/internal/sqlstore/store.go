@@ -1,4 +1,4 @@
-// Package sqlstore keeps tenants, the topology, checkpoints and hints in an SQL database. Packages postgres and
+// Package sqlstore keeps tenants, the topology, checkpoints and dirty ranges in an SQL database. Packages postgres and
 // sqlite connect to the database, define the Schema, and add what needs more than SQL: node ids, leases and
 // notifications.
 //
@@ -6,7 +6,6 @@
 package sqlstore
 
 import (
-	"cmp"
 	"context"
 	"sync/atomic"
 
@@ -65,7 +64,7 @@ type Dialect struct {
 	Greater   string // Greater is the function that returns the greater of two numbers.
 	ForShare  string // ForShare is the clause that locks the rows of a query against changes.
 	ForUpdate string // ForUpdate is the clause that locks the rows of a query exclusively.
-	// LockHints returns a statement that waits for other transactions which change hints. A database whose transactions
+	// LockHints returns a statement that waits for other transactions which change backlogs. A database whose transactions
 	// never overlap leaves LockHints nil.
 	LockHints func() string
 	// Rejected reports whether the database would reject every retry of the statement with the same error.
@@ -75,34 +74,20 @@ type Dialect struct {
 // seconds is an expression for the current time in Unix seconds.
 func (d *Dialect) seconds() string { return "(" + d.Now + ") / 1000000000" }
 
-// The following limits apply to the hints of all nodes together, unless New is given other limits.
-const (
-	defaultMaxHints     = 1_000_000
-	defaultMaxHintBytes = 1 << 30
-)
-
-// Store implements coord.Hints, and the methods of coord.Metadata that need only SQL. A Store is safe for
+// Store implements coord.BacklogStore, and the methods of coord.Metadata that need only SQL. A Store is safe for
 // concurrent use.
 type Store struct {
-	db           DB
-	dialect      Dialect
-	maxHints     int64
-	maxHintBytes int64
+	db      DB
+	dialect Dialect
 
 	transactions  atomic.Int64
 	topologyBytes atomic.Int64
 }
 
-var _ coord.Hints = (*Store)(nil)
+var _ coord.BacklogStore = (*Store)(nil)
 
-// New returns a store that keeps at most maxHints hints of at most maxHintBytes (see coord.Hint.Size), for all nodes
-// together. A bound of 0 takes the default.
-func New(db DB, dialect Dialect, maxHints, maxHintBytes int64) *Store {
-	return &Store{
-		db: db, dialect: dialect,
-		maxHints: cmp.Or(maxHints, defaultMaxHints), maxHintBytes: cmp.Or(maxHintBytes, defaultMaxHintBytes),
-	}
-}
+// New returns a store on a database whose tables exist.
+func New(db DB, dialect Dialect) *Store { return &Store{db: db, dialect: dialect} }
 
 // Traffic returns how many transactions have begun, and how many bytes of topologies were read and written.
 func (s *Store) Traffic() (transactions, topologyBytes int64) {

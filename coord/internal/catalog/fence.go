@@ -74,38 +74,29 @@ func (f *fence) AcquireLease(ctx context.Context, name, holder string, ttl time.
 	return unlessFenced(f, func() (bool, error) { return f.Metadata.AcquireLease(ctx, name, holder, ttl) })
 }
 
-// FencedHints returns a wrapper of the hint store that neither stores nor lists hints while c does not use the
-// metadata store. Nobody would replay hints from a wrong store, and the hints there may be another cluster's.
-func FencedHints(c *Catalog, store coord.Hints) coord.Hints { return fencedHints{store, c.fence} }
+// FencedBacklogs returns a wrapper of the store that neither marks nor lists dirty ranges while c does not use the
+// metadata store. Nobody would repair the ranges in a wrong store.
+func FencedBacklogs(c *Catalog, store coord.BacklogStore) coord.BacklogStore {
+	return fencedBacklogs{store, c.fence}
+}
 
-// hintStore gives the embedded store a name that differs from the method Hints.
-type hintStore = coord.Hints
-
-// fencedHints omits the methods that only follow a listing of the backlogs.
-type fencedHints struct {
-	hintStore
+// fencedBacklogs omits the methods that only follow a listing of the backlogs.
+type fencedBacklogs struct {
+	coord.BacklogStore
 	fence *fence
 }
 
-// PutHints implements coord.Hints.
-func (h fencedHints) PutHints(ctx context.Context, coordinator string, hints []coord.Hint) error {
+// MarkDirty implements coord.BacklogStore.
+func (h fencedBacklogs) MarkDirty(ctx context.Context, node string, ranges []uint16) error {
 	if err := errorIn(&h.fence.reason); err != nil {
 		return err
 	}
-	return h.hintStore.PutHints(ctx, coordinator, hints)
+	return h.BacklogStore.MarkDirty(ctx, node, ranges)
 }
 
-// MarkDirty implements coord.Hints.
-func (h fencedHints) MarkDirty(ctx context.Context, node string, ranges []uint16) error {
-	if err := errorIn(&h.fence.reason); err != nil {
-		return err
-	}
-	return h.hintStore.MarkDirty(ctx, node, ranges)
-}
-
-// Backlogs implements coord.Hints.
-func (h fencedHints) Backlogs(ctx context.Context) ([]coord.HintBacklog, error) {
-	return unlessFenced(h.fence, func() ([]coord.HintBacklog, error) { return h.hintStore.Backlogs(ctx) })
+// Backlogs implements coord.BacklogStore.
+func (h fencedBacklogs) Backlogs(ctx context.Context) ([]coord.HintBacklog, error) {
+	return unlessFenced(h.fence, func() ([]coord.HintBacklog, error) { return h.BacklogStore.Backlogs(ctx) })
 }
 
 const replacedStore = "the storage nodes have been given to another store;"

@@ -5,8 +5,11 @@
 // time for which a replica is behind. If C is down while A and B acknowledge a
 // write, a hint is kept for C, and C receives the version after recovering.
 //
-// The invariants: a write never waits for a hint. A hint that exceeds a limit or the hint
-// lifetime becomes a dirty range, which anti-entropy compares first. No expired hint is sent,
-// because a tombstone that replaced the hint's version may have been collected by then. Hints in
-// memory are lost if the process dies; the next round of anti-entropy repairs the affected keys.
+// Hints stay in the coordinator's memory. The metadata store learns only the token range of each hint, as in the
+// write-intent bitmap of a RAID array. Anti-entropy compares such dirty ranges first, which is cheap after a replay,
+// and repairs them if the hints were dropped, or their coordinator has stopped.
+//
+// The invariants: a write never waits for a hint. No key or value reaches the store. No expired hint is sent,
+// because a tombstone that replaced the hint's version may have been collected by then. If the process dies before
+// it has stored a range, the next round of anti-entropy repairs the affected keys.
 package handoff

@@ -11,105 +11,48 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
-// poll refreshes the hint backlogs, expires old hints, and starts replays to the nodes that respond.
-func (h *Handoff) poll(ctx context.Context) {
-	bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
-	defer cancel()
-	err := h.refresh(bounded)
-	if err == nil {
-		err = h.expire(bounded)
-	}
-	if err != nil {
-		h.cluster.Report(ctx, "look for hints to replay", err)
-		return
-	}
-	for _, d := range h.stored { // Only this goroutine changes h.stored, so no lock is needed.
-		if d.Hints > 0 {
-			h.startReplay(ctx, d.Node, func() hintSource { return h.store })
-		}
-	}
-}
+const (
+	replayTimeout   = 3 * time.Second
+	maxReplayWindow = 128
+	maxReplayBytes  = 4 << 20
+	// replayTimePerByte extends replayTimeout, so that a large hint on a slow link does not block all later hints.
+	replayTimePerByte = time.Microsecond
+)
 
-// hintSource holds hints that await replay: the store, or a copy of the hints in memory.
-type hintSource interface {
-	Hints(ctx context.Context, node, writer string, before time.Time, after *coord.Position, limit int, maxBytes int64) ([]coord.Hint, error)
-	DropHints(ctx context.Context, hints []coord.Hint) error
-}
-
-// startReplay begins to replay a node's hints from a source, unless the node is down or has a replay in progress.
-func (h *Handoff) startReplay(ctx context.Context, node string, source func() hintSource) {
-	if p := h.cluster.View().Peers[node]; p != nil && (p.Unavailable() != nil || p.Silent(h.cluster.Clock.Now())) {
-		return
-	}
-	if _, busy := h.replaying.LoadOrStore(node, struct{}{}); busy {
-		return
-	}
-	from := source()
-	h.replays.Go(func() {
-		defer h.replaying.Delete(node)
-		h.cluster.Report(ctx, "replay hints to storage node "+node, h.replay(ctx, node, from))
-	})
-}
-
-// expire removes hints older than HintLifetime, and stops after expireFor so that replays do not wait.
-// expire runs at every poll, and so calls the store only if the backlog shows an expired hint.
-func (h *Handoff) expire(ctx context.Context) error {
-	before := h.cluster.Clock.Wall().Add(-h.options.HintLifetime)
-	// Only this goroutine changes h.stored, so no lock is needed.
-	if !slices.ContainsFunc(h.stored, func(d coord.HintBacklog) bool { return d.Hints > 0 && d.Oldest.Before(before) }) {
-		return nil
-	}
-	for began := time.Now(); time.Since(began) < expireFor; {
-		expired, err := h.store.ExpireHints(ctx, before, expireGroup)
-		if err != nil {
-			return err
+// startReplays drops the expired hints, and begins a replay to each node that responds and has none in progress.
+func (h *Handoff) startReplays(ctx context.Context) {
+	h.memory.drop(h.cluster.Clock.Wall().Add(-h.options.HintLifetime).After)
+	for node := range h.memory.backlogs() {
+		if p := h.cluster.View().Peers[node]; p != nil && (p.Unavailable() != nil || p.Silent(h.cluster.Clock.Now())) {
+			continue
 		}
-		if expired < expireGroup {
-			break
+		if _, busy := h.replaying.LoadOrStore(node, struct{}{}); busy {
+			continue
 		}
+		h.replays.Go(func() {
+			defer h.replaying.Delete(node)
+			h.cluster.Report(ctx, "replay hints to storage node "+node, h.replay(ctx, node))
+		})
 	}
-	return h.refresh(ctx)
 }
 
 // replay sends a node's hints until none are left or a hint fails. The number of concurrent calls doubles while
 // responses are fast and halves when responses are slow, so that a recovered node is not overloaded.
-func (h *Handoff) replay(ctx context.Context, node string, from hintSource) error {
-	window := 1
-	var after *coord.Position
-	for {
-		bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
-		page, err := from.Hints(bounded, node, h.cluster.Identity.Writer().ID, h.cluster.Clock.Wall().Add(-orphanAge), after, replayPage, replayPageBytes)
-		cancel()
-		if err != nil || len(page) == 0 {
+func (h *Handoff) replay(ctx context.Context, node string) error {
+	for window := 1; ctx.Err() == nil; {
+		hints, started := h.memory.next(node, window, maxReplayBytes), time.Now()
+		settled, err := h.deliver(ctx, hints)
+		h.memory.settle(node, settled)
+		if err != nil || len(hints) == 0 {
 			return err
 		}
-		for len(page) > 0 {
-			n := min(window, len(page))
-			started := h.cluster.Clock.Now()
-			settled, failure := h.deliver(ctx, page[:n])
-			took := time.Duration(h.cluster.Clock.Now() - started)
-			if len(settled) > 0 {
-				h.replayed.Add(uint64(len(settled)))
-				bounded, cancel := context.WithTimeout(ctx, hintStoreTimeout)
-				err := from.DropHints(bounded, settled)
-				cancel()
-				if err != nil {
-					return err
-				}
-			}
-			if failure != nil {
-				return failure
-			}
-			if took > h.cluster.LatencyLimit(node) {
-				window = max(window/2, 1)
-			} else {
-				window = min(2*window, maxReplayWindow)
-			}
-			last := page[n-1]
-			after = &coord.Position{Token: last.Token, Keyspace: last.Keyspace, Key: last.Key}
-			page = page[n:]
+		if time.Since(started) > h.cluster.LatencyLimit(node) {
+			window = max(window/2, 1)
+		} else {
+			window = min(2*window, maxReplayWindow)
 		}
 	}
+	return nil
 }
 
 // deliver sends hints concurrently, and returns the hints that can be dropped. If a hint's key has moved, the

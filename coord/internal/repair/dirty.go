@@ -11,14 +11,14 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// dirtySpan returns the tokens of range number r, one of the equal parts of the ring by which lost hints are recorded.
+// dirtySpan returns the tokens of range number r, one of the equal parts of the ring by which missed writes are recorded.
 func dirtySpan(r uint16) ring.Span {
 	const width = 64 - coord.RangeBits
 	firstToken := ring.Token(r) << width
 	return ring.Span{First: firstToken, Last: firstToken | (1<<width - 1)}
 }
 
-// repairDirty repairs the ranges for which hints were lost. A node's range is marked as clean only if that node
+// repairDirty repairs the ranges in which nodes have missed writes. A node's range is marked as clean only if that node
 // has taken part in the comparison. The ranges are in the metadata store, so in an outage the rounds must suffice.
 func (r *Repairer) repairDirty(ctx context.Context) error {
 	if r.cluster.View().Migration != nil || r.cluster.Catalog().Reader().StoreDown() {
@@ -45,11 +45,8 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 	}
 	slices.Sort(dirty)
 	for len(dirty) > 0 {
-		// Adjacent ranges are compared together.
-		n := 1
-		for n < min(len(dirty), dirtyBatch) && dirty[n] == dirty[n-1]+1 {
-			n++
-		}
+		// Nearby ranges are compared together, because the clean ones between them cost only their checksums.
+		n, _ := slices.BinarySearch(dirty, dirty[0]+dirtyBatch)
 		v := r.cluster.View()
 		if p := v.Peers[node]; p != nil { // A removed node needs no repair, so its ranges are simply marked as clean.
 			if p.Unavailable() != nil || v.Migration != nil {
@@ -78,5 +75,5 @@ func (r *Repairer) repairNode(ctx context.Context, node string) error {
 	return nil
 }
 
-// dirtyBatch is the maximum number of ranges with lost hints that are compared together.
+// dirtyBatch is the maximum number of adjacent ranges that are compared together.
 const dirtyBatch = 256

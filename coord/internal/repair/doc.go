@@ -4,7 +4,7 @@
 // A Repairer compares checksums of token ranges, and splits differing ranges until the parts
 // are small enough to list, as with a Merkle tree. With one stale key among 100,000 in a range,
 // the Repairer splits the range into 16 twice, lists about 400 keys, and repairs one key.
-// Dirty ranges, whose hints were lost, come first.
+// Dirty ranges, in which a node has missed writes, come first.
 //
 // The invariant: a repair is a quorum read that writes back to every replica, so a repair
 // never creates a version, and never overrules a Paxos promise with a version that

@@ -18,7 +18,7 @@ import (
 type Options struct {
 	ReplicationFactors func(context.Context) ([]int, error)
 	// Hints stores the ranges whose hints were lost (dirty ranges), and may be nil if Handoff has no store.
-	Hints   coord.Hints
+	Hints   coord.BacklogStore
 	Handoff *handoff.Handoff
 
 	RepairInterval time.Duration // RepairInterval is the time over which one comparison of all replicas is spread.

@@ -69,7 +69,7 @@ type Config struct {
 // faults, change the membership, or call methods that end the run on failure.
 type Cluster struct {
 	Coordinators []*Coordinator
-	// Metadata is the metadata and hint store, without faults.
+	// Metadata is the metadata store, without faults.
 	Metadata *sqlite.Store
 	// Rand is seeded from Config.Seed. It is safe for concurrent use.
 	Rand *rand.Rand
@@ -132,7 +132,7 @@ func InVirtualTime(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	realTime := time.Now().Round(0)
 	virtualtime.Test(t, func(t *testing.T) {
-		// SQLite stamps hints with the real clock, so virtual time must not lag behind it.
+		// SQLite stamps tenants with the real clock, so virtual time must not lag behind it.
 		time.Sleep(time.Until(realTime))
 		test(t)
 	})

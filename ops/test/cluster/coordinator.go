@@ -16,7 +16,7 @@ import (
 // Coordinator is the machine of a coordinator.
 type Coordinator struct {
 	ID string
-	// Metadata is the route to the metadata and hint store, and Idempotency the
+	// Metadata is the route to the metadata store, and Idempotency the
 	// route to the idempotency store.
 	Metadata, Idempotency *Route
 

@@ -1,6 +1,8 @@
 package cluster_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,23 +17,26 @@ func TestHintsAreReplayed(t *testing.T) {
 		n3 := c.Node("n3")
 		n3.Crash()
 		c.Fill("k", 20, "v")
-		c.Until("the hints are stored", func() bool { return backlog(c, n3).Hints == 20 })
+		c.Until("the hints are kept", func() bool { return backlog(c, n3).Hints == 20 })
 		c.Verify()
 		expect(c, "hints replayed", total(c, hintsReplayed) >= 20, true)
 	}}.run(t)
 }
 
-func TestHintsOutliveTheirCoordinator(t *testing.T) {
-	longLived := func(o *engine.Options) {
-		withoutAntiEntropy(o)
-		o.HintLifetime, o.TombstoneGrace = time.Hour, 0
-	}
-	scenario{cluster.Config{Options: longLived}, func(c *cluster.Cluster) {
-		missWrites(c, c.Node("n3"), 20, "v")
-		c.Coordinators[0].Shutdown()
+func TestNodeCatchesUpAfterTheCrashOfItsHints(t *testing.T) {
+	scenario{cluster.Config{Options: withoutAntiEntropy}, func(c *cluster.Cluster) {
+		const value = "the value of a user"
+		missWrites(c, c.Node("n3"), 20, value)
+		time.Sleep(2 * time.Second) // The ranges are stored once a second.
+		dump := fmt.Sprintf("%s", c.DumpMetadata())
+		expect(c, "the dump has the topology", strings.Contains(dump, c.Topology().Cluster), true)
+		expect(c, "the dump has a value", strings.Contains(dump, value), false)
+		c.Coordinators[0].Crash()
+		c.LeaseHolder()
+		time.Sleep(2 * time.Second) // A new holder of the lease begins with a round of anti-entropy.
 		c.Node("n3").SetReach(cluster.Up)
 		c.Converge()
-		expect(c, "hints replayed by c2", hintsReplayed(c.Engine()), 20)
+		expect(c, "keys repaired by c2", keysRepaired(c.Engine()), 20)
 	}}.run(t)
 }
 

@@ -159,27 +159,11 @@ func (l metadataLink) Ping(ctx context.Context) error { return l.exec(ctx, l.sto
 
 type hintsLink struct {
 	storeLink
-	store coord.Hints
+	store coord.BacklogStore
 }
 
-func (l hintsLink) PutHints(ctx context.Context, coordinator string, hints []coord.Hint) error {
-	return l.exec(ctx, func(ctx context.Context) error { return l.store.PutHints(ctx, coordinator, hints) })
-}
-
-func (l hintsLink) Hints(ctx context.Context, node, coordinator string, orphanedBefore time.Time, after *coord.Position, limit int, maxBytes int64) ([]coord.Hint, error) {
-	return query(ctx, l.storeLink, func(ctx context.Context) ([]coord.Hint, error) {
-		return l.store.Hints(ctx, node, coordinator, orphanedBefore, after, limit, maxBytes)
-	})
-}
-
-func (l hintsLink) DropHints(ctx context.Context, hints []coord.Hint) error {
-	return l.exec(ctx, func(ctx context.Context) error { return l.store.DropHints(ctx, hints) })
-}
-
-func (l hintsLink) ExpireHints(ctx context.Context, before time.Time, limit int) (int, error) {
-	return query(ctx, l.storeLink, func(ctx context.Context) (int, error) {
-		return l.store.ExpireHints(ctx, before, limit)
-	})
+func (l hintsLink) ConvertHints(ctx context.Context, limit int) error {
+	return l.exec(ctx, func(ctx context.Context) error { return l.store.ConvertHints(ctx, limit) })
 }
 
 func (l hintsLink) MarkDirty(ctx context.Context, node string, ranges []uint16) error {

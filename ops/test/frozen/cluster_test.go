@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/pairdb/coordinator/backends/pebble"
 	"github.com/pairdb/coordinator/coord"
@@ -75,15 +74,16 @@ func register(t *testing.T, client pb.CoordinatorServiceClient, id, address stri
 	}
 }
 
-// wantHint reads the store itself, because a coordinator discards hints of this age.
+// wantHint checks that the stored hint of a release becomes a dirty range.
 func wantHint(t *testing.T, s *stores) {
 	metadata := s.openMetadata(t)
 	defer metadata.Close()
-	hints := must(metadata.Hints(t.Context(), "storage-3", coordinatorID, time.Time{}, nil, 100, 1<<20))(t)
-	if !slices.ContainsFunc(hints, func(h coord.Hint) bool {
-		return h.Key == hinted && h.Token == ring.KeyToken(tenant, hinted) && string(h.Version.Value) == "missed by a node"
-	}) {
-		t.Errorf("the hints are %+v", hints)
+	if err := metadata.ConvertHints(t.Context(), 1000); err != nil {
+		t.Fatal(err)
+	}
+	dirty, backlogs := must(metadata.DirtyRanges(t.Context(), "storage-3"))(t), must(metadata.Backlogs(t.Context()))(t)
+	if !slices.Contains(dirty, coord.RangeOf(ring.KeyToken(tenant, hinted))) || backlogs[0].Hints > 0 {
+		t.Errorf("the dirty ranges are %v, and the backlogs %+v", dirty, backlogs)
 	}
 }
 

@@ -124,7 +124,7 @@ func (d Database) Measure(t *testing.T, what string, f func() error) {
 }
 
 // Run checks the metadata and hints of a database that Fill has given the number of rows. Run can be repeated.
-func Run(t *testing.T, d Database, rows int, metadata coord.Metadata, hints coord.Hints) {
+func Run(t *testing.T, d Database, rows int, metadata coord.Metadata, hints coord.BacklogStore) {
 	t.Helper()
 	const page = 3
 	middle := id(rows / 2)
@@ -146,19 +146,13 @@ func Run(t *testing.T, d Database, rows int, metadata coord.Metadata, hints coor
 		Call{"NewerTopology", 0}, Call{"SetTopology", coord.TopologyStep{Next: next}},
 		Call{"Restore", coord.Restoration{Replaces: next.Version, Topology: restored, Tenants: []coord.TenantRecord{{ID: middle}}}},
 	)
-	version := coord.Version{Head: coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1"}}}
-	// The sample rows have lower tokens and cannot be decoded, so the test must read back only this hint.
-	hint := coord.Hint{Node: "n1", Token: 1<<64 - 1, Keyspace: "t", Key: "k", Version: version, Since: time.Now()}
 	if err := d.DB.Update(t.Context(), func(tx sqlstore.Tx) error {
-		return tx.Exec("INSERT INTO backlogs VALUES ('n1', $1, $1, $2) ON CONFLICT DO NOTHING", rows, make([]byte, 512))
+		return tx.Exec("INSERT INTO backlogs VALUES ('n0', $1, $1, $2) ON CONFLICT DO NOTHING", rows, make([]byte, 512))
 	}); err != nil {
 		t.Fatal(err)
 	}
 	Check(t, d, hints,
-		Call{"PutHints", "c1", []coord.Hint{hint}},
-		Call{"Hints", "n1", "c1", time.Now(), &coord.Position{Token: hint.Token}, page, 1 << 20},
-		Call{"DropHints", []coord.Hint{hint}},
-		Call{"ExpireHints", time.Now(), page}, Call{"ExpireHints", time.Unix(0, 0), page},
+		Call{"ConvertHints", page},
 		Call{"MarkDirty", "n1", []uint16{1}}, Call{"DirtyRanges", "n1"}, Call{"MarkClean", "n1", []uint16{1}},
 	)
 }
