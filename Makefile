@@ -175,7 +175,7 @@ scale: build ## topology changes, lost disks, repairs and tombstones at full siz
 upgrade-test: build ## upgrade a cluster under load from the commit FROM to this tree, roll back, and finish; without FROM, or with NEXT=1, to a made-up successor with a new cluster version; KEYS=n, OPERATIONS=n, SEED=n
 	old=$$(mktemp -d) && trap 'rm -rf "$$old"' EXIT && \
 	$(if $(FROM),git archive -o "$$old/tree.tar" "$(FROM)" && (cd "$$old" && tar xf tree.tar && $(GO) build -buildvcs=false -o coordinator .) &&) \
-	$(PROCESS) -tags soak ./ops/test/upgrade -count=1 -v -timeout 0 -run 'TestUpgrade$$' $(if $(FROM),-upgrade.old="$$old/coordinator") \
+	$(PROCESS) -tags soak ./ops/test/upgrade -count=1 -v -timeout 0 -run 'TestUpgrade(OfCombinedProcesses)?$$' $(if $(FROM),-upgrade.old="$$old/coordinator") \
 		-upgrade.keys=$(or $(KEYS),1000000) $(if $(NEXT),-upgrade.next) $(if $(OPERATIONS),-upgrade.operations=$(OPERATIONS)) $(if $(SEED),-upgrade.seed=$(SEED))
 
 bench: ## CPU time per operation; BENCH="-against PROGRAM" compares with another build, BENCH=-h lists all flags

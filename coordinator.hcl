@@ -108,9 +108,8 @@ metadata "postgres" {
   # password, and overrides DATABASE_PASSWORD and a password in url.
   # password_file = "/etc/pairdb/postgres.password"
 
-  # The server itself, or a pooler in session mode, if the address above is a
-  # pooler in transaction mode. Locks and notifications need sessions.
-  # Default: the connection above.
+  # Has no effect since release 0.3.0, and causes a warning: the address above may
+  # be a pooler in transaction mode.
   # session_url = "postgres://coordinator@localhost:5433/pairdb_metadata"
 
   # The connection pool: maximum (1 to 100000) and minimum (0 to 100000) number of
@@ -256,9 +255,9 @@ hash_ring {
   # 4096. Nodes that come by -join or node add have 150, or their -virtual-nodes.
   virtual_nodes = 150
 
-  # How often to poll the metadata store for changes of the ring, 100ms to 1h.
-  # Normally changes arrive at once. Polling is the fallback. The numbers of keys and
-  # the disk usage of storage nodes are refreshed as often.
+  # How often the metadata store is compared with its copies on the storage nodes,
+  # 100ms to 1h. The numbers of keys and the disk usage of the nodes are refreshed as
+  # often. Changes of the ring arrive within a second anyway.
   update_interval = "30s"
 }
 
@@ -275,8 +274,8 @@ maintenance {
   # Anti-entropy interval: the time in which all replicas are compared once, 1s to 168h.
   repair_interval = "1m"
 
-  # How long hints are kept: versions that a storage node missed, 1s to 720h. After
-  # that, the node's ranges are marked dirty, and anti-entropy repairs them.
+  # How long hints stay in memory: versions that a storage node missed, 1s to 720h.
+  # After that, anti-entropy repairs the node.
   hint_lifetime = "24h"
 
   # How long tombstones, and the keys of expired values, are kept after all replicas have

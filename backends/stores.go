@@ -95,7 +95,7 @@ type Stores struct {
 
 const (
 	// identityTimeout is how long Open waits for another process with the same node id,
-	// which may be a predecessor that is shutting down.
+	// which may be a predecessor that is shutting down. With Postgres, Open outwaits the lease of a dead process instead.
 	identityTimeout = 10 * time.Second
 	// briefWait is how long each step of Open waits for Postgres, before going on without it.
 	briefWait = 3 * time.Second
@@ -176,7 +176,12 @@ func (o *Options) identify(ctx context.Context, store Metadata) (coord.Identity,
 	}
 	identity, err := store.AcquireIdentity(brief, o.NodeID)
 	if errors.Is(err, coord.ErrNodeIDTaken) {
-		longer, cancel := context.WithTimeout(ctx, identityTimeout-briefWait)
+		wait := identityTimeout - briefWait
+		if o.Postgres != nil {
+			wait = postgres.IdentityLease
+		}
+		o.Waiting("take a node id", err)
+		longer, cancel := context.WithTimeout(ctx, wait)
 		defer cancel()
 		identity, err = store.AcquireIdentity(longer, o.NodeID)
 	}

@@ -9,30 +9,16 @@ import (
 // Identity is a node id that only this process holds.
 type Identity struct {
 	Writer Writer
-	// Lost is closed when another process has or had the id. This process must then acquire the id again, with a
-	// new incarnation, or exit. Lost is nil if the store cannot lose an id.
+	// Lost is closed when another process has or had the id, or the store has forgotten the grant. This process
+	// must then acquire an id again. Lost is nil if the store cannot lose an id.
 	Lost <-chan struct{}
-	// Release gives the id back. If the process dies, the operating system or the database releases the id.
+	// Release gives the id back. If the process dies, its file lock or its lease ends.
 	Release func() error
 }
 
 // AutoNodeID makes AcquireIdentity take the lowest free id of the form coordinator-N, with N from 1.
 // Processes that come and go then reuse a few names, which keeps vector clocks short.
 const AutoNodeID = "auto"
-
-// MetadataEvent reports that metadata may have changed.
-type MetadataEvent struct {
-	Tenant   string // Tenant is the id of a tenant that was created, changed or deleted.
-	Topology bool   // Topology is set if the nodes or the epoch have changed.
-	Lost     bool   // Lost is set if the watcher may have missed events, so any tenant or the topology may have changed.
-}
-
-// Watcher is implemented by metadata stores that report changes, including the caller's own changes.
-type Watcher interface {
-	// Watch calls changed within a second of every change, never concurrently, until ctx ends. If the store does
-	// not respond, Watch retries, and reports MetadataEvent.Lost once the store is back.
-	Watch(ctx context.Context, changed func(MetadataEvent))
-}
 
 // TopologyStep is a new topology, with the conditions to check and the tenant to change in the same transaction.
 type TopologyStep struct {
@@ -139,7 +125,7 @@ type LeaseStore interface {
 	// AcquireLease gives holder a lease, or renews the lease, for ttl by the store's clock. The result is false
 	// if another holder has the lease.
 	AcquireLease(ctx context.Context, name, holder string, ttl time.Duration) (bool, error)
-	// ReleaseLease ends the lease if holder has the lease, and does nothing otherwise.
+	// ReleaseLease ends the lease if holder has it, and does nothing otherwise.
 	ReleaseLease(ctx context.Context, name, holder string) error
 }
 

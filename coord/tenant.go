@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// LimitsDelay is how long a rate limiter may use the limits that it has read from the cache of tenants.
+const LimitsDelay = 250 * time.Millisecond
+
 // TenantLimits limits the load of one tenant on one coordinator, and how much the tenant stores. A field of 0 takes
 // the value from the coordinator's configuration. NoLimit removes a limit.
 type TenantLimits struct {

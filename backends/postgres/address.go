@@ -52,7 +52,6 @@ type settings struct {
 	statement time.Duration
 	lock      time.Duration
 	idle      time.Duration // idle is how long a connection may be idle inside a transaction.
-	session   bool          // session marks the long-lived connection that holds locks, whose failure the server must notice soon.
 
 	passwordFile string
 
@@ -81,16 +80,6 @@ func (s settings) apply(config *pgx.ConnConfig, pooled bool) {
 	set("lock_timeout", milliseconds(s.lock))
 	set("idle_in_transaction_session_timeout", milliseconds(s.idle))
 	config.RuntimeParams["default_transaction_isolation"] = "read committed"
-	if !s.session {
-		return
-	}
-	for name, value := range map[string]string{
-		"idle_session_timeout": "0",
-		// These TCP settings make the server drop a vanished client, and so its advisory locks, within half a minute.
-		"tcp_keepalives_idle": "10", "tcp_keepalives_interval": "5", "tcp_keepalives_count": "3", "tcp_user_timeout": "20000",
-	} {
-		config.RuntimeParams[name] = value
-	}
 }
 
 // transaction returns the options of a transaction. Behind a pooler, every transaction must set the timeouts.
@@ -108,53 +97,36 @@ func milliseconds(d time.Duration) string {
 	return strconv.FormatInt((d + time.Millisecond - 1).Milliseconds(), 10)
 }
 
-// server describes the other end of a connection.
-type server struct {
-	process   uint32    // process is the id of the server process.
-	started   time.Time // started is when the server process started.
-	direct    bool      // direct is set if no pooler is in between.
-	namespace uint32    // namespace is the object id of the schema.
-}
-
 // minVersion is the oldest supported version of Postgres.
 const minVersion = 140000
 
-// inspect describes the server of a connection, or fails with errUnsuitable if the server is misconfigured.
-func inspect(ctx context.Context, conn *pgx.Conn) (server, error) {
-	var s server
-	var version int
+// inspect reports whether a connection leads through a pooler, or fails with errUnsuitable for a misconfigured server.
+func inspect(ctx context.Context, conn *pgx.Conn) (pooled bool, err error) {
+	var process, version uint32
 	var encoding, durable, isolation, schema string
-	var started *time.Time
-	err := conn.QueryRow(ctx, `SELECT pg_backend_pid()::bigint,
-		(SELECT backend_start FROM pg_stat_activity WHERE pid = pg_backend_pid()),
+	err = conn.QueryRow(ctx, `SELECT pg_backend_pid()::bigint,
 		current_setting('server_version_num')::integer, current_setting('server_encoding'),
 		current_setting('synchronous_commit'), current_setting('default_transaction_isolation'),
-		coalesce(current_schema(), ''),
-		coalesce((SELECT oid FROM pg_namespace WHERE nspname = current_schema()), 0)::bigint`,
+		coalesce(current_schema(), '')`,
 		pgx.QueryExecModeExec).
-		Scan(&s.process, &started, &version, &encoding, &durable, &isolation, &schema, &s.namespace)
-	if err != nil {
-		return server{}, fmt.Errorf("inspect the server: %w", err)
-	}
-	if started != nil {
-		s.started = *started
-	}
-	// A pooler reports a made-up process id at connection time, so matching ids prove a direct connection.
-	s.direct = conn.PgConn().PID() == s.process
+		Scan(&process, &version, &encoding, &durable, &isolation, &schema)
 	switch {
+	case err != nil:
+		return false, fmt.Errorf("inspect the server: %w", err)
 	case version < minVersion:
-		return server{}, fmt.Errorf("%w: the server is Postgres %d, want %d or later", errUnsuitable, version/10000, minVersion/10000)
+		return false, fmt.Errorf("%w: the server is Postgres %d, want %d or later", errUnsuitable, version/10000, minVersion/10000)
 	case encoding != "UTF8":
-		return server{}, fmt.Errorf("%w: the database's encoding is %s, want UTF8", errUnsuitable, encoding)
+		return false, fmt.Errorf("%w: the database's encoding is %s, want UTF8", errUnsuitable, encoding)
 	case durable == "off":
-		return server{}, fmt.Errorf("%w: synchronous_commit is off, so a crash of the server would lose acknowledged changes;"+
+		return false, fmt.Errorf("%w: synchronous_commit is off, so a crash of the server would lose acknowledged changes;"+
 			" set it on for this user: ALTER ROLE ... SET synchronous_commit = on", errUnsuitable)
 	case isolation != "read committed":
-		return server{}, fmt.Errorf("%w: default_transaction_isolation is %s, want read committed for this user", errUnsuitable, isolation)
-	case schema == "" || s.namespace == 0:
-		return server{}, fmt.Errorf("%w: no schema of search_path exists in which tables could be created", errUnsuitable)
+		return false, fmt.Errorf("%w: default_transaction_isolation is %s, want read committed for this user", errUnsuitable, isolation)
+	case schema == "":
+		return false, fmt.Errorf("%w: no schema of search_path exists in which tables could be created", errUnsuitable)
 	}
-	return s, nil
+	// A pooler reports a made-up process id at connection time, so matching ids prove a direct connection.
+	return conn.PgConn().PID() != process, nil
 }
 
 // errUnsuitable means that the server responds, but cannot be used as configured.
@@ -167,32 +139,32 @@ func isPoolerRejection(err error) bool {
 }
 
 // dial connects to a server, directly or through a pooler, and inspects the server.
-func (s settings) dial(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, server, error) {
-	conn, found, err := s.dialAs(ctx, config, false)
-	if err == nil && !found.direct {
+func (s settings) dial(ctx context.Context, config *pgx.ConnConfig) (conn *pgx.Conn, pooled bool, err error) {
+	conn, pooled, err = s.dialAs(ctx, config, false)
+	if err == nil && pooled {
 		// The connection leads through a pooler, but was set up as a direct one, whose named prepared statements would
 		// reach the pooler's next client. So dial connects again, with the settings for a pooler.
 		hangUp(conn)
 	} else if !isPoolerRejection(err) {
-		return conn, found, err
+		return conn, false, err
 	}
 	return s.dialAs(ctx, config, true)
 }
 
-func (s settings) dialAs(ctx context.Context, config *pgx.ConnConfig, pooled bool) (conn *pgx.Conn, found server, err error) {
+func (s settings) dialAs(ctx context.Context, config *pgx.ConnConfig, pooled bool) (conn *pgx.Conn, found bool, err error) {
 	config = config.Copy()
 	if err := s.renewCredentials(config); err != nil {
-		return nil, server{}, err
+		return nil, false, err
 	}
 	s.apply(config, pooled)
 	if conn, err = pgx.ConnectConfig(ctx, config); err != nil {
-		return nil, server{}, err
+		return nil, false, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.connect)
 	defer cancel()
 	if found, err = inspect(ctx, conn); err != nil {
 		hangUp(conn)
-		return nil, server{}, err
+		return nil, false, err
 	}
 	return conn, found, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +22,10 @@ type database struct {
 	settings settings
 	timeout  time.Duration // timeout bounds each call.
 	target   atomic.Pointer[target]
+
+	life       context.Context // life ends with close, and bounds the background work.
+	stop       context.CancelFunc
+	background sync.WaitGroup
 }
 
 // target describes the database to which a pool leads.
@@ -30,9 +35,18 @@ type target struct {
 	err    error  // err says why the database has never been opened, and wraps errDisconnected.
 }
 
+// errDisconnected means that the database has never been opened.
+var errDisconnected = errors.New("not connected")
+
 // openPool makes a pool, which makes no connection until a target without an error is stored.
-func openPool(config *pgxpool.Config, opts *Options) (*database, error) {
-	config = config.Copy()
+func openPool(opts *Options) (*database, error) {
+	if err := opts.complete(); err != nil {
+		return nil, err
+	}
+	config, err := parseAddress(opts.URL)
+	if err != nil {
+		return nil, err
+	}
 	config.MaxConns = int32(opts.MaxConnections)
 	config.MinConns = int32(opts.MinConnections)
 	config.MaxConnLifetime = opts.ConnMaxLifetime
@@ -48,10 +62,10 @@ func openPool(config *pgxpool.Config, opts *Options) (*database, error) {
 		d.settings.apply(c, to.pooled)
 		return d.settings.renewCredentials(c)
 	}
-	var err error
 	if d.pool, err = pgxpool.NewWithConfig(context.Background(), config); err != nil {
 		return nil, fmt.Errorf("create connection pool: %w", err)
 	}
+	d.life, d.stop = context.WithCancel(context.Background())
 	return d, nil
 }
 
@@ -68,6 +82,8 @@ const closeWait = 2 * time.Second
 
 // close rejects new calls. Connections that are still busy after closeWait close in the background.
 func (d *database) close() {
+	d.stop()
+	d.background.Wait()
 	closed := make(chan struct{})
 	go func() { d.pool.Close(); close(closed) }()
 	select {
@@ -77,7 +93,10 @@ func (d *database) close() {
 }
 
 // retryWindow is how long a call waits for a server that cannot be reached, for example during a restart.
-const retryWindow = time.Second
+const (
+	retryWindow = time.Second
+	retryMin    = 25 * time.Millisecond
+)
 
 // retrying calls f again while the server cannot be reached or the connection breaks, so f must be idempotent.
 func (d *database) retrying(ctx context.Context, f func(context.Context) error) error {
@@ -95,7 +114,7 @@ func retryWhileUnreachable(ctx context.Context, f func(context.Context) error) e
 	}
 	for failures := 1; ; failures++ {
 		err := f(ctx)
-		pause := backoff.Ceiling(failures, reconnectMin, longest-time.Since(began))
+		pause := backoff.Ceiling(failures, retryMin, longest-time.Since(began))
 		if !isBroken(err) && !isAbsent(err) || pause <= 0 || !backoff.Sleep(ctx, pause) {
 			return err
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
@@ -22,8 +20,6 @@ const (
 	// Each coordinator removes expired records about once per cleanupInterval, cleanupBatch records at a time.
 	cleanupInterval = time.Minute
 	cleanupBatch    = 1000
-	// tablesInterval is how often a store with a database of its own checks that the tables exist.
-	tablesInterval = 2 * time.Second
 )
 
 // IdempotencyOptions are the options of Idempotency. Zero values take the defaults.
@@ -58,53 +54,17 @@ func (s *Store) Idempotency(opts IdempotencyOptions) (*Idempotency, error) {
 }
 
 // OpenIdempotency opens an idempotency store with a separate pool, and creates tables as Open does.
-// The options for hints and sessions are ignored.
 // The error wraps coord.ErrIdempotencyUnavailable if another attempt may succeed.
 func OpenIdempotency(ctx context.Context, opts Options, records IdempotencyOptions) (*Idempotency, error) {
-	const doing = "open idempotency store in Postgres"
-	if err := opts.complete(); err != nil {
-		return nil, fmt.Errorf("%s: %w", doing, err)
-	}
-	config, err := parseAddress(opts.URL)
+	db, err := openDatabase(ctx, &opts, "open idempotency store in Postgres", coord.ErrIdempotencyUnavailable)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", doing, err)
-	}
-	db, err := openPool(config, &opts)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", doing, err)
-	}
-	prepare := func(ctx context.Context) error { return db.prepareTables(ctx, config.ConnConfig) }
-	var c *Idempotency
-	if err = opts.firstAttempt(ctx, doing, coord.ErrIdempotencyUnavailable, prepare); err == nil {
-		c, err = newIdempotency(db, true, records)
-	}
-	if err != nil {
-		db.pool.Close()
 		return nil, err
 	}
-	c.cleanup.Go(func() {
-		for life := c.group.life; backoff.Sleep(life, tablesInterval); {
-			if _, err := db.pool.Exec(life, selectStore); errors.Is(err, errDisconnected) || code(err) == codeNoTable {
-				_ = prepare(life) // Calls and Ping report the failure.
-			}
-		}
-	})
-	return c, nil
-}
-
-// prepareTables creates or migrates the tables, and lets the pool connect.
-func (d *database) prepareTables(ctx context.Context, config *pgx.ConnConfig) error {
-	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
-	defer cancel()
-	conn, found, err := d.settings.dial(ctx, config)
-	if err == nil {
-		defer hangUp(conn)
-		err = d.settings.openSchema(ctx, conn)
+	c, err := newIdempotency(db, true, records)
+	if err != nil {
+		db.close()
 	}
-	if d.notOpened(err); err == nil {
-		d.target.Store(&target{pooled: !found.direct})
-	}
-	return err
+	return c, err
 }
 
 func newIdempotency(db *database, own bool, opts IdempotencyOptions) (*Idempotency, error) {

@@ -66,9 +66,7 @@ func TestOpensBeforeTheServer(t *testing.T) {
 	server.Empty(t, address)
 	server.Empty(t, other)
 	awaitPings(t, s, records)
-	if !isLost(held) {
-		t.Error("the node id of the former database is still held")
-	}
+	eventually(t, "the node id of the former database is lost", func() bool { return isLost(held) })
 	must(s.CreateTenant(t.Context(), "t", 1, 0))(t)
 	must(records.Reserve(t.Context(), coord.IdempotentRequest{Tenant: "t", Key: "k", IdempotencyKey: "i"}, coord.Fingerprint{}, coord.AttemptID{1}, time.Second))(t)
 }

@@ -1,13 +1,8 @@
 // Package postgres keeps what coordinators share in a Postgres database: metadata
 // (Store), and idempotency records (Idempotency).
 //
-// A Store has a pool of connections for queries, and one more connection, called the session. Advisory locks of the
-// session hold node ids, and the session listens for changes. The session must lead to the server, or to a pooler in
-// session mode: a pooler in transaction mode takes locks and LISTEN away at the end of each transaction, so Open
-// rejects such a pooler for the session. With an Options.SessionURL, Options.URL may lead through a pooler in any
-// mode except PgBouncer's statement mode.
-//
-// Each coordinator uses up to Options.MaxConnections + 1 of the server's max_connections.
+// No state outlasts a transaction on the server, so the URL may lead through a connection pooler in session or
+// transaction mode. Each coordinator uses up to Options.MaxConnections + 1 of the server's max_connections.
 package postgres
 
 import (
@@ -16,9 +11,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
 	"time"
-
-	"github.com/jackc/pgx/v5"
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 	"github.com/pairdb/coordinator/coord"
@@ -26,13 +20,12 @@ import (
 
 // Options configure the connections to the database. Zero values take the defaults.
 type Options struct {
-	// URL is the address for queries: postgres://USER:PASSWORD@HOST:PORT/DATABASE. Of several servers, given as
+	// URL has the form postgres://USER:PASSWORD@HOST:PORT/DATABASE. Of several servers, given as
 	// HOST:PORT,HOST:PORT, the server that accepts writes is used. Errors never contain the URL.
 	// Tables are created in the first schema of the search_path.
 	URL string
-	// SessionURL leads to the same database, directly or through a pooler in session mode. The default is URL.
-	// A SessionURL without a password gets the password of URL, if both name the same user.
-	SessionURL string
+	// Address is the HOST:PORT on which this process listens, or empty (see Store.AcquireIdentity).
+	Address string
 	// PasswordFile names a file that is read for each new connection, and replaces the password of URL.
 	PasswordFile string
 
@@ -99,120 +92,50 @@ func (o *Options) settings() settings {
 // Store keeps metadata in Postgres. A Store reconnects automatically and is safe for concurrent use.
 type Store struct {
 	*sqlstore.Store
-	db      *database
-	session *session
+	*identities
+	db *database
 }
 
 var (
 	_ coord.Metadata     = (*Store)(nil)
 	_ coord.BacklogStore = (*Store)(nil)
-	_ coord.Watcher      = (*Store)(nil)
 )
+
+const nowNanoseconds = "floor(extract(epoch FROM clock_timestamp()) * 1000000)::bigint * 1000"
 
 // Open connects to the database and creates or migrates the tables. Coordinators that open the database at the same
 // time wait for each other until ctx ends. The error wraps coord.ErrMetadataUnavailable if another attempt may
 // succeed. Wrong credentials, an unsuitable server and tables of a newer release are permanent errors,
 // unless Options.Refused is set.
 func Open(ctx context.Context, opts Options) (*Store, error) {
-	const doing = "open metadata in Postgres"
-	if err := opts.complete(); err != nil {
-		return nil, fmt.Errorf("%s: %w", doing, err)
-	}
-	config, err := parseAddress(opts.URL)
+	db, err := openDatabase(ctx, &opts, "open metadata in Postgres", coord.ErrMetadataUnavailable)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", doing, err)
-	}
-	sessionConfig := config
-	if opts.SessionURL != "" {
-		if sessionConfig, err = parseAddress(opts.SessionURL); err != nil {
-			return nil, fmt.Errorf("%s: session url: %w", doing, err)
-		}
-		if c := sessionConfig.ConnConfig; c.Password == "" && c.User == config.ConnConfig.User {
-			c.Password = config.ConnConfig.Password
-		}
-	}
-	db, err := openPool(config, &opts)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", doing, err)
-	}
-	session := newSession(sessionConfig.ConnConfig, db)
-	if c := sessionConfig.ConnConfig; c.User != config.ConnConfig.User || c.Password != config.ConnConfig.Password {
-		session.settings.passwordFile = "" // The session has credentials of its own.
-	}
-	if opts.SessionURL != "" {
-		session.poolConfig = config.ConnConfig
-	}
-	var conn *pgx.Conn
-	err = opts.firstAttempt(ctx, doing, coord.ErrMetadataUnavailable, func(ctx context.Context) (err error) {
-		conn, err = session.connect(ctx, server{})
-		return err
-	})
-	if err != nil {
-		db.pool.Close()
 		return nil, err
 	}
-	session.start(conn)
+	host, _ := os.Hostname() // Without a name, the address alone tells processes apart.
 	return &Store{
 		Store: sqlstore.New(db, sqlstore.Dialect{
 			Schema:    db.settings.schema(),
-			Now:       "floor(extract(epoch FROM clock_timestamp()) * 1000000)::bigint * 1000",
+			Now:       nowNanoseconds,
 			Greater:   "greatest",
 			ForShare:  " FOR SHARE",
 			ForUpdate: " FOR UPDATE",
 			LockHints: func() string {
-				return fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", lockKey("hints", db.target.Load().store, ""))
+				return fmt.Sprintf("SELECT pg_advisory_xact_lock(%d)", lockKey("hints", db.target.Load().store))
 			},
 			Rejected: isLasting,
 		}),
-		db: db, session: session,
+		identities: &identities{db: db, host: host, address: opts.Address},
+		db:         db,
 	}, nil
 }
 
-// firstAttempt calls connect once, and returns the error with which opening fails, if any. A wrong configuration
-// is a permanent error. A temporary error wraps the argument unavailable, or is ignored under Options.OpenWait.
-func (o *Options) firstAttempt(ctx context.Context, doing string, unavailable error, connect func(context.Context) error) error {
-	attempt, cancel := ctx, func() {}
-	if o.OpenWait > 0 {
-		attempt, cancel = context.WithTimeout(ctx, o.OpenWait)
-	}
-	defer cancel()
-	switch err := connect(attempt); {
-	case isRefusal(err) && o.Refused != nil:
-		o.Refused(fmt.Errorf("%s: %w", doing, err))
-	case isRefusal(err):
-		return fmt.Errorf("%s: %w", doing, err)
-	case err != nil && (o.OpenWait <= 0 || ctx.Err() != nil):
-		return sqlstore.Unavailable(ctx, unavailable, doing, err)
-	}
-	return nil
-}
-
-// probe reports whether the pool's address leads through a pooler. The call fails unless the database there has the
-// identifying name in the argument store.
-func probe(ctx context.Context, config *pgx.ConnConfig, s settings, store string) (pooled bool, err error) {
-	conn, found, err := s.dial(ctx, config)
-	if err != nil {
-		return false, err
-	}
-	defer hangUp(conn)
-	var name string
-	err = conn.QueryRow(ctx, selectStore, pgx.QueryExecModeExec).Scan(&name)
-	if err != nil && !isRejected(err) {
-		return false, err
-	}
-	if name != store {
-		return false, fmt.Errorf("%w: url and session_url lead to different databases or schemas", errors.Join(errUnsuitable, err))
-	}
-	return !found.direct, nil
-}
-
-// PoolStats describes the pool of connections for queries, without the connection for locks and notifications.
+// PoolStats describes the pool of connections.
 func (s *Store) PoolStats() coord.PoolStats { return s.db.stats() }
 
-// Close rejects new calls, waits up to 2 s for the calls in flight, and releases all node ids that are still held.
+// Close rejects new calls, and waits up to 2 s for the calls in flight. Leases of node ids are no longer renewed.
 // An Idempotency that shares the pool must be closed first.
 func (s *Store) Close() error {
-	s.session.close()
 	s.db.close()
 	return nil
 }

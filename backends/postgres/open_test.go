@@ -86,8 +86,11 @@ func TestOpenWaitsForAnotherThatCreatesTables(t *testing.T) {
 	address := postgrestest.Shared(t).Database(t)
 	conn := must(pgx.Connect(t.Context(), address))(t)
 	defer hangUp(conn)
-	found := must(inspect(t.Context(), conn))(t)
-	must(conn.Exec(t.Context(), "SELECT pg_advisory_lock($1)", lockKey("schema", fmt.Sprint(found.namespace), "")))(t)
+	var namespace string
+	if err := conn.QueryRow(t.Context(), "SELECT current_schema()::regnamespace::oid::text").Scan(&namespace); err != nil {
+		t.Fatal(err)
+	}
+	must(conn.Exec(t.Context(), "SELECT pg_advisory_lock($1)", lockKey("schema", namespace)))(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
 	if _, err := Open(ctx, Options{URL: address, LockTimeout: time.Millisecond}); !errors.Is(err, coord.ErrMetadataUnavailable) || !errors.Is(err, context.DeadlineExceeded) {
@@ -109,11 +112,9 @@ func TestSchemasAreApart(t *testing.T) {
 		}
 		stores = append(stores, s)
 	}
-	changes := listen(t, stores[1])
-	must(stores[0].CreateTenant(t.Context(), "first", 3, 0))(t)
-	must(stores[1].CreateTenant(t.Context(), "second", 3, 0))(t)
-	// The change in the other schema would have been reported first.
-	wantChange(t, changes, coord.MetadataEvent{Tenant: "second"})
+	for _, s := range stores {
+		must(s.CreateTenant(t.Context(), "shop", 3, 0))(t)
+	}
 }
 
 func TestOpenRejectsWhatCannotBeUsed(t *testing.T) {
@@ -125,7 +126,6 @@ func TestOpenRejectsWhatCannotBeUsed(t *testing.T) {
 		}
 		return address
 	}
-	elsewhere := server.Database(t)
 	for what, test := range map[string]struct {
 		opts Options
 		want []string
@@ -140,8 +140,6 @@ func TestOpenRejectsWhatCannotBeUsed(t *testing.T) {
 		"not durable":           {Options{URL: changed(t, database(""), func(u *url.URL) { u.RawQuery += "&synchronous_commit=off" })}, []string{"synchronous_commit"}},
 		"no such database":      {Options{URL: changed(t, database(""), func(u *url.URL) { u.Path = "/nowhere" })}, []string{"nowhere"}},
 		"wrong password":        {Options{URL: changed(t, database(""), func(u *url.URL) { u.User = url.UserPassword(postgrestest.User, "wrong hush/hush") })}, []string{"password authentication failed"}},
-		"sessions elsewhere":    {Options{URL: elsewhere, SessionURL: database("")}, []string{"different databases"}},
-		"a session url's own":   {Options{URL: elsewhere, SessionURL: "postgres://a:hush/hush@b/c"}, []string{"session url", "percent-encoded"}},
 	} {
 		t.Run(what, func(t *testing.T) {
 			s, err := Open(t.Context(), test.opts)

@@ -14,9 +14,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if address := os.Getenv(childURL); address != "" {
-		os.Exit(child(address))
-	}
 	code := postgrestest.Main(m)
 	if code == 0 {
 		if err := goleak.Find(); err != nil {

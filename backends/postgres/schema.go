@@ -2,7 +2,9 @@ package postgres
 
 import (
 	"context"
+	"crypto/sha256"
 	_ "embed"
+	"encoding/binary"
 	"fmt"
 	"strings"
 
@@ -34,7 +36,7 @@ func (s settings) schema() sqlstore.Schema {
 			if _, err := tx.Get([]any{&namespace}, current); err != nil {
 				return err
 			}
-			if err := tx.Exec("SELECT pg_advisory_xact_lock($1)", lockKey("schema", fmt.Sprint(namespace), "")); err != nil {
+			if err := tx.Exec("SELECT pg_advisory_xact_lock($1)", lockKey("schema", fmt.Sprint(namespace))); err != nil {
 				return err
 			}
 			return limitTransaction(tx, s)
@@ -95,4 +97,11 @@ func (c *Idempotency) Migrate(ctx context.Context, version coord.ClusterVersion)
 		return fmt.Errorf("migrate the idempotency store in Postgres: %w", err)
 	}
 	return nil
+}
+
+// lockKey returns the number of a lock that lasts for one transaction. All schemas of a database share the numbers,
+// so scope identifies the schema or the store.
+func lockKey(kind, scope string) int64 {
+	sum := sha256.Sum256(fmt.Appendf(nil, "pairdb %s %s ", kind, scope))
+	return int64(binary.BigEndian.Uint64(sum[:]))
 }

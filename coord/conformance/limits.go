@@ -2,7 +2,6 @@ package conformance
 
 import (
 	"testing"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -40,23 +39,4 @@ func tenantLimits(t *testing.T, m *metadataTest) {
 	}
 	_, err := a.SetTenantLimits(m.ctx, "nobody", coord.LimitsChange{})
 	wantErr(t, "limits of no tenant", err, coord.ErrTenantNotFound)
-
-	w := watch(t, m, b)
-	if w == nil {
-		return
-	}
-	if _, err := a.SetTenantLimits(m.ctx, "shop", coord.LimitsChange{Concurrency: number(7)}); err != nil {
-		t.Fatal(err)
-	}
-	deadline := time.After(timeout)
-	for {
-		select {
-		case c := <-w.changes:
-			if c.Tenant == "shop" {
-				return
-			}
-		case <-deadline:
-			t.Fatal("nobody was told of the change")
-		}
-	}
 }

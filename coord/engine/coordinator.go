@@ -66,7 +66,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		return nil, fmt.Errorf("coordinator options: %w", err)
 	}
 	state, err := cluster.New(ctx, cluster.Options{
-		Identity: o.Identity, NodeID: o.NodeID, Metadata: o.Metadata, Connect: o.Connect,
+		Identity: o.Identity, NodeID: o.NodeID, Metadata: o.Metadata, RemoteStore: o.RemoteStore, Connect: o.Connect,
 		Seeds: o.Seeds, LastTopology: o.LastTopology, KeepTopology: o.KeepTopology, Ownership: o.checker(),
 		Zone: o.Zone, Version: o.Version, Supports: o.Supports, GRPCAddress: o.GRPCAddress, OpsAddress: o.OpsAddress,
 		OperationTimeout: max(o.WriteTimeout, o.ReadTimeout), MaxClockOffset: o.MaxClockOffset,
@@ -76,7 +76,6 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.Metadata = state.Catalog()
 	if o.Hints != nil {
 		o.Hints = catalog.FencedBacklogs(state.Catalog(), o.Hints)
 	}
@@ -99,8 +98,9 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
-	c.Members = rebalance.New(state, c.KV, o.Metadata, rebalance.Options{
-		CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay, Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state, c.Idempotency.NameFirst) },
+	c.Members = rebalance.New(state, c.KV, state.Catalog(), rebalance.Options{
+		Checkpoints: o.Metadata,
+		CopyRate:    o.CopyRate, CleanupDelay: o.CleanupDelay, Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state, c.Idempotency.NameFirst) },
 	})
 	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
 		Receipts:       receipts,
@@ -114,7 +114,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	})
 	detector := isolation.New(state, o.Metadata, o.Events.Isolated)
 	c.lease = &maintenanceLease{
-		metadata: o.Metadata, report: state.Report, isolated: detector.Isolated,
+		metadata: state.Catalog(), report: state.Report, isolated: detector.Isolated,
 		holder:  state.Identity.Writer().ID + "/" + rand.Text(),
 		changes: taskGroup{tasks: []task{c.Members.Run}},
 		upkeep:  taskGroup{tasks: []task{c.Repairs.Run, c.collector.Run}},

@@ -134,8 +134,8 @@ func TestHintsWaitForAnOwner(t *testing.T) {
 		}
 		eventually(t, "a replay with nobody to replay to", func() bool { return failures.Load() > 0 })
 		c.Node("n2").SetReach(cluster.Up)
-		if n := int(backlogOf(t, e, "n2").Hints); n != 1 {
-			t.Errorf("while no node owns its key %d hints are left, want 1", n)
+		if e.Counters().HintsInMemory == 0 {
+			t.Error("the hint was dropped while no node owned its key")
 		}
 		forceTopology(t, c, func(topology *coord.Topology) { topology.Nodes = nodes })
 		if err := e.Cluster.Refresh(t.Context()); err != nil {

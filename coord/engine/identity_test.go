@@ -1,7 +1,6 @@
 package engine_test
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -39,8 +38,8 @@ func TestRunningCoordinators(t *testing.T) {
 	})
 }
 
-// If the lock on a node id is lost, it is acquired again. If another process
-// has taken the id, this one takes a free id if it may, and must end otherwise.
+// If the lease on a node id is lost, it is acquired again. If another process
+// has taken the id, this one takes a free id if it may, and is provisional otherwise.
 func TestNodeIDIsLost(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -50,15 +49,11 @@ func TestNodeIDIsLost(t *testing.T) {
 		eventually(t, "a new incarnation", func() bool { return e.Status(t.Context()).Incarnation == 2 })
 		put(t, e, "k", "v", coord.Quorum)
 
-		d, _ := startWithStolenID(t, false)
-		select {
-		case err := <-d.Cluster.Failed():
-			if !errors.Is(err, coord.ErrNodeIDTaken) {
-				t.Errorf("failed with %v", err)
-			}
-		case <-time.After(15 * time.Second):
-			t.Error("it continues under an id that another process holds")
+		fixed, renamed := startWithStolenID(t, false)
+		if id := <-renamed; !strings.HasPrefix(id, "provisional-") || len(fixed.Cluster.Failed()) > 0 {
+			t.Errorf("renamed to %q, or failed", id)
 		}
+		put(t, fixed, "k", "v", coord.Quorum)
 
 		auto, renamed := startWithStolenID(t, true)
 		if id := <-renamed; id != "coordinator-1" || auto.Status(t.Context()).NodeID != id {

@@ -22,6 +22,8 @@ type Options struct {
 	// the current id. The default is the id of Identity.
 	NodeID   string
 	Metadata coord.Metadata
+	// RemoteStore is set if Metadata is a server, without which other coordinators may be running.
+	RemoteStore bool
 	// Idempotency keeps the idempotency records. The default is the store on the storage nodes, Coordinator.Records.
 	Idempotency coord.Idempotency
 	IdempotencyPlaces

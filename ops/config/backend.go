@@ -117,30 +117,32 @@ func alternatives(names []string) string {
 	return strings.Join(quoted[:last], ", ") + " or " + quoted[last]
 }
 
-// metadata decodes the metadata block into dst. The address of Postgres is returned separately, because the
+// metadata decodes the metadata block into c. The address of Postgres is returned separately, because the
 // environment may still override parts of the address.
-func (b *block) metadata(dst *Metadata) (address postgresAddress) {
+func (b *block) metadata(c *Config) (address postgresAddress) {
 	b.backend("metadata", []string{"postgres", "sqlite"}, func(b *block) {
 		switch b.label {
 		case "postgres":
 			p := &Postgres{Pool: postgres.Options{MaxConnections: 50, MinConnections: 10, ConnMaxLifetime: postgres.DefaultConnMaxLifetime}}
 			address = b.postgresAddress()
 			b.passwordFile(&p.Pool.PasswordFile, address.password)
-			b.postgresURL(&p.SessionURL, "session_url")
+			if b.attr("session_url") != nil {
+				c.Warnings = append(c.Warnings, "session_url has no effect: url alone works behind any pooler")
+			}
 			b.integer(&p.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
 			b.integer(&p.Pool.MinConnections, "min_connections", 0, maxPoolSize)
 			b.duration(&p.Pool.ConnMaxLifetime, "conn_max_lifetime", time.Second, 24*time.Hour)
-			address.tls = b.postgresTLS(&p.SessionURL)
+			b.clientTLS(&address.tls)
 			if p.Pool.MinConnections > p.Pool.MaxConnections {
 				b.report(firstRange(b.at, b.attr("min_connections"), b.attr("max_connections")),
 					"Min connections above max connections",
 					fmt.Sprintf("metadata.min_connections is %d, metadata.max_connections %d.", p.Pool.MinConnections, p.Pool.MaxConnections))
 			}
-			*dst = Metadata{Postgres: p}
+			c.Metadata = Metadata{Postgres: p}
 		case "sqlite":
 			s := &sqlite.Options{}
 			b.text(&s.Path, "path", checkPath)
-			*dst = Metadata{SQLite: s}
+			c.Metadata = Metadata{SQLite: s}
 		}
 	})
 	return address

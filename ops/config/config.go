@@ -92,18 +92,17 @@ func (i *Idempotency) Blocks() map[string]*Idempotency {
 	return blocks
 }
 
-// Postgres is a PostgreSQL database. The URLs are kept outside the field Pool, so that printing a Config shows no password.
+// Postgres is a PostgreSQL database. The URL is kept outside the field Pool, so that printing a Config shows no password.
 type Postgres struct {
-	// URL and SessionURL are complete: postgres://USER:PASSWORD@HOST:PORT/DATABASE?PARAMETERS, including the
-	// parameters for TLS. SessionURL may be empty.
-	URL, SessionURL secret.Value
-	Pool            postgres.Options
+	// URL is complete: postgres://USER:PASSWORD@HOST:PORT/DATABASE?PARAMETERS, including the parameters for TLS.
+	URL  secret.Value
+	Pool postgres.Options
 }
 
-// Options returns the options of the pool, with the URLs revealed.
+// Options returns the options of the pool, with the URL revealed.
 func (p *Postgres) Options() *postgres.Options {
 	o := p.Pool
-	o.URL, o.SessionURL = p.URL.Reveal(), p.SessionURL.Reveal()
+	o.URL = p.URL.Reveal()
 	return &o
 }
 

@@ -370,11 +370,13 @@ idempotency "postgres" {
   tls {}
 }
 `)
+	if len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0], "session_url has no effect") {
+		t.Errorf("warnings = %q", c.Warnings)
+	}
 	const parameters = "?sslcert=%2Fc.pem&sslkey=%2Fk.pem&sslmode=verify-full&sslrootcert=%2Fca.pem"
 	for got, want := range map[string]string{
-		c.Metadata.Postgres.URL.Reveal():        "postgres://coordinator:s3cret@db:5432/pairdb_metadata" + parameters,
-		c.Metadata.Postgres.SessionURL.Reveal(): "postgres://coordinator@db:5433/pairdb_metadata" + parameters,
-		c.Idempotency.Postgres.URL.Reveal():     "postgres://claims@db/idempotency?sslmode=verify-full",
+		c.Metadata.Postgres.URL.Reveal():    "postgres://coordinator:s3cret@db:5432/pairdb_metadata" + parameters,
+		c.Idempotency.Postgres.URL.Reveal(): "postgres://claims@db/idempotency?sslmode=verify-full",
 	} {
 		if got != want {
 			t.Errorf("url is %s, want %s", got, want)
@@ -382,7 +384,7 @@ idempotency "postgres" {
 	}
 	mustFail(t, Source{}, `
 metadata "postgres" {
-  session_url = "postgres://db/pairdb?sslmode=disable"
+  url = "postgres://db/pairdb?sslmode=disable"
   tls {}
 }
 idempotency "postgres" {

@@ -35,7 +35,7 @@ func (b *block) file(c *Config) postgresAddress {
 	b.boolean(&c.Insecure, "insecure")
 	b.texts(&c.AllowedHosts, "allowed_hosts", checkAllowedHost)
 	b.listeners(c)
-	address := b.metadata(&c.Metadata)
+	address := b.metadata(c)
 	b.idempotency(&c.Idempotency, &c.Engine.IdempotencyTTL)
 	nodes := b.blocks("storage_node", "id")
 	b.single("storage", func(b *block) {

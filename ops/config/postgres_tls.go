@@ -57,7 +57,7 @@ func withTLS(address secret.Value, t *certs.Files) (secret.Value, error) {
 func (c *Config) PostgresTLS() (all []certs.Files) {
 	var addresses []secret.Value
 	if p := c.Metadata.Postgres; p != nil {
-		addresses = append(addresses, p.URL, p.SessionURL)
+		addresses = append(addresses, p.URL)
 	}
 	for _, store := range c.Idempotency.Blocks() {
 		if p := store.Postgres; p != nil {

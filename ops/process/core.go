@@ -47,6 +47,13 @@ func (c *coordinator) openStores(ctx context.Context, k *core, opening func(stor
 	options.Opening, options.Wall, options.InMemory = opening, k.wall, c.inMemory
 	k.discovery = c.discovery(k)
 	options.Admit = func(store coord.Metadata) error { return c.admit(ctx, k, store) }
+	if options.Postgres != nil {
+		address, err := reachable(c.clients)
+		if err != nil {
+			return err
+		}
+		options.Postgres.Address = address
+	}
 	if options.Badger != nil {
 		options.Badger.AcceptOlder = c.dev // Dev mode accepts a data directory that was restored from an outdated copy.
 	}

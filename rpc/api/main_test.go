@@ -321,3 +321,5 @@ func eventually(t testing.TB, what string, ok func() bool) {
 }
 
 var errUnexpected = errors.New("the storage engine spoke in tongues")
+
+func (s *script) CheckMove(context.Context, coord.StorageNode) error { return nil }

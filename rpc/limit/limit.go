@@ -63,13 +63,13 @@ type Options struct {
 
 // The limiter rereads a tenant's limits from the cache every refresh, or after refreshSoon if the cache had none.
 const (
-	refresh     = 250 * time.Millisecond
+	refresh     = coord.LimitsDelay
 	refreshSoon = 10 * time.Millisecond
 )
 
 // The limiter calls Options.Reload for a tenant at most once per reloadInterval, and waits for at most reloadWait.
 const (
-	reloadInterval = 500 * time.Millisecond
+	reloadInterval = coord.LimitsDelay
 	reloadWait     = 100 * time.Millisecond
 )
 

@@ -28,8 +28,10 @@ type Options struct {
 	Interval time.Duration
 	// Restored is called after the metadata store has been restored from the storage nodes.
 	Restored func(coord.Recovery)
-	// Learned receives the topology after each read without the metadata store, and the ids of the tenants that have changed.
-	Learned func(t coord.Topology, changed []string) error
+	// Learned receives the topology after each read without the metadata store.
+	Learned func(coord.Topology) error
+	// Changed receives the id of each known tenant whose record has changed. It must not call the Catalog.
+	Changed func(tenant string)
 	// Supports is the range of cluster versions that this build supports. Outdated is called once if the cluster
 	// turns out to have a newer version.
 	Supports coord.ClusterVersions
@@ -39,11 +41,11 @@ type Options struct {
 }
 
 // Catalog wraps the metadata store, and checks the topology and the tenant records against copies on the storage
-// nodes. All other methods go straight to the store. Catalog is safe for concurrent use.
+// nodes. Catalog is safe for concurrent use.
 type Catalog struct {
-	coord.Metadata
-	fence   *fence        // fence is the embedded Metadata, with its concrete type.
+	fence   *fence        // fence is the metadata store.
 	guard   *versionGuard // guard is the store behind the fence.
+	copies  *copies
 	leads   leads
 	options Options
 	memory  memory
@@ -57,8 +59,12 @@ type Catalog struct {
 // New returns a Catalog, whose first call must be Load.
 func New(options Options) *Catalog {
 	guard := &versionGuard{Metadata: options.Store, supports: options.Supports, outdated: options.Outdated}
-	outer := &fence{Metadata: guard}
-	c := &Catalog{Metadata: outer, fence: outer, guard: guard, options: options, wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1)}
+	c := &Catalog{
+		fence: &fence{Metadata: guard}, guard: guard, copies: &copies{options.Call, guard}, options: options,
+		wake: make(chan struct{}, 1), escalation: make(chan struct{}, 1),
+	}
+	c.leads.copies, c.leads.ownership = c.copies, options.Ownership
+	c.memory.changed = options.Changed
 	c.memory.seen = state{tenants: map[string]coord.TenantRecord{}}
 	c.memory.replicated = map[string]bool{}
 	return c
@@ -99,7 +105,7 @@ func (c *Catalog) compareAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return cmp.Or(c.checkFounded(&r.stored.topology), r.majority(&r.stored.topology, false))
+	return cmp.Or(c.leads.checkFounded(&r.stored.topology), r.majority(&r.stored.topology, false))
 }
 
 // Compare makes Run check the topology and all tenant records against the storage nodes now.
@@ -113,25 +119,22 @@ func (c *Catalog) Compare() {
 // AcquireLease passes the call to the store, and watches for outages. Every coordinator calls AcquireLease all the
 // time, so the catalog notices when the store is back, possibly as another server with older data.
 func (c *Catalog) AcquireLease(ctx context.Context, name, holder string, ttl time.Duration) (bool, error) {
-	held, err := c.Metadata.AcquireLease(ctx, name, holder, ttl)
+	held, err := c.fence.AcquireLease(ctx, name, holder, ttl)
 	if c.outage.Swap(err != nil) || err != nil {
-		c.Notice(coord.MetadataEvent{Lost: true})
+		c.Distrust()
 	}
 	return held, err
 }
 
-// Notice takes a change event of the metadata store. Whatever may have changed is checked against the storage nodes
-// before its next use, because the store could lose the change before this coordinator reads the change.
-func (c *Catalog) Notice(event coord.MetadataEvent) {
-	if event.Lost {
-		c.memory.distrust()
-		c.Compare()
-	}
-	if event.Tenant != "" {
-		c.memory.mu.Lock()
-		defer c.memory.mu.Unlock()
-		c.memory.replicated[event.Tenant] = false
-	}
+// Distrust says that the metadata store may have been replaced. Tenant records are checked against the nodes again.
+func (c *Catalog) Distrust() {
+	c.memory.distrust()
+	c.Compare()
+}
+
+// ReleaseLease implements coord.LeaseStore.
+func (c *Catalog) ReleaseLease(ctx context.Context, name, holder string) error {
+	return c.fence.ReleaseLease(ctx, name, holder)
 }
 
 // Stats returns the results so far of comparing the metadata store with the storage nodes, without I/O.
@@ -146,6 +149,8 @@ func (c *Catalog) Stats() coord.CatalogStats {
 
 // memory holds the newest topology and tenant records that this coordinator has seen in the metadata store or on the nodes.
 type memory struct {
+	changed func(tenant string)
+
 	mu         sync.Mutex
 	seen       state
 	offered    coord.TopologyStamp // offered identifies the last topology that was sent to the storage nodes.
@@ -181,7 +186,7 @@ func (m *memory) note(r *round) {
 	}
 	for id, record := range r.stored.tenants {
 		if seen := m.seen.tenants[id]; !seen.After(record) {
-			m.seen.tenants[id], m.replicated[id] = record, replicated || seen == record && m.replicated[id]
+			m.put(record, replicated || seen == record && m.replicated[id])
 		}
 	}
 	if r.scope.all {
@@ -189,6 +194,15 @@ func (m *memory) note(r *round) {
 		m.complete, m.unrecorded = m.complete || replicated && len(r.replies) > 0, r.unrecorded()
 	}
 	m.diverged = nil
+}
+
+// put is the only way by which a tenant's record changes. The caller holds m.mu.
+func (m *memory) put(r coord.TenantRecord, replicated bool) {
+	old := m.seen.tenants[r.ID]
+	m.seen.tenants[r.ID], m.replicated[r.ID] = r, replicated
+	if old.ID != "" && old != r {
+		m.changed(r.ID)
+	}
 }
 
 // distrust forgets that a majority of the nodes has confirmed the cached tenant records, so they are checked again.

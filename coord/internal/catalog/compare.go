@@ -71,7 +71,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			// The stored topology has not changed since the last exchange with the nodes, so that exchange is the result.
 			return c.accept(last), nil
 		default:
-			if last, err = c.exchange(ctx, s, stored, p); err != nil {
+			if last, err = c.copies.exchange(ctx, s, stored, p); err != nil {
 				return nil, err
 			}
 			if epoch, disputed := k.absorb(last); disputed {
@@ -131,7 +131,7 @@ func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored
 		k.known.topology = stored.topology
 	}
 	k.consulted = k.known.topology.Stamp()
-	r, err := c.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
+	r, err := c.copies.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
 	if err == nil {
 		k.absorb(r) // Two rings that claim one epoch are dealt with later, after the metadata store is restored.
 	}
@@ -237,7 +237,7 @@ func (k *comparison) restoration(stored *state) coord.Restoration {
 
 // restore writes the lost topology and tenant records back to the metadata store, and calls Options.Restored.
 func (c *Catalog) restore(ctx context.Context, r coord.Restoration, stored *state) (coord.Recovery, error) {
-	if err := c.Metadata.Restore(ctx, r); err != nil {
+	if err := c.fence.Restore(ctx, r); err != nil {
 		return coord.Recovery{}, err
 	}
 	c.restorations.Add(1)

@@ -37,7 +37,7 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 	c.outage.Store(true)
 	c.fence.reason.Store(&down) // Nobody has seen yet which cluster the store holds.
 	held := new(round)
-	t, err := c.discover(ctx, seeds, last)
+	t, err := c.leads.discover(ctx)
 	if err == nil {
 		c.memory.remember(&t)
 		held, err = c.fromNodes(ctx, onlyTopology, decisive)
@@ -49,7 +49,8 @@ func (c *Catalog) Load(ctx context.Context, seeds []coord.StorageNode, last coor
 }
 
 // discover returns the newest topology among last and the copies on the seeds. The result only says whom to ask next.
-func (c *Catalog) discover(ctx context.Context, seeds []coord.StorageNode, last coord.Topology) (coord.Topology, error) {
+func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
+	seeds, last := l.seeds, l.last
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
 	cutoff := time.AfterFunc(decisive.majority, cancel)
@@ -59,7 +60,7 @@ func (c *Catalog) discover(ctx context.Context, seeds []coord.StorageNode, last 
 	var all sync.WaitGroup
 	for i, n := range seeds {
 		all.Go(func() {
-			if replies[i], errs[i] = c.readNode(asking, n, onlyTopology); errs[i] == nil {
+			if replies[i], errs[i] = l.copies.readNode(asking, n, onlyTopology); errs[i] == nil {
 				responded()
 			}
 		})
@@ -92,8 +93,8 @@ func (c *Catalog) discover(ctx context.Context, seeds []coord.StorageNode, last 
 	if last.Version == 0 && 2*len(strangers) > len(seeds) {
 		return last, errors.Join(fmt.Errorf("%d of the %d configured nodes have shown no topology", len(strangers), len(seeds)), errors.Join(errs...))
 	}
-	if err := c.options.Ownership.MayServe(ctx, newest); err != nil {
+	if err := l.ownership.MayServe(ctx, newest); err != nil {
 		return last, err
 	}
-	return *newest, c.guard.tooNew(newest.Epoch)
+	return *newest, l.copies.guard.tooNew(newest.Epoch)
 }

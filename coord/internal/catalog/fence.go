@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -124,22 +123,6 @@ func (c *Catalog) fenceOff(ctx context.Context, reason string) error {
 		c.options.Report(ctx, "use the metadata store", err)
 	}
 	return err
-}
-
-// watchFence asks one member, and begins a comparison if the member names another store. An idle coordinator would
-// otherwise report good health until the next periodic comparison.
-func (r Reader) watchFence(ctx context.Context) {
-	c := r.catalog
-	t := c.memory.recall(onlyTopology).topology
-	if t.Store == "" || len(t.Nodes) == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, brief.majority)
-	defer cancel()
-	held, o := reply{node: t.Nodes[rand.IntN(len(t.Nodes))]}, offer{scope: probe, stamp: t.Stamp()}
-	if o.read(ctx, &held, c.options.Call) == nil && held.topology != nil && otherStore(held.topology, &t) {
-		c.Compare()
-	}
 }
 
 // otherStore reports whether two topologies of one cluster name different metadata stores.

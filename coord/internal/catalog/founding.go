@@ -15,8 +15,10 @@ import (
 
 // leads are what a coordinator knows about the storage nodes apart from the metadata store.
 type leads struct {
-	seeds []coord.StorageNode
-	last  coord.Topology
+	copies    *copies
+	ownership Ownership
+	seeds     []coord.StorageNode
+	last      coord.Topology
 	// awaited is the coord.ErrNotFounded of the latest search for a cluster, or nil.
 	awaited atomic.Pointer[error]
 }
@@ -25,13 +27,13 @@ func (l *leads) any() bool { return len(l.seeds)+len(l.last.Nodes) > 0 }
 
 // vacancy asks the seeds and the nodes of the last topology, and reports whether any belongs to a cluster. Otherwise
 // the error is a coord.ErrNotFounded that names the nodes which have not responded, or nil.
-func (c *Catalog) vacancy(ctx context.Context, p timeouts) (taken bool, err error) {
-	defer c.leads.awaited.Store(&err)
+func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error) {
+	defer l.awaited.Store(&err)
 	ctx, cancel := context.WithTimeout(ctx, p.majority)
 	defer cancel()
-	nodes := slices.Clone(c.leads.seeds)
-	for _, n := range c.leads.last.Nodes {
-		if !slices.ContainsFunc(c.leads.seeds, func(s coord.StorageNode) bool { return s.ID == n.ID && s.Address() == n.Address() }) {
+	nodes := slices.Clone(l.seeds)
+	for _, n := range l.last.Nodes {
+		if !slices.ContainsFunc(l.seeds, func(s coord.StorageNode) bool { return s.ID == n.ID && s.Address() == n.Address() }) {
 			n.UUID = "" // A node with a new disk is not silent.
 			nodes = append(nodes, n)
 		}
@@ -40,7 +42,7 @@ func (c *Catalog) vacancy(ctx context.Context, p timeouts) (taken bool, err erro
 	var all sync.WaitGroup
 	for i, n := range nodes {
 		all.Go(func() {
-			r, err := c.readNode(ctx, n, everything)
+			r, err := l.copies.readNode(ctx, n, everything)
 			if r.err = err; r.belongs() {
 				cancel()
 			}
@@ -56,7 +58,7 @@ func (c *Catalog) vacancy(ctx context.Context, p timeouts) (taken bool, err erro
 	for i, r := range replies {
 		if r.err != nil {
 			silent, err = append(silent, r.node.ID+" at "+r.node.Address()), r.err
-			if i >= len(c.leads.seeds) {
+			if i >= len(l.seeds) {
 				advice = "; if the former cluster is gone for good, delete topology.json in data_dir and restart"
 			}
 		}
@@ -76,10 +78,10 @@ func (r *reply) belongs() bool {
 // seek looks for a cluster that an empty metadata store may have lost, and adds that cluster's topology to k.
 func (c *Catalog) seek(ctx context.Context, p timeouts, k *comparison) error {
 	k.sought = true
-	if taken, _ := c.vacancy(ctx, p); !taken {
+	if taken, _ := c.leads.vacancy(ctx, p); !taken {
 		return nil
 	}
-	t, err := c.discover(ctx, c.leads.seeds, c.leads.last)
+	t, err := c.leads.discover(ctx)
 	if errors.Is(err, coord.ErrWrongCluster) {
 		return err
 	}
@@ -91,8 +93,8 @@ func (c *Catalog) seek(ctx context.Context, p timeouts, k *comparison) error {
 }
 
 // checkFounding returns nil if the metadata store may get its first topology.
-func (c *Catalog) checkFounding(ctx context.Context) error {
-	taken, err := c.vacancy(ctx, decisive)
+func (l *leads) checkFounding(ctx context.Context) error {
+	taken, err := l.vacancy(ctx, decisive)
 	if taken {
 		return fmt.Errorf("%w: the storage nodes belong to a cluster by now", coord.ErrMigrationConflict)
 	}
@@ -101,11 +103,11 @@ func (c *Catalog) checkFounding(ctx context.Context) error {
 
 // checkFounded returns a coord.ErrNotFounded if the stored topology is empty although nodes are known. Such a store
 // proves nothing, because a node that is silent now may soon show a cluster.
-func (c *Catalog) checkFounded(stored *coord.Topology) error {
-	if stored.Version > 0 || !c.leads.any() {
+func (l *leads) checkFounded(stored *coord.Topology) error {
+	if stored.Version > 0 || !l.any() {
 		return nil
 	}
-	return cmp.Or(errorIn(&c.leads.awaited), coord.ErrNotFounded)
+	return cmp.Or(errorIn(&l.awaited), coord.ErrNotFounded)
 }
 
 // loadEmpty is Load for an empty metadata store. A coordinator that can use neither the store nor the nodes still

@@ -140,7 +140,7 @@ func (r Reader) Record(ctx context.Context, keyspace string) (coord.TenantRecord
 		return seen, nil
 	}
 	records, err := read(ctx, r.catalog, s, func(ctx context.Context) (map[string]coord.TenantRecord, error) {
-		return s.list(ctx, r.catalog.TenantRecords)
+		return s.list(ctx, r.catalog.fence.TenantRecords)
 	}, func(held *state) (map[string]coord.TenantRecord, error) { return held.tenants, nil })
 	return records[s.tenant], err
 }

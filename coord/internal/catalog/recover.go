@@ -16,7 +16,7 @@ import (
 // A store that is not the cluster's becomes the cluster's, which fences the former store.
 // If the argument plan is true, Recover only reports what would be done.
 func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
-	k, epoch, err := c.survey(ctx, nodes)
+	k, epoch, err := c.copies.survey(ctx, nodes)
 	if err != nil {
 		return coord.Recovery{}, err
 	}
@@ -50,7 +50,7 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	restoration := k.restoration(&stored)
 	result := summary(&restoration, &stored)
 	result.Needed = found.Foreign(old) || k.known.ahead(&stored) || !slices.Equal(restoration.Topology.Nodes, stored.topology.Nodes)
-	result.Nodes = c.probe(ctx, &restoration.Topology)
+	result.Nodes = c.copies.probe(ctx, &restoration.Topology)
 	if plan || !result.Needed {
 		return result, nil
 	}
@@ -81,7 +81,7 @@ func (c *Catalog) takeOver(ctx context.Context, k *comparison, stored *state, ep
 }
 
 // survey reads the topology and all tenant records from each node. epoch is the highest epoch that a node has seen.
-func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comparison, epoch uint64, err error) {
+func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k comparison, epoch uint64, err error) {
 	k.known.tenants = map[string]coord.TenantRecord{}
 	var topologies []*coord.Topology
 	for _, n := range nodes {
@@ -116,7 +116,7 @@ func (c *Catalog) survey(ctx context.Context, nodes []coord.StorageNode) (k comp
 	return k, epoch, nil
 }
 
-func (c *Catalog) readNode(ctx context.Context, n coord.StorageNode, s scope) (reply, error) {
+func (c *copies) readNode(ctx context.Context, n coord.StorageNode, s scope) (reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, decisive.majority)
 	defer cancel()
 	r, o := reply{node: n}, offer{scope: s, state: new(state)}
@@ -125,7 +125,7 @@ func (c *Catalog) readNode(ctx context.Context, n coord.StorageNode, s scope) (r
 }
 
 // probe returns the nodes of a topology, with Unavailable set for each node that does not respond.
-func (c *Catalog) probe(ctx context.Context, t *coord.Topology) []coord.NodeState {
+func (c *copies) probe(ctx context.Context, t *coord.Topology) []coord.NodeState {
 	states := make([]coord.NodeState, len(t.Nodes))
 	done := make(chan struct{})
 	for i, n := range t.Nodes {

@@ -40,8 +40,14 @@ type reply struct {
 	tenants  map[string]coord.TenantRecord
 }
 
+// copies calls the storage nodes about their copies of the catalog. It is safe for concurrent use.
+type copies struct {
+	send  caller
+	guard *versionGuard
+}
+
 // exchange reads the topology and tenant records on each node of stored.topology, and sends what the node lacks.
-func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p timeouts) (*round, error) {
+func (c *copies) exchange(ctx context.Context, s scope, stored state, p timeouts) (*round, error) {
 	o, err := newOffer(s, &stored)
 	if err != nil {
 		return nil, err
@@ -59,9 +65,14 @@ func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p timeout
 	}
 	r := &round{scope: s, stored: stored}
 	var cutoff *time.Timer
+	voters, need := electorate(&stored.topology, false)
 	for range nodes {
-		r.replies = append(r.replies, <-replies)
-		if have, need := r.count(&stored.topology, false, succeeded); cutoff == nil && have >= need {
+		next := <-replies
+		r.replies = append(r.replies, next)
+		if voters[next.node.ID] && next.err == nil {
+			need--
+		}
+		if cutoff == nil && need <= 0 {
 			cutoff = time.AfterFunc(p.stragglers, cancel)
 			defer cutoff.Stop()
 		}
@@ -71,12 +82,12 @@ func (c *Catalog) exchange(ctx context.Context, s scope, stored state, p timeout
 
 func succeeded(r *reply) bool { return r.err == nil }
 
-// count returns how many members of t have a reply for which counts is true, and how many are needed: a majority, or
+// electorate returns the members of t whose replies count, and how many are needed: a majority, or
 // all remaining members if too many have lost their data. forRing is set for a decision about the ring, which must not
 // block a recovery or a bootstrap. Members that were never reached are then left out, and one reply is enough if an
 // operator has accepted the loss of data.
-func (r *round) count(t *coord.Topology, forRing bool, counts func(*reply) bool) (have, need int) {
-	voters, need := map[string]bool{}, coord.Majority(t.Members())
+func electorate(t *coord.Topology, forRing bool) (voters map[string]bool, need int) {
+	voters, need = map[string]bool{}, coord.Majority(t.Members())
 	for _, n := range t.Nodes {
 		if n.Status != coord.NodeInactive && (n.UUID != "" || !forRing) {
 			voters[n.ID] = true
@@ -92,12 +103,18 @@ func (r *round) count(t *coord.Topology, forRing bool, counts func(*reply) bool)
 		}
 		return false
 	})
+	return voters, min(need, len(voters))
+}
+
+// count returns how many of the electorate have a reply for which counts is true, and how many are needed.
+func (r *round) count(t *coord.Topology, forRing bool, counts func(*reply) bool) (have, need int) {
+	voters, need := electorate(t, forRing)
 	for i := range r.replies {
 		if voters[r.replies[i].node.ID] && counts(&r.replies[i]) {
 			have++
 		}
 	}
-	return have, min(need, len(voters))
+	return have, need
 }
 
 // majority returns a *coord.QuorumError unless enough members of t have replied.

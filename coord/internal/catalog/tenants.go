@@ -16,7 +16,7 @@ import (
 func (c *Catalog) usableTenant(ctx context.Context, id string) (coord.Tenant, error) {
 	for range maxSteps {
 		seen, trusted := c.memory.tenant(id)
-		t, err := c.Metadata.Tenant(ctx, id)
+		t, err := c.fence.Tenant(ctx, id)
 		if err != nil && !errors.Is(err, coord.ErrTenantNotFound) {
 			return t, err
 		}
@@ -30,7 +30,7 @@ func (c *Catalog) usableTenant(ctx context.Context, id string) (coord.Tenant, er
 		}
 		r, failed := c.compare(ctx, scope{tenant: id}, brief)
 		if failed == nil {
-			failed = c.checkFounded(&r.stored.topology)
+			failed = c.leads.checkFounded(&r.stored.topology)
 		}
 		if failed != nil {
 			return coord.Tenant{}, failed
@@ -49,14 +49,19 @@ func (c *Catalog) usableTenant(ctx context.Context, id string) (coord.Tenant, er
 	return coord.Tenant{}, fmt.Errorf("%w: tenant %q changed %d times while it was read", coord.ErrMetadataUnavailable, id, maxSteps)
 }
 
+// Tenant reads a tenant from the metadata store only.
+func (c *Catalog) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
+	return c.fence.Tenant(ctx, id)
+}
+
 // storedTenant is Reader.Tenant with the metadata store. A tenant without any record is left to usableTenant,
 // because the store may have been lost.
 func (c *Catalog) storedTenant(ctx context.Context, id string) (coord.Tenant, error) {
-	t, err := c.Metadata.Tenant(ctx, id)
+	t, err := c.fence.Tenant(ctx, id)
 	if !errors.Is(err, coord.ErrTenantNotFound) {
 		return t, err
 	}
-	if records, failed := (scope{tenant: id}).list(ctx, c.TenantRecords); failed != nil || records[id].Deleted {
+	if records, failed := (scope{tenant: id}).list(ctx, c.fence.TenantRecords); failed != nil || records[id].Deleted {
 		return t, cmp.Or(failed, err)
 	}
 	return c.usableTenant(ctx, id)
@@ -66,10 +71,10 @@ func (c *Catalog) storedTenant(ctx context.Context, id string) (coord.Tenant, er
 // a backup would silently be empty.
 func (c *Catalog) storedTenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
 	t, err := c.Topology(ctx)
-	if err = cmp.Or(err, c.checkFounded(&t)); err != nil {
+	if err = cmp.Or(err, c.leads.checkFounded(&t)); err != nil {
 		return nil, err
 	}
-	return c.Metadata.Tenants(ctx, after, limit)
+	return c.fence.Tenants(ctx, after, limit)
 }
 
 // dueForCheck returns true at most once a second, which limits what requests for unknown tenants cost the nodes.
@@ -107,7 +112,7 @@ const UnrecordedFactor = 3
 // ReplicationFactors returns the replication factors in use, in ascending order. The result includes
 // UnrecordedFactor while the nodes hold keyspaces without a tenant record.
 func (c *Catalog) ReplicationFactors(ctx context.Context) ([]int, error) {
-	factors, err := c.Metadata.ReplicationFactors(ctx)
+	factors, err := c.fence.ReplicationFactors(ctx)
 	if at, found := slices.BinarySearch(factors, UnrecordedFactor); err == nil && !found && len(c.Stats().Unrecorded) > 0 {
 		factors = slices.Insert(factors, at, UnrecordedFactor)
 	}
@@ -142,7 +147,7 @@ func (c *Catalog) KnownTenants() (tenants []coord.TenantRecord) {
 // CreateTenant creates a tenant in the store, and replicates the record to a majority of the nodes.
 func (c *Catalog) CreateTenant(ctx context.Context, id string, replicationFactor int, epoch uint64) (t coord.Tenant, err error) {
 	err = c.changeTenant(ctx, id, func() (err error) {
-		t, err = c.Metadata.CreateTenant(ctx, id, replicationFactor, epoch)
+		t, err = c.fence.CreateTenant(ctx, id, replicationFactor, epoch)
 		return err
 	})
 	return t, err
@@ -151,7 +156,7 @@ func (c *Catalog) CreateTenant(ctx context.Context, id string, replicationFactor
 // SetTenantLimits changes a tenant's limits in the store, and replicates the record to a majority of the nodes.
 func (c *Catalog) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (t coord.Tenant, err error) {
 	err = c.changeTenant(ctx, id, func() (err error) {
-		t, err = c.Metadata.SetTenantLimits(ctx, id, change)
+		t, err = c.fence.SetTenantLimits(ctx, id, change)
 		return err
 	})
 	return t, err
@@ -159,7 +164,7 @@ func (c *Catalog) SetTenantLimits(ctx context.Context, id string, change coord.L
 
 // DeleteTenant deletes a tenant in the store, and replicates the deletion to a majority of the nodes.
 func (c *Catalog) DeleteTenant(ctx context.Context, id string) error {
-	return c.changeTenant(ctx, id, func() error { return c.Metadata.DeleteTenant(ctx, id) })
+	return c.changeTenant(ctx, id, func() error { return c.fence.DeleteTenant(ctx, id) })
 }
 
 // changeTenant calls change between two exchanges with a majority of the storage nodes. The first exchange shows that

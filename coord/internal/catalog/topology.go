@@ -13,7 +13,7 @@ import (
 // Topology reads the topology from the store. The result is never older than an earlier result.
 func (c *Catalog) Topology(ctx context.Context) (coord.Topology, error) {
 	seen, offered := c.memory.stamps()
-	t, err := c.Metadata.Topology(ctx)
+	t, err := c.fence.Topology(ctx)
 	if err != nil {
 		return t, err
 	}
@@ -23,7 +23,7 @@ func (c *Catalog) Topology(ctx context.Context) (coord.Topology, error) {
 // NewerTopology is like Topology, but reports false unless the store has a newer version than the given version.
 func (c *Catalog) NewerTopology(ctx context.Context, version uint64) (coord.Topology, bool, error) {
 	seen, offered := c.memory.stamps()
-	t, newer, err := c.Metadata.NewerTopology(ctx, version)
+	t, newer, err := c.fence.NewerTopology(ctx, version)
 	if err == nil && newer {
 		t, err = c.admit(ctx, t, seen, offered)
 	}
@@ -51,10 +51,6 @@ func (c *Catalog) admit(ctx context.Context, t coord.Topology, seen, offered coo
 	if stamp := t.Stamp(); (stamp == seen || stamp.After(seen)) && stamp.Epoch == offered.Epoch && stamp.Ring == offered.Ring {
 		c.memory.remember(&t)
 		return t, nil
-	}
-	replaces := func(m coord.Migration) bool { return m.Kind == coord.MigrationReplace && m.Joint > seen.Epoch }
-	if slices.ContainsFunc(t.Migrations, replaces) {
-		c.Compare() // The status needs all tenants now, to name those that have lost keys with the disk.
 	}
 	r, err := c.compare(ctx, onlyTopology, brief)
 	if err != nil {
@@ -92,11 +88,11 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 		}
 	}
 	if step.Next.Version == 1 {
-		if err := c.checkFounding(ctx); err != nil {
+		if err := c.leads.checkFounding(ctx); err != nil {
 			return err
 		}
 	}
-	if err := c.Metadata.SetTopology(ctx, step); err != nil {
+	if err := c.fence.SetTopology(ctx, step); err != nil {
 		return err
 	}
 	c.memory.remember(&step.Next)
@@ -156,7 +152,7 @@ func (c *Catalog) AskNodes(ctx context.Context, nodes []coord.StorageNode, epoch
 	for _, n := range nodes {
 		go func() {
 			r := reply{node: n}
-			r.err = o.read(ctx, &r, c.call)
+			r.err = o.read(ctx, &r, c.copies.call)
 			replies <- r
 		}()
 	}

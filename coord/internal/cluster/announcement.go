@@ -18,7 +18,7 @@ const (
 func (c *Cluster) Coordinators(ctx context.Context) ([]coord.RunningCoordinator, error) {
 	ctx, cancel := context.WithTimeout(ctx, announcementTimeout)
 	defer cancel()
-	return c.catalog.Coordinators(ctx)
+	return c.options.Metadata.Coordinators(ctx)
 }
 
 // announce renews this coordinator's record in the metadata store until ctx ends, and then removes the record.
@@ -43,7 +43,7 @@ func (k *Identity) record(ctx context.Context, ttl time.Duration) error {
 	}
 	bounded, cancel := context.WithTimeout(ctx, announcementTimeout)
 	defer cancel()
-	return k.catalog.Announce(bounded, k.Self(), ttl)
+	return k.options.Metadata.Announce(bounded, k.Self(), ttl)
 }
 
 // Self returns the record that this coordinator announces in the metadata store.

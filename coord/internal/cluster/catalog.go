@@ -26,23 +26,16 @@ func (c *Cluster) callCatalog(ctx context.Context, n coord.StorageNode, req coor
 	return replica.Catalog(ctx, req)
 }
 
-// catalogRestored reloads the tenants and the topology, which may have come from an outdated metadata store.
+// catalogRestored reloads the tenants, which may have come from an outdated metadata store.
 func (c *Cluster) catalogRestored(r coord.Recovery) {
 	c.Tenants.invalidateAll()
-	select {
-	case c.restored <- struct{}{}:
-	default:
-	}
 	if f := c.options.Events.MetadataRestored; f != nil {
 		f(r)
 	}
 }
 
 // learned takes what the catalog has read from the storage nodes instead of the metadata store.
-func (c *Cluster) learned(t coord.Topology, changed []string) error {
-	for _, id := range changed {
-		c.Tenants.cache.Invalidate(id)
-	}
+func (c *Cluster) learned(t coord.Topology) error {
 	if c.view.Load().Peers == nil {
 		return nil // New applies the first topology, and only once a majority has confirmed that topology.
 	}

@@ -18,10 +18,11 @@ import (
 
 // Options configures a Cluster. The fields mean the same as in engine.Options, and have no defaults.
 type Options struct {
-	Identity coord.Identity
-	NodeID   string
-	Metadata coord.Metadata
-	Connect  func(coord.StorageNode) (coord.Replica, error)
+	Identity    coord.Identity
+	NodeID      string
+	Metadata    coord.Metadata
+	RemoteStore bool
+	Connect     func(coord.StorageNode) (coord.Replica, error)
 
 	Ownership    *ownership.Checker
 	Seeds        []coord.StorageNode
@@ -55,10 +56,9 @@ type Cluster struct {
 	Tenants   *Tenants
 	InFlight  InFlight
 
-	options  Options
-	catalog  *catalog.Catalog
-	restored chan struct{} // restored signals that the metadata store was restored, and has capacity 1.
-	failed   chan error    // failed carries the error for which the process must exit, and has capacity 1.
+	options Options
+	catalog *catalog.Catalog
+	failed  chan error // failed carries the error for which the process must exit, and has capacity 1.
 
 	view     atomic.Pointer[View]
 	applying sync.Mutex // applying is held while applyTopology replaces the current View.
@@ -72,7 +72,7 @@ type Cluster struct {
 func New(ctx context.Context, options Options) (*Cluster, error) {
 	c := &Cluster{
 		InFlight: InFlight{idle: make(chan struct{}, 1)},
-		options:  options, restored: make(chan struct{}, 1), failed: make(chan error, 1), retired: make(chan struct{}),
+		options:  options, failed: make(chan error, 1), retired: make(chan struct{}),
 	}
 	startedAt := options.Wall()
 	c.Clock = newClock(options.Wall, func() []*Peer { return c.View().Members })
@@ -81,6 +81,7 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	c.catalog = catalog.New(catalog.Options{
 		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval, Restored: c.catalogRestored, Report: c.Report,
 		Supports: options.Supports, Outdated: c.fail, Learned: c.learned, Ownership: options.Ownership,
+		Changed: func(id string) { c.Tenants.cache.Invalidate(id) },
 	})
 	c.Identity = &Identity{options: &c.options, catalog: c.catalog, hlc: c.HLC, report: c.Report, startedAt: startedAt, nonce: rand.Text()[:13], held: c.options.Identity}
 	c.Ownership = options.Ownership
@@ -103,14 +104,11 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 // Run keeps the topology, the cached tenants, the clock correction and the node id up to date until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
-	for _, task := range []func(context.Context){c.catalog.Run, c.catalog.Reader().Follow, c.watchTopology, c.watchDisks, c.Identity.announce} {
+	for _, task := range []func(context.Context){c.catalog.Run, c.Identity.run, c.watchTopology, c.watchDisks, c.Identity.announce} {
 		tasks.Go(func() { task(ctx) })
 	}
-	tasks.Go(func() { c.Identity.run(ctx, c.fail) })
+	tasks.Go(func() { c.catalog.Reader().Follow(ctx, c.Tenants.renewLease) })
 	tasks.Go(func() { c.Clock.watch(ctx, c.options.Events.ClockCorrected) })
-	if watcher, ok := c.options.Metadata.(coord.Watcher); ok {
-		watcher.Watch(ctx, func(event coord.MetadataEvent) { c.handleEvent(ctx, event) })
-	}
 	tasks.Wait()
 }
 
@@ -124,8 +122,8 @@ func (c *Cluster) Disconnect() error {
 	return c.view.Load().close()
 }
 
-// Failed returns a channel that receives an error if the process must exit: another process has taken
-// the node id, or the cluster was upgraded beyond this build.
+// Failed returns a channel that receives an error if the process must exit: the cluster
+// was upgraded beyond this build.
 func (c *Cluster) Failed() <-chan error { return c.failed }
 
 func (c *Cluster) fail(err error) {

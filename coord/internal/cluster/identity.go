@@ -17,12 +17,12 @@ import (
 // Identity holds the coordinator's node id and incarnation, and announces the coordinator in the metadata
 // store. It is safe for concurrent use. Identity acquires a new incarnation in two cases:
 //
-//   - The lock on the node id may be lost (coord.Identity.Lost). Writes continue, because another process
+//   - The lease on the node id may be lost (coord.Identity.Lost). Writes continue, because another process
 //     that takes the id has another incarnation. The id is acquired again when the metadata store responds.
 //   - The wall clock has jumped back so far that replicas would reject the timestamps of the hybrid logical
 //     clock (HLC), which never goes back. With a new incarnation, the HLC can start again from the wall clock.
 //
-// A coordinator that starts without the store has a provisional identity until the store grants a regular one.
+// A coordinator that starts without the store, or finds its id taken, is provisional until the store grants an id.
 // A provisional identity has the incarnation 0, and its versions carry a random incarnation (see randomWriter).
 type Identity struct {
 	options   *Options
@@ -49,13 +49,18 @@ func randomWriter(id string) coord.Writer {
 }
 
 // firstWriter gives the options a provisional identity if they have none, and returns the writer for the HLC.
-// The provisional id depends only on the configured id and the address, so restarts do not lengthen vector clocks.
 func firstWriter(o *Options) coord.Writer {
 	if o.Identity.Writer.ID != "" {
 		return versionWriter(o.Identity.Writer)
 	}
-	o.Identity.Writer.ID = fmt.Sprintf("provisional-%08x", crc32.ChecksumIEEE([]byte(o.NodeID+" "+o.GRPCAddress)))
+	o.Identity = provisionalIdentity(o)
 	return randomWriter(o.Identity.Writer.ID)
+}
+
+// provisionalIdentity depends only on the configured id and the address, so restarts do not lengthen vector clocks.
+func provisionalIdentity(o *Options) coord.Identity {
+	id := fmt.Sprintf("provisional-%08x", crc32.ChecksumIEEE([]byte(o.NodeID+" "+o.GRPCAddress)))
+	return coord.Identity{Writer: coord.Writer{ID: id}}
 }
 
 // identityRetry is the pause between attempts to acquire the coordinator's node id again.
@@ -100,69 +105,68 @@ func (k *Identity) Release() error {
 }
 
 // run renews the identity when necessary, until ctx ends.
-func (k *Identity) run(ctx context.Context, fail func(error)) {
-	for {
+func (k *Identity) run(ctx context.Context) {
+	for ctx.Err() == nil {
 		if !k.Provisional() {
 			why := "the node id may be held by another process"
 			select {
 			case <-ctx.Done():
 				return
 			case <-k.lost():
+				k.catalog.Distrust()
 			case <-k.hlc.Stuck:
 				why = "the wall clock has jumped back"
 				k.hlc.Reincarnate(randomWriter(k.Writer().ID)) // Writes must not wait for the store.
 			}
 			k.report(ctx, "keep node id", fmt.Errorf("%s: acquiring a new incarnation", why))
 		}
-		if err := k.renew(ctx); err != nil {
-			if ctx.Err() == nil {
-				fail(err)
-			}
-			return
-		}
+		k.renew(ctx)
 	}
 }
 
-// renew acquires the node id again, or for the first time. If another process holds the id, renew takes a free id
-// under coord.AutoNodeID. Otherwise a provisional identity waits for the id, and a regular identity fails.
-func (k *Identity) renew(ctx context.Context) error {
-	was, provisional := k.Writer().ID, k.Provisional()
-	id := was
-	if provisional {
+// renew acquires the node id again, or for the first time, unless ctx ends. If another process holds the id, renew
+// takes a free id under coord.AutoNodeID, and otherwise waits for the id with a provisional identity.
+func (k *Identity) renew(ctx context.Context) {
+	id := k.Writer().ID
+	if k.Provisional() {
 		id = k.options.NodeID
 	}
 	_ = k.Release() // An error does not matter: the node id is already lost, or is acquired again below.
-	for {
+	for ctx.Err() == nil {
 		bounded, cancel := context.WithTimeout(ctx, identityTimeout)
-		identity, err := k.catalog.AcquireIdentity(bounded, id)
+		identity, err := k.options.Metadata.AcquireIdentity(bounded, id)
 		cancel()
-		switch taken := errors.Is(err, coord.ErrNodeIDTaken); {
-		case err == nil:
-			k.mu.Lock()
-			k.held = identity
-			k.mu.Unlock()
-			k.hlc.Reincarnate(versionWriter(identity.Writer))
-			if f := k.options.Events.Renamed; f != nil && identity.Writer.ID != was {
-				f(identity.Writer.ID)
-			}
-			if provisional { // An upgrade must see this coordinator as soon as possible.
-				k.report(ctx, "announce this coordinator", k.record(ctx, announcementTTL))
-			}
-			return nil
-		case taken && k.options.NodeID == coord.AutoNodeID && id != coord.AutoNodeID:
-			k.report(ctx, "keep node id", fmt.Errorf("taking a free one: %w", err))
-			id = coord.AutoNodeID
-			continue
-		case taken && !provisional, ctx.Err() != nil:
-			return fmt.Errorf("acquire node id %q again: %w", id, err)
-		case taken: // The holder may be this process's predecessor, whose death the store has not noticed yet.
+		if err == nil {
+			k.hold(identity, versionWriter(identity.Writer))
+			// An upgrade must see this coordinator as soon as possible.
+			k.report(ctx, "announce this coordinator", k.record(ctx, announcementTTL))
+			return
+		}
+		if errors.Is(err, coord.ErrNodeIDTaken) {
 			k.report(ctx, "take node id", err)
+			id = k.options.NodeID
+			if id != coord.AutoNodeID && !k.Provisional() {
+				identity = provisionalIdentity(k.options)
+				k.hold(identity, randomWriter(identity.Writer.ID))
+			}
 		}
 		select {
 		case <-time.After(identityRetry):
 		case <-k.hlc.Stuck:
-			k.hlc.Reincarnate(randomWriter(was))
+			k.hlc.Reincarnate(randomWriter(k.Writer().ID))
 		case <-ctx.Done():
 		}
+	}
+}
+
+// hold replaces the identity, and the writer of new versions.
+func (k *Identity) hold(identity coord.Identity, writer coord.Writer) {
+	k.mu.Lock()
+	was := k.held.Writer.ID
+	k.held = identity
+	k.mu.Unlock()
+	k.hlc.Reincarnate(writer)
+	if f := k.options.Events.Renamed; f != nil && writer.ID != was {
+		f(writer.ID)
 	}
 }

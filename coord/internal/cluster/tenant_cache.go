@@ -23,6 +23,7 @@ type Tenants struct {
 	catalog     *catalog.Catalog
 	view        *atomic.Pointer[View]
 	refreshView func(context.Context) error
+	options     *Options
 	life        context.Context // life ends with Cluster.Disconnect, and bounds the loads that outlive their requests.
 	stop        context.CancelFunc
 
@@ -31,18 +32,21 @@ type Tenants struct {
 	onLookup func(hit bool)
 	cache    *otter.Cache[string, *cachedTenant]
 	// changes is incremented when any tenant may have changed unnoticed. Tenants loaded earlier are then outdated.
-	changes atomic.Uint64
-	evicted atomic.Uint64 // evicted counts the tenants that were dropped because the cache was full.
+	changes     atomic.Uint64
+	leasedUntil atomic.Int64  // leasedUntil is the protocol.Instant at which the lease on all cached tenants ends.
+	evicted     atomic.Uint64 // evicted counts the tenants that were dropped because the cache was full.
 }
 
 type cachedTenant struct {
-	tenant     *coord.Tenant
-	freshUntil atomic.Int64  // freshUntil is a protocol.Instant.
-	changes    atomic.Uint64 // changes is the invalidation counter (Tenants.changes) when the tenant's load began.
+	tenant      *coord.Tenant
+	freshUntil  atomic.Int64  // freshUntil is a protocol.Instant.
+	leasedUntil atomic.Int64  // leasedUntil is the end of the lease that the load itself has given.
+	changes     atomic.Uint64 // changes is the invalidation counter (Tenants.changes) when the tenant's load began.
 }
 
 func (t *Tenants) fresh(c *cachedTenant) bool {
-	return int64(t.clock.Now()) < c.freshUntil.Load() && c.changes.Load() == t.changes.Load()
+	until := min(c.freshUntil.Load(), max(c.leasedUntil.Load(), t.leasedUntil.Load()))
+	return int64(t.clock.Now()) < until && c.changes.Load() == t.changes.Load()
 }
 
 // invalidateAll marks every tenant as outdated.
@@ -58,7 +62,7 @@ const (
 
 func newTenants(store *catalog.Catalog, view *atomic.Pointer[View], refreshView func(context.Context) error, clock *Clock, o *Options) *Tenants {
 	t := &Tenants{
-		catalog: store, view: view, refreshView: refreshView,
+		catalog: store, view: view, refreshView: refreshView, options: o,
 		ttl: protocol.Instant(o.TenantTTL), clock: clock, onLookup: o.Events.TenantCache,
 	}
 	t.life, t.stop = context.WithCancel(context.Background())
@@ -142,6 +146,7 @@ func (t *Tenants) applyResizes(id string, to *coord.Topology) {
 // the cache would discard the result of the reload in progress, and slow reloads would never take effect.
 func (t *Tenants) extend(c *cachedTenant) {
 	c.freshUntil.Store(int64(t.clock.Now().Add(tenantRetry)))
+	c.leasedUntil.Store(c.freshUntil.Load())
 	c.changes.Store(t.changes.Load())
 }
 
@@ -149,7 +154,7 @@ func (t *Tenants) load(ctx context.Context, id string) (*cachedTenant, error) {
 	ctx, cancel := context.WithTimeout(ctx, tenantLoadTimeout)
 	defer cancel()
 	defer context.AfterFunc(t.life, cancel)()
-	changes := t.changes.Load()
+	changes, began := t.changes.Load(), t.clock.Now()
 	tenant, err := t.catalog.Reader().UsableTenant(ctx, id)
 	if v := t.view.Load(); err != nil {
 		err = cmp.Or(v.MetadataLost(), v.CheckNodes(), err)
@@ -162,6 +167,7 @@ func (t *Tenants) load(ctx context.Context, id string) (*cachedTenant, error) {
 	}
 	loaded := &cachedTenant{tenant: &tenant}
 	loaded.freshUntil.Store(int64(t.clock.Now() + t.ttl))
+	loaded.leasedUntil.Store(int64(began.Add(t.lease())))
 	loaded.changes.Store(changes)
 	return loaded, nil
 }

@@ -85,11 +85,10 @@ func (t *Tenants) awaitFounding(ctx context.Context) {
 	}
 }
 
-// DeleteTenant deletes a tenant, or returns ErrTenantNotFound. Requests for the tenant fail at once on this
-// coordinator. The tenant's data is removed in the background.
+// DeleteTenant deletes a tenant, or returns ErrTenantNotFound. Requests for the tenant then fail on every
+// reachable coordinator. The tenant's data is removed in the background.
 func (t *Tenants) DeleteTenant(ctx context.Context, id string) error {
-	defer t.cache.Invalidate(id) // The deletion may take effect in spite of an error.
-	return t.catalog.DeleteTenant(ctx, id)
+	return t.publish(ctx, id, t.catalog.DeleteTenant(ctx, id))
 }
 
 // Serves reports whether t's replication factor fits v's ring: t must have been read after the last change of any
@@ -154,8 +153,8 @@ func (v *View) CheckReplicationFactor(rf int) error {
 // SetTenantLimits changes a tenant's limits for all coordinators and returns
 // the changed tenant, or ErrTenantNotFound.
 func (t *Tenants) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
-	defer t.cache.Invalidate(id)
-	return t.catalog.SetTenantLimits(ctx, id, change)
+	tenant, err := t.catalog.SetTenantLimits(ctx, id, change)
+	return tenant, t.publish(ctx, id, err)
 }
 
 // KnownTenant returns the cached copy of a tenant, even an outdated copy, without I/O.

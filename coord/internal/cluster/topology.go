@@ -15,10 +15,10 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
-// watchTopology refreshes the topology periodically, to notice changes by other coordinators. watchTopology also
-// learns the UUIDs of nodes that were unreachable when registered.
+// watchTopology polls the metadata store, which alone has a node's new address while too few nodes are reachable.
+// It also learns the UUIDs of nodes that were unreachable when registered.
 func (c *Cluster) watchTopology(ctx context.Context) {
-	interval := time.NewTicker(c.options.TopologyInterval)
+	interval := time.NewTicker(min(c.options.TopologyInterval, time.Second))
 	defer interval.Stop()
 	learn := time.NewTimer(0)
 	defer learn.Stop()
@@ -30,29 +30,14 @@ func (c *Cluster) watchTopology(ctx context.Context) {
 			changed = c.view.Load().Superseded()
 			learn.Reset(0)
 		case <-interval.C:
-			c.Report(ctx, "refresh topology", c.refreshWithin(ctx, BackgroundTimeout))
-			learn.Reset(0)
-		case <-c.restored:
-			c.Report(ctx, "refresh topology", c.refreshWithin(ctx, BackgroundTimeout))
+			if !c.catalog.Reader().StoreDown() {
+				c.Report(ctx, "refresh topology", c.refreshWithin(ctx, BackgroundTimeout))
+			}
 		case <-learn.C:
 			if c.learnUUIDs(ctx) {
 				learn.Reset(learnInterval)
 			}
 		}
-	}
-}
-
-// handleEvent handles a change that another coordinator may have made.
-func (c *Cluster) handleEvent(ctx context.Context, change coord.MetadataEvent) {
-	c.catalog.Notice(change)
-	if change.Lost {
-		c.Tenants.invalidateAll()
-	}
-	if change.Tenant != "" {
-		c.Tenants.cache.Invalidate(change.Tenant)
-	}
-	if change.Topology || change.Lost {
-		c.Report(ctx, "refresh topology", c.refreshWithin(ctx, BackgroundTimeout))
 	}
 }
 

@@ -22,7 +22,7 @@ func checkpointName(m *coord.Migration) string {
 // loadProgress reads a migration's progress from the metadata store. The entry's name contains the epoch, so that the
 // progress of one topology change is never applied to another change.
 func (r *Rebalancer) loadProgress(ctx context.Context, m *coord.Migration) (p coord.MigrationProgress, err error) {
-	saved, err := r.metadata.Checkpoint(ctx, checkpointName(m))
+	saved, err := r.options.Checkpoints.Checkpoint(ctx, checkpointName(m))
 	if err != nil || saved == nil {
 		return p, err
 	}
@@ -39,7 +39,7 @@ func (r *Rebalancer) saveProgress(ctx context.Context, m *coord.Migration, p *co
 	}
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
-	return r.metadata.SaveCheckpoint(ctx, checkpointName(m), saved)
+	return r.options.Checkpoints.SaveCheckpoint(ctx, checkpointName(m), saved)
 }
 
 // CancelMigration cancels a migration. The error is ErrMigrationNotFound for an unknown id, and

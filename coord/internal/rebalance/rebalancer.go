@@ -13,7 +13,6 @@ import (
 
 // Metadata is the part of coord.Metadata that this package uses.
 type Metadata interface {
-	coord.Checkpoints
 	ReplicationFactors(ctx context.Context) ([]int, error)
 	Tenant(ctx context.Context, id string) (coord.Tenant, error)
 	Topology(ctx context.Context) (coord.Topology, error)
@@ -21,6 +20,7 @@ type Metadata interface {
 
 // Options configures a Rebalancer.
 type Options struct {
+	Checkpoints  coord.Checkpoints     // Checkpoints keeps the progress of migrations.
 	Added        func(context.Context) // AddNode calls Added before returning a success.
 	CopyRate     int64                 // CopyRate limits how fast a migration copies data, in bytes per second.
 	CleanupDelay time.Duration         // CleanupDelay is how long a node keeps ranges that have moved away.

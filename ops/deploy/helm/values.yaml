@@ -34,8 +34,7 @@ stores:
   # Without them, Redis has no TLS, and Postgres only if it offers it, without verification.
   postgresCA: ""
   redisCA: ""
-  # If DATABASE_HOST is a pooler in transaction mode: the server itself, or a pooler in session mode, as
-  # postgres://USER@HOST:PORT/DATABASE. The password is DATABASE_PASSWORD. Add a new port to networkPolicy.egressPorts.
+  # Has no effect since release 0.3.0: DATABASE_HOST may be a pooler in transaction mode.
   postgresSessionURL: ""
 
 # The contents of the block auth of the configuration. These keys accept the tokens of `coordinator token`;

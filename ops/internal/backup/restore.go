@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
@@ -86,10 +87,11 @@ type restoreJob struct {
 	opened     []io.Closer
 	conn       *remote.Conn
 	reporter   progress.Reporter
-	files      []*backupFile // files is sorted oldest first.
-	versions   int64         // versions is how many versions will be restored, or an upper bound if there are several files.
-	restored   int           // restored counts the tenants that were restored.
-	missing    []string      // missing lists the tenants that were not restored completely.
+	files      []*backupFile  // files is sorted oldest first.
+	versions   int64          // versions is how many versions will be restored, or an upper bound if there are several files.
+	restored   int            // restored counts the tenants that were restored.
+	missing    []string       // missing lists the tenants that were not restored completely.
+	limiting   errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
 	written    atomic.Int64
 	kept       atomic.Int64
 	newer      atomic.Int64 // newer counts the keys that the cluster has in a newer version than the backup.
@@ -290,6 +292,8 @@ func (r *restoreJob) selected(versions []Version) []Version {
 	})
 }
 
+const limitsAtOnce = 64
+
 // send restores one tenant after another. A tenant that fails does not stop the following tenants.
 func (r *restoreJob) send(ctx context.Context) (err error) {
 	files := make([]io.Reader, len(r.files))
@@ -302,6 +306,8 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	r.limiting.SetLimit(limitsAtOnce)
+	defer func() { err = cmp.Or(err, r.limiting.Wait()) }()
 	for _, id := range r.last().contents.Tenants {
 		if !r.chosen(id) {
 			if r.last().tenants[id].Gone {

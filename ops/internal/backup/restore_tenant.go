@@ -44,9 +44,12 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain)
 		return err
 	}
 	// The limits are restored after the keys, because a coordinator of release 0.1.0 applies the limits to a restore.
-	if err := r.limits(ctx, id, limits); err != nil {
-		return fmt.Errorf("restore the limits of tenant %q: %w", id, err)
-	}
+	r.limiting.Go(func() error {
+		if err := r.limits(ctx, id, limits); err != nil {
+			return fmt.Errorf("restore the limits of tenant %q: %w", id, err)
+		}
+		return nil
+	})
 	return nil
 }
 

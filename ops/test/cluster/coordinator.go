@@ -40,7 +40,6 @@ type coordinatorProcess struct {
 func (c *Cluster) AddCoordinator(options func(*engine.Options)) *Coordinator {
 	co := c.SpareCoordinator(fmt.Sprint("c", len(c.Coordinators)+1))
 	co.options = options
-	co.clock = new(clock)
 	if c.config.Combined {
 		co.clock = &c.Nodes()[len(c.Coordinators)].clock
 	}
@@ -51,7 +50,7 @@ func (c *Cluster) AddCoordinator(options func(*engine.Options)) *Coordinator {
 
 // SpareCoordinator returns a coordinator that is down, and that no workload uses.
 func (c *Cluster) SpareCoordinator(id string) *Coordinator {
-	return &Coordinator{ID: id, cluster: c, Metadata: newRoute(c, id, "metadata"), Idempotency: newRoute(c, id, "idempotency")}
+	return &Coordinator{ID: id, cluster: c, clock: new(clock), Metadata: newRoute(c, id, "metadata"), Idempotency: newRoute(c, id, "idempotency")}
 }
 
 // Route returns the route from the coordinator to a storage node.

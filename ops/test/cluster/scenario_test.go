@@ -71,11 +71,9 @@ func keysCopied(e *engine.Coordinator) int64    { return maintenance(e).KeysCopi
 func keysCollected(e *engine.Coordinator) int64 { return maintenance(e).Collected }
 
 func backlog(c *cluster.Cluster, n *cluster.Node) coord.HintBacklog {
-	backlogs, err := c.Metadata.Backlogs(c.Context())
-	c.Must(err)
-	for _, b := range backlogs {
-		if b.Node == n.ID {
-			return b
+	for _, state := range c.Engine().Status(c.Context()).Nodes {
+		if state.ID == n.ID {
+			return state.Backlog
 		}
 	}
 	return coord.HintBacklog{}

@@ -15,7 +15,6 @@ const (
 // oversized lists the types that exceed a limit, with their exact sizes.
 // An entry may only shrink, and no entry may be added.
 var oversized = map[string]int{
-	"methods of coord/internal/catalog.Catalog":        72,
 	"methods of ops/process.coordinator":               62,
 	"methods of rpc/redis/internal/script/lua.Machine": 56,
 	"methods of coord/internal/protocol.Write":         52,

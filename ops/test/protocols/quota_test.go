@@ -194,7 +194,7 @@ func TestRecordsOnTheNodesCountLikeReceipts(t *testing.T) {
 	})
 }
 
-// Garbage collection frees the allowance while a storage node is down, but waits for the metadata store.
+// Garbage collection frees the allowance while the metadata store or a storage node is down.
 func TestEndedRecordsDuringOutages(t *testing.T) {
 	var set settings
 	set.RecordsCount = true
@@ -202,10 +202,8 @@ func TestEndedRecordsDuringOutages(t *testing.T) {
 		r.Coordinators[0].Metadata.Set(cluster.Rejected)
 		r.fill(1000, func(i int) error { return r.write("k", 1, fmt.Sprint(i)) })
 		time.Sleep(2 * cluster.IdempotencyTTL)
-		r.want("a write without the metadata store", r.write("k", 1, "later"), full)
-		r.want("a write without an idempotency key", r.write("k", 1, ""), "")
+		r.want("a write without the metadata store", r.write("k", 1, "later"), "")
 		r.Coordinators[0].Metadata.Set(cluster.Up)
-		r.Eventually("the records are collected", func() error { return r.write("k", 1, "later") })
 
 		r.Nodes()[0].Crash()
 		r.want("a write without a storage node", r.write("k", 1, "last"), "")

@@ -3,6 +3,7 @@
 package upgrade
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -118,6 +119,35 @@ func TestUpgrade(t *testing.T) {
 	if !t.Failed() {
 		t.Logf("%d operations, none failed; cluster version %d, then %d", l.Done.Load(), before, target)
 	}
+}
+
+// TestUpgradeOfCombinedProcesses rolls deploy.md's cluster forward and back. The ids are automatic, so a process of
+// release 0.2.0, which knows no leases, takes the id of a running process.
+func TestUpgradeOfCombinedProcesses(t *testing.T) {
+	from := cmp.Or(*oldProgram, harness.Program())
+	c := harness.StartCluster(t, harness.Shape{Program: from})
+	l, all := harness.NewLoad(t), c.All().Client(client.Options{IdempotentWrites: true})
+	l.Run(workers, 10*time.Millisecond, l.Registers(all, 500), l.Increments(all), l.Transfers(all, 200))
+	members := slices.Clone(c.Nodes)
+	for _, program := range []string{harness.Program(), from, harness.Program(), from} {
+		for _, m := range members {
+			if strings.Contains(m.Output(), "has taken a new node id") {
+				t.Logf("%s had lost its id", m.ID)
+			}
+			m.Stop()
+			m.Launcher = []string{program}
+			m.Start()
+			l.Await(200, time.Minute)
+			harness.Eventually(t, time.Minute, func() error {
+				if s := status(c); len(s.GetProcesses()) != 2*len(members) {
+					return fmt.Errorf("not every coordinator has an id of its own: %v", s)
+				}
+				return nil
+			})
+		}
+		members = append(members[1:], members[0])
+	}
+	l.Check(all)
 }
 
 func start(c *harness.Cluster, m *harness.Member, program string) {

@@ -1,6 +1,5 @@
 metadata "postgres" {
-  url         = "postgres://u:secret@database:port/pairdb" # ERROR: Invalid url
-  session_url = "postgres://[::1]:5432,database:70000/pairdb" # ERROR: Invalid session url
+  url = "postgres://u:secret@database:port/pairdb" # ERROR: Invalid url
 }
 
 idempotency "postgres" {

@@ -259,7 +259,7 @@ groups:
           severity: warning
         annotations:
           summary: "Storage node {{ $labels.node }} has {{ $value }} ranges that must be compared"
-          description: "It missed writes whose hints were dropped."
+          description: "It has missed writes, and has not caught up."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#rangesdirty
       - alert: ConflictsHigh
         expr: |

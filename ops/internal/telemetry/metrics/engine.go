@@ -8,7 +8,7 @@ func (p *Page) Engine(read func() coord.Counters) {
 		func() uint64 { return read().HintsReplayed })
 	p.Counter("coordinator_hints_given_up_total", "Hints dropped for lack of space. Anti-entropy repairs their ranges instead.",
 		func() uint64 { return read().HintsGivenUp })
-	p.Gauge("coordinator_hints_memory_bytes", "Size of the hints that are only in memory.",
+	p.Gauge("coordinator_hints_memory_bytes", "Size of all hints.",
 		func() float64 { return float64(read().HintsInMemory) })
 	p.Gauge("coordinator_watches", "Clients that watch keys.", func() float64 { return float64(read().Watches) })
 	p.Counter("coordinator_watch_resyncs_total", "Watches that began again with all keys, because changes may have been missed.",

@@ -183,7 +183,7 @@ func (s *Set) addStatus() {
 		}
 		return max(time.Since(n.Backlog.Oldest).Seconds(), 0)
 	})
-	perNode("coordinator_dirty_ranges", "Dirty ranges of a storage node: their hints were dropped, so they need anti-entropy repair.",
+	perNode("coordinator_dirty_ranges", "Dirty ranges of a storage node: it has missed writes there.",
 		func(n coord.NodeState) float64 { return float64(n.Backlog.DirtyRanges) })
 	perNode("coordinator_replica_keys", "Estimated number of keys on a storage node.", func(n coord.NodeState) float64 { return float64(n.Keys) })
 	perNode("coordinator_replica_disk_used_ratio", "Used share of a storage node's disk, 0 to 1.",

@@ -1,0 +1,62 @@
+package catalog
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
+)
+
+// PollInterval is the time between two polls of the nodes for changes. It grows with the number of nodes, so that
+// a coordinator makes at most 100 such calls a second.
+func PollInterval(nodes int) time.Duration {
+	return max(time.Second, time.Duration(nodes)*10*time.Millisecond)
+}
+
+// Follow polls the storage nodes for the changes of other coordinators, until ctx ends. After each poll that a
+// majority has answered, polled receives its duration. Options.Changed has by then been called for every change that
+// was acknowledged before the poll began. Follow needs no metadata store.
+func (r Reader) Follow(ctx context.Context, polled func(took time.Duration)) {
+	c := r.catalog
+	f := follower{copies: c.copies, memory: &c.memory}
+	for ctx.Err() == nil {
+		began := time.Now()
+		before := c.memory.recall(onlyTopology).topology
+		probed, err := c.fromNodes(ctx, probe, lookup) // Other tasks report outages of the nodes.
+		if otherStore(&before, &probed.stored.topology) {
+			c.Compare() // An idle coordinator would otherwise not notice the fence until the next periodic comparison.
+		}
+		if f.fetch(ctx, probed.replies) && err == nil {
+			polled(time.Since(began))
+		}
+		backoff.Sleep(ctx, PollInterval(len(before.Nodes))-time.Since(began))
+	}
+}
+
+// follower reads the tenant records only of nodes with a new checksum, and so of one node for each change.
+type follower struct {
+	copies *copies
+	memory *memory
+	read   map[uint64]bool // read has the checksums in the last poll whose records are in memory.
+}
+
+// fetch reports whether memory has all records of the nodes that have replied.
+func (f *follower) fetch(ctx context.Context, replies []reply) (complete bool) {
+	read := map[uint64]bool{}
+	for _, r := range replies {
+		if r.err == nil && !read[r.Checksum] {
+			read[r.Checksum] = f.read[r.Checksum] || f.learn(ctx, r.node)
+		}
+	}
+	f.read = read
+	return !slices.Contains(slices.Collect(maps.Values(read)), false)
+}
+
+func (f *follower) learn(ctx context.Context, n coord.StorageNode) bool {
+	held, err := f.copies.readNode(ctx, n, everything)
+	f.memory.adopt(&state{tenants: held.tenants})
+	return err == nil
+}

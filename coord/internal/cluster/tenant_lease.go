@@ -1,0 +1,42 @@
+package cluster
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord/internal/catalog"
+)
+
+// pollTime is how long a poll of the nodes may take before the lease of the previous poll ends.
+const pollTime = 400 * time.Millisecond
+
+// lease returns how long cached tenants stay fresh after the start of a poll of the nodes, or of their own load.
+// A change outwaits the leases of all coordinators, and so needs no message to any (Gray and Cheriton, 1989).
+func (t *Tenants) lease() time.Duration {
+	return catalog.PollInterval(len(t.view.Load().Topology.Nodes)) + pollTime
+}
+
+func (t *Tenants) renewLease(pollTook time.Duration) {
+	t.leasedUntil.Store(int64(t.clock.Now().Add(t.lease() - pollTook)))
+}
+
+// publish ends a change of a tenant. After a success, it returns only when every coordinator that can load the tenant
+// obeys the change. The wait ignores the caller's deadline, because an error would hide the success.
+func (t *Tenants) publish(ctx context.Context, id string, failure error) error {
+	t.cache.Invalidate(id) // The change may take effect in spite of an error.
+	if failure == nil && !t.alone(ctx) {
+		backoff.Sleep(t.life, t.lease()+coord.LimitsDelay)
+	}
+	return failure
+}
+
+// alone reports whether no other coordinator runs. A remote store does not list those that cannot reach it.
+func (t *Tenants) alone(ctx context.Context) bool {
+	if t.options.RemoteStore {
+		return false
+	}
+	running, err := t.options.Metadata.Coordinators(ctx)
+	return err == nil && len(running) <= 1
+}

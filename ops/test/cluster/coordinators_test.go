@@ -1,0 +1,44 @@
+package cluster_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+func TestEveryCoordinatorObeysAChangedTenant(t *testing.T) {
+	config := cluster.Config{Options: func(o *engine.Options) { o.RemoteStore = true }}
+	for name, hamper := range map[string]func(*cluster.Cluster, *cluster.Coordinator){
+		"healthy":       func(*cluster.Cluster, *cluster.Coordinator) {},
+		"silent store":  func(_ *cluster.Cluster, co *cluster.Coordinator) { co.Metadata.Set(cluster.Silent) },
+		"a silent node": func(c *cluster.Cluster, _ *cluster.Coordinator) { c.Node("n1").SetReach(cluster.Silent) },
+	} {
+		t.Run(name, scenario{config, func(c *cluster.Cluster) {
+			ctx, here, there := c.Context(), c.Engine().Tenants, c.Coordinators[1].Engine().Tenants
+			hamper(c, c.Coordinators[1])
+			for limit := range int64(20) { // The changes meet every phase of the polls, and a periodic comparison.
+				_, err := here.SetTenantLimits(ctx, cluster.Tenant, coord.LimitsChange{Concurrency: &limit})
+				c.Must(err)
+				tenant, err := there.Cached(ctx, cluster.Tenant, 0)
+				c.Must(err)
+				expect(c, "the limit", tenant.Limits.Concurrency, limit)
+			}
+			c.Must(here.DeleteTenant(ctx, cluster.Tenant))
+			_, err := there.Cached(ctx, cluster.Tenant, 0)
+			expectError(c, "the deleted tenant", err, coord.ErrTenantNotFound)
+		}}.run)
+	}
+}
+
+// A lease cannot rule out two holders. They share their transaction records, which must cost only aborts.
+func TestTwoHoldersOfOneNodeID(t *testing.T) {
+	same := func(o *engine.Options) { o.Identity.Writer = coord.Writer{ID: "c1", Incarnation: 1} }
+	scenario{cluster.Config{ClusterStore: true, Options: same}, func(c *cluster.Cluster) {
+		c.Start(cluster.Registers(3, 4), cluster.Counter(2), cluster.Transfers(4, 6), cluster.Transactions(4))
+		time.Sleep(5 * time.Second)
+		c.Verify()
+	}}.run(t)
+}
