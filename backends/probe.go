@@ -45,7 +45,8 @@ func (p *writeProbe) run(ctx context.Context, write func(context.Context) error)
 		if err != nil && ctx.Err() == nil && p.failed != nil {
 			p.failed("write to the "+p.store+" store", err)
 		}
-		if pause = probeInterval; err != nil {
+		pause = probeInterval
+		if err != nil {
 			pause = probeRetry
 		}
 	}

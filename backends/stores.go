@@ -284,7 +284,8 @@ func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord
 	switch {
 	case o.Badger != nil:
 		options := *o.Badger
-		if options.Wall, options.InMemory = o.Wall, o.InMemory; !o.InMemory {
+		options.Wall, options.InMemory = o.Wall, o.InMemory
+		if !o.InMemory {
 			options.Checkpoints = metadata
 		}
 		var store *badger.Idempotency

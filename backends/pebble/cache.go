@@ -55,7 +55,8 @@ func (s *scratch) record(e *entry) resident.Record {
 // caller may read the database and call fill, which uses the returned stamp to detect a commit in between.
 func (c *cache) get(e *entry, wanted int) (stamp resident.Stamp, found bool) {
 	stamp = c.Get(new(scratch).key(&e.key), func(r resident.Record) {
-		if e.held, found = (held{known: true}), true; len(r.Head) == 0 {
+		e.held, found = (held{known: true}), true
+		if len(r.Head) == 0 {
 			return
 		}
 		changed, n := binary.Uvarint(r.Head)

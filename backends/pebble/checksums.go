@@ -69,7 +69,9 @@ func (n *Node) countTree() {
 	var counted *hashtree.Tree
 	var load resident.Load
 	if n.calls.run(context.Background(), 0, func() error {
-		snapshot, counted, load = n.db.NewSnapshot(), n.tree.Begin(time.Duration(n.records.committed.Load())), n.records.cache.BeginLoad()
+		snapshot = n.db.NewSnapshot()
+		counted = n.tree.Begin(time.Duration(n.records.committed.Load()))
+		load = n.records.cache.BeginLoad()
 		return nil
 	}) != nil {
 		return // The node was closed.

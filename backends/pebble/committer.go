@@ -200,7 +200,8 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		store = current.head.Compare(&call.Version.Head) == 0
 	default:
 		var err error
-		if store, err = acceptor.Admit(&current.head, lowWater, n.promises.Of(&key), &call.Version.Head, call.Intent, wall, n.opts.MaxClockOffset); err != nil {
+		store, err = acceptor.Admit(&current.head, lowWater, n.promises.Of(&key), &call.Version.Head, call.Intent, wall, n.opts.MaxClockOffset)
+		if err != nil {
 			return err
 		}
 		if err := n.space.Admit(call, &current.head); err != nil && store {
@@ -353,7 +354,11 @@ func (c *committer) commit() {
 	clear(c.waiting)
 	clear(c.responses)
 	clear(c.byKey)
-	c.changes, c.waiting, c.responses, c.lowWaterMarks, c.promise = c.changes[:0], c.waiting[:0], c.responses[:0], c.lowWaterMarks[:0], 0
+	c.changes = c.changes[:0]
+	c.waiting = c.waiting[:0]
+	c.responses = c.responses[:0]
+	c.lowWaterMarks = c.lowWaterMarks[:0]
+	c.promise = 0
 }
 
 // makeDurable commits the batch. On success, makeDurable shows the changes to readers.
@@ -406,7 +411,8 @@ func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	}
 	if created != 0 {
 		n.names.Update(b, key, created > 0)
-		if c.key = layout.AppendIndexKey(c.key[:0], key); created > 0 {
+		c.key = layout.AppendIndexKey(c.key[:0], key)
+		if created > 0 {
 			b.Put(c.key, nil)
 		} else {
 			b.Remove(c.key)

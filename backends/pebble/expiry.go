@@ -105,7 +105,8 @@ func (n *Node) DropExpiredValues(ctx context.Context, before int64) (more bool, 
 
 // strip removes some expired values, up to a position in the expiry index, in one commit. The versions' metadata stays.
 func (c *committer) strip(end expiry.Position) (more bool, err error) {
-	if more, err = c.node.expiries.Drain(end, c.stageStrip); len(c.changes) > 0 {
+	more, err = c.node.expiries.Drain(end, c.stageStrip)
+	if len(c.changes) > 0 {
 		c.tick()
 		c.commit()
 	}
@@ -146,7 +147,8 @@ func (c *committer) stageStripped(ch *change, current *entry, call *coord.Call, 
 		keep = c.node.records.load(&whole, &c.key, maxValueBytes) == nil
 		value = whole.value
 	}
-	if c.stage(ch, current, call, wall); keep {
+	c.stage(ch, current, call, wall)
+	if keep {
 		ch.after.head.Stripped, ch.after.size, ch.after.known, ch.value = false, len(value), false, value
 	}
 }

@@ -133,7 +133,8 @@ func (n *Node) reclaim() {
 		if n.background.Err() != nil {
 			return // The count of deleted bytes stays, so that the node compacts again after a restart.
 		}
-		if n.space.Deleted.Add(-deleted); err != nil {
+		n.space.Deleted.Add(-deleted)
+		if err != nil {
 			n.warn(fmt.Errorf("reclaim disk space: %w", layout.Explain(err)))
 		}
 	}

@@ -362,7 +362,10 @@ func (n *Node) Stats() coord.NodeStats {
 		s.TableBytesWritten += level.TableBytesFlushed + level.TableBytesCompacted // Pebble's total would include the write-ahead log.
 	}
 	cached := n.records.cache.Stats()
-	s.KeyCache.Bytes, s.KeyCache.Complete, s.KeyCache.Hits, s.KeyCache.Misses = cached.Bytes, cached.Complete, n.records.cache.hits.Load(), n.records.cache.misses.Load()
+	s.KeyCache.Bytes = cached.Bytes
+	s.KeyCache.Complete = cached.Complete
+	s.KeyCache.Hits = n.records.cache.hits.Load()
+	s.KeyCache.Misses = n.records.cache.misses.Load()
 	s.DiskStalled = n.committer.stalled()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	s.IndexedByName = n.names.Complete()

@@ -163,8 +163,10 @@ func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coo
 			if req.DeadFor != 0 {
 				item.Dead, listed = deadFor(&item, held, wall, req)
 			}
-			if item.Valued = req.ValueBytes > 0 && !unchanged && rec.size <= min(inlineBytes, coord.ShortValueBytes); item.Valued && rec.size > 0 {
-				if item.Value = rec.inline; req.Order == coord.ByToken { // A scan by name has copied the value already.
+			item.Valued = req.ValueBytes > 0 && !unchanged && rec.size <= min(inlineBytes, coord.ShortValueBytes)
+			if item.Valued && rec.size > 0 {
+				item.Value = rec.inline
+				if req.Order == coord.ByToken { // A scan by name has copied the value already.
 					item.Value = bytes.Clone(rec.inline)
 				}
 			}
@@ -234,7 +236,8 @@ func (s *records) visitKeyspace(ctx context.Context, records *pebble.Iterator, k
 			if more, err := each(at, rec); err != nil || !more {
 				return false, err
 			}
-			if last, skipped = at, skipped+1; at.Keyspace == keyspace {
+			last, skipped = at, skipped+1
+			if at.Keyspace == keyspace {
 				skipped = 0
 			}
 			return skipped < maxSequentialSkip, nil

@@ -92,7 +92,8 @@ type recordRow struct {
 
 func (r *recordRow) scan(row pgx.Row) error {
 	err := row.Scan(&r.state, &r.level, &r.fingerprint, &r.attempt, &r.assigned)
-	if r.found = err == nil; noRows(err) {
+	r.found = err == nil
+	if noRows(err) {
 		return nil
 	}
 	return err

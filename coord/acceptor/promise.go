@@ -102,7 +102,8 @@ func (p *Promises) Report(key *coord.Position, held *coord.Head, mark int64) (lo
 	if p.size.Load() > 0 {
 		p.mu.RLock()
 		known := p.find(key)
-		promised, undecided = known.ballot.Timestamp, max(undecided, known.undecided, p.undecided[coord.RangeOf(key.Token)])
+		promised = known.ballot.Timestamp
+		undecided = max(undecided, known.undecided, p.undecided[coord.RangeOf(key.Token)])
 		p.mu.RUnlock()
 	}
 	if undecided <= held.Timestamp {

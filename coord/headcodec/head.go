@@ -161,7 +161,8 @@ func DecodeHead(b []byte, intern func([]byte) string) (h coord.Head, rest []byte
 		d.fail("stripped without an expiry")
 	}
 	if b[1]&flagLock != 0 {
-		if h.Lock = d.lock(); h.History == nil {
+		h.Lock = d.lock()
+		if h.History == nil {
 			d.fail("lock without a history")
 		}
 	}

@@ -54,7 +54,8 @@ func DecodeAssigned(c *coord.IdempotencyRecord, b []byte) error {
 	if len(response) > coord.MaxResponseBytes {
 		return fmt.Errorf("decode idempotency record: %w: its response has %d bytes, want at most %d", coord.ErrCorrupt, len(response), coord.MaxResponseBytes)
 	}
-	if c.Version = head; len(response) > 0 {
+	c.Version = head
+	if len(response) > 0 {
 		c.Response = bytes.Clone(response)
 	}
 	return nil

@@ -108,7 +108,8 @@ func printBackups(w io.Writer, all []*backup.Entry) error {
 	if len(all) == 0 {
 		return printf("There are no backups here. Longer prefixes and subdirectories are not searched.\n")(w)
 	}
-	rows, clusters := [][]string{{"TIME", "KIND", "TENANTS", "VERSIONS", "SIZE", "ENCRYPTED", "RESTORABLE", "CLUSTER"}}, map[string]bool{}
+	rows := [][]string{{"TIME", "KIND", "TENANTS", "VERSIONS", "SIZE", "ENCRYPTED", "RESTORABLE", "CLUSTER"}}
+	clusters := map[string]bool{}
 	var problems []string
 	for _, e := range all {
 		at := human.Time(e.Time.Unix())

@@ -81,7 +81,9 @@ the Redis protocol. "key_base64" replaces "key" if that is empty or not text.`,
 		Flags: g.conn.flags("tenant consistency idempotency-key", concurrencyFlag(&g.loading.Concurrency, writesInFlight),
 			&cli.Int64Flag{Name: "max-errors", Destination: &g.loading.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed records; 0: never"}),
 		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
-			g.loading.Tenant, g.loading.Consistency, g.loading.IdempotencyKey = g.conn.tenant, g.conn.consistency, g.conn.idempotencyKey
+			g.loading.Tenant = g.conn.tenant
+			g.loading.Consistency = g.conn.consistency
+			g.loading.IdempotencyKey = g.conn.idempotencyKey
 			input := g.out.stdin
 			if path := args(cmd)[0]; path != "-" {
 				f, err := os.Open(path)

@@ -80,10 +80,16 @@ func Run(ctx context.Context, words []string, env Env) int {
 // root returns the tree of all commands.
 func (in *invocation) root() *cli.Command {
 	conn, out := in.conn, in.out
-	cluster, tenants, nodes := &clusterCommands{conn: conn, out: out}, &tenantCommands{conn: conn, out: out}, &nodeCommands{conn: conn, out: out}
-	keys, leases, bench := &keyCommands{conn: conn, out: out}, &leaseCommands{conn: conn, out: out}, &benchCommand{conn: conn, out: out}
+	cluster := &clusterCommands{conn: conn, out: out}
+	tenants := &tenantCommands{conn: conn, out: out}
+	nodes := &nodeCommands{conn: conn, out: out}
+	keys := &keyCommands{conn: conn, out: out}
+	leases := &leaseCommands{conn: conn, out: out}
+	bench := &benchCommand{conn: conn, out: out}
 	files, backups := &bulkCommands{conn: conn, out: out}, &backupCommands{conn: conn, out: out}
-	processes, health, credentials := &processCommands{env: in.env, out: out}, &healthCommand{out: out}, &credentialCommands{out: out}
+	processes := &processCommands{env: in.env, out: out}
+	health := &healthCommand{out: out}
+	credentials := &credentialCommands{out: out}
 
 	root := processes.coordinatorCommand()
 	root.Commands = slices.Concat(
@@ -280,7 +286,8 @@ func didYouMean(name, dash, like string) string {
 // "KEY [N]".
 func argumentCount(usage string) (least, most int) {
 	for _, word := range strings.Fields(strings.ReplaceAll(usage, "--", "")) {
-		if most++; word[0] != '[' {
+		most++
+		if word[0] != '[' {
 			least++
 		}
 		if strings.HasSuffix(word, "...") {

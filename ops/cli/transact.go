@@ -52,7 +52,8 @@ func (g *keyCommands) transact(ctx context.Context, cmd *cli.Command) error {
 	case req.IdempotencyKey != "" && g.conn.idempotencyKey != "" && req.IdempotencyKey != g.conn.idempotencyKey:
 		return wrongUsage("-idempotency-key differs from idempotency_key in the file")
 	}
-	req.TenantId, req.IdempotencyKey = cmp.Or(req.TenantId, g.conn.tenant), cmp.Or(req.IdempotencyKey, g.conn.idempotencyKey)
+	req.TenantId = cmp.Or(req.TenantId, g.conn.tenant)
+	req.IdempotencyKey = cmp.Or(req.IdempotencyKey, g.conn.idempotencyKey)
 	a, err := callTraced(ctx, g.conn, pb.CoordinatorServiceClient.Transact, req)
 	if err != nil {
 		return err

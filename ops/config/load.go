@@ -78,7 +78,11 @@ func parse(src Source, text []byte) (*Config, error) {
 	c := defaults(src.Dev)
 	if src.Test {
 		const free = "127.0.0.1:0"
-		c.Server.Listen, c.Metrics.Listen, c.Redis.Listen, c.HTTP.Listen, c.Logging.Level = free, free, free, free, "warn"
+		c.Server.Listen = free
+		c.Metrics.Listen = free
+		c.Redis.Listen = free
+		c.HTTP.Listen = free
+		c.Logging.Level = "warn"
 	}
 	if src.Flags.StorageNode != "" {
 		c.NodeID = coord.AutoNodeID // All machines have the same file.

@@ -79,7 +79,8 @@ func RunCoordinator(ctx context.Context, source config.Source, stdin io.Reader, 
 	if c.cfg.OwnNode == nil {
 		limitMemory(c.log)
 	}
-	if ctx = c.handleSignals(ctx, c.dev); source.Test {
+	ctx = c.handleSignals(ctx, c.dev)
+	if source.Test {
 		ctx = untilClosed(ctx, stdin)
 	}
 	starting := ctx
@@ -152,7 +153,8 @@ func (c *coordinator) start(ctx context.Context) error {
 		c.metrics.PresentedTokens(c.guard.Tokens.Expiries)
 	}
 	c.requests = &requestLog{metrics: c.metrics, recent: new(console.Requests), log: logging.NewRequests(c.log)}
-	if c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID, c.guard.Traces, &c.metrics.Page, c.cfg.ShutdownTimeout); err != nil {
+	c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID, c.guard.Traces, &c.metrics.Page, c.cfg.ShutdownTimeout)
+	if err != nil {
 		return err
 	}
 	if c.gate, err = entry.New(c.requestOptions()); err != nil {

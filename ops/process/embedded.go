@@ -47,7 +47,8 @@ func (c *coordinator) openEmbedded(k *core) error {
 		}
 		k.onClose("embedded storage node "+id, node.Close)
 		k.watch(node.Failed())
-		if k.nodes[id] = (borrowed{node}); k.faults != nil {
+		k.nodes[id] = (borrowed{node})
+		if k.faults != nil {
 			k.nodes[id] = k.faults.Replica(id, borrowed{node})
 		}
 	}

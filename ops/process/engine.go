@@ -35,11 +35,13 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	options := c.cfg.Engine
 	options.Identity, options.NodeID = k.stores.Identity, c.cfg.NodeID
 	options.Metadata, options.Hints = k.stores.Metadata, k.stores.Metadata
-	if options.Migrate = k.stores.Migrate; k.stores.Watched != nil {
+	options.Migrate = k.stores.Migrate
+	if k.stores.Watched != nil {
 		options.Idempotency = k.stores.Watched
 	}
 	stores := storeOptions(k.cfg, c.guard, c.health, c.log)
-	if options.IdempotencyPlace = stores.Place(); stores.Previous != nil {
+	options.IdempotencyPlace = stores.Place()
+	if stores.Previous != nil {
 		options.PreviousIdempotency, options.PreviousPlace = k.stores.Previous, stores.Previous.Place()
 	}
 	options.RemoteStore = k.cfg.Metadata.Postgres != nil
@@ -203,7 +205,8 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 		c.log.Warn(what, "stored_epoch", r.StoredEpoch, "epoch", r.Epoch, "tenants", r.Tenants, "deletions", r.Deletions)
 	}
 	e.Isolated = func(isolated bool) {
-		if c.health.Isolated(isolated); isolated {
+		c.health.Isolated(isolated)
+		if isolated {
 			server.NotReady()
 			c.log.Warn("this coordinator reaches no majority of the storage nodes, but another one does; it is not ready, and leaves the maintenance to others")
 		} else {

@@ -21,7 +21,8 @@ const opsShutdownTimeout = time.Second
 
 // serveOps starts the HTTP server for operators, with the health endpoints and the routes in o.
 func (p *process) serveOps(l net.Listener, o opsserver.Options) {
-	if o.Live = p.health.ServeLive; o.Ready == nil {
+	o.Live = p.health.ServeLive
+	if o.Ready == nil {
 		o.Ready = p.health.ServeReady
 	}
 	o.ErrorLog = p.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})

@@ -236,7 +236,9 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 		gate.Reject(&o.Operation, &r, rejected, o)
 	case p.mixed && gate.Limiter().MayWait(r.Tenant):
 		// One tenant's limits must not delay the stream's other tenants. The message is reused, so its fields are copied.
-		r.Consistency, r.Type, r.Condition.Version = strings.Clone(r.Consistency), strings.Clone(r.Type), strings.Clone(r.Condition.Version)
+		r.Consistency = strings.Clone(r.Consistency)
+		r.Type = strings.Clone(r.Type)
+		r.Condition.Version = strings.Clone(r.Condition.Version)
 		go o.enter(&coordinatorpb.PipelineOperation{
 			Traceparent: strings.Clone(op.Traceparent), MaxValueBytes: op.MaxValueBytes, Delta: op.Delta, Min: op.Min, Max: op.Max, Initial: op.Initial,
 		}, new(r))

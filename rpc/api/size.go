@@ -63,7 +63,8 @@ func atMost(most int, what string, fields ...protowire.Number) func([]byte) erro
 			if size < 0 {
 				return nil
 			}
-			if raw = raw[size:]; slices.Contains(fields, number) {
+			raw = raw[size:]
+			if slices.Contains(fields, number) {
 				count++
 			}
 		}

@@ -83,7 +83,10 @@ func (s *service) GetTenantLimits(ctx context.Context, req *coordinatorpb.GetTen
 	}
 	if stored, err := s.admin.Engine().Cluster.StoredSizes(ctx, []coord.Tenant{t}); err == nil {
 		u := stored.Usage[0]
-		resp.StoredBytes, resp.LeaseAndReceiptBytes, resp.TombstoneBytes, resp.TransientBytes = &u.Live, u.LeasesAndReceipts, u.Tombstones, u.Transient
+		resp.StoredBytes = &u.Live
+		resp.LeaseAndReceiptBytes = u.LeasesAndReceipts
+		resp.TombstoneBytes = u.Tombstones
+		resp.TransientBytes = u.Transient
 	}
 	return resp, nil
 }

@@ -118,7 +118,8 @@ func (x *expiries) note(e Expiry) {
 	if old, ok := x.holders[e.Holder]; ok && old.Expires.Before(e.Expires) && !old.stale(e.noted) {
 		return
 	}
-	if x.holders[e.Holder] = e; len(x.holders) <= maxHolders {
+	x.holders[e.Holder] = e
+	if len(x.holders) <= maxHolders {
 		return
 	}
 	last := e

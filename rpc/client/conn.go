@@ -139,7 +139,8 @@ func (cn *conn) run() {
 			}
 			continue
 		}
-		if <-p.ended; p.err != nil {
+		<-p.ended
+		if p.err != nil {
 			cn.fail(p.err, p)
 			continue
 		}

@@ -136,8 +136,12 @@ func (c *contender) commit(ctx context.Context, send func() error) error {
 // giveUp returns the error of a call that has run out of time without an effect.
 func (c *contender) giveUp(ctx context.Context) *Error {
 	e := timedOut(true, false, cmp.Or(ctx.Err(), context.DeadlineExceeded))
-	if e.Attempts = c.rounds; c.rounds > 0 || c.held != nil {
-		e.Code, e.Reason, e.Message, e.kind = codes.Aborted, "CONTENTION", "others kept changing the keys", ErrConditionNotMet
+	e.Attempts = c.rounds
+	if c.rounds > 0 || c.held != nil {
+		e.Code = codes.Aborted
+		e.Reason = "CONTENTION"
+		e.Message = "others kept changing the keys"
+		e.kind = ErrConditionNotMet
 	} else if ctx.Err() == nil {
 		e.Message = "too little time was left for the commit"
 	}

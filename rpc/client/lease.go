@@ -102,7 +102,8 @@ func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Err
 		request, began := l.call, time.Now()
 		request.value = req.Value
 		if l.client.waits.Add(1) <= maxLeaseWaits && !polls {
-			if request.wait = min(max(l.call.ttl, minLeaseWait), maxLeaseWait); first && req.OnWait != nil {
+			request.wait = min(max(l.call.ttl, minLeaseWait), maxLeaseWait)
+			if first && req.OnWait != nil {
 				request.wait = firstLeaseWait
 			}
 		}

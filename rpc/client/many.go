@@ -60,7 +60,8 @@ func (e *ManyError) As(target any) bool {
 	doubt := e.written > 0
 	for _, err := range e.Unwrap() {
 		if one, ok := errors.AsType[*Error](err); ok {
-			if doubt = doubt || one.Outcome == InDoubt; whole == nil {
+			doubt = doubt || one.Outcome == InDoubt
+			if whole == nil {
 				whole = new(*one)
 			}
 		}
@@ -68,7 +69,8 @@ func (e *ManyError) As(target any) bool {
 	if whole == nil {
 		return false
 	}
-	if *found = whole; doubt {
+	*found = whole
+	if doubt {
 		whole.Outcome = InDoubt
 	}
 	return true

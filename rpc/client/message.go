@@ -98,7 +98,9 @@ func (c *call) decode(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known 
 			}
 		} else {
 			c.found.Clock, c.found.UpdatedAt = clock, time.UnixMilli(a.UpdatedAt)
-			c.found.Version, c.found.Type, c.found.ExpiresAt = strings.Clone(a.Version), strings.Clone(a.Type), expiry(a.ExpiresAtMs)
+			c.found.Version = strings.Clone(a.Version)
+			c.found.Type = strings.Clone(a.Type)
+			c.found.ExpiresAt = expiry(a.ExpiresAtMs)
 		}
 	}
 	if c.increment != nil {

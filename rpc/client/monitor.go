@@ -90,7 +90,8 @@ func (m *monitor) compare(ctx context.Context, p probe) (avoided bool) {
 			firstResults.Done()
 			// Repeat a failed test read, because this coordinator may recover while the monitor waits for the other coordinators.
 			for results[i] != served {
-				if cn.redial.Need(); !backoff.Sleep(ctx, probeRetry) {
+				cn.redial.Need()
+				if !backoff.Sleep(ctx, probeRetry) {
 					return
 				}
 				if p.send(ctx, cn) == served {

@@ -97,7 +97,8 @@ func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coo
 		return false
 	}
 	o.gate, o.waiter, o.Tenant, o.Key, o.Trace = g, w, r.Tenant, r.Key, r.Trace
-	if o.sample(ctx, parent, level); o.blocking != nil {
+	o.sample(ctx, parent, level)
+	if o.blocking != nil {
 		r.Trace, *deadline = o.Trace, limit.Earlier(ctx, *deadline)
 	}
 	switch {

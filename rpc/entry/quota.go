@@ -175,7 +175,8 @@ func (m *meter) chargeQuota(get func(string) (coord.State, bool), changes map[st
 		if change.Kind == coord.MutationDelete && !before.Exists {
 			continue
 		}
-		if needed[key] = change; change.Kind == coord.MutationDelete {
+		needed[key] = change
+		if change.Kind == coord.MutationDelete {
 			deletes++
 		}
 		for r, bytes := range growth(key, &before, &change) {

@@ -106,7 +106,8 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 func (g *Gate) awaitRate(ctx context.Context, tenant string, heartbeat func() error) error {
 	sent := time.Now()
 	for left := g.limiter.Debt(tenant); left > 0 && backoff.Sleep(ctx, min(left, time.Second)); {
-		if left = min(left-time.Second, g.limiter.Debt(tenant)); time.Since(sent) >= pausedHeartbeat {
+		left = min(left-time.Second, g.limiter.Debt(tenant))
+		if time.Since(sent) >= pausedHeartbeat {
 			if err := heartbeat(); err != nil {
 				return err
 			}
@@ -143,7 +144,8 @@ func watchUpdate(u *coord.WatchUpdate, values bool) *WatchUpdate {
 		if v.Expires != 0 {
 			state.Expires = time.Unix(0, v.Expires)
 		}
-		if state.Type = TypeName(v.Type); values && v.Type == coord.TypeString {
+		state.Type = TypeName(v.Type)
+		if values && v.Type == coord.TypeString {
 			state.Value, state.Omitted = collection.Show(v.Type, v.Value, min(maxWatchedValue, room))
 		} else if values {
 			shown := u.Encodings[state.Key].Get(func() []byte { shown, _ := collection.Show(v.Type, v.Value, maxWatchedValue); return shown })

@@ -125,7 +125,8 @@ func (x *exchange) release() {
 }
 
 func (x *exchange) WriteHeader(status int) {
-	if x.status = status; !x.full {
+	x.status = status
+	if !x.full {
 		x.ResponseWriter.WriteHeader(status)
 	}
 }

@@ -86,7 +86,10 @@ func (s *service) keyValue(api huma.API) {
 			if !utf8.Valid(found.Value) { // JSON would corrupt a value that is not UTF-8.
 				return errNotText
 			}
-			out.Body.Status, out.Body.Key, out.Body.Value, out.Body.VectorClock = "success", in.Key, string(found.Value), counters(found.Clock)
+			out.Body.Status = "success"
+			out.Body.Key = in.Key
+			out.Body.Value = string(found.Value)
+			out.Body.VectorClock = counters(found.Clock)
 			out.Body.Type = entry.TypeName(found.Type)
 			return err
 		})

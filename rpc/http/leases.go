@@ -172,7 +172,9 @@ func (s *service) listLeases(ctx context.Context, in *listLeasesInput) (*listLea
 			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse, Token: in.PageToken,
 			Leases: true,
 		}, in.PageSize)
-		out.Body.Leases, out.Body.NextPageToken, out.Body.Ordered = make([]leaseState, len(page.Leases)), next, page.Ordered
+		out.Body.Leases = make([]leaseState, len(page.Leases))
+		out.Body.NextPageToken = next
+		out.Body.Ordered = page.Ordered
 		for i, l := range page.Leases {
 			out.Body.Leases[i] = stateOf(l.Name, l.LeaseState)
 		}

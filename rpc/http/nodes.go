@@ -115,7 +115,11 @@ func (s *service) nodes(api huma.API) {
 		return out, s.serve(ctx, &in.Request, "GetMigrationStatus", about{target: in.Migration}, func(ctx context.Context) error {
 			m, err := s.admin.Migration(ctx, in.Migration)
 			b := &out.Body
-			b.Status, b.MigrationID, b.Type, b.NodeID, b.MigrationStatus = "success", m.ID, m.Kind.Type(), m.Node, string(m.Status)
+			b.Status = "success"
+			b.MigrationID = m.ID
+			b.Type = m.Kind.Type()
+			b.NodeID = m.Node
+			b.MigrationStatus = string(m.Status)
 			b.Progress.KeysMigrated, b.Progress.TotalKeys, b.Progress.Percentage = m.Keys, m.Total, 100*m.Part
 			if !m.StartedAt.IsZero() {
 				b.StartedAt = m.StartedAt.Unix()

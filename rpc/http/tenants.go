@@ -79,7 +79,10 @@ func (s *service) tenants(api huma.API) {
 		return out, s.serve(ctx, &in.Request, "UpdateReplicationFactor", about{tenant: in.Tenant, target: in.Tenant}, func(ctx context.Context) error {
 			before, migration, err := s.admin.SetReplicationFactor(ctx, in.Tenant, in.Body.ReplicationFactor)
 			b := &out.Body
-			b.Status, b.TenantID, b.OldReplicationFactor, b.NewReplicationFactor = "success", before.ID, before.ReplicationFactor, in.Body.ReplicationFactor
+			b.Status = "success"
+			b.TenantID = before.ID
+			b.OldReplicationFactor = before.ReplicationFactor
+			b.NewReplicationFactor = in.Body.ReplicationFactor
 			b.MigrationID, b.UpdatedAt = migration.ID, before.UpdatedAt.Unix()
 			return err
 		})

@@ -84,7 +84,10 @@ func (s *service) transact(ctx context.Context, in *transactInput) (*transactOut
 			return err
 		}
 		b := &out.Body
-		b.Success, b.Matched, b.IsDuplicate, b.Results = true, response.Matched, response.IsDuplicate, make([]stepResult, len(response.Results))
+		b.Success = true
+		b.Matched = response.Matched
+		b.IsDuplicate = response.IsDuplicate
+		b.Results = make([]stepResult, len(response.Results))
 		for i, r := range response.Results {
 			b.Results[i] = stepResult{r.Absent, notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}
 		}

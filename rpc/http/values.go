@@ -219,7 +219,8 @@ func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) 
 		out.Body.Keys, out.Body.NextPageToken, out.Body.Ordered = append([]string{}, page.Keys...), next, page.Ordered
 		typed := slices.ContainsFunc(page.Types, func(t coord.ValueType) bool { return t != coord.TypeString })
 		for _, v := range page.Values {
-			if out.Body.Values = append(out.Body.Values, notNull(v.Value)); typed {
+			out.Body.Values = append(out.Body.Values, notNull(v.Value))
+			if typed {
 				out.Body.Types = append(out.Body.Types, page.Types[v.Index].String())
 			}
 		}

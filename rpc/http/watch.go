@@ -69,7 +69,8 @@ func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) 
 		}, func(u *entry.WatchUpdate) error {
 			// The first update after the listing of existing keys needs data even without changes, to mark the listing's end.
 			event, err := encode(u, len(u.Keys) == 0 && !u.Resync && !listing)
-			if listing = u.Resync; err != nil {
+			listing = u.Resync
+			if err != nil {
 				return err
 			}
 			return send(event)
@@ -83,7 +84,8 @@ func (s *service) events(w http.ResponseWriter, r *http.Request, in *Request, rp
 	defer stream.hurry()()
 	err := s.serveCall(r.Context(), in, rpc, a, func(ctx context.Context, call *entry.Call) error {
 		defer func() {
-			if stream.end(); !stream.began.IsZero() {
+			stream.end()
+			if !stream.began.IsZero() {
 				call.Took = stream.began.Sub(call.Began)
 			}
 		}()

@@ -110,7 +110,8 @@ func (r *Reservation) Grow(bytes int) error {
 
 // Release frees the reservation. Further calls have no effect.
 func (r *Reservation) Release() {
-	if r.Hold(-r.held); r.overdrawn {
+	r.Hold(-r.held)
+	if r.overdrawn {
 		r.limiter.overdrawn.Store(false)
 	}
 	r.held, r.overdrawn = 0, false

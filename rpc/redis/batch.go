@@ -152,7 +152,8 @@ func (e *executor) startSteps(j *job) bool {
 		if len(r.steps) >= r.limit || r.has(j.Steps[j.started].Key) || len(r.steps) > 0 && time.Until(j.group.Due()) > 0 {
 			break
 		}
-		if e.startNext(j, otherKeys); j.started == len(j.Steps) {
+		e.startNext(j, otherKeys)
+		if j.started == len(j.Steps) {
 			return true
 		}
 	}

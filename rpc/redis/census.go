@@ -28,11 +28,13 @@ type census struct {
 func (s *census) add(page *coord.KeysPage) {
 	for i, key := range page.Keys {
 		db := &s.databases[keyname.Database(key)]
-		if db.keys++; page.Expiring[i] {
+		db.keys++
+		if page.Expiring[i] {
 			db.expiring++
 		}
 	}
-	if s.share = 1; page.Next != nil {
+	s.share = 1
+	if page.Next != nil {
 		s.share = (float64(page.Next.Token) + 1) / (1 << 64)
 	}
 }

@@ -165,7 +165,8 @@ func (c *connection) take(args [][]byte) {
 	cmd := c.server.commands.Lookup(args[0])
 	if cmd != nil && cmd.Is(command.Session) {
 		// A command such as AUTH or HELLO changes the tenant or the protocol, so the earlier commands must run first.
-		if c.flush(); c.ending {
+		c.flush()
+		if c.ending {
 			return
 		}
 		c.session.noTenant = c.session.noTenant || c.namesOtherTenant(cmd, args) // Commands on keys are rejected until this login succeeds.

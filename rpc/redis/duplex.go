@@ -63,7 +63,8 @@ func (d *duplex) Write(b []byte) (int, error) {
 func (d *duplex) setWriting(writing bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.writing = writing; writing {
+	d.writing = writing
+	if writing {
 		d.timer.Reset(readAheadAfter)
 	} else {
 		d.timer.Stop()
@@ -95,7 +96,8 @@ func (d *duplex) readAhead() {
 		d.mu.Unlock()
 		n, err := d.conn.Read(buffer)
 		d.mu.Lock()
-		if d.err = err; n > 0 && !d.closed {
+		d.err = err
+		if n > 0 && !d.closed {
 			d.chunks = append(d.chunks, bytes.Clone(buffer[:n]))
 			d.hold(n + chunkOverhead)
 		}

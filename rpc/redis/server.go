@@ -57,7 +57,8 @@ func New(opts Options) (*Server, error) {
 	if opts.Gate == nil || opts.MaxConnections < 0 || opts.MaxMembers < 0 {
 		return nil, errors.New("options for Redis clients: no gate, or a negative limit")
 	}
-	opts.MaxConnections, opts.MaxMembers = cmp.Or(opts.MaxConnections, entry.DefaultMaxConnections), cmp.Or(opts.MaxMembers, collection.MaxMembers)
+	opts.MaxConnections = cmp.Or(opts.MaxConnections, entry.DefaultMaxConnections)
+	opts.MaxMembers = cmp.Or(opts.MaxMembers, collection.MaxMembers)
 	runner := scripts.NewRunner(opts.NoScripts)
 	return &Server{
 		opts: opts, started: time.Now(), commands: newTable(runner), scripts: runner, open: map[*connection]struct{}{},
@@ -128,7 +129,8 @@ func (s *Server) run(c *connection) {
 	var cancel context.CancelFunc
 	c.session.ctx, cancel = context.WithCancel(context.Background())
 	defer cancel()
-	if c.session.caller, c.denied = s.opts.Gate.Authenticate(noToken); c.denied == nil && !c.acquire(c.session.caller, c.session.tenant) {
+	c.session.caller, c.denied = s.opts.Gate.Authenticate(noToken)
+	if c.denied == nil && !c.acquire(c.session.caller, c.session.tenant) {
 		_, _ = io.WriteString(c.conn, "-"+tooManyClients+"\r\n") // The timeout of admission.Pool ends a blocked write.
 		return
 	}

@@ -24,7 +24,8 @@ func (c *connection) acquire(caller *entry.Caller, tenant string) bool {
 // deny rejects commands because of err until the client has sent AUTH. An unauthenticated client gets little
 // time and memory. A nil err denies nothing.
 func (c *connection) deny(err error) {
-	if c.denied = err; err != nil {
+	c.denied = err
+	if err != nil {
 		c.admitted.Yield()
 		c.memory.use(limit.Account{})
 	}

@@ -275,7 +275,8 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 	c.Deadline = now.Add(min(time.Duration(op.TimeoutMs)*time.Millisecond, maxCallTime))
 	c.Hold = min(time.Duration(op.HoldUs)*time.Microsecond, maxHold)
 	if c.Kind == coord.CallHead || c.Kind == coord.CallRead {
-		c.Priority, c.Snapshot = coord.Priority{Since: coord.Since(op.Claim), Exclusive: op.Exclusive}, coord.SnapshotID(op.Snapshot)
+		c.Priority = coord.Priority{Since: coord.Since(op.Claim), Exclusive: op.Exclusive}
+		c.Snapshot = coord.SnapshotID(op.Snapshot)
 		if !op.AcceptLarge {
 			c.MaxValue = largeValue
 		}

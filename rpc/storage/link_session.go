@@ -261,7 +261,11 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 		return false
 	}
 	err := errorOf(r)
-	call.Held, call.LowWaterMark, call.Valued, call.Age, call.Undecided = coord.Version{}, r.Floor, r.Valued, time.Duration(r.Age), r.Undecided
+	call.Held = coord.Version{}
+	call.LowWaterMark = r.Floor
+	call.Valued = r.Valued
+	call.Age = time.Duration(r.Age)
+	call.Undecided = r.Undecided
 	call.OldestPriority = coord.Priority{Since: coord.Since(r.Claim), Exclusive: r.Exclusive}
 	if err == nil && r.Held != nil {
 		var fault error

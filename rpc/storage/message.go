@@ -52,11 +52,13 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 	}
 	v.History = nil
 	if len(m.History) > 0 {
-		if v.History, err = headcodec.DecodeHistory(m.History, m.Timestamp, func(id []byte) string { return string(id) }); err != nil {
+		v.History, err = headcodec.DecodeHistory(m.History, m.Timestamp, func(id []byte) string { return string(id) })
+		if err != nil {
 			return false, err
 		}
 	}
-	if v.Lock = nil; len(m.Lock) > 0 {
+	v.Lock = nil
+	if len(m.Lock) > 0 {
 		if v.Lock, err = headcodec.DecodeLock(m.Lock); err != nil {
 			return false, err
 		}
@@ -93,11 +95,13 @@ func (o *versionMessage) set(h *coord.Head, value []byte) *storagepb.Version {
 	o.version.WriterIncarnation = h.Writer.Incarnation
 	o.version.Clock = o.entries[:len(h.Clock)]
 	o.version.Tombstone, o.version.Stripped, o.version.Expires = h.Tombstone, h.Stripped, h.Expires
-	if o.version.History = nil; h.History != nil {
+	o.version.History = nil
+	if h.History != nil {
 		o.history = headcodec.AppendHistory(o.history[:0], h.History)
 		o.version.History = o.history
 	}
-	if o.version.Lock = nil; h.Lock != nil {
+	o.version.Lock = nil
+	if h.Lock != nil {
 		o.lock = headcodec.AppendLock(o.lock[:0], h.Lock)
 		o.version.Lock = o.lock
 	}

@@ -22,7 +22,8 @@ func (s *Store) NewerTopology(ctx context.Context, than uint64) (t coord.Topolog
 	err = s.read(ctx, "read topology", func(tx Tx) (err error) {
 		var version, epoch uint64
 		var document []byte
-		if newer, err = tx.Get([]any{&version, &epoch, &document}, "SELECT version, epoch, document FROM topology WHERE version > $1", than); err != nil || !newer {
+		newer, err = tx.Get([]any{&version, &epoch, &document}, "SELECT version, epoch, document FROM topology WHERE version > $1", than)
+		if err != nil || !newer {
 			return err
 		}
 		s.topologyBytes.Add(int64(len(document)))

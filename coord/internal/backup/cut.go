@@ -169,7 +169,8 @@ func (c *cut) narrow(ctx context.Context) error {
 		return cluster.AbandonError(ctx)
 	}
 	err, nodes := c.check(), cluster.Succeeded(c.asked, c.errs)
-	if c.factors = slices.DeleteFunc(slices.Clone(c.factors), func(rf int) bool { return !c.view.Covers(rf, nodes) }); len(c.factors) > 0 {
+	c.factors = slices.DeleteFunc(slices.Clone(c.factors), func(rf int) bool { return !c.view.Covers(rf, nodes) })
+	if len(c.factors) > 0 {
 		return nil
 	}
 	return err

@@ -58,7 +58,8 @@ type remaining struct {
 // offer sends small values straight to the replicas, without reading first. Like a delayed write, such a version yields
 // to Paxos promises and to higher versions. An undecided version is not sent (see awaitUnlocked).
 func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, result *coord.ImportResult) (rest []remaining) {
-	offers, peers := make([]cluster.Offer, len(versions)), make([]*cluster.Peer, 0, len(versions)*tenant.ReplicationFactor)
+	offers := make([]cluster.Offer, len(versions))
+	peers := make([]*cluster.Peer, 0, len(versions)*tenant.ReplicationFactor)
 	for i, k := range versions {
 		at := coord.Position{Token: ring.KeyToken(tenant.ID, k.Key), Keyspace: tenant.Keyspace, Key: k.Key}
 		offers[i] = cluster.Offer{Position: at, Version: backdated(k.Version), Intent: coord.IntentPropose}
@@ -106,7 +107,8 @@ func (s *Service) restore(ctx context.Context, tenantID string, offers []remaini
 		// The key is newer than the backup only if its ChangeID differs: Paxos may have raised the imported ballot.
 		switch newer := t.Version.Compare(&t.Restored.Head) > 0 && t.Version.Change() != t.Restored.Change(); {
 		case t.Version.Lock != nil && t.Version.Origin() < t.Restored.Origin():
-			again, locked = append(again, offers[i]), append(locked, coord.KeyVersion{Key: key.Name, Version: t.Version})
+			again = append(again, offers[i])
+			locked = append(locked, coord.KeyVersion{Key: key.Name, Version: t.Version})
 		case newer:
 			result.Kept++
 			result.Newer++

@@ -80,7 +80,8 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest
 	req.Snapshot, req.ValueBytes = r.snapshot, exportBytes
 	scan := cluster.MemberScan{View: r.view, ReplicationFactor: rf, Nodes: nodes, SilentAfter: cluster.BackgroundTimeout}
 	scan.Ask = func(p *cluster.Peer, ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-		if req.Since = nodeMark(r.base, p).At; cluster.Contains(headsOnly, p) {
+		req.Since = nodeMark(r.base, p).At
+		if cluster.Contains(headsOnly, p) {
 			req.ValueBytes = 0
 		}
 		page, err := p.Scan(ctx, req)

@@ -43,7 +43,8 @@ func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error)
 	for i, n := range nodes {
 		all.Go(func() {
 			r, err := l.copies.readNode(ctx, n, everything)
-			if r.err = err; r.belongs() {
+			r.err = err
+			if r.belongs() {
 				cancel()
 			}
 			replies[i] = r

@@ -186,7 +186,8 @@ func (o *offer) make(ctx context.Context, r *reply, call caller) error {
 	for behind := o.stamp.After(r.Stamp); behind || len(lacking) > 0; behind = false {
 		n := min(len(lacking), coord.MaxCatalogPage)
 		req := coord.CatalogRequest{Tenants: lacking[:n]}
-		if lacking = lacking[n:]; behind {
+		lacking = lacking[n:]
+		if behind {
 			req.Topology = o.encoded
 		}
 		if err := o.send(ctx, r, call, req); err != nil {

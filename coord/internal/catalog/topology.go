@@ -96,7 +96,8 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 		return err
 	}
 	c.memory.remember(&step.Next)
-	if s = onlyTopology; step.Resize != nil {
+	s = onlyTopology
+	if step.Resize != nil {
 		s = scope{tenant: step.Resize.Tenant}
 	}
 	if needsMajority {

@@ -29,7 +29,10 @@ func (k *Collector) deleteEnded(ctx context.Context, ended []coord.Position) err
 		for i, at := range window {
 			req := coord.UpdateRequest{Tenant: coord.TenantOfKeyspace(at.Keyspace), Key: at.Key, Update: k.options.Receipts.DeleteEnded, Uncharged: true}
 			if coord.IsLeaseKey(at.Key) {
-				req.Key, req.Lease, req.NeedsValue, req.Update = coord.LeaseName(at.Key), true, true, coord.DeleteEndedLease
+				req.Key = coord.LeaseName(at.Key)
+				req.Lease = true
+				req.NeedsValue = true
+				req.Update = coord.DeleteEndedLease
 			}
 			all.Go(func() { _, errs[i] = k.updater.Update(ctx, req) })
 		}

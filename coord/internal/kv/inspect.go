@@ -46,7 +46,8 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 		out := &copies[call.at]
 		out.Took = time.Duration(x.cluster.Clock.Now() - started)
 		peers[call.at].Responded(x.cluster.Clock.Now(), out.Took, false, call.Err)
-		if out.Err = call.Err; call.Err == nil {
+		out.Err = call.Err
+		if call.Err == nil {
 			out.Version = call.Held
 		}
 	}

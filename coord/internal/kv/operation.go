@@ -123,7 +123,8 @@ func (out *outCall) Done(call *coord.Call) {
 		f(out.peer.Node.ID, call.Kind, took, call.Err)
 	}
 	if !o.aside.Load() {
-		if o.mu.Lock(); !o.aside.Load() {
+		o.mu.Lock()
+		if !o.aside.Load() {
 			out.reply(now)
 			return
 		}

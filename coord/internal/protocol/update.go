@@ -130,7 +130,8 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	for i, t := range e.requests {
 		state.Lock, state.Priority = next.Lock, e.proposer.oldestPriority
 		if t.blockedBy(&state) {
-			if e.results[i].Blocked = true; state.Lock != nil {
+			e.results[i].Blocked = true
+			if state.Lock != nil {
 				e.results[i].Lock = state.Lock.ID
 			}
 			continue
@@ -145,7 +146,8 @@ func (e *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 		if update.Kind != coord.MutationNone {
 			how, last, e.adds = changeValue, id.Part, e.adds || update.Adds(&state)
 			state = update.State()
-			if state.Change = id; state.Exists {
+			state.Change = id
+			if state.Exists {
 				state.Value = notNil(state.Value)
 			}
 			id.Part++

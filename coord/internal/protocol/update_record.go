@@ -124,7 +124,8 @@ func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 		k.poll(now)
 	case k.forgotten && record.State == coord.RecordAssigned && record.Version.Compare(&k.record.Version) == 0:
 		k.pollUntil = min(k.pollUntil, now.Add(min(completionWait, time.Duration(c.deadline-now)/2)))
-		if k.poll(now); k.retryAt > k.pollUntil {
+		k.poll(now)
+		if k.retryAt > k.pollUntil {
 			c.doubt(errOutcomeUnknown)
 		}
 	case record.State == coord.RecordDone, record.State == coord.RecordAssigned && len(record.Response) > 0 && record.Response[0] == responseUnchanged:

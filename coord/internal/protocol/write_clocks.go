@@ -66,7 +66,8 @@ func (w *Write) yields(now Instant) bool {
 		w.since = coord.NewSince(w.hlc.wall())
 	}
 	w.yielded = w.oldestPriority.HoldsBack(w.since)
-	if w.oldestPriority = (coord.Priority{}); w.yielded {
+	w.oldestPriority = (coord.Priority{})
+	if w.yielded {
 		w.openClocks()
 		w.hedgeAt = now.Add(w.hedgeAfter)
 	}

@@ -48,7 +48,8 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 	if w.blind && (stated && failure.Outcome == coord.NotApplied || record.State >= coord.RecordAssigned && record.Fingerprint != w.fingerprint) {
 		w.assignSent = false
 	}
-	if w.blind = false; err != nil {
+	w.blind = false
+	if err != nil {
 		w.fail(w.unsent(), fmt.Errorf("assign a version to the idempotency key: %w", err), fx)
 		return
 	}
@@ -73,7 +74,8 @@ func (w *Write) follow(record coord.IdempotencyRecord, now Instant, fx *Effects)
 	case record.Fingerprint != w.fingerprint:
 		w.fail(w.unsent(), coord.ErrIdempotencyConflict, fx)
 	case record.State == coord.RecordReserved && record.Attempt == w.attempt:
-		if w.owns = true; w.err != nil {
+		w.owns = true
+		if w.err != nil {
 			w.fail(w.unsent(), w.err, fx)
 			return
 		}

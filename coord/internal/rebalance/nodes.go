@@ -131,7 +131,8 @@ func (r *Rebalancer) addNode(ctx context.Context, n coord.StorageNode, check fun
 		}
 		n.VirtualNodes = known.VirtualNodes
 		if m := topology.Replacement(t, n.ID); m != nil {
-			if begun = *m; *m.Joining == n {
+			begun = *m
+			if *m.Joining == n {
 				return coord.TopologyStep{}, cluster.ErrUnchanged
 			}
 			return coord.TopologyStep{Next: topology.WithReplacement(t, n)}, nil
@@ -174,7 +175,8 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 		if err != nil {
 			return step, err
 		}
-		if rebuild = *topology.Replacement(&step.Next, id); step.Next.Version == t.Version {
+		rebuild = *topology.Replacement(&step.Next, id)
+		if step.Next.Version == t.Version {
 			return step, cluster.ErrUnchanged
 		}
 		return step, nil
@@ -324,7 +326,10 @@ func (r *Rebalancer) SetReplicationFactor(ctx context.Context, id string, replic
 	}
 	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		begun = r.newMigration(coord.MigrationResize, "")
-		begun.Tenant, begun.Keyspace, begun.From, begun.To = id, before.Keyspace, before.ReplicationFactor, replicationFactor
+		begun.Tenant = id
+		begun.Keyspace = before.Keyspace
+		begun.From = before.ReplicationFactor
+		begun.To = replicationFactor
 		step.Next, err = topology.Queue(t, begun)
 		return step, err
 	})

@@ -49,7 +49,8 @@ func WithReplacement(t *coord.Topology, joining coord.StorageNode) coord.Topolog
 			m.Partial, m.AcceptLoss = false, false // Any consent to data loss covered only the old disk's corrupt token spans.
 		}
 	}
-	if m.Joining = &joining; Lost(next.Current(), joining.ID) {
+	m.Joining = &joining
+	if Lost(next.Current(), joining.ID) {
 		installDisk(&next, &joining)
 		restart(&next)
 	}

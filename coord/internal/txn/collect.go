@@ -50,10 +50,12 @@ func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding)
 		}
 		select {
 		case f := <-findings:
-			if window = min(window+2, most); len(f.state.Value) > largeValue {
+			window = min(window+2, most)
+			if len(f.state.Value) > largeValue {
 				window = max(window/2, minWindow)
 			}
-			if slow.Reset(patience); f.key.pending {
+			slow.Reset(patience)
+			if f.key.pending {
 				f.key.pending, awaited, inFlight = false, awaited-1, inFlight-1
 				take(&f)
 			}
@@ -61,7 +63,8 @@ func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding)
 		case <-g.left:
 			g.prune()
 		case <-slow.C:
-			if slow.Reset(patience); !g.separate(func(k *key) bool { return k.pending && k.sent }) {
+			slow.Reset(patience)
+			if !g.separate(func(k *key) bool { return k.pending && k.sent }) {
 				g.stepAside()
 			}
 		case <-g.ctx.Done():
@@ -69,7 +72,8 @@ func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding)
 		}
 		for _, k := range keys {
 			if k.pending && (len(g.members) == 0 || len(k.users) == 0 && !coord.IsRecordKey(k.name)) {
-				if k.pending, awaited = false, awaited-1; k.sent {
+				k.pending, awaited = false, awaited-1
+				if k.sent {
 					inFlight--
 				}
 			}

@@ -62,7 +62,9 @@ func (g *group) commit(d *decision) (committed bool, err error) {
 	prepaid, writers, receipts := 0, 0, 0
 	for _, o := range d.outcomes {
 		if o.result.Committed {
-			prepaid, writers, receipts = prepaid+o.member.Prepaid, writers+1, receipts+len(o.changes[o.member.receipt].Value)
+			prepaid = prepaid + o.member.Prepaid
+			writers = writers + 1
+			receipts = receipts + len(o.changes[o.member.receipt].Value)
 		}
 	}
 	// The check was in time, so the commit may outlast the group's deadline for a member that has joined late.

@@ -52,8 +52,10 @@ func (g *group) decide(now time.Time) *decision {
 			break
 		}
 		o, started := outcome{member: r}, time.Now()
-		if r.grow(0); !r.do(func() error {
-			if d.run(&o); o.result.Committed && len(o.missing) == 0 {
+		r.grow(0)
+		if !r.do(func() error {
+			d.run(&o)
+			if o.result.Committed && len(o.missing) == 0 {
 				return r.inTime(d.need) // A member that fails only in seal makes the whole group check and decide again.
 			}
 			return nil
@@ -63,7 +65,8 @@ func (g *group) decide(now time.Time) *decision {
 		r.slow = time.Since(started) > maxDecideTime
 		if known := len(r.Reads) + len(r.Writes); len(o.missing) > 0 {
 			if r.do(func() error { return r.discover(o.missing, first) }) && first {
-				if g.index(); len(r.Writes) > 0 && !g.queue.extend(g, r) {
+				g.index()
+				if len(r.Writes) > 0 && !g.queue.extend(g, r) {
 					g.postpone(func(*member) bool { return true }, r.room)
 				}
 				return nil
@@ -136,7 +139,8 @@ func (d *decision) run(o *outcome) {
 		o.missing[name] = false
 		return coord.State{}, false
 	}, d.now)
-	if o.err = err; err != nil || len(o.missing) > 0 {
+	o.err = err
+	if err != nil || len(o.missing) > 0 {
 		return
 	}
 	own, size := make(map[string]coord.Mutation, len(changes)+1), 0

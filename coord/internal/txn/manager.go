@@ -65,7 +65,9 @@ func New(store Store, options Options) *Manager {
 	m := &Manager{options: options, store: store, readers: sync.Pool{New: func() any { return new(reader) }}}
 	m.life, m.stop = context.WithCancel(context.Background())
 	m.pools.byTenant, m.queues.byTenant = map[string]*pool{}, map[string]*queue{}
-	m.waits.byKey, m.waits.ofTenant, m.waits.verdicts = map[address]*wait{}, map[string]int{}, map[coord.TransactionID]*verdict{}
+	m.waits.byKey = map[address]*wait{}
+	m.waits.ofTenant = map[string]int{}
+	m.waits.verdicts = map[coord.TransactionID]*verdict{}
 	return m
 }
 

@@ -189,7 +189,8 @@ func (q *queue) finish(g *group, unfinished []*member) {
 // contest replaces the contested keys. The queue outlasts its members for a moment, because all clients of a group
 // get their responses at once, and then send their next transactions. The caller holds q.mu.
 func (q *queue) contest(keys keySet) {
-	if q.contested = keys; len(keys) > 0 {
+	q.contested = keys
+	if len(keys) > 0 {
 		q.m.queues.enter(q.m, q.tenant)
 		time.AfterFunc(contestTime, func() { q.m.queues.leave(q) })
 	}

@@ -159,7 +159,8 @@ func (m *Manager) highest(ctx context.Context, tenant, key string) (highest coor
 	copies, err := m.store.Inspect(ctx, tenant, key)
 	responded := false
 	for _, c := range copies {
-		if responded, err = responded || c.Err == nil, errors.Join(err, c.Err); c.Highest {
+		responded, err = responded || c.Err == nil, errors.Join(err, c.Err)
+		if c.Highest {
 			highest = c.Version
 		}
 	}

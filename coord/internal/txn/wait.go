@@ -100,7 +100,8 @@ func (m *Manager) await(ctx context.Context, a address, request waiter) error {
 		m.waits.mu.Unlock()
 		return err
 	}
-	if w.waiters[&request] = struct{}{}; len(w.waiters) == 1 {
+	w.waiters[&request] = struct{}{}
+	if len(w.waiters) == 1 {
 		select {
 		case w.wake <- struct{}{}:
 		default:
@@ -150,7 +151,8 @@ func (w *wait) run() {
 			current = m.waits.join(current, w, head.Lock)
 			err = w.resolve(current, trip)
 		}
-		if failures++; err == nil {
+		failures++
+		if err == nil {
 			failures = 0
 		}
 	}

@@ -23,7 +23,8 @@ func Follow(ctx context.Context, c *cluster.Cluster, migrate func(context.Contex
 			bounded, cancel := context.WithTimeout(ctx, migrateTimeout)
 			err := migrate(bounded, version)
 			cancel()
-			if c.Report(ctx, "follow the cluster version", err); err == nil {
+			c.Report(ctx, "follow the cluster version", err)
+			if err == nil {
 				done = version
 			} else {
 				retry = time.After(migrateRetry)

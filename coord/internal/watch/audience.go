@@ -66,7 +66,8 @@ func (s *audiences) add(w *watch, tails map[uint64]*tail) {
 
 func (s *audiences) remove(w *watch) {
 	prefix := w.req.Prefix
-	if delete(w.audience.watches, w); len(w.audience.watches) > 0 {
+	delete(w.audience.watches, w)
+	if len(w.audience.watches) > 0 {
 		return
 	}
 	delete(s.byPrefix, prefix)

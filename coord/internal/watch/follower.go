@@ -198,7 +198,8 @@ func (f *follower) settle(keyspace string) {
 			oldest = l
 		}
 	}
-	if f.token = f.settled; oldest != nil {
+	f.token = f.settled
+	if oldest != nil {
 		f.token = oldest.token
 	}
 }

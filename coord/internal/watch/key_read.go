@@ -145,7 +145,8 @@ func (l *keyRead) Found(result coord.ReadResult, err error) {
 	if l.err == nil && l.Version.Expired(result.Now) {
 		l.Version.Stripped, l.Version.Value = true, nil
 	}
-	if l.running, l.encoding = false, nil; l.Version.Type != coord.TypeString {
+	l.running, l.encoding = false, nil
+	if l.Version.Type != coord.TypeString {
 		l.encoding = new(coord.Encoding)
 	}
 	f.reading--

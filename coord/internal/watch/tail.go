@@ -62,7 +62,8 @@ func (t *tail) take(ctx context.Context, page *coord.ChangesPage, responded, fir
 	}
 	var due []string
 	if responded {
-		if t.respondedAt = time.Now(); first {
+		t.respondedAt = time.Now()
+		if first {
 			t.reset(page)
 		} else {
 			due = t.add(page)

@@ -50,7 +50,8 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 		}
 		switch {
 		case f.tenant != nil && f.tenant.ID == id && f.tenant.same(last.tenant):
-			if c.open = append(c.open, f); !f.tenant.Whole {
+			c.open = append(c.open, f)
+			if !f.tenant.Whole {
 				continue
 			}
 		case f == last:

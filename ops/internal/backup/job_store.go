@@ -127,8 +127,13 @@ func (s *storeJob) upload(ctx context.Context) (*Manifest, error) {
 		return nil, err
 	}
 	c := written.contents
-	m.Cluster, m.Only, m.Versions, m.Size, m.SHA256 = c.Cluster, c.Only, written.end.Versions, stored.size, stored.String()
-	if m.Chain = m.Name; c.Previous != nil {
+	m.Cluster = c.Cluster
+	m.Only = c.Only
+	m.Versions = written.end.Versions
+	m.Size = stored.size
+	m.SHA256 = stored.String()
+	m.Chain = m.Name
+	if c.Previous != nil {
 		m.Chain, m.Previous = s.last.Chain, s.last.Name
 	}
 	m.Base = &Base{ID: c.ID, CreatedAt: c.CreatedAt, Mark: c.Mark}

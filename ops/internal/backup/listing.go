@@ -123,7 +123,8 @@ func (e *Entry) read(ctx context.Context, store Store) error {
 		return err
 	default:
 		e.Manifest, e.Kind = *m, "full"
-		if e.Base = nil; e.Previous != "" {
+		e.Base = nil
+		if e.Previous != "" {
 			e.Kind = "incremental"
 		}
 	}

@@ -164,7 +164,8 @@ func (d *download) Read(p []byte) (n int, err error) {
 
 func (d *download) Close() error {
 	body := d.body
-	if d.body = nil; body == nil {
+	d.body = nil
+	if body == nil {
 		return nil
 	}
 	return body.Close()

@@ -85,7 +85,8 @@ func (u *upload) sendPart() error {
 	opts.Md5Base64, opts.Sha256Hex = u.checksums()
 	return b.do(u.ctx, "write", u.name, func() (err error) {
 		if u.id == "" {
-			if u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, key, minio.PutObjectOptions{ServerSideEncryption: b.encryption}); err != nil {
+			u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, key, minio.PutObjectOptions{ServerSideEncryption: b.encryption})
+			if err != nil {
 				return err
 			}
 		}

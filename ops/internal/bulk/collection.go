@@ -81,7 +81,8 @@ func (b *builder) pass(e Entry, to Sink) error {
 	case b.err == nil && len(b.members) == 0:
 		return nil // Redis has no empty collections.
 	}
-	if e.Type = b.kind; b.err == nil {
+	e.Type = b.kind
+	if b.err == nil {
 		e.Value, b.err = collection.Build(b.kind, b.members)
 	}
 	switch {

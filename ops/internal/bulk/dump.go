@@ -103,7 +103,8 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 		defer close(slots)
 		for db := 0; db < keyname.Databases && listing == nil; db++ {
 			prefix := keyname.Prefix(db, d.opts.Prefix)
-			if listing = d.list(ctx, prefix, slots); prefix == "" {
+			listing = d.list(ctx, prefix, slots)
+			if prefix == "" {
 				break // The empty prefix has covered all databases.
 			}
 		}
@@ -162,7 +163,8 @@ func (d *dumper) read(ctx context.Context, key string) dumped {
 // withValue completes an entry with the type, value and expiry that the coordinator has sent.
 func withValue(e Entry, typeName string, value []byte, expires int64) dumped {
 	out := dumped{Entry: e}
-	if out.Value, out.Expires = value, expires; typeName != "" {
+	out.Value, out.Expires = value, expires
+	if typeName != "" {
 		out.Type, out.err = collection.ParseType(typeName)
 	}
 	return out

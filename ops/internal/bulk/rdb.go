@@ -173,7 +173,8 @@ func (f *rdbFile) entry(kind byte, expires int64, database uint64, only *int, to
 		}
 		return c.pass(e, to)
 	}
-	if e.Value, problem = f.text(coord.MaxValueBytes); f.err != nil {
+	e.Value, problem = f.text(coord.MaxValueBytes)
+	if f.err != nil {
 		return f.failure()
 	}
 	if problem != nil {

@@ -115,7 +115,8 @@ func (r *redisServer) passCollection(c *redisCollection, now time.Time) error {
 	}
 	if c.fields != nil {
 		left, err := c.fields.Int64Slice()
-		if r.lastingFields = rejected(err); slices.ContainsFunc(left, func(seconds int64) bool { return seconds >= 0 }) {
+		r.lastingFields = rejected(err)
+		if slices.ContainsFunc(left, func(seconds int64) bool { return seconds >= 0 }) {
 			r.to.Skipped(expiringFields, c.key, 1)
 			return nil
 		}

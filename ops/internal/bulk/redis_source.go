@@ -182,7 +182,8 @@ func (r *redisServer) state(ctx context.Context) (s redisState, err error) {
 		if info["role"] != "slave" {
 			return s, nil
 		}
-		if s.history = info["master_replid"]; info["master_link_status"] != "up" {
+		s.history = info["master_replid"]
+		if info["master_link_status"] != "up" {
 			s.behind = fmt.Errorf("the server is a replica that is not synchronised with its primary; import from the primary, %s:%s",
 				info["master_host"], info["master_port"])
 		}

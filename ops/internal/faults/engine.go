@@ -110,7 +110,8 @@ func (f *Injector) resyncOnAdvance(ctx context.Context, advanced <-chan struct{}
 		case <-ctx.Done():
 			return
 		}
-		if advanced = f.nextAdvance(); send(coord.WatchUpdate{Resync: true}) != nil || send(coord.WatchUpdate{}) != nil {
+		advanced = f.nextAdvance()
+		if send(coord.WatchUpdate{Resync: true}) != nil || send(coord.WatchUpdate{}) != nil {
 			return
 		}
 	}

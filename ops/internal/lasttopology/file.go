@@ -73,7 +73,8 @@ func (f *File) Keep(t coord.Topology) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.next = &t; !f.writing {
+	f.next = &t
+	if !f.writing {
 		f.writing = true
 		f.writer.Go(f.drain)
 	}

@@ -66,7 +66,8 @@ func (e *Endpoint) Client(opts client.Options) (*client.Client, error) {
 	if e.SystemTLS && e.CA == "" && e.Cert == "" {
 		opts.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
-	if opts.TokenFile = e.TokenFile; e.TokenFile == "" {
+	opts.TokenFile = e.TokenFile
+	if e.TokenFile == "" {
 		opts.Token = os.Getenv("COORDINATOR_TOKEN")
 	}
 	// A token on a connection without TLS only causes a warning, because the operator may trust the network.

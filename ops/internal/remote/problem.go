@@ -50,13 +50,15 @@ func (e *Endpoint) Describe(err error) Problem {
 	p.Reason = CodeName(s.Code())
 	switch {
 	case s.Code() == codes.Unavailable && strings.Contains(p.Message, "error reading from server"):
-		p.Message, p.Outcome = fmt.Sprintf("the connection to %s broke: %s", e.Addr, p.Message), cmp.Or(p.Outcome, "in_doubt")
+		p.Message = fmt.Sprintf("the connection to %s broke: %s", e.Addr, p.Message)
+		p.Outcome = cmp.Or(p.Outcome, "in_doubt")
 	case s.Code() == codes.Unavailable:
 		p.Message = fmt.Sprintf("cannot reach the coordinator at %s: %s; %s", e.Addr, p.Message, e.question(p.Message))
 	case s.Code() == codes.Internal && strings.Contains(p.Message, "marshaling: string field contains invalid UTF-8"):
 		p.Message, p.Reason = "invalid request: a key, prefix or name is not valid UTF-8", "INVALID_REQUEST"
 	case s.Code() == codes.DeadlineExceeded:
-		p.Message, p.Outcome = fmt.Sprintf("no response from %s within %v (-timeout)", e.Addr, e.Timeout), cmp.Or(p.Outcome, "in_doubt")
+		p.Message = fmt.Sprintf("no response from %s within %v (-timeout)", e.Addr, e.Timeout)
+		p.Outcome = cmp.Or(p.Outcome, "in_doubt")
 	}
 	return p
 }

@@ -97,7 +97,8 @@ func (g *group) await(children <-chan os.Signal, grace time.Duration) {
 		case <-children:
 		case <-poll:
 		case <-lost:
-			if lost = nil; g.suspended {
+			lost = nil
+			if g.suspended {
 				grace = 0 // A suspended command must not run again, because another process may hold the lease by now.
 			}
 			g.signal(unix.SIGTERM)

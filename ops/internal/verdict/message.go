@@ -29,7 +29,8 @@ func FactsOf(s *pb.GetStatusResponse) Facts {
 		f.Status.Catalog.Diverged = errors.New(reason)
 	}
 	for _, store := range s.GetStores() {
-		if f.Products[store.GetName()] = store.GetProduct(); !store.GetReachable() {
+		f.Products[store.GetName()] = store.GetProduct()
+		if !store.GetReachable() {
 			f.Dependencies = append(f.Dependencies, health.Dependency{Name: store.GetName(), State: "down", Error: store.GetUnavailableReason()})
 		}
 	}
@@ -66,7 +67,8 @@ func estimateOutages(r *ring.Ring, absent map[string]bool) []coord.Outage {
 			o.Reads += keys.Share()
 		}
 	}
-	if o.Writes = o.Reads; o.Reads == 0 {
+	o.Writes = o.Reads
+	if o.Reads == 0 {
 		return nil
 	}
 	return []coord.Outage{o}

@@ -55,7 +55,8 @@ func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 	}
 	if engine != nil {
 		f.Factors = engine.ReplicationFactors()
-		if f.Running, f.Status = true, engine.Status(context.Background()); nodes != nil {
+		f.Running, f.Status = true, engine.Status(context.Background())
+		if nodes != nil {
 			f.Status.Nodes = nodes
 		}
 		f.Outages = engine.Outages(f.Status.Nodes)

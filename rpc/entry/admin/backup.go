@@ -34,7 +34,8 @@ func (s *Service) BeginBackup(ctx context.Context, previous []byte, snapshot boo
 	if err != nil {
 		return start, err
 	}
-	if start.BackupStart, err = s.Engine().Backups.BeginBackup(ctx, coord.BackupRequest{Snapshot: snapshot, Previous: mark}); err != nil {
+	start.BackupStart, err = s.Engine().Backups.BeginBackup(ctx, coord.BackupRequest{Snapshot: snapshot, Previous: mark})
+	if err != nil {
 		return start, err
 	}
 	if start.Snapshot != nil {

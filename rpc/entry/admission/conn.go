@@ -165,7 +165,8 @@ func (c *Conn) setStreaming(streaming bool) {
 		return
 	}
 	change := -1
-	if c.streaming = streaming; streaming {
+	c.streaming = streaming
+	if streaming {
 		change = 1
 	}
 	c.group.streams += change

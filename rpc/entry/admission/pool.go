@@ -183,7 +183,8 @@ func (g *groups) add(name string, c *Conn) {
 }
 
 func (g *groups) remove(c *Conn) {
-	if c.group.Remove(c.element); c.group.Len() == 0 {
+	c.group.Remove(c.element)
+	if c.group.Len() == 0 {
 		delete(g.named, c.group.name)
 	}
 	c.group, c.element = nil, nil

@@ -116,7 +116,8 @@ func (r *room) leave() {
 	defer h.mu.Unlock()
 	h.members--
 	if r.members--; r.members == 0 {
-		if r.end(nil); h.rooms[r.id] == r {
+		r.end(nil)
+		if h.rooms[r.id] == r {
 			delete(h.rooms, r.id)
 		}
 	}

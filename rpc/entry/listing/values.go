@@ -77,7 +77,9 @@ func (l *Lister) withAllValues(ctx context.Context, r *coord.KeysRequest, listed
 		}
 		room, largest = room-len(key)-len(v.Value), max(largest, len(v.Value))
 		page.Values = append(page.Values, coord.ListedValue{Index: len(page.Keys), Value: v.Value, Expires: v.Expires})
-		page.Keys, page.Types, page.Expiring = append(page.Keys, key), append(page.Types, v.Type), append(page.Expiring, v.Expires != 0)
+		page.Keys = append(page.Keys, key)
+		page.Types = append(page.Types, v.Type)
+		page.Expiring = append(page.Expiring, v.Expires != 0)
 	}
 	return page, nil
 }

@@ -22,7 +22,9 @@ func (p *Program) compile(req *pb.TransactRequest) (err error) {
 		if err != nil {
 			return fmt.Errorf("compare[%d]: %w", i, err)
 		}
-		p.compare, p.Reads, p.Bytes = append(p.compare, comparison{m.Key, holds}), append(p.Reads, m.Key), p.Bytes+len(m.GetValue())
+		p.compare = append(p.compare, comparison{m.Key, holds})
+		p.Reads = append(p.Reads, m.Key)
+		p.Bytes = p.Bytes + len(m.GetValue())
 	}
 	if p.then, err = p.compileSteps("then", req.Then); err != nil {
 		return err
@@ -61,7 +63,8 @@ func (p *Program) compileSteps(branch string, messages []*pb.Step) ([]step, erro
 		if err != nil {
 			return nil, fmt.Errorf("%s[%d]: %w", branch, i, err)
 		}
-		if steps[i] = (step{m.Key, change}); change == nil {
+		steps[i] = (step{m.Key, change})
+		if change == nil {
 			p.Reads, p.Versions = append(p.Reads, m.Key), append(p.Versions, m.Key)
 		} else {
 			p.Writes, p.Bytes = append(p.Writes, m.Key), p.Bytes+len(m.Value)

@@ -112,7 +112,9 @@ func describe(result *pb.StepResult, found *coord.State, room int) int {
 	if result.Absent = !found.Exists; result.Absent {
 		return 0
 	}
-	result.Version, result.Type, result.ExpiresAtMs = found.Change.String(), entry.TypeName(found.Type), milliseconds(found.Expires)
+	result.Version = found.Change.String()
+	result.Type = entry.TypeName(found.Type)
+	result.ExpiresAtMs = milliseconds(found.Expires)
 	result.Value, result.ValueOmitted = collection.Show(found.Type, found.Value, room)
 	return len(result.Value)
 }

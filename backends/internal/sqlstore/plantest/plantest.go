@@ -96,7 +96,8 @@ func Check[I any](t *testing.T, d Database, store I, calls ...Call) {
 		}
 	}
 	for _, call := range calls {
-		method, args := reflect.ValueOf(store).MethodByName(call[0].(string)), []reflect.Value{reflect.ValueOf(t.Context())}
+		method := reflect.ValueOf(store).MethodByName(call[0].(string))
+		args := []reflect.Value{reflect.ValueOf(t.Context())}
 		if len(call) == 1 && method.Type().NumIn() > 1 {
 			continue
 		}

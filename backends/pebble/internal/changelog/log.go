@@ -146,7 +146,8 @@ func (l *Log) Add(b *layout.Batch, key *coord.Position, head *coord.Head) {
 	}
 	l.last++
 	k.written = l.last
-	stored, value := changeKey(key.Keyspace, l.last), appendChange(nil, &coord.KeyChange{Key: key.Key, Version: head.Ballot()})
+	stored := changeKey(key.Keyspace, l.last)
+	value := appendChange(nil, &coord.KeyChange{Key: key.Key, Version: head.Ballot()})
 	b.Put(stored, value)
 	current := &l.periods[len(l.periods)-1]
 	current.last = l.last

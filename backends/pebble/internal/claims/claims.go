@@ -64,7 +64,8 @@ func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Durati
 		if t.byKey == nil {
 			t.byKey = map[coord.Position]held{}
 		}
-		if h[1] = (entry{claim, now.Add(min(hold, maxHold))}); !h[0].claim.Before(claim.Since) {
+		h[1] = (entry{claim, now.Add(min(hold, maxHold))})
+		if !h[0].claim.Before(claim.Since) {
 			h = held{h[1], h[0]}
 		}
 		t.byKey[coord.Position{Token: key.Token, Keyspace: strings.Clone(key.Keyspace), Key: strings.Clone(key.Key)}] = h
@@ -81,7 +82,8 @@ func (t *Table) End(key *coord.Position, of coord.Since) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h, known := t.byKey[*key]
-	if h.keep(func(e entry) bool { return e.claim.Since != of }); h == (held{}) {
+	h.keep(func(e entry) bool { return e.claim.Since != of })
+	if h == (held{}) {
 		delete(t.byKey, *key)
 	} else if known {
 		t.byKey[*key] = h

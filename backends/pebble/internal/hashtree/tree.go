@@ -105,7 +105,8 @@ func (t *Tree) resize(name string, by coord.Usage) {
 		size = new(coord.Usage)
 		t.sizes[strings.Clone(name)] = size
 	}
-	if size.Add(by, 1); *size == (coord.Usage{}) {
+	size.Add(by, 1)
+	if *size == (coord.Usage{}) {
 		delete(t.sizes, name)
 	}
 }

@@ -67,7 +67,8 @@ func (x *Index) Building() bool { return len(x.next) > 0 }
 // Begin starts to maintain the index, unless that has happened before. The index of an empty node is complete at once.
 func (x *Index) Begin(b *layout.Batch, empty bool) {
 	if x.next == nil {
-		if x.next = []byte{}; !empty {
+		x.next = []byte{}
+		if !empty {
 			x.next = []byte{layout.Record}
 		}
 		x.Save(b)
@@ -100,7 +101,8 @@ func (x *Index) Build(r pebble.Reader, b *layout.Batch) error {
 	if err := records.Error(); err != nil {
 		return layout.Explain(err)
 	}
-	if x.next = []byte{}; records.Valid() {
+	x.next = []byte{}
+	if records.Valid() {
 		x.next = bytes.Clone(records.Key())
 	}
 	x.Save(b)
@@ -112,7 +114,8 @@ func (x *Index) Update(b *layout.Batch, p *coord.Position, exists bool) {
 	if x.next == nil {
 		return
 	}
-	if x.key = appendEntry(x.key[:0], p.Keyspace, p.Key); exists {
+	x.key = appendEntry(x.key[:0], p.Keyspace, p.Key)
+	if exists {
 		n := len(x.key)
 		x.key = binary.BigEndian.AppendUint64(x.key, uint64(p.Token))
 		b.Put(x.key[:n], x.key[n:])

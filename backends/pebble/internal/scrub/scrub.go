@@ -98,7 +98,8 @@ func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time,
 		case !isDamage(err):
 			report(fmt.Errorf("check table %s: %w", t.name, err))
 		default:
-			if found = append(found, damage{t, keys}); !known[t.name] {
+			found = append(found, damage{t, keys})
+			if !known[t.name] {
 				report(fmt.Errorf("table %s is corrupt: %w", t.name, err))
 			}
 		}

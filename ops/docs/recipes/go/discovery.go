@@ -60,7 +60,8 @@ func Discover(ctx context.Context, db *client.Client, service string) iter.Seq2[
 			if update.Resync || !first && slices.Equal(addresses, last) { // The list is incomplete during a resync.
 				continue
 			}
-			if first, last = false, addresses; !yield(slices.Clone(addresses), nil) {
+			first, last = false, addresses
+			if !yield(slices.Clone(addresses), nil) {
 				return
 			}
 		}

@@ -77,7 +77,10 @@ func parseIncrEX(_ Env, args [][]byte) Task {
 	var options [6]choice
 	repeated, valid := parseChoices(args[2:], options[:], []string{"BYINT", "BYFLOAT"}, []string{"LBOUND"}, []string{"UBOUND"},
 		[]string{"SATURATE"}, []string{"EX", "PX", "EXAT", "PXAT", "PERSIST"}, []string{"ENX"})
-	operands, saturate, end, onlyFirst := [3]choice(options[:3]), options[3].name != "", options[4], options[5].name != ""
+	operands := [3]choice(options[:3])
+	saturate := options[3].name != ""
+	end := options[4]
+	onlyFirst := options[5].name != ""
 	if !valid || repeated || onlyFirst && end.name == "PERSIST" {
 		return BadArguments(SyntaxError)
 	}

@@ -121,7 +121,8 @@ const bytesPerStep = 16
 // Charge counts work on a collection against the request's work budget. The work is expressed as the number of bytes
 // that could be decoded in the same time.
 func (d *Draft) Charge(bytes int) {
-	if d.spend(bytes); d.Meter != nil {
+	d.spend(bytes)
+	if d.Meter != nil {
 		d.Meter.Spend(bytes / bytesPerStep)
 	}
 }

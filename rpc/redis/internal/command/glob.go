@@ -45,7 +45,8 @@ func CompileGlob(pattern []byte) (g Glob, prefix []byte, possible bool) {
 			if c == '\\' && len(pattern) > 0 {
 				c, pattern = pattern[0], pattern[1:]
 			}
-			if e.add(c, c); len(prefix) == len(g) {
+			e.add(c, c)
+			if len(prefix) == len(g) {
 				prefix = append(prefix, c)
 			}
 		}

@@ -57,7 +57,10 @@ func parseScan(env Env, args [][]byte) Task {
 	if err != nil {
 		return BadArguments("ERR invalid cursor")
 	}
-	db, pattern, count, hasType := env.Database(), []byte("*"), int64(scanPage), func(coord.ValueType) bool { return true }
+	db := env.Database()
+	pattern := []byte("*")
+	count := int64(scanPage)
+	hasType := func(coord.ValueType) bool { return true }
 	for i := 2; i < len(args); i += 2 {
 		if i+1 == len(args) {
 			return BadArguments(SyntaxError)

@@ -76,7 +76,8 @@ func (c *combination) inputs(vs *values) []input {
 		if vs.keys.Get(key).Type == coord.TypeSet {
 			t = coord.TypeSet
 		}
-		if inputs[i] = (input{vs.openAs(t, key), 1}); c.weights != nil {
+		inputs[i] = (input{vs.openAs(t, key), 1})
+		if c.weights != nil {
 			inputs[i].weight = c.weights[i]
 		}
 	}
@@ -172,7 +173,8 @@ func combineSorted(o operator, out output) func(*call) command.Task {
 		}
 		n := c.integer(from - 1)
 		c.require(n > 0, "ERR at least 1 input key is needed for '"+c.name()+"' command")
-		if c.require(n <= int64(len(c.args)-from), command.SyntaxError); c.rejection != "" {
+		c.require(n <= int64(len(c.args)-from), command.SyntaxError)
+		if c.rejection != "" {
 			return command.Task{}
 		}
 		to, sets := c.keys(1, from-1), combination{operator: o, keys: c.keys(from, from+int(n))}

@@ -78,7 +78,8 @@ func parseSPop(c *call) command.Task {
 	return c.shrink(func(v *value) resp.Reply {
 		positions := v.choose(seed, n)
 		popped := v.at(positions)
-		if v.remove(positions...); many {
+		v.remove(positions...)
+		if many {
 			return resp.Set(parts(popped, nameOf)...)
 		}
 		return nameOf(first(popped))

@@ -154,7 +154,8 @@ func (q *query) read(c *call, at int, out output) {
 	}
 	c.require(q.by != byRank || q.limit == -1, "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
 	c.require(q.by != byName || !q.withScores, "ERR syntax error, WITHSCORES not supported in combination with BYLEX")
-	if q.find = c.span(at, q.by, q.reverse); q.by == byRank {
+	q.find = c.span(at, q.by, q.reverse)
+	if q.by == byRank {
 		q.offset = 0
 	}
 }

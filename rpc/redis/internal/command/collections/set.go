@@ -53,7 +53,8 @@ func parseSMove(c *call) command.Task {
 		}
 		to, i := vs.open(keys[1]), from.position(name)
 		if i >= 0 && from != to && !vs.failure.IsError() {
-			if from.remove(i); to.find(name) == nil {
+			from.remove(i)
+			if to.find(name) == nil {
 				to.add(member{Name: name})
 			}
 		}

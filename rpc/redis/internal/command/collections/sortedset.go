@@ -130,7 +130,8 @@ func (a *addition) apply(v *value, members []member) resp.Reply {
 			changes++
 		default:
 			pending[string(m.Name)], added = len(added), append(added, member{Name: m.Name, Score: m.Score + 0})
-			if changes++; at >= 0 {
+			changes++
+			if at >= 0 {
 				moved = append(moved, at)
 			}
 		}

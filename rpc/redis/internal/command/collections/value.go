@@ -61,7 +61,8 @@ func (v *value) store(key string, sent int) {
 	case len(v.members) == 0:
 		v.keys.Apply(key, coord.Mutation{Kind: coord.MutationDelete})
 	default:
-		if v.bytes = min(v.bytes+sent, coord.MaxValueBytes); !v.dirty {
+		v.bytes = min(v.bytes+sent, coord.MaxValueBytes)
+		if !v.dirty {
 			v.keys.Charge(v.bytes) // The cost of encoding the collection at the end is charged to the work budget in advance.
 		}
 		v.dirty = true
@@ -158,7 +159,8 @@ func (v *value) merge(added []member) {
 	for k, m := range slices.Backward(added) {
 		at, _ := slices.BinarySearchFunc(v.members[:end], m, collection.Compare)
 		v.visit(hashing + copy(v.members[at+k+1:], v.members[at:end]))
-		if v.members[at+k], end = m, at; v.scores != nil {
+		v.members[at+k], end = m, at
+		if v.scores != nil {
 			v.scores[string(m.Name)] = m.Score
 		}
 	}

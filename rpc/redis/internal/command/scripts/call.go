@@ -99,7 +99,8 @@ func (h *host) Call(meter script.Meter, args [][]byte) (resp.Reply, error) {
 		return task.Reply, nil
 	}
 	h.touched = command.MultiKey{Reads: h.touched.Reads[:0], Writes: h.touched.Writes[:0]}
-	if h.touched.Declare(&task); h.keys == nil {
+	h.touched.Declare(&task)
+	if h.keys == nil {
 		return resp.Reply{}, errFirstKey
 	}
 	h.keys.Meter = meter

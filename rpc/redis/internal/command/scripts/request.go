@@ -167,7 +167,8 @@ func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time, c
 		budget = cheapBudget()
 	}
 	changes, reply := r.execute(get, now, budget)
-	if r.long = !cheap && r.run.cutShort && len(r.run.missing) == 0; cheap && r.run.cutShort {
+	r.long = !cheap && r.run.cutShort && len(r.run.missing) == 0
+	if cheap && r.run.cutShort {
 		r.cheap = false
 		r.calls[0].script.Costly.Store(true)
 	}
@@ -178,7 +179,8 @@ func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, b
 	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}, small: budget.Steps < fullSteps}
 	changes, reply := command.Atomically(r.run.fetch, now, r.budget, r.block.Run)
 	r.spent += r.run.account.Used.Steps
-	if r.run.changes = changes; len(r.run.missing) > 0 {
+	r.run.changes = changes
+	if len(r.run.missing) > 0 {
 		return nil, resp.Reply{}
 	}
 	return r.run.changes, reply
@@ -255,7 +257,8 @@ func (r *Request) transact(get func(string) (coord.State, bool), now time.Time) 
 // hold counts the bytes of a reply as the client's memory until the transaction has ended.
 func (r *Request) hold(bytes int) error {
 	r.memory.Hold(-r.held)
-	if r.held = 0; !r.hasRoom(bytes) {
+	r.held = 0
+	if !r.hasRoom(bytes) {
 		return limit.ErrNoMemory
 	}
 	r.held = bytes

@@ -21,7 +21,8 @@ func format(c lua.Call) []lua.Value {
 	template, out := c.String(1), c.NewBuffer()
 	for n := 2; ; {
 		plain, rest, found := strings.Cut(template, "%")
-		if out.Add(plain); !found {
+		out.Add(plain)
+		if !found {
 			return c.Return(out.String())
 		}
 		if template, found = strings.CutPrefix(rest, "%"); found {

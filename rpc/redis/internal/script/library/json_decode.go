@@ -81,7 +81,8 @@ func (d *jsonDecoder) table(depth int, end, afterItem string) *lua.Table {
 	d.Descend(1)
 	defer d.Descend(-1)
 	t := d.NewTable()
-	if d.next(); d.kind == end {
+	d.next()
+	if d.kind == end {
 		return t
 	}
 	for n := 1; ; n++ {
@@ -95,7 +96,8 @@ func (d *jsonDecoder) table(depth int, end, afterItem string) *lua.Table {
 			d.next()
 			d.Set(t, key, d.value(depth+1))
 		}
-		if d.next(); d.kind == end {
+		d.next()
+		if d.kind == end {
 			return t
 		}
 		d.expect(tokenComma, afterItem)

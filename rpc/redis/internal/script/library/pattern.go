@@ -162,7 +162,8 @@ func (m *matcher) again(s, i int) int {
 		return noMatch
 	}
 	text := m.subject[m.captures[i].start:m.captures[i].end]
-	if m.c.Spend(len(text) / lua.BytesPerStep); !strings.HasPrefix(m.subject[s:], text) {
+	m.c.Spend(len(text) / lua.BytesPerStep)
+	if !strings.HasPrefix(m.subject[s:], text) {
 		return noMatch
 	}
 	return s + len(text)

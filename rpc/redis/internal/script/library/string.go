@@ -193,7 +193,8 @@ func (m *matcher) replace(out *lua.Buffer, replacement lua.Value, start, end int
 func (m *matcher) expand(out *lua.Buffer, template string, start, end int) {
 	for {
 		plain, rest, escaped := strings.Cut(template, "%")
-		if out.Add(plain); !escaped {
+		out.Add(plain)
+		if !escaped {
 			return
 		}
 		switch code := byteAt(rest, 0); {

@@ -131,7 +131,8 @@ func packStruct(c lua.Call) []lua.Value {
 			out.AddByte(0)
 		case 'c':
 			s := c.String(n)
-			if c.Check(len(s) >= l.size, n+1, "string too short"); l.size > 0 {
+			c.Check(len(s) >= l.size, n+1, "string too short")
+			if l.size > 0 {
 				s = s[:l.size]
 			}
 			out.Add(s)

@@ -22,7 +22,8 @@ func concat(c lua.Call) []lua.Value {
 		if !ok {
 			c.Fail("invalid value (%s) at index %d in table for 'concat'", lua.TypeName(c.At(t, i)), i)
 		}
-		if out.Add(text); i < last {
+		out.Add(text)
+		if i < last {
 			out.Add(separator)
 		}
 	}
@@ -134,7 +135,8 @@ func (s *sorter) sort(low, high int) {
 	s.Descend(1)
 	defer s.Descend(-1)
 	for low < high {
-		if s.arrange(low, high); high-low == 1 {
+		s.arrange(low, high)
+		if high-low == 1 {
 			return
 		}
 		middle := (low + high) / 2

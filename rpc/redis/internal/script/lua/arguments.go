@@ -13,7 +13,8 @@ func (c Call) Return(results ...Value) []Value { return append(c.returned[:0], r
 // Results returns space for n results. If n exceeds the stack limit of Lua's C implementation,
 // Results raises an error with the message.
 func (c Call) Results(n int, message string) []Value {
-	if c.CheckResults(n, message); n <= len(c.returned) {
+	c.CheckResults(n, message)
+	if n <= len(c.returned) {
 		return c.returned[:n]
 	}
 	c.Allocate(n * valueBytes)

@@ -189,13 +189,15 @@ func (c *compiler) function(f *ast.FunctionExpr, method bool) {
 		arg = c.declare(f.Line(), "arg")[0]
 	}
 	body := c.block(f.Stmts)
-	if c.code.body = body; arg == nil || !arg.used {
+	c.code.body = body
+	if arg == nil || !arg.used {
 		return
 	}
 	// As in Lua 5.1, the variable arg has the variable arguments, or is nil if the function uses `...`.
 	usesDots := c.usesDots
 	c.code.body = func(m *Machine) flow {
-		if arg.declare(m, nil); !usesDots {
+		arg.declare(m, nil)
+		if !usesDots {
 			t := m.NewTable()
 			for i, v := range m.stack[m.base-m.varargs : m.base] {
 				m.SetAt(t, i+1, v)

@@ -258,7 +258,8 @@ func (c *compiler) repeatLoop(s *ast.RepeatStmt) statement {
 			if next := body(m); next != continues {
 				return afterLoop(next)
 			}
-			if m.Spend(steps); IsTrue(condition(m)) {
+			m.Spend(steps)
+			if IsTrue(condition(m)) {
 				return continues
 			}
 		}

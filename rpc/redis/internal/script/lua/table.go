@@ -90,7 +90,8 @@ func (m *Machine) At(t *Table, n int) Value {
 
 // SetAt is Set for an integer.
 func (m *Machine) SetAt(t *Table, n int, v Value) {
-	if m.Spend(1); n >= 1 && n <= len(t.list) {
+	m.Spend(1)
+	if n >= 1 && n <= len(t.list) {
 		t.list[n-1] = v
 		return
 	}
@@ -142,7 +143,8 @@ func (m *Machine) Set(t *Table, key, v Value) {
 func (m *Machine) extend(t *Table, v Value) {
 	for v != nil {
 		t.list = append(grow(&m.meter, t.list, 1, valueBytes), v)
-		if v = nil; len(t.entries) > 0 {
+		v = nil
+		if len(t.entries) > 0 {
 			if i := m.find(t, float64(len(t.list)+1)); i >= 0 {
 				v, t.entries[i].value = t.entries[i].value, nil
 			}
@@ -184,7 +186,8 @@ func (m *Machine) Next(t *Table, key Value) (next, v Value) {
 // from returns the first key at or after position at, in the order of Next, and the following position.
 func (m *Machine) from(t *Table, at int) (key, v Value, next int) {
 	for ; at < len(t.list); at++ {
-		if m.Spend(1); t.list[at] != nil {
+		m.Spend(1)
+		if t.list[at] != nil {
 			return float64(at + 1), t.list[at], at + 1
 		}
 	}

@@ -155,7 +155,8 @@ func scanNumber(s string) (f float64, length int) {
 	}
 	end := at
 	if accept(exponent) {
-		if _ = accept("+") || accept("-"); digits(false) > 0 {
+		_ = accept("+") || accept("-")
+		if digits(false) > 0 {
 			end, missing = at, ""
 		}
 	}
