@@ -120,7 +120,9 @@ func (c *proposer) hedge(now Instant, fx *Effects) {
 
 // expire ends the operation because there is no time for another Paxos round.
 func (c *proposer) expire() {
-	if q := &c.transfer.fetches; c.transfer.inFlight != 0 && c.lost == 0 && c.stage <= proposerFetching {
+	// A lost round does not explain the failure if a fetch has been under way for long.
+	slow := c.lost == 0 || c.transfer.began.Add(RequestStragglerWait) <= c.deadline
+	if q := &c.transfer.fetches; c.transfer.inFlight != 0 && slow && c.stage <= proposerFetching {
 		q.asked, q.expired = c.transfer.inFlight, true
 		c.fail(q.shortfall("fetch the value to change", c.ReplicaPlan))
 		return
