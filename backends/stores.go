@@ -45,7 +45,7 @@ type Options struct {
 
 	// NodeID is the node id to take. With coord.AutoNodeID, Open takes a free id.
 	NodeID string
-	// Opening is called when a store is about to be opened. The function ping fails unless the store is open,
+	// Opening is called when a store is about to be opened. ping fails unless the store is open,
 	// responds and accepts writes. The function may be called at any time and concurrently.
 	Opening func(store string, ping func(context.Context) error)
 	// Admit, unless nil, gets the metadata store before the node id is taken. An error ends Open.
@@ -237,8 +237,8 @@ func Transient(err error) bool {
 	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
-// Retry calls the function try again while its error is Transient, until ctx ends.
-// The callback waiting gets each failure.
+// Retry calls try again while its error is Transient, until ctx ends.
+// waiting gets each failure.
 func Retry[T any](ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error)) (T, error) {
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {

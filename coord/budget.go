@@ -17,7 +17,7 @@ const (
 
 // Scheduler shares the cores among the costly work of tenants. A Scheduler is safe for concurrent use.
 type Scheduler interface {
-	// Compute waits until the tenant gets a CPU core, and calls work. The argument held is a number of bytes, which
+	// Compute waits until the tenant gets a CPU core, and calls work. held is a number of bytes, which
 	// counts as the tenant's memory meanwhile. After an error, work has not run.
 	Compute(ctx context.Context, tenant string, deadline time.Time, held int, work func()) error
 }

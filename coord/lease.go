@@ -38,7 +38,7 @@ type HeldLease struct {
 	LeaseState
 }
 
-// ReadLease decodes the lease in a version. The argument age is how long a replica has held the version.
+// ReadLease decodes the lease in a version. age is how long a replica has held the version.
 func ReadLease(v *Version, age time.Duration) (*LeaseState, error) {
 	l, err := LeaseIn(&State{Exists: true, Value: v.Value, Change: v.Change(), Age: age})
 	if err != nil {

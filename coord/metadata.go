@@ -122,7 +122,7 @@ type Checkpoints interface {
 
 // LeaseStore grants each named lease to one coordinator at a time.
 type LeaseStore interface {
-	// AcquireLease gives holder a lease, or renews the lease, for ttl by the store's clock. The result is false
+	// AcquireLease gives holder a lease, or renews it, for ttl by the store's clock. The result is false
 	// if another holder has the lease.
 	AcquireLease(ctx context.Context, name, holder string, ttl time.Duration) (bool, error)
 	// ReleaseLease ends the lease if holder has it, and does nothing otherwise.

@@ -47,7 +47,7 @@ type KeyChange struct {
 }
 
 // Reported tells whether a version that is stored with this intent enters the replica's change log. Repairs are not
-// logged, because the quorum that committed the version has already logged the version.
+// logged, because the quorum that committed the version has already logged it.
 func (i Intent) Reported() bool {
 	return i != IntentRepair
 }

@@ -17,7 +17,7 @@ type held struct {
 	head  coord.Head // head is the version's metadata, and is zero if the key is absent.
 	size  int        // size is the length of the stored value, even if the value is not loaded.
 	value []byte
-	known bool // known is set if the field value holds the stored value, and false if only the metadata was loaded.
+	known bool // known is set if value holds the stored value, and false if only the metadata was loaded.
 }
 
 // entry is a key together with the version that this node stores for the key.

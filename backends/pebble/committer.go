@@ -58,7 +58,7 @@ type change struct {
 type response struct {
 	change    int    // change is the index in committer.changes, for a call that writes or removes a key.
 	found     *entry // found is the key's version that a Paxos prepare returns, including earlier writes in the same batch.
-	value     []byte // value is the value that a Paxos prepare returns, if the field valued is set.
+	value     []byte // value is the value that a Paxos prepare returns, if valued is set.
 	valued    bool
 	undecided int64 // undecided bounds the timestamps of earlier Paxos rounds still in flight; see coord.Call.Undecided.
 }
@@ -383,7 +383,7 @@ func (c *committer) makeDurable(b *layout.Batch) error {
 	return nil
 }
 
-// write adds a change to a batch. The result is 1 if the change creates the key, -1 if the change removes the key, else 0.
+// write adds a change to a batch. The result is 1 if the change creates the key, -1 if it removes the key, else 0.
 func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	n, before, after := c.node, ch.before, ch.after
 	key := &after.key

@@ -109,7 +109,7 @@ func (s *records) loadLong(e *entry, key []byte, stamp resident.Stamp) error {
 	return err
 }
 
-// longValue reads a value that is stored apart from its record. The argument key is the record's Pebble key, and is changed.
+// longValue reads a value that is stored apart from its record. key is the record's Pebble key, and is changed.
 func longValue(r pebble.Reader, key []byte, size int) ([]byte, error) {
 	key[0] = layout.Value
 	value, err := layout.Get(r, key)

@@ -139,7 +139,7 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	return page, n.epoch.check(req.Epoch) // Keys may have left the node during the scan, if the ring has changed.
 }
 
-// scan reads a page from the database or a snapshot. The argument indexed allows the use of the index by keyspace.
+// scan reads a page from the database or a snapshot. indexed allows the use of the index by keyspace.
 func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coord.ScanRequest) (page coord.ScanPage, err error) {
 	now, wall, keyspace := n.clock.now(), n.opts.Wall(), req.Keyspace
 	if !indexed {
@@ -192,7 +192,7 @@ func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coo
 }
 
 // deadFor returns how long an item has been deleted or expired, or 0, and whether a scan for garbage (see
-// coord.ScanRequest.DeadFor) lists the item. The argument held is how long the node has stored the item.
+// coord.ScanRequest.DeadFor) lists the item. held is how long the node has stored the item.
 func deadFor(item *coord.ScanItem, held time.Duration, wall time.Time, req *coord.ScanRequest) (dead time.Duration, listed bool) {
 	switch h := &item.Head; {
 	case item.Lease != nil:

@@ -117,7 +117,7 @@ func (o *Options) check() error {
 // Store implements coord.Idempotency in Redis. A Store is safe for concurrent use.
 type Store struct {
 	opts   Options
-	where  string // The field where lists the server's addresses, for error messages.
+	where  string // where lists the server's addresses, for error messages.
 	client driver.UniversalClient
 	count  counters
 

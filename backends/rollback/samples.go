@@ -25,7 +25,7 @@ type sample struct {
 	key       coord.IdempotentRequest
 	attempt   coord.AttemptID
 	confirmed time.Time
-	until     time.Time // The field until is a time before which the record certainly does not expire.
+	until     time.Time // until is a time before which the record certainly does not expire.
 }
 
 func (s *sample) matches(r *coord.IdempotencyRecord) bool {

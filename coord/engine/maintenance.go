@@ -89,7 +89,7 @@ func (l *maintenanceLease) release(ctx context.Context) {
 	l.report(ctx, "release the maintenance lease", l.metadata.ReleaseLease(bounded, leaseName, l.holder))
 }
 
-// taskGroup is tasks that start and stop together. Only the field active is safe for concurrent use.
+// taskGroup is tasks that start and stop together. Only active is safe for concurrent use.
 type taskGroup struct {
 	tasks   []task
 	active  atomic.Bool

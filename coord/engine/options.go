@@ -15,7 +15,7 @@ import (
 
 // Options configures a Coordinator. Fields without a default are required.
 type Options struct {
-	// Identity is what Metadata issued to this process. The Coordinator renews the identity, and Close releases the identity.
+	// Identity is what Metadata issued to this process. The Coordinator renews the identity, and Close releases it.
 	// With a zero Identity, the Coordinator uses a provisional identity until Metadata grants NodeID.
 	Identity coord.Identity
 	// NodeID is the configured node id. The value coord.AutoNodeID also permits a new id if another process has taken

@@ -339,7 +339,7 @@ func (t *texts) String() string { return strings.Join(*t, " ") }
 
 func (t *texts) Get() any { return []string(*t) }
 
-// printRestore prints the result of a restore. The parameter replace is a command line that previews the same restore
+// printRestore prints the result of a restore. replace is a command line that previews the same restore
 // with -as-new (overwriting later changes), and is empty if this restore had that flag.
 func (g *backupCommands) printRestore(w io.Writer, r *backup.RestoreResult, replace string) error {
 	done, newer := "written", "kept because they are newer"

@@ -102,7 +102,7 @@ func (g *nodeCommands) checkScaledDown(ctx context.Context, name string, count i
 }
 
 // migrating reports whether a migration is unfinished for a node that the predicate selects. The call fails if the
-// migration whose id is in the argument removal has failed or was cancelled.
+// migration whose id is in removal has failed or was cancelled.
 func (g *nodeCommands) migrating(ctx context.Context, removal string, of func(node string) bool) (busy bool, err error) {
 	var all *pb.ListMigrationsResponse
 	err = g.conn.endpoint.Retry(ctx, func(ctx context.Context) (err error) {

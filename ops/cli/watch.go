@@ -60,7 +60,7 @@ func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
 	return nil
 }
 
-// printChange prints a watched key in one line. The parameter resync means that the watch lists the existing keys,
+// printChange prints a watched key in one line. resync means that the watch lists the existing keys,
 // so this key may not have changed.
 func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync bool) error {
 	if g.out.json {

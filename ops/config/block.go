@@ -24,7 +24,7 @@ type block struct {
 	*decoder
 	path    string // path is the block's full name, such as "server.tls", or "" for the file.
 	body    *hclsyntax.Body
-	at      hcl.Range // The field at is the position of the block's header in the file.
+	at      hcl.Range // at is the position of the block's header in the file.
 	label   string
 	labelAt hcl.Range
 	schema  hcl.BodySchema // schema holds the names of the attributes and nested blocks that the decoding code has asked for.
@@ -50,7 +50,7 @@ func (b *block) attr(name string) *hcl.Attribute {
 }
 
 // blocks registers a kind of nested block as allowed, and returns the occurrences, which the caller must close.
-// For a kind with a label, the argument label says what the label means, such as "id".
+// For a kind with a label, label says what the label means, such as "id".
 func (b *block) blocks(kind string, label ...string) (found []*block) {
 	b.schema.Blocks = append(b.schema.Blocks, hcl.BlockHeaderSchema{Type: kind, LabelNames: label})
 	for _, raw := range b.body.Blocks {

@@ -27,7 +27,7 @@ type Flags struct {
 	Memory       int64  // Memory is the budget of a process with StorageNode, in bytes.
 }
 
-// set sets dst to value, unless value is empty or invalid. The argument setting names the flag or variable in errors.
+// set sets dst to value, unless value is empty or invalid. setting names the flag or variable in errors.
 func (d *decoder) set(dst *string, setting, value string, check func(string) error) {
 	if value == "" {
 		return

@@ -79,7 +79,7 @@ type Join struct {
 	CA, Cert, Key string // CA, Cert and Key are PEM files. CA or Cert enables TLS.
 }
 
-// Check reports invalid flags. The parameter advertise is the address at which coordinators reach the node.
+// Check reports invalid flags. advertise is the address at which coordinators reach the node.
 func (j *Join) Check(advertise string) error {
 	if err := coord.CheckZone(j.Zone); err != nil {
 		return fmt.Errorf("-zone is %.50q, %w", j.Zone, err)

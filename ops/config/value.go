@@ -155,7 +155,7 @@ func shortDuration(v time.Duration) string {
 	return s
 }
 
-// text decodes a string. The function check validates the string, and may be nil.
+// text decodes a string. check validates the string, and may be nil.
 func (b *block) text(dst *string, name string, check func(string) error) {
 	attr := b.attr(name)
 	v, ok := b.constant(attr, cty.String, "a string")

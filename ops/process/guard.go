@@ -145,7 +145,7 @@ func (g *guard) Close() error {
 	return g.Audit.Close()
 }
 
-// openStorageGuard reads the certificates of a storage node. The parameter traces is nil without tracing.
+// openStorageGuard reads the certificates of a storage node. traces is nil without tracing.
 func openStorageGuard(files certs.Files, traces *config.Tracing, events reloadEvents) (*guard, error) {
 	g := newGuard(events)
 	if traces != nil && !traces.Insecure {

@@ -52,7 +52,7 @@ func (s *scope) watch(failed <-chan error) {
 	}()
 }
 
-// close closes all resources in the reverse order of opening. The parameter err is the failure that has ended the
+// close closes all resources in the reverse order of opening. err is the failure that has ended the
 // scope, or nil. The result is err, or else the first failure to close a resource.
 func (s *scope) close(err error) error {
 	for i := len(s.open) - 1; i >= 0; i-- {

@@ -79,7 +79,7 @@ func waitingFor(state *health.Health, log hclog.Logger) func(what string, err er
 	}
 }
 
-// measureStores adds the traffic and the connection pools of the stores to the metrics. The function current
+// measureStores adds the traffic and the connection pools of the stores to the metrics. current
 // returns the stores in use. A reset in dev mode replaces the stores, but never changes the kind of a store.
 func measureStores(page *metrics.Set, current func() *backends.Stores) {
 	s := current()

@@ -209,7 +209,7 @@ type pipelined struct {
 	traced   bool   // traced is set if the operation records a trace for the client.
 }
 
-// start starts the operation that op describes. If the argument rejected is not nil, the operation fails with it.
+// start starts the operation that op describes. If rejected is not nil, the operation fails with it.
 func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound, rejected error) {
 	p, gate := o.pipeline, o.pipeline.service.gate
 	r := copyRequest(op, in)
@@ -247,7 +247,7 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	}
 }
 
-// enter passes the operation to the gate. The argument op supplies the fields that r lacks.
+// enter passes the operation to the gate. op supplies the fields that r lacks.
 func (o *pipelined) enter(op *coordinatorpb.PipelineOperation, r *entry.KeyRequest) {
 	switch gate, ctx := o.pipeline.service.gate, o.pipeline.stream.Context(); o.Method {
 	case entry.ReadKey:

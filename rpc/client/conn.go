@@ -166,7 +166,7 @@ func (cn *conn) awaitWork() bool {
 }
 
 // fail makes the conn reject calls until a new stream is open, and then waits for the redial backoff.
-// The argument broken is the stream that failed with e, or nil if no stream could be opened.
+// broken is the stream that failed with e, or nil if no stream could be opened.
 func (cn *conn) fail(e *Error, broken *pipeline) {
 	if cn.ctx.Err() != nil {
 		return

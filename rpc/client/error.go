@@ -272,7 +272,7 @@ func outcomeOf(s string) Outcome {
 }
 
 // lost returns the error of an operation whose stream ended without a response.
-// The argument begun is false if the coordinator has certainly not started the operation.
+// begun is false if the coordinator has certainly not started the operation.
 func lost(mutation, begun bool, message string) *Error {
 	e := &Error{Code: codes.Unavailable, Message: message, kind: ErrUnavailable, unsent: !begun}
 	switch {

@@ -36,7 +36,7 @@ type pipeline struct {
 	cancel context.CancelFunc
 	opened time.Time
 
-	// Only the sending goroutine uses the next three fields, except that conn.limit reads the field due under conn.mu.
+	// Only the sending goroutine uses the next three fields, except that conn.limit reads due under conn.mu.
 	bytes int       // bytes is an upper bound for the bytes sent.
 	due   time.Time // due is the latest deadline of a call on this stream.
 	spent bool

@@ -71,7 +71,7 @@ func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 	return e.Code != codes.ResourceExhausted || listing && page.response != nil || c.budget.take()
 }
 
-// failure returns the final error of an operation. The argument last is the error of the last attempt, and
+// failure returns the final error of an operation. last is the error of the last attempt, and
 // doubt is the error of an earlier attempt whose outcome is unknown, or nil.
 func (c *call) failure(last, doubt *Error, attempts int) *Error {
 	e := *last

@@ -52,7 +52,7 @@ func (c *Checker) Address(r *KeyRequest) (coord.Level, error) {
 	return level, cmp.Or(check.Tenant(r.Tenant), check.Key(r.Key, r.Raw), err)
 }
 
-// deadline returns when a request must end. The argument lower is the client's own timeout, which counts only if it
+// deadline returns when a request must end. lower is the client's own timeout, which counts only if it
 // is shorter than timeout and not 0.
 func deadline(began time.Time, timeout, lower time.Duration) time.Time {
 	if lower > 0 {

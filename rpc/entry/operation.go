@@ -49,7 +49,7 @@ type Operation struct {
 type Waiter interface{ Ended() }
 
 // StartWrite starts a write or delete. Only the deadline ends the operation early. The context of the stream or batch,
-// ctx, only supplies the span. The argument parent is the request's W3C traceparent, or empty.
+// ctx, only supplies the span. parent is the request's W3C traceparent, or empty.
 //
 // If limit.Limiter.MayWait is true, StartWrite may block for a little over a second, for the tenant's limits, stored
 // size, or a slot (see limit.Limiter.AwaitSlot). A goroutine that serves several tenants must not make such a call.
@@ -82,7 +82,7 @@ func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxVa
 	}
 }
 
-// start checks an operation against the caller's rights and the tenant's limits, and sets up tracing. The argument err
+// start checks an operation against the caller's rights and the tenant's limits, and sets up tracing. err
 // is the result of validation. If start returns false, the operation has already failed. If a caller waits for the
 // result, start lowers the deadline to that of the caller's context.
 func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coord.Level, deadline *time.Time, parent string, w Waiter, err error) bool {

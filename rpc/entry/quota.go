@@ -38,7 +38,7 @@ func leaseValueGrows(found *coord.State, next *coord.Mutation) bool {
 	return len(after.Value) > len(before.Value)
 }
 
-// mostGrowth returns how much a write or delete adds to a tenant's storage at most. The argument bytes is the value's size.
+// mostGrowth returns how much a write or delete adds to a tenant's storage at most. bytes is the value's size.
 func mostGrowth(key string, bytes int, deletes bool) limit.Need {
 	need := limit.Need{limit.Data: int64(len(key) + bytes), limit.Names: int64(coord.HeadBytes + len(key))}
 	if deletes {

@@ -133,7 +133,7 @@ func parseFencingToken(text string) (int64, error) {
 	return token, nil
 }
 
-// acquireLease acquires a lease, or renews the lease if token is not nil.
+// acquireLease acquires a lease, or renews it if token is not nil.
 func (s *service) acquireLease(ctx context.Context, in *LeaseInput, terms LeaseTerms, waitMs int64, token *string) (*acquireLeaseOutput, error) {
 	out := new(acquireLeaseOutput)
 	return out, s.serve(ctx, &in.Request, "AcquireLease", in.about(), func(ctx context.Context) (err error) {

@@ -53,7 +53,7 @@ func (a Account) wastesReads() bool {
 	return a.tenant.inFlight.Load() >= fewReads
 }
 
-// MayGrow reports whether the tenant has the memory for a value to grow. The argument held is the value's size that is
+// MayGrow reports whether the tenant has the memory for a value to grow. held is the value's size that is
 // already counted, and the argument more is the growth.
 func (a Account) MayGrow(held, more int) bool {
 	all := a.limiter.waiting.Load()

@@ -180,13 +180,13 @@ func (l *Limiter) Tenants() int64 { return l.count.Load() }
 // Rejected returns how many operations were rejected because of a tenant's limits, and because of the load.
 func (l *Limiter) Rejected() (limits, load uint64) { return l.limited.Load(), l.shed.Load() }
 
-// Enter accepts an operation, or fails with a *Rejection. The argument bytes is the size of the value to write.
+// Enter accepts an operation, or fails with a *Rejection. bytes is the size of the value to write.
 // Enter may wait for reloadWait, to load the tenant's limits. The caller must call Leave.
 func (l *Limiter) Enter(id string, bytes int, deadline time.Time) (Pass, error) {
 	return l.EnterInDebt(id, bytes, 0, deadline)
 }
 
-// EnterInDebt is like Enter, but accepts that the limit of bytes per second is overdrawn by up to the argument debt.
+// EnterInDebt is like Enter, but accepts that the limit of bytes per second is overdrawn by up to debt.
 func (l *Limiter) EnterInDebt(id string, bytes, debt int, deadline time.Time) (Pass, error) {
 	now := l.now()
 	t := l.tenant(id, now)
@@ -224,7 +224,7 @@ func (l *Limiter) begin(t *tenant) {
 	}
 }
 
-// Leave ends an operation. The argument found is how many further bytes to count against the tenant's rate limit.
+// Leave ends an operation. found is how many further bytes to count against the tenant's rate limit.
 func (l *Limiter) Leave(p Pass, found int, failure error) {
 	t := p.tenant
 	if t == nil {

@@ -52,8 +52,8 @@ type round struct {
 	ended chan struct{}
 }
 
-// runningStep is one operation in flight of a Redis command, such as one read of an MGET. The field job is the
-// command, and the field operation receives the result.
+// runningStep is one operation in flight of a Redis command, such as one read of an MGET. job is the
+// command, and operation receives the result.
 type runningStep struct {
 	*command.Step
 	job       *job

@@ -307,7 +307,7 @@ func (t *task) sendsValue() bool {
 	return t.err == nil && c.Kind == coord.CallRead && !c.Omitted && (c.MaxValue == 0 || len(c.Held.Value) <= c.MaxValue)
 }
 
-// reply encodes the result of the operation into m. The argument version is reusable memory for the version in m.
+// reply encodes the result of the operation into m. version is reusable memory for the version in m.
 func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	m.Id = t.id
 	m.Held = nil

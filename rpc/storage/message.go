@@ -227,7 +227,7 @@ func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.ChecksumsRespo
 	return resp
 }
 
-// readChecksums decodes the response to a checksum request. The argument spans is how many token ranges were requested.
+// readChecksums decodes the response to a checksum request. spans is how many token ranges were requested.
 func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanChecksums, error) {
 	if n := len(resp.Checksums); n > spans || n < min(spans, 1) {
 		return nil, fmt.Errorf("%w: checksums of %d spans, want 1 to %d", coord.ErrCorrupt, n, spans)

@@ -185,7 +185,7 @@ func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant
 			return coord.ExportPage{}, err
 		}
 		// An incremental export keeps a key that was never written: the previous backup may have judged that the
-		// transaction which has locked the key would create the key.
+		// transaction which has locked the key would create it.
 		if x.Snapshot == nil || x.Since == nil {
 			versions = slices.DeleteFunc(versions, unwritten)
 		}

@@ -3,11 +3,11 @@
 //
 // The invariants:
 //
-//   - A coordinator offers an epoch or a tenant to the nodes before using the epoch or tenant.
+//   - A coordinator offers an epoch or a tenant to the nodes before using it.
 //     So the nodes that acknowledge a write also know where the write belongs.
 //   - A new epoch or tenant record is decided only after a majority of the members has
-//     shown that the majority holds what the store has, and nothing newer.
-//   - A change is acknowledged only after a majority has stored the change (but see exempt).
+//     shown that it holds what the store has, and nothing newer.
+//   - A change is acknowledged only after a majority has stored it (but see exempt).
 //     So Load and Reader, which read from a majority while the store is down, cannot miss the change.
 //   - Records only move forward: a tenant is removed by a later record that says so,
 //     never by absence.

@@ -14,7 +14,7 @@ import (
 // Recover fills an empty or outdated metadata store from storage nodes, of which only Host and Port need to be set.
 // All the nodes must respond. The nodes' newest topology is used, even if the store has another ring at that epoch.
 // A store that is not the cluster's becomes the cluster's, which fences the former store.
-// If the argument plan is true, Recover only reports what would be done.
+// If plan is true, Recover only reports what would be done.
 func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	k, epoch, err := c.copies.survey(ctx, nodes)
 	if err != nil {

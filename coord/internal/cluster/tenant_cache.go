@@ -93,7 +93,7 @@ func (t *Tenants) ifFresh(id string) (*coord.Tenant, bool) {
 	return cached.tenant, true
 }
 
-// Cached returns a tenant from the cache, or loads the tenant if no fresh copy is cached. The tenant was read at
+// Cached returns a tenant from the cache, or loads it if no fresh copy is cached. The tenant was read at
 // topology epoch atLeast or later. The caller must not change the tenant.
 func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord.Tenant, error) {
 	cached, have := t.cache.GetIfPresent(id)

@@ -116,7 +116,7 @@ var ErrRepeated = fmt.Errorf("%w: the change is stored already", ErrUnchanged)
 // in the meantime.
 const changeAttempts = 10
 
-// ChangeTopology stores the next version of the topology. The callback decide computes that version from the current
+// ChangeTopology stores the next version of the topology. decide computes that version from the current
 // one, or returns ErrUnchanged. If another coordinator changes the topology first, decide is called again.
 func (c *Cluster) ChangeTopology(ctx context.Context, decide func(*coord.Topology) (coord.TopologyStep, error)) error {
 	for attempt := 1; ; attempt++ {

@@ -23,7 +23,7 @@ type route struct {
 	calls  []outCall // The spare capacity of calls is the memory for further calls.
 }
 
-// place chooses the key's rf replicas from v, orders them by preference, and stores the result in the argument plan.
+// place chooses the key's rf replicas from v, orders them by preference, and stores the result in plan.
 func (r *route) place(plan *protocol.ReplicaPlan, v *cluster.View, rf int, kind operationKind, now protocol.Instant) {
 	var down [protocol.MaxTargets]error
 	var p cluster.Placement

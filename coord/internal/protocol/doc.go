@@ -53,7 +53,7 @@
 //
 // A version may carry the lock of a transaction (package txn). Only an Update sets or removes a lock, by proposing
 // the version that it has found with another lock. Other updates of a locked key are blocked, after their earlier
-// attempts are settled. Copies of a version keep the lock, and plain writes replace the lock.
+// attempts are settled. Copies of a version keep the lock, and plain writes replace it.
 //
 // # Topology changes
 //

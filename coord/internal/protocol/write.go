@@ -35,7 +35,7 @@ type Write struct {
 	joined         coord.Clock
 	conflict       conflict       // conflict is a pair of concurrent versions that the write has seen, for coord.Events.
 	oldestPriority coord.Priority // oldestPriority is the oldest waiting request's claim on the key (see Write.yields).
-	since          coord.Since    // The field since is when the write first found its key claimed by a transaction, or 0.
+	since          coord.Since    // since is when the write first found its key claimed by a transaction, or 0.
 	yielded        bool           // yielded is set if the write is delayed for a transaction that began earlier (see yields).
 
 	owns    bool // owns is set if this try of the request holds the idempotency record, or has no idempotency key.

@@ -44,7 +44,7 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 	return registered && err == nil, err
 }
 
-// AddNode identifies a storage node and adds the node. The returned migration copies the node's ranges, and has no
+// AddNode identifies a storage node and adds it. The returned migration copies the node's ranges, and has no
 // id if no copy is needed. If the node's id is registered with the same UUID, only the address and the zone are
 // updated; placement uses a new zone after ApplyZones. With another UUID, the node replaces a lost disk once
 // the other replicas suffice to rebuild it, and has no vote until the data is rebuilt.
@@ -67,7 +67,7 @@ func (r *Rebalancer) CheckMove(ctx context.Context, n coord.StorageNode) error {
 }
 
 // AddNodeIf is like AddNode, but fails with the error that check returns for the topology to be changed. The check
-// and the change are atomic. The function check may be called several times. AddNodeIf serves starting
+// and the change are atomic. check may be called several times. AddNodeIf serves starting
 // processes, and so waits for no majority if the node is registered already.
 func (r *Rebalancer) AddNodeIf(ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error) (begun coord.Migration, err error) {
 	return r.addNode(ctx, n, check, cluster.ErrUnchanged)

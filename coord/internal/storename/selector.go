@@ -133,7 +133,7 @@ func (s *Selector) Reserve(ctx context.Context, key coord.IdempotentRequest, fp 
 type binding struct {
 	coord.Idempotency
 	cluster *cluster.Cluster
-	since   uint64 // The field since is coord.IdempotencyStores.Since at the time of the reservation.
+	since   uint64 // since is coord.IdempotencyStores.Since at the time of the reservation.
 }
 
 // AssignVersion treats a reservation as expired if the topology or a seal shows that the store was changed since,

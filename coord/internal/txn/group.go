@@ -42,7 +42,7 @@ type group struct {
 	wary     bool
 	hot      bool          // hot is set once the group has committed changes of several members to one key.
 	unlocked chan struct{} // unlocked is closed once the last attempt has unlocked its keys.
-	// These durations are how long it last took to lock and read the keys, to verify the keys, and to commit.
+	// These durations are how long it last took to lock and read the keys, to verify them, and to commit.
 	collectTook, checkTook, commitTook time.Duration
 }
 

@@ -51,7 +51,7 @@ type wait struct {
 // waiter is a request that waits for a key.
 type waiter struct {
 	lock  coord.TransactionID // lock is the transaction whose lock blocks the request, or zero if only a claim does.
-	since coord.Since         // The field since is when a waiting conditional operation began, or 0 for a read.
+	since coord.Since         // since is when a waiting conditional operation began, or 0 for a read.
 	began time.Time
 	free  chan struct{} // free is closed when the key no longer blocks the request, or polling the key has failed.
 }

@@ -41,7 +41,7 @@ type Fill func(context.Context, *coord.Topology)
 // Finish raises the cluster version to the newest that any process supports, and reports whether the version has
 // changed. Finish fails with coord.ErrUpgradeBlocked, and changes nothing, if a process is older or does not
 // respond, or while a migration has not ended. After any other error the version may have been raised, and
-// Finish can be repeated. The function fill adds the fields of the new version to the topology before it is stored.
+// Finish can be repeated. fill adds the fields of the new version to the topology before it is stored.
 func Finish(ctx context.Context, c *cluster.Cluster, fill Fill) (u coord.Upgrade, raised bool, err error) {
 	if err := c.Refresh(ctx); err != nil {
 		return u, false, err

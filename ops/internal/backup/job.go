@@ -78,12 +78,12 @@ func WriteStream(ctx context.Context, conn *remote.Conn, stdout io.Writer, opts 
 // backupJob is a backup in progress.
 type backupJob struct {
 	progress.Tally
-	conn     *remote.Conn
-	reporter progress.Reporter
-	opts     Options
-	previous *backupFile  // previous is the backup that an incremental backup builds on, or nil for a full backup.
-	restarts int          // restarts is how often the backup may still begin again.
-	at       atomic.Int64 // The field at is the number of the tenant that is being backed up, starting at 1.
+	conn         *remote.Conn
+	reporter     progress.Reporter
+	opts         Options
+	previous     *backupFile  // previous is the backup that an incremental backup builds on, or nil for a full backup.
+	restarts     int          // restarts is how often the backup may still begin again.
+	tenantNumber atomic.Int64 // tenantNumber counts the tenants that were begun.
 	attempt
 }
 
@@ -99,7 +99,7 @@ type attempt struct {
 }
 
 func (b *backupJob) String() string {
-	return fmt.Sprintf("tenant %d of %d: %s", b.at.Load(), len(b.contents.Tenants), &b.Tally)
+	return fmt.Sprintf("tenant %d of %d: %s", b.tenantNumber.Load(), len(b.contents.Tenants), &b.Tally)
 }
 
 // readPrevious reads the backup that Options.Since names, if any. The whole file is verified, because

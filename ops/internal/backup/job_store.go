@@ -60,7 +60,7 @@ type storeJob struct {
 	store  Store
 	policy Policy
 	last   *Entry        // last is the store's newest backup of the same cluster and tenants, or nil.
-	ahead  time.Duration // The field ahead is how far the cluster's clock is ahead of the local clock.
+	ahead  time.Duration // ahead is how far the cluster's clock is ahead of the local clock.
 }
 
 // now returns the time by the cluster's clock.

@@ -51,7 +51,7 @@ func (b *backupJob) tenants(ctx context.Context) error {
 	var first error
 	saved := false
 	for i, id := range b.contents.Tenants {
-		b.at.Store(int64(i + 1))
+		b.tenantNumber.Store(int64(i + 1))
 		cause, err := b.writeTenant(ctx, id)
 		if err != nil {
 			return err

@@ -61,7 +61,7 @@ func (e *TenantEnd) count(v *Versions) {
 	}
 }
 
-// TenantEnd ends the current tenant. The argument gone means that the tenant was deleted during the backup.
+// TenantEnd ends the current tenant. gone means that the tenant was deleted during the backup.
 func (b *Writer) TenantEnd(gone bool) error {
 	b.tenant.Gone = gone
 	return b.object(KindTenantEnd, &b.tenant)

@@ -40,13 +40,13 @@ var errAppendOnly = errors.New("this is the base of an append-only file, without
 // that have keys, and so does not tell whether there are other nodes.
 const clusterFile = "the file is of one node of a cluster; import the files of all primaries, or the running cluster"
 
-// ReadRDB passes the strings and collections of an RDB file to a sink. The argument only, if not nil, selects one
+// ReadRDB passes the strings and collections of an RDB file to a sink. A non-nil onlyDB selects one
 // database. The files of Redis up to 8.8, Valkey up to 9.1 and KeyDB are supported. In a file of a later release,
 // ReadRDB fails at the first unknown type, after passing on the earlier entries.
 //
 // An RDB file has only one checksum, at the end. So a wrong checksum is found after all entries
 // have been passed on, and any entry may be wrong.
-func ReadRDB(r io.Reader, only *int, to RedisSink) error {
+func ReadRDB(r io.Reader, onlyDB *int, to RedisSink) error {
 	f := &rdbFile{r: bufio.NewReaderSize(r, 64<<10), sum: ^uint64(0)}
 	if err := f.header(); err != nil {
 		return err
@@ -83,7 +83,7 @@ func ReadRDB(r io.Reader, only *int, to RedisSink) error {
 			return f.end()
 		default:
 			if f.err == nil {
-				if err := f.entry(op, expires, database, only, to); err != nil {
+				if err := f.entry(op, expires, database, onlyDB, to); err != nil {
 					return err
 				}
 			}
@@ -95,12 +95,12 @@ func ReadRDB(r io.Reader, only *int, to RedisSink) error {
 
 // rdbFile reads the elements of an RDB file. After an error, all reads return zero values.
 type rdbFile struct {
-	r       *bufio.Reader
-	name    string // name is the file's signature, such as REDIS0012.
-	version int
-	at      int64  // The field at is the number of bytes read so far.
-	sum     uint64 // sum is the inverted CRC-64 of the bytes read.
-	err     error
+	r         *bufio.Reader
+	name      string // name is the file's signature, such as REDIS0012.
+	version   int
+	bytesRead int64
+	sum       uint64 // sum is the inverted CRC-64 of the bytes read.
+	err       error
 }
 
 func (f *rdbFile) header() error {
@@ -138,9 +138,9 @@ func (f *rdbFile) aux(to RedisSink) error {
 	return nil
 }
 
-// entry reads a key and a value. If the argument only is not nil, entries of all other databases are skipped.
-func (f *rdbFile) entry(kind byte, expires int64, database uint64, only *int, to Sink) error {
-	begin := f.at - 1
+// entry reads a key and a value. With a non-nil onlyDB, entries of all other databases are skipped.
+func (f *rdbFile) entry(kind byte, expires int64, database uint64, onlyDB *int, to Sink) error {
+	begin := f.bytesRead - 1
 	layout, known := f.layout(kind)
 	if !known {
 		return fmt.Errorf("the entry at byte %d has type %d, which is unknown in a file of version %s: import from the running server instead", begin, kind, f.name)
@@ -151,7 +151,7 @@ func (f *rdbFile) entry(kind byte, expires int64, database uint64, only *int, to
 		where, problem = fmt.Sprintf("the key at byte %d", begin), fmt.Errorf("key: %w", problem)
 	}
 	var wanted bool
-	e.DB, wanted = targetDatabase(database, only)
+	e.DB, wanted = targetDatabase(database, onlyDB)
 	t, isCollection := collectionNamed(layout.name)
 	if !wanted || kind != 0 && !isCollection || problem != nil {
 		f.skipAs(layout.elements)
@@ -200,7 +200,7 @@ func (f *rdbFile) failure() error {
 	if f.err == nil {
 		return nil
 	}
-	return fmt.Errorf("the file is damaged at byte %d, and cannot be read from there on: %w", f.at, f.err)
+	return fmt.Errorf("the file is damaged at byte %d, and cannot be read from there on: %w", f.bytesRead, f.err)
 }
 
 var rdbPolynomial = crc64.MakeTable(0x95ac9329ac4bc9b5)
@@ -211,7 +211,7 @@ func (f *rdbFile) read(b []byte) {
 		return
 	}
 	n, err := io.ReadFull(f.r, b)
-	f.at += int64(n)
+	f.bytesRead += int64(n)
 	f.sum = crc64.Update(f.sum, rdbPolynomial, b[:n])
 	if err != nil {
 		clear(b)

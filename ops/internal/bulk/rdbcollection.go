@@ -18,7 +18,7 @@ const plainNode = 1
 
 var errPacked = errors.New("the packed members are damaged")
 
-// collection reads a whole hash, set, sorted set or list. The argument kind is the RDB type (see rdbLayouts).
+// collection reads a whole hash, set, sorted set or list. kind is the RDB type (see rdbLayouts).
 func (f *rdbFile) collection(t coord.ValueType, kind byte) *builder {
 	b := &builder{kind: t}
 	// element reads one RDB string, and unpacks the string's elements into the builder.

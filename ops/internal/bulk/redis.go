@@ -150,7 +150,7 @@ func (r *redisServer) askExpiry(ctx context.Context, p driver.Pipeliner, key str
 	return expires
 }
 
-// read reads keys and passes them to the sink. Unless the argument whole is set, a batch fetches only the start of
+// read reads keys and passes them to the sink. Unless whole is set, a batch fetches only the start of
 // each string. Strings that may be incomplete are then read again: long ones one by one, empty ones in one batch.
 func (r *redisServer) read(ctx context.Context, keys []string, whole bool) error {
 	found := make([]redisKey, len(keys))

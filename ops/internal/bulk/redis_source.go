@@ -117,11 +117,11 @@ func (s *RedisSource) onlyDatabase(connected int) *int {
 	return nil
 }
 
-// targetDatabase maps a Redis database to a PairDB database. If the argument only is not nil, just the database
+// targetDatabase maps a Redis database to a PairDB database. With a non-nil onlyDB, just the database
 // with that number is wanted, and becomes database 0.
-func targetDatabase(database uint64, only *int) (target int, wanted bool) {
-	if only != nil {
-		return 0, database == uint64(*only)
+func targetDatabase(database uint64, onlyDB *int) (target int, wanted bool) {
+	if onlyDB != nil {
+		return 0, database == uint64(*onlyDB)
 	}
 	return int(database), database < keyname.Databases
 }
@@ -167,7 +167,7 @@ func newRedisServer(options driver.Options, to RedisSink) *redisServer {
 type redisState struct {
 	unknown bool
 	cluster bool
-	behind  error  // The field behind, if not nil, says why a Redis replica may lack some of the primary's data.
+	behind  error  // behind, if not nil, says why a Redis replica may lack some of the primary's data.
 	history string // history is a replica's replication id, which changes when the data is replaced.
 }
 

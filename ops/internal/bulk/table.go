@@ -62,7 +62,7 @@ func (p *PairDB) readTable(ctx context.Context, f *os.File, add func(*version) e
 // damagedEntry marks corrupt data, as opposed to an I/O error.
 type damagedEntry struct{ error }
 
-// readStored reads one entry of a table. The argument rest is the number of unread bytes in the file.
+// readStored reads one entry of a table. rest is the number of unread bytes in the file.
 func readStored(in *bufio.Reader, rest int64) (v *version, size int64, err error) {
 	var header [tableHeader]byte
 	if rest < tableHeader {

@@ -192,7 +192,7 @@ func (c *Credentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.Auth
 	return c.current.Load().transport.ServerHandshake(conn)
 }
 
-// ClientHandshake secures an outgoing connection. The argument authority is the server's HOST:PORT.
+// ClientHandshake secures an outgoing connection. authority is the server's HOST:PORT.
 func (c *Credentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if c.serverName != "" {
 		authority = c.serverName

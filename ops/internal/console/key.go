@@ -67,7 +67,7 @@ type shownCopy struct {
 	Relation   string  `json:"relation"` // Relation compares this replica's version with the other replicas': "highest", "outdated" or "concurrent".
 }
 
-// readKeyRequest decodes the page's request for a key, or for a listing if the argument listing is true. If the
+// readKeyRequest decodes the page's request for a key, or for a listing if listing is true. If the
 // request is forbidden or invalid, the error response is sent and ok is false.
 func (c *Console) readKeyRequest(w http.ResponseWriter, r *http.Request, listing bool) (q keyRequest, ok bool) {
 	if !c.options.showsKeys() {

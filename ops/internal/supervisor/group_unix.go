@@ -32,7 +32,7 @@ type group struct {
 	signals  chan os.Signal
 
 	status      *unix.WaitStatus // status is the command's exit status, or nil while the command runs.
-	interactive bool             // interactive is set if the command gets the terminal whenever this process has the terminal.
+	interactive bool             // interactive is set if the command gets the terminal whenever this process has it.
 	suspended   bool             // suspended is set while the command's group is stopped together with this process.
 	interrupted bool             // interrupted is set once this process has received SIGINT.
 }

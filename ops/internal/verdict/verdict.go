@@ -119,7 +119,7 @@ func Judge(f Facts) Verdict {
 	if f.Running {
 		j.judgeCatalog()
 	}
-	if f.Running && !f.starting() { // A starting coordinator has yet to register the nodes, and to connect to the nodes.
+	if f.Running && !f.starting() { // A starting coordinator has yet to register the nodes, and to connect to them.
 		j.judgeNodes()
 		j.judgeLosses()
 		j.judgeClocks()

@@ -76,7 +76,7 @@ type Migrations interface {
 type Cluster interface {
 	// Coordinators returns the running coordinators, ordered by node id.
 	Coordinators(context.Context) ([]coord.RunningCoordinator, error)
-	// Recover restores an empty or outdated metadata store from the storage nodes' copies. If the argument plan is set,
+	// Recover restores an empty or outdated metadata store from the storage nodes' copies. If plan is set,
 	// the call is a dry run.
 	Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error)
 	// StoredSizes asks the storage nodes how much tenants store.
@@ -101,7 +101,7 @@ type Backups interface {
 	BeginBackup(context.Context, coord.BackupRequest) (coord.BackupStart, error)
 	// EndBackup closes a snapshot, and returns the base of the next incremental backup, without the nodes in missing.
 	EndBackup(ctx context.Context, snapshot *coord.Snapshot, missing []string) (coord.BackupMark, error)
-	// Record stores that a backup of the cluster has been verified. The argument age is how long ago the backup began.
+	// Record stores that a backup of the cluster has been verified. age is how long ago the backup began.
 	Record(ctx context.Context, cluster string, age time.Duration) error
 	// Export passes all versions of a tenant to send, page by page.
 	Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error

@@ -28,7 +28,7 @@ type BackupStart struct {
 	MarkText []byte
 }
 
-// BeginBackup takes a snapshot if asked to. The argument previous is empty, or a result of EndBackup.
+// BeginBackup takes a snapshot if asked to. previous is empty, or a result of EndBackup.
 func (s *Service) BeginBackup(ctx context.Context, previous []byte, snapshot bool) (start BackupStart, err error) {
 	mark, err := decodeMark(previous)
 	if err != nil {
@@ -46,7 +46,7 @@ func (s *Service) BeginBackup(ctx context.Context, previous []byte, snapshot boo
 	return start, err
 }
 
-// EndBackup closes a snapshot, and returns the base of the next incremental backup. The argument missing has the ids
+// EndBackup closes a snapshot, and returns the base of the next incremental backup. missing has the ids
 // of the storage nodes that any export of the snapshot has done without.
 func (s *Service) EndBackup(ctx context.Context, snapshotText []byte, missing []string) (markText []byte, err error) {
 	snapshot, err := decodeSnapshot(snapshotText)
@@ -60,7 +60,7 @@ func (s *Service) EndBackup(ctx context.Context, snapshotText []byte, missing []
 	return json.Marshal(textOfMark(&mark))
 }
 
-// RecordBackup stores that a backup of the cluster has been verified. The argument age is how long ago the backup began.
+// RecordBackup stores that a backup of the cluster has been verified. age is how long ago the backup began.
 func (s *Service) RecordBackup(ctx context.Context, cluster string, age time.Duration) error {
 	if err := check.Text("cluster_id", cluster, 1, coord.MaxIDBytes); err != nil {
 		return err

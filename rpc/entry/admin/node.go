@@ -154,7 +154,7 @@ func (s *Service) AcceptOlder(ctx context.Context, ids []string) ([]string, erro
 }
 
 // Recover restores an empty or outdated metadata store from the copies on the storage nodes at the given hosts and
-// ports. If the argument plan is set, the call is a dry run.
+// ports. If plan is set, the call is a dry run.
 func (s *Service) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	if len(nodes) == 0 || len(nodes) > maxNamedNodes {
 		return coord.Recovery{}, check.Invalid("%d storage nodes are named, want 1 to %d", len(nodes), maxNamedNodes)

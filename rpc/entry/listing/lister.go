@@ -128,7 +128,7 @@ func (r *Range) Check() (request coord.KeysRequest, err error) {
 	return request, err
 }
 
-// keys lists one page, unless the tenant has overdrawn the byte rate by more than the argument debt.
+// keys lists one page, unless the tenant has overdrawn the byte rate by more than debt.
 func (l *Lister) keys(ctx context.Context, r coord.KeysRequest, debt int) (page coord.KeysPage, err error) {
 	pass, err := l.Limiter.EnterInDebt(r.Tenant, 0, debt, limit.Within(ctx, l.Timeout))
 	if err != nil {

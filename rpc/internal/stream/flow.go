@@ -61,7 +61,7 @@ func (f *Flow[T]) Init(maxInFlight, maxBytes int) {
 }
 
 // Admit waits until the stream is below its limits, and then counts n more operations in flight, whose total size is
-// the argument bytes. The result is false if the stream accepts no more operations.
+// bytes. The result is false if the stream accepts no more operations.
 func (f *Flow[T]) Admit(n, bytes int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

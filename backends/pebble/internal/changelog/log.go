@@ -33,7 +33,7 @@ type Log struct {
 	periods   []period           // periods divides the logs into time slices, oldest first. The last slice is the current one.
 }
 
-// watchedKeyspace is the change log of one keyspace. The log contains the changes numbered above the field since.
+// watchedKeyspace is the change log of one keyspace. The log contains the changes numbered above since.
 type watchedKeyspace struct {
 	since   uint64
 	written uint64        // written is the sequence number of the newest change, committed or not.
@@ -42,7 +42,7 @@ type watchedKeyspace struct {
 	changed chan struct{} // changed is closed at the keyspace's next committed change, and is nil if no watcher waits.
 }
 
-// period is a time slice of the change logs, removed as a whole. The field last is its final change's sequence number.
+// period is a time slice of the change logs, removed as a whole. last is its final change's sequence number.
 type period struct {
 	began time.Duration
 	last  uint64

@@ -44,7 +44,7 @@ func (s State) Lacks(position uint64) bool {
 	return position > s.resumed && (position < s.first || position > s.Synced)
 }
 
-// Raise returns the state after coord.Replica.RaiseGeneration. The argument changed says whether data was written since
+// Raise returns the state after coord.Replica.RaiseGeneration. changed says whether data was written since
 // Generation last rose. A minGeneration above 0 declares the disk valid again, whatever commits the disk has lost.
 func (s State) Raise(expected, minGeneration uint64, changed bool) (State, error) {
 	if minGeneration == 0 {
@@ -127,7 +127,7 @@ func checkEmpty(db *pebble.DB) error {
 type Disk struct {
 	nodeID string
 	mu     sync.Mutex            // mu serialises the replacements of state.
-	state  atomic.Pointer[State] // state is the current State, except that the up-to-date value of State.Synced is in the field synced.
+	state  atomic.Pointer[State] // state is the current State, except that the up-to-date value of State.Synced is in synced.
 	synced atomic.Uint64         // synced is State.Synced, kept separately so that a commit needs no lock and no allocation.
 	buffer []byte                // buffer holds layout.SyncedKey, followed by room for the value.
 }

@@ -76,7 +76,7 @@ func LiveBytes(key string, h *coord.Head, value int) int64 {
 	return int64(len(key) + value)
 }
 
-// Usage returns what a version with a value of the given size adds to the size of its keyspace. The argument expired
+// Usage returns what a version with a value of the given size adds to the size of its keyspace. expired
 // says whether the node already counts the value as expired, and is ignored for internal keys such as leases.
 func Usage(key string, h *coord.Head, value int, expired bool) coord.Usage {
 	head := int64(coord.HeadBytes + len(key))
@@ -128,7 +128,7 @@ func Open(db *pebble.DB) (*Index, error) {
 // Last returns an upper bound for the expiry times of all entries, or -1 if the index has been empty since Open.
 func (x *Index) Last() int64 { return x.last.Load() }
 
-// Update makes a batch replace the index entry of a key whose version changes. The argument size is the length of the
+// Update makes a batch replace the index entry of a key whose version changes. size is the length of the
 // new value. The index may keep the strings of the key.
 func (x *Index) Update(b *layout.Batch, key *coord.Position, before, after *coord.Head, size int) {
 	if Indexed(before) && !(Indexed(after) && after.Expires == before.Expires) {

@@ -33,7 +33,7 @@ type Tree struct {
 	sizes     map[string]*coord.Usage // sizes holds what each keyspace stores, as counted for quotas. Zero totals have no entry.
 	horizon   expiry.Position         // Values that expire before this position in the expiry index do not count as live bytes.
 
-	since    time.Duration // The field since is the node's uptime at the last commit in the snapshot that the tree is built from.
+	since    time.Duration // since is the node's uptime at the last commit in the snapshot that the tree is built from.
 	snapshot *Tree         // snapshot is a second tree, which adds up a database snapshot during a rebuild.
 	counted  bool          // counted is set once the tree covers all keys of the database.
 }

@@ -66,7 +66,7 @@ func (c *Cache) Get(key []byte, read func(Record)) Stamp {
 }
 
 // Fill caches a record that was read from the database after a miss, unless the key's shard has had a Commit since the
-// miss. The argument stamp is the result of the Get that missed.
+// miss. stamp is the result of the Get that missed.
 func (c *Cache) Fill(key []byte, r Record, stamp Stamp) {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()
@@ -93,7 +93,7 @@ func (c *Cache) each(f func(*shard)) {
 	}
 }
 
-// Reset forgets all records and cancels a Load in progress. The argument empty says that the database has no keys.
+// Reset forgets all records and cancels a Load in progress. empty says that the database has no keys.
 func (c *Cache) Reset(empty bool) {
 	c.each(func(s *shard) {
 		s.stamp++

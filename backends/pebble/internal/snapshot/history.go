@@ -44,7 +44,7 @@ func (h *History) Load(r pebble.Reader) error {
 	return nil
 }
 
-// Drop records in a batch that the batch drops a tombstone or an expired version. The argument stored is when the
+// Drop records in a batch that the batch drops a tombstone or an expired version. stored is when the
 // node stored that version.
 func (h *History) Drop(b *layout.Batch, stored coord.Moment) {
 	if stored.After(h.dropped) {

@@ -70,7 +70,7 @@ func (m *Monitor) Write(bytes int64) {
 func (m *Monitor) Check() error { return m.shortage(m.minFree) }
 
 // Admit returns coord.ErrDiskFull if the disk is too full for a write, a removal or a Paxos prepare. Only Admit decides
-// who may use the reserve, which is the last minFree bytes. The argument held is the key's version on this node.
+// who may use the reserve, which is the last minFree bytes. held is the key's version on this node.
 // If held is nil, Admit rejects only a call that would be rejected whatever the key's version.
 //
 // The reserve is given out in steps, so that a flood of one kind of call leaves room for the kinds below:

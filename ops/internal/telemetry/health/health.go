@@ -209,10 +209,10 @@ type check struct {
 
 	mu      sync.Mutex
 	latest  Dependency
-	at      time.Time     // The field at is when the last probe ended. Probes before Health.Opened leave the time zero.
+	at      time.Time     // at is when the last probe ended. Probes before Health.Opened leave the time zero.
 	failed  bool          // failed is set if the dependency's last probe failed. Probes before the stores are open do not count.
 	running chan struct{} // running is closed when the current probe ends, and is nil between probes.
-	since   time.Time     // The field since is when the dependency's running probe began.
+	since   time.Time     // since is when the dependency's running probe began.
 }
 
 // result returns a recent result, or runs a new probe. If a probe takes too long, the dependency counts as

@@ -48,7 +48,7 @@ func (t *Tracing) Failed(ctx context.Context, reason string) {
 	}
 }
 
-// Operation starts the span of one operation in a batch or pipeline, whose RPC is in ctx. The argument parent is
+// Operation starts the span of one operation in a batch or pipeline, whose RPC is in ctx. parent is
 // the W3C traceparent that the client sent for the operation. If parent is empty, the RPC's span is the parent.
 // Without such a span the operation may start a new trace. Both results are nil if the operation is not sampled.
 func (t *Tracing) Operation(ctx context.Context, parent, method, tenant, key string, level coord.Level) (*coord.Trace, func(entry.Code, string)) {

@@ -43,7 +43,7 @@ type Conn struct {
 	closed  bool
 }
 
-// New wraps conn. The argument buffer is the size of the read buffer in bytes.
+// New wraps conn. buffer is the size of the read buffer in bytes.
 func New(conn net.Conn, buffer int) *Conn {
 	return &Conn{Conn: conn, in: bufio.NewReaderSize(conn, buffer), unread: prefaceBytes, streams: map[uint32]*Stream{}}
 }

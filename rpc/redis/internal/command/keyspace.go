@@ -11,7 +11,7 @@ import (
 )
 
 // Keyspace lists and deletes a tenant's keys. Listed keys are encoded as they are stored (see package keyname), and
-// ClientKey decodes them. The argument prefix is not encoded: a listing includes every key that begins with prefix as
+// ClientKey decodes them. prefix is not encoded: a listing includes every key that begins with prefix as
 // the Redis client wrote the key, and may include more. The result failed is an error reply, or nil.
 type Keyspace interface {
 	// Page returns up to limit keys of a database, and the cursor of the next page. Cursor 0 is both the start and the end.

@@ -51,7 +51,7 @@ var errTooLarge = errors.New("the command is too large")
 // ErrNoMemory means that Memory has no room for a larger buffer.
 var ErrNoMemory = errors.New("too many bytes of commands are in memory")
 
-// NewReader returns a Reader whose large buffers count against the limit in the argument memory, until Close.
+// NewReader returns a Reader whose large buffers count against the limit in memory, until Close.
 func NewReader(from io.Reader, memory Memory) *Reader { return &Reader{from: from, memory: memory} }
 
 // Pending reports whether a part of the next command has arrived, or may be waiting because the buffer is full.

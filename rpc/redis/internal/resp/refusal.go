@@ -20,7 +20,7 @@ func (c Cause) String() string {
 
 // Refusal returns an error reply for a command that Redis would execute. Client libraries overlook such an error among
 // other replies. A refusal therefore aborts the enclosing MULTI block or script without effect, and is counted in the
-// metrics. The argument text has no error code.
+// metrics. text has no error code.
 func Refusal(cause Cause, text string) Reply {
 	return Reply{kind: KindError, cause: cause, text: "ERR " + text + " (not_applied)"}
 }

@@ -130,7 +130,7 @@ func parseFloat(argument []byte) (f float64, valid, inRange bool) {
 	return f, true, err == nil && (f != 0 || !strings.ContainsAny(digits, "123456789abcdef"))
 }
 
-// score parses argument i as a sorted-set score, increment or weight. The parameter rejection is the error if invalid.
+// score parses argument i as a sorted-set score, increment or weight. rejection is the error if invalid.
 func (c *call) score(i int, rejection string) float64 {
 	f, valid, inRange := parseFloat(c.args[i])
 	c.require(valid && inRange, rejection)

@@ -53,7 +53,7 @@ func open(keys *command.Draft, t coord.ValueType, key string, found *coord.State
 	return v, failure
 }
 
-// store records the current command's change in the working copy of the keys (command.Draft). The argument sent is
+// store records the current command's change in the working copy of the keys (command.Draft). sent is
 // an upper bound for the bytes that the command has added.
 func (v *value) store(key string, sent int) {
 	switch {

@@ -26,7 +26,7 @@ type call struct {
 	outcome    atomic.Uint32 // outcome is the Outcome of the script's last run, which may end after the request has failed.
 }
 
-// newCall copies args. The parameter keys says how many leading arguments become KEYS; the rest become ARGV.
+// newCall copies args. keys says how many leading arguments become KEYS; the rest become ARGV.
 func newCall(client Client, s *script.Script, args [][]byte, keys int, readOnly bool) *call {
 	c := &call{script: s, readOnly: readOnly, commands: client.Commands(), db: client.Database(), maxMembers: client.MaxMembers()}
 	all := make([]string, len(args))

@@ -55,7 +55,7 @@ func raiseAt(c lua.Call, v lua.Value, level int) {
 	c.Raise(v)
 }
 
-// pcall differs from plain Lua, as in Redis: if the error is a table with the field err, pcall returns that field.
+// pcall differs from plain Lua, as in Redis: if the error is a table with err, pcall returns that field.
 func pcall(c lua.Call) []lua.Value {
 	var values []lua.Value
 	f := c.Any(1)

@@ -14,7 +14,7 @@ type matcher struct {
 	captures         []span
 }
 
-// span is a capture of a pattern. The field end may hold the special value unfinished or positional.
+// span is a capture of a pattern. end may hold the special value unfinished or positional.
 type span struct{ start, end int }
 
 const (
