@@ -26,7 +26,7 @@ idempotency "postgres" {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []certs.Files{{CA: "/ca.pem"}, {}, {Cert: "/client.pem", Key: "/key.pem"}} // The session URL is empty.
+	want := []certs.Files{{CA: "/ca.pem"}, {Cert: "/client.pem", Key: "/key.pem"}}
 	if got := c.PostgresTLS(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v", got)
 	}

@@ -122,8 +122,9 @@ func (c *proposer) hedge(now Instant, fx *Effects) {
 func (c *proposer) expire() {
 	// A lost round does not explain the failure if a fetch has been under way for long.
 	slow := c.lost == 0 || c.transfer.began.Add(RequestStragglerWait) <= c.deadline
-	if q := &c.transfer.fetches; c.transfer.inFlight != 0 && slow && c.stage <= proposerFetching {
-		q.asked, q.expired = c.transfer.inFlight, true
+	unanswered := c.transfer.inFlight | c.transfer.fetches.tally.no // A fetch may time out just before the proposer.
+	if q := &c.transfer.fetches; unanswered != 0 && slow && c.stage <= proposerFetching {
+		q.asked, q.expired = unanswered, true
 		c.fail(q.shortfall("fetch the value to change", c.ReplicaPlan))
 		return
 	}
