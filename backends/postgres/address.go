@@ -39,7 +39,8 @@ func parseAddress(address string) (*pgxpool.Config, error) {
 	}
 	// The released program lacks the driver's table of default types (see the Makefile), so the server must describe
 	// the parameters. The mode that replaces the address's choice also works without named prepared statements.
-	if mode := &config.ConnConfig.DefaultQueryExecMode; *mode == pgx.QueryExecModeExec || *mode == pgx.QueryExecModeSimpleProtocol {
+	mode := &config.ConnConfig.DefaultQueryExecMode
+	if *mode == pgx.QueryExecModeExec || *mode == pgx.QueryExecModeSimpleProtocol {
 		*mode = pgx.QueryExecModeCacheDescribe
 	}
 	return config, nil

@@ -90,7 +90,8 @@ func (all *samples) add(s sample) {
 	at := all.slotOf(s)
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if other, taken := all.last[at]; taken && !s.confirmed.Before(other.confirmed) || !taken && len(all.last) < maxSamples {
+	other, taken := all.last[at]
+	if taken && !s.confirmed.Before(other.confirmed) || !taken && len(all.last) < maxSamples {
 		all.last[at] = s
 	}
 }

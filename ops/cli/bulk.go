@@ -200,7 +200,8 @@ func (g *bulkCommands) imported(result *bulk.ImportResult, err error) error {
 }
 
 func printImport(w io.Writer, r *bulk.ImportResult) error {
-	if _, err := fmt.Fprintf(w, "%s written, %d kept because they existed already\n", human.Count(r.Written, "key"), r.Kept); err != nil || len(r.Skipped) == 0 {
+	_, err := fmt.Fprintf(w, "%s written, %d kept because they existed already\n", human.Count(r.Written, "key"), r.Kept)
+	if err != nil || len(r.Skipped) == 0 {
 		return err
 	}
 	rows := [][]string{{"NOT IMPORTED", "COUNT", "KEYS"}}

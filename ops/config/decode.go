@@ -181,7 +181,8 @@ func (b *block) maintenance(c *engine.Options) {
 		b.duration(&c.RepairInterval, "repair_interval", time.Second, 7*24*time.Hour)
 		b.duration(&c.HintLifetime, "hint_lifetime", time.Second, 30*24*time.Hour)
 		b.duration(&c.TombstoneGrace, "tombstone_grace", time.Second, 365*24*time.Hour)
-		if least := c.LeastTombstoneGrace(); b.attr("tombstone_grace") != nil && c.TombstoneGrace != 0 && c.TombstoneGrace < least {
+		least := c.LeastTombstoneGrace()
+		if b.attr("tombstone_grace") != nil && c.TombstoneGrace != 0 && c.TombstoneGrace < least {
 			b.report(b.attr("tombstone_grace").Expr.Range(), "Tombstone grace too short",
 				"maintenance.tombstone_grace is "+c.TombstoneGrace.String()+"; the minimum is "+least.String()+
 					": the longer of maintenance.hint_lifetime and the idempotency ttl, plus consistency.write_timeout and 1m0s.")

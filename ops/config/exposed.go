@@ -67,7 +67,8 @@ func ParseAllowedHosts(flag string) ([]string, error) {
 }
 
 func checkAllowedHost(s string) error {
-	if name := strings.TrimPrefix(s, "*."); checkHost(name) != nil || strings.ContainsAny(name, "*:/") || strings.HasSuffix(name, ".") {
+	name := strings.TrimPrefix(s, "*.")
+	if checkHost(name) != nil || strings.ContainsAny(name, "*:/") || strings.HasSuffix(name, ".") {
 		return errors.New("want a host name without a port, such as pairdb.internal or *.shop.svc")
 	}
 	return nil

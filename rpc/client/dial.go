@@ -149,7 +149,8 @@ func parseTarget(text string) (t target, ok bool) {
 		t.dns, address = parsed, strings.TrimPrefix(parsed.Path, "/")
 	}
 	host, port, err := net.SplitHostPort(address)
-	if number, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil || number == 0 || t.dns != nil && host == "" {
+	number, portErr := strconv.ParseUint(port, 10, 16)
+	if err != nil || portErr != nil || number == 0 || t.dns != nil && host == "" {
 		return t, false
 	}
 	ip, _ := netip.ParseAddr(host)

@@ -115,7 +115,8 @@ var verdicts = [...]verdict{
 // judge returns the status code and reason for err. An error that the table verdicts lacks is an internal error.
 func judge(err error) verdict {
 	// The reason CONTENTION promises that the write had no effect, so a write in doubt needs another reason.
-	if failed, ok := errors.AsType[*coord.WriteError](err); ok && failed.Outcome == coord.InDoubt && errors.Is(err, coord.ErrContention) {
+	failed, ok := errors.AsType[*coord.WriteError](err)
+	if ok && failed.Outcome == coord.InDoubt && errors.Is(err, coord.ErrContention) {
 		return judge(coord.ErrNoQuorum)
 	}
 	for i := range verdicts {

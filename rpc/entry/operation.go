@@ -187,7 +187,8 @@ func (o *Operation) Found(r coord.ReadResult, err error) {
 // goroutine, because all tenants share the goroutine that calls Found.
 func (o *Operation) showAside(r coord.ReadResult) {
 	var err error
-	if refused := o.gate.limiter.Compute(o.context(), o.Tenant, o.deadline, len(r.Value), func() { r, err = showRead(r) }); refused != nil {
+	refused := o.gate.limiter.Compute(o.context(), o.Tenant, o.deadline, len(r.Value), func() { r, err = showRead(r) })
+	if refused != nil {
 		r, err = coord.ReadResult{}, refused
 	}
 	o.keep(&r, err)

@@ -28,7 +28,8 @@ func (t router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// no-transform forbids compression by proxies, which would weaken ETags and delay events.
 	w.Header().Set("Cache-Control", "no-store, no-transform")
 	// Escape slashes and dots, or the mux would redirect the keys a//b and a/../b to other keys.
-	if parts := strings.SplitN(r.URL.EscapedPath(), "/", 6); len(parts) == 6 && (parts[4] == "keys" || parts[4] == "leases") {
+	parts := strings.SplitN(r.URL.EscapedPath(), "/", 6)
+	if len(parts) == 6 && (parts[4] == "keys" || parts[4] == "leases") {
 		parts[5] = strings.ReplaceAll(strings.ReplaceAll(parts[5], "/", "%2F"), ".", "%2E")
 		r.URL.RawPath = strings.Join(parts, "/")
 	}

@@ -294,7 +294,8 @@ func (s runningStep) reply() resp.Reply {
 		return s.Op.Reply(s.operation)
 	}
 	failure := *s.operation.Failure
-	if script, ok := s.Op.(*command.Script); errors.Is(s.operation.Err, coord.ErrTransactionLimit) && (!ok || script.Divisible) {
+	script, ok := s.Op.(*command.Script)
+	if errors.Is(s.operation.Err, coord.ErrTransactionLimit) && (!ok || script.Divisible) {
 		failure.Message += pipelineAdvice
 	}
 	return rejection(&failure)

@@ -132,7 +132,8 @@ func (s *session) deleteKeys(ctx context.Context, keys []string, changed *atomic
 		group.Go(func() error {
 			return retryLimited(ctx, func() error {
 				_, err := s.gate.Write(ctx, &entry.KeyRequest{Tenant: s.tenant, Key: key, Delete: true, Raw: true})
-				if failed, ok := errors.AsType[*coord.WriteError](err); err == nil || ok && failed.Outcome == coord.InDoubt {
+				failed, ok := errors.AsType[*coord.WriteError](err)
+				if err == nil || ok && failed.Outcome == coord.InDoubt {
 					changed.Store(true)
 				}
 				return err

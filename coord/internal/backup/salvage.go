@@ -119,7 +119,8 @@ func (s *salvage) versions(_ context.Context, v *cluster.View, _ *coord.Tenant, 
 	all, errs := s.values(v, window)
 	intact := func(r coord.ReplicaError) bool { return !errors.Is(r.Err, coord.ErrCorrupt) }
 	for _, err := range errs {
-		if quorum, ok := errors.AsType[*coord.QuorumError](err); err != nil && (!ok || slices.ContainsFunc(quorum.Replicas, intact)) {
+		quorum, ok := errors.AsType[*coord.QuorumError](err)
+		if err != nil && (!ok || slices.ContainsFunc(quorum.Replicas, intact)) {
 			return nil, err
 		}
 	}

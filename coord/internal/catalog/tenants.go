@@ -113,7 +113,8 @@ const UnrecordedFactor = 3
 // UnrecordedFactor while the nodes hold keyspaces without a tenant record.
 func (c *Catalog) ReplicationFactors(ctx context.Context) ([]int, error) {
 	factors, err := c.fence.ReplicationFactors(ctx)
-	if at, found := slices.BinarySearch(factors, UnrecordedFactor); err == nil && !found && len(c.Stats().Unrecorded) > 0 {
+	at, found := slices.BinarySearch(factors, UnrecordedFactor)
+	if err == nil && !found && len(c.Stats().Unrecorded) > 0 {
 		factors = slices.Insert(factors, at, UnrecordedFactor)
 	}
 	return factors, err

@@ -48,7 +48,8 @@ func (m *memory) remember(t *coord.Topology) {
 // admit returns t, which was read from the metadata store, or a newer topology, but only after sending the topology's
 // epoch to the storage nodes. seen and offered are the results of memory.stamps from before t was read.
 func (c *Catalog) admit(ctx context.Context, t coord.Topology, seen, offered coord.TopologyStamp) (coord.Topology, error) {
-	if stamp := t.Stamp(); (stamp == seen || stamp.After(seen)) && stamp.Epoch == offered.Epoch && stamp.Ring == offered.Ring {
+	stamp := t.Stamp()
+	if (stamp == seen || stamp.After(seen)) && stamp.Epoch == offered.Epoch && stamp.Ring == offered.Ring {
 		c.memory.remember(&t)
 		return t, nil
 	}

@@ -105,7 +105,8 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 		}
 		// Other coordinators may have recorded higher generations (see Disk) in the topology. If neither the metadata
 		// store nor the nodes respond, the disks are checked against the generations that are already known.
-		if reader := c.catalog.Reader(); reader.StoreDown() || c.refreshWithin(ctx, protocol.MaintenanceStragglerWait) != nil {
+		reader := c.catalog.Reader()
+		if reader.StoreDown() || c.refreshWithin(ctx, protocol.MaintenanceStragglerWait) != nil {
 			_ = reader.CatchUp(ctx)
 		}
 		c.compareDisks(ctx, c.view.Load().uncompared())

@@ -52,7 +52,8 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 	default:
 	}
 	old := c.view.Load()
-	if stamp, was := t.Stamp(), old.Topology.Stamp(); old.Peers != nil && !stamp.After(was) && !(stamp.Foreign(was) && t.Version > was.Version) {
+	stamp, was := t.Stamp(), old.Topology.Stamp()
+	if old.Peers != nil && !stamp.After(was) && !(stamp.Foreign(was) && t.Version > was.Version) {
 		return nil
 	}
 	peers := make(map[string]*Peer, len(t.Nodes))

@@ -62,7 +62,8 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 func relate(copies []coord.Copy) {
 	var highest *coord.Head
 	for i := range copies {
-		if h := &copies[i].Version.Head; copies[i].Err == nil && h.Exists() && (highest == nil || h.Compare(highest) > 0) {
+		h := &copies[i].Version.Head
+		if copies[i].Err == nil && h.Exists() && (highest == nil || h.Compare(highest) > 0) {
 			highest = h
 		}
 	}

@@ -86,7 +86,8 @@ func (r *Read) committed() bool {
 // insist repeats the write-back on replicas that rejected it for a Paxos promise, once the version is known committed.
 func (r *Read) insist(fx *Effects) {
 	for i := range r.Targets {
-		if preempted := (*coord.PreemptedError)(nil); r.repairs.tally.no.has(i) && errors.As(r.repairs.errs[i], &preempted) && r.committed() {
+		preempted := (*coord.PreemptedError)(nil)
+		if r.repairs.tally.no.has(i) && errors.As(r.repairs.errs[i], &preempted) && r.committed() {
 			r.repairs.tally.no, r.repairs.errs[i] = r.repairs.tally.no.without(i), nil
 			r.repair(i, fx)
 		}

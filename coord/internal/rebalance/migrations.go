@@ -257,7 +257,8 @@ func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	err := r.cluster.ChangeTopology(bounded, func(t *coord.Topology) (step coord.TopologyStep, err error) {
-		if now := t.Current(); now == nil || now.ID != v.Migration.ID || now.Attempt != v.Migration.Attempt || t.Epoch != v.Topology.Epoch {
+		now := t.Current()
+		if now == nil || now.ID != v.Migration.ID || now.Attempt != v.Migration.Attempt || t.Epoch != v.Topology.Epoch {
 			return coord.TopologyStep{}, cluster.ErrUnchanged // The migration has ended or restarted meanwhile.
 		}
 		step.Next, step.Resize, err = topology.Finish(t, r.cluster.Clock.Wall().UTC())

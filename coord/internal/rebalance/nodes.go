@@ -52,7 +52,8 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 // another node. A node that has only restarted needs no metadata store, but a majority of the nodes.
 func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun coord.Migration, err error) {
 	t := &r.cluster.View().Topology
-	if known := t.Node(n.ID); known != nil && r.cluster.Catalog().Reader().StoreDown() && known.Address() == n.Address() && cmp.Or(n.Zone, known.Zone) == known.Zone {
+	known := t.Node(n.ID)
+	if known != nil && r.cluster.Catalog().Reader().StoreDown() && known.Address() == n.Address() && cmp.Or(n.Zone, known.Zone) == known.Zone {
 		if who, err := r.cluster.Identify(ctx, n); err == nil && who.UUID == known.UUID {
 			return coord.Migration{}, cmp.Or(topology.CheckDescription(t, *known, who), r.cluster.Catalog().Reader().CatchUp(ctx))
 		}

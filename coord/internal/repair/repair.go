@@ -145,7 +145,8 @@ func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.D
 		}
 		done += len(batch)
 		callback()
-		if ahead := time.Duration(float64(in)*float64(done)/float64(len(all))) - time.Since(began); in > 0 && done < len(all) {
+		ahead := time.Duration(float64(in)*float64(done)/float64(len(all))) - time.Since(began)
+		if in > 0 && done < len(all) {
 			r.rest(ctx, ahead)
 		}
 		if ctx.Err() != nil {

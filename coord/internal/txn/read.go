@@ -115,7 +115,8 @@ func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVer
 		group.Go(func() error {
 			found := &protocol.Transfer{Awaited: true}
 			req := coord.ReadRequest{Tenant: tenant, Key: k.Key, Level: coord.Quorum}
-			if _, err := m.read(ctx, req, protocol.ReadOptions{Transfer: found, HeadOnly: headOnly}); unlessAbsent(err) != nil {
+			_, err := m.read(ctx, req, protocol.ReadOptions{Transfer: found, HeadOnly: headOnly})
+			if unlessAbsent(err) != nil {
 				return err
 			}
 			k.Version = found.Version

@@ -90,7 +90,8 @@ func checkBackup(ctx context.Context, reporter progress.Reporter, path string, s
 			each(block)
 		}
 	}
-	if damage := (*DamageError)(nil); errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, partialSuffix) {
+	damage := (*DamageError)(nil)
+	if errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, partialSuffix) {
 		err = fmt.Errorf("%w: the backup was interrupted; run it again", err)
 	}
 	if err == nil {
@@ -157,7 +158,8 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 				refused[tenant] = fmt.Errorf("%s: %w", path, err)
 			}
 		case KindTenantEnd:
-			if id := b.TenantEnd.ID; (r.opts.Tenant == "" || r.opts.Tenant == id) && !b.TenantEnd.Gone && b.TenantEnd.Missing == "" {
+			id := b.TenantEnd.ID
+			if (r.opts.Tenant == "" || r.opts.Tenant == id) && !b.TenantEnd.Gone && b.TenantEnd.Missing == "" {
 				r.versions += selected
 			}
 		}

@@ -62,7 +62,8 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 		return fmt.Errorf("%s: %w; see: %s", location, err, human.ShellLine("coordinator", "backup", "list", location))
 	}
 	r.reporter.Printf("using the backup of %s", human.Time(chosen.Time.Unix()))
-	if other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != chosen.Cluster }); other != nil && r.opts.Cluster == "" {
+	other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != chosen.Cluster })
+	if other != nil && r.opts.Cluster == "" {
 		if err := r.checkNotOwn(ctx, chosen, other); err != nil {
 			return fmt.Errorf("%s: %w", location, err)
 		}

@@ -49,7 +49,8 @@ func (b *bucket) do(ctx context.Context, verb, name string, request func() error
 		if failed.IsZero() {
 			failed = time.Now()
 		}
-		if pause := retry.Next(); !temporary(err) || time.Since(failed)+pause >= b.timeout || !backoff.Sleep(ctx, pause) {
+		pause := retry.Next()
+		if !temporary(err) || time.Since(failed)+pause >= b.timeout || !backoff.Sleep(ctx, pause) {
 			return fmt.Errorf("%s %s: %w", verb, b.Path(name), b.explain(err))
 		}
 	}

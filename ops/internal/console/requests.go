@@ -76,7 +76,8 @@ func (r *Requests) Add(q Request) {
 	r.seen++
 	var g *requestGroup
 	for i := len(r.groups) - 1; i >= 0 && g == nil; i-- {
-		if o := &r.groups[i]; o.Operation == q.Operation && o.Tenant == tenant && o.Outcome == outcome && at-o.LastMillis < sameMoment.Milliseconds() {
+		o := &r.groups[i]
+		if o.Operation == q.Operation && o.Tenant == tenant && o.Outcome == outcome && at-o.LastMillis < sameMoment.Milliseconds() {
 			g = o
 		}
 	}

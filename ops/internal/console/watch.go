@@ -107,7 +107,8 @@ func (w *watcher) look(now time.Time) span {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	engine := w.engine()
-	if n := len(w.samples); n == 0 || now.Sub(w.samples[n-1].at) >= interval/2 || w.samples[n-1].facts.Running != (engine != nil) {
+	n := len(w.samples)
+	if n == 0 || now.Sub(w.samples[n-1].at) >= interval/2 || w.samples[n-1].facts.Running != (engine != nil) {
 		w.add(w.take(engine, now))
 	}
 	return span{w.samples[0], w.samples[len(w.samples)-1]}

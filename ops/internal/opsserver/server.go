@@ -84,7 +84,8 @@ func admitOperators(o Options, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn := admission.From(r.Context())
 		defer conn.Yield()
-		if err := conn.Acquire(conn.Host()); err != nil && r.URL.Path != o.MetricsPath && !strings.HasPrefix(r.URL.Path, "/health/") {
+		err := conn.Acquire(conn.Host())
+		if err != nil && r.URL.Path != o.MetricsPath && !strings.HasPrefix(r.URL.Path, "/health/") {
 			w.Header().Set("Connection", "close")
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return

@@ -200,7 +200,8 @@ func (j *judgement) judgeClocks() {
 			"Reads and writes work, because it uses the time of the nodes.", CheckClock)
 	}
 	for i := range j.Status.Nodes {
-		if n := &j.Status.Nodes[i]; n.ClockKnown && n.Unavailable == nil && n.RejectsWrites() == nil && n.ClockOffset.Abs() >= clockApart {
+		n := &j.Status.Nodes[i]
+		if n.ClockKnown && n.Unavailable == nil && n.RejectsWrites() == nil && n.ClockOffset.Abs() >= clockApart {
 			j.add(Degraded, fmt.Sprintf("Node %s has a clock that is %s the others.", n.ID, apart(n.ClockOffset)),
 				"Reads and writes work.", CheckClock)
 		}

@@ -50,7 +50,8 @@ func (s State) Raise(expected, minGeneration uint64, changed bool) (State, error
 	if minGeneration == 0 {
 		expected = max(expected, s.LostGeneration)
 	}
-	if err := coord.CheckGeneration(s.Generation, expected); err != nil || s.Generation >= max(minGeneration, 1) && !changed {
+	err := coord.CheckGeneration(s.Generation, expected)
+	if err != nil || s.Generation >= max(minGeneration, 1) && !changed {
 		return s, err
 	}
 	s.Generation = max(s.Generation+1, minGeneration)

@@ -207,7 +207,8 @@ func (r *Runner) parseScript(c Client, args [][]byte) command.Task {
 	case sub == "exists" && len(args) > 2:
 		return r.exists(c, args[2:])
 	case sub == "flush":
-		if mode := strings.ToLower(resp.Printable(args[len(args)-1])); len(args) > 3 || len(args) == 3 && mode != "sync" && mode != "async" {
+		mode := strings.ToLower(resp.Printable(args[len(args)-1]))
+		if len(args) > 3 || len(args) == 3 && mode != "sync" && mode != "async" {
 			return command.BadArguments("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 		}
 		if failed := c.Session().FlushScripts(storeTimeout); failed != nil {

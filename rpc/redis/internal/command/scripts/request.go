@@ -96,7 +96,8 @@ func (r *Request) Task(m *command.MultiKey) command.Task {
 	case len(keys) > 0:
 		return command.OnKey(keys[0], r.onKey(keys[0]))
 	case len(r.calls) == 0: // Only a MULTI block without keys and scripts runs at once, bypassing the tenant's limits.
-		if _, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.now, false); finished {
+		_, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.now, false)
+		if finished {
 			r.end(false)
 			return command.Replied(reply)
 		}
