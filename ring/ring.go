@@ -143,7 +143,8 @@ func (r *Ring) choose(dst []uint32, chosen, vnode, want int, apart bool) []uint3
 			vnode = 0
 		}
 		n := r.vnodes[vnode].node
-		if !slices.ContainsFunc(dst[chosen:], func(c uint32) bool { return c == n || apart && r.zone[c] == r.zone[n] }) {
+		conflicts := func(c uint32) bool { return c == n || apart && r.zone[c] == r.zone[n] }
+		if !slices.ContainsFunc(dst[chosen:], conflicts) {
 			dst = append(dst, n)
 		}
 		vnode++

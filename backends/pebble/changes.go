@@ -28,7 +28,8 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 		epoch := n.epoch.current.Load()
 		_, end, changed, ok := n.changes.Ask(req.Keyspace)
 		if !ok {
-			if err := n.calls.run(ctx, 0, func() error { return n.changes.Watch(req.Keyspace, n.db.commit) }); err != nil {
+			watch := func() error { return n.changes.Watch(req.Keyspace, n.db.commit) }
+			if err := n.calls.run(ctx, 0, watch); err != nil {
 				return page, fmt.Errorf("watch a keyspace: %w", err)
 			}
 			continue

@@ -39,7 +39,8 @@ func (n *Node) scrub() {
 	defer tick.Stop()
 	for last := n.opts.Wall(); ; {
 		var err error
-		if slices.ContainsFunc(n.scrubber.Damaged(), func(keys pebble.KeyRange) bool { return scrub.TokensOf(keys) == nil }) {
+		lacksTokens := func(keys pebble.KeyRange) bool { return scrub.TokensOf(keys) == nil }
+		if slices.ContainsFunc(n.scrubber.Damaged(), lacksTokens) {
 			err = n.calls.run(ctx, 0, func() error { return n.dropDamaged(nil) })
 		}
 		for err == nil && n.records.unindexed.Load() {

@@ -111,7 +111,8 @@ func (g *benchCommand) measure(ctx context.Context, conns []*remote.Conn) error 
 	if err != nil {
 		return err
 	}
-	if err := g.out.object(report, func(w io.Writer) error { return printOperations(w, report.Operations) }); err != nil {
+	table := func(w io.Writer) error { return printOperations(w, report.Operations) }
+	if err := g.out.object(report, table); err != nil {
 		return err
 	}
 	if failed := report.Failed(); failed > 0 {

@@ -66,7 +66,8 @@ func (g *keyCommands) transact(ctx context.Context, cmd *cli.Command) error {
 	if a.GetIsDuplicate() {
 		g.out.notice("this is the result of an earlier attempt")
 	}
-	if err := g.out.message(a, func(w io.Writer) error { return printSteps(w, steps, a.GetResults()) }); err != nil || a.GetMatched() {
+	table := func(w io.Writer) error { return printSteps(w, steps, a.GetResults()) }
+	if err := g.out.message(a, table); err != nil || a.GetMatched() {
 		return err
 	}
 	return &exit{code: ExitCondition}

@@ -43,7 +43,8 @@ var ErrTooLong = fmt.Errorf("%w", ErrRate)
 // the tenant's other requests are rejected. The caller must release the Grant.
 func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, error) {
 	now := time.Now()
-	if err := l.confirmed(l.tenant(id, l.now()), id, func() error { return l.checkDuration(id, d.Operations, timeout) }); err != nil {
+	check := func() error { return l.checkDuration(id, d.Operations, timeout) }
+	if err := l.confirmed(l.tenant(id, l.now()), id, check); err != nil {
 		l.limited.Add(1)
 		return nil, err
 	}

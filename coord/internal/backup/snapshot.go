@@ -227,7 +227,8 @@ func (r *snapshotReader) versions(_ context.Context, _ *cluster.View, tenant *co
 		if all[i].Version.Lock == nil {
 			continue
 		}
-		if err := r.resolve(&all[i], func(key string) ([]coord.Version, error) { return r.copies(tenant, key) }); err != nil {
+		copies := func(key string) ([]coord.Version, error) { return r.copies(tenant, key) }
+		if err := r.resolve(&all[i], copies); err != nil {
 			return nil, err
 		}
 	}

@@ -66,7 +66,8 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 		})
 	}
 	all.Wait()
-	if slices.ContainsFunc(replies, func(r reply) bool { return r.topology != nil && r.Stamp.Cluster == last.Cluster }) {
+	confirms := func(r reply) bool { return r.topology != nil && r.Stamp.Cluster == last.Cluster }
+	if slices.ContainsFunc(replies, confirms) {
 		// The cluster is beyond doubt, so another machine with a wrong disk must not stop this coordinator.
 		replies = slices.DeleteFunc(replies, func(r reply) bool { return r.Stamp.Cluster != last.Cluster })
 	}

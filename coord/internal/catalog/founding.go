@@ -33,7 +33,8 @@ func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error)
 	defer cancel()
 	nodes := slices.Clone(l.seeds)
 	for _, n := range l.last.Nodes {
-		if !slices.ContainsFunc(l.seeds, func(s coord.StorageNode) bool { return s.ID == n.ID && s.Address() == n.Address() }) {
+		same := func(s coord.StorageNode) bool { return s.ID == n.ID && s.Address() == n.Address() }
+		if !slices.ContainsFunc(l.seeds, same) {
 			n.UUID = "" // A node with a new disk is not silent.
 			nodes = append(nodes, n)
 		}

@@ -134,7 +134,8 @@ func (c *Checker) checkNeighbours(ctx context.Context, t *coord.Topology, id str
 	}
 	members := c.responding(ctx, t.Nodes)
 	for _, m := range members {
-		if slices.ContainsFunc(neighbours, func(at contact) bool { return at.has(m.UUID) && at.incarnation == m.incarnation }) {
+		isMember := func(at contact) bool { return at.has(m.UUID) && at.incarnation == m.incarnation }
+		if slices.ContainsFunc(neighbours, isMember) {
 			return nil
 		}
 	}

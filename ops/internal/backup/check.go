@@ -185,7 +185,8 @@ func checkVersions(versions []Version) error {
 // belongTogether returns an error unless the files are a full backup and its incremental backups, in order.
 func belongTogether(files []*backupFile) error {
 	for i, b := range files {
-		if at := slices.IndexFunc(files[:i], func(f *backupFile) bool { return f.contents.ID == b.contents.ID }); at >= 0 {
+		sameID := func(f *backupFile) bool { return f.contents.ID == b.contents.ID }
+		if at := slices.IndexFunc(files[:i], sameID); at >= 0 {
 			if files[at].path == b.path {
 				return fmt.Errorf("%s is named twice", b.path)
 			}

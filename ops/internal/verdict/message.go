@@ -63,7 +63,8 @@ func FactsOf(s *pb.GetStatusResponse) Facts {
 func estimateOutages(r *ring.Ring, absent map[string]bool) []coord.Outage {
 	o, nodes := coord.Outage{Factor: min(coord.UsualReplicationFactor, r.Len()), Level: coord.Quorum}, r.Nodes()
 	for _, keys := range ring.Ranges(r, o.Factor, r, o.Factor) {
-		if len(slices.DeleteFunc(keys.Old, func(i uint32) bool { return absent[nodes[i].ID] })) < coord.Majority(o.Factor) {
+		isAbsent := func(i uint32) bool { return absent[nodes[i].ID] }
+		if len(slices.DeleteFunc(keys.Old, isAbsent)) < coord.Majority(o.Factor) {
 			o.Reads += keys.Share()
 		}
 	}

@@ -24,7 +24,8 @@ const (
 
 // showPage converts a page's collections to JSON. Values that would grow much are dropped, so that the page fits a message.
 func (l *Lister) showPage(ctx context.Context, tenant string, page *coord.KeysPage) error {
-	if !slices.ContainsFunc(page.Values, func(v coord.ListedValue) bool { return page.Types[v.Index] != coord.TypeString }) {
+	isCollection := func(v coord.ListedValue) bool { return page.Types[v.Index] != coord.TypeString }
+	if !slices.ContainsFunc(page.Values, isCollection) {
 		return nil
 	}
 	return l.Limiter.Compute(ctx, tenant, limit.Within(ctx, l.Timeout), 0, func() {
