@@ -15,12 +15,15 @@ func (s *Stores) openPrevious(ctx context.Context, o *Options) error {
 	}
 	previous := *o.Previous
 	previous.Wall, previous.InMemory, previous.refused = o.Wall, o.InMemory, o.refused
-	store, err := Retry(ctx, o.Waiting, "open the previous idempotency store", func() (coord.Idempotency, error) { return previous.openIdempotency(ctx, s.Metadata) })
+	store, err := Retry(ctx, o.Waiting, "open the previous idempotency store", func() (coord.Idempotency, error) {
+		return previous.openIdempotency(ctx, s.Metadata)
+	})
 	if err != nil {
 		return fmt.Errorf("open the previous idempotency store: %w", err)
 	}
 	s.Previous = rollback.Watch(rollback.Options{
-		Store: store, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: s.name(o) + o.samplesOf(&previous), Warn: o.Lost,
+		Store: store, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata,
+		NodeID: s.name(o) + o.samplesOf(&previous), Warn: o.Lost,
 	})
 	return nil
 }

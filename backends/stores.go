@@ -122,7 +122,9 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		}
 	}
 	o.Opening("metadata", s.pingMetadata)
-	s.Metadata, err = Retry(ctx, o.Waiting, "open the metadata store", func() (Metadata, error) { return o.openMetadata(ctx) })
+	s.Metadata, err = Retry(ctx, o.Waiting, "open the metadata store", func() (Metadata, error) {
+		return o.openMetadata(ctx)
+	})
 	if err != nil {
 		return fmt.Errorf("open the metadata store: %w", err)
 	}
@@ -136,7 +138,9 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	}
 	// The node id is taken before opening stores that only one process can open, because the error
 	// about a node id in use names the other process.
-	s.Identity, err = Retry(ctx, o.Waiting, "take a node id", func() (coord.Identity, error) { return o.identify(ctx, s.Metadata) })
+	s.Identity, err = Retry(ctx, o.Waiting, "take a node id", func() (coord.Identity, error) {
+		return o.identify(ctx, s.Metadata)
+	})
 	if err != nil {
 		return err
 	}
@@ -150,12 +154,15 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		return nil
 	}
 	o.Opening("idempotency", s.pingIdempotency)
-	s.Idempotency, err = Retry(ctx, o.Waiting, "open the idempotency store", func() (coord.Idempotency, error) { return o.openIdempotency(ctx, s.Metadata) })
+	s.Idempotency, err = Retry(ctx, o.Waiting, "open the idempotency store", func() (coord.Idempotency, error) {
+		return o.openIdempotency(ctx, s.Metadata)
+	})
 	if err != nil {
 		return fmt.Errorf("open the idempotency store: %w", err)
 	}
 	s.Watched = rollback.Watch(rollback.Options{
-		Store: s.Idempotency, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: s.name(&o) + o.samplesOf(&o), Warn: o.Lost,
+		Store: s.Idempotency, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata,
+		NodeID: s.name(&o) + o.samplesOf(&o), Warn: o.Lost,
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -233,13 +240,17 @@ func (s *Stores) Migrate(ctx context.Context, version coord.ClusterVersion) erro
 
 // Transient reports whether a start may succeed later: a store is unavailable, or other processes have yet to respond.
 func Transient(err error) bool {
-	kinds := []error{coord.ErrMetadataUnavailable, coord.ErrIdempotencyUnavailable, coord.ErrNotFounded, coord.ErrUnverified}
+	kinds := []error{
+		coord.ErrMetadataUnavailable, coord.ErrIdempotencyUnavailable, coord.ErrNotFounded, coord.ErrUnverified,
+	}
 	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
 // Retry calls try again while its error is Transient, until ctx ends.
 // waiting gets each failure.
-func Retry[T any](ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error)) (T, error) {
+func Retry[T any](
+	ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error),
+) (T, error) {
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {
 		value, err := try()

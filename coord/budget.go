@@ -44,7 +44,8 @@ func (b *Budget) Spend(bytes int) error {
 	switch b.spent += bytes; {
 	case b.err != nil, b.spent <= CheapBytes:
 	case b.spent > MaxWorkBytes:
-		b.err = fmt.Errorf("%w: want at most %d bytes of values that its steps read and write in turn", ErrTransactionLimit, MaxWorkBytes)
+		b.err = fmt.Errorf("%w: want at most %d bytes of values that its steps read and write in turn",
+			ErrTransactionLimit, MaxWorkBytes)
 	case b.began.IsZero():
 		b.err = b.AwaitTurn()
 		b.began = time.Now()

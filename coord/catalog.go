@@ -63,7 +63,8 @@ func (r TenantRecord) Deletes(keyspace string) bool {
 // Checksum returns a hash of all fields. The checksum of a set of records is the exclusive or of the hashes.
 func (r TenantRecord) Checksum() uint64 {
 	l := r.Limits
-	return hashOf(fmt.Appendln(nil, r.ID, r.Generation, r.Deleted, r.ReplicationFactor, r.Since, r.CreatedAt, r.UpdatedAt,
+	return hashOf(fmt.Appendln(nil, r.ID, r.Generation, r.Deleted,
+		r.ReplicationFactor, r.Since, r.CreatedAt, r.UpdatedAt,
 		l.OperationsPerSecond, l.BytesPerSecond, l.Concurrency, l.StoredBytes))
 }
 
@@ -104,7 +105,8 @@ func (s TopologyStamp) Conflicts(o TopologyStamp) bool {
 
 // After reports whether s is a later topology of the same cluster than o, and does not conflict with o.
 func (s TopologyStamp) After(o TopologyStamp) bool {
-	return !s.Foreign(o) && !s.Conflicts(o) && cmp.Or(cmp.Compare(s.Epoch, o.Epoch), cmp.Compare(s.Version, o.Version)) > 0
+	return !s.Foreign(o) && !s.Conflicts(o) &&
+		cmp.Or(cmp.Compare(s.Epoch, o.Epoch), cmp.Compare(s.Version, o.Version)) > 0
 }
 
 // MaxCatalogPage is the maximum number of tenant records in a request or response.

@@ -32,7 +32,8 @@ var (
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
 	// ErrOtherIdempotencyStore means that a coordinator's configuration lacks a store that the topology names.
-	ErrOtherIdempotencyStore = fmt.Errorf("%w: this coordinator is configured with another store than the cluster", ErrIdempotencyUnavailable)
+	ErrOtherIdempotencyStore = fmt.Errorf("%w: this coordinator is configured with another store than the cluster",
+		ErrIdempotencyUnavailable)
 	// ErrWritesRefused means that a store responds, but does not commit writes.
 	ErrWritesRefused = errors.New("a write fails")
 	// ErrDiverged means that the metadata store contradicts the storage nodes.

@@ -55,13 +55,17 @@ type Idempotency interface {
 	// Reserve creates a record in state RecordReserved that expires after lease, unless a record exists. Reserve
 	// returns the current record. The caller may assign a version if and only if the record's Attempt is attempt.
 	// A reservation only avoids duplicate work, so a store may return a reservation without keeping it.
-	Reserve(ctx context.Context, key IdempotentRequest, fp Fingerprint, attempt AttemptID, lease time.Duration) (IdempotencyRecord, error)
+	Reserve(
+		ctx context.Context, key IdempotentRequest, fp Fingerprint, attempt AttemptID, lease time.Duration,
+	) (IdempotencyRecord, error)
 	// AssignVersion stores the version, and a response of at most MaxResponseBytes, in the record that attempt has
 	// reserved with fp. A store that keeps no reservations creates the record if none exists, except for the zero
 	// attempt. The record is then kept for at least the store's TTL, and no other assignment succeeds.
 	// The result is the current record, or zero if no record exists. The assignment has succeeded if and only if
 	// the returned record belongs to attempt and has the version.
-	AssignVersion(ctx context.Context, key IdempotentRequest, fp Fingerprint, attempt AttemptID, version Head, response []byte) (IdempotencyRecord, error)
+	AssignVersion(
+		ctx context.Context, key IdempotentRequest, fp Fingerprint, attempt AttemptID, version Head, response []byte,
+	) (IdempotencyRecord, error)
 	// Complete records that the assigned version (same timestamp and writer) has met level.
 	// Complete does nothing if no record has the version, or if the record has a higher level. Complete may also do
 	// nothing for a version that is not Conditional and has met exactly Quorum: a retry can send that version again.

@@ -75,7 +75,8 @@ const (
 
 // IsInternalKey reports whether a key belongs to a lease, a transaction, an idempotency record or Lua scripts.
 func IsInternalKey(key string) bool {
-	return key != "" && key[0] == '\x01' && (IsLeaseKey(key) || IsRecordKey(key) || strings.HasPrefix(key, receiptPrefix))
+	return key != "" && key[0] == '\x01' &&
+		(IsLeaseKey(key) || IsRecordKey(key) || strings.HasPrefix(key, receiptPrefix))
 }
 
 // InternalPrefixes returns the prefixes of all internal keys.
@@ -97,7 +98,8 @@ const RequestMark = "\x01key\x02"
 // EndsByAge reports whether a version is a receipt or an idempotency record without an expiry time. Such a version
 // ends when a storage node has held the version for the idempotency TTL, in the node's running time.
 func EndsByAge(key string, h *Head) bool {
-	return strings.HasPrefix(key, receiptPrefix) && len(key) <= len(receiptPrefix)+MaxIDBytes && h.HasValue() && h.Expires == 0
+	return strings.HasPrefix(key, receiptPrefix) && len(key) <= len(receiptPrefix)+MaxIDBytes &&
+		h.HasValue() && h.Expires == 0
 }
 
 // ScriptsKey returns the key that holds the Lua scripts whose SHA begins with a hexadecimal digit. Only a cluster with

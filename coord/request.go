@@ -102,7 +102,10 @@ type ReadResult struct {
 
 // State converts the result to the argument of an UpdateFunc. The caller passes false after ErrKeyNotFound.
 func (r *ReadResult) State(exists bool) State {
-	return State{Exists: exists, Value: r.Value, Type: r.Type, Expires: r.Expires, Change: r.Change, Remembered: r.Remembered, Lock: r.Lock, Priority: r.Priority}
+	return State{
+		Exists: exists, Value: r.Value, Type: r.Type, Expires: r.Expires, Change: r.Change,
+		Remembered: r.Remembered, Lock: r.Lock, Priority: r.Priority,
+	}
 }
 
 // AllDatabases as KeysRequest.Database lists the keys of every database.

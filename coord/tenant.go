@@ -94,7 +94,8 @@ func (t *Tenant) CheckEpoch(epoch uint64) error {
 	if epoch == 0 || t.AsOf == epoch {
 		return nil
 	}
-	return fmt.Errorf("%w: the decision about tenant %q was made at epoch %d, but the epoch is now %d", ErrMigrationConflict, t.ID, epoch, t.AsOf)
+	return fmt.Errorf("%w: the decision about tenant %q was made at epoch %d, but the epoch is now %d",
+		ErrMigrationConflict, t.ID, epoch, t.AsOf)
 }
 
 // keyspaceMark separates the tenant id in a keyspace from the number of deleted tenants with the same id. No id

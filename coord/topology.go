@@ -188,7 +188,10 @@ const (
 // CheckZone returns an error unless s is empty or the name of a zone: up to MaxIDBytes
 // without spaces and control characters.
 func CheckZone(s string) error {
-	if len(s) > MaxIDBytes || strings.ContainsFunc(s, func(r rune) bool { return unicode.IsControl(r) || unicode.IsSpace(r) || r == unicode.ReplacementChar }) {
+	if len(s) > MaxIDBytes ||
+		strings.ContainsFunc(s, func(r rune) bool {
+			return unicode.IsControl(r) || unicode.IsSpace(r) || r == unicode.ReplacementChar
+		}) {
 		return fmt.Errorf("want a name of up to %d bytes without spaces and control characters", MaxIDBytes)
 	}
 	return nil

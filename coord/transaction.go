@@ -25,7 +25,9 @@ const (
 //
 // The response is returned to the caller. An error ends the transaction without effect, and unlike a
 // response is not remembered for the idempotency key.
-type TransactionFunc func(get func(key string) (State, bool), now time.Time) (changes map[string]Mutation, response any, err error)
+type TransactionFunc func(
+	get func(key string) (State, bool), now time.Time,
+) (changes map[string]Mutation, response any, err error)
 
 // TransactionRequest asks the engine to read and change several keys of a tenant at one moment.
 // Transactions are strictly serializable, together with all other operations at quorum.

@@ -56,9 +56,11 @@ func (s ClusterVersions) String() string {
 func (s ClusterVersions) CheckEpoch(epoch uint64) error {
 	switch v := ClusterVersionOf(epoch); {
 	case v > s.Newest:
-		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v; run the release to which the cluster was upgraded", ErrClusterVersion, v, s)
+		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v; run the release to which the cluster was upgraded",
+			ErrClusterVersion, v, s)
 	case v < s.Oldest && epoch != 0:
-		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v; first finish the upgrade to an earlier release", ErrClusterVersion, v, s)
+		return fmt.Errorf("%w: the cluster has version %d, and this build supports %v; first finish the upgrade to an earlier release",
+			ErrClusterVersion, v, s)
 	}
 	return nil
 }

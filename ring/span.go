@@ -31,7 +31,9 @@ func Share(spans []Span) (share float64) {
 // Union merges spans into at most limit sorted, disjoint spans. If an exact union needs more spans,
 // the last span of the result also covers the gaps between the remaining spans.
 func Union(spans []Span, limit int) (union []Span) {
-	for _, s := range slices.SortedFunc(slices.Values(spans), func(a, b Span) int { return cmp.Compare(a.First, b.First) }) {
+	for _, s := range slices.SortedFunc(slices.Values(spans), func(a, b Span) int {
+		return cmp.Compare(a.First, b.First)
+	}) {
 		if last := len(union) - 1; last >= 0 && (len(union) >= limit || union[last].Overlaps(s)) {
 			union[last].Last = max(union[last].Last, s.Last)
 		} else {

@@ -35,7 +35,9 @@ type recordCall struct {
 }
 
 // do queues a change of an idempotency record for the goroutine that owns the database, and returns the changed record.
-func (c *Idempotency) do(ctx context.Context, doing string, key *coord.IdempotentRequest, change func(*storedRecord, time.Time)) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) do(
+	ctx context.Context, doing string, key *coord.IdempotentRequest, change func(*storedRecord, time.Time),
+) (coord.IdempotencyRecord, error) {
 	call := &recordCall{ctx: ctx, key: idempotency.Hash(key), change: change, done: make(chan struct{})}
 	err := ctx.Err()
 	if err == nil {
@@ -50,7 +52,8 @@ func (c *Idempotency) do(ctx context.Context, doing string, key *coord.Idempoten
 		}
 	}
 	if err != nil {
-		return coord.IdempotencyRecord{}, fmt.Errorf("%w: %s idempotency record: %w", coord.ErrIdempotencyUnavailable, doing, err)
+		return coord.IdempotencyRecord{}, fmt.Errorf("%w: %s idempotency record: %w",
+			coord.ErrIdempotencyUnavailable, doing, err)
 	}
 	return call.result, nil
 }

@@ -43,16 +43,24 @@ type Idempotency struct {
 var _ coord.Idempotency = (*Idempotency)(nil)
 
 // Reserve implements coord.Idempotency.
-func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) Reserve(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,
+	attempt coord.AttemptID, lease time.Duration,
+) (coord.IdempotencyRecord, error) {
 	return c.do(ctx, "reserve", &key, func(r *storedRecord, now time.Time) {
 		if r.State == 0 {
-			*r = storedRecord{coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}, now.Add(lease)}
+			*r = storedRecord{
+				coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}, now.Add(lease),
+			}
 		}
 	})
 }
 
 // AssignVersion implements coord.Idempotency.
-func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) AssignVersion(
+	ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint,
+	attempt coord.AttemptID, version coord.Head, response []byte,
+) (coord.IdempotencyRecord, error) {
 	if _, err := idempotency.EncodeAssigned(&version, response); err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
@@ -64,7 +72,9 @@ func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentReq
 }
 
 // Complete implements coord.Idempotency.
-func (c *Idempotency) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
+func (c *Idempotency) Complete(
+	ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level,
+) error {
 	if err := idempotency.CheckLevel(level); err != nil {
 		return err
 	}
@@ -87,7 +97,9 @@ func (c *Idempotency) Release(ctx context.Context, key coord.IdempotentRequest, 
 }
 
 // Retract implements coord.Idempotency.
-func (c *Idempotency) Retract(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head) error {
+func (c *Idempotency) Retract(
+	ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head,
+) error {
 	_, err := c.do(ctx, "retract", &key, func(r *storedRecord, _ time.Time) {
 		if r.State == coord.RecordAssigned && r.Attempt == attempt && r.Version.Compare(&version) == 0 {
 			*r = storedRecord{}

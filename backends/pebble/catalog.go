@@ -55,7 +55,9 @@ func (c *catalog) load(db pebble.Reader) error {
 
 // find returns a tenant's record, or the zero record, and the index in c.tenants at which the record belongs.
 func (c *catalog) find(id string) (r coord.TenantRecord, at int) {
-	at, found := slices.BinarySearchFunc(c.tenants, id, func(r coord.TenantRecord, id string) int { return strings.Compare(r.ID, id) })
+	at, found := slices.BinarySearchFunc(c.tenants, id, func(r coord.TenantRecord, id string) int {
+		return strings.Compare(r.ID, id)
+	})
 	if found {
 		r = c.tenants[at]
 	}
@@ -135,12 +137,16 @@ func checkCatalogRequest(req *coord.CatalogRequest, who *coord.NodeDescription) 
 	var problem string
 	switch {
 	case cmp.Or(req.NodeID, who.ID) != who.ID, cmp.Or(req.UUID, who.UUID) != who.UUID:
-		problem = fmt.Sprintf("this is node %q with data directory %s, not node %q with %s", who.ID, who.UUID, req.NodeID, cmp.Or(req.UUID, "any"))
+		problem = fmt.Sprintf("this is node %q with data directory %s, not node %q with %s",
+			who.ID, who.UUID, req.NodeID, cmp.Or(req.UUID, "any"))
 	case len(req.Topology) > maxTopologyBytes:
 		problem = fmt.Sprintf("the topology has %d bytes, want at most %d", len(req.Topology), maxTopologyBytes)
 	case req.Limit < 0, max(req.Limit, len(req.Tenants)) > coord.MaxCatalogPage:
-		problem = fmt.Sprintf("%d tenants are sent and %d requested, want 0 to %d", len(req.Tenants), req.Limit, coord.MaxCatalogPage)
-	case slices.ContainsFunc(req.Tenants, func(r coord.TenantRecord) bool { return r.ID == "" || len(r.ID) > coord.MaxTenantBytes }):
+		problem = fmt.Sprintf("%d tenants are sent and %d requested, want 0 to %d",
+			len(req.Tenants), req.Limit, coord.MaxCatalogPage)
+	case slices.ContainsFunc(req.Tenants, func(r coord.TenantRecord) bool {
+		return r.ID == "" || len(r.ID) > coord.MaxTenantBytes
+	}):
 		problem = fmt.Sprintf("want tenant ids of 1 to %d bytes", coord.MaxTenantBytes)
 	default:
 		return nil
@@ -158,7 +164,9 @@ func (n *Node) mergeCatalog(offered storedTopology, tenants []coord.TenantRecord
 	defer b.Close()
 	b.Sync = true
 	topology := c.topology
-	if len(offered.Encoded) > 0 && (offered.Stamp.After(topology.Stamp) || offered.Stamp.Foreign(topology.Stamp) && c.vacant(n.records.count.Load())) {
+	if len(offered.Encoded) > 0 &&
+		(offered.Stamp.After(topology.Stamp) ||
+			offered.Stamp.Foreign(topology.Stamp) && c.vacant(n.records.count.Load())) {
 		topology = offered
 		b.PutJSON([]byte(layout.CatalogKey), topology)
 	}

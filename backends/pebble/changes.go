@@ -13,7 +13,8 @@ import (
 // Changes implements coord.Replica.
 func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coord.ChangesPage, err error) {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage || req.Keyspace == "" || strings.IndexByte(req.Keyspace, 0) >= 0 {
-		return page, fmt.Errorf("%w: %w: changes of keyspace %q, limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Keyspace, req.Limit)
+		return page, fmt.Errorf("%w: %w: changes of keyspace %q, limit %d",
+			coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Keyspace, req.Limit)
 	}
 	if req.Now != 0 {
 		n.reporter.Hear(time.Unix(0, req.Now), n.opts.Wall())

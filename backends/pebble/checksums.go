@@ -21,7 +21,8 @@ const maxChecksumWork = 64 << 10
 // The rest of each range is read from the database, and so is everything while the tree is still being built.
 func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
-		return nil, fmt.Errorf("%w: checksums of %d spans, at most %d are accepted", coord.ErrReplicaRejected, len(req.Spans), coord.MaxChecksumSpans)
+		return nil, fmt.Errorf("%w: checksums of %d spans, at most %d are accepted",
+			coord.ErrReplicaRejected, len(req.Spans), coord.MaxChecksumSpans)
 	}
 	end, err := n.beginScan(ctx, req.Epoch, 0)
 	if err != nil {
@@ -78,14 +79,15 @@ func (n *Node) countTree() {
 	}
 	defer snapshot.Close()
 	visits := 0
-	err := n.records.walk(n.background, snapshot, "", ring.Everything(), nil, func(at coord.Position, rec *record) (bool, error) {
-		counted.Count(&at, &rec.head, rec.size)
-		n.records.cache.load(load, new(n.records.entryOf(at, rec)))
-		if visits++; visits%checkEvery == 0 {
-			time.Sleep(time.Millisecond) // The pause leaves processor time for reads and writes.
-		}
-		return true, nil
-	})
+	err := n.records.walk(n.background, snapshot, "", ring.Everything(), nil,
+		func(at coord.Position, rec *record) (bool, error) {
+			counted.Count(&at, &rec.head, rec.size)
+			n.records.cache.load(load, new(n.records.entryOf(at, rec)))
+			if visits++; visits%checkEvery == 0 {
+				time.Sleep(time.Millisecond) // The pause leaves processor time for reads and writes.
+			}
+			return true, nil
+		})
 	if err == nil {
 		load.Finish()
 		n.tree.Complete(counted)

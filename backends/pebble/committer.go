@@ -64,7 +64,10 @@ type response struct {
 }
 
 func newCommitter(n *Node, maxBytes int64) *committer {
-	return &committer{node: n, opened: time.Now(), maxBytes: maxBytes, byKey: make(map[coord.Position]int), now: moment{incarnation: n.clock.incarnation}}
+	return &committer{
+		node: n, opened: time.Now(), maxBytes: maxBytes, byKey: make(map[coord.Position]int),
+		now: moment{incarnation: n.clock.incarnation},
+	}
 }
 
 func (c *committer) run() {
@@ -102,7 +105,9 @@ func (c *committer) stalled() time.Duration {
 // or that raises the node's epoch, is not batched with the calls before it.
 func (c *committer) step(calls []*coord.Call) []*coord.Call {
 	n := c.node
-	at := slices.IndexFunc(calls, func(call *coord.Call) bool { return call.Kind == callTask || n.epoch.behind(call.Epoch) })
+	at := slices.IndexFunc(calls, func(call *coord.Call) bool {
+		return call.Kind == callTask || n.epoch.behind(call.Epoch)
+	})
 	if at < 0 {
 		at = len(calls)
 	}
@@ -200,7 +205,8 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		store = current.head.Compare(&call.Version.Head) == 0
 	default:
 		var err error
-		store, err = acceptor.Admit(&current.head, lowWater, n.promises.Of(&key), &call.Version.Head, call.Intent, wall, n.opts.MaxClockOffset)
+		store, err = acceptor.Admit(&current.head, lowWater, n.promises.Of(&key),
+			&call.Version.Head, call.Intent, wall, n.opts.MaxClockOffset)
 		if err != nil {
 			return err
 		}
@@ -234,7 +240,8 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 func (c *committer) prepare(call *coord.Call, key *coord.Position, found response, lowWater int64) error {
 	n := c.node
 	_, found.undecided = n.promises.Report(key, &found.found.head, lowWater)
-	cover, err := n.promises.Prepare(key, call.Version.Ballot(), call.Intent, call.Repeats, &found.found.head, lowWater, c.now.clock, call.Hold)
+	cover, err := n.promises.Prepare(key, call.Version.Ballot(), call.Intent, call.Repeats,
+		&found.found.head, lowWater, c.now.clock, call.Hold)
 	if err != nil {
 		return err
 	}
@@ -249,7 +256,9 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found respons
 func (c *committer) cover(key *coord.Position, cover acceptor.Cover) {
 	c.promise = max(c.promise, cover.Stored)
 	if cover.LowWaterMark != 0 {
-		c.lowWaterMarks = append(c.lowWaterMarks, coord.LowWaterMark{Range: coord.RangeOf(key.Token), Timestamp: cover.LowWaterMark})
+		c.lowWaterMarks = append(c.lowWaterMarks, coord.LowWaterMark{
+			Range: coord.RangeOf(key.Token), Timestamp: cover.LowWaterMark,
+		})
 	}
 }
 
@@ -387,7 +396,9 @@ func (c *committer) makeDurable(b *layout.Batch) error {
 func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	n, before, after := c.node, ch.before, ch.after
 	key := &after.key
-	c.treeChanges = append(c.treeChanges, hashtree.Change{Key: key, Before: &before.head, After: &after.head, SizeBefore: before.size, SizeAfter: after.size})
+	c.treeChanges = append(c.treeChanges, hashtree.Change{
+		Key: key, Before: &before.head, After: &after.head, SizeBefore: before.size, SizeAfter: after.size,
+	})
 	c.key = layout.AppendKey(c.key[:0], layout.Record, key.Token, key.Keyspace, key.Key)
 	if ch.lowWater != 0 {
 		n.lowWaterMarks.raise(coord.RangeOf(key.Token), ch.lowWater, b)
@@ -421,7 +432,8 @@ func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	if before.head.Expires != 0 || after.head.Expires != 0 {
 		n.expiries.Update(b, key, &before.head, &after.head, after.size)
 		// A copy that arrives after its expiry is logged now, because reportExpired does not return to the copy.
-		ch.reported = ch.reported || expiry.Indexed(&after.head) && n.reporter.Passed(expiry.Position{At: after.head.Expires, Key: *key})
+		ch.reported = ch.reported ||
+			expiry.Indexed(&after.head) && n.reporter.Passed(expiry.Position{At: after.head.Expires, Key: *key})
 	}
 	if ch.reported && after.head.Exists() {
 		n.changes.Add(b, key, &after.head)

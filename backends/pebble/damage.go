@@ -27,7 +27,8 @@ func (n *Node) Probe() error {
 		return coord.StalledError(took)
 	}
 	if damaged, _ := n.scrubber.Stats(); damaged > 0 {
-		return fmt.Errorf("%w: %d tables are damaged; coordinator status shows whether they can be rebuilt", coord.ErrCorrupt, damaged)
+		return fmt.Errorf("%w: %d tables are damaged; coordinator status shows whether they can be rebuilt",
+			coord.ErrCorrupt, damaged)
 	}
 	return nil
 }
@@ -89,7 +90,9 @@ func (n *Node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 // dropDamaged runs on the committer goroutine.
 func (n *Node) dropDamaged(spans []ring.Span) error {
 	outside := func(lost ring.Span) bool {
-		return !slices.ContainsFunc(spans, func(s ring.Span) bool { return s.Contains(lost.First) && s.Contains(lost.Last) })
+		return !slices.ContainsFunc(spans, func(s ring.Span) bool {
+			return s.Contains(lost.First) && s.Contains(lost.Last)
+		})
 	}
 	for _, keys := range n.scrubber.Current(n.db.DB) {
 		if slices.ContainsFunc(scrub.TokensOf(keys), outside) {
@@ -112,7 +115,8 @@ func (n *Node) dropDamaged(spans []ring.Span) error {
 		if err != nil {
 			return layout.Explain(err)
 		}
-		n.opts.Warn(fmt.Sprintf("removed a damaged range; %.2g %% of the tokens are rebuilt from other replicas", 100*ring.Share(scrub.TokensOf(keys))))
+		n.opts.Warn(fmt.Sprintf("removed a damaged range; %.2g %% of the tokens are rebuilt from other replicas",
+			100*ring.Share(scrub.TokensOf(keys))))
 	}
 	return n.db.failure()
 }

@@ -118,7 +118,8 @@ func (l *logger) background(err error) {
 // paused reports whether compactions must wait: after a recent background error, or while the node is not running.
 // A compaction that starts during a failing pebble.Open would crash the process.
 func (l *logger) paused() bool {
-	return !l.files.running.Load() || l.files.failure() != nil || time.Now().UnixNano()-l.failed.Load() < int64(retryAfter)
+	return !l.files.running.Load() || l.files.failure() != nil ||
+		time.Now().UnixNano()-l.failed.Load() < int64(retryAfter)
 }
 
 // database is the open Pebble database of a node.

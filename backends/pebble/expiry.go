@@ -133,7 +133,9 @@ func (c *committer) stageStrip(e expiry.Position) error {
 	before := &entry{key: e.Key, held: held{head: rec.head, size: rec.size}, changed: n.clock.heldSince(rec.stored)}
 	stripped := &entry{key: e.Key, held: held{head: rec.head, known: true}, changed: before.changed}
 	stripped.head.Stripped = true
-	c.changes = append(c.changes, change{before: before, after: stripped, stored: rec.stored, reported: !n.reporter.Passed(e)})
+	c.changes = append(c.changes, change{
+		before: before, after: stripped, stored: rec.stored, reported: !n.reporter.Passed(e),
+	})
 	return nil
 }
 

@@ -82,7 +82,8 @@ func (n *Node) wipe(below uint64, uuid string) (bool, error) {
 		return s.UUID == uuid, nil
 	}
 	b := n.db.newBatch()
-	b.RemoveAll(layout.LowWater, layout.Expiry, layout.Index, layout.Name, layout.Record, layout.Value, layout.Change, layout.Watch)
+	b.RemoveAll(layout.LowWater, layout.Expiry, layout.Index, layout.Name,
+		layout.Record, layout.Value, layout.Change, layout.Watch)
 	b.PutNumber(layout.KeyCountKey, 0)
 	n.forgetPast(b)
 	if err := n.commitDisk(b, s.Wipe(uuid)); err != nil {

@@ -40,10 +40,13 @@ func (f *lowWaterMarks) load(r pebble.Reader) error {
 }
 
 // LowWaterMarks implements coord.Replica.
-func (n *Node) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
+func (n *Node) LowWaterMarks(
+	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
+) ([]coord.LowWaterMark, error) {
 	for _, r := range raise {
 		if int(r.Range) >= len(n.lowWaterMarks) || r.Timestamp <= 0 {
-			return nil, fmt.Errorf("%w: raise low-water mark of range %d to %d", coord.ErrReplicaRejected, r.Range, r.Timestamp)
+			return nil, fmt.Errorf("%w: raise low-water mark of range %d to %d",
+				coord.ErrReplicaRejected, r.Range, r.Timestamp)
 		}
 	}
 	err := n.disk.Check(generation)

@@ -30,7 +30,8 @@ func (n *Node) maintain() {
 		case now := <-expire.C:
 			n.calls.expire(now)
 			if n.snapshots.Expire(now, n.space.Free()) > 0 {
-				n.opts.Warn("ended the snapshot of a backup, because nobody has read it for long, or the disk is filling up")
+				n.opts.Warn(
+					"ended the snapshot of a backup, because nobody has read it for long, or the disk is filling up")
 			}
 		case <-measure.C:
 			n.db.files.checkDirectory()

@@ -74,7 +74,8 @@ func OpenNode(opts NodeOptions) (*Node, error) {
 	if space.IsFull(err) {
 		disk := space.NewMonitor(opts.FS, opts.Dir, 0)
 		_ = disk.Measure() // The free space only adds detail to the error message, so a failed measurement is ignored.
-		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w", disk.Free()>>20, min(opts.MemoryBytes, workingBytes)>>22, err)
+		err = fmt.Errorf("%d MiB are free, and up to %d MiB are needed to start: %w",
+			disk.Free()>>20, min(opts.MemoryBytes, workingBytes)>>22, err)
 	}
 	if errors.Is(err, coord.ErrCorrupt) {
 		err = fmt.Errorf("%w (%s)", err, repairAdvice)
@@ -119,7 +120,10 @@ func openNode(opts NodeOptions) (*Node, error) {
 		return nil, err
 	}
 	ids := newInternTable()
-	n.records = records{db: n.db, clock: &n.clock, ids: ids, cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache)), intern: ids.bytes}}
+	n.records = records{
+		db: n.db, clock: &n.clock, ids: ids,
+		cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache)), intern: ids.bytes},
+	}
 	if err = n.loadState(); err == nil {
 		err = n.space.Measure()
 	}
@@ -222,7 +226,9 @@ func (n *Node) Do(call *coord.Call) {
 			return
 		}
 	case coord.CallRelease:
-		n.promises.Release(&coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}, call.Version.Ballot())
+		n.promises.Release(&coord.Position{
+			Token: call.Token, Keyspace: call.Keyspace, Key: call.Key,
+		}, call.Version.Ballot())
 		call.Finish(nil)
 		return
 	case coord.CallHead, coord.CallRead:
@@ -262,7 +268,8 @@ func (n *Node) Heartbeat() coord.Heartbeat {
 	damaged, _ := n.scrubber.Stats()
 	return coord.Heartbeat{
 		Incarnation: n.clock.incarnation, Clock: n.clock.now(), Wall: n.opts.Wall(), At: time.Now(),
-		Synced: n.disk.State().Synced, Degraded: damaged > 0 && n.scrubber.DamagedSpans() != nil || n.committer.stalled() > 0 || n.space.Full(),
+		Synced:   n.disk.State().Synced,
+		Degraded: damaged > 0 && n.scrubber.DamagedSpans() != nil || n.committer.stalled() > 0 || n.space.Full(),
 	}
 }
 
@@ -270,7 +277,8 @@ func (n *Node) Heartbeat() coord.Heartbeat {
 // and is the size of the files while that tree is being built.
 func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	if err := ctx.Err(); err != nil {
-		return coord.NodeDescription{}, fmt.Errorf("%w: describe node %s: %w", coord.ErrReplicaUnavailable, n.opts.ID, err)
+		return coord.NodeDescription{}, fmt.Errorf("%w: describe node %s: %w",
+			coord.ErrReplicaUnavailable, n.opts.ID, err)
 	}
 	if err := n.Unavailable(); err != nil {
 		return coord.NodeDescription{}, err
@@ -286,7 +294,8 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		ID: n.opts.ID, UUID: disk.UUID, Version: n.opts.Version, Supports: n.opts.Supports,
 		Keys: n.records.count.Load(), Bytes: size, DiskUsedFraction: n.space.UsedFraction(),
 		Generation: disk.Generation, Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(n.records.count.Load()),
-		Damaged: n.scrubber.DamagedSpans(), Stalled: n.committer.stalled(), LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(),
+		Damaged: n.scrubber.DamagedSpans(), Stalled: n.committer.stalled(),
+		LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(),
 	}, nil
 }
 
@@ -350,8 +359,9 @@ func (n *Node) Stats() coord.NodeStats {
 		Commits: uint64(n.committer.commits.Load()), CommitTime: time.Duration(n.committer.commitNanos.Load()),
 
 		FileBytes: m.DiskSpaceUsage(), LogBytesWritten: m.WAL.BytesWritten,
-		Flushes: uint64(m.Flush.Count), Compactions: uint64(m.Compact.Count), CompactionDebtBytes: m.Compact.EstimatedDebt,
-		ReadAmplification: m.ReadAmp(),
+		Flushes: uint64(m.Flush.Count), Compactions: uint64(m.Compact.Count),
+		CompactionDebtBytes: m.Compact.EstimatedDebt,
+		ReadAmplification:   m.ReadAmp(),
 
 		MemTableBytes: m.MemTable.Size, BlockCacheBytes: m.BlockCache.Size,
 		BlockCacheHits: uint64(m.BlockCache.Hits), BlockCacheMisses: uint64(m.BlockCache.Misses),

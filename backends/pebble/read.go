@@ -173,7 +173,8 @@ type reader struct {
 // read finishes a read from the cache, or queues the read for the readers.
 func (n *Node) read(call *coord.Call) {
 	e := entry{key: coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}}
-	if layout.CheckKey(call.Keyspace, call.Key) != nil || expired(call, time.Now()) || !n.records.cache.lookUp(&e, wantedBytes(call)) {
+	if layout.CheckKey(call.Keyspace, call.Key) != nil || expired(call, time.Now()) ||
+		!n.records.cache.lookUp(&e, wantedBytes(call)) {
 		n.calls.reads.submit(call)
 		return
 	}

@@ -94,7 +94,8 @@ func checkVersion(v *coord.Version) error {
 	case !validID(v.Writer.ID):
 		return errors.New("the version's writer has no valid id")
 	case len(v.Clock) > coord.MaxClockEntries:
-		return fmt.Errorf("the version's clock has %d entries, at most %d are accepted", len(v.Clock), coord.MaxClockEntries)
+		return fmt.Errorf("the version's clock has %d entries, at most %d are accepted",
+			len(v.Clock), coord.MaxClockEntries)
 	case len(v.Value) > maxValueBytes:
 		return fmt.Errorf("the value has %d bytes, at most %d are accepted", len(v.Value), maxValueBytes)
 	case v.Tombstone && len(v.Value) > 0:
@@ -103,7 +104,8 @@ func checkVersion(v *coord.Version) error {
 		return errors.New("the version has an unknown type, or is a tombstone with a type")
 	case v.Stripped && (v.Expires == 0 || len(v.Value) > 0):
 		return errors.New("the version is stripped, but has a value or no expiry")
-	case v.Lock != nil && (v.History == nil || v.Lock.Since <= 0 || v.Lock.Record == "" || len(v.Lock.Record) > coord.MaxRecordNameBytes):
+	case v.Lock != nil && (v.History == nil || v.Lock.Since <= 0 || v.Lock.Record == "" ||
+		len(v.Lock.Record) > coord.MaxRecordNameBytes):
 		return errors.New("the version's lock is malformed")
 	case v.Expires != 0 && (v.Tombstone || v.Expires <= v.Timestamp && v.History == nil):
 		return errors.New("the version expires before it was written, or is a tombstone that expires")

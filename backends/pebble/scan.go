@@ -32,7 +32,9 @@ type visitor func(coord.Position, *record) (more bool, err error)
 
 // walk passes the records of a token range to a visitor, in order, until the visitor returns false or fails. The walk
 // starts after the given position, if any. If a keyspace is given, the walk skips most records of other keyspaces.
-func (s *records) walk(ctx context.Context, r pebble.Reader, keyspace string, span ring.Span, after *coord.Position, each visitor) error {
+func (s *records) walk(
+	ctx context.Context, r pebble.Reader, keyspace string, span ring.Span, after *coord.Position, each visitor,
+) error {
 	first, end := recordsOf(span, after)
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: first, UpperBound: end})
 	if err != nil {
@@ -74,7 +76,8 @@ func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []b
 		if err != nil {
 			return fmt.Errorf("read key %q of tenant %q: %w", key, tenant, err)
 		}
-		if more, err := each(coord.Position{Token: token, Keyspace: last, Key: string(key)}, &rec); err != nil || !more {
+		if more, err := each(coord.Position{Token: token, Keyspace: last, Key: string(key)}, &rec); err != nil ||
+			!more {
 			return err
 		}
 		if visits%checkEvery == 0 && ctx.Err() != nil {
@@ -112,8 +115,11 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
 		return page, fmt.Errorf("%w: %w: limit %d", coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Limit)
 	}
-	if req.Order != coord.ByToken && (req.Order > coord.ByNameReversed || req.Keyspace == "" || req.Snapshot != 0 || req.DeadFor != 0 || req.Since != coord.Moment{}) {
-		return page, fmt.Errorf("%w: %w: a scan by name needs a keyspace, and reads all current keys", coord.ErrReplicaRejected, coord.ErrInvalidRequest)
+	if req.Order != coord.ByToken &&
+		(req.Order > coord.ByNameReversed || req.Keyspace == "" || req.Snapshot != 0 ||
+			req.DeadFor != 0 || req.Since != coord.Moment{}) {
+		return page, fmt.Errorf("%w: %w: a scan by name needs a keyspace, and reads all current keys",
+			coord.ErrReplicaRejected, coord.ErrInvalidRequest)
 	}
 	if req.Snapshot != 0 {
 		req.Epoch = 0
@@ -140,7 +146,9 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 }
 
 // scan reads a page from the database or a snapshot. indexed allows the use of the index by keyspace.
-func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coord.ScanRequest) (page coord.ScanPage, err error) {
+func (n *Node) scan(
+	ctx context.Context, r pebble.Reader, indexed bool, req *coord.ScanRequest,
+) (page coord.ScanPage, err error) {
 	now, wall, keyspace := n.clock.now(), n.opts.Wall(), req.Keyspace
 	if !indexed {
 		keyspace = ""
@@ -153,7 +161,8 @@ func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coo
 			return false, nil
 		}
 		unchanged := !rec.stored.exported().After(req.Since) && rec.head.Lock == nil
-		if rec.head.Exists() && (req.Keyspace == "" || at.Keyspace == req.Keyspace) && strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) {
+		if rec.head.Exists() && (req.Keyspace == "" || at.Keyspace == req.Keyspace) &&
+			strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) {
 			item, listed := coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged}, true
 			held := max(now-n.clock.heldSince(rec.stored), 0)
 			if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
@@ -193,7 +202,9 @@ func (n *Node) scan(ctx context.Context, r pebble.Reader, indexed bool, req *coo
 
 // deadFor returns how long an item has been deleted or expired, or 0, and whether a scan for garbage (see
 // coord.ScanRequest.DeadFor) lists the item. held is how long the node has stored the item.
-func deadFor(item *coord.ScanItem, held time.Duration, wall time.Time, req *coord.ScanRequest) (dead time.Duration, listed bool) {
+func deadFor(
+	item *coord.ScanItem, held time.Duration, wall time.Time, req *coord.ScanRequest,
+) (dead time.Duration, listed bool) {
 	switch h := &item.Head; {
 	case item.Lease != nil:
 		return max(-item.Lease.Left, 0), item.Lease.Left <= 0
@@ -217,14 +228,18 @@ const maxSequentialSkip = 8
 
 // visitKeyspace is like visit, but uses the index to skip long runs of records of other keyspaces.
 // The work is proportional to the size of the keyspace. The keyspace "" means all keyspaces.
-func (s *records) visitKeyspace(ctx context.Context, records *pebble.Iterator, keyspace string, first, end []byte, each visitor) error {
+func (s *records) visitKeyspace(
+	ctx context.Context, records *pebble.Iterator, keyspace string, first, end []byte, each visitor,
+) error {
 	if keyspace == "" || s.unindexed.Load() {
 		return s.visit(ctx, records, first, end, each)
 	}
 	lower, upper := layout.AppendIndexPrefix(nil, keyspace), layout.AppendIndexPrefix(nil, keyspace)
 	upper[len(upper)-1]++
 	// The iterator over the keyspace index is cloned from the one over the records, so both see the same snapshot.
-	index, err := records.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: lower, UpperBound: upper}})
+	index, err := records.Clone(pebble.CloneOptions{
+		IterOptions: &pebble.IterOptions{LowerBound: lower, UpperBound: upper},
+	})
 	if err != nil {
 		return layout.Explain(err)
 	}

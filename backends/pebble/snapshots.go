@@ -14,13 +14,18 @@ import (
 func (n *Node) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
 	taken := make(chan coord.Moment, 1)
 	ended := n.calls.start(ctx, req.Epoch, func() error {
-		if err := cmp.Or(ctx.Err(), n.Unavailable(), n.epoch.check(req.Epoch), n.disk.Check(req.Generation)); err != nil {
+		if err := cmp.Or(ctx.Err(), n.Unavailable(), n.epoch.check(req.Epoch),
+			n.disk.Check(req.Generation)); err != nil {
 			return err
 		}
 		n.committer.tick() // The snapshot's moment lies between those of the previous commit and the next commit.
 		mark := coord.NodeMark{Snapshot: req.Snapshot, At: n.committer.now.exported()}
-		held := &snapshot.Snapshot{Snapshot: n.db.NewSnapshot(), Mark: mark, Indexed: !n.records.unindexed.Load(), MinFree: n.space.SnapshotFloor()}
-		return n.snapshots.Hold(held, min(req.Limit, coord.MaxHoldTime), n.background.Done(), func() { taken <- mark.At })
+		held := &snapshot.Snapshot{
+			Snapshot: n.db.NewSnapshot(), Mark: mark, Indexed: !n.records.unindexed.Load(),
+			MinFree: n.space.SnapshotFloor(),
+		}
+		return n.snapshots.Hold(held, min(req.Limit, coord.MaxHoldTime),
+			n.background.Done(), func() { taken <- mark.At })
 	})
 	select {
 	case at := <-taken:
@@ -36,7 +41,9 @@ func (n *Node) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Mo
 }
 
 // ReleaseCommits implements coord.Replica.
-func (n *Node) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (lineage coord.Lineage, err error) {
+func (n *Node) ReleaseCommits(
+	ctx context.Context, id coord.SnapshotID, base coord.NodeMark,
+) (lineage coord.Lineage, err error) {
 	if err := n.snapshots.Release(id); err != nil || base.Snapshot == 0 {
 		return coord.LineageUnknown, err
 	}

@@ -115,14 +115,17 @@ func inspect(ctx context.Context, conn *pgx.Conn) (pooled bool, err error) {
 	case err != nil:
 		return false, fmt.Errorf("inspect the server: %w", err)
 	case version < minVersion:
-		return false, fmt.Errorf("%w: the server is Postgres %d, want %d or later", errUnsuitable, version/10000, minVersion/10000)
+		return false, fmt.Errorf("%w: the server is Postgres %d, want %d or later",
+			errUnsuitable, version/10000, minVersion/10000)
 	case encoding != "UTF8":
 		return false, fmt.Errorf("%w: the database's encoding is %s, want UTF8", errUnsuitable, encoding)
 	case durable == "off":
-		return false, fmt.Errorf("%w: synchronous_commit is off, so a crash of the server would lose acknowledged changes;"+
-			" set it on for this user: ALTER ROLE ... SET synchronous_commit = on", errUnsuitable)
+		return false,
+			fmt.Errorf("%w: synchronous_commit is off, so a crash of the server would lose acknowledged changes;"+
+				" set it on for this user: ALTER ROLE ... SET synchronous_commit = on", errUnsuitable)
 	case isolation != "read committed":
-		return false, fmt.Errorf("%w: default_transaction_isolation is %s, want read committed for this user", errUnsuitable, isolation)
+		return false, fmt.Errorf("%w: default_transaction_isolation is %s, want read committed for this user",
+			errUnsuitable, isolation)
 	case schema == "":
 		return false, fmt.Errorf("%w: no schema of search_path exists in which tables could be created", errUnsuitable)
 	}
@@ -152,7 +155,9 @@ func (s settings) dial(ctx context.Context, config *pgx.ConnConfig) (conn *pgx.C
 	return s.dialAs(ctx, config, true)
 }
 
-func (s settings) dialAs(ctx context.Context, config *pgx.ConnConfig, pooled bool) (conn *pgx.Conn, found bool, err error) {
+func (s settings) dialAs(
+	ctx context.Context, config *pgx.ConnConfig, pooled bool,
+) (conn *pgx.Conn, found bool, err error) {
 	config = config.Copy()
 	if err := s.renewCredentials(config); err != nil {
 		return nil, false, err

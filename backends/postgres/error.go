@@ -89,7 +89,8 @@ func isAbsent(err error) bool {
 
 // isBroken reports whether an established connection broke, so that a new connection may work.
 func isBroken(err error) bool {
-	if err == nil || sqlstore.IsResponse(err) || noRows(err) || errors.Is(err, puddle.ErrClosedPool) || errors.Is(err, errDisconnected) ||
+	if err == nil || sqlstore.IsResponse(err) || noRows(err) ||
+		errors.Is(err, puddle.ErrClosedPool) || errors.Is(err, errDisconnected) ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
 		return false
 	}

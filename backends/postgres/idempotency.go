@@ -76,7 +76,9 @@ func newIdempotency(db *database, own bool, opts IdempotencyOptions) (*Idempoten
 		opts.Warn = func(string) {}
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	c := &Idempotency{db: db, own: own, ttl: opts.TTL, warn: opts.Warn, group: &groupCommit{db: db, life: ctx}, stop: stop}
+	c := &Idempotency{
+		db: db, own: own, ttl: opts.TTL, warn: opts.Warn, group: &groupCommit{db: db, life: ctx}, stop: stop,
+	}
 	c.cleanup.Go(func() { c.cleanUp(ctx) })
 	return c, nil
 }
@@ -124,7 +126,10 @@ func versionID(h *coord.Head) []byte {
 
 // Reserve implements coord.Idempotency. The statement locks even an unchanged record, so that the record still
 // exists for the following read.
-func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) Reserve(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,
+	attempt coord.AttemptID, lease time.Duration,
+) (coord.IdempotencyRecord, error) {
 	const reserve = `INSERT INTO idempotency_records AS record (id, state, level, fingerprint, attempt, ends)
 		VALUES ($1, 1, 0, $2, $3, clock_timestamp() + $4::interval)
 		ON CONFLICT (id) DO UPDATE SET state = 1, level = 0, fingerprint = excluded.fingerprint, attempt = excluded.attempt,
@@ -135,7 +140,10 @@ func (c *Idempotency) Reserve(ctx context.Context, key coord.IdempotentRequest, 
 }
 
 // AssignVersion implements coord.Idempotency.
-func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) AssignVersion(
+	ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint,
+	attempt coord.AttemptID, version coord.Head, response []byte,
+) (coord.IdempotencyRecord, error) {
 	assigned, err := idempotency.EncodeAssigned(&version, response)
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
@@ -143,38 +151,52 @@ func (c *Idempotency) AssignVersion(ctx context.Context, key coord.IdempotentReq
 	const assign = `UPDATE idempotency_records SET state = 2, version = $3, assigned = $4, ends = clock_timestamp() + $5::interval
 		WHERE id = $1 AND attempt = $2 AND state = 1 AND ends > clock_timestamp() RETURNING ` + recordColumns
 	const read = "SELECT " + recordColumns + " FROM idempotency_records WHERE id = $1 AND ends > clock_timestamp()"
-	return c.changeOrRead(ctx, "assign version in", &key, assign, read, attempt[:], versionID(&version), assigned, c.ttl)
+	return c.changeOrRead(ctx, "assign version in", &key, assign, read,
+		attempt[:], versionID(&version), assigned, c.ttl)
 }
 
 // Complete implements coord.Idempotency.
-func (c *Idempotency) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
+func (c *Idempotency) Complete(
+	ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level,
+) error {
 	if err := idempotency.CheckLevel(level); err != nil {
 		return err
 	}
 	return c.change(ctx, "complete", &key, `UPDATE idempotency_records SET state = 3, level = $3
-		WHERE id = $1 AND version = $2 AND state >= 2 AND level < $3 AND ends > clock_timestamp()`, versionID(&version), int16(level))
+		WHERE id = $1 AND version = $2 AND state >= 2 AND level < $3 AND ends > clock_timestamp()`,
+		versionID(&version), int16(level))
 }
 
 // Release implements coord.Idempotency.
 func (c *Idempotency) Release(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID) error {
-	return c.change(ctx, "release", &key, "DELETE FROM idempotency_records WHERE id = $1 AND attempt = $2 AND state = 1", attempt[:])
+	return c.change(ctx, "release", &key,
+		"DELETE FROM idempotency_records WHERE id = $1 AND attempt = $2 AND state = 1", attempt[:])
 }
 
 // Retract implements coord.Idempotency.
-func (c *Idempotency) Retract(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head) error {
-	return c.change(ctx, "retract", &key, "DELETE FROM idempotency_records WHERE id = $1 AND attempt = $2 AND version = $3 AND state = 2",
+func (c *Idempotency) Retract(
+	ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head,
+) error {
+	return c.change(ctx, "retract", &key,
+		"DELETE FROM idempotency_records WHERE id = $1 AND attempt = $2 AND version = $3 AND state = 2",
 		attempt[:], versionID(&version))
 }
 
 // change runs a statement whose first parameter is the record's id.
-func (c *Idempotency) change(ctx context.Context, what string, key *coord.IdempotentRequest, statement string, args ...any) error {
+func (c *Idempotency) change(
+	ctx context.Context, what string, key *coord.IdempotentRequest, statement string, args ...any,
+) error {
 	id := idempotency.Hash(key)
-	return failure(ctx, what, c.group.do(ctx, id[:], func(b *pgx.Batch) { b.Queue(statement, append([]any{id[:]}, args...)...) }))
+	return failure(ctx, what, c.group.do(ctx, id[:], func(b *pgx.Batch) {
+		b.Queue(statement, append([]any{id[:]}, args...)...)
+	}))
 }
 
 // changeOrRead runs a statement that returns the changed record, as is usual for a request's first attempt. If the
 // statement changes nothing, changeOrRead repeats the statement in one transaction with the query in the argument read.
-func (c *Idempotency) changeOrRead(ctx context.Context, what string, key *coord.IdempotentRequest, statement, read string, args ...any) (coord.IdempotencyRecord, error) {
+func (c *Idempotency) changeOrRead(
+	ctx context.Context, what string, key *coord.IdempotentRequest, statement, read string, args ...any,
+) (coord.IdempotencyRecord, error) {
 	id := idempotency.Hash(key)
 	args = append([]any{id[:]}, args...)
 	var row recordRow

@@ -160,7 +160,8 @@ func (l *identityLease) keep(ctx context.Context) bool {
 		RETURNING ends`
 	for backoff.Sleep(ctx, renewalInterval) {
 		err := l.db.retrying(ctx, func(ctx context.Context) error {
-			row := l.db.pool.QueryRow(ctx, statement, l.writer.ID, l.writer.Incarnation, l.holder, l.ends, IdentityLease)
+			row := l.db.pool.QueryRow(ctx, statement, l.writer.ID, l.writer.Incarnation,
+				l.holder, l.ends, IdentityLease)
 			return row.Scan(&l.ends)
 		})
 		if noRows(err) && ctx.Err() == nil {

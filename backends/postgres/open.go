@@ -69,7 +69,8 @@ func (o *Options) complete() error {
 		faults = append(faults, fmt.Errorf("maximum of %d connections, want 1 or more", o.MaxConnections))
 	}
 	if o.MinConnections < 0 || o.MinConnections > o.MaxConnections {
-		faults = append(faults, fmt.Errorf("minimum of %d connections, want 0 to the maximum of %d", o.MinConnections, o.MaxConnections))
+		faults = append(faults, fmt.Errorf("minimum of %d connections, want 0 to the maximum of %d",
+			o.MinConnections, o.MaxConnections))
 	}
 	for name, d := range map[string]time.Duration{
 		"lifetime of connections": o.ConnMaxLifetime, "connect timeout": o.ConnectTimeout,

@@ -36,7 +36,8 @@ func (s settings) schema() sqlstore.Schema {
 			if _, err := tx.Get([]any{&namespace}, current); err != nil {
 				return err
 			}
-			if err := tx.Exec("SELECT pg_advisory_xact_lock($1)", lockKey("schema", fmt.Sprint(namespace))); err != nil {
+			if err := tx.Exec("SELECT pg_advisory_xact_lock($1)",
+				lockKey("schema", fmt.Sprint(namespace))); err != nil {
 				return err
 			}
 			return limitTransaction(tx, s)
@@ -80,7 +81,8 @@ func (s *Store) Ping(ctx context.Context) error {
 // limitTransaction sets the timeouts for the rest of a transaction. 0 means no limit.
 func limitTransaction(tx sqlstore.Tx, s settings) error {
 	return tx.Exec(`SELECT set_config('statement_timeout', $1, true), set_config('lock_timeout', $2, true),
-		set_config('idle_in_transaction_session_timeout', $3, true)`, milliseconds(s.statement), milliseconds(s.lock), milliseconds(s.idle))
+		set_config('idle_in_transaction_session_timeout', $3, true)`, milliseconds(s.statement),
+		milliseconds(s.lock), milliseconds(s.idle))
 }
 
 // openSchema creates or migrates the tables in a single transaction, which also works through a pooler.

@@ -72,7 +72,8 @@ func (s *Store) risks(info map[string]string, fsync string) []string {
 		if info["maxmemory"] == "0" {
 			when = "once maxmemory is set and reached"
 		}
-		add("has maxmemory-policy %s: %s it drops idempotency records, and a repeated request may take effect twice; set it to noeviction", policy, when)
+		add("has maxmemory-policy %s: %s it drops idempotency records, and a repeated request may take effect twice; set it to noeviction",
+			policy, when)
 	}
 	switch {
 	case info["aof_enabled"] == "0":
@@ -91,7 +92,8 @@ func (s *Store) risks(info map[string]string, fsync string) []string {
 	case replicas > 0 && s.opts.cluster():
 		add("has %d replicas, and a cluster cannot wait for them: a failover may lose idempotency records; Postgres with synchronous standbys loses none", replicas)
 	case replicas > wait:
-		add("has %d replicas, and writes wait for %d: a failover may lose idempotency records, even with min-replicas-to-write; set wait_replicas = %[1]d", replicas, wait)
+		add("has %d replicas, and writes wait for %d: a failover may lose idempotency records, even with min-replicas-to-write; set wait_replicas = %[1]d",
+			replicas, wait)
 	}
 	for _, field := range []string{"maxmemory_policy", "aof_enabled", "connected_slaves"} {
 		if _, ok := info[field]; !ok {

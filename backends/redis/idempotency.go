@@ -10,7 +10,10 @@ import (
 )
 
 // Reserve implements coord.Idempotency.
-func (s *Store) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration) (coord.IdempotencyRecord, error) {
+func (s *Store) Reserve(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,
+	attempt coord.AttemptID, lease time.Duration,
+) (coord.IdempotencyRecord, error) {
 	reserved := coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}
 	reply, err := s.do(ctx, reserveScript, &key, idempotency.Append(nil, &reserved), milliseconds(lease), s.waits())
 	if err != nil {
@@ -23,7 +26,10 @@ func (s *Store) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coo
 }
 
 // AssignVersion implements coord.Idempotency.
-func (s *Store) AssignVersion(ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (s *Store) AssignVersion(
+	ctx context.Context, key coord.IdempotentRequest, _ coord.Fingerprint,
+	attempt coord.AttemptID, version coord.Head, response []byte,
+) (coord.IdempotencyRecord, error) {
 	assigned, err := idempotency.EncodeAssigned(&version, response)
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
@@ -36,7 +42,9 @@ func (s *Store) AssignVersion(ctx context.Context, key coord.IdempotentRequest, 
 }
 
 // Complete implements coord.Idempotency.
-func (s *Store) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
+func (s *Store) Complete(
+	ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level,
+) error {
 	if err := idempotency.CheckLevel(level); err != nil {
 		return err
 	}
@@ -51,7 +59,9 @@ func (s *Store) Release(ctx context.Context, key coord.IdempotentRequest, attemp
 }
 
 // Retract implements coord.Idempotency.
-func (s *Store) Retract(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head) error {
+func (s *Store) Retract(
+	ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head,
+) error {
 	_, err := s.do(ctx, retractScript, &key, attempt[:], versionPrefix(&version))
 	return err
 }
@@ -59,7 +69,8 @@ func (s *Store) Retract(ctx context.Context, key coord.IdempotentRequest, attemp
 func (s *Store) decode(script *script, reply any) (coord.IdempotencyRecord, error) {
 	value, ok := reply.(string)
 	if !ok {
-		return coord.IdempotencyRecord{}, s.unavailable(script.name+" idempotency record", fmt.Errorf("the response is %T, want a record", reply))
+		return coord.IdempotencyRecord{}, s.unavailable(script.name+" idempotency record",
+			fmt.Errorf("the response is %T, want a record", reply))
 	}
 	record, err := idempotency.Decode([]byte(value))
 	if err != nil {

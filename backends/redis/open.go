@@ -103,10 +103,13 @@ func (o *Options) check() error {
 	}
 	fault(o.Timeout > 0 && o.DialTimeout > 0 && o.ReadTimeout > 0 && o.WriteTimeout > 0, "a timeout is negative")
 	fault(o.TTL >= time.Millisecond, "the TTL is %s, want at least 1ms", o.TTL)
-	fault(o.PoolSize > 0 && o.MinIdleConns >= 0 && o.MaxQueued > 0 && o.DB >= 0, "a size or the number of the database is negative")
-	fault(o.WaitReplicas >= 0 && o.WaitReplicas <= maxReplicas, "cannot wait for %d replicas, want 0 to %d", o.WaitReplicas, maxReplicas)
+	fault(o.PoolSize > 0 && o.MinIdleConns >= 0 && o.MaxQueued > 0 &&
+		o.DB >= 0, "a size or the number of the database is negative")
+	fault(o.WaitReplicas >= 0 && o.WaitReplicas <= maxReplicas, "cannot wait for %d replicas, want 0 to %d",
+		o.WaitReplicas, maxReplicas)
 	fault(len(o.KeyPrefix) <= maxPrefixBytes && !strings.ContainsAny(o.KeyPrefix, "{}"),
-		"key prefix %q: want at most %d bytes, and no braces, which would put all records on one node of a cluster", o.KeyPrefix, maxPrefixBytes)
+		"key prefix %q: want at most %d bytes, and no braces, which would put all records on one node of a cluster",
+		o.KeyPrefix, maxPrefixBytes)
 	if o.cluster() {
 		fault(o.DB == 0, "database %d: a cluster has only database 0", o.DB)
 		fault(o.WaitReplicas == 0, "a cluster cannot wait for replicas, because each of its nodes has its own")
@@ -225,7 +228,9 @@ func (s *Store) TryConnection(ctx context.Context) error {
 }
 
 // eachPrimary calls ask for each primary. In a cluster, the calls are concurrent and get the primary's address.
-func (s *Store) eachPrimary(ctx context.Context, ask func(ctx context.Context, server driver.Cmdable, address string) error) error {
+func (s *Store) eachPrimary(
+	ctx context.Context, ask func(ctx context.Context, server driver.Cmdable, address string) error,
+) error {
 	if cluster, ok := s.client.(*driver.ClusterClient); ok {
 		return cluster.ForEachMaster(ctx, func(ctx context.Context, server *driver.Client) error {
 			return ask(ctx, server, server.Options().Addr)

@@ -254,7 +254,8 @@ func retryable(err error) bool {
 	var timeout net.Error
 	switch {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), errors.Is(err, errReplicas),
-		errors.Is(err, driver.ErrClosed), errors.Is(err, driver.ErrPoolTimeout), errors.Is(err, driver.ErrPoolExhausted):
+		errors.Is(err, driver.ErrClosed), errors.Is(err, driver.ErrPoolTimeout),
+		errors.Is(err, driver.ErrPoolExhausted):
 		return false
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return false
@@ -263,7 +264,9 @@ func retryable(err error) bool {
 	if !errors.As(err, &response) {
 		return true // The connection broke, or could not be made.
 	}
-	for _, prefix := range []string{"LOADING", "READONLY", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK", "max number of clients"} {
+	for _, prefix := range []string{
+		"LOADING", "READONLY", "MASTERDOWN", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK", "max number of clients",
+	} {
 		if driver.HasErrorPrefix(err, prefix) {
 			return true
 		}

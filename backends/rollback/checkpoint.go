@@ -51,7 +51,9 @@ func (c *checkpoint) load(ctx context.Context) {
 		if s.Confirmed.After(time.Now()) {
 			continue // The record was confirmed in the future, so the clock was set back and the expiry time is unreliable.
 		}
-		key := coord.IdempotentRequest{Tenant: string(s.Tenant), Key: string(s.Key), IdempotencyKey: string(s.IdempotencyKey)}
+		key := coord.IdempotentRequest{
+			Tenant: string(s.Tenant), Key: string(s.Key), IdempotencyKey: string(s.IdempotencyKey),
+		}
 		c.saved = append(c.saved, sample{key: key, attempt: s.Attempt, confirmed: s.Confirmed, until: s.Until})
 	}
 	for _, s := range c.saved {
@@ -69,7 +71,9 @@ func (c *checkpoint) save(ctx context.Context) {
 	}
 	stored := make([]storedSample, len(newest))
 	for i, s := range newest {
-		stored[i] = storedSample{[]byte(s.key.Tenant), []byte(s.key.Key), []byte(s.key.IdempotencyKey), s.attempt, s.confirmed, s.until}
+		stored[i] = storedSample{
+			[]byte(s.key.Tenant), []byte(s.key.Key), []byte(s.key.IdempotencyKey), s.attempt, s.confirmed, s.until,
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

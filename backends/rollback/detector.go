@@ -72,7 +72,10 @@ func Watch(opts Options) *Detector {
 func (d *Detector) Losses() uint64 { return d.losses.Load() }
 
 // AssignVersion implements coord.Idempotency.
-func (d *Detector) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (d *Detector) AssignVersion(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,
+	attempt coord.AttemptID, version coord.Head, response []byte,
+) (coord.IdempotencyRecord, error) {
 	// The record is expected to exist for nine tenths of the TTL, in case the store's clock runs faster than this one.
 	// Round drops the monotonic reading, which stops while a machine sleeps.
 	until := d.opts.Wall().Round(0).Add(d.opts.TTL - d.opts.TTL/10)
@@ -85,7 +88,9 @@ func (d *Detector) AssignVersion(ctx context.Context, key coord.IdempotentReques
 }
 
 // Complete implements coord.Idempotency.
-func (d *Detector) Complete(ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level) error {
+func (d *Detector) Complete(
+	ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level,
+) error {
 	d.samples.completed(key, &version)
 	return d.Idempotency.Complete(ctx, key, version, level)
 }
@@ -152,5 +157,6 @@ func (d *Detector) checkShard(ctx context.Context, samples []sample) (lost []sam
 func (d *Detector) lookUp(ctx context.Context, key coord.IdempotentRequest) (coord.IdempotencyRecord, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return d.Idempotency.AssignVersion(ctx, key, coord.Fingerprint{}, coord.AttemptID{}, coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "lookup"}}, nil)
+	return d.Idempotency.AssignVersion(ctx, key, coord.Fingerprint{}, coord.AttemptID{},
+		coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "lookup"}}, nil)
 }

@@ -58,7 +58,8 @@ func (s *Store) AcquireIdentity(ctx context.Context, nodeID string) (coord.Ident
 	if nodeID == coord.AutoNodeID {
 		nodeID, lock, err = s.lockFreeID(ctx)
 	} else if lock, err = lockFile(ctx, s.identityPath(nodeID)); errors.Is(err, errLocked) {
-		return coord.Identity{}, fmt.Errorf("%w: %q is held by %s: %w", coord.ErrNodeIDTaken, nodeID, describeHolder(s.identityPath(nodeID)), ctx.Err())
+		return coord.Identity{}, fmt.Errorf("%w: %q is held by %s: %w",
+			coord.ErrNodeIDTaken, nodeID, describeHolder(s.identityPath(nodeID)), ctx.Err())
 	}
 	if err != nil {
 		return coord.Identity{}, failed(ctx, doing, err)

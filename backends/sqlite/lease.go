@@ -37,7 +37,8 @@ func (s *Store) AcquireLease(ctx context.Context, name, holder string, ttl time.
 
 // ReleaseLease implements coord.Metadata.
 func (s *Store) ReleaseLease(ctx context.Context, name, holder string) error {
-	return s.updateLeases(ctx, fmt.Sprintf("release lease %q of %q", name, holder), func(leases map[string]lease, _ time.Time) {
+	return s.updateLeases(ctx, fmt.Sprintf("release lease %q of %q",
+		name, holder), func(leases map[string]lease, _ time.Time) {
 		if leases[name].Holder == holder {
 			delete(leases, name)
 		}
@@ -45,7 +46,9 @@ func (s *Store) ReleaseLease(ctx context.Context, name, holder string) error {
 }
 
 // updateLeases changes the file of leases under a lock that excludes other processes.
-func (s *Store) updateLeases(ctx context.Context, doing string, change func(leases map[string]lease, now time.Time)) error {
+func (s *Store) updateLeases(
+	ctx context.Context, doing string, change func(leases map[string]lease, now time.Time),
+) error {
 	if s.closed.Load() {
 		return failed(ctx, doing, errors.New("the store is closed"))
 	}

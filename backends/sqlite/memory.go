@@ -59,7 +59,9 @@ func (m *Memory) AcquireIdentity(_ context.Context, nodeID string) (coord.Identi
 	if nodeID == coord.AutoNodeID {
 		nodeID = numberedID(1)
 	}
-	return coord.Identity{Writer: coord.Writer{ID: nodeID, Incarnation: m.incarnations.Add(1)}, Release: func() error { return nil }}, nil
+	return coord.Identity{
+		Writer: coord.Writer{ID: nodeID, Incarnation: m.incarnations.Add(1)}, Release: func() error { return nil },
+	}, nil
 }
 
 // AcquireLease implements coord.Metadata.

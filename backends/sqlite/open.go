@@ -119,7 +119,8 @@ func locate(path string) (string, error) {
 	case info.IsDir():
 		return "", fmt.Errorf("%s is a directory, expected an SQLite database file or none yet", path)
 	case !info.Mode().IsRegular():
-		return "", fmt.Errorf("%s is not a regular file (%v), expected an SQLite database file or none yet", path, info.Mode().Type())
+		return "", fmt.Errorf("%s is not a regular file (%v), expected an SQLite database file or none yet",
+			path, info.Mode().Type())
 	}
 	return path, nil
 }
@@ -155,7 +156,8 @@ func (s *Store) setUp(ctx context.Context, schema sqlstore.Schema) (err error) {
 	path := s.path + ".setup.lock"
 	lock, err := lockFile(ctx, path)
 	if errors.Is(err, errLocked) {
-		return fmt.Errorf("%w: another process sets up the file and holds %s: %w", coord.ErrMetadataUnavailable, path, ctx.Err())
+		return fmt.Errorf("%w: another process sets up the file and holds %s: %w",
+			coord.ErrMetadataUnavailable, path, ctx.Err())
 	}
 	if err != nil {
 		return failed(ctx, "lock "+path, err)
@@ -173,7 +175,9 @@ func (s *Store) setUp(ctx context.Context, schema sqlstore.Schema) (err error) {
 		return failed(ctx, "switch to a write-ahead log", err)
 	}
 	if mode != "wal" {
-		return fmt.Errorf("switch to a write-ahead log: SQLite keeps journal mode %q, expected wal; is the file on a local disk?", mode)
+		return fmt.Errorf(
+			"switch to a write-ahead log: SQLite keeps journal mode %q, expected wal; is the file on a local disk?",
+			mode)
 	}
 	return failed(ctx, "set up tables", s.db.Update(ctx, schema.Open))
 }

@@ -28,7 +28,10 @@ const justAbove = time.Second
 // A new write (coord.IntentWrite) more than maxOffset ahead of the replica's time, wall, fails with
 // coord.ErrReplicaRejected, unless the timestamp is just above held, promised or the mark. The timestamps of other
 // intents have passed this check before, or follow a timestamp that has passed.
-func Admit(held *coord.Head, mark int64, promised coord.Ballot, incoming *coord.Head, intent coord.Intent, wall time.Time, maxOffset time.Duration) (store bool, err error) {
+func Admit(
+	held *coord.Head, mark int64, promised coord.Ballot, incoming *coord.Head,
+	intent coord.Intent, wall time.Time, maxOffset time.Duration,
+) (store bool, err error) {
 	order := incoming.Compare(held)
 	if order == 0 {
 		return false, nil
@@ -49,7 +52,8 @@ func Admit(held *coord.Head, mark int64, promised coord.Ballot, incoming *coord.
 		return false, nil
 	}
 	if intent == coord.IntentWrite {
-		if err := checkAhead(incoming.Timestamp, max(held.Timestamp, mark, promised.Timestamp), wall, maxOffset); err != nil {
+		if err := checkAhead(incoming.Timestamp, max(held.Timestamp, mark, promised.Timestamp),
+			wall, maxOffset); err != nil {
 			return false, err
 		}
 	}

@@ -67,7 +67,10 @@ type Cover struct {
 // NewPromises returns the Paxos promises of a starting replica, where every key counts as promised up to the timestamp
 // stored (the last Cover.Stored, or 0). maxOffset is how far ahead of the wall clock a ballot may normally be.
 func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *Promises {
-	p := &Promises{wall: wall, maxOffset: maxOffset, started: stored, stored: stored, recent: map[coord.Position]promise{}, undecided: map[uint16]int64{}}
+	p := &Promises{
+		wall: wall, maxOffset: maxOffset, started: stored, stored: stored,
+		recent: map[coord.Position]promise{}, undecided: map[uint16]int64{},
+	}
 	p.rest.Store(stored)
 	return p
 }
@@ -135,7 +138,10 @@ func (p *Promises) find(key *coord.Position) promise {
 // and repeats is Call.Repeats. A ballot far ahead of the clock needs IntentPropose, unless the ballot is just above
 // a known timestamp. For the duration of hold, Prepare rejects other ballots as busy, even from the same writer,
 // because a preempted proposal may end in doubt.
-func (p *Promises) Prepare(key *coord.Position, b coord.Ballot, intent coord.Intent, repeats bool, held *coord.Head, mark int64, now, hold time.Duration) (Cover, error) {
+func (p *Promises) Prepare(
+	key *coord.Position, b coord.Ballot, intent coord.Intent, repeats bool,
+	held *coord.Head, mark int64, now, hold time.Duration,
+) (Cover, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	known := p.find(key)
@@ -152,7 +158,10 @@ func (p *Promises) Prepare(key *coord.Position, b coord.Ballot, intent coord.Int
 			return Cover{}, err
 		}
 	}
-	made := promise{ballot: b, busyUntil: now + hold, undecided: known.undecided, before: known.undecided, superseded: known.superseded}
+	made := promise{
+		ballot: b, busyUntil: now + hold, undecided: known.undecided,
+		before: known.undecided, superseded: known.superseded,
+	}
 	if !repeats {
 		if order == 0 {
 			made.before = known.before
@@ -182,7 +191,9 @@ func (p *Promises) Accept(key *coord.Position, h *coord.Head, stored bool, now t
 		return Cover{}
 	}
 	// The promise keeps its undecided timestamp, because reads do not see the accepted version until it is on disk.
-	return p.keep(key, promise{ballot: h.Ballot(), undecided: known.undecided, before: known.undecided, superseded: true}, now)
+	return p.keep(key, promise{
+		ballot: h.Ballot(), undecided: known.undecided, before: known.undecided, superseded: true,
+	}, now)
 }
 
 // Release lets other proposers prepare a key at once, because nothing will be proposed under ballot b.

@@ -79,10 +79,13 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	if o.Hints != nil {
 		o.Hints = catalog.FencedBacklogs(state.Catalog(), o.Hints)
 	}
-	hints := handoff.New(ctx, state, o.Hints, handoff.Options{HintLifetime: o.HintLifetime, ReplayInterval: o.ReplayInterval})
+	hints := handoff.New(ctx, state, o.Hints, handoff.Options{
+		HintLifetime: o.HintLifetime, ReplayInterval: o.ReplayInterval,
+	})
 	c := &Coordinator{Cluster: state, Tenants: state.Tenants, handoff: hints, level: o.DefaultLevel}
 	keys := kv.Options{
-		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
+		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout,
+		ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
 		TombstoneGrace: o.TombstoneGrace, Events: o.Events, Nested: true,
 	}
 	// The steps on records have their own Executor, which shares no queue with requests, and charges no tenant.
@@ -96,11 +99,13 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report,
 	})
 	c.Repairs = repair.New(state, c.KV, repair.Options{
-		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints, Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
+		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,
+		Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
 	c.Members = rebalance.New(state, c.KV, state.Catalog(), rebalance.Options{
 		Checkpoints: o.Metadata,
-		CopyRate:    o.CopyRate, CleanupDelay: o.CleanupDelay, Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state, c.Idempotency.NameFirst) },
+		CopyRate:    o.CopyRate, CleanupDelay: o.CleanupDelay,
+		Added: func(ctx context.Context) { upgrade.FinishFounding(ctx, state, c.Idempotency.NameFirst) },
 	})
 	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
 		Receipts:       receipts,
@@ -122,7 +127,10 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 
 	running, stop := context.WithCancel(context.Background())
 	c.stop = stop
-	for _, run := range []task{state.Run, hints.Run, steps.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run, c.Backups.Run, c.Idempotency.Run, detector.Run, c.lease.run} {
+	for _, run := range []task{
+		state.Run, hints.Run, steps.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run,
+		c.Backups.Run, c.Idempotency.Run, detector.Run, c.lease.run,
+	} {
 		c.background.Go(func() { run(running) })
 	}
 	c.background.Go(func() { c.pollNodes(running, o.TopologyInterval) })

@@ -134,7 +134,9 @@ func (o *Options) stores(onNodes coord.Idempotency) storename.Options {
 		}
 		return storename.NewStore(store, place)
 	}
-	stores := storename.Options{Store: at(o.Idempotency, o.IdempotencyPlace), Overlap: o.IdempotencyTTL + o.WriteTimeout}
+	stores := storename.Options{
+		Store: at(o.Idempotency, o.IdempotencyPlace), Overlap: o.IdempotencyTTL + o.WriteTimeout,
+	}
 	if o.PreviousPlace != "" {
 		stores.Previous = at(o.PreviousIdempotency, o.PreviousPlace)
 	}
@@ -143,7 +145,9 @@ func (o *Options) stores(onNodes coord.Idempotency) storename.Options {
 
 func (o *Options) checker() *ownership.Checker {
 	blocks := slices.Concat(o.Seeds, o.Embedded)
-	return &ownership.Checker{Store: o.Metadata, Connect: o.Connect, Blocks: blocks, NodeID: func() string { return "" }}
+	return &ownership.Checker{
+		Store: o.Metadata, Connect: o.Connect, Blocks: blocks, NodeID: func() string { return "" },
+	}
 }
 
 func (o *Options) complete() error {

@@ -15,7 +15,8 @@ func (c *Coordinator) Counters() coord.Counters {
 	return coord.Counters{
 		HintsReplayed: hints.Replayed, HintsGivenUp: hints.Dropped, HintsInMemory: hints.MemoryBytes,
 		CachedTenants: state.CachedTenants, EvictedTenants: state.EvictedTenants,
-		Catalog: c.Cluster.Catalog().Stats(), Watches: watches.Open, WatchResyncs: watches.Resyncs, WatchExpiries: watches.Expiries,
+		Catalog: c.Cluster.Catalog().Stats(), Watches: watches.Open,
+		WatchResyncs: watches.Resyncs, WatchExpiries: watches.Expiries,
 		Transactions: c.Transactions.Stats(), LastBackup: c.Backups.Last(), BackupPause: pause, LostSnapshots: lost,
 	}
 }

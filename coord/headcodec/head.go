@@ -224,7 +224,9 @@ func (d *decoder) history(timestamp int64) *coord.History {
 	part := d.uvarint("part")
 	h.Part = uint32(part)
 	if h.Plain.Timestamp = d.int63("plain write"); h.Plain.Timestamp != 0 {
-		h.Plain.Writer = coord.Writer{ID: d.id("writer of the plain write"), Incarnation: d.uvarint("incarnation of the plain write")}
+		h.Plain.Writer = coord.Writer{
+			ID: d.id("writer of the plain write"), Incarnation: d.uvarint("incarnation of the plain write"),
+		}
 	}
 	updates := d.uvarint("number of updates")
 	if part > math.MaxUint32 || updates > coord.MaxUpdates || h.Plain.Timestamp > timestamp {

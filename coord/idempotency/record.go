@@ -33,7 +33,8 @@ func Hash(k *coord.IdempotentRequest) [HashBytes]byte {
 // Input that DecodeAssigned would not accept fails with coord.ErrInvalidRequest.
 func EncodeAssigned(version *coord.Head, response []byte) ([]byte, error) {
 	if len(response) > coord.MaxResponseBytes {
-		return nil, fmt.Errorf("assign version in idempotency record: %w: response has %d bytes, want at most %d", coord.ErrInvalidRequest, len(response), coord.MaxResponseBytes)
+		return nil, fmt.Errorf("assign version in idempotency record: %w: response has %d bytes, want at most %d",
+			coord.ErrInvalidRequest, len(response), coord.MaxResponseBytes)
 	}
 	if !version.Exists() || version.Timestamp < 0 || version.Writer.ID == "" {
 		return nil, fmt.Errorf("assign version in idempotency record: %w: version %s", coord.ErrInvalidRequest, version)
@@ -52,7 +53,8 @@ func DecodeAssigned(c *coord.IdempotencyRecord, b []byte) error {
 		return fmt.Errorf("decode idempotency record: %w", err)
 	}
 	if len(response) > coord.MaxResponseBytes {
-		return fmt.Errorf("decode idempotency record: %w: its response has %d bytes, want at most %d", coord.ErrCorrupt, len(response), coord.MaxResponseBytes)
+		return fmt.Errorf("decode idempotency record: %w: its response has %d bytes, want at most %d",
+			coord.ErrCorrupt, len(response), coord.MaxResponseBytes)
 	}
 	c.Version = head
 	if len(response) > 0 {
@@ -104,7 +106,8 @@ func Append(dst []byte, c *coord.IdempotencyRecord) []byte {
 // Decode decodes the binary form of a record. Every error wraps coord.ErrCorrupt.
 func Decode(b []byte) (coord.IdempotencyRecord, error) {
 	corrupt := func(reason string, value int) (coord.IdempotencyRecord, error) {
-		return coord.IdempotencyRecord{}, fmt.Errorf("decode idempotency record: %w: %s %d", coord.ErrCorrupt, reason, value)
+		return coord.IdempotencyRecord{}, fmt.Errorf("decode idempotency record: %w: %s %d",
+			coord.ErrCorrupt, reason, value)
 	}
 	switch {
 	case len(b) < fixed:

@@ -89,7 +89,8 @@ func plainBytes(key string) int {
 		case 0:
 			return i
 		case MarkByte:
-			if i == 0 && (coord.IsInternalKey(key) || strings.HasPrefix(key, databaseMark)) || strings.HasPrefix(key[i:], escapeMark) {
+			if i == 0 && (coord.IsInternalKey(key) || strings.HasPrefix(key, databaseMark)) ||
+				strings.HasPrefix(key[i:], escapeMark) {
 				return i
 			}
 		case utf8.RuneError:

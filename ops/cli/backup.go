@@ -55,11 +55,25 @@ If too many storage nodes are lost for a quorum, -accept-data-loss saves what
 the others have in a file.`,
 		Commands: []*cli.Command{g.listCommand()},
 		Flags: g.conn.flags("", onlyTenant(&g.saving.Tenant),
-			&cli.StringFlag{Name: "out", Local: true, Destination: &g.place, Usage: "`PLACE`: s3://BUCKET/PREFIX/, DIR/, a file that does not exist, or -"},
-			&cli.GenericFlag{Name: "keep", Local: true, Value: (*period)(&g.policy.Keep), HideDefault: true, Usage: "remove chains whose last backup is older than this `TIME`, such as 36h or 30d; never the last chain"},
-			&cli.GenericFlag{Name: "recipient", Local: true, Value: (*texts)(&g.policy.Recipients), Usage: "encrypt for this public `KEY` of age or SSH; can be repeated, or several with commas between"},
-			&cli.BoolFlag{Name: "full", Local: true, Destination: &g.policy.Full, Usage: "begin a new chain with a full backup"},
-			&cli.StringFlag{Name: "since", Local: true, Destination: &g.saving.Since, Usage: "write only what has changed since the backup in `FILE`"}, salvageFlag(&g.saving.AcceptDataLoss)),
+			&cli.StringFlag{
+				Name: "out", Local: true, Destination: &g.place,
+				Usage: "`PLACE`: s3://BUCKET/PREFIX/, DIR/, a file that does not exist, or -",
+			},
+			&cli.GenericFlag{
+				Name: "keep", Local: true, Value: (*period)(&g.policy.Keep), HideDefault: true,
+				Usage: "remove chains whose last backup is older than this `TIME`, such as 36h or 30d; never the last chain",
+			},
+			&cli.GenericFlag{
+				Name: "recipient", Local: true, Value: (*texts)(&g.policy.Recipients),
+				Usage: "encrypt for this public `KEY` of age or SSH; can be repeated, or several with commas between",
+			},
+			&cli.BoolFlag{
+				Name: "full", Local: true, Destination: &g.policy.Full, Usage: "begin a new chain with a full backup",
+			},
+			&cli.StringFlag{
+				Name: "since", Local: true, Destination: &g.saving.Since,
+				Usage: "write only what has changed since the backup in `FILE`",
+			}, salvageFlag(&g.saving.AcceptDataLoss)),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			switch location := backup.IsLocation(g.place); {
 			case g.place == "":
@@ -117,12 +131,14 @@ func printBackups(w io.Writer, all []*backup.Entry) error {
 			problems = append(problems, at+" cannot be restored: "+e.Problem)
 		}
 		if len(e.Missing) > 0 {
-			problems = append(problems, at+" lacks tenants that could not be read: "+human.Enumerate("and", e.Missing...))
+			problems = append(problems,
+				at+" lacks tenants that could not be read: "+human.Enumerate("and", e.Missing...))
 		}
 		if e.Kind != "" { // Kind is empty only if the backup's manifest cannot be read.
 			clusters[e.Cluster] = true
 			rows = append(rows, []string{
-				at, e.Kind, cmp.Or(e.Only, "(all)"), fmt.Sprint(e.Versions), human.Size(e.Size), yesOrNo(len(e.Recipients) > 0), yesOrNo(e.Problem == ""), e.Cluster,
+				at, e.Kind, cmp.Or(e.Only, "(all)"), fmt.Sprint(e.Versions), human.Size(e.Size),
+				yesOrNo(len(e.Recipients) > 0), yesOrNo(e.Problem == ""), e.Cluster,
 			})
 		}
 	}
@@ -155,7 +171,9 @@ func saveMemory() (undo func()) {
 }
 
 func salvageFlag(accept *bool) cli.Flag {
-	return &cli.BoolFlag{Name: "accept-data-loss", Destination: accept, Usage: "read without a quorum, from whichever replicas respond"}
+	return &cli.BoolFlag{
+		Name: "accept-data-loss", Destination: accept, Usage: "read without a quorum, from whichever replicas respond",
+	}
 }
 
 func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remote.Conn) (err error) {
@@ -193,9 +211,11 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 		removed = "; removed " + human.Count(int64(r.Removed), "old backup")
 	}
 	err = g.out.object(r, printf("backed up %s of %s, %s%s, to %s%s\n",
-		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), human.Size(r.Bytes), since, r.File, removed))
+		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"),
+		human.Size(r.Bytes), since, r.File, removed))
 	if err == nil && len(r.MissingTenants) > 0 {
-		err = fmt.Errorf("the backup lacks %s that could not be read: %s", human.Count(int64(len(r.MissingTenants)), "tenant"), human.Enumerate("and", r.MissingTenants...))
+		err = fmt.Errorf("the backup lacks %s that could not be read: %s",
+			human.Count(int64(len(r.MissingTenants)), "tenant"), human.Enumerate("and", r.MissingTenants...))
 	}
 	return err
 }
@@ -234,17 +254,49 @@ With -deleted, keys that exist now are left alone, whatever their value is.
 A tenant that fails does not stop the others; the exit code is then 1. If a
 restore was interrupted, run the command again to continue it.`,
 		Flags: g.conn.flags("", onlyTenant(&g.restoring.Tenant),
-			&cli.StringFlag{Name: "at", Destination: &g.at, Usage: "restore the last backup whose moment is not later than this `TIME`, such as 2026-03-01T04:00:00Z"},
-			&cli.StringFlag{Name: "into", Destination: &g.restoring.Into, Usage: "with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, into any that exists"},
-			&cli.GenericFlag{Name: "identity", Value: (*texts)(&g.restoring.IdentityFiles), Usage: "`FILE` with a secret key of age or SSH, for encrypted backups; can be repeated"},
-			&cli.StringFlag{Name: "cluster", Destination: &g.restoring.Cluster, Usage: "choose among the backups of the cluster with this `ID`"},
-			&cli.GenericFlag{Name: "prefix", Value: (*texts)(&g.restoring.Prefixes), Usage: "restore only keys that begin with `TEXT`; can be repeated"},
-			&cli.BoolFlag{Name: "as-new", Destination: &g.restoring.AsNew, Usage: "write old values as new versions, which replace newer ones; needs -tenant or -all-tenants"},
-			&cli.BoolFlag{Name: "all-tenants", Destination: &g.allTenants, Usage: "let -as-new overwrite keys of all tenants"},
-			&cli.BoolFlag{Name: "plan", Destination: &g.restoring.Plan, Usage: "with -as-new: show what would change, and change nothing"},
-			&cli.BoolFlag{Name: "deleted", Destination: &g.restoring.Deleted, Usage: "with -as-new: restore only keys that do not exist now"},
-			&cli.BoolFlag{Name: "create", Destination: &g.restoring.Create, Value: true, Usage: "create tenants that do not exist, which is the default; -create=false: fail instead"},
-			&cli.BoolFlag{Name: "check", Destination: &g.check, Usage: "check the files and describe their contents, without a coordinator"}),
+			&cli.StringFlag{
+				Name: "at", Destination: &g.at,
+				Usage: "restore the last backup whose moment is not later than this `TIME`, such as 2026-03-01T04:00:00Z",
+			},
+			&cli.StringFlag{
+				Name: "into", Destination: &g.restoring.Into,
+				Usage: "with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, into any that exists",
+			},
+			&cli.GenericFlag{
+				Name: "identity", Value: (*texts)(&g.restoring.IdentityFiles),
+				Usage: "`FILE` with a secret key of age or SSH, for encrypted backups; can be repeated",
+			},
+			&cli.StringFlag{
+				Name: "cluster", Destination: &g.restoring.Cluster,
+				Usage: "choose among the backups of the cluster with this `ID`",
+			},
+			&cli.GenericFlag{
+				Name: "prefix", Value: (*texts)(&g.restoring.Prefixes),
+				Usage: "restore only keys that begin with `TEXT`; can be repeated",
+			},
+			&cli.BoolFlag{
+				Name: "as-new", Destination: &g.restoring.AsNew,
+				Usage: "write old values as new versions, which replace newer ones; needs -tenant or -all-tenants",
+			},
+			&cli.BoolFlag{
+				Name: "all-tenants", Destination: &g.allTenants, Usage: "let -as-new overwrite keys of all tenants",
+			},
+			&cli.BoolFlag{
+				Name: "plan", Destination: &g.restoring.Plan,
+				Usage: "with -as-new: show what would change, and change nothing",
+			},
+			&cli.BoolFlag{
+				Name: "deleted", Destination: &g.restoring.Deleted,
+				Usage: "with -as-new: restore only keys that do not exist now",
+			},
+			&cli.BoolFlag{
+				Name: "create", Destination: &g.restoring.Create, Value: true,
+				Usage: "create tenants that do not exist, which is the default; -create=false: fail instead",
+			},
+			&cli.BoolFlag{
+				Name: "check", Destination: &g.check,
+				Usage: "check the files and describe their contents, without a coordinator",
+			}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			if err := g.checkTenantFlags(); err != nil {
 				return err
@@ -325,7 +377,8 @@ func (g *backupCommands) restore(ctx context.Context, cmd *cli.Command, conn *re
 	}
 	err = g.out.object(result, func(w io.Writer) error { return g.printRestore(w, result, replace) })
 	if err == nil && len(result.Missing) > 0 {
-		err = fmt.Errorf("%s could not be restored completely: %s", human.Count(int64(len(result.Missing)), "tenant"), human.Enumerate("and", result.Missing...))
+		err = fmt.Errorf("%s could not be restored completely: %s",
+			human.Count(int64(len(result.Missing)), "tenant"), human.Enumerate("and", result.Missing...))
 	}
 	return err
 }
@@ -349,7 +402,8 @@ func (g *backupCommands) printRestore(w io.Writer, r *backup.RestoreResult, repl
 	if replace == "" {
 		newer = "kept because they exist with another value"
 	}
-	what := fmt.Sprintf("%s of %s: %d %s", human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), r.Written, done)
+	what := fmt.Sprintf("%s of %s: %d %s",
+		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"), r.Written, done)
 	for _, part := range []struct {
 		n    int64
 		text string
@@ -399,7 +453,8 @@ func printCheck(w io.Writer, c backup.CheckResult) error {
 		}
 	}
 	if _, err := fmt.Fprintf(w, "%s is %s: %s of %s, %s\nbacked up at %s by coordinator %s from %s%s\n\n",
-		c.Path, state, human.Count(c.Versions, "version"), human.Count(int64(len(c.Tenants)), "tenant"), human.Size(c.Bytes), human.Time(c.CreatedAt), c.Version,
+		c.Path, state, human.Count(c.Versions, "version"), human.Count(int64(len(c.Tenants)), "tenant"),
+		human.Size(c.Bytes), human.Time(c.CreatedAt), c.Version,
 		human.Count(int64(len(c.Nodes)), "storage node"), what); err != nil || len(c.Tenants) == 0 {
 		return err
 	}

@@ -49,18 +49,42 @@ at the end, also after Ctrl-C. Keys that remain expire after an hour plus twice
 The measurement ends after -count requests, or after -duration. With -interval
 it prints a line that begins with # for each interval; -json includes them.`,
 		Flags: g.conn.flags("tenant consistency",
-			&cli.IntFlag{Name: "workers", Destination: &g.load.Workers, Value: 64, Usage: "`NUMBER` of requests in flight"},
+			&cli.IntFlag{
+				Name: "workers", Destination: &g.load.Workers, Value: 64, Usage: "`NUMBER` of requests in flight",
+			},
 			&cli.IntFlag{Name: "connections", Destination: &g.connections, Value: 4, Usage: "`NUMBER` of connections"},
-			&cli.DurationFlag{Name: "duration", Destination: &g.load.Duration, Value: 10 * time.Second, Usage: "length of the measurement"},
-			&cli.Int64Flag{Name: "count", Destination: &g.load.Count, Usage: "stop after this `NUMBER` of requests; 0: after -duration"},
-			&cli.DurationFlag{Name: "interval", Destination: &g.load.Interval, Usage: "time between reports; 0: only at the end"},
+			&cli.DurationFlag{
+				Name: "duration", Destination: &g.load.Duration, Value: 10 * time.Second,
+				Usage: "length of the measurement",
+			},
+			&cli.Int64Flag{
+				Name: "count", Destination: &g.load.Count,
+				Usage: "stop after this `NUMBER` of requests; 0: after -duration",
+			},
+			&cli.DurationFlag{
+				Name: "interval", Destination: &g.load.Interval, Usage: "time between reports; 0: only at the end",
+			},
 			&cli.IntFlag{Name: "keys", Destination: &g.load.Keys, Value: 10_000, Usage: "`NUMBER` of keys"},
-			&cli.StringFlag{Name: "distribution", Destination: &g.load.Distribution, Value: "uniform", Usage: "distribution of requests over keys: uniform, or zipfian (a few popular keys, as in YCSB)"},
-			&cli.StringFlag{Name: "value-size", Destination: &g.valueSize, Value: "100", Usage: "size of a value in `BYTES`, or a range such as 100-4000"},
-			&cli.StringFlag{Name: "mix", Destination: &g.mix, Value: "mixed", Usage: "write, read, mixed (half and half), or the percentage of reads"},
-			&cli.Float64Flag{Name: "rate", Destination: &g.load.Rate, Usage: "requests per second, sent at fixed times; 0: as many as possible"},
+			&cli.StringFlag{
+				Name: "distribution", Destination: &g.load.Distribution, Value: "uniform",
+				Usage: "distribution of requests over keys: uniform, or zipfian (a few popular keys, as in YCSB)",
+			},
+			&cli.StringFlag{
+				Name: "value-size", Destination: &g.valueSize, Value: "100",
+				Usage: "size of a value in `BYTES`, or a range such as 100-4000",
+			},
+			&cli.StringFlag{
+				Name: "mix", Destination: &g.mix, Value: "mixed",
+				Usage: "write, read, mixed (half and half), or the percentage of reads",
+			},
+			&cli.Float64Flag{
+				Name: "rate", Destination: &g.load.Rate,
+				Usage: "requests per second, sent at fixed times; 0: as many as possible",
+			},
 			&cli.BoolFlag{Name: "keep", Destination: &g.keep, Usage: "do not delete the keys at the end"},
-			&cli.BoolFlag{Name: "pipeline", Destination: &g.load.Pipeline, Usage: "send requests in batches on streams"}),
+			&cli.BoolFlag{
+				Name: "pipeline", Destination: &g.load.Pipeline, Usage: "send requests in batches on streams",
+			}),
 		Action: g.run,
 	}
 }
@@ -102,7 +126,8 @@ func (g *benchCommand) deleteKeys(ctx context.Context, conn *remote.Conn) error 
 		return nil
 	}
 	p := conn.Describe(err)
-	return fmt.Errorf("keys may remain until they expire (%s); to delete them: coordinator delete -tenant %s -prefix %s",
+	return fmt.Errorf(
+		"keys may remain until they expire (%s); to delete them: coordinator delete -tenant %s -prefix %s",
 		cmp.Or(p.Reason, p.Message), g.load.Tenant, g.load.Prefix)
 }
 
@@ -170,7 +195,8 @@ const minInterval = 10 * time.Millisecond
 // printInterval prints one line of a benchmark's progress. A broken w is reported later, when the result is printed.
 func printInterval(w io.Writer, l loadgen.Interval) {
 	fmt.Fprintf(w, "# %6.1fs %9.0f ops/s  p50 %-9v p99 %-9v max %-9v errors %d\n", l.Seconds, l.OpsPerSecond,
-		time.Duration(l.P50Micros)*time.Microsecond, time.Duration(l.P99Micros)*time.Microsecond, time.Duration(l.MaxMicros)*time.Microsecond, l.Errors)
+		time.Duration(l.P50Micros)*time.Microsecond, time.Duration(l.P99Micros)*time.Microsecond,
+		time.Duration(l.MaxMicros)*time.Microsecond, l.Errors)
 }
 
 func printOperations(w io.Writer, operations []loadgen.Operation) error {
@@ -184,7 +210,8 @@ func printOperations(w io.Writer, operations []loadgen.Operation) error {
 		}
 		rows = append(rows, []string{
 			o.Operation, strconv.FormatInt(o.Count, 10), strconv.FormatFloat(o.OpsPerSecond, 'f', 0, 64),
-			micros(o.P50Micros), micros(o.P90Micros), micros(o.P99Micros), micros(o.P999Micros), micros(o.MaxMicros), strconv.FormatInt(failed, 10),
+			micros(o.P50Micros), micros(o.P90Micros), micros(o.P99Micros), micros(o.P999Micros),
+			micros(o.MaxMicros), strconv.FormatInt(failed, 10),
 		})
 	}
 	err := table(w, rows)

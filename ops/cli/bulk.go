@@ -43,8 +43,12 @@ deleted during it. With -out the file appears when it is complete.
 
 If too many storage nodes are lost for a quorum, -accept-data-loss prints what
 the others have. It needs the admin role if tokens are required.`,
-		Flags: g.conn.flags("tenant consistency", prefixFlag(&g.dumping.Prefix), concurrencyFlag(&g.dumping.Concurrency, readsInFlight), salvageFlag(&g.dumping.AcceptDataLoss),
-			&cli.StringFlag{Name: "out", Aliases: []string{"o"}, Destination: &g.dumpFile, Usage: "write to `FILE` instead of standard output"}),
+		Flags: g.conn.flags("tenant consistency", prefixFlag(&g.dumping.Prefix),
+			concurrencyFlag(&g.dumping.Concurrency, readsInFlight), salvageFlag(&g.dumping.AcceptDataLoss),
+			&cli.StringFlag{
+				Name: "out", Aliases: []string{"o"}, Destination: &g.dumpFile,
+				Usage: "write to `FILE` instead of standard output",
+			}),
 		Action: g.conn.connected(func(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
 			g.dumping.Tenant, g.dumping.Consistency = g.conn.tenant, g.conn.consistency
 			if g.dumping.AcceptDataLoss && g.dumping.Consistency != "" {
@@ -78,8 +82,12 @@ A line with "expires_at_ms" expires at this time, in milliseconds since 1970. A
 collection has "type" (hash, set, zset or list) and "members" instead of a
 value. Both are written at least at consistency quorum. "db" is a database of
 the Redis protocol. "key_base64" replaces "key" if that is empty or not text.`,
-		Flags: g.conn.flags("tenant consistency idempotency-key", concurrencyFlag(&g.loading.Concurrency, writesInFlight),
-			&cli.Int64Flag{Name: "max-errors", Destination: &g.loading.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed records; 0: never"}),
+		Flags: g.conn.flags("tenant consistency idempotency-key",
+			concurrencyFlag(&g.loading.Concurrency, writesInFlight),
+			&cli.Int64Flag{
+				Name: "max-errors", Destination: &g.loading.MaxErrors, Value: 1000,
+				Usage: "stop after this `NUMBER` of failed records; 0: never",
+			}),
 		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 			g.loading.Tenant = g.conn.tenant
 			g.loading.Consistency = g.conn.consistency
@@ -106,26 +114,33 @@ the Redis protocol. "key_base64" replaces "key" if that is empty or not text.`,
 const readsInFlight, writesInFlight = 64, 1024
 
 func concurrencyFlag(n *int, usual int) cli.Flag {
-	return &cli.IntFlag{Name: "concurrency", Destination: n, Value: usual, Usage: "largest `NUMBER` of requests in flight", Validator: func(n int) error {
-		if n < 1 || n > 10_000 {
-			return errors.New("must be between 1 and 10000")
-		}
-		return nil
-	}}
+	return &cli.IntFlag{Name: "concurrency", Destination: n, Value: usual,
+		Usage: "largest `NUMBER` of requests in flight", Validator: func(n int) error {
+			if n < 1 || n > 10_000 {
+				return errors.New("must be between 1 and 10000")
+			}
+			return nil
+		}}
 }
 
 func (g *bulkCommands) importCommand() *cli.Command {
-	return &cli.Command{Name: "import", Usage: "Import the data of Redis or of the earlier PairDB", Commands: []*cli.Command{
-		g.importRedisCommand(), g.importPairDBCommand(),
-	}}
+	return &cli.Command{Name: "import", Usage: "Import the data of Redis or of the earlier PairDB",
+		Commands: []*cli.Command{
+			g.importRedisCommand(), g.importPairDBCommand(),
+		}}
 }
 
 // importFlags is like connection.flags, and adds the flags that all imports have.
 func (g *bulkCommands) importFlags(uses string, own ...cli.Flag) []cli.Flag {
 	return g.conn.flags(uses, append(own,
-		&cli.BoolFlag{Name: "overwrite", Destination: &g.importing.Overwrite, Usage: "replace the values of existing keys"},
+		&cli.BoolFlag{
+			Name: "overwrite", Destination: &g.importing.Overwrite, Usage: "replace the values of existing keys",
+		},
 		concurrencyFlag(&g.importing.Concurrency, writesInFlight),
-		&cli.Int64Flag{Name: "max-errors", Destination: &g.importing.MaxErrors, Value: 1000, Usage: "stop after this `NUMBER` of failed writes; 0: never"})...)
+		&cli.Int64Flag{
+			Name: "max-errors", Destination: &g.importing.MaxErrors, Value: 1000,
+			Usage: "stop after this `NUMBER` of failed writes; 0: never",
+		})...)
 }
 
 func (g *bulkCommands) importRedisCommand() *cli.Command {
@@ -144,16 +159,28 @@ Strings, hashes, sets, sorted sets and lists keep their database and the time
 when they expire. Other types, and collections that are too large, are counted
 and named. Existing keys keep their values, unless -overwrite is given. If an
 import was interrupted, run the command again to continue it.`,
-		Flags: g.importFlags("tenant", &cli.IntFlag{Name: "db", HideDefault: true, Usage: "read only the database with this `NUMBER`, into database 0", Validator: func(n int) error {
-			if n < 0 {
-				return errors.New("must not be negative")
-			}
-			return nil
-		}},
-			&cli.BoolFlag{Name: "partial", Destination: &g.redis.Partial, Usage: "read only this file or server, even if it has only a part of the data"},
-			&cli.StringFlag{Name: "source-ca", Destination: &g.redis.CA, Usage: "PEM `FILE`: use TLS for Redis and trust these certificate authorities"},
-			&cli.StringFlag{Name: "source-cert", Destination: &g.redis.Cert, Usage: "PEM `FILE`: client certificate for Redis; needs -source-key"},
-			&cli.StringFlag{Name: "source-key", Destination: &g.redis.Key, Usage: "PEM `FILE`: private key of -source-cert"}),
+		Flags: g.importFlags("tenant", &cli.IntFlag{Name: "db", HideDefault: true,
+			Usage: "read only the database with this `NUMBER`, into database 0", Validator: func(n int) error {
+				if n < 0 {
+					return errors.New("must not be negative")
+				}
+				return nil
+			}},
+			&cli.BoolFlag{
+				Name: "partial", Destination: &g.redis.Partial,
+				Usage: "read only this file or server, even if it has only a part of the data",
+			},
+			&cli.StringFlag{
+				Name: "source-ca", Destination: &g.redis.CA,
+				Usage: "PEM `FILE`: use TLS for Redis and trust these certificate authorities",
+			},
+			&cli.StringFlag{
+				Name: "source-cert", Destination: &g.redis.Cert,
+				Usage: "PEM `FILE`: client certificate for Redis; needs -source-key",
+			},
+			&cli.StringFlag{
+				Name: "source-key", Destination: &g.redis.Key, Usage: "PEM `FILE`: private key of -source-cert",
+			}),
 		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 			g.importing.Tenant, g.importing.Consistency = g.conn.tenant, g.conn.consistency
 			if (g.redis.Cert == "") != (g.redis.Key == "") {
@@ -182,7 +209,10 @@ Postgres lists them ($PGPASSWORD is its password):
 
 Existing keys keep their values, unless -overwrite is given. If an import was
 interrupted, run the command again to continue it.`,
-		Flags: g.importFlags("", &cli.StringFlag{Name: "tenants-from", Destination: &g.pairDB.Postgres, Usage: "`URL` of the earlier PairDB's Postgres database"}),
+		Flags: g.importFlags("", &cli.StringFlag{
+			Name: "tenants-from", Destination: &g.pairDB.Postgres,
+			Usage: "`URL` of the earlier PairDB's Postgres database",
+		}),
 		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 			g.importing.Tenant, g.importing.Consistency = g.conn.tenant, g.conn.consistency
 			g.pairDB.Dirs = args(cmd)
@@ -200,7 +230,8 @@ func (g *bulkCommands) imported(result *bulk.ImportResult, err error) error {
 }
 
 func printImport(w io.Writer, r *bulk.ImportResult) error {
-	_, err := fmt.Fprintf(w, "%s written, %d kept because they existed already\n", human.Count(r.Written, "key"), r.Kept)
+	_, err := fmt.Fprintf(w, "%s written, %d kept because they existed already\n",
+		human.Count(r.Written, "key"), r.Kept)
 	if err != nil || len(r.Skipped) == 0 {
 		return err
 	}

@@ -39,18 +39,34 @@ A later call adds or renews the given hosts, and changes no others. A renewed
 certificate keeps its role, names and key. Processes reload it by themselves.`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "authority", Destination: &g.authority, Usage: "`DIR`ectory of the authority"},
-			&cli.StringFlag{Name: "out", Destination: &g.target, Value: "hosts", Usage: "write the files of a host to `DIR`/HOST"},
-			&cli.StringFlag{Name: "role", Destination: &g.role, Usage: "`ROLE` of new certificates: host (the default) is coordinator and storage node; storage is only a node; client is an application, without access to nodes"},
-			&cli.DurationFlag{Name: "ttl", Destination: &g.ttl, Value: certs.Year, Usage: "`TIME` for which the certificates are valid"},
-			&cli.StringFlag{Name: "dev", Destination: &g.dev, Usage: "for a trial: create one set of certificates in `DIR`, which cannot be extended or renewed"},
-			&cli.StringFlag{Name: "hosts", Destination: &g.hosts, Usage: "with -dev: comma-separated `HOSTS` of the servers, in addition to localhost"},
+			&cli.StringFlag{
+				Name: "out", Destination: &g.target, Value: "hosts", Usage: "write the files of a host to `DIR`/HOST",
+			},
+			&cli.StringFlag{
+				Name: "role", Destination: &g.role,
+				Usage: "`ROLE` of new certificates: host (the default) is coordinator and storage node; storage is only a node; client is an application, without access to nodes",
+			},
+			&cli.DurationFlag{
+				Name: "ttl", Destination: &g.ttl, Value: certs.Year,
+				Usage: "`TIME` for which the certificates are valid",
+			},
+			&cli.StringFlag{
+				Name: "dev", Destination: &g.dev,
+				Usage: "for a trial: create one set of certificates in `DIR`, which cannot be extended or renewed",
+			},
+			&cli.StringFlag{
+				Name: "hosts", Destination: &g.hosts,
+				Usage: "with -dev: comma-separated `HOSTS` of the servers, in addition to localhost",
+			},
 		},
 		Action: func(_ context.Context, cmd *cli.Command) error {
 			switch {
-			case g.dev != "" && cmd.NArg() == 0 && !slices.ContainsFunc([]string{"authority", "out", "role", "ttl"}, cmd.IsSet):
+			case g.dev != "" && cmd.NArg() == 0 &&
+				!slices.ContainsFunc([]string{"authority", "out", "role", "ttl"}, cmd.IsSet):
 				return g.makeDevCerts()
 			case g.authority == "" || g.dev != "" || g.hosts != "":
-				return wrongUsage("certs needs either -authority DIR and the hosts as arguments, or only -dev DIR and -hosts")
+				return wrongUsage(
+					"certs needs either -authority DIR and the hosts as arguments, or only -dev DIR and -hosts")
 			case !slices.Contains([]string{"", certs.HostRole, certs.StorageRole, certs.ClientRole}, g.role):
 				return wrongUsage("-role %q is unknown; use host, storage or client", g.role)
 			case g.ttl <= 0:
@@ -78,7 +94,8 @@ func (g *credentialCommands) issue(hosts []string) error {
 		if c.Renewed {
 			verb = "renewed"
 		}
-		fmt.Fprintf(g.out.stdout, "%s %s/%s.pem, valid until %s\n", verb, c.Dir, c.Role, c.Expires.Format(time.DateOnly))
+		fmt.Fprintf(g.out.stdout, "%s %s/%s.pem, valid until %s\n",
+			verb, c.Dir, c.Role, c.Expires.Format(time.DateOnly))
 	}
 	return nil
 }
@@ -136,19 +153,38 @@ func (g *credentialCommands) tokenCommand() *cli.Command {
   coordinator token -authority authority -subject ada -role admin -tenant '*'`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "authority", Destination: &g.authority, Usage: "use the key in `DIR`"},
-			&cli.StringFlag{Name: "subject", Destination: &g.token.Subject, Usage: "`NAME` of the person or application, which the audit log shows"},
+			&cli.StringFlag{
+				Name: "subject", Destination: &g.token.Subject,
+				Usage: "`NAME` of the person or application, which the audit log shows",
+			},
 			&cli.StringFlag{Name: "out", Usage: "write the token to `FILE`, which only its owner may read"},
-			&cli.StringFlag{Name: "tenant", Destination: &g.tenant, Usage: "allow reading and writing the keys of tenant `ID`; * allows all tenants"},
-			&cli.StringFlag{Name: "role", Destination: &g.role, Usage: "`ROLE` admin allows managing tenants and storage nodes; storage allows only -join"},
-			&cli.StringFlag{Name: "node", Destination: &g.token.Node, Usage: "with -role storage: only the storage node `ID` may join", Validator: func(id string) error {
-				if id == "" {
-					return errors.New("want the id of a storage node")
-				}
-				return nil
-			}},
-			&cli.StringFlag{Name: "key-id", Destination: &g.token.KeyID, Usage: "`NAME` of the key in the configuration; default: pairdb, or dev for a key that -dev has created"},
-			&cli.DurationFlag{Name: "ttl", Destination: &g.token.TTL, Value: 24 * time.Hour, Usage: "`TIME` for which the token is valid"},
-			&cli.StringFlag{Name: "dev", Destination: &g.dev, Usage: "for a trial: use or create the key in `DIR`, and print the settings for it to standard error"},
+			&cli.StringFlag{
+				Name: "tenant", Destination: &g.tenant,
+				Usage: "allow reading and writing the keys of tenant `ID`; * allows all tenants",
+			},
+			&cli.StringFlag{
+				Name: "role", Destination: &g.role,
+				Usage: "`ROLE` admin allows managing tenants and storage nodes; storage allows only -join",
+			},
+			&cli.StringFlag{Name: "node", Destination: &g.token.Node,
+				Usage: "with -role storage: only the storage node `ID` may join", Validator: func(id string) error {
+					if id == "" {
+						return errors.New("want the id of a storage node")
+					}
+					return nil
+				}},
+			&cli.StringFlag{
+				Name: "key-id", Destination: &g.token.KeyID,
+				Usage: "`NAME` of the key in the configuration; default: pairdb, or dev for a key that -dev has created",
+			},
+			&cli.DurationFlag{
+				Name: "ttl", Destination: &g.token.TTL, Value: 24 * time.Hour,
+				Usage: "`TIME` for which the token is valid",
+			},
+			&cli.StringFlag{
+				Name: "dev", Destination: &g.dev,
+				Usage: "for a trial: use or create the key in `DIR`, and print the settings for it to standard error",
+			},
 		},
 		Action: func(_ context.Context, cmd *cli.Command) error {
 			switch {
@@ -180,7 +216,8 @@ func (g *credentialCommands) signToken(file string) error {
 	dir := cmp.Or(g.authority, g.dev)
 	id, found := certs.KeyID(dir)
 	if !found && g.dev == "" {
-		return fmt.Errorf("%s has no key that signs tokens; for a new cluster, run: coordinator certs -authority %[1]s", dir)
+		return fmt.Errorf("%s has no key that signs tokens; for a new cluster, run: coordinator certs -authority %[1]s",
+			dir)
 	}
 	g.token.KeyID = cmp.Or(g.token.KeyID, id)
 	token, key, err := certs.Sign(dir, g.token)

@@ -97,9 +97,11 @@ func (in *invocation) root() *cli.Command {
 			cluster.repairCommand(), nodes.recoverCommand(), cluster.upgradeCommand(), cluster.idempotencyCommand()),
 		category("Data", keys.putCommand(), keys.getCommand(), keys.deleteCommand(), keys.incrementCommand(),
 			keys.transactCommand(), keys.keysCommand(), keys.watchCommand(), keys.explainCommand(), leases.command()),
-		category("Files", files.dumpCommand(), files.loadCommand(), backups.backupCommand(), backups.restoreCommand(), files.importCommand()),
+		category("Files", files.dumpCommand(), files.loadCommand(), backups.backupCommand(),
+			backups.restoreCommand(), files.importCommand()),
 		category("Processes", processes.storageCommand(), processes.validateCommand(), health.command()),
-		category("Tools", bench.command(), credentials.certsCommand(), credentials.tokenCommand(), processes.versionCommand()),
+		category("Tools", bench.command(), credentials.certsCommand(),
+			credentials.tokenCommand(), processes.versionCommand()),
 	)
 	root.Writer, root.ErrWriter = out.stdout, out.stderr
 	root.ArgValidator = in.accept
@@ -110,7 +112,8 @@ func (in *invocation) root() *cli.Command {
 			return wrongUsage("%s", expectation(err.Error()))
 		}
 		like := strings.TrimLeft(cli.SuggestFlag(c.Flags, name, false), "-")
-		return wrongUsage("unknown flag %q%s (put -- before arguments that begin with a dash)", "-"+name, didYouMean(name, "-", like))
+		return wrongUsage("unknown flag %q%s (put -- before arguments that begin with a dash)",
+			"-"+name, didYouMean(name, "-", like))
 	}
 	root.ExitErrHandler = func(context.Context, *cli.Command, error) {} // Run reports errors itself.
 	root.EnableShellCompletion = true
@@ -267,7 +270,8 @@ func (in *invocation) acceptNames(c *cli.Command, names []string) error {
 		next := c.Command(name)
 		if next == nil {
 			in.command = c
-			return wrongUsage("unknown command %q%s", name, didYouMean(name, "", cli.SuggestCommand(c.VisibleCommands(), name)))
+			return wrongUsage("unknown command %q%s",
+				name, didYouMean(name, "", cli.SuggestCommand(c.VisibleCommands(), name)))
 		}
 		c = next
 	}

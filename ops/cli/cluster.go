@@ -42,7 +42,11 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 	all, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ListCoordinators, &pb.ListCoordinatorsRequest{})
 	var notes []string
 	if err != nil { // The metadata store may be down, or the coordinator's release may lack ListCoordinators.
-		all = &pb.ListCoordinatorsResponse{Coordinators: []*pb.CoordinatorInfo{{NodeId: a.GetNodeId(), Version: a.GetVersion(), StartedAt: a.GetStartedAt()}}}
+		all = &pb.ListCoordinatorsResponse{
+			Coordinators: []*pb.CoordinatorInfo{
+				{NodeId: a.GetNodeId(), Version: a.GetVersion(), StartedAt: a.GetStartedAt()},
+			},
+		}
 		notes = append(notes, "There may be other coordinators: "+g.conn.endpoint.Describe(err).String())
 	}
 	if a.Verdict == nil {
@@ -60,12 +64,14 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 		if err := table(w, coordinators); err != nil {
 			return err
 		}
-		if _, err := fmt.Fprintf(w, "\nAs %s sees it, with ring epoch %d and %d operations in flight:\n\n", a.GetNodeId(), a.GetEpoch(), a.GetInFlight()); err != nil {
+		if _, err := fmt.Fprintf(w, "\nAs %s sees it, with ring epoch %d and %d operations in flight:\n\n",
+			a.GetNodeId(), a.GetEpoch(), a.GetInFlight()); err != nil {
 			return err
 		}
 		rows := [][]string{append(nodeHeader[:len(nodeHeader):len(nodeHeader)], "UP", "LATENCY")}
 		if a.GetMetadataRestorations() > 0 {
-			notes = append(notes, "The metadata store had lost changes. This coordinator has restored them from the storage nodes.")
+			notes = append(notes,
+				"The metadata store had lost changes. This coordinator has restored them from the storage nodes.")
 		}
 		notes = append(notes, upgradeNotes(a)...)
 		if stores := a.GetIdempotency(); stores.GetPrevious() != "" {
@@ -81,7 +87,8 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 		}
 		notes = slices.Concat(notes, g.transitionNotes(ctx, nodes), zoneNotes(nodes))
 		if at := a.GetLastBackupAt(); at > 0 {
-			notes = append(notes, fmt.Sprintf("The last backup of all tenants began %s ago, at %s.", age(at), human.Time(at)))
+			notes = append(notes, fmt.Sprintf("The last backup of all tenants began %s ago, at %s.",
+				age(at), human.Time(at)))
 		}
 		return errors.Join(table(w, rows), paragraphs(w, notes...))
 	}, all)
@@ -114,7 +121,8 @@ func (g *clusterCommands) transitionNotes(ctx context.Context, nodes []*pb.Stora
 		case m.GetStatus() == string(coord.MigrationPending):
 			notes = append(notes, subject+" has not begun yet.")
 		case m.GetStatus() == string(coord.MigrationInProgress):
-			notes = append(notes, fmt.Sprintf("%s has moved %d of about %d keys.", subject, p.GetKeysMigrated(), p.GetTotalKeys()))
+			notes = append(notes, fmt.Sprintf("%s has moved %d of about %d keys.",
+				subject, p.GetKeysMigrated(), p.GetTotalKeys()))
 		}
 	}
 	return notes
@@ -135,7 +143,8 @@ func printVerdict(w io.Writer, v *pb.Verdict) error {
 			do[i] = strings.ReplaceAll(do[i], " ", glue)
 		}
 		text := strings.TrimSpace(what + "\n" + f.GetMeans() + "\n" + strings.Join(do, ""))
-		b.WriteString(strings.NewReplacer("\n", "\n"+indent, glue, " ").Replace(wordwrap.WrapString(text, human.ScreenWidth-uint(len(indent)))) + "\n")
+		b.WriteString(strings.NewReplacer("\n", "\n"+indent, glue, " ").Replace(wordwrap.WrapString(text,
+			human.ScreenWidth-uint(len(indent)))) + "\n")
 	}
 	_, err := fmt.Fprintln(w, b.String())
 	return err
@@ -147,7 +156,8 @@ func backlogNotes(n *pb.NodeStatus) (notes []string) {
 		notes = append(notes, fmt.Sprintf("Node "+n.GetNode().GetNodeId()+" "+format, args...))
 	}
 	if at := n.GetOldestHintAt(); at > 0 {
-		add("has missed %s, the oldest %s ago. It gets them when it is up.", human.Count(n.GetHints(), "write"), age(at))
+		add("has missed %s, the oldest %s ago. It gets them when it is up.",
+			human.Count(n.GetHints(), "write"), age(at))
 	} else if n.GetHints() > 0 {
 		add("has missed %s. It gets them when it is up.", human.Count(n.GetHints(), "write"))
 	}
@@ -177,21 +187,29 @@ func shortAddress(address string) string {
 
 func (g *clusterCommands) migrationCommand() *cli.Command {
 	return &cli.Command{Name: "migration", Usage: "Follow and cancel migrations", Commands: []*cli.Command{
-		{Name: "status", ArgsUsage: "ID", Usage: "Show the progress of a migration", Flags: g.conn.flags(""), Action: g.showMigration},
+		{
+			Name: "status", ArgsUsage: "ID", Usage: "Show the progress of a migration",
+			Flags: g.conn.flags(""), Action: g.showMigration,
+		},
 		{Name: "list", Usage: "List the migrations", Flags: g.conn.flags(""), Action: g.listMigrations},
-		{Name: "cancel", ArgsUsage: "ID", Usage: "Cancel a migration", Flags: g.conn.flags(""), Action: g.cancelMigration},
+		{
+			Name: "cancel", ArgsUsage: "ID", Usage: "Cancel a migration",
+			Flags: g.conn.flags(""), Action: g.cancelMigration,
+		},
 	}}
 }
 
 func (g *clusterCommands) showMigration(ctx context.Context, cmd *cli.Command) error {
-	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetMigrationStatus, &pb.GetMigrationStatusRequest{MigrationId: args(cmd)[0]})
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetMigrationStatus,
+		&pb.GetMigrationStatusRequest{MigrationId: args(cmd)[0]})
 	if err != nil {
 		return err
 	}
 	return g.out.message(a, func(w io.Writer) error {
 		p := a.GetProgress()
 		all := []string{
-			"migration", a.GetMigrationId(), "type", a.GetType(), "of", a.GetNodeId() + a.GetTenantId(), "status", a.GetStatus(),
+			"migration", a.GetMigrationId(), "type", a.GetType(), "of",
+			a.GetNodeId() + a.GetTenantId(), "status", a.GetStatus(),
 			"keys", fmt.Sprintf("%d of %d, %s", p.GetKeysMigrated(), p.GetTotalKeys(), percent(p.GetPercentage())),
 			"started", human.Time(a.GetStartedAt()), "ends", human.Time(a.GetEstimatedCompletion()),
 		}
@@ -211,7 +229,8 @@ func (g *clusterCommands) listMigrations(ctx context.Context, _ *cli.Command) er
 		rows := [][]string{{"MIGRATION", "CHANGE", "OF", "STATUS", "DONE", "AGE"}}
 		var notes []string
 		for _, m := range a.GetMigrations() {
-			rows = append(rows, []string{m.GetMigrationId(), cmp.Or(changes[m.GetType()], m.GetType()), m.GetNodeId() + m.GetTenantId(), m.GetStatus(),
+			rows = append(rows, []string{m.GetMigrationId(), cmp.Or(changes[m.GetType()], m.GetType()),
+				m.GetNodeId() + m.GetTenantId(), m.GetStatus(),
 				percent(m.GetProgress().GetPercentage()), age(m.GetCreatedAt())})
 			if m.GetErrorMessage() != "" {
 				notes = append(notes, m.GetMigrationId()+": "+m.GetErrorMessage())
@@ -222,10 +241,13 @@ func (g *clusterCommands) listMigrations(ctx context.Context, _ *cli.Command) er
 }
 
 // changes maps each type of migration to a short name for display.
-var changes = map[string]string{"node_addition": "add", "node_deletion": "remove", "replication_change": "replicas", "zone_change": "zones"}
+var changes = map[string]string{
+	"node_addition": "add", "node_deletion": "remove", "replication_change": "replicas", "zone_change": "zones",
+}
 
 func (g *clusterCommands) cancelMigration(ctx context.Context, cmd *cli.Command) error {
-	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.CancelMigration, &pb.CancelMigrationRequest{MigrationId: args(cmd)[0]})
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.CancelMigration,
+		&pb.CancelMigrationRequest{MigrationId: args(cmd)[0]})
 	if err != nil {
 		return err
 	}

@@ -45,16 +45,47 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 	const group = "Connection"
 	common := []cli.Flag{
 		c.out.jsonFlag(),
-		&cli.StringFlag{Name: "tenant", Destination: &c.tenant, Value: "default", Sources: fromEnv("COORDINATOR_TENANT"), Usage: "tenant `ID`"},
-		&cli.StringFlag{Name: "consistency", Destination: &c.consistency, Usage: "`LEVEL`: one, quorum or all; default: the coordinator's"},
-		&cli.StringFlag{Name: "idempotency-key", Destination: &c.idempotencyKey, Usage: "`KEY` that makes retries of a write safe: it takes effect at most once"},
-		&cli.StringFlag{Name: "addr", Category: group, Destination: &c.endpoint.Addr, Value: config.DefaultListen, Sources: fromEnv("COORDINATOR_ADDR"), Usage: "`HOST:PORT` of the coordinator, or several with commas between: those that do not work are skipped"},
-		&cli.DurationFlag{Name: "timeout", Category: group, Destination: &c.endpoint.Timeout, Value: 15 * time.Second, Usage: "maximum `TIME` to wait for a response"},
-		&cli.StringFlag{Name: "token-file", Category: group, Destination: &c.endpoint.TokenFile, Usage: "`FILE` with the bearer token; default: the token in $COORDINATOR_TOKEN"},
-		&cli.StringFlag{Name: "ca", Category: group, Destination: &c.endpoint.CA, Sources: fromEnv("COORDINATOR_CA"), Usage: "PEM `FILE`: use TLS and trust these certificate authorities"},
-		&cli.StringFlag{Name: "cert", Category: group, Destination: &c.endpoint.Cert, Sources: fromEnv("COORDINATOR_CERT"), Usage: "PEM `FILE`: client certificate; needs -key"},
-		&cli.StringFlag{Name: "key", Category: group, Destination: &c.endpoint.Key, Sources: fromEnv("COORDINATOR_KEY"), Usage: "PEM `FILE`: private key of -cert"},
-		&cli.BoolFlag{Name: "tls", Category: group, Destination: &c.endpoint.SystemTLS, Usage: "use TLS; without -ca, trust the system's certificate authorities"},
+		&cli.StringFlag{
+			Name: "tenant", Destination: &c.tenant, Value: "default",
+			Sources: fromEnv("COORDINATOR_TENANT"), Usage: "tenant `ID`",
+		},
+		&cli.StringFlag{
+			Name: "consistency", Destination: &c.consistency,
+			Usage: "`LEVEL`: one, quorum or all; default: the coordinator's",
+		},
+		&cli.StringFlag{
+			Name: "idempotency-key", Destination: &c.idempotencyKey,
+			Usage: "`KEY` that makes retries of a write safe: it takes effect at most once",
+		},
+		&cli.StringFlag{
+			Name: "addr", Category: group, Destination: &c.endpoint.Addr, Value: config.DefaultListen,
+			Sources: fromEnv("COORDINATOR_ADDR"),
+			Usage:   "`HOST:PORT` of the coordinator, or several with commas between: those that do not work are skipped",
+		},
+		&cli.DurationFlag{
+			Name: "timeout", Category: group, Destination: &c.endpoint.Timeout, Value: 15 * time.Second,
+			Usage: "maximum `TIME` to wait for a response",
+		},
+		&cli.StringFlag{
+			Name: "token-file", Category: group, Destination: &c.endpoint.TokenFile,
+			Usage: "`FILE` with the bearer token; default: the token in $COORDINATOR_TOKEN",
+		},
+		&cli.StringFlag{
+			Name: "ca", Category: group, Destination: &c.endpoint.CA, Sources: fromEnv("COORDINATOR_CA"),
+			Usage: "PEM `FILE`: use TLS and trust these certificate authorities",
+		},
+		&cli.StringFlag{
+			Name: "cert", Category: group, Destination: &c.endpoint.Cert, Sources: fromEnv("COORDINATOR_CERT"),
+			Usage: "PEM `FILE`: client certificate; needs -key",
+		},
+		&cli.StringFlag{
+			Name: "key", Category: group, Destination: &c.endpoint.Key, Sources: fromEnv("COORDINATOR_KEY"),
+			Usage: "PEM `FILE`: private key of -cert",
+		},
+		&cli.BoolFlag{
+			Name: "tls", Category: group, Destination: &c.endpoint.SystemTLS,
+			Usage: "use TLS; without -ca, trust the system's certificate authorities",
+		},
 	}
 	flags := own
 	for _, f := range common {

@@ -38,8 +38,10 @@ func (g *keyCommands) explainKey(ctx context.Context, cmd *cli.Command) error {
 }
 
 func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
-	if err := properties(w, "key", human.Text(a.GetKey()), "tenant", fmt.Sprintf("%s, replication factor %d", a.GetTenantId(), a.GetReplicationFactor()),
-		"token", fmt.Sprintf("%016x, at %.2f%% of the ring of epoch %d", a.GetToken(), float64(a.GetToken())/(1<<64)*100, a.GetEpoch())); err != nil {
+	if err := properties(w, "key", human.Text(a.GetKey()), "tenant", fmt.Sprintf("%s, replication factor %d",
+		a.GetTenantId(), a.GetReplicationFactor()),
+		"token", fmt.Sprintf("%016x, at %.2f%% of the ring of epoch %d",
+			a.GetToken(), float64(a.GetToken())/(1<<64)*100, a.GetEpoch())); err != nil {
 		return err
 	}
 	if _, err := fmt.Fprintln(w); err != nil {
@@ -64,7 +66,9 @@ func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
 		} else if reason != "" {
 			notes = append(notes, fmt.Sprintf("Node %s is down: %s", r.GetNodeId(), reason))
 		}
-		notes = append(notes, backlogNotes(&pb.NodeStatus{Node: &pb.StorageNodeInfo{NodeId: r.GetNodeId()}, Hints: r.GetHints(), DirtyRanges: r.GetDirtyRanges()})...)
+		notes = append(notes, backlogNotes(&pb.NodeStatus{
+			Node: &pb.StorageNodeInfo{NodeId: r.GetNodeId()}, Hints: r.GetHints(), DirtyRanges: r.GetDirtyRanges(),
+		})...)
 	}
 	if err := table(w, rows); err != nil {
 		return err
@@ -85,7 +89,8 @@ func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
 		if l.GetConsistency() == a.GetConsistency() {
 			asked = " (the level of this request)"
 		}
-		if _, err := fmt.Fprintf(w, "%-8s needs %d of %d: %s%s\n", l.GetConsistency(), l.GetNeed(), a.GetReplicationFactor(), met, asked); err != nil {
+		if _, err := fmt.Fprintf(w, "%-8s needs %d of %d: %s%s\n",
+			l.GetConsistency(), l.GetNeed(), a.GetReplicationFactor(), met, asked); err != nil {
 			return err
 		}
 	}
@@ -119,7 +124,8 @@ func readPlan(a *pb.ExplainResponse) string {
 	if need(a) > 1 {
 		others = ", its value from the first and its version from the others"
 	}
-	return fmt.Sprintf("A read would ask %s%s; after %s without a response, one more.", asked, others, micros(a.GetHedgeAfterUs()))
+	return fmt.Sprintf("A read would ask %s%s; after %s without a response, one more.",
+		asked, others, micros(a.GetHedgeAfterUs()))
 }
 
 func writePlan(a *pb.ExplainResponse) string {

@@ -33,11 +33,17 @@ for requests, otherwise 1. Use it as the health check of a container, whose
 image contains no other program. The ops server has a port of its own, so
 $COORDINATOR_ADDR does not apply.`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "ops", Destination: &g.base, Value: defaultOps, Sources: fromEnv("COORDINATOR_OPS"), Usage: "`URL` of the ops server"},
+			&cli.StringFlag{
+				Name: "ops", Destination: &g.base, Value: defaultOps, Sources: fromEnv("COORDINATOR_OPS"),
+				Usage: "`URL` of the ops server",
+			},
 			&cli.BoolFlag{Name: "live", Destination: &g.live, Usage: "check only whether the process responds"},
 			&cli.BoolFlag{Name: "quiet", Destination: &g.quiet, Usage: "print nothing if the process is healthy"},
 			g.out.jsonFlag(),
-			&cli.DurationFlag{Name: "timeout", Destination: &g.timeout, Value: 3 * time.Second, Usage: "maximum `TIME` to wait for the response"},
+			&cli.DurationFlag{
+				Name: "timeout", Destination: &g.timeout, Value: 3 * time.Second,
+				Usage: "maximum `TIME` to wait for the response",
+			},
 		},
 		Action: func(ctx context.Context, _ *cli.Command) error {
 			if g.timeout <= 0 {
@@ -98,7 +104,8 @@ func (g *healthCommand) check(ctx context.Context, endpoint string) error {
 	}
 	var health healthResponse
 	if err := json.Unmarshal(body, &health); err != nil || health.Status == "" {
-		return fmt.Errorf("%s returned %s; it is not the ops server of a coordinator or storage node", endpoint, response.Status)
+		return fmt.Errorf("%s returned %s; it is not the ops server of a coordinator or storage node",
+			endpoint, response.Status)
 	}
 	if response.StatusCode != http.StatusOK {
 		return errors.New(strings.TrimSuffix(health.Status+": "+health.Reason, ": "))
@@ -109,7 +116,9 @@ func (g *healthCommand) check(ctx context.Context, endpoint string) error {
 	return g.out.object(health, func(w io.Writer) error {
 		rows := [][]string{{health.Status}}
 		for _, c := range health.Checks {
-			rows = append(rows, []string{strings.TrimSuffix(fmt.Sprintf("%s %s %.1fms: %s", c.Name, c.State, c.LatencyMillis, c.Error), ": ")})
+			rows = append(rows, []string{
+				strings.TrimSuffix(fmt.Sprintf("%s %s %.1fms: %s", c.Name, c.State, c.LatencyMillis, c.Error), ": "),
+			})
 		}
 		return table(w, rows)
 	})

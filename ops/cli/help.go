@@ -80,7 +80,8 @@ func (c *connection) candidates(ctx context.Context, cmd *cli.Command, typed str
 	switch group := cmd.Lineage()[min(1, len(cmd.Lineage())-1)].Name; {
 	case strings.HasPrefix(typed, "-"):
 		wanted = strings.TrimLeft(typed, "-")
-	case strings.HasPrefix(cmd.ArgsUsage, "ID") && cmd.Name != "create" && cmd.Name != "add" && (cmd.NArg() == 0 || cmd.ArgsUsage == "ID..."):
+	case strings.HasPrefix(cmd.ArgsUsage, "ID") && cmd.Name != "create" && cmd.Name != "add" &&
+		(cmd.NArg() == 0 || cmd.ArgsUsage == "ID..."):
 		wanted = group
 	}
 	if wanted == "consistency" {

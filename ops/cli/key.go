@@ -39,7 +39,8 @@ type keyCommands struct {
 
 func (g *keyCommands) putCommand() *cli.Command {
 	return &cli.Command{
-		Name: "put", Aliases: []string{"set"}, ArgsUsage: "KEY VALUE", Usage: "Write a value; with - as VALUE, read it from standard input",
+		Name: "put", Aliases: []string{"set"}, ArgsUsage: "KEY VALUE",
+		Usage: "Write a value; with - as VALUE, read it from standard input",
 		Flags: g.conn.flags("tenant consistency idempotency-key",
 			ttlFlag(&g.ttl, "time until the value expires"),
 			&cli.BoolFlag{Name: "if-absent", Destination: &g.absent, Usage: "write only if the key does not exist"},
@@ -49,16 +50,20 @@ func (g *keyCommands) putCommand() *cli.Command {
 }
 
 func ttlFlag(ttl *time.Duration, usage string) cli.Flag {
-	return &cli.DurationFlag{Name: "ttl", Destination: ttl, HideDefault: true, Usage: usage + ", in whole seconds, such as 90s or 24h; default: never", Validator: func(d time.Duration) error {
-		if d <= 0 || d%time.Second != 0 {
-			return errors.New("want a whole number of seconds, at least 1s")
-		}
-		return nil
-	}}
+	return &cli.DurationFlag{Name: "ttl", Destination: ttl, HideDefault: true,
+		Usage: usage + ", in whole seconds, such as 90s or 24h; default: never",
+		Validator: func(d time.Duration) error {
+			if d <= 0 || d%time.Second != 0 {
+				return errors.New("want a whole number of seconds, at least 1s")
+			}
+			return nil
+		}}
 }
 
 func versionFlag(version *string) cli.Flag {
-	return &cli.StringFlag{Name: "if-version", Destination: version, Usage: "only if the value has this `VERSION`, as get -json prints it"}
+	return &cli.StringFlag{
+		Name: "if-version", Destination: version, Usage: "only if the value has this `VERSION`, as get -json prints it",
+	}
 }
 
 // ifVersion returns the condition that a key has the given version, or nil if version is empty.
@@ -88,13 +93,15 @@ func (g *keyCommands) put(ctx context.Context, cmd *cli.Command) error {
 		}
 	}
 	a, err := callTraced(ctx, g.conn, pb.CoordinatorServiceClient.WriteKeyValue, &pb.WriteKeyValueRequest{
-		TenantId: g.conn.tenant, Key: args(cmd)[0], Value: value, Consistency: g.conn.consistency, IdempotencyKey: g.conn.idempotencyKey,
-		TtlSeconds: int64(g.ttl / time.Second), Condition: condition,
+		TenantId: g.conn.tenant, Key: args(cmd)[0], Value: value, Consistency: g.conn.consistency,
+		IdempotencyKey: g.conn.idempotencyKey,
+		TtlSeconds:     int64(g.ttl / time.Second), Condition: condition,
 	})
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, printf("stored %s at %s: %s%s\n", human.Text(a.GetKey()), a.GetConsistency(), human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
+	return g.out.message(a, printf("stored %s at %s: %s%s\n", human.Text(a.GetKey()), a.GetConsistency(),
+		human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
 }
 
 func (g *keyCommands) getCommand() *cli.Command {
@@ -126,8 +133,11 @@ func (g *keyCommands) deleteCommand() *cli.Command {
 		Name: "delete", Aliases: []string{"del"}, ArgsUsage: "[KEY]", Usage: "Delete a key, or all keys with a prefix",
 		Description: `Succeeds if nothing exists. With -prefix, the keys are deleted one by one, after
 a confirmation. If that was interrupted, run the command again to continue it.`,
-		Flags: g.conn.flags("tenant consistency idempotency-key", versionFlag(&g.version), g.conn.traceFlag(), yesFlag(&g.yes),
-			&cli.StringFlag{Name: "prefix", Destination: &g.prefix, Usage: "instead of KEY: all keys with this `PREFIX`"}),
+		Flags: g.conn.flags("tenant consistency idempotency-key", versionFlag(&g.version),
+			g.conn.traceFlag(), yesFlag(&g.yes),
+			&cli.StringFlag{
+				Name: "prefix", Destination: &g.prefix, Usage: "instead of KEY: all keys with this `PREFIX`",
+			}),
 		Action: g.delete,
 	}
 }
@@ -140,12 +150,14 @@ func (g *keyCommands) delete(ctx context.Context, cmd *cli.Command) error {
 		return g.conn.connected(g.deletePrefix)(ctx, cmd)
 	}
 	a, err := callTraced(ctx, g.conn, pb.CoordinatorServiceClient.DeleteKeyValue, &pb.DeleteKeyValueRequest{
-		TenantId: g.conn.tenant, Key: args(cmd)[0], Consistency: g.conn.consistency, IdempotencyKey: g.conn.idempotencyKey, Condition: ifVersion(g.version),
+		TenantId: g.conn.tenant, Key: args(cmd)[0], Consistency: g.conn.consistency,
+		IdempotencyKey: g.conn.idempotencyKey, Condition: ifVersion(g.version),
 	})
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, printf("deleted %s at %s: %s%s\n", human.Text(a.GetKey()), a.GetConsistency(), human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
+	return g.out.message(a, printf("deleted %s at %s: %s%s\n", human.Text(a.GetKey()), a.GetConsistency(),
+		human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
 }
 
 func (g *keyCommands) deletePrefix(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
@@ -155,10 +167,13 @@ func (g *keyCommands) deletePrefix(ctx context.Context, _ *cli.Command, conn *re
 	case !g.yes && !g.out.isTerminal(g.out.stdin):
 		return wrongUsage("-prefix needs -yes if there is no terminal for a confirmation")
 	}
-	if err := g.out.confirm(ctx, g.yes, fmt.Sprintf("Delete all keys of tenant %s that begin with %q?", g.conn.tenant, g.prefix)); err != nil {
+	if err := g.out.confirm(ctx, g.yes,
+		fmt.Sprintf("Delete all keys of tenant %s that begin with %q?", g.conn.tenant, g.prefix)); err != nil {
 		return err
 	}
-	each := client.WriteRequest{Tenant: g.conn.tenant, Level: client.Level(g.conn.consistency), IdempotencyKey: g.conn.idempotencyKey}
+	each := client.WriteRequest{
+		Tenant: g.conn.tenant, Level: client.Level(g.conn.consistency), IdempotencyKey: g.conn.idempotencyKey,
+	}
 	n, err := bulk.DeletePrefix(ctx, conn, g.prefix, each, g.out)
 	if err != nil {
 		return err
@@ -170,12 +185,19 @@ func (g *keyCommands) incrementCommand() *cli.Command {
 	return &cli.Command{
 		Name: "incr", ArgsUsage: "KEY [N]", Usage: "Add N or 1 to a number, and print the result",
 		Flags: g.conn.flags("tenant idempotency-key",
-			&cli.Int64Flag{Name: "min", Destination: &g.least, HideDefault: true, Usage: "change nothing if the result would be less than `N`"},
-			&cli.Int64Flag{Name: "max", Destination: &g.most, HideDefault: true, Usage: "change nothing if the result would be more than `N`"},
+			&cli.Int64Flag{
+				Name: "min", Destination: &g.least, HideDefault: true,
+				Usage: "change nothing if the result would be less than `N`",
+			},
+			&cli.Int64Flag{
+				Name: "max", Destination: &g.most, HideDefault: true,
+				Usage: "change nothing if the result would be more than `N`",
+			},
 			ttlFlag(&g.ttl, "if the key does not exist yet: time until it expires"), g.conn.traceFlag()),
 		Action: func(ctx context.Context, cmd *cli.Command) (err error) {
 			request := &pb.IncrementKeyValueRequest{
-				TenantId: g.conn.tenant, Key: args(cmd)[0], IdempotencyKey: g.conn.idempotencyKey, Delta: 1, TtlSeconds: int64(g.ttl / time.Second),
+				TenantId: g.conn.tenant, Key: args(cmd)[0], IdempotencyKey: g.conn.idempotencyKey,
+				Delta: 1, TtlSeconds: int64(g.ttl / time.Second),
 			}
 			if cmd.IsSet("min") {
 				request.Min = &g.least
@@ -217,12 +239,13 @@ string per line, or with -values one object.`,
 			&cli.StringFlag{Name: "end", Destination: &r.End, Usage: "only keys below this `KEY`"},
 			&cli.BoolFlag{Name: "reverse", Destination: &r.Reverse, Usage: "list the same keys from the highest"},
 			&cli.BoolFlag{Name: "values", Destination: &r.Values, Usage: "print values, too"},
-			&cli.IntFlag{Name: "limit", Destination: &r.Limit, HideDefault: true, Usage: "at most this `NUMBER` of keys", Validator: func(n int) error {
-				if n < 1 {
-					return errors.New("must be at least 1")
-				}
-				return nil
-			}}),
+			&cli.IntFlag{Name: "limit", Destination: &r.Limit, HideDefault: true,
+				Usage: "at most this `NUMBER` of keys", Validator: func(n int) error {
+					if n < 1 {
+						return errors.New("must be at least 1")
+					}
+					return nil
+				}}),
 		Action: g.list,
 	}
 }

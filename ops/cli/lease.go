@@ -39,13 +39,16 @@ func stopTime(ttl time.Duration) time.Duration { return min(5*time.Second, ttl/3
 func (g *leaseCommands) command() *cli.Command {
 	return &cli.Command{
 		Name: "lease", Usage: "Acquire, release, hold, read and list leases",
-		Commands: []*cli.Command{g.acquireCommand(), g.releaseCommand(), g.runCommand(), g.getCommand(), g.listCommand()},
+		Commands: []*cli.Command{
+			g.acquireCommand(), g.releaseCommand(), g.runCommand(), g.getCommand(), g.listCommand(),
+		},
 	}
 }
 
 func leaseTime(ttl *time.Duration) cli.Flag {
 	return &cli.DurationFlag{
-		Name: "ttl", Destination: ttl, Value: 15 * time.Second, Usage: "how long others wait if the holder dies, 100ms to 24h",
+		Name: "ttl", Destination: ttl, Value: 15 * time.Second,
+		Usage: "how long others wait if the holder dies, 100ms to 24h",
 		Validator: func(ttl time.Duration) error {
 			if ttl < 100*time.Millisecond || ttl > 24*time.Hour {
 				return errors.New("must be between 100ms and 24h")
@@ -56,7 +59,9 @@ func leaseTime(ttl *time.Duration) cli.Flag {
 }
 
 func (g *leaseCommands) valueFlag() cli.Flag {
-	return &cli.StringFlag{Name: "value", Destination: &g.value, Usage: "`TEXT` that readers of the lease see, such as an address"}
+	return &cli.StringFlag{
+		Name: "value", Destination: &g.value, Usage: "`TEXT` that readers of the lease see, such as an address",
+	}
 }
 
 func (g *leaseCommands) acquireCommand() *cli.Command {
@@ -80,7 +85,10 @@ another holder has the lease, the exit code is 4.`,
 func (g *leaseCommands) releaseCommand() *cli.Command {
 	return &cli.Command{
 		Name: "release", ArgsUsage: "NAME", Usage: "Release a lease before its end",
-		Flags: g.conn.flags("tenant", &cli.Int64Flag{Name: "token", Destination: &g.token, HideDefault: true, Usage: "`TOKEN` that lease acquire has printed, or $" + supervisor.TokenVariable}),
+		Flags: g.conn.flags("tenant", &cli.Int64Flag{
+			Name: "token", Destination: &g.token, HideDefault: true,
+			Usage: "`TOKEN` that lease acquire has printed, or $" + supervisor.TokenVariable,
+		}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			if g.token <= 0 {
 				return wrongUsage("lease release needs -token")
@@ -100,8 +108,10 @@ func (g *leaseCommands) getCommand() *cli.Command {
 	return &cli.Command{
 		Name: "get", ArgsUsage: "NAME", Usage: "Print who holds a lease",
 		Description: `The line is "free", or "held" with the fencing token, the holder and the value.`,
-		Flags:       g.conn.flags("tenant", &cli.BoolFlag{Name: "follow", Destination: &g.follow, Usage: "print another line after each change, until interrupted"}),
-		Action:      g.get,
+		Flags: g.conn.flags("tenant", &cli.BoolFlag{
+			Name: "follow", Destination: &g.follow, Usage: "print another line after each change, until interrupted",
+		}),
+		Action: g.get,
 	}
 }
 
@@ -119,8 +129,11 @@ func (g *leaseCommands) get(ctx context.Context, cmd *cli.Command) error {
 		if h.Token == 0 {
 			return g.out.message(&pb.GetLeaseResponse{}, printf("free\n"))
 		}
-		held := &pb.HeldLease{Name: name, Holder: h.Holder, Value: h.Value, FencingToken: h.Token, LeftMs: h.Left.Milliseconds()}
-		return g.out.message(&pb.GetLeaseResponse{Lease: held}, printf("held %d %s %s\n", h.Token, human.Word(h.Holder), human.Text(cmp.Or(h.Value, "-"))))
+		held := &pb.HeldLease{
+			Name: name, Holder: h.Holder, Value: h.Value, FencingToken: h.Token, LeftMs: h.Left.Milliseconds(),
+		}
+		return g.out.message(&pb.GetLeaseResponse{Lease: held},
+			printf("held %d %s %s\n", h.Token, human.Word(h.Holder), human.Text(cmp.Or(h.Value, "-"))))
 	}
 	if !g.follow {
 		return show(c.LeaseHolder(ctx, "", name))
@@ -137,8 +150,10 @@ func (g *leaseCommands) listCommand() *cli.Command {
 	return &cli.Command{
 		Name: "list", Usage: "List the leases that are held",
 		Description: `LEFT is how long the holder has the lease at most, unless it renews it.`,
-		Flags:       g.conn.flags("tenant", &cli.StringFlag{Name: "prefix", Destination: &g.prefix, Usage: "only leases whose names have this `PREFIX`"}),
-		Action:      g.conn.connected(g.list),
+		Flags: g.conn.flags("tenant", &cli.StringFlag{
+			Name: "prefix", Destination: &g.prefix, Usage: "only leases whose names have this `PREFIX`",
+		}),
+		Action: g.conn.connected(g.list),
 	}
 }
 
@@ -151,7 +166,10 @@ func (g *leaseCommands) list(ctx context.Context, _ *cli.Command, conn *remote.C
 	rows := [][]string{{"NAME", "HOLDER", "TOKEN", "LEFT", "VALUE"}}
 	for _, l := range leases {
 		left := time.Duration(l.GetLeftMs()) * time.Millisecond
-		rows = append(rows, []string{human.Word(l.GetName()), human.Word(l.GetHolder()), strconv.FormatInt(l.GetFencingToken(), 10), left.String(), human.Text(cmp.Or(l.GetValue(), "-"))})
+		rows = append(rows, []string{
+			human.Word(l.GetName()), human.Word(l.GetHolder()), strconv.FormatInt(l.GetFencingToken(), 10),
+			left.String(), human.Text(cmp.Or(l.GetValue(), "-")),
+		})
 	}
 	return g.out.message(&pb.ListLeasesResponse{Leases: leases}, func(w io.Writer) error { return table(w, rows) })
 }
@@ -178,14 +196,20 @@ be rejected there: if this program gets SIGSTOP, COMMAND continues. If this
 program is killed, COMMAND gets SIGTERM on Linux, but not the processes that it
 has started. On other systems all continue.`,
 		Flags: g.conn.flags("tenant", leaseTime(&g.ttl), g.valueFlag(),
-			&cli.BoolFlag{Name: "wait", Destination: &g.wait, Usage: "wait while another holder has the lease, and during outages; -timeout does not limit this"}),
+			&cli.BoolFlag{
+				Name: "wait", Destination: &g.wait,
+				Usage: "wait while another holder has the lease, and during outages; -timeout does not limit this",
+			}),
 		Action: g.run,
 	}
 }
 
 func (g *leaseCommands) run(ctx context.Context, cmd *cli.Command) error {
 	name := args(cmd)[0]
-	request := client.LeaseRequest{Name: name, TTL: g.ttl, Value: g.value, Wait: g.wait, UntilRelease: true, Margin: stopTime(g.ttl), OnWait: g.reportWaiting(name)}
+	request := client.LeaseRequest{
+		Name: name, TTL: g.ttl, Value: g.value, Wait: g.wait, UntilRelease: true,
+		Margin: stopTime(g.ttl), OnWait: g.reportWaiting(name),
+	}
 	c, err := g.conn.endpoint.Client(client.Options{Tenant: g.conn.tenant})
 	if err != nil {
 		return err
@@ -202,11 +226,14 @@ func (g *leaseCommands) run(ctx context.Context, cmd *cli.Command) error {
 	})
 	if result.Lost != nil {
 		why := strings.TrimPrefix(result.Lost.Error(), client.ErrLeaseLost.Error()+": ")
-		return &exit{ExitCondition, fmt.Sprintf("the lease %s was lost, and %s was stopped: %s", request.Name, job.Args[0], why)}
+		return &exit{
+			ExitCondition, fmt.Sprintf("the lease %s was lost, and %s was stopped: %s", request.Name, job.Args[0], why),
+		}
 	}
 	if lease != nil {
 		if err := lease.Release(); err != nil {
-			g.out.notice("warning: the lease %s was not released, and ends within %v: %s", request.Name, request.TTL, g.conn.endpoint.Describe(err).Message)
+			g.out.notice("warning: the lease %s was not released, and ends within %v: %s",
+				request.Name, request.TTL, g.conn.endpoint.Describe(err).Message)
 		}
 	}
 	result.PassInterrupt()
@@ -225,7 +252,8 @@ func (g *leaseCommands) reportWaiting(name string) func(error) {
 	return func(err error) {
 		p := g.conn.endpoint.Describe(err)
 		if held := (*client.Error)(nil); errors.Is(err, client.ErrLeaseHeld) && errors.As(err, &held) {
-			p.Message = fmt.Sprintf("another holder has the lease %s for up to %v, unless it renews it", name, held.RetryDelay.Round(time.Millisecond))
+			p.Message = fmt.Sprintf("another holder has the lease %s for up to %v, unless it renews it",
+				name, held.RetryDelay.Round(time.Millisecond))
 		}
 		if p.Reason != last {
 			last = p.Reason

@@ -46,9 +46,18 @@ func (g *nodeCommands) addCommand() *cli.Command {
 	return &cli.Command{
 		Name: "add", ArgsUsage: "ID HOST:PORT", Usage: "Add a storage node",
 		Flags: g.conn.flags("", planFlag(&g.plan),
-			&cli.Int32Flag{Name: "virtual-nodes", Destination: &g.add.VirtualNodes, Usage: "weight, as a `NUMBER` of virtual nodes; 0 means " + strconv.Itoa(ring.DefaultVirtualNodes)},
-			&cli.BoolFlag{Name: "accept-data-loss", Destination: &g.add.AcceptDataLoss, Usage: "rebuild the node's empty disk from the replicas that are left, even if writes may be missing on them"},
-			&cli.StringFlag{Name: "zone", Destination: &g.add.Zone, Usage: "`ZONE` where the node runs; replicas of a key are in distinct zones"}),
+			&cli.Int32Flag{
+				Name: "virtual-nodes", Destination: &g.add.VirtualNodes,
+				Usage: "weight, as a `NUMBER` of virtual nodes; 0 means " + strconv.Itoa(ring.DefaultVirtualNodes),
+			},
+			&cli.BoolFlag{
+				Name: "accept-data-loss", Destination: &g.add.AcceptDataLoss,
+				Usage: "rebuild the node's empty disk from the replicas that are left, even if writes may be missing on them",
+			},
+			&cli.StringFlag{
+				Name: "zone", Destination: &g.add.Zone,
+				Usage: "`ZONE` where the node runs; replicas of a key are in distinct zones",
+			}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			host, port, err := splitAddress(args(cmd)[1])
 			if err != nil {
@@ -63,12 +72,15 @@ func (g *nodeCommands) addCommand() *cli.Command {
 				if strings.Contains(err.Error(), "compare the catalog") { // This error text means that too few existing storage nodes respond; the new node is not at fault.
 					return fmt.Errorf("too few members respond; start them, or give up one that is lost for good (coordinator node remove -force -accept-data-loss ID): %w", err)
 				}
-				return fmt.Errorf("the coordinator finds no storage node at %s; start it first (coordinator storage): %w", args(cmd)[1], err)
+				return fmt.Errorf(
+					"the coordinator finds no storage node at %s; start it first (coordinator storage): %w",
+					args(cmd)[1], err)
 			}
 			if err != nil {
 				return err
 			}
-			return g.out.message(a, printf("%s%s\n", cmp.Or(a.GetMessage(), "adding node "+a.GetNodeId()), migrationNote(a.GetMigrationId())))
+			return g.out.message(a, printf("%s%s\n",
+				cmp.Or(a.GetMessage(), "adding node "+a.GetNodeId()), migrationNote(a.GetMigrationId())))
 		},
 	}
 }
@@ -89,8 +101,14 @@ func (g *nodeCommands) removeCommand() *cli.Command {
 	return &cli.Command{
 		Name: "remove", ArgsUsage: "ID", Usage: "Remove a storage node",
 		Flags: g.conn.flags("", planFlag(&g.plan),
-			&cli.BoolFlag{Name: "force", Destination: &g.remove.Force, Usage: "the node is lost: rebuild its data from the other replicas"},
-			&cli.BoolFlag{Name: "accept-data-loss", Destination: &g.remove.AcceptDataLoss, Usage: "with -force: remove the node even if some keys have no other replica"},
+			&cli.BoolFlag{
+				Name: "force", Destination: &g.remove.Force,
+				Usage: "the node is lost: rebuild its data from the other replicas",
+			},
+			&cli.BoolFlag{
+				Name: "accept-data-loss", Destination: &g.remove.AcceptDataLoss,
+				Usage: "with -force: remove the node even if some keys have no other replica",
+			},
 			&cli.BoolFlag{Name: "yes", Destination: &g.yes, Usage: "with -force: do not ask for a confirmation"}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			g.remove.NodeId = args(cmd)[0]
@@ -98,7 +116,8 @@ func (g *nodeCommands) removeCommand() *cli.Command {
 				return g.showPlan(ctx, &pb.PlanNodeChangeRequest{Remove: &g.remove})
 			}
 			if g.remove.Force {
-				if err := g.out.confirmOnTerminal(ctx, g.yes, "Give up the data of node "+g.remove.NodeId+"?"); err != nil {
+				if err := g.out.confirmOnTerminal(ctx, g.yes,
+					"Give up the data of node "+g.remove.NodeId+"?"); err != nil {
 					return err
 				}
 			}
@@ -110,7 +129,8 @@ func (g *nodeCommands) removeCommand() *cli.Command {
 			if !g.remove.Force {
 				next = "\nWhen coordinator migration list shows it as completed, stop the node. With -join it would join again at its next start.\n"
 			}
-			return g.out.message(a, printf("%s%s%s", cmp.Or(a.GetMessage(), "removing node "+a.GetNodeId()), migrationNote(a.GetMigrationId()), next))
+			return g.out.message(a, printf("%s%s%s",
+				cmp.Or(a.GetMessage(), "removing node "+a.GetNodeId()), migrationNote(a.GetMigrationId()), next))
 		},
 	}
 }
@@ -122,7 +142,8 @@ func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeReque
 		return err
 	}
 	return g.out.message(a, func(w io.Writer) error {
-		if _, err := fmt.Fprintf(w, "%d ranges would move; %d keys (%s) would be copied\n\n", a.GetRanges(), a.GetKeys(), human.Size(a.GetBytes())); err != nil {
+		if _, err := fmt.Fprintf(w, "%d ranges would move; %d keys (%s) would be copied\n\n",
+			a.GetRanges(), a.GetKeys(), human.Size(a.GetBytes())); err != nil {
 			return err
 		}
 		moves := [][]string{{"FROM", "TO", "RANGES", "KEYS", "BYTES"}}
@@ -140,7 +161,8 @@ func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeReque
 		}
 		nodes := [][]string{{"NODE", "KEYS BEFORE", "AFTER", "SHARE BEFORE", "AFTER"}}
 		for _, n := range a.GetNodes() {
-			nodes = append(nodes, []string{n.GetNodeId(), strconv.FormatInt(n.GetKeysBefore(), 10), strconv.FormatInt(n.GetKeysAfter(), 10),
+			nodes = append(nodes, []string{n.GetNodeId(), strconv.FormatInt(n.GetKeysBefore(), 10),
+				strconv.FormatInt(n.GetKeysAfter(), 10),
 				percent(float32(100 * n.GetShareBefore())), percent(float32(100 * n.GetShareAfter()))})
 		}
 		return table(w, nodes)
@@ -149,16 +171,20 @@ func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeReque
 
 func (g *nodeCommands) acceptOlderCommand() *cli.Command {
 	return &cli.Command{
-		Name: "accept-older", ArgsUsage: "ID...", Usage: "Accept the disks of storage nodes that were restored from older copies",
+		Name: "accept-older", ArgsUsage: "ID...",
+		Usage: "Accept the disks of storage nodes that were restored from older copies",
 		Description: `A storage node whose disk is an older copy has no vote. It is rebuilt from the
 other replicas. If these are not enough, because a whole cluster was restored
 from snapshots, this command gives the nodes their vote back.`,
 		Flags: g.conn.flags("", yesFlag(&g.yes)),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
-			if err := g.out.confirm(ctx, g.yes, "Writes since the copies were made may be lost, and deleted keys may be back. Accept the disks of "+strings.Join(args(cmd), ", ")+"?"); err != nil {
+			if err := g.out.confirm(ctx, g.yes,
+				"Writes since the copies were made may be lost, and deleted keys may be back. Accept the disks of "+
+					strings.Join(args(cmd), ", ")+"?"); err != nil {
 				return err
 			}
-			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AcceptOlderDisks, &pb.AcceptOlderDisksRequest{NodeIds: args(cmd)})
+			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.AcceptOlderDisks,
+				&pb.AcceptOlderDisksRequest{NodeIds: args(cmd)})
 			if err != nil {
 				return err
 			}
@@ -203,7 +229,8 @@ func nodeRow(n *pb.StorageNodeInfo) []string {
 		keys, disk = "-", "-"
 	}
 	return []string{
-		n.GetNodeId(), net.JoinHostPort(n.GetHost(), strconv.Itoa(int(n.GetPort()))), cmp.Or(transitions[n.GetStatus()], n.GetStatus()),
+		n.GetNodeId(), net.JoinHostPort(n.GetHost(), strconv.Itoa(int(n.GetPort()))),
+		cmp.Or(transitions[n.GetStatus()], n.GetStatus()),
 		strconv.Itoa(int(n.GetVirtualNodes())), keys, disk,
 	}
 }
@@ -212,7 +239,8 @@ func percent(p float32) string { return strconv.FormatFloat(float64(p), 'f', 1, 
 
 func (g *nodeCommands) zonesCommand() *cli.Command {
 	return &cli.Command{
-		Name: "zones", Usage: "Spread replicas over the zones of the storage nodes", UsageText: "coordinator node zones -plan | -apply",
+		Name: "zones", Usage: "Spread replicas over the zones of the storage nodes",
+		UsageText: "coordinator node zones -plan | -apply",
 		Description: `Storage nodes record their zone when they join (coordinator storage -zone).
 Existing data stays where it is until the zones are applied.`,
 		Flags: g.conn.flags("", planFlag(&g.plan),
@@ -231,7 +259,8 @@ Existing data stays where it is until the zones are applied.`,
 			if a.GetMigrationId() == "" {
 				return g.out.message(a, printf("nothing to do: placement already uses the zones that the storage nodes report; see coordinator node list\n"))
 			}
-			return g.out.message(a, printf("spreading replicas over the recorded zones%s\n", migrationNote(a.GetMigrationId())))
+			return g.out.message(a, printf("spreading replicas over the recorded zones%s\n",
+				migrationNote(a.GetMigrationId())))
 		},
 	}
 }
@@ -250,7 +279,8 @@ func zoneNotes(nodes []*pb.StorageNodeInfo) (notes []string) {
 	switch {
 	case len(without) == len(nodes) && !waits:
 	case len(without) > 0:
-		notes = append(notes, fmt.Sprintf("Without a zone: %s. Together they count as one. Restart them with -zone.", strings.Join(without, ", ")))
+		notes = append(notes, fmt.Sprintf("Without a zone: %s. Together they count as one. Restart them with -zone.",
+			strings.Join(without, ", ")))
 	case waits:
 		notes = append(notes, "Some nodes have a zone that is not used yet: coordinator node zones -plan")
 	}
@@ -264,7 +294,9 @@ func (g *nodeCommands) recoverCommand() *cli.Command {
 coordinator on the new store, and name the storage nodes. One is enough if the
 others still have their addresses. No data is changed or removed. The store of
 this coordinator becomes the cluster's, and any other store is fenced.`,
-		Flags: g.conn.flags("", &cli.BoolFlag{Name: "plan", Destination: &g.plan, Usage: "show what would be restored, and change nothing"}),
+		Flags: g.conn.flags("", &cli.BoolFlag{
+			Name: "plan", Destination: &g.plan, Usage: "show what would be restored, and change nothing",
+		}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			req := &pb.RecoverMetadataRequest{Plan: g.plan}
 			for _, address := range args(cmd) {
@@ -289,7 +321,8 @@ func showRecovery(w io.Writer, r *pb.RecoverMetadataResponse, plan bool) error {
 	if plan {
 		verb = "Would restore"
 	}
-	notes := []string{fmt.Sprintf("%s cluster %s: ring epoch %d (the store had %d), tenants: %d, deletions of tenants: %d.",
+	notes := []string{fmt.Sprintf(
+		"%s cluster %s: ring epoch %d (the store had %d), tenants: %d, deletions of tenants: %d.",
 		verb, r.GetCluster(), r.GetEpoch(), r.GetStoredEpoch(), r.GetTenants(), r.GetDeletions())}
 	if !r.GetNeeded() {
 		notes[0] = "The metadata store lacks nothing of cluster " + r.GetCluster() + "."

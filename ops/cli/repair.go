@@ -22,7 +22,10 @@ func (g *clusterCommands) repairCommand() *cli.Command {
 the background all the time; this command does it at once. If a replica does not
 respond, the command compares the others and then fails.`,
 		Flags: g.conn.flags("", onlyTenant(&g.repairTenant),
-			&cli.StringFlag{Name: "range", Destination: &g.repairRange, Usage: "only this range of ring tokens, `FIRST-LAST`, in hexadecimal"}),
+			&cli.StringFlag{
+				Name: "range", Destination: &g.repairRange,
+				Usage: "only this range of ring tokens, `FIRST-LAST`, in hexadecimal",
+			}),
 		Action: g.repair,
 	}
 }

@@ -23,7 +23,10 @@ func (g *nodeCommands) scaleDownCommand() *cli.Command {
 numbers, the last one first. It ends when their data is on the other nodes. Run
 it before you scale down a Kubernetes StatefulSet; the Helm chart checks that.
 It can be interrupted and repeated. A removal that has begun continues anyway.`,
-		Flags: g.conn.flags("", &cli.BoolFlag{Name: "check", Destination: &g.check, Usage: "change nothing, and fail unless those nodes have been removed"}),
+		Flags: g.conn.flags("", &cli.BoolFlag{
+			Name: "check", Destination: &g.check,
+			Usage: "change nothing, and fail unless those nodes have been removed",
+		}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			count, err := strconv.Atoi(args(cmd)[1])
 			if err != nil || count < 1 {
@@ -35,7 +38,8 @@ It can be interrupted and repeated. A removal that has begun continues anyway.`,
 			}
 			removed, err := step(ctx, args(cmd)[0], count)
 			if err != nil && len(removed) > 0 {
-				return fmt.Errorf("%w; removed before that: %s; a node joins again when it restarts with -join", err, strings.Join(removed, ", "))
+				return fmt.Errorf("%w; removed before that: %s; a node joins again when it restarts with -join",
+					err, strings.Join(removed, ", "))
 			}
 			if err != nil {
 				return err
@@ -77,7 +81,8 @@ func (g *nodeCommands) scaleDown(ctx context.Context, name string, count int) (r
 			return removed, err
 		}
 		leaving = fmt.Sprintf("%s-%d", name, last)
-		a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.RemoveStorageNode, &pb.RemoveStorageNodeRequest{NodeId: leaving})
+		a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.RemoveStorageNode,
+			&pb.RemoveStorageNodeRequest{NodeId: leaving})
 		if err != nil {
 			return removed, fmt.Errorf("remove node %s: %w", leaving, err)
 		}
@@ -96,14 +101,18 @@ func (g *nodeCommands) checkScaledDown(ctx context.Context, name string, count i
 		return nil, err
 	}
 	if busy || last >= count {
-		return nil, fmt.Errorf("the cluster still needs nodes after %s-%d; first run: coordinator node scale-down %s %d", name, count-1, name, count)
+		return nil, fmt.Errorf(
+			"the cluster still needs nodes after %s-%d; first run: coordinator node scale-down %s %d",
+			name, count-1, name, count)
 	}
 	return []string{}, nil
 }
 
 // migrating reports whether a migration is unfinished for a node that the predicate selects. The call fails if the
 // migration whose id is in removal has failed or was cancelled.
-func (g *nodeCommands) migrating(ctx context.Context, removal string, of func(node string) bool) (busy bool, err error) {
+func (g *nodeCommands) migrating(
+	ctx context.Context, removal string, of func(node string) bool,
+) (busy bool, err error) {
 	var all *pb.ListMigrationsResponse
 	err = g.conn.endpoint.Retry(ctx, func(ctx context.Context) (err error) {
 		all, err = call(ctx, g.conn, pb.CoordinatorServiceClient.ListMigrations, &pb.ListMigrationsRequest{})
@@ -115,7 +124,8 @@ func (g *nodeCommands) migrating(ctx context.Context, removal string, of func(no
 			busy = busy || of(m.GetNodeId())
 		case "failed", "cancelled":
 			if m.GetMigrationId() == removal {
-				return false, errors.New(strings.TrimSuffix(fmt.Sprintf("the removal of node %s was %s: %s", m.GetNodeId(), m.GetStatus(), m.GetErrorMessage()), ": "))
+				return false, errors.New(strings.TrimSuffix(fmt.Sprintf("the removal of node %s was %s: %s",
+					m.GetNodeId(), m.GetStatus(), m.GetErrorMessage()), ": "))
 			}
 		}
 	}

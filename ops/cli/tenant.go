@@ -30,17 +30,28 @@ func (g *tenantCommands) command() *cli.Command {
 		g.createCommand(),
 		{Name: "get", ArgsUsage: "ID", Usage: "Show a tenant", Flags: g.conn.flags(""), Action: g.get},
 		{Name: "list", Usage: "List all tenants", Flags: g.conn.flags(""), Action: g.conn.connected(g.list)},
-		{Name: "set-rf", ArgsUsage: "ID N", Usage: "Store each of a tenant's keys on N storage nodes", Flags: g.conn.flags(""), Action: g.setReplicationFactor},
-		{Name: "limits", ArgsUsage: "ID", Usage: "Show the limits of a tenant", Flags: g.conn.flags(""), Action: g.getLimits},
+		{
+			Name: "set-rf", ArgsUsage: "ID N", Usage: "Store each of a tenant's keys on N storage nodes",
+			Flags: g.conn.flags(""), Action: g.setReplicationFactor,
+		},
+		{
+			Name: "limits", ArgsUsage: "ID", Usage: "Show the limits of a tenant",
+			Flags: g.conn.flags(""), Action: g.getLimits,
+		},
 		g.setLimitsCommand(),
-		{Name: "delete", ArgsUsage: "ID", Usage: "Delete a tenant and its data", Flags: g.conn.flags("", yesFlag(&g.yes)), Action: g.delete},
+		{
+			Name: "delete", ArgsUsage: "ID", Usage: "Delete a tenant and its data",
+			Flags: g.conn.flags("", yesFlag(&g.yes)), Action: g.delete,
+		},
 	}}
 }
 
 func (g *tenantCommands) createCommand() *cli.Command {
 	return &cli.Command{
 		Name: "create", ArgsUsage: "ID", Usage: "Create a tenant",
-		Flags: g.conn.flags("", &cli.Int32Flag{Name: "rf", Destination: &g.replicationFactor, DefaultText: strconv.Itoa(admin.DefaultReplicationFactor), Usage: "replication `FACTOR`: number of storage nodes that store each key",
+		Flags: g.conn.flags("", &cli.Int32Flag{Name: "rf", Destination: &g.replicationFactor,
+			DefaultText: strconv.Itoa(admin.DefaultReplicationFactor),
+			Usage:       "replication `FACTOR`: number of storage nodes that store each key",
 			Validator: func(n int32) error {
 				if n < 1 {
 					return errors.New("a key needs at least 1 replica")
@@ -48,11 +59,14 @@ func (g *tenantCommands) createCommand() *cli.Command {
 				return nil
 			}}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
-			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.CreateTenant, &pb.CreateTenantRequest{TenantId: args(cmd)[0], ReplicationFactor: g.replicationFactor})
+			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.CreateTenant, &pb.CreateTenantRequest{
+				TenantId: args(cmd)[0], ReplicationFactor: g.replicationFactor,
+			})
 			if err != nil {
 				return err
 			}
-			return g.out.message(a, printf("created tenant %s, replication factor %d\n", a.GetTenantId(), a.GetReplicationFactor()))
+			return g.out.message(a, printf("created tenant %s, replication factor %d\n",
+				a.GetTenantId(), a.GetReplicationFactor()))
 		},
 	}
 }
@@ -107,7 +121,8 @@ func (g *tenantCommands) delete(ctx context.Context, cmd *cli.Command) error {
 	if err := g.out.confirmOnTerminal(ctx, g.yes, "Delete tenant "+args(cmd)[0]+" and all its data?"); err != nil {
 		return err
 	}
-	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.DeleteTenant, &pb.DeleteTenantRequest{TenantId: args(cmd)[0]})
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.DeleteTenant,
+		&pb.DeleteTenantRequest{TenantId: args(cmd)[0]})
 	if err != nil {
 		return err
 	}
@@ -122,7 +137,8 @@ func migrationNote(id string) string {
 }
 
 func (g *tenantCommands) getLimits(ctx context.Context, cmd *cli.Command) error {
-	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: args(cmd)[0]})
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.GetTenantLimits,
+		&pb.GetTenantLimitsRequest{TenantId: args(cmd)[0]})
 	if err != nil {
 		return err
 	}
@@ -130,8 +146,10 @@ func (g *tenantCommands) getLimits(ctx context.Context, cmd *cli.Command) error 
 		if err := table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())); err != nil || a.StoredBytes == nil {
 			return err
 		}
-		_, err := fmt.Fprintf(w, "\n%s stores %d bytes (%s), and also keeps %d bytes of leases and receipts, %d of tombstones, and %d of transient data\n",
-			a.GetTenantId(), a.GetStoredBytes(), human.Size(a.GetStoredBytes()), a.GetLeaseAndReceiptBytes(), a.GetTombstoneBytes(), a.GetTransientBytes())
+		_, err := fmt.Fprintf(w,
+			"\n%s stores %d bytes (%s), and also keeps %d bytes of leases and receipts, %d of tombstones, and %d of transient data\n",
+			a.GetTenantId(), a.GetStoredBytes(), human.Size(a.GetStoredBytes()), a.GetLeaseAndReceiptBytes(),
+			a.GetTombstoneBytes(), a.GetTransientBytes())
 		return err
 	})
 }
@@ -144,10 +162,20 @@ configuration). Limits that are not given stay as they are. -stored-bytes
 applies to the whole cluster, the others to each coordinator separately. All
 coordinators apply a change within a second.`,
 		Flags: g.conn.flags("",
-			&cli.StringFlag{Name: "operations", Destination: &g.limits.operations, Usage: "`LIMIT` of operations per second"},
-			&cli.StringFlag{Name: "bytes", Destination: &g.limits.bytes, Usage: "`LIMIT` of value bytes written and read per second"},
-			&cli.StringFlag{Name: "concurrency", Destination: &g.limits.concurrency, Usage: "`LIMIT` of operations in flight"},
-			&cli.StringFlag{Name: "stored-bytes", Destination: &g.limits.stored, Usage: "`LIMIT` of the bytes of all keys and values; beyond it, writes are rejected"}),
+			&cli.StringFlag{
+				Name: "operations", Destination: &g.limits.operations, Usage: "`LIMIT` of operations per second",
+			},
+			&cli.StringFlag{
+				Name: "bytes", Destination: &g.limits.bytes,
+				Usage: "`LIMIT` of value bytes written and read per second",
+			},
+			&cli.StringFlag{
+				Name: "concurrency", Destination: &g.limits.concurrency, Usage: "`LIMIT` of operations in flight",
+			},
+			&cli.StringFlag{
+				Name: "stored-bytes", Destination: &g.limits.stored,
+				Usage: "`LIMIT` of the bytes of all keys and values; beyond it, writes are rejected",
+			}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			req := &pb.SetTenantLimitsRequest{TenantId: args(cmd)[0]}
 			for _, f := range []struct {
@@ -168,14 +196,17 @@ coordinators apply a change within a second.`,
 				}
 				*f.dst = &n
 			}
-			if req.OperationsPerSecond == nil && req.BytesPerSecond == nil && req.Concurrency == nil && req.StoredBytes == nil {
+			if req.OperationsPerSecond == nil && req.BytesPerSecond == nil &&
+				req.Concurrency == nil && req.StoredBytes == nil {
 				return wrongUsage("tenant set-limits needs -operations, -bytes, -concurrency or -stored-bytes")
 			}
 			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.SetTenantLimits, req)
 			if err != nil {
 				return err
 			}
-			return g.out.message(a, func(w io.Writer) error { return table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())) })
+			return g.out.message(a, func(w io.Writer) error {
+				return table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce()))
+			})
 		},
 	}
 }

@@ -28,7 +28,9 @@ type terminal struct {
 func (t *terminal) isTerminal(stream any) bool { return t.detect != nil && t.detect(stream) }
 
 func (t *terminal) jsonFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "json", Destination: &t.json, Usage: "print the response or error as JSON, with bytes in base64"}
+	return &cli.BoolFlag{
+		Name: "json", Destination: &t.json, Usage: "print the response or error as JSON, with bytes in base64",
+	}
 }
 
 // Show redraws a line on standard error every second until stop is called. Show does nothing unless standard error

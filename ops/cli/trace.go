@@ -20,7 +20,10 @@ import (
 )
 
 func (c *connection) traceFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "trace", Destination: &c.trace, Usage: "draw the steps of the request in the cluster, on standard error; needs the admin role if tokens are required"}
+	return &cli.BoolFlag{
+		Name: "trace", Destination: &c.trace,
+		Usage: "draw the steps of the request in the cluster, on standard error; needs the admin role if tokens are required",
+	}
 }
 
 // callTraced dials the coordinator and makes one call. With -trace, the call's trace is drawn, even after a failure.
@@ -33,9 +36,10 @@ func callTraced[Q, A any](
 	}
 	var trailer metadata.MD
 	ctx = metadata.AppendToOutgoingContext(ctx, "pairdb-trace", "1")
-	response, err := call(ctx, c, func(client pb.CoordinatorServiceClient, ctx context.Context, q *Q, _ ...grpc.CallOption) (*A, error) {
-		return method(client, ctx, q, grpc.Trailer(&trailer))
-	}, request)
+	response, err := call(ctx, c,
+		func(client pb.CoordinatorServiceClient, ctx context.Context, q *Q, _ ...grpc.CallOption) (*A, error) {
+			return method(client, ctx, q, grpc.Trailer(&trailer))
+		}, request)
 	return response, errors.Join(err, drawTrailer(c.out.stderr, trailer))
 }
 

@@ -26,7 +26,8 @@ const maxTransactionFile = 2 * coord.MaxValueBytes
 
 func (g *keyCommands) transactCommand() *cli.Command {
 	return &cli.Command{
-		Name: "transact", ArgsUsage: "FILE", Usage: "Read and change several keys at one moment; with - as FILE, read standard input",
+		Name: "transact", ArgsUsage: "FILE",
+		Usage: "Read and change several keys at one moment; with - as FILE, read standard input",
 		Description: `FILE is a TransactRequest as JSON. If all comparisons hold, the steps of "then"
 run. If not, those of "otherwise" run, and the exit code is 4. One line is
 printed for each step that has run. Only -json prints versions and expiry times.
@@ -117,7 +118,8 @@ func readTransaction(ctx context.Context, path string, stdin io.Reader) (*pb.Tra
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
 	if len(text) > maxTransactionFile {
-		return nil, fmt.Errorf("%s has more than %d bytes; a transaction stores at most %d", name, maxTransactionFile, coord.MaxChangedBytes)
+		return nil, fmt.Errorf("%s has more than %d bytes; a transaction stores at most %d",
+			name, maxTransactionFile, coord.MaxChangedBytes)
 	}
 	req := new(pb.TransactRequest)
 	if text, err = expandShortForms(text); err == nil {
@@ -141,7 +143,8 @@ func expandShortForms(in []byte) ([]byte, error) {
 		}
 		name, _ := token.(string)
 		nameEnd := int(tokens.InputOffset())
-		if name != "text" && name != "kind" || !bytes.HasSuffix(in[:nameEnd], []byte(`"`+name+`"`)) || !bytes.HasPrefix(bytes.TrimSpace(in[nameEnd:]), []byte(":")) {
+		if name != "text" && name != "kind" || !bytes.HasSuffix(in[:nameEnd], []byte(`"`+name+`"`)) ||
+			!bytes.HasPrefix(bytes.TrimSpace(in[nameEnd:]), []byte(":")) {
 			continue
 		}
 		var raw json.RawMessage
@@ -154,7 +157,8 @@ func expandShortForms(in []byte) ([]byte, error) {
 		field, value := name, "KIND_"+strings.ToUpper(text.GetValue())
 		switch {
 		case name == "text" && err != nil:
-			return nil, fmt.Errorf(`line %d: "text" must be a string of valid Unicode`, 1+bytes.Count(in[:nameEnd], []byte("\n")))
+			return nil, fmt.Errorf(`line %d: "text" must be a string of valid Unicode`,
+				1+bytes.Count(in[:nameEnd], []byte("\n")))
 		case name == "text":
 			field, value = "value", base64.StdEncoding.EncodeToString([]byte(text.GetValue()))
 		case pb.Step_Kind_value[value] == 0:

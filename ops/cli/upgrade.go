@@ -15,7 +15,10 @@ import (
 
 func (g *clusterCommands) upgradeCommand() *cli.Command {
 	return &cli.Command{Name: "upgrade", Usage: "Follow and finish an upgrade", Commands: []*cli.Command{
-		{Name: "status", Usage: "Show the cluster version, and the build of every process", Flags: g.conn.flags(""), Action: g.showUpgrade},
+		{
+			Name: "status", Usage: "Show the cluster version, and the build of every process",
+			Flags: g.conn.flags(""), Action: g.showUpgrade,
+		},
 		{
 			Name: "finish", Usage: "Raise the cluster version; older builds cannot run afterwards",
 			Description: `Run it when every coordinator and storage node has the new build. Until then,
@@ -47,7 +50,9 @@ func (g *clusterCommands) showUpgrade(ctx context.Context, _ *cli.Command) error
 		case len(obstacles) > 0:
 			verdict += fmt.Sprintf("The upgrade to version %d cannot be finished yet:", target)
 		default:
-			verdict += fmt.Sprintf("Every process supports version %d, and can still go back until you run: coordinator upgrade finish", target)
+			verdict += fmt.Sprintf(
+				"Every process supports version %d, and can still go back until you run: coordinator upgrade finish",
+				target)
 		}
 		return errors.Join(table(w, rows), paragraphs(w, append([]string{verdict}, obstacles...)...))
 	})
@@ -70,7 +75,8 @@ func (g *clusterCommands) finishUpgrade(ctx context.Context, _ *cli.Command) err
 		return err
 	}
 	if !a.GetRaised() {
-		return g.out.message(a, printf("nothing to do: the cluster has version %d, and no process supports a newer one\n", a.GetClusterVersion()))
+		return g.out.message(a, printf(
+			"nothing to do: the cluster has version %d, and no process supports a newer one\n", a.GetClusterVersion()))
 	}
 	return g.out.message(a, printf("finished the upgrade: the cluster has version %d\n", a.GetClusterVersion()))
 }
@@ -78,31 +84,38 @@ func (g *clusterCommands) finishUpgrade(ctx context.Context, _ *cli.Command) err
 // upgradeNotes describes an upgrade that is in progress.
 func upgradeNotes(s *pb.GetStatusResponse) (notes []string) {
 	if s.GetTargetClusterVersion() > s.GetClusterVersion() && len(s.GetNodes()) > 0 { // A cluster without nodes is not founded yet.
-		notes = append(notes, fmt.Sprintf("The upgrade from cluster version %d to %d is not finished: coordinator upgrade status",
-			s.GetClusterVersion(), s.GetTargetClusterVersion()))
+		notes = append(notes,
+			fmt.Sprintf("The upgrade from cluster version %d to %d is not finished: coordinator upgrade status",
+				s.GetClusterVersion(), s.GetTargetClusterVersion()))
 	}
 	for _, n := range s.GetNodes() {
 		if n.GetVersion() != "" && n.GetVersion() != s.GetVersion() {
-			notes = append(notes, fmt.Sprintf("Node %s runs %s, and this coordinator %s.", n.GetNode().GetNodeId(), n.GetVersion(), s.GetVersion()))
+			notes = append(notes, fmt.Sprintf("Node %s runs %s, and this coordinator %s.",
+				n.GetNode().GetNodeId(), n.GetVersion(), s.GetVersion()))
 		}
 	}
 	return notes
 }
 
 func (g *clusterCommands) idempotencyCommand() *cli.Command {
-	return &cli.Command{Name: "idempotency", Usage: "Change the store of idempotency records", Commands: []*cli.Command{{
-		Name: "switch", Usage: "Make the store in the coordinator's idempotency block the cluster's store",
-		Description: `First give every coordinator the new store as idempotency, and the old one as
+	return &cli.Command{Name: "idempotency", Usage: "Change the store of idempotency records",
+		Commands: []*cli.Command{{
+			Name: "switch", Usage: "Make the store in the coordinator's idempotency block the cluster's store",
+			Description: `First give every coordinator the new store as idempotency, and the old one as
 previous_idempotency. After the switch, the old store is consulted for the
 longer ttl of the two. The command can be repeated.`,
-		Flags: append(g.conn.flags(""),
-			&cli.BoolFlag{Name: "discard-records", Usage: "give up the old store's records: retries of earlier requests take effect again"}),
-		Action: g.switchIdempotency,
-	}}}
+			Flags: append(g.conn.flags(""),
+				&cli.BoolFlag{
+					Name:  "discard-records",
+					Usage: "give up the old store's records: retries of earlier requests take effect again",
+				}),
+			Action: g.switchIdempotency,
+		}}}
 }
 
 func (g *clusterCommands) switchIdempotency(ctx context.Context, cmd *cli.Command) error {
-	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.SwitchIdempotencyStore, &pb.SwitchIdempotencyStoreRequest{DiscardRecords: cmd.Bool("discard-records")})
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.SwitchIdempotencyStore,
+		&pb.SwitchIdempotencyStoreRequest{DiscardRecords: cmd.Bool("discard-records")})
 	if err != nil {
 		return err
 	}
@@ -115,7 +128,8 @@ func (g *clusterCommands) switchIdempotency(ctx context.Context, cmd *cli.Comman
 func describeStores(s *pb.IdempotencyStores) string {
 	text := fmt.Sprintf("The idempotency store is %q.", s.GetCurrent())
 	if s.GetPrevious() != "" {
-		text += fmt.Sprintf(" The previous store, %q, is needed for about %v more.", s.GetPrevious(), time.Duration(s.GetRemainingSeconds())*time.Second)
+		text += fmt.Sprintf(" The previous store, %q, is needed for about %v more.",
+			s.GetPrevious(), time.Duration(s.GetRemainingSeconds())*time.Second)
 	}
 	return text
 }

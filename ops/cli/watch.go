@@ -24,8 +24,13 @@ Its field resync is true for keys that exist and may not have changed. Its field
 value_omitted is true if there is a value that is not printed. A key whose time
 to live has ended is printed as expired.`,
 		Flags: g.conn.flags("tenant", prefixFlag(&g.watchRequest.Prefix),
-			&cli.BoolFlag{Name: "values", Destination: &g.watchRequest.Values, Usage: "print values, too, except those above 2 MiB"},
-			&cli.BoolFlag{Name: "from-now", Destination: &g.watchRequest.FromNow, Usage: "leave out the keys that exist"}),
+			&cli.BoolFlag{
+				Name: "values", Destination: &g.watchRequest.Values,
+				Usage: "print values, too, except those above 2 MiB",
+			},
+			&cli.BoolFlag{
+				Name: "from-now", Destination: &g.watchRequest.FromNow, Usage: "leave out the keys that exist",
+			}),
 		Action: g.watch,
 	}
 }
@@ -64,7 +69,10 @@ func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
 // so this key may not have changed.
 func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync bool) error {
 	if g.out.json {
-		m := &pb.KeyChange{Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted, Expired: k.Expired, ValueOmitted: k.Omitted || !values && !k.Deleted}
+		m := &pb.KeyChange{
+			Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted,
+			Expired: k.Expired, ValueOmitted: k.Omitted || !values && !k.Deleted,
+		}
 		if !k.UpdatedAt.IsZero() {
 			m.UpdatedAt = k.UpdatedAt.UnixMilli()
 		}

@@ -53,7 +53,8 @@ func (a postgresAddress) plain() (secret.Value, error) {
 		}
 		parsed, err := url.Parse(a.url.Reveal())
 		if err != nil { // The parser's error would quote the URL with the password.
-			return secret.Value{}, errors.New("metadata.url cannot be parsed; use host, port, database, user and password instead")
+			return secret.Value{}, errors.New(
+				"metadata.url cannot be parsed; use host, port, database, user and password instead")
 		}
 		u = parsed
 		if a.host == "" {
@@ -123,7 +124,11 @@ func (b *block) metadata(c *Config) (address postgresAddress) {
 	b.backend("metadata", []string{"postgres", "sqlite"}, func(b *block) {
 		switch b.label {
 		case "postgres":
-			p := &Postgres{Pool: postgres.Options{MaxConnections: 50, MinConnections: 10, ConnMaxLifetime: postgres.DefaultConnMaxLifetime}}
+			p := &Postgres{
+				Pool: postgres.Options{
+					MaxConnections: 50, MinConnections: 10, ConnMaxLifetime: postgres.DefaultConnMaxLifetime,
+				},
+			}
 			address = b.postgresAddress()
 			b.passwordFile(&p.Pool.PasswordFile, address.password)
 			if b.attr("session_url") != nil {
@@ -136,7 +141,8 @@ func (b *block) metadata(c *Config) (address postgresAddress) {
 			if p.Pool.MinConnections > p.Pool.MaxConnections {
 				b.report(firstRange(b.at, b.attr("min_connections"), b.attr("max_connections")),
 					"Min connections above max connections",
-					fmt.Sprintf("metadata.min_connections is %d, metadata.max_connections %d.", p.Pool.MinConnections, p.Pool.MaxConnections))
+					fmt.Sprintf("metadata.min_connections is %d, metadata.max_connections %d.",
+						p.Pool.MinConnections, p.Pool.MaxConnections))
 			}
 			c.Metadata = Metadata{Postgres: p}
 		case "sqlite":
@@ -241,8 +247,10 @@ func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block
 			b.integer(&r.PoolSize, "pool_size", 1, maxPoolSize)
 			b.integer(&r.MinIdleConns, "min_idle_conns", 0, maxPoolSize)
 			if r.MinIdleConns > r.PoolSize {
-				b.report(firstRange(b.at, b.attr("min_idle_conns"), b.attr("pool_size")), "Min idle conns above pool size",
-					fmt.Sprintf("idempotency.min_idle_conns is %d, idempotency.pool_size %d.", r.MinIdleConns, r.PoolSize))
+				b.report(firstRange(b.at, b.attr("min_idle_conns"), b.attr("pool_size")),
+					"Min idle conns above pool size",
+					fmt.Sprintf("idempotency.min_idle_conns is %d, idempotency.pool_size %d.",
+						r.MinIdleConns, r.PoolSize))
 			}
 		case "badger":
 			*dst = Idempotency{Badger: &badger.IdempotencyOptions{}}
@@ -257,7 +265,8 @@ func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block
 			}
 			b.integer(&dst.Postgres.Pool.MaxConnections, "max_connections", 1, maxPoolSize)
 			if t := b.postgresTLS(&dst.Postgres.URL); t != nil && b.attr("url") == nil {
-				b.report(b.opened[kind+".tls"][0].at, "TLS without url", kind+".tls needs "+kind+".url; the metadata database is configured by metadata.tls.")
+				b.report(b.opened[kind+".tls"][0].at, "TLS without url",
+					kind+".tls needs "+kind+".url; the metadata database is configured by metadata.tls.")
 			}
 		}
 		rest(b)

@@ -81,7 +81,8 @@ func (b *block) single(kind string, decode func(*block)) []*block {
 
 func (d *decoder) rejectDuplicates(blocks []*block) {
 	for _, b := range blocks[min(1, len(blocks)):] {
-		d.report(b.at, "Duplicate "+b.path+" block", fmt.Sprintf("Only one is allowed; the first is at line %d.", blocks[0].at.Start.Line))
+		d.report(b.at, "Duplicate "+b.path+" block",
+			fmt.Sprintf("Only one is allowed; the first is at line %d.", blocks[0].at.Start.Line))
 	}
 }
 

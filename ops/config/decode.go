@@ -122,7 +122,8 @@ func storageNodes(c *Config, blocks []*block) {
 			b.report(b.labelAt, "Invalid storage node id", fmt.Sprintf("The label is %q: %v.", b.label, err))
 		}
 		if first, ok := ids[b.label]; ok {
-			b.report(b.labelAt, "Duplicate storage node", fmt.Sprintf("%q is already at line %d.", b.label, first.Start.Line))
+			b.report(b.labelAt, "Duplicate storage node",
+				fmt.Sprintf("%q is already at line %d.", b.label, first.Start.Line))
 		} else {
 			ids[b.label] = b.labelAt
 		}
@@ -193,7 +194,9 @@ func (b *block) maintenance(c *engine.Options) {
 func (b *block) auth(c *Config) {
 	b.single("auth", func(b *block) {
 		jwt := b.single("jwt", func(b *block) {
-			c.Auth = &auth.Options{Leeway: 30 * time.Second, TenantClaim: auth.DefaultTenantClaim, RolesClaim: auth.DefaultRolesClaim}
+			c.Auth = &auth.Options{
+				Leeway: 30 * time.Second, TenantClaim: auth.DefaultTenantClaim, RolesClaim: auth.DefaultRolesClaim,
+			}
 			b.jwt(c.Auth)
 		})
 		if len(jwt) == 0 {

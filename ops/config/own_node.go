@@ -29,7 +29,8 @@ func (d *decoder) ownNode(c *Config, f Flags) {
 	}
 	if id == "" {
 		if f.Memory != 0 {
-			d.reportSetting("flag -memory", "Missing -storage-node", "Without a storage node, GOMEMLIMIT limits the memory.")
+			d.reportSetting("flag -memory", "Missing -storage-node",
+				"Without a storage node, GOMEMLIMIT limits the memory.")
 		}
 		return
 	}
@@ -39,17 +40,21 @@ func (d *decoder) ownNode(c *Config, f Flags) {
 		for _, n := range c.StorageNodes {
 			ids = append(ids, n.ID)
 		}
-		report("Unknown storage node", "There is no block storage_node %q. The file has blocks for: [%s].", id, strings.Join(ids, ", "))
+		report("Unknown storage node", "There is no block storage_node %q. The file has blocks for: [%s].",
+			id, strings.Join(ids, ", "))
 		return
 	}
 	if strings.HasPrefix(id, ".") || filepath.Base(id) != id {
-		report("Invalid storage node id", "The id %q is also the name of a directory in data_dir: want no slash, and no dot at the beginning.", id)
+		report("Invalid storage node id",
+			"The id %q is also the name of a directory in data_dir: want no slash, and no dot at the beginning.", id)
 	}
 	if c.EmbeddedNodes > 0 {
-		report("Embedded storage nodes", "A process runs either embedded nodes or the node of a block. Set storage { embedded = 0 }.")
+		report("Embedded storage nodes",
+			"A process runs either embedded nodes or the node of a block. Set storage { embedded = 0 }.")
 	}
 	if c.Metadata.SQLite != nil && len(c.StorageNodes) > 1 {
-		c.Warnings = append(c.Warnings, `metadata "sqlite" serves one coordinator only: if other machines run this file too, use metadata "postgres"`)
+		c.Warnings = append(c.Warnings,
+			`metadata "sqlite" serves one coordinator only: if other machines run this file too, use metadata "postgres"`)
 	}
 	c.StorageNodes[at].Zone = c.Engine.Zone
 	n := &OwnNode{StorageNode: c.StorageNodes[at], Memory: f.Memory}
@@ -69,8 +74,10 @@ func (d *decoder) ownNode(c *Config, f Flags) {
 		}
 	}
 	if n.TLS.CA == "" && !IsLoopback(n.Listen) && !c.Insecure {
-		report("Missing storage { tls { ... } }", "Listening on the non-loopback address %s requires client certificates. "+
-			"Set ca_file, cert_file and key_file, or allow everyone to read and change all data: insecure = true, or the flag -insecure.", n.Address())
+		report("Missing storage { tls { ... } }",
+			"Listening on the non-loopback address %s requires client certificates. "+
+				"Set ca_file, cert_file and key_file, or allow everyone to read and change all data: insecure = true, or the flag -insecure.",
+			n.Address())
 	}
 	c.OwnNode = n
 }

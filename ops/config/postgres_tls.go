@@ -32,7 +32,8 @@ func withTLS(address secret.Value, t *certs.Files) (secret.Value, error) {
 	}
 	u, err := url.Parse(address.Reveal())
 	if err != nil { // The parser's error would quote the URL with the password.
-		return secret.Value{}, errors.New("it cannot be parsed; use the parameters sslmode, sslrootcert, sslcert and sslkey instead")
+		return secret.Value{}, errors.New(
+			"it cannot be parsed; use the parameters sslmode, sslrootcert, sslcert and sslkey instead")
 	}
 	q := u.Query()
 	for _, name := range []string{"sslmode", "sslrootcert", "sslcert", "sslkey"} {

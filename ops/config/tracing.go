@@ -27,7 +27,11 @@ type Tracing struct {
 
 // DefaultTracing returns the default settings.
 func DefaultTracing() *Tracing {
-	return &Tracing{Exporter: tracing.Options{Endpoint: "localhost:4317", SampleRatio: 0.01, QueueSize: 4096, Timeout: 10 * time.Second}}
+	return &Tracing{
+		Exporter: tracing.Options{
+			Endpoint: "localhost:4317", SampleRatio: 0.01, QueueSize: 4096, Timeout: 10 * time.Second,
+		},
+	}
 }
 
 func (b *block) tracing(c *Config) {
@@ -48,7 +52,8 @@ func (b *block) tracing(c *Config) {
 		}
 		to.TLS = *tls
 		if to.Insecure {
-			b.report(blocks[0].at, "TLS of an insecure connection", "tracing.insecure is true; remove it, or tracing.tls.")
+			b.report(blocks[0].at, "TLS of an insecure connection",
+				"tracing.insecure is true; remove it, or tracing.tls.")
 		}
 	})
 }
@@ -87,7 +92,8 @@ func (b *block) secrets(dst *map[string]secret.Value, name string) {
 		return
 	}
 	if !v.Type().IsObjectType() {
-		b.report(attr.Expr.Range(), "Wrong type", b.qualify(attr.Name)+` must be an object such as { "x-api-key" = "SECRET" }.`)
+		b.report(attr.Expr.Range(), "Wrong type",
+			b.qualify(attr.Name)+` must be an object such as { "x-api-key" = "SECRET" }.`)
 		return
 	}
 	all := map[string]secret.Value{}
@@ -95,10 +101,14 @@ func (b *block) secrets(dst *map[string]secret.Value, name string) {
 		name, value := it.Element()
 		switch {
 		case !headerName.MatchString(name.AsString()) || strings.HasPrefix(name.AsString(), "grpc-"):
-			b.report(attr.Expr.Range(), "Invalid header name", fmt.Sprintf("%s contains %q; names consist of lower-case letters, digits and _.- and do not begin with grpc-.", b.qualify(attr.Name), name.AsString()))
+			b.report(attr.Expr.Range(), "Invalid header name",
+				fmt.Sprintf(
+					"%s contains %q; names consist of lower-case letters, digits and _.- and do not begin with grpc-.",
+					b.qualify(attr.Name), name.AsString()))
 			return
 		case value.IsNull() || value.Type() != cty.String:
-			b.report(attr.Expr.Range(), "Wrong type", fmt.Sprintf("the value of %[2]q in %[1]s must be a string.", b.qualify(attr.Name), name.AsString()))
+			b.report(attr.Expr.Range(), "Wrong type",
+				fmt.Sprintf("the value of %[2]q in %[1]s must be a string.", b.qualify(attr.Name), name.AsString()))
 			return
 		}
 		all[name.AsString()] = secret.New(value.AsString())
@@ -117,7 +127,8 @@ const (
 func (d *decoder) tracingEnvironment(c *Config, get func(string) string) {
 	if c.Tracing == nil {
 		if get(TracingEndpointVariable) != "" {
-			c.Warnings = append(c.Warnings, TracingEndpointVariable+" is set but has no effect: there is no tracing block")
+			c.Warnings = append(c.Warnings,
+				TracingEndpointVariable+" is set but has no effect: there is no tracing block")
 		}
 		return
 	}
@@ -126,7 +137,8 @@ func (d *decoder) tracingEnvironment(c *Config, get func(string) string) {
 	}
 	if value := get(TracingEndpointVariable); value != "" {
 		if err := c.Tracing.SetEndpoint(value); err != nil {
-			d.reportSetting("environment "+TracingEndpointVariable, "Invalid value", fmt.Sprintf("It is %q: %v.", value, err))
+			d.reportSetting("environment "+TracingEndpointVariable, "Invalid value",
+				fmt.Sprintf("It is %q: %v.", value, err))
 		}
 	}
 }
@@ -139,7 +151,8 @@ func (t *Tracing) SetEndpoint(value string) error {
 		return nil
 	}
 	u, err := url.Parse(value)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.User != nil || u.Path != "" && u.Path != "/" || checkAddress(u.Host) != nil {
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.User != nil ||
+		u.Path != "" && u.Path != "/" || checkAddress(u.Host) != nil {
 		return errors.New(`want https://HOST:PORT, http://HOST:PORT (without TLS) or HOST:PORT`)
 	}
 	t.Exporter.Endpoint, t.Insecure = u.Host, u.Scheme == "http"

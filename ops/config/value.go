@@ -131,12 +131,14 @@ func (b *block) duration(dst *time.Duration, name string, lo, hi time.Duration) 
 			b.report(attr.Expr.Range(), "Duration needs a unit", "W"+durationHint)
 			return
 		}
-		b.report(attr.Expr.Range(), "Not a duration", fmt.Sprintf("%s is %q: w%s", b.qualify(attr.Name), s, durationHint))
+		b.report(attr.Expr.Range(), "Not a duration",
+			fmt.Sprintf("%s is %q: w%s", b.qualify(attr.Name), s, durationHint))
 		return
 	}
 	if value < lo || value > hi {
 		b.report(attr.Expr.Range(),
-			fmt.Sprintf("%s must be between %s and %s", capital(words(attr.Name)), shortDuration(lo), shortDuration(hi)),
+			fmt.Sprintf("%s must be between %s and %s",
+				capital(words(attr.Name)), shortDuration(lo), shortDuration(hi)),
 			fmt.Sprintf("%s is %s.", b.qualify(attr.Name), s))
 		return
 	}
@@ -165,7 +167,8 @@ func (b *block) text(dst *string, name string, check func(string) error) {
 	s := v.AsString()
 	if check != nil {
 		if err := check(s); err != nil {
-			b.report(attr.Expr.Range(), "Invalid "+words(attr.Name), fmt.Sprintf("%s is %q: %v.", b.qualify(attr.Name), s, err))
+			b.report(attr.Expr.Range(), "Invalid "+words(attr.Name),
+				fmt.Sprintf("%s is %q: %v.", b.qualify(attr.Name), s, err))
 			return
 		}
 	}
@@ -195,7 +198,8 @@ func (b *block) texts(dst *[]string, name string, check func(string) error) {
 			return
 		}
 		if err := check(e.AsString()); err != nil {
-			b.report(attr.Expr.Range(), "Invalid "+words(attr.Name), fmt.Sprintf("%s contains %q: %v.", b.qualify(attr.Name), e.AsString(), err))
+			b.report(attr.Expr.Range(), "Invalid "+words(attr.Name),
+				fmt.Sprintf("%s contains %q: %v.", b.qualify(attr.Name), e.AsString(), err))
 			return
 		}
 		list = append(list, e.AsString())
@@ -218,7 +222,9 @@ func checkID(s string) error {
 		return errors.New("want a name")
 	case len(s) > coord.MaxIDBytes:
 		return fmt.Errorf("want at most %d bytes", coord.MaxIDBytes)
-	case strings.ContainsFunc(s, func(r rune) bool { return unicode.IsControl(r) || unicode.IsSpace(r) || r == unicode.ReplacementChar }):
+	case strings.ContainsFunc(s, func(r rune) bool {
+		return unicode.IsControl(r) || unicode.IsSpace(r) || r == unicode.ReplacementChar
+	}):
 		return errors.New("want a name without spaces or control characters")
 	}
 	return nil
@@ -252,7 +258,9 @@ func checkAddress(s string) error {
 
 func splitAddress(s string, minPort int) (host string, port int, err error) {
 	host, portText, err := net.SplitHostPort(s)
-	if err != nil || strings.ContainsFunc(host, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) || r == '/' }) {
+	if err != nil || strings.ContainsFunc(host, func(r rune) bool {
+		return unicode.IsSpace(r) || unicode.IsControl(r) || r == '/'
+	}) {
 		return "", 0, errors.New(`want HOST:PORT, as in "10.0.0.5:50051"`)
 	}
 	port, err = strconv.Atoi(portText)

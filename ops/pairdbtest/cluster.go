@@ -92,7 +92,8 @@ type Tenant struct {
 func (c *Cluster) NewTenant() *Tenant {
 	c.t.Helper()
 	id := fmt.Sprintf("test-%d", c.tenants.Add(1))
-	_, err := coordinatorpb.NewCoordinatorServiceClient(c.Client.Conn()).CreateTenant(context.Background(), &coordinatorpb.CreateTenantRequest{TenantId: id})
+	_, err := coordinatorpb.NewCoordinatorServiceClient(c.Client.Conn()).CreateTenant(context.Background(),
+		&coordinatorpb.CreateTenantRequest{TenantId: id})
 	c.check("NewTenant", err)
 	return &Tenant{id, c.Dial(client.Options{Tenant: id})}
 }

@@ -37,7 +37,9 @@ func (d controls) StartNode(id string) error {
 }
 
 func (d controls) LoseResponses(count int) error {
-	return d.with(func(k *core) error { return d.logged(k.faults.LoseResponses(count), "lose responses", "count", count) })
+	return d.with(func(k *core) error {
+		return d.logged(k.faults.LoseResponses(count), "lose responses", "count", count)
+	})
 }
 
 func (d controls) Advance(by time.Duration) error {
@@ -80,7 +82,8 @@ func (d controls) Reset() error {
 // the future after Advance, and would keep data after Reset.
 func (d controls) checkDisposable(k *core) error {
 	if !disposable(d.c.configured) {
-		return fmt.Errorf("%w: it keeps its data; start it without -data, and without stores or storage nodes in a configuration file", faults.ErrUnsupported)
+		return fmt.Errorf("%w: it keeps its data; start it without -data, and without stores or storage nodes in a configuration file",
+			faults.ErrUnsupported)
 	}
 	if len(k.nodes) == 0 {
 		return fmt.Errorf("%w: each storage node runs in another process", faults.ErrUnsupported)

@@ -64,7 +64,9 @@ func newCoordinator(source config.Source, logs io.Writer) (*coordinator, error) 
 	if err != nil {
 		return nil, err
 	}
-	c := &coordinator{process: newProcess(log), configured: cfg, cfg: cfg, dev: source.Dev, inMemory: source.Test && disposable(cfg)}
+	c := &coordinator{
+		process: newProcess(log), configured: cfg, cfg: cfg, dev: source.Dev, inMemory: source.Test && disposable(cfg),
+	}
 	c.test = source.Test
 	return c, nil
 }
@@ -133,7 +135,10 @@ func (c *coordinator) start(ctx context.Context) error {
 		return err
 	}
 	c.clients, c.operators = clients.Addr(), operators.Addr()
-	c.addresses = Addresses{GRPC: addressOf(clients), HTTP: addressOf(others.http), Redis: addressOf(others.redis), Ops: addressOf(operators)}
+	c.addresses = Addresses{
+		GRPC: addressOf(clients), HTTP: addressOf(others.http),
+		Redis: addressOf(others.redis), Ops: addressOf(operators),
+	}
 	if c.guard, err = openGuard(c.cfg, c.reloads()); err != nil {
 		return err
 	}
@@ -145,7 +150,8 @@ func (c *coordinator) start(ctx context.Context) error {
 		Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil), Files: c.files,
 	}
 	c.health.Verdict = func() any { return c.judge.verdict() }
-	c.metrics.Gauge("coordinator_verdict", "0 if all is well, 1 if something needs attention, 2 if requests fail.", func() float64 { return float64(c.judge.verdict().Severity()) })
+	c.metrics.Gauge("coordinator_verdict", "0 if all is well, 1 if something needs attention, 2 if requests fail.",
+		func() float64 { return float64(c.judge.verdict().Severity()) })
 	c.metrics.Rejections(&c.rejections)
 	c.metrics.LargeCollections(&c.collections)
 	c.metrics.Certificates("coordinator", c.guard.terms)
@@ -153,7 +159,8 @@ func (c *coordinator) start(ctx context.Context) error {
 		c.metrics.PresentedTokens(c.guard.Tokens.Expiries)
 	}
 	c.requests = &requestLog{metrics: c.metrics, recent: new(console.Requests), log: logging.NewRequests(c.log)}
-	c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID, c.guard.Traces, &c.metrics.Page, c.cfg.ShutdownTimeout)
+	c.traces, err = c.trace(c.cfg.Tracing, "coordinator", c.cfg.NodeID,
+		c.guard.Traces, &c.metrics.Page, c.cfg.ShutdownTimeout)
 	if err != nil {
 		return err
 	}
@@ -167,7 +174,8 @@ func (c *coordinator) start(ctx context.Context) error {
 		stopped = controls{c}.stopped
 	}
 	c.console = console.New(console.Options{
-		Version: Version(), Metrics: c.metrics, Observer: &c.judge.Observer, Requests: c.requests.recent, Rejections: &c.rejections, Collections: &c.collections,
+		Version: Version(), Metrics: c.metrics, Observer: &c.judge.Observer, Requests: c.requests.recent,
+		Rejections: &c.rejections, Collections: &c.collections,
 		TenantLimits: c.cfg.Gate.TenantLimits, TraceMessage: api.TraceMessage,
 		Authorize: c.authorizeOperator(), ShowKeys: c.dev,
 		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped,
@@ -200,7 +208,10 @@ func (c *coordinator) start(ctx context.Context) error {
 	c.joinOwnNode(k)
 	c.keepInspecting()
 	c.server.Ready()
-	where := []any{"node_id", k.engine.Cluster.Identity.Writer().ID, "grpc", c.addresses.GRPC, "ops", c.addresses.Ops, "version", Version()}
+	where := []any{
+		"node_id", k.engine.Cluster.Identity.Writer().ID, "grpc", c.addresses.GRPC,
+		"ops", c.addresses.Ops, "version", Version(),
+	}
 	if others.redis != nil {
 		where = append(where, "redis", c.addresses.Redis)
 	}
@@ -234,7 +245,10 @@ func (c *coordinator) authorizeOperator() func(http.Handler) http.Handler {
 	case c.cfg.Insecure || config.IsLoopback(c.cfg.Metrics.Listen):
 		return nil
 	}
-	closed := &entry.Failure{Code: entry.PermissionDenied, Message: "forbidden: a non-loopback address requires a token; configure auth, or listen on 127.0.0.1"}
+	closed := &entry.Failure{
+		Code:    entry.PermissionDenied,
+		Message: "forbidden: a non-loopback address requires a token; configure auth, or listen on 127.0.0.1",
+	}
 	return func(http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { web.RejectOperator(w, r, closed) })
 	}
@@ -242,8 +256,10 @@ func (c *coordinator) authorizeOperator() func(http.Handler) http.Handler {
 
 func (c *coordinator) opsOptions() opsserver.Options {
 	o := opsserver.Options{
-		Title: "PairDB coordinator " + c.cfg.NodeID, Console: c.console, OnShutdown: c.console.Close, PProf: c.cfg.Metrics.PProf,
-		Browsers: opsPolicy(c.cfg.Metrics.Listen, c.cfg.Metrics.Path, c.cfg.AllowedHosts), Rejections: c.gate.Rejections(),
+		Title: "PairDB coordinator " + c.cfg.NodeID, Console: c.console,
+		OnShutdown: c.console.Close, PProf: c.cfg.Metrics.PProf,
+		Browsers:   opsPolicy(c.cfg.Metrics.Listen, c.cfg.Metrics.Path, c.cfg.AllowedHosts),
+		Rejections: c.gate.Rejections(),
 	}
 	if !config.IsLoopback(c.cfg.Metrics.Listen) {
 		o.AuthorizePProf = c.authorizeOperator()
@@ -268,8 +284,12 @@ func (c *coordinator) opsOptions() opsserver.Options {
 // so that clients learn at once why the coordinator cannot serve yet.
 func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server, error) {
 	measureLimits(c.metrics, c.gate.Limiter())
-	c.metrics.Gauge("coordinator_lease_waiters", "Requests that wait for a lease or follow its holder.", func() float64 { return float64(c.gate.Leases.Waiting()) })
-	o := api.Options{Gate: c.gate, Admin: c.admin, Version: Version(), Judge: c.judge.status, TLS: c.guard.Clients, MaxConnections: connections}
+	c.metrics.Gauge("coordinator_lease_waiters", "Requests that wait for a lease or follow its holder.",
+		func() float64 { return float64(c.gate.Leases.Waiting()) })
+	o := api.Options{
+		Gate: c.gate, Admin: c.admin, Version: Version(), Judge: c.judge.status,
+		TLS: c.guard.Clients, MaxConnections: connections,
+	}
 	if c.traces != nil {
 		o.Spans = c.traces.Handler()
 	}

@@ -41,7 +41,9 @@ func (c *coordinator) newCore(cfg *config.Config) *core {
 
 // openStores opens the metadata and idempotency stores, and waits while a store does not respond.
 // opening receives the health check of each store.
-func (c *coordinator) openStores(ctx context.Context, k *core, opening func(store string, ping func(context.Context) error)) error {
+func (c *coordinator) openStores(
+	ctx context.Context, k *core, opening func(store string, ping func(context.Context) error),
+) error {
 	k.onClose("stores", k.stores.Close)
 	options := storeOptions(k.cfg, c.guard, c.health, c.log)
 	options.Opening, options.Wall, options.InMemory = opening, k.wall, c.inMemory

@@ -31,7 +31,8 @@ const joinPoll = 50 * time.Millisecond
 func (k *core) createDevTenant(ctx context.Context) error {
 	rf := min(cmp.Or(len(k.nodes), devReplicationFactor), devReplicationFactor)
 	create := func(ctx context.Context) error {
-		if _, err := k.engine.Tenants.CreateTenant(ctx, devTenant, rf); err != nil && !errors.Is(err, coord.ErrTenantExists) {
+		if _, err := k.engine.Tenants.CreateTenant(ctx, devTenant, rf); err != nil &&
+			!errors.Is(err, coord.ErrTenantExists) {
 			return fmt.Errorf("create tenant %q: %w", devTenant, err)
 		}
 		return nil
@@ -57,7 +58,8 @@ func (k *core) createDevTenant(ctx context.Context) error {
 // disposable reports whether a dev-mode configuration names no directory, store or storage node that outlives the process.
 func disposable(cfg *config.Config) bool {
 	metadata, records := cfg.Metadata.SQLite, cfg.Idempotency.Badger
-	return cfg.DataDir == "" && len(cfg.StorageNodes) == 0 && metadata != nil && metadata.Path == "" && records != nil && records.Dir == ""
+	return cfg.DataDir == "" && len(cfg.StorageNodes) == 0 && metadata != nil &&
+		metadata.Path == "" && records != nil && records.Dir == ""
 }
 
 // Addresses are where a coordinator listens, as HOST:PORT. The address of a protocol that is not served is empty.

@@ -31,7 +31,8 @@ func (c *coordinator) openEmbedded(k *core) error {
 	ids := embeddedIDs(k.cfg)
 	for _, id := range ids {
 		o := pebble.NodeOptions{
-			ID: id, Version: Version(), Dir: filepath.Join(k.cfg.DataDir, id), Sync: !c.dev, InMemory: c.inMemory, Wall: k.wall,
+			ID: id, Version: Version(), Dir: filepath.Join(k.cfg.DataDir, id),
+			Sync: !c.dev, InMemory: c.inMemory, Wall: k.wall,
 			MaxOpenFiles: min(maxTables, c.descriptors.Tables/len(ids)),
 			Warn:         func(message string) { c.log.Warn(message, "node_id", id) },
 		}
@@ -75,7 +76,8 @@ func (k *core) checkEmbedded(ctx context.Context, t *coord.Topology) (taken erro
 			return err
 		}
 		taken = fmt.Errorf("the cluster's node %s has another data directory than %s, so it belongs to another process. Only one process can have embedded nodes: "+
-			"to run a node in each process, replace storage.embedded by storage_node blocks, and choose one with -storage-node ID", id, filepath.Join(k.cfg.DataDir, id))
+			"to run a node in each process, replace storage.embedded by storage_node blocks, and choose one with -storage-node ID",
+			id, filepath.Join(k.cfg.DataDir, id))
 	}
 	return taken
 }

@@ -112,7 +112,8 @@ func (c *coordinator) discovery(k *core) engine.Discovery {
 	}
 	owner := lasttopology.Owner{Store: k.cfg.Metadata.Postgres.Options().Place(), Address: c.addresses.GRPC}
 	file, last := lasttopology.Open(k.cfg.DataDir, owner, func(err error) {
-		c.log.Warn("the last topology is not kept, so a start without the metadata store needs storage_node blocks", "error", err)
+		c.log.Warn("the last topology is not kept, so a start without the metadata store needs storage_node blocks",
+			"error", err)
 	})
 	k.onClose("last topology", file.Close)
 	d.LastTopology, d.KeepTopology = last, file.Keep
@@ -155,7 +156,8 @@ func (c *coordinator) registerSoon(ctx context.Context, k *core) error {
 	case errors.Is(err, coord.ErrUnverified):
 		c.log.Warn("the storage nodes of the configuration are not registered yet", "error", err)
 	case errors.Is(err, coord.ErrMetadataUnavailable) && ctx.Err() == nil:
-		c.log.Warn("starting without the metadata store; tenants and nodes cannot be changed until it is back", "error", err)
+		c.log.Warn("starting without the metadata store; tenants and nodes cannot be changed until it is back",
+			"error", err)
 	default:
 		return err
 	}
@@ -188,21 +190,26 @@ func (c *coordinator) engineEvents(server *api.Server) coord.Events {
 		if by == 0 {
 			c.log.Info("the clock agrees with the median clock of the storage nodes again")
 		} else {
-			c.log.Warn("the clock differs from the median clock of the storage nodes and is corrected; check the time synchronisation of this machine", "by", by.String())
+			c.log.Warn("the clock differs from the median clock of the storage nodes and is corrected; check the time synchronisation of this machine",
+				"by", by.String())
 		}
 	}
 	e.Renamed = func(id string) {
-		c.log.Warn("this coordinator has taken a new node id, because its id was provisional or another process holds it", "node_id", id)
+		c.log.Warn(
+			"this coordinator has taken a new node id, because its id was provisional or another process holds it",
+			"node_id", id)
 	}
 	e.ZoneEmpty = func(others []string) {
-		c.log.Warn("no storage node is in the zone of this coordinator, so no replica counts as near", "zone", c.cfg.Engine.Zone, "zones_of_nodes", others)
+		c.log.Warn("no storage node is in the zone of this coordinator, so no replica counts as near",
+			"zone", c.cfg.Engine.Zone, "zones_of_nodes", others)
 	}
 	e.MetadataRestored = func(r coord.Recovery) {
 		what := "the metadata store had gone back in time, and was restored from the storage nodes"
 		if r.StoredEpoch == 0 {
 			what = "the metadata store was empty, and was filled from the storage nodes"
 		}
-		c.log.Warn(what, "stored_epoch", r.StoredEpoch, "epoch", r.Epoch, "tenants", r.Tenants, "deletions", r.Deletions)
+		c.log.Warn(what, "stored_epoch", r.StoredEpoch, "epoch", r.Epoch,
+			"tenants", r.Tenants, "deletions", r.Deletions)
 	}
 	e.Isolated = func(isolated bool) {
 		c.health.Isolated(isolated)
@@ -266,7 +273,8 @@ func (c *coordinator) tryToRegister(ctx context.Context, k *core) error {
 		}
 	}
 	if c.dev && !c.inMemory && len(k.nodes) > 0 { // Dev mode accepts a data directory that was restored from an outdated copy.
-		if _, err := k.engine.Members.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil && !errors.Is(err, coord.ErrUnconfirmed) {
+		if _, err := k.engine.Members.AcceptOlder(ctx, slices.Collect(maps.Keys(k.nodes))); err != nil &&
+			!errors.Is(err, coord.ErrUnconfirmed) {
 			return fmt.Errorf("accept the disks of embedded storage nodes: %w", err)
 		}
 	}
@@ -280,7 +288,8 @@ func (c *coordinator) tryToRegister(ctx context.Context, k *core) error {
 			return fmt.Errorf("register storage node %s: %w", n.ID, err)
 		}
 		if !member {
-			c.log.Warn("a storage node of the configuration was removed from the cluster and stays removed; add it again with: coordinator node add", "node_id", n.ID)
+			c.log.Warn("a storage node of the configuration was removed from the cluster and stays removed; add it again with: coordinator node add",
+				"node_id", n.ID)
 		}
 	}
 	if !c.dev {

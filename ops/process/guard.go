@@ -184,7 +184,9 @@ func (g *guard) client(what string, files certs.Files) (*certs.Credentials, erro
 	return g.credentials(what, certs.NewClient, files)
 }
 
-func (g *guard) credentials(what string, open func(certs.Files) (*certs.Credentials, error), files certs.Files) (*certs.Credentials, error) {
+func (g *guard) credentials(
+	what string, open func(certs.Files) (*certs.Credentials, error), files certs.Files,
+) (*certs.Credentials, error) {
 	c, err := watched(g, what, open, files)
 	if err == nil {
 		g.certificates = append(g.certificates, c)

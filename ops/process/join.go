@@ -64,7 +64,9 @@ func join(ctx context.Context, j config.Join, warnings io.Writer, id, advertise 
 		Addr: j.Coordinator, Timeout: joinTimeout, TokenFile: j.TokenFile, CA: j.CA, Cert: j.Cert, Key: j.Key,
 		Version: Version(), Warnings: warnings,
 	}
-	request := &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: int32(port), VirtualNodes: j.VirtualNodes, Zone: j.Zone}
+	request := &pb.AddStorageNodeRequest{
+		NodeId: id, Host: host, Port: int32(port), VirtualNodes: j.VirtualNodes, Zone: j.Zone,
+	}
 	if err := addNode(ctx, endpoint, request); err != nil {
 		return fmt.Errorf("join %s: %v", j.Coordinator, endpoint.Describe(err))
 	}

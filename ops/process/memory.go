@@ -66,7 +66,8 @@ func budgetBothRoles(log hclog.Logger, budget, held int64) (total, store int64) 
 	heap := limitHeap(log, budget, 2)
 	store = max(min(heap/2, (heap-held)/4*3), heap/4, pebble.MinMemoryBytes)
 	if store+held > heap {
-		log.Warn("large requests can exceed the memory budget; raise -memory, or lower limits.max_held_bytes", "memory_bytes", heap+programBytes, "max_held_bytes", held)
+		log.Warn("large requests can exceed the memory budget; raise -memory, or lower limits.max_held_bytes",
+			"memory_bytes", heap+programBytes, "max_held_bytes", held)
 	}
 	return heap + programBytes, store
 }

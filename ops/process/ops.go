@@ -27,7 +27,8 @@ func (p *process) serveOps(l net.Listener, o opsserver.Options) {
 	}
 	o.ErrorLog = p.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug})
 	o.Connections = admission.New(admission.Options{
-		Places: min(opsserver.MaxConnections, p.descriptors.Operators), Protocol: rejections.Ops, Rejections: &p.rejections, Warn: p.log.Warn,
+		Places: min(opsserver.MaxConnections, p.descriptors.Operators), Protocol: rejections.Ops,
+		Rejections: &p.rejections, Warn: p.log.Warn,
 	})
 	server := opsserver.New(o)
 	p.serve(func() error { return server.Serve(l) })

@@ -61,7 +61,8 @@ func (c *coordinator) serveOthers(o others, connections int) (stop func(context.
 	}
 	if o.http != nil {
 		server, err := http.New(http.Options{
-			Gate: c.gate, Admin: c.admin, Version: Version(), Secure: c.guard.HTTP, MaxConnections: connections, Live: c.health.ServeLive, Ready: c.health.ServeReady,
+			Gate: c.gate, Admin: c.admin, Version: Version(), Secure: c.guard.HTTP, MaxConnections: connections,
+			Live: c.health.ServeLive, Ready: c.health.ServeReady,
 			Hosts: c.cfg.AllowedHosts, Exposed: !config.IsLoopback(c.cfg.HTTP.Listen),
 		})
 		if err != nil {

@@ -20,13 +20,17 @@ func newOwnNode(p *process, cfg *config.Config) *storageNode {
 	if own == nil {
 		for _, n := range cfg.StorageNodes {
 			if _, err := os.Stat(filepath.Join(cfg.DataDir, n.ID)); err == nil && cfg.DataDir != "" {
-				p.log.Warn("the data directory has a storage node, which this process runs only with the flag -storage-node", "node", n.ID)
+				p.log.Warn(
+					"the data directory has a storage node, which this process runs only with the flag -storage-node",
+					"node", n.ID)
 			}
 		}
 		return nil
 	}
 	s := &storageNode{process: p, health: health.New(dependencyLog(p.log)), joins: true}
-	s.opts = config.StorageProcess{ID: own.ID, DataDir: filepath.Join(cfg.DataDir, own.ID), Sync: true, WatchLog: config.DefaultWatchLog}
+	s.opts = config.StorageProcess{
+		ID: own.ID, DataDir: filepath.Join(cfg.DataDir, own.ID), Sync: true, WatchLog: config.DefaultWatchLog,
+	}
 	s.opts.Memory, s.storeBytes = budgetBothRoles(p.log, own.Memory, cfg.Gate.MaxHeldBytes)
 	s.connections = min(maxCoordinators, p.descriptors.Clients/4)
 	p.descriptors.Clients -= s.connections
@@ -70,7 +74,8 @@ func (c *coordinator) serveOwnNode() error {
 		return err
 	}
 	c.node.serveCoordinators(coordinators)
-	c.log.Info("the storage node serves", "node", own.ID, "address", coordinators.Addr().String(), "memory_bytes", c.node.opts.Memory)
+	c.log.Info("the storage node serves", "node", own.ID, "address", coordinators.Addr().String(),
+		"memory_bytes", c.node.opts.Memory)
 	return nil
 }
 

@@ -32,7 +32,10 @@ func (l *requestLog) observe(c *entry.Call) {
 	// A rejection during a shutdown is no fault, because the client retries at another coordinator.
 	fault := isFault(c.Code) && !errors.Is(c.Err, coord.ErrShuttingDown)
 	if fault || c.Took >= console.SlowRequest {
-		l.recent.Add(console.Request{At: time.Now(), Operation: c.Method.Operation, Tenant: c.Tenant, Key: c.Key, Code: c.Code.String(), Took: c.Took, Err: c.Err})
+		l.recent.Add(console.Request{
+			At: time.Now(), Operation: c.Method.Operation, Tenant: c.Tenant, Key: c.Key,
+			Code: c.Code.String(), Took: c.Took, Err: c.Err,
+		})
 	}
 	if l.log.Due(fault, c.Took) {
 		l.log.Log(logging.Request{
@@ -45,7 +48,8 @@ func (l *requestLog) observe(c *entry.Call) {
 // isFault reports whether a code blames the service rather than the request.
 func isFault(c entry.Code) bool {
 	switch c {
-	case entry.Unavailable, entry.Internal, entry.Unknown, entry.DeadlineExceeded, entry.ResourceExhausted, entry.DataLoss:
+	case entry.Unavailable, entry.Internal, entry.Unknown, entry.DeadlineExceeded,
+		entry.ResourceExhausted, entry.DataLoss:
 		return true
 	}
 	return false

@@ -50,7 +50,10 @@ func RunStorage(ctx context.Context, opts config.StorageProcess, stderr io.Write
 		return err
 	}
 	p := newProcess(log)
-	s := &storageNode{process: p, health: p.health, opts: opts, connections: p.maxConnections(maxCoordinators, 1), joins: opts.Join.Coordinator != ""}
+	s := &storageNode{
+		process: p, health: p.health, opts: opts, connections: p.maxConnections(maxCoordinators, 1),
+		joins: opts.Join.Coordinator != "",
+	}
 	s.opts.Memory, s.storeBytes = budgetMemory(log, opts.Memory)
 	return s.close(s.start(s.handleSignals(ctx, false), stderr))
 }
@@ -99,10 +102,12 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 		}
 		opsAddress = operators.Addr().String()
 		rejected := new(rejections.Counter)
-		page.Counter("storage_cross_site_rejections_total", "Requests to the ops port from a page of another origin, or for an unknown host name.",
+		page.Counter("storage_cross_site_rejections_total",
+			"Requests to the ops port from a page of another origin, or for an unknown host name.",
 			func() uint64 { return rejected.Of(rejections.Ops, rejections.CrossSite) })
 		s.serveOps(operators, opsserver.Options{
-			Title: "PairDB storage node " + s.opts.ID, Metrics: page, MetricsPath: config.DefaultMetricsPath, PProf: s.opts.PProf,
+			Title: "PairDB storage node " + s.opts.ID, Metrics: page,
+			MetricsPath: config.DefaultMetricsPath, PProf: s.opts.PProf,
 			Browsers: opsPolicy(s.opts.OpsListen, config.DefaultMetricsPath, s.opts.AllowedHosts), Rejections: rejected,
 		})
 	}
@@ -115,10 +120,13 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 		return err
 	}
 	s.serveCoordinators(coordinators)
-	s.log.Info("serving", "node_id", s.opts.ID, "grpc", coordinators.Addr().String(), "advertise", advertise, "ops", opsAddress, "sync", s.opts.Sync, "memory_bytes", s.opts.Memory, "version", Version())
+	s.log.Info("serving", "node_id", s.opts.ID, "grpc", coordinators.Addr().String(), "advertise", advertise,
+		"ops", opsAddress, "sync", s.opts.Sync, "memory_bytes", s.opts.Memory, "version", Version())
 
 	if s.joins {
-		s.keepJoining(func(ctx context.Context) error { return join(ctx, s.opts.Join, stderr, s.opts.ID, advertise) }, "coordinator", s.opts.Join.Coordinator)
+		s.keepJoining(func(ctx context.Context) error {
+			return join(ctx, s.opts.Join, stderr, s.opts.ID, advertise)
+		}, "coordinator", s.opts.Join.Coordinator)
 	} else if s.opts.Join.Zone != "" || s.opts.Join.VirtualNodes != 0 {
 		s.log.Warn("-zone and -virtual-nodes have no effect without -join; give them to coordinator node add")
 	}
@@ -129,11 +137,15 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 func (s *storageNode) measure(page *metrics.Page) {
 	page.Node(s.opts.ID)
 	measureHealth(page, s.health, "storage")
-	page.Gauge("storage_memory_budget_bytes", "Memory that the process stays within (-memory).", func() float64 { return float64(s.opts.Memory) })
+	page.Gauge("storage_memory_budget_bytes", "Memory that the process stays within (-memory).", func() float64 {
+		return float64(s.opts.Memory)
+	})
 }
 
 // open opens the store and its server, until the process's scope is closed. Both tls and traces may be nil.
-func (s *storageNode) open(tls credentials.TransportCredentials, traces *tracing.Tracing, page *metrics.Page) (err error) {
+func (s *storageNode) open(
+	tls credentials.TransportCredentials, traces *tracing.Tracing, page *metrics.Page,
+) (err error) {
 	if s.store, err = s.openNode(page); err != nil {
 		return err
 	}
@@ -164,7 +176,8 @@ func (s *storageNode) serveCoordinators(l net.Listener) {
 
 func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
 	node, err := pebble.OpenNode(pebble.NodeOptions{
-		ID: s.opts.ID, Version: Version(), Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes, MaxOpenFiles: min(maxTables, s.descriptors.Tables), MaxChangeBytes: s.opts.WatchLog << 20,
+		ID: s.opts.ID, Version: Version(), Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes,
+		MaxOpenFiles: min(maxTables, s.descriptors.Tables), MaxChangeBytes: s.opts.WatchLog << 20,
 		Warn: func(message string) { s.log.Warn(message) },
 	})
 	if err != nil {
@@ -209,7 +222,9 @@ func checkVote(ctx context.Context, node *pebble.Node, joins bool) error {
 }
 
 func measureStorageServer(page *metrics.Page, s *storage.Server) {
-	page.Gauge("storage_connections", "Open connections of coordinators.", func() float64 { return float64(s.Connections()) })
+	page.Gauge("storage_connections", "Open connections of coordinators.", func() float64 {
+		return float64(s.Connections())
+	})
 	page.Counter("storage_compared_bytes_total", "Bytes of the checksums with which replicas are compared.",
 		func() uint64 { return uint64(s.ComparedBytes()) })
 	measureMessages(page, "storage", s.Messages())

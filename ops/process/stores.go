@@ -36,7 +36,9 @@ func storeOptions(cfg *config.Config, protection *guard, state *health.Health, l
 }
 
 // chooseIdempotency adds an idempotency store to the options, which already have the TTL and the callback for warnings.
-func chooseIdempotency(o *backends.Options, store *config.Idempotency, dial func(context.Context, string, string) (net.Conn, error)) {
+func chooseIdempotency(
+	o *backends.Options, store *config.Idempotency, dial func(context.Context, string, string) (net.Conn, error),
+) {
 	ttl, warn := o.IdempotencyTTL, o.Lost
 	if b := store.Badger; b != nil {
 		o.Badger = new(*b)
@@ -87,12 +89,16 @@ func measureStores(page *metrics.Set, current func() *backends.Stores) {
 		transactions, _ := current().Metadata.Traffic()
 		return uint64(transactions)
 	})
-	page.Counter("coordinator_metadata_topology_bytes_total", "Bytes of topologies read from the metadata store and written to it.", func() uint64 {
-		_, bytes := current().Metadata.Traffic()
-		return uint64(bytes)
-	})
+	page.Counter("coordinator_metadata_topology_bytes_total",
+		"Bytes of topologies read from the metadata store and written to it.", func() uint64 {
+			_, bytes := current().Metadata.Traffic()
+			return uint64(bytes)
+		})
 	if s.Watched != nil {
-		page.Counter("coordinator_idempotency_losses_total", "Checks that found that the idempotency store has lost records.", func() uint64 { return current().Watched.Losses() })
+		page.Counter("coordinator_idempotency_losses_total",
+			"Checks that found that the idempotency store has lost records.", func() uint64 {
+				return current().Watched.Losses()
+			})
 	}
 	if store, ok := s.Metadata.(*postgres.Store); ok {
 		page.Pool("metadata", store.PoolStats)
@@ -101,11 +107,23 @@ func measureStores(page *metrics.Set, current func() *backends.Stores) {
 	case *postgres.Idempotency:
 		page.Pool("idempotency", records.PoolStats)
 	case *redis.Store:
-		page.Counter("coordinator_idempotency_steps_total", "Steps taken on idempotency records.", func() uint64 { return records.Stats().Steps })
-		page.Counter("coordinator_idempotency_round_trips_total", "Pipelines sent to Redis.", func() uint64 { return records.Stats().RoundTrips })
-		page.Counter("coordinator_idempotency_retries_total", "Steps sent again.", func() uint64 { return records.Stats().Retries })
-		page.Gauge("coordinator_idempotency_queued", "Steps waiting to be sent.", func() float64 { return float64(records.Stats().Queued) })
-		page.Gauge("coordinator_idempotency_pool_connections", "Connections to Redis.", func() float64 { return float64(records.Stats().Connections) })
-		page.Gauge("coordinator_idempotency_pool_idle", "Idle connections to Redis.", func() float64 { return float64(records.Stats().IdleConnections) })
+		page.Counter("coordinator_idempotency_steps_total", "Steps taken on idempotency records.", func() uint64 {
+			return records.Stats().Steps
+		})
+		page.Counter("coordinator_idempotency_round_trips_total", "Pipelines sent to Redis.", func() uint64 {
+			return records.Stats().RoundTrips
+		})
+		page.Counter("coordinator_idempotency_retries_total", "Steps sent again.", func() uint64 {
+			return records.Stats().Retries
+		})
+		page.Gauge("coordinator_idempotency_queued", "Steps waiting to be sent.", func() float64 {
+			return float64(records.Stats().Queued)
+		})
+		page.Gauge("coordinator_idempotency_pool_connections", "Connections to Redis.", func() float64 {
+			return float64(records.Stats().Connections)
+		})
+		page.Gauge("coordinator_idempotency_pool_idle", "Idle connections to Redis.", func() float64 {
+			return float64(records.Stats().IdleConnections)
+		})
 	}
 }

@@ -15,7 +15,10 @@ import (
 const maxFlush = 5 * time.Second
 
 // trace starts tracing with the settings t, or returns nil if t is nil. The kind is "coordinator" or "storage".
-func (p *process) trace(t *config.Tracing, kind, id string, tls credentials.TransportCredentials, page *metrics.Page, closeTimeout time.Duration) (*tracing.Tracing, error) {
+func (p *process) trace(
+	t *config.Tracing, kind, id string, tls credentials.TransportCredentials,
+	page *metrics.Page, closeTimeout time.Duration,
+) (*tracing.Tracing, error) {
 	if t == nil {
 		return nil, nil
 	}

@@ -39,7 +39,10 @@ func (j *judge) status(nodes []coord.NodeState) (_ *coordinatorpb.Verdict, store
 	j.measureQuotas(context.Background())
 	f := j.Facts(j.engine.Load(), nodes)
 	for _, d := range f.Dependencies {
-		stores = append(stores, &coordinatorpb.StoreStatus{Name: d.Name, Product: f.Products[d.Name], Reachable: d.State == "up", UnavailableReason: strings.ToValidUTF8(d.Error, "\uFFFD")})
+		stores = append(stores, &coordinatorpb.StoreStatus{
+			Name: d.Name, Product: f.Products[d.Name], Reachable: d.State == "up",
+			UnavailableReason: strings.ToValidUTF8(d.Error, "\uFFFD"),
+		})
 	}
 	return verdict.Judge(f).Message(), stores
 }

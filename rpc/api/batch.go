@@ -17,7 +17,9 @@ const maxBatchCurrent = defaultResponse / 2
 var errBatchedValue = tooLarge("max_response_bytes")
 
 // BatchWrite waits for the results of all writes.
-func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteRequest) (*coordinatorpb.BatchWriteResponse, error) {
+func (s *service) BatchWrite(
+	ctx context.Context, req *coordinatorpb.BatchWriteRequest,
+) (*coordinatorpb.BatchWriteResponse, error) {
 	operations, err := batch.Write(ctx, s.gate, req)
 	if err != nil {
 		return nil, err
@@ -39,7 +41,9 @@ func (s *service) BatchWrite(ctx context.Context, req *coordinatorpb.BatchWriteR
 }
 
 // BatchRead reads keys concurrently, until the values fill the response.
-func (s *service) BatchRead(ctx context.Context, req *coordinatorpb.BatchReadRequest) (*coordinatorpb.BatchReadResponse, error) {
+func (s *service) BatchRead(
+	ctx context.Context, req *coordinatorpb.BatchReadRequest,
+) (*coordinatorpb.BatchReadResponse, error) {
 	limit := responseLimit(req.MaxResponseBytes)
 	operations, err := batch.Read(ctx, s.gate, req, limit, limit-responseOverhead, errBatchedValue)
 	if err != nil {

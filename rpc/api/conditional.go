@@ -23,12 +23,16 @@ func (v *version) set(c coord.ChangeID) string {
 	return unsafe.String(unsafe.SliceData(text), len(text))
 }
 
-func (s *service) IncrementKeyValue(ctx context.Context, req *coordinatorpb.IncrementKeyValueRequest) (*coordinatorpb.IncrementKeyValueResponse, error) {
+func (s *service) IncrementKeyValue(
+	ctx context.Context, req *coordinatorpb.IncrementKeyValueRequest,
+) (*coordinatorpb.IncrementKeyValueResponse, error) {
 	r := &entry.KeyRequest{
 		Tenant: req.TenantId, Key: req.Key, Expiry: entry.AfterSeconds(req.TtlSeconds),
 		IdempotencyKey: req.IdempotencyKey, Trace: newTrace(ctx),
 	}
-	number, result, err := s.gate.Increment(ctx, r, &entry.Increment{Delta: req.Delta, Min: req.Min, Max: req.Max, Initial: req.Initial})
+	number, result, err := s.gate.Increment(ctx, r, &entry.Increment{
+		Delta: req.Delta, Min: req.Min, Max: req.Max, Initial: req.Initial,
+	})
 	sendTrace(ctx, r.Trace)
 	if err != nil {
 		return nil, err
@@ -38,7 +42,9 @@ func (s *service) IncrementKeyValue(ctx context.Context, req *coordinatorpb.Incr
 	}, nil
 }
 
-func (s *service) Transact(ctx context.Context, req *coordinatorpb.TransactRequest) (*coordinatorpb.TransactResponse, error) {
+func (s *service) Transact(
+	ctx context.Context, req *coordinatorpb.TransactRequest,
+) (*coordinatorpb.TransactResponse, error) {
 	req.TenantId = strings.Clone(req.TenantId) // A cached tenant id must not keep the whole message in memory.
 	program, err := steps.Compile(s.gate, req)
 	if err != nil {
@@ -50,43 +56,60 @@ func (s *service) Transact(ctx context.Context, req *coordinatorpb.TransactReque
 	return response, err
 }
 
-func (s *service) AcquireLease(ctx context.Context, req *coordinatorpb.AcquireLeaseRequest) (*coordinatorpb.AcquireLeaseResponse, error) {
+func (s *service) AcquireLease(
+	ctx context.Context, req *coordinatorpb.AcquireLeaseRequest,
+) (*coordinatorpb.AcquireLeaseResponse, error) {
 	held, err := s.gate.Leases.Acquire(ctx, &lease.Request{
-		Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, TTLms: req.TtlMs, Token: req.FencingToken, Value: req.Value, WaitMs: req.WaitMs,
+		Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, TTLms: req.TtlMs,
+		Token: req.FencingToken, Value: req.Value, WaitMs: req.WaitMs,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &coordinatorpb.AcquireLeaseResponse{Success: true, FencingToken: held.Token, TtlMs: held.TTL.Milliseconds(), WaitedMs: held.Waited.Milliseconds()}, nil
+	return &coordinatorpb.AcquireLeaseResponse{
+		Success: true, FencingToken: held.Token, TtlMs: held.TTL.Milliseconds(), WaitedMs: held.Waited.Milliseconds(),
+	}, nil
 }
 
-func (s *service) ReleaseLease(ctx context.Context, req *coordinatorpb.ReleaseLeaseRequest) (*coordinatorpb.ReleaseLeaseResponse, error) {
-	if err := s.gate.Leases.Release(ctx, &lease.Request{Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, Token: req.FencingToken}); err != nil {
+func (s *service) ReleaseLease(
+	ctx context.Context, req *coordinatorpb.ReleaseLeaseRequest,
+) (*coordinatorpb.ReleaseLeaseResponse, error) {
+	if err := s.gate.Leases.Release(ctx, &lease.Request{
+		Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, Token: req.FencingToken,
+	}); err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.ReleaseLeaseResponse{Success: true}, nil
 }
 
-func (s *service) ListLeases(ctx context.Context, req *coordinatorpb.ListLeasesRequest) (*coordinatorpb.ListLeasesResponse, error) {
+func (s *service) ListLeases(
+	ctx context.Context, req *coordinatorpb.ListLeasesRequest,
+) (*coordinatorpb.ListLeasesResponse, error) {
 	r := rangeOf(req, req.PageToken)
 	r.Leases = true
 	page, next, err := s.gate.Listings.Page(ctx, r, req.PageSize)
 	if err != nil {
 		return nil, err
 	}
-	resp := &coordinatorpb.ListLeasesResponse{Leases: make([]*coordinatorpb.HeldLease, len(page.Leases)), NextPageToken: next, Ordered: page.Ordered}
+	resp := &coordinatorpb.ListLeasesResponse{
+		Leases: make([]*coordinatorpb.HeldLease, len(page.Leases)), NextPageToken: next, Ordered: page.Ordered,
+	}
 	for i, l := range page.Leases {
 		resp.Leases[i] = heldLease(l.Name, l.LeaseState)
 	}
 	return resp, nil
 }
 
-func (s *service) GetLease(ctx context.Context, req *coordinatorpb.GetLeaseRequest) (*coordinatorpb.GetLeaseResponse, error) {
+func (s *service) GetLease(
+	ctx context.Context, req *coordinatorpb.GetLeaseRequest,
+) (*coordinatorpb.GetLeaseResponse, error) {
 	l, err := s.gate.Leases.Read(ctx, req.TenantId, req.Name)
 	return &coordinatorpb.GetLeaseResponse{Lease: heldLease(req.Name, l.LeaseState)}, err
 }
 
-func (s *service) WatchLease(req *coordinatorpb.GetLeaseRequest, stream grpc.ServerStreamingServer[coordinatorpb.GetLeaseResponse]) error {
+func (s *service) WatchLease(
+	req *coordinatorpb.GetLeaseRequest, stream grpc.ServerStreamingServer[coordinatorpb.GetLeaseResponse],
+) error {
 	return s.gate.Leases.Follow(stream.Context(), req.TenantId, req.Name, func(l coord.LeaseState) error {
 		return stream.Send(&coordinatorpb.GetLeaseResponse{Lease: heldLease(req.Name, l)})
 	})
@@ -97,5 +120,7 @@ func heldLease(name string, l coord.LeaseState) *coordinatorpb.HeldLease {
 	if l.Left <= 0 {
 		return nil
 	}
-	return &coordinatorpb.HeldLease{Name: name, Holder: l.Holder, Value: l.Value, FencingToken: l.Token, LeftMs: max(l.Left.Milliseconds(), 1)}
+	return &coordinatorpb.HeldLease{
+		Name: name, Holder: l.Holder, Value: l.Value, FencingToken: l.Token, LeftMs: max(l.Left.Milliseconds(), 1),
+	}
 }

@@ -11,7 +11,9 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-func (s *service) GetMigrationStatus(ctx context.Context, req *coordinatorpb.GetMigrationStatusRequest) (*coordinatorpb.GetMigrationStatusResponse, error) {
+func (s *service) GetMigrationStatus(
+	ctx context.Context, req *coordinatorpb.GetMigrationStatusRequest,
+) (*coordinatorpb.GetMigrationStatusResponse, error) {
 	m, err := s.admin.Migration(ctx, req.MigrationId)
 	if err != nil {
 		return nil, err
@@ -19,7 +21,9 @@ func (s *service) GetMigrationStatus(ctx context.Context, req *coordinatorpb.Get
 	return migrationMessage(&m), nil
 }
 
-func (s *service) ListMigrations(ctx context.Context, _ *coordinatorpb.ListMigrationsRequest) (*coordinatorpb.ListMigrationsResponse, error) {
+func (s *service) ListMigrations(
+	ctx context.Context, _ *coordinatorpb.ListMigrationsRequest,
+) (*coordinatorpb.ListMigrationsResponse, error) {
 	all, err := s.admin.Engine().Migrations.Migrations(ctx)
 	if err != nil {
 		return nil, err
@@ -31,7 +35,9 @@ func (s *service) ListMigrations(ctx context.Context, _ *coordinatorpb.ListMigra
 	return resp, nil
 }
 
-func (s *service) CancelMigration(ctx context.Context, req *coordinatorpb.CancelMigrationRequest) (*coordinatorpb.CancelMigrationResponse, error) {
+func (s *service) CancelMigration(
+	ctx context.Context, req *coordinatorpb.CancelMigrationRequest,
+) (*coordinatorpb.CancelMigrationResponse, error) {
 	if err := s.admin.CancelMigration(ctx, req.MigrationId); err != nil {
 		return nil, err
 	}
@@ -71,7 +77,9 @@ func unixOrZero(t time.Time) int64 {
 const repairInterval = 500 * time.Millisecond
 
 // RepairReplicas runs an anti-entropy repair and streams the progress. The repair stops if the client goes away.
-func (s *service) RepairReplicas(req *coordinatorpb.RepairReplicasRequest, stream grpc.ServerStreamingServer[coordinatorpb.RepairReplicasResponse]) error {
+func (s *service) RepairReplicas(
+	req *coordinatorpb.RepairReplicasRequest, stream grpc.ServerStreamingServer[coordinatorpb.RepairReplicasResponse],
+) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	var last coord.RepairProgress

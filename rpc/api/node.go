@@ -10,23 +10,33 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
-func (s *service) AddStorageNode(ctx context.Context, req *coordinatorpb.AddStorageNodeRequest) (*coordinatorpb.AddStorageNodeResponse, error) {
+func (s *service) AddStorageNode(
+	ctx context.Context, req *coordinatorpb.AddStorageNodeRequest,
+) (*coordinatorpb.AddStorageNodeResponse, error) {
 	migration, message, err := s.admin.AddNode(ctx, *nodeToAdd(req))
 	if err != nil {
 		return nil, err
 	}
-	return &coordinatorpb.AddStorageNodeResponse{Success: true, NodeId: req.NodeId, MigrationId: migration, Message: message}, nil
+	return &coordinatorpb.AddStorageNodeResponse{
+		Success: true, NodeId: req.NodeId, MigrationId: migration, Message: message,
+	}, nil
 }
 
-func (s *service) RemoveStorageNode(ctx context.Context, req *coordinatorpb.RemoveStorageNodeRequest) (*coordinatorpb.RemoveStorageNodeResponse, error) {
+func (s *service) RemoveStorageNode(
+	ctx context.Context, req *coordinatorpb.RemoveStorageNodeRequest,
+) (*coordinatorpb.RemoveStorageNodeResponse, error) {
 	migration, message, err := s.admin.RemoveNode(ctx, *nodeToRemove(req))
 	if err != nil {
 		return nil, err
 	}
-	return &coordinatorpb.RemoveStorageNodeResponse{Success: true, NodeId: req.NodeId, MigrationId: migration, Message: message}, nil
+	return &coordinatorpb.RemoveStorageNodeResponse{
+		Success: true, NodeId: req.NodeId, MigrationId: migration, Message: message,
+	}, nil
 }
 
-func (s *service) AcceptOlderDisks(ctx context.Context, req *coordinatorpb.AcceptOlderDisksRequest) (*coordinatorpb.AcceptOlderDisksResponse, error) {
+func (s *service) AcceptOlderDisks(
+	ctx context.Context, req *coordinatorpb.AcceptOlderDisksRequest,
+) (*coordinatorpb.AcceptOlderDisksResponse, error) {
 	accepted, err := s.admin.AcceptOlder(ctx, req.NodeIds)
 	if err != nil {
 		return nil, err
@@ -34,7 +44,9 @@ func (s *service) AcceptOlderDisks(ctx context.Context, req *coordinatorpb.Accep
 	return &coordinatorpb.AcceptOlderDisksResponse{AcceptedNodeIds: accepted}, nil
 }
 
-func (s *service) RecoverMetadata(ctx context.Context, req *coordinatorpb.RecoverMetadataRequest) (*coordinatorpb.RecoverMetadataResponse, error) {
+func (s *service) RecoverMetadata(
+	ctx context.Context, req *coordinatorpb.RecoverMetadataRequest,
+) (*coordinatorpb.RecoverMetadataResponse, error) {
 	var nodes []coord.StorageNode
 	for _, n := range req.Nodes {
 		nodes = append(nodes, coord.StorageNode{Host: n.GetHost(), Port: int(n.GetPort())})
@@ -44,7 +56,8 @@ func (s *service) RecoverMetadata(ctx context.Context, req *coordinatorpb.Recove
 		return nil, err
 	}
 	resp := &coordinatorpb.RecoverMetadataResponse{
-		Cluster: r.Cluster, Needed: r.Needed, StoredEpoch: r.StoredEpoch, Epoch: r.Epoch, Tenants: int32(r.Tenants), Deletions: int32(r.Deletions),
+		Cluster: r.Cluster, Needed: r.Needed, StoredEpoch: r.StoredEpoch, Epoch: r.Epoch,
+		Tenants: int32(r.Tenants), Deletions: int32(r.Deletions),
 	}
 	for i := range r.Nodes {
 		resp.Nodes = append(resp.Nodes, nodeStatusMessage(&r.Nodes[i]))
@@ -52,7 +65,9 @@ func (s *service) RecoverMetadata(ctx context.Context, req *coordinatorpb.Recove
 	return resp, nil
 }
 
-func (s *service) ApplyZones(ctx context.Context, _ *coordinatorpb.ApplyZonesRequest) (*coordinatorpb.ApplyZonesResponse, error) {
+func (s *service) ApplyZones(
+	ctx context.Context, _ *coordinatorpb.ApplyZonesRequest,
+) (*coordinatorpb.ApplyZonesResponse, error) {
 	migration, err := s.admin.Engine().Members.ApplyZones(ctx)
 	if err != nil {
 		return nil, err
@@ -60,8 +75,12 @@ func (s *service) ApplyZones(ctx context.Context, _ *coordinatorpb.ApplyZonesReq
 	return &coordinatorpb.ApplyZonesResponse{MigrationId: migration.ID}, nil
 }
 
-func (s *service) PlanNodeChange(ctx context.Context, req *coordinatorpb.PlanNodeChangeRequest) (*coordinatorpb.PlanNodeChangeResponse, error) {
-	plan, err := s.admin.Plan(ctx, admin.ChangeToPlan{Add: nodeToAdd(req.Add), Remove: nodeToRemove(req.Remove), Zones: req.Zones})
+func (s *service) PlanNodeChange(
+	ctx context.Context, req *coordinatorpb.PlanNodeChangeRequest,
+) (*coordinatorpb.PlanNodeChangeResponse, error) {
+	plan, err := s.admin.Plan(ctx, admin.ChangeToPlan{
+		Add: nodeToAdd(req.Add), Remove: nodeToRemove(req.Remove), Zones: req.Zones,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +92,8 @@ func (s *service) PlanNodeChange(ctx context.Context, req *coordinatorpb.PlanNod
 	}
 	for _, n := range plan.Nodes {
 		resp.Nodes = append(resp.Nodes, &coordinatorpb.PlannedNode{
-			NodeId: n.ID, KeysBefore: n.KeysBefore, KeysAfter: n.KeysAfter, ShareBefore: n.ShareBefore, ShareAfter: n.ShareAfter,
+			NodeId: n.ID, KeysBefore: n.KeysBefore, KeysAfter: n.KeysAfter,
+			ShareBefore: n.ShareBefore, ShareAfter: n.ShareAfter,
 		})
 	}
 	return resp, nil
@@ -83,7 +103,10 @@ func nodeToAdd(req *coordinatorpb.AddStorageNodeRequest) *admin.NodeToAdd {
 	if req == nil {
 		return nil
 	}
-	return &admin.NodeToAdd{ID: req.NodeId, Host: req.Host, Port: req.Port, VirtualNodes: req.VirtualNodes, Zone: req.Zone, AcceptDataLoss: req.AcceptDataLoss}
+	return &admin.NodeToAdd{
+		ID: req.NodeId, Host: req.Host, Port: req.Port, VirtualNodes: req.VirtualNodes,
+		Zone: req.Zone, AcceptDataLoss: req.AcceptDataLoss,
+	}
 }
 
 func nodeToRemove(req *coordinatorpb.RemoveStorageNodeRequest) *admin.NodeToRemove {
@@ -93,7 +116,9 @@ func nodeToRemove(req *coordinatorpb.RemoveStorageNodeRequest) *admin.NodeToRemo
 	return &admin.NodeToRemove{ID: req.NodeId, Force: req.Force, AcceptDataLoss: req.AcceptDataLoss}
 }
 
-func (s *service) ListStorageNodes(ctx context.Context, _ *coordinatorpb.ListStorageNodesRequest) (*coordinatorpb.ListStorageNodesResponse, error) {
+func (s *service) ListStorageNodes(
+	ctx context.Context, _ *coordinatorpb.ListStorageNodesRequest,
+) (*coordinatorpb.ListStorageNodesResponse, error) {
 	nodes, err := s.admin.Engine().Status.Nodes(ctx)
 	if err != nil {
 		return nil, err
@@ -105,7 +130,9 @@ func (s *service) ListStorageNodes(ctx context.Context, _ *coordinatorpb.ListSto
 	return resp, nil
 }
 
-func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusRequest) (*coordinatorpb.GetStatusResponse, error) {
+func (s *service) GetStatus(
+	ctx context.Context, _ *coordinatorpb.GetStatusRequest,
+) (*coordinatorpb.GetStatusResponse, error) {
 	nodes, err := s.admin.Engine().Status.Nodes(ctx)
 	status := s.admin.Engine().Status.Status(ctx)
 	if err != nil {
@@ -141,7 +168,9 @@ func (s *service) GetStatus(ctx context.Context, _ *coordinatorpb.GetStatusReque
 	return resp, nil
 }
 
-func (s *service) ListCoordinators(ctx context.Context, _ *coordinatorpb.ListCoordinatorsRequest) (*coordinatorpb.ListCoordinatorsResponse, error) {
+func (s *service) ListCoordinators(
+	ctx context.Context, _ *coordinatorpb.ListCoordinatorsRequest,
+) (*coordinatorpb.ListCoordinatorsResponse, error) {
 	running, err := s.admin.Engine().Cluster.Coordinators(ctx)
 	if err != nil {
 		return nil, err
@@ -149,21 +178,27 @@ func (s *service) ListCoordinators(ctx context.Context, _ *coordinatorpb.ListCoo
 	resp := &coordinatorpb.ListCoordinatorsResponse{}
 	for _, c := range running {
 		resp.Coordinators = append(resp.Coordinators, &coordinatorpb.CoordinatorInfo{
-			NodeId: c.Writer.ID, Version: c.Version, StartedAt: c.StartedAt.Unix(), GrpcAddress: c.GRPCAddress, OpsAddress: c.OpsAddress,
+			NodeId: c.Writer.ID, Version: c.Version, StartedAt: c.StartedAt.Unix(),
+			GrpcAddress: c.GRPCAddress, OpsAddress: c.OpsAddress,
 		})
 	}
 	return resp, nil
 }
 
-func (s *service) GetUpgradeStatus(ctx context.Context, _ *coordinatorpb.GetUpgradeStatusRequest) (*coordinatorpb.GetUpgradeStatusResponse, error) {
+func (s *service) GetUpgradeStatus(
+	ctx context.Context, _ *coordinatorpb.GetUpgradeStatusRequest,
+) (*coordinatorpb.GetUpgradeStatusResponse, error) {
 	u, err := s.admin.Engine().Status.Upgrade(ctx)
 	if err != nil {
 		return nil, err
 	}
-	resp := &coordinatorpb.GetUpgradeStatusResponse{ClusterVersion: uint32(u.Current), TargetClusterVersion: uint32(u.Target)}
+	resp := &coordinatorpb.GetUpgradeStatusResponse{
+		ClusterVersion: uint32(u.Current), TargetClusterVersion: uint32(u.Target),
+	}
 	for _, p := range u.Processes {
 		build := &coordinatorpb.ProcessBuild{
-			NodeId: p.ID, Kind: p.Kind(), Version: p.Version, OldestClusterVersion: uint32(p.Supports.Oldest), NewestClusterVersion: uint32(p.Supports.Newest),
+			NodeId: p.ID, Kind: p.Kind(), Version: p.Version, OldestClusterVersion: uint32(p.Supports.Oldest),
+			NewestClusterVersion: uint32(p.Supports.Newest),
 		}
 		if p.Obstacle != nil {
 			build.Obstacle = strings.ToValidUTF8(p.Obstacle.Error(), "\uFFFD")
@@ -173,7 +208,9 @@ func (s *service) GetUpgradeStatus(ctx context.Context, _ *coordinatorpb.GetUpgr
 	return resp, nil
 }
 
-func (s *service) FinishUpgrade(ctx context.Context, _ *coordinatorpb.FinishUpgradeRequest) (*coordinatorpb.FinishUpgradeResponse, error) {
+func (s *service) FinishUpgrade(
+	ctx context.Context, _ *coordinatorpb.FinishUpgradeRequest,
+) (*coordinatorpb.FinishUpgradeResponse, error) {
 	u, raised, err := s.admin.Engine().Status.FinishUpgrade(ctx)
 	if err != nil {
 		return nil, err
@@ -181,7 +218,9 @@ func (s *service) FinishUpgrade(ctx context.Context, _ *coordinatorpb.FinishUpgr
 	return &coordinatorpb.FinishUpgradeResponse{ClusterVersion: uint32(u.Current), Raised: raised}, nil
 }
 
-func (s *service) SwitchIdempotencyStore(ctx context.Context, req *coordinatorpb.SwitchIdempotencyStoreRequest) (*coordinatorpb.SwitchIdempotencyStoreResponse, error) {
+func (s *service) SwitchIdempotencyStore(
+	ctx context.Context, req *coordinatorpb.SwitchIdempotencyStoreRequest,
+) (*coordinatorpb.SwitchIdempotencyStoreResponse, error) {
 	names, changed, err := s.admin.Engine().SwitchIdempotency(ctx, req.GetDiscardRecords())
 	if err != nil {
 		return nil, err
@@ -193,7 +232,9 @@ func storesMessage(s *coord.IdempotencyStores) *coordinatorpb.IdempotencyStores 
 	if s.Current.ID == "" {
 		return nil
 	}
-	return &coordinatorpb.IdempotencyStores{Current: s.Current.Place, Previous: s.Previous.Place, RemainingSeconds: int64(s.Remaining.Seconds())}
+	return &coordinatorpb.IdempotencyStores{
+		Current: s.Current.Place, Previous: s.Previous.Place, RemainingSeconds: int64(s.Remaining.Seconds()),
+	}
 }
 
 func nodeMessage(n *coord.NodeState) *coordinatorpb.StorageNodeInfo {

@@ -54,7 +54,9 @@ type pipeline struct {
 }
 
 // Pipeline serves many requests on one stream.
-func (s *service) Pipeline(stream grpc.BidiStreamingServer[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse]) error {
+func (s *service) Pipeline(
+	stream grpc.BidiStreamingServer[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse],
+) error {
 	err := newPipeline(s, stream).run()
 	if ended := (*rejection)(nil); errors.As(err, &ended) {
 		if ended.why.Code != entry.Unavailable { // A shutdown ends every stream, and does not count as a rejection.
@@ -99,7 +101,9 @@ func (p *pipeline) run() (err error) {
 	}
 	go func() { received <- p.receive() }()
 	stopped := p.reject(coord.ErrShuttingDown)
-	err = p.flow.Serve(p.stream.Context(), stream.Endings{Received: received, Stopping: gate.Traffic.Draining(), Stopped: stopped, Expired: age.C}, p.send)
+	err = p.flow.Serve(p.stream.Context(), stream.Endings{
+		Received: received, Stopping: gate.Traffic.Draining(), Stopped: stopped, Expired: age.C,
+	}, p.send)
 	if (err == nil || err == stopped) && !p.closed.Load() && expects(p.stream.Context()) {
 		_ = p.stream.SendMsg(new(coordinatorpb.PipelineResponse)) // An empty message announces the stream's end. A failed send is harmless, as the gRPC status follows.
 	}
@@ -240,7 +244,8 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 		r.Type = strings.Clone(r.Type)
 		r.Condition.Version = strings.Clone(r.Condition.Version)
 		go o.enter(&coordinatorpb.PipelineOperation{
-			Traceparent: strings.Clone(op.Traceparent), MaxValueBytes: op.MaxValueBytes, Delta: op.Delta, Min: op.Min, Max: op.Max, Initial: op.Initial,
+			Traceparent: strings.Clone(op.Traceparent), MaxValueBytes: op.MaxValueBytes,
+			Delta: op.Delta, Min: op.Min, Max: op.Max, Initial: op.Initial,
 		}, new(r))
 	default:
 		o.enter(op, &r)
@@ -257,7 +262,9 @@ func (o *pipelined) enter(op *coordinatorpb.PipelineOperation, r *entry.KeyReque
 		}
 		gate.StartRead(ctx, &o.Operation, r, maxValue, op.Traceparent, o)
 	case entry.IncrementKey:
-		gate.StartIncrement(ctx, &o.Operation, r, &entry.Increment{Delta: op.Delta, Min: op.Min, Max: op.Max, Initial: op.Initial}, op.Traceparent, o)
+		gate.StartIncrement(ctx, &o.Operation, r, &entry.Increment{
+			Delta: op.Delta, Min: op.Min, Max: op.Max, Initial: op.Initial,
+		}, op.Traceparent, o)
 	default:
 		gate.StartWrite(ctx, &o.Operation, r, op.Traceparent, o)
 	}
@@ -269,7 +276,8 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 	read := op.Kind == coordinatorpb.PipelineOperation_KIND_READ
 	misplaced := ""
 	switch {
-	case op.Kind != coordinatorpb.PipelineOperation_KIND_INCREMENT && (op.Delta != 0 || op.Min != nil || op.Max != nil || op.Initial != 0):
+	case op.Kind != coordinatorpb.PipelineOperation_KIND_INCREMENT &&
+		(op.Delta != 0 || op.Min != nil || op.Max != nil || op.Initial != 0):
 		misplaced = "delta, min, max or initial"
 	case op.Kind != coordinatorpb.PipelineOperation_KIND_WRITE && len(op.Value) > 0:
 		misplaced = "value"

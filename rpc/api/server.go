@@ -129,11 +129,15 @@ func New(opts Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		service: &service{opts: opts, gate: opts.Gate, admin: opts.Admin, pipelined: sync.Pool{New: func() any { return new(pipelined) }}},
-		health:  health.NewServer(),
+		service: &service{
+			opts: opts, gate: opts.Gate, admin: opts.Admin,
+			pipelined: sync.Pool{New: func() any { return new(pipelined) }},
+		},
+		health: health.NewServer(),
 	}
 	s.connections = &grpcconn.Connections{
-		Pool: opts.Gate.NewPool(rejections.GRPC, opts.MaxConnections, 0), Tokens: opts.Gate.NeedsTokens(), Wrap: s.service.newConnection,
+		Pool:   opts.Gate.NewPool(rejections.GRPC, opts.MaxConnections, 0),
+		Tokens: opts.Gate.NeedsTokens(), Wrap: s.service.newConnection,
 	}
 	s.serving, s.end = context.WithCancel(context.Background())
 	settings := append(stream.ServerOptions(s.connections.Secure(opts.TLS)),
@@ -196,7 +200,9 @@ func (s *Server) register(desc grpc.ServiceDesc) error {
 		if m == nil {
 			return fmt.Errorf("no access rule for %s", d.MethodName)
 		}
-		desc.Streams = append(desc.Streams, grpc.StreamDesc{StreamName: d.MethodName, Handler: accepting(s.service.unary(m, d.Handler))})
+		desc.Streams = append(desc.Streams, grpc.StreamDesc{
+			StreamName: d.MethodName, Handler: accepting(s.service.unary(m, d.Handler)),
+		})
 	}
 	desc.Methods = nil
 	s.grpc.RegisterService(&desc, s.service)
@@ -231,7 +237,9 @@ func (s *Server) Stop(ctx context.Context) error {
 
 // interceptStream ends health and reflection streams when the server stops. The streams of the API end earlier,
 // when entry.Gate stops accepting requests.
-func (s *Server) interceptStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+func (s *Server) interceptStream(
+	srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
+) error {
 	switch {
 	case srv != any(s.service):
 		ctx, cancel := context.WithCancel(stream.Context())

@@ -63,7 +63,9 @@ func newStatusError(f *entry.Failure) error {
 	if f.Step != nil {
 		step = strconv.Itoa(*f.Step)
 	}
-	for name, text := range map[string]string{"outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder, "step": step, "is_duplicate": duplicate} {
+	for name, text := range map[string]string{
+		"outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder, "step": step, "is_duplicate": duplicate,
+	} {
 		if text != "" {
 			if info.Metadata == nil {
 				info.Metadata = make(map[string]string, 2)
@@ -115,5 +117,7 @@ func currentMessage(c *entry.Current) *coordinatorpb.CurrentValue {
 	if c == nil {
 		return nil
 	}
-	return &coordinatorpb.CurrentValue{Absent: c.Absent, Value: c.Value, Type: c.Type, ValueOmitted: c.Omitted, Version: c.Version}
+	return &coordinatorpb.CurrentValue{
+		Absent: c.Absent, Value: c.Value, Type: c.Type, ValueOmitted: c.Omitted, Version: c.Version,
+	}
 }

@@ -7,7 +7,9 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-func (s *service) CreateTenant(ctx context.Context, req *coordinatorpb.CreateTenantRequest) (*coordinatorpb.CreateTenantResponse, error) {
+func (s *service) CreateTenant(
+	ctx context.Context, req *coordinatorpb.CreateTenantRequest,
+) (*coordinatorpb.CreateTenantResponse, error) {
 	tenant, err := s.admin.CreateTenant(ctx, req.TenantId, req.ReplicationFactor)
 	if err != nil {
 		return nil, err
@@ -20,7 +22,9 @@ func (s *service) CreateTenant(ctx context.Context, req *coordinatorpb.CreateTen
 	}, nil
 }
 
-func (s *service) UpdateReplicationFactor(ctx context.Context, req *coordinatorpb.UpdateReplicationFactorRequest) (*coordinatorpb.UpdateReplicationFactorResponse, error) {
+func (s *service) UpdateReplicationFactor(
+	ctx context.Context, req *coordinatorpb.UpdateReplicationFactorRequest,
+) (*coordinatorpb.UpdateReplicationFactorResponse, error) {
 	before, migration, err := s.admin.SetReplicationFactor(ctx, req.TenantId, req.NewReplicationFactor)
 	if err != nil {
 		return nil, err
@@ -35,7 +39,9 @@ func (s *service) UpdateReplicationFactor(ctx context.Context, req *coordinatorp
 	}, nil
 }
 
-func (s *service) GetTenant(ctx context.Context, req *coordinatorpb.GetTenantRequest) (*coordinatorpb.GetTenantResponse, error) {
+func (s *service) GetTenant(
+	ctx context.Context, req *coordinatorpb.GetTenantRequest,
+) (*coordinatorpb.GetTenantResponse, error) {
 	tenant, err := s.admin.Tenant(ctx, req.TenantId)
 	if err != nil {
 		return nil, err
@@ -43,7 +49,9 @@ func (s *service) GetTenant(ctx context.Context, req *coordinatorpb.GetTenantReq
 	return tenantMessage(&tenant), nil
 }
 
-func (s *service) ListTenants(ctx context.Context, req *coordinatorpb.ListTenantsRequest) (*coordinatorpb.ListTenantsResponse, error) {
+func (s *service) ListTenants(
+	ctx context.Context, req *coordinatorpb.ListTenantsRequest,
+) (*coordinatorpb.ListTenantsResponse, error) {
 	tenants, next, err := s.admin.Tenants(ctx, req.PageSize, req.PageToken)
 	if err != nil {
 		return nil, err
@@ -55,7 +63,9 @@ func (s *service) ListTenants(ctx context.Context, req *coordinatorpb.ListTenant
 	return resp, nil
 }
 
-func (s *service) DeleteTenant(ctx context.Context, req *coordinatorpb.DeleteTenantRequest) (*coordinatorpb.DeleteTenantResponse, error) {
+func (s *service) DeleteTenant(
+	ctx context.Context, req *coordinatorpb.DeleteTenantRequest,
+) (*coordinatorpb.DeleteTenantResponse, error) {
 	if err := s.admin.DeleteTenant(ctx, req.TenantId); err != nil {
 		return nil, err
 	}
@@ -73,13 +83,16 @@ func tenantMessage(t *coord.Tenant) *coordinatorpb.GetTenantResponse {
 	}
 }
 
-func (s *service) GetTenantLimits(ctx context.Context, req *coordinatorpb.GetTenantLimitsRequest) (*coordinatorpb.GetTenantLimitsResponse, error) {
+func (s *service) GetTenantLimits(
+	ctx context.Context, req *coordinatorpb.GetTenantLimitsRequest,
+) (*coordinatorpb.GetTenantLimitsResponse, error) {
 	t, err := s.admin.Tenant(ctx, req.TenantId)
 	if err != nil {
 		return nil, err
 	}
 	resp := &coordinatorpb.GetTenantLimitsResponse{
-		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits), InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
+		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits),
+		InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
 	}
 	if stored, err := s.admin.Engine().Cluster.StoredSizes(ctx, []coord.Tenant{t}); err == nil {
 		u := stored.Usage[0]
@@ -91,20 +104,25 @@ func (s *service) GetTenantLimits(ctx context.Context, req *coordinatorpb.GetTen
 	return resp, nil
 }
 
-func (s *service) SetTenantLimits(ctx context.Context, req *coordinatorpb.SetTenantLimitsRequest) (*coordinatorpb.SetTenantLimitsResponse, error) {
+func (s *service) SetTenantLimits(
+	ctx context.Context, req *coordinatorpb.SetTenantLimitsRequest,
+) (*coordinatorpb.SetTenantLimitsResponse, error) {
 	t, err := s.admin.SetTenantLimits(ctx, req.TenantId, coord.LimitsChange{
-		OperationsPerSecond: req.OperationsPerSecond, BytesPerSecond: req.BytesPerSecond, Concurrency: req.Concurrency, StoredBytes: req.StoredBytes,
+		OperationsPerSecond: req.OperationsPerSecond, BytesPerSecond: req.BytesPerSecond,
+		Concurrency: req.Concurrency, StoredBytes: req.StoredBytes,
 	})
 	if err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.SetTenantLimitsResponse{
-		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits), InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
+		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits),
+		InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
 	}, nil
 }
 
 func limitsMessage(l coord.TenantLimits) *coordinatorpb.TenantLimits {
 	return &coordinatorpb.TenantLimits{
-		OperationsPerSecond: l.OperationsPerSecond, BytesPerSecond: l.BytesPerSecond, Concurrency: l.Concurrency, StoredBytes: l.StoredBytes,
+		OperationsPerSecond: l.OperationsPerSecond, BytesPerSecond: l.BytesPerSecond,
+		Concurrency: l.Concurrency, StoredBytes: l.StoredBytes,
 	}
 }

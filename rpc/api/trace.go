@@ -63,7 +63,10 @@ func TraceMessage(t *coord.Trace) *coordinatorpb.Trace {
 	}
 	for i := range steps {
 		s := &steps[i]
-		step := &coordinatorpb.TraceStep{AtUs: s.At.Microseconds(), Kind: s.Kind.String(), NodeId: s.Node, What: s.What, Hedge: s.Hedge, TookUs: s.Took.Microseconds()}
+		step := &coordinatorpb.TraceStep{
+			AtUs: s.At.Microseconds(), Kind: s.Kind.String(), NodeId: s.Node, What: s.What,
+			Hedge: s.Hedge, TookUs: s.Took.Microseconds(),
+		}
 		switch {
 		case s.Err != nil:
 			step.Error = strings.ToValidUTF8(s.Err.Error(), "\uFFFD")

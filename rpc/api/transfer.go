@@ -16,18 +16,23 @@ import (
 )
 
 // BeginBackup makes the storage nodes take a snapshot of one moment.
-func (s *service) BeginBackup(ctx context.Context, req *coordinatorpb.BeginBackupRequest) (*coordinatorpb.BeginBackupResponse, error) {
+func (s *service) BeginBackup(
+	ctx context.Context, req *coordinatorpb.BeginBackupRequest,
+) (*coordinatorpb.BeginBackupResponse, error) {
 	start, err := s.admin.BeginBackup(ctx, req.PreviousMark, req.Snapshot)
 	if err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.BeginBackupResponse{
-		Mark: start.MarkText, FullReason: start.Full, ClusterId: start.Cluster, Snapshot: start.SnapshotText, MomentMs: start.At.UnixMilli(),
+		Mark: start.MarkText, FullReason: start.Full, ClusterId: start.Cluster,
+		Snapshot: start.SnapshotText, MomentMs: start.At.UnixMilli(),
 	}, nil
 }
 
 // EndBackup closes a snapshot, and returns the base of the next incremental backup.
-func (s *service) EndBackup(ctx context.Context, req *coordinatorpb.EndBackupRequest) (*coordinatorpb.EndBackupResponse, error) {
+func (s *service) EndBackup(
+	ctx context.Context, req *coordinatorpb.EndBackupRequest,
+) (*coordinatorpb.EndBackupResponse, error) {
 	mark, err := s.admin.EndBackup(ctx, req.Snapshot, req.MissingNodes)
 	if err != nil {
 		return nil, err
@@ -36,7 +41,9 @@ func (s *service) EndBackup(ctx context.Context, req *coordinatorpb.EndBackupReq
 }
 
 // RecordBackup stores that a backup of the cluster has been verified.
-func (s *service) RecordBackup(ctx context.Context, req *coordinatorpb.RecordBackupRequest) (*coordinatorpb.RecordBackupResponse, error) {
+func (s *service) RecordBackup(
+	ctx context.Context, req *coordinatorpb.RecordBackupRequest,
+) (*coordinatorpb.RecordBackupResponse, error) {
 	if err := s.admin.RecordBackup(ctx, req.ClusterId, time.Duration(req.AgeSeconds)*time.Second); err != nil {
 		return nil, err
 	}
@@ -44,28 +51,34 @@ func (s *service) RecordBackup(ctx context.Context, req *coordinatorpb.RecordBac
 }
 
 // ExportVersions sends all versions of a tenant's keys. The replicas are read only as fast as the client receives.
-func (s *service) ExportVersions(req *coordinatorpb.ExportVersionsRequest, stream grpc.ServerStreamingServer[coordinatorpb.ExportVersionsResponse]) error {
+func (s *service) ExportVersions(
+	req *coordinatorpb.ExportVersionsRequest, stream grpc.ServerStreamingServer[coordinatorpb.ExportVersionsResponse],
+) error {
 	limit := responseLimit(req.MaxResponseBytes)
 	export := admin.ExportRequest{
-		Tenant: req.TenantId, Snapshot: req.Snapshot, Token: req.ResumeToken, Verdicts: coord.Verdicts{}, Since: req.Since,
+		Tenant: req.TenantId, Snapshot: req.Snapshot, Token: req.ResumeToken,
+		Verdicts: coord.Verdicts{}, Since: req.Since,
 		Cluster: req.ClusterId, Keyspace: req.Keyspace, AcceptLoss: req.AcceptDataLoss,
 	}
 	for i, v := range req.Verdicts {
 		id := v.GetTransactionId()
 		if len(id) != len(coord.TransactionID{}) {
-			return check.Invalid("verdicts[%d]: transaction_id has %d bytes, want %d", i, len(id), len(coord.TransactionID{}))
+			return check.Invalid("verdicts[%d]: transaction_id has %d bytes, want %d",
+				i, len(id), len(coord.TransactionID{}))
 		}
 		export.Verdicts[coord.TransactionID(id)] = v.Committed
 	}
 	return s.admin.Export(stream.Context(), export, func(part *coord.ExportPage, next string) error {
 		m := &coordinatorpb.ExportVersionsResponse{ResumeToken: next, MissingNodes: part.Missing}
 		for id, committed := range part.Verdicts {
-			m.Verdicts = append(m.Verdicts, &coordinatorpb.TransactionVerdict{TransactionId: id[:], Committed: committed})
+			m.Verdicts = append(m.Verdicts,
+				&coordinatorpb.TransactionVerdict{TransactionId: id[:], Committed: committed})
 		}
 		for i := range part.Versions {
 			v := &part.Versions[i]
 			m.Versions = append(m.Versions, &coordinatorpb.StoredVersion{
-				Key: v.Key, Head: headcodec.AppendHead(nil, &v.Version.Head), Value: v.Version.Value, Undecided: v.Undecided,
+				Key: v.Key, Head: headcodec.AppendHead(nil, &v.Version.Head),
+				Value: v.Version.Value, Undecided: v.Undecided,
 			})
 		}
 		if m.SizeVT() > limit {
@@ -76,21 +89,29 @@ func (s *service) ExportVersions(req *coordinatorpb.ExportVersionsRequest, strea
 }
 
 // ImportVersions writes versions from a backup to the replicas.
-func (s *service) ImportVersions(ctx context.Context, req *coordinatorpb.ImportVersionsRequest) (*coordinatorpb.ImportVersionsResponse, error) {
+func (s *service) ImportVersions(
+	ctx context.Context, req *coordinatorpb.ImportVersionsRequest,
+) (*coordinatorpb.ImportVersionsResponse, error) {
 	versions := make([]coord.KeyVersion, len(req.Versions))
 	for i, m := range req.Versions {
 		head, err := decodeHead(m)
 		if err != nil {
 			return nil, check.Invalid("versions[%d]: %w", i, err)
 		}
-		versions[i] = coord.KeyVersion{Key: m.Key, Version: coord.Version{Head: head, Value: m.Value}, Undecided: m.Undecided}
+		versions[i] = coord.KeyVersion{
+			Key: m.Key, Version: coord.Version{Head: head, Value: m.Value}, Undecided: m.Undecided,
+		}
 	}
 	if req.AsNew {
-		result, err := s.admin.Rewrite(ctx, req.TenantId, versions, admin.RewriteOptions{Plan: req.Plan, OnlyAbsent: req.OnlyAbsent})
+		result, err := s.admin.Rewrite(ctx, req.TenantId, versions,
+			admin.RewriteOptions{Plan: req.Plan, OnlyAbsent: req.OnlyAbsent})
 		if err != nil {
 			return nil, err
 		}
-		resp := &coordinatorpb.ImportVersionsResponse{Success: true, Written: int64(len(result.Changed)), Kept: result.Kept, Newer: result.Differ, Skipped: result.Skipped}
+		resp := &coordinatorpb.ImportVersionsResponse{
+			Success: true, Written: int64(len(result.Changed)), Kept: result.Kept,
+			Newer: result.Differ, Skipped: result.Skipped,
+		}
 		if req.Plan {
 			resp.ChangedKeys = result.Changed
 		}
@@ -103,7 +124,9 @@ func (s *service) ImportVersions(ctx context.Context, req *coordinatorpb.ImportV
 	if err != nil {
 		return nil, err
 	}
-	return &coordinatorpb.ImportVersionsResponse{Success: true, Written: result.Written, Kept: result.Kept, Newer: result.Newer}, nil
+	return &coordinatorpb.ImportVersionsResponse{
+		Success: true, Written: result.Written, Kept: result.Kept, Newer: result.Newer,
+	}, nil
 }
 
 func decodeHead(m *coordinatorpb.StoredVersion) (coord.Head, error) {

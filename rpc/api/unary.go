@@ -18,7 +18,9 @@ import (
 
 // unary wraps a generated handler, so that entry.Gate authenticates, checks and reports each request as method m.
 func (s *service) unary(m *entry.Method, handle grpc.MethodHandler) grpc.MethodHandler {
-	return func(srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (response any, err error) {
+	return func(
+		srv any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor,
+	) (response any, err error) {
 		r := &unaryRequest{source: source{ctx}, decode: decode}
 		r.Method, r.Source = m, &r.source
 		failure := s.gate.Serve(ctx, &r.Call, tokenOf(ctx), func(ctx context.Context) (err error) {

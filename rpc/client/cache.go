@@ -80,7 +80,8 @@ func (c *Cache) Close() {
 	c.cancel()
 	c.client.mu.Lock()
 	defer c.client.mu.Unlock()
-	c.client.caches.Store(new(slices.DeleteFunc(slices.Clone(*c.client.caches.Load()), func(x *Cache) bool { return x == c })))
+	c.client.caches.Store(new(slices.DeleteFunc(slices.Clone(*c.client.caches.Load()),
+		func(x *Cache) bool { return x == c })))
 }
 
 // Age returns an upper bound for the age of cached values: the cache knows all changes that were committed
@@ -159,7 +160,9 @@ func (c *Cache) learn(read *cached) {
 // run watches the keys until ctx ends.
 func (c *Cache) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		for u, err := range c.client.Watch(ctx, WatchRequest{Prefix: c.opts.Prefix, Tenant: c.opts.Tenant, Values: true}) {
+		for u, err := range c.client.Watch(ctx, WatchRequest{
+			Prefix: c.opts.Prefix, Tenant: c.opts.Tenant, Values: true,
+		}) {
 			if err == nil {
 				c.update(&u)
 			}

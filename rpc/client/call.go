@@ -88,7 +88,8 @@ func (c *call) check() *Error {
 		{"consistency level", len(c.level), coord.MaxIDBytes},
 	} {
 		if field.size > field.most {
-			return invalid(c.mutates(), fmt.Sprintf("%s is %d bytes, want at most %d", field.name, field.size, field.most))
+			return invalid(c.mutates(), fmt.Sprintf("%s is %d bytes, want at most %d",
+				field.name, field.size, field.most))
 		}
 	}
 	return nil

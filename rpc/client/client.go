@@ -226,7 +226,8 @@ type ReadResult struct {
 
 // Read is like Get, with all options and the full response.
 func (c *Client) Read(ctx context.Context, req ReadRequest) (ReadResult, error) {
-	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, cmp.Or(req.Tenant, c.opts.Tenant), req.Key, cmp.Or(req.Level, c.opts.Level))
+	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, cmp.Or(req.Tenant, c.opts.Tenant),
+		req.Key, cmp.Or(req.Level, c.opts.Level))
 	call.full, call.raw = true, req.Raw
 	err := c.do(ctx, call)
 	result := call.found

@@ -95,7 +95,11 @@ type StepResult struct {
 // Commit runs a transaction atomically: either all steps take effect at one moment, or no step does.
 // If the outcome is in doubt, Commit retries only if the request has an idempotency key.
 func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResult, error) {
-	rpc := commitCall{request: &coordinatorpb.TransactRequest{TenantId: cmp.Or(req.Tenant, c.opts.Tenant), IdempotencyKey: req.IdempotencyKey}}
+	rpc := commitCall{
+		request: &coordinatorpb.TransactRequest{
+			TenantId: cmp.Or(req.Tenant, c.opts.Tenant), IdempotencyKey: req.IdempotencyKey,
+		},
+	}
 	kind := coordinatorpb.PipelineOperation_KIND_READ
 	if slices.ContainsFunc(slices.Concat(req.Then, req.Otherwise), func(s Step) bool { return s.Kind != StepRead }) {
 		kind = coordinatorpb.PipelineOperation_KIND_UNSPECIFIED
@@ -119,7 +123,9 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 		ran = req.Then
 	}
 	for _, r := range rpc.response.Results {
-		result.Results = append(result.Results, StepResult{r.Absent, r.Value, r.ValueOmitted, r.Version, expiry(r.ExpiresAtMs), r.Type})
+		result.Results = append(result.Results, StepResult{
+			r.Absent, r.Value, r.ValueOmitted, r.Version, expiry(r.ExpiresAtMs), r.Type,
+		})
 	}
 	for _, cache := range *c.caches.Load() {
 		for _, s := range ran {
@@ -135,14 +141,16 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, failed *Error) {
 	for i, c := range r.Compare {
 		if c.message == nil {
-			return "", invalid(true, fmt.Sprintf("Compare[%d] is empty, want a result of IfAbsent, IfPresent, IfVersion or IfValue", i))
+			return "", invalid(true,
+				fmt.Sprintf("Compare[%d] is empty, want a result of IfAbsent, IfPresent, IfVersion or IfValue", i))
 		}
 		m.Compare, key = append(m.Compare, c.message), c.message.Key
 	}
 	messages := func(name string, steps []Step) (all []*coordinatorpb.Step) {
 		for i, s := range steps {
 			step := &coordinatorpb.Step{
-				Kind: coordinatorpb.Step_Kind(s.Kind), Key: s.Key, Value: s.Value, TtlSeconds: seconds(s.TTL), KeepTtl: s.KeepTTL,
+				Kind: coordinatorpb.Step_Kind(s.Kind), Key: s.Key, Value: s.Value,
+				TtlSeconds: seconds(s.TTL), KeepTtl: s.KeepTTL,
 				Delta: s.Delta, Min: s.Min, Max: s.Max, Initial: s.Initial,
 			}
 			if !s.ExpiresAt.IsZero() {
@@ -157,7 +165,9 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 	}
 	m.Then, m.Otherwise = messages("Then", r.Then), messages("Otherwise", r.Otherwise)
 	if size := m.SizeVT(); size > coord.MaxValueBytes { // gRPC would reject the message and leave the outcome in doubt.
-		return "", invalid(true, fmt.Sprintf("the transaction is too large: it has %d bytes, want at most %d, and values of at most %d", size, coord.MaxValueBytes, coord.MaxChangedBytes))
+		return "", invalid(true,
+			fmt.Sprintf("the transaction is too large: it has %d bytes, want at most %d, and values of at most %d",
+				size, coord.MaxValueBytes, coord.MaxChangedBytes))
 	}
 	return key, failed
 }
@@ -168,7 +178,9 @@ type commitCall struct {
 	response *coordinatorpb.TransactResponse
 }
 
-func (r *commitCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, _ *call, options []grpc.CallOption) (err error) {
+func (r *commitCall) send(
+	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, _ *call, options []grpc.CallOption,
+) (err error) {
 	r.response, err = stub.Transact(ctx, r.request, options...)
 	return err
 }

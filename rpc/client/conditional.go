@@ -55,7 +55,8 @@ func (c *Client) Update(ctx context.Context, key string, change func(old []byte)
 
 // notAString is the error of a change that would store the JSON form of a collection as a string.
 func notAString(key, collection string) *Error {
-	return invalid(true, fmt.Sprintf("the value of %q is a %s, want a string; change it with the Redis protocol", key, collection))
+	return invalid(true, fmt.Sprintf("the value of %q is a %s, want a string; change it with the Redis protocol",
+		key, collection))
 }
 
 func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, error) {

@@ -51,21 +51,26 @@ type contender struct {
 // contend begins a call whose context has a deadline. The caller must call leave.
 func (qs *queues) contend(ctx context.Context, tenant string) *contender {
 	due, _ := ctx.Deadline()
-	return &contender{queues: qs, tenant: tenant, due: due, reserve: min(time.Until(due)/8, commitReserve), leave: func() {}}
+	return &contender{
+		queues: qs, tenant: tenant, due: due, reserve: min(time.Until(due)/8, commitReserve), leave: func() {},
+	}
 }
 
 // mustQueue reports whether the call has had no turn, and other calls take turns on one of the keys.
 func (c *contender) mustQueue(keys []string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.held == nil && slices.ContainsFunc(keys, func(key string) bool { return c.byKey[probe{c.tenant, key}] != nil })
+	return c.held == nil && slices.ContainsFunc(keys, func(key string) bool {
+		return c.byKey[probe{c.tenant, key}] != nil
+	})
 }
 
 // await waits for the turns on the keys, or pauses if the call has had these turns: the conflict was then with another
 // client. The result reports whether there is still time to read and commit.
 func (c *contender) await(ctx context.Context, keys []string) bool {
 	if !slices.ContainsFunc(keys, func(key string) bool { return !slices.Contains(c.held, key) }) {
-		return backoff.Sleep(ctx, rand.N(backoff.Ceiling(c.rounds, time.Millisecond, maxConflictBackoff))) && c.hasTime(3)
+		return backoff.Sleep(ctx, rand.N(backoff.Ceiling(c.rounds, time.Millisecond, maxConflictBackoff))) &&
+			c.hasTime(3)
 	}
 	c.leave()
 	c.held = slices.Compact(slices.Sorted(slices.Values(keys))) // A common order prevents deadlocks.

@@ -73,7 +73,9 @@ func (f *tlsFiles) read() (*tls.Config, error) {
 	return config, nil
 }
 
-func (f *tlsFiles) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (f *tlsFiles) ClientHandshake(
+	ctx context.Context, authority string, conn net.Conn,
+) (net.Conn, credentials.AuthInfo, error) {
 	config, err := f.read()
 	if err != nil {
 		return nil, nil, err

@@ -103,7 +103,8 @@ func (o *Options) settings(targets []target) ([]grpc.DialOption, error) {
 		switch {
 		case exposed < 0 || transport.Info().SecurityProtocol != "insecure":
 		case !o.PlaintextToken:
-			return nil, fmt.Errorf("dial coordinator %s: the token would be sent unencrypted: set CA or TLS, or PlaintextToken to permit it", targets[exposed].text)
+			return nil, fmt.Errorf("dial coordinator %s: the token would be sent unencrypted: set CA or TLS, or PlaintextToken to permit it",
+				targets[exposed].text)
 		case o.OnPlaintextToken != nil:
 			o.OnPlaintextToken()
 		}
@@ -124,7 +125,9 @@ func parseTargets(list string) ([]target, error) {
 	for text := range strings.SplitSeq(list, ",") {
 		t, ok := parseTarget(strings.TrimSpace(text))
 		if !ok {
-			return nil, fmt.Errorf("dial coordinator %q: want HOST:PORT or dns:///NAME:PORT, or several of them separated by commas", t.text)
+			return nil, fmt.Errorf(
+				"dial coordinator %q: want HOST:PORT or dns:///NAME:PORT, or several of them separated by commas",
+				t.text)
 		}
 		targets = append(targets, t)
 	}

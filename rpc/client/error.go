@@ -129,7 +129,9 @@ func currentOf(m *coordinatorpb.CurrentValue) *Current {
 	if m == nil {
 		return nil
 	}
-	c := &Current{Absent: m.Absent, Omitted: m.ValueOmitted, Version: strings.Clone(m.Version), Type: strings.Clone(m.Type)}
+	c := &Current{
+		Absent: m.Absent, Omitted: m.ValueOmitted, Version: strings.Clone(m.Version), Type: strings.Clone(m.Type),
+	}
 	if !c.Absent && !c.Omitted {
 		c.Value = append([]byte{}, m.Value...)
 	}
@@ -191,7 +193,9 @@ func (e *Error) GRPCStatus() *status.Status {
 		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(e.RetryDelay)})
 	}
 	if c := e.Current; c != nil {
-		details = append(details, &coordinatorpb.CurrentValue{Absent: c.Absent, Value: c.Value, Type: c.Type, ValueOmitted: c.Omitted, Version: c.Version})
+		details = append(details, &coordinatorpb.CurrentValue{
+			Absent: c.Absent, Value: c.Value, Type: c.Type, ValueOmitted: c.Omitted, Version: c.Version,
+		})
 	}
 	detailed, err := plain.WithDetails(details...)
 	if err != nil {
@@ -303,7 +307,10 @@ func (e *Error) unsentBy(c *call) *Error {
 
 // timedOut returns the error of an operation without a response in time.
 func timedOut(mutation, sent bool, cause error) *Error {
-	e := &Error{Code: codes.DeadlineExceeded, Message: "timed out waiting for a response", kind: ErrDeadlineExceeded, cause: cause}
+	e := &Error{
+		Code: codes.DeadlineExceeded, Message: "timed out waiting for a response",
+		kind: ErrDeadlineExceeded, cause: cause,
+	}
 	if errors.Is(cause, context.Canceled) {
 		e.Code, e.Message, e.kind = codes.Canceled, "canceled by the caller", nil
 	}
@@ -318,7 +325,9 @@ func timedOut(mutation, sent bool, cause error) *Error {
 
 // invalid returns the ErrInvalidRequest for an operation that the client rejects without sending.
 func invalid(mutation bool, text string) *Error {
-	e := &Error{Code: codes.InvalidArgument, Reason: "INVALID_REQUEST", Message: ErrInvalidRequest.Error() + ": " + text}
+	e := &Error{
+		Code: codes.InvalidArgument, Reason: "INVALID_REQUEST", Message: ErrInvalidRequest.Error() + ": " + text,
+	}
 	if mutation {
 		e.Outcome = NotApplied
 	}

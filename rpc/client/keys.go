@@ -98,7 +98,9 @@ func (p *keysPage) fetch(ctx context.Context, c *Client) *Error {
 	return nil
 }
 
-func (p *keysPage) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) error {
+func (p *keysPage) send(
+	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption,
+) error {
 	r := &p.request
 	size := min(cmp.Or(max(r.Limit-p.listed, 0), keysPerPage), keysPerPage)
 	a, err := stub.ListKeys(ctx, &coordinatorpb.ListKeysRequest{

@@ -80,7 +80,8 @@ func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
 		return nil, invalid(true, fmt.Sprintf("Margin is %v, want at least 0 and less than TTL, %v", req.Margin, ttl))
 	}
 	l := &Lease{
-		client: c, tenant: cmp.Or(req.Tenant, c.opts.Tenant), name: req.Name, ended: make(chan struct{}), usable: ttl - req.Margin,
+		client: c, tenant: cmp.Or(req.Tenant, c.opts.Tenant), name: req.Name,
+		ended: make(chan struct{}), usable: ttl - req.Margin,
 		call: leaseCall{holder: cmp.Or(req.Holder, newIdempotencyKey()), ttl: ttl},
 	}
 	acquired, err := l.acquire(ctx, &req)
@@ -161,7 +162,8 @@ func (l *Lease) Err() error {
 	case l.failure != nil:
 		l.cancel(fmt.Errorf("%w: it was not renewed within %v: %w", ErrLeaseLost, l.usable, l.failure))
 	default:
-		l.cancel(fmt.Errorf("%w: it was not renewed within %v: this process was paused, or the coordinator is slow", ErrLeaseLost, l.usable))
+		l.cancel(fmt.Errorf("%w: it was not renewed within %v: this process was paused, or the coordinator is slow",
+			ErrLeaseLost, l.usable))
 	}
 	return context.Cause(l.ctx)
 }
@@ -242,9 +244,13 @@ type leaseCall struct {
 	sent    time.Time // sent is when the last attempt began, plus the time that the attempt waited at the coordinator.
 }
 
-func (r *leaseCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) error {
+func (r *leaseCall) send(
+	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption,
+) error {
 	if r.release {
-		_, err := stub.ReleaseLease(ctx, &coordinatorpb.ReleaseLeaseRequest{TenantId: c.tenant, Name: c.key, FencingToken: r.token}, options...)
+		_, err := stub.ReleaseLease(ctx, &coordinatorpb.ReleaseLeaseRequest{
+			TenantId: c.tenant, Name: c.key, FencingToken: r.token,
+		}, options...)
 		return err
 	}
 	r.sent = time.Now()
@@ -269,7 +275,10 @@ type LeaseHolder struct {
 
 func holderOf(m *coordinatorpb.GetLeaseResponse) LeaseHolder {
 	l := m.GetLease()
-	return LeaseHolder{strings.Clone(l.GetHolder()), strings.Clone(l.GetValue()), l.GetFencingToken(), time.Duration(l.GetLeftMs()) * time.Millisecond}
+	return LeaseHolder{
+		strings.Clone(l.GetHolder()), strings.Clone(l.GetValue()), l.GetFencingToken(),
+		time.Duration(l.GetLeftMs()) * time.Millisecond,
+	}
 }
 
 // LeaseHolder returns who holds a lease. An empty tenant stands for Options.Tenant.
@@ -287,7 +296,9 @@ type holderCall struct {
 	response *coordinatorpb.GetLeaseResponse
 }
 
-func (r *holderCall) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) (err error) {
+func (r *holderCall) send(
+	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption,
+) (err error) {
 	r.response, err = stub.GetLease(ctx, &coordinatorpb.GetLeaseRequest{TenantId: c.tenant, Name: c.key}, options...)
 	return err
 }
@@ -297,7 +308,9 @@ func (r *holderCall) send(ctx context.Context, stub coordinatorpb.CoordinatorSer
 func (c *Client) FollowLease(ctx context.Context, tenant, name string) iter.Seq2[LeaseHolder, error] {
 	return func(yield func(LeaseHolder, error) bool) {
 		request := &coordinatorpb.GetLeaseRequest{TenantId: cmp.Or(tenant, c.opts.Tenant), Name: name}
-		w := watchCall[coordinatorpb.GetLeaseRequest, coordinatorpb.GetLeaseResponse]{open: coordinatorpb.CoordinatorServiceClient.WatchLease, request: request}
+		w := watchCall[coordinatorpb.GetLeaseRequest, coordinatorpb.GetLeaseResponse]{
+			open: coordinatorpb.CoordinatorServiceClient.WatchLease, request: request,
+		}
 		last := LeaseHolder{Token: -1}
 		err := w.run(ctx, c, request.TenantId, func(m *coordinatorpb.GetLeaseResponse, _ bool) bool {
 			before := last

@@ -93,8 +93,9 @@ func (c *call) decode(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known 
 		clock := clockOf(a.VectorClock, known)
 		if c.mutates() {
 			c.written = WriteResult{
-				Clock: clock, Replicas: int(a.ReplicaCount), Level: Level(known.Copy(a.Consistency)), Duplicate: a.IsDuplicate,
-				Version: strings.Clone(a.Version),
+				Clock: clock, Replicas: int(a.ReplicaCount), Level: Level(known.Copy(a.Consistency)),
+				Duplicate: a.IsDuplicate,
+				Version:   strings.Clone(a.Version),
 			}
 		} else {
 			c.found.Clock, c.found.UpdatedAt = clock, time.UnixMilli(a.UpdatedAt)

@@ -38,7 +38,9 @@ const prefixBytes = 5
 // that broke after the write.
 type expectingConn struct{ *grpc.ClientConn }
 
-func (c expectingConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+func (c expectingConn) Invoke(
+	ctx context.Context, method string, request, response any, options ...grpc.CallOption,
+) error {
 	if !writesKeys(method) || slices.Contains(options, SendAtOnce()) {
 		return c.ClientConn.Invoke(ctx, method, request, response, options...)
 	}
@@ -113,8 +115,10 @@ func expecting(ctx context.Context) context.Context {
 // writesKeys reports whether a unary method changes keys, so that a retry could apply the change twice.
 func writesKeys(method string) bool {
 	switch method {
-	case coordinatorpb.CoordinatorService_WriteKeyValue_FullMethodName, coordinatorpb.CoordinatorService_DeleteKeyValue_FullMethodName,
-		coordinatorpb.CoordinatorService_IncrementKeyValue_FullMethodName, coordinatorpb.CoordinatorService_BatchWrite_FullMethodName,
+	case coordinatorpb.CoordinatorService_WriteKeyValue_FullMethodName,
+		coordinatorpb.CoordinatorService_DeleteKeyValue_FullMethodName,
+		coordinatorpb.CoordinatorService_IncrementKeyValue_FullMethodName,
+		coordinatorpb.CoordinatorService_BatchWrite_FullMethodName,
 		coordinatorpb.CoordinatorService_Transact_FullMethodName:
 		return true
 	}
@@ -172,5 +176,6 @@ func proxyResponse(message string) (code int, text string, ok bool) {
 
 // broken reports whether the message of an error says that a response was cut off.
 func broken(message string) bool {
-	return strings.HasPrefix(message, "stream terminated by RST_STREAM") || message == "server closed the stream without sending trailers"
+	return strings.HasPrefix(message, "stream terminated by RST_STREAM") ||
+		message == "server closed the stream without sending trailers"
 }

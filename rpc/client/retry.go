@@ -96,7 +96,8 @@ func Temporary(err error) bool { return callError(err, false).temporary() }
 // Backoff waits after a failed attempt of an RPC, counted from 1. The delay doubles from 20 ms
 // to 1 s, with jitter, and is at least what the coordinator has asked for in err. Backoff fails if ctx ends first.
 func Backoff(ctx context.Context, attempt int, err error) error {
-	backoff.Sleep(ctx, max(backoff.Jitter(backoff.Ceiling(attempt, minBackoff, maxBackoff)), callError(err, false).RetryDelay))
+	backoff.Sleep(ctx, max(backoff.Jitter(backoff.Ceiling(attempt, minBackoff, maxBackoff)),
+		callError(err, false).RetryDelay))
 	return ctx.Err()
 }
 

@@ -45,7 +45,8 @@ func (f *failover) Invoke(ctx context.Context, method string, request, response 
 			limit = guarded
 		}
 		var to peer.Peer
-		err = expectingConn{cn.cc}.Invoke(limit, method, request, response, slices.Concat(sizeLimits, options, []grpc.CallOption{grpc.Peer(&to)})...)
+		err = expectingConn{cn.cc}.Invoke(limit, method, request, response,
+			slices.Concat(sizeLimits, options, []grpc.CallOption{grpc.Peer(&to)})...)
 		if status.Code(err) == codes.Canceled && context.Cause(limit) == errAvoided {
 			err = avoidedError(false, true).GRPCStatus().Err()
 		}
@@ -53,7 +54,9 @@ func (f *failover) Invoke(ctx context.Context, method string, request, response 
 	})
 }
 
-func (f *failover) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption) (s grpc.ClientStream, err error) {
+func (f *failover) NewStream(
+	ctx context.Context, desc *grpc.StreamDesc, method string, options ...grpc.CallOption,
+) (s grpc.ClientStream, err error) {
 	err = f.send(ctx, probe{}, func(cn *conn) (sent, repeat bool, err error) {
 		s, err = cn.cc.NewStream(ctx, desc, method, slices.Concat(sizeLimits, options)...)
 		return err == nil, false, err
@@ -100,7 +103,8 @@ func (cn *conn) connect(ctx context.Context, p probe) error {
 	}
 	ctx, done := cn.avoidance.guard(ctx, p, true, 0)
 	defer done()
-	for state := cn.cc.GetState(); state == connectivity.Idle || state == connectivity.Connecting; state = cn.cc.GetState() {
+	for state := cn.cc.GetState(); state == connectivity.Idle ||
+		state == connectivity.Connecting; state = cn.cc.GetState() {
 		cn.cc.Connect()
 		if !cn.cc.WaitForStateChange(ctx, state) {
 			if context.Cause(ctx) == errAvoided {
@@ -116,7 +120,9 @@ func (cn *conn) connect(ctx context.Context, p probe) error {
 func onlyReads(method string) bool {
 	service, name := path.Split(method)
 	return service == "/"+coordinatorpb.CoordinatorService_ServiceDesc.ServiceName+"/" &&
-		slices.ContainsFunc([]string{"Read", "BatchRead", "Get", "List", "Explain", "Plan"}, func(verb string) bool { return strings.HasPrefix(name, verb) })
+		slices.ContainsFunc([]string{"Read", "BatchRead", "Get", "List", "Explain", "Plan"}, func(verb string) bool {
+			return strings.HasPrefix(name, verb)
+		})
 }
 
 // probeOf returns the test read that shows whether a coordinator can serve a request for a key or a key listing.

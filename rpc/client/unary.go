@@ -57,7 +57,10 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 		if err != nil {
 			return err
 		}
-		c.found = ReadResult{Value: r.Value, Type: r.Type, UpdatedAt: time.UnixMilli(r.UpdatedAt), Version: r.Version, ExpiresAt: expiry(r.ExpiresAtMs)}
+		c.found = ReadResult{
+			Value: r.Value, Type: r.Type, UpdatedAt: time.UnixMilli(r.UpdatedAt),
+			Version: r.Version, ExpiresAt: expiry(r.ExpiresAtMs),
+		}
 		if c.found.Value == nil {
 			c.found.Value = []byte{}
 		}
@@ -66,8 +69,10 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 		}
 	default: // The call is a write, because deletes and increments always use the shared Pipeline stream.
 		r, err := cn.stub.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
-			TenantId: c.tenant, Key: c.key, Value: c.value, Consistency: string(c.level), IdempotencyKey: c.idempotencyKey,
-			TtlSeconds: seconds(c.ttl), Condition: c.condition, KeepTtl: c.keepTTL, ExpiresAtMs: c.expiresAt, Raw: c.raw, Type: c.valueType,
+			TenantId: c.tenant, Key: c.key, Value: c.value, Consistency: string(c.level),
+			IdempotencyKey: c.idempotencyKey,
+			TtlSeconds:     seconds(c.ttl), Condition: c.condition, KeepTtl: c.keepTTL,
+			ExpiresAtMs: c.expiresAt, Raw: c.raw, Type: c.valueType,
 		}, options...)
 		if err != nil {
 			return err
@@ -80,7 +85,8 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 func (c *call) wrote(r *coordinatorpb.WriteKeyValueResponse) {
 	if c.full {
 		c.written = WriteResult{
-			Clock: clockOf(r.VectorClock, new(stream.Strings)), Replicas: int(r.ReplicaCount), Level: Level(strings.Clone(r.Consistency)),
+			Clock: clockOf(r.VectorClock, new(stream.Strings)), Replicas: int(r.ReplicaCount),
+			Level:     Level(strings.Clone(r.Consistency)),
 			Duplicate: r.IsDuplicate, Version: strings.Clone(r.Version),
 		}
 	}

@@ -64,10 +64,13 @@ type Change struct {
 func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpdate, error] {
 	return func(yield func(WatchUpdate, error) bool) {
 		request := &coordinatorpb.WatchKeysRequest{
-			TenantId: cmp.Or(req.Tenant, c.opts.Tenant), Prefix: req.Prefix, IncludeValues: req.Values, FromNow: req.FromNow, ResumeToken: req.Token,
+			TenantId: cmp.Or(req.Tenant, c.opts.Tenant), Prefix: req.Prefix, IncludeValues: req.Values,
+			FromNow: req.FromNow, ResumeToken: req.Token,
 		}
 		var update WatchUpdate
-		w := watchCall[coordinatorpb.WatchKeysRequest, coordinatorpb.WatchKeysResponse]{open: coordinatorpb.CoordinatorServiceClient.WatchKeys, request: request}
+		w := watchCall[coordinatorpb.WatchKeysRequest, coordinatorpb.WatchKeysResponse]{
+			open: coordinatorpb.CoordinatorServiceClient.WatchKeys, request: request,
+		}
 		err := w.run(ctx, c, request.TenantId, func(m *coordinatorpb.WatchKeysResponse, first bool) bool {
 			update = WatchUpdate{
 				Changes: changesOf(m, req.Values), Token: strings.Clone(m.ResumeToken),
@@ -96,7 +99,9 @@ func (e *Error) resumable() bool {
 
 // watchCall is a request to watch keys or a lease, with a stream of messages M. A successful send sets stream and first.
 type watchCall[R, M any] struct {
-	open    func(coordinatorpb.CoordinatorServiceClient, context.Context, *R, ...grpc.CallOption) (grpc.ServerStreamingClient[M], error)
+	open func(
+		coordinatorpb.CoordinatorServiceClient, context.Context, *R, ...grpc.CallOption,
+	) (grpc.ServerStreamingClient[M], error)
 	request *R // request is sent again after a reconnect.
 	stream  grpc.ServerStreamingClient[M]
 	first   *M
@@ -105,7 +110,9 @@ type watchCall[R, M any] struct {
 
 // run passes each message to handle, and reconnects if the stream breaks. The argument first of handle marks the first
 // message of a stream. The result is nil if handle has returned false.
-func (w *watchCall[R, M]) run(ctx context.Context, c *Client, tenant string, handle func(m *M, first bool) bool) *Error {
+func (w *watchCall[R, M]) run(
+	ctx context.Context, c *Client, tenant string, handle func(m *M, first bool) bool,
+) *Error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
@@ -139,7 +146,9 @@ func (w *watchCall[R, M]) run(ctx context.Context, c *Client, tenant string, han
 	}
 }
 
-func (w *watchCall[R, M]) send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, _ *call, options []grpc.CallOption) (err error) {
+func (w *watchCall[R, M]) send(
+	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, _ *call, options []grpc.CallOption,
+) (err error) {
 	// The watch's stream must outlive ctx, which only limits the time until the first message.
 	streaming, end := context.WithCancel(context.WithoutCancel(ctx))
 	late := context.AfterFunc(ctx, end)
@@ -181,7 +190,10 @@ func (w *watchCall[R, M]) receive(ctx context.Context, handle func(m *M, first b
 func changesOf(m *coordinatorpb.WatchKeysResponse, values bool) []Change {
 	changes := make([]Change, len(m.Changes))
 	for i, k := range m.Changes {
-		c := Change{Key: strings.Clone(k.Key), Type: strings.Clone(k.Type), Omitted: k.ValueOmitted, Deleted: k.Deleted, Expired: k.Expired, Version: strings.Clone(k.Version), ExpiresAt: expiry(k.ExpiresAtMs)}
+		c := Change{
+			Key: strings.Clone(k.Key), Type: strings.Clone(k.Type), Omitted: k.ValueOmitted, Deleted: k.Deleted,
+			Expired: k.Expired, Version: strings.Clone(k.Version), ExpiresAt: expiry(k.ExpiresAtMs),
+		}
 		if values && !k.Deleted && !k.ValueOmitted {
 			c.Value = append([]byte{}, k.Value...)
 		}

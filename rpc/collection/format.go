@@ -109,7 +109,8 @@ func decode(t coord.ValueType, data []byte, maxMembers int) ([]Member, error) {
 		return nil, fmt.Errorf("%w: the %s has an impossible number of members", ErrInvalid, t)
 	}
 	if maxMembers > 0 && count > uint64(maxMembers) {
-		return nil, fmt.Errorf("%w: the %s has %d, and redis.max_members is %d", ErrTooManyMembers, t, count, maxMembers)
+		return nil, fmt.Errorf("%w: the %s has %d, and redis.max_members is %d",
+			ErrTooManyMembers, t, count, maxMembers)
 	}
 	members, rest := make([]Member, count, count+1), data[1+n:]
 	for i := range members {

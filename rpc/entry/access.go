@@ -29,10 +29,11 @@ var (
 	errForbidden       = errors.New("forbidden")
 
 	errOtherTenant = fmt.Errorf("%w: the token does not allow this", errForbidden)
-	errOtherNode   = fmt.Errorf("%w: the token's claim %s does not name this storage node", errForbidden, auth.NodeClaim)
-	errNoJoin      = fmt.Errorf("%w: the token lacks the role %s or %s", errForbidden, auth.AdminRole, auth.StorageRole)
-	errNoTrace     = fmt.Errorf("%w, which a trace needs because it names storage nodes", ErrNoAdmin)
-	errNoRule      = errors.New("the method has no access rule")
+	errOtherNode   = fmt.Errorf("%w: the token's claim %s does not name this storage node",
+		errForbidden, auth.NodeClaim)
+	errNoJoin  = fmt.Errorf("%w: the token lacks the role %s or %s", errForbidden, auth.AdminRole, auth.StorageRole)
+	errNoTrace = fmt.Errorf("%w, which a trace needs because it names storage nodes", ErrNoAdmin)
+	errNoRule  = errors.New("the method has no access rule")
 )
 
 // ErrNoAdmin rejects a request whose token lacks the role admin.

@@ -220,5 +220,7 @@ type Tracing interface {
 	// Operation starts a span for one operation of a batch or stream. The parent span is the W3C traceparent in
 	// parent, or else the span in ctx. Both results are nil if the operation is not sampled. Otherwise the caller
 	// calls end with the operation's result.
-	Operation(ctx context.Context, parent, method, tenant, key string, level coord.Level) (t *coord.Trace, end func(code Code, reason string))
+	Operation(
+		ctx context.Context, parent, method, tenant, key string, level coord.Level,
+	) (t *coord.Trace, end func(code Code, reason string))
 }

@@ -95,7 +95,8 @@ func (c *Checker) update(
 		return coord.UpdateRequest{}, err
 	}
 	if r.Consistency == coord.One.String() {
-		return coord.UpdateRequest{}, check.Invalid("consistency is one, want quorum or all for an operation that depends on the current value")
+		return coord.UpdateRequest{}, check.Invalid(
+			"consistency is one, want quorum or all for an operation that depends on the current value")
 	}
 	request := coord.UpdateRequest{
 		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, r.IdempotencyKey, update),
@@ -111,6 +112,7 @@ func (c *Checker) update(
 func (c *Checker) observe(tenant, key string, found *coord.State, next *coord.Mutation) {
 	if l, warn := c.opts.Collections.Observe(tenant, key, found, next); warn && c.opts.Warn != nil {
 		c.opts.Warn("a collection is large, and every command on it is slow",
-			"tenant", tenant, "database", l.Database, "key", l.Key, "members", l.Members, "max_members", c.opts.MaxMembers)
+			"tenant", tenant, "database", l.Database, "key", l.Key, "members", l.Members,
+			"max_members", c.opts.MaxMembers)
 	}
 }

@@ -99,7 +99,9 @@ func (c Condition) Unmet(found *coord.State) string {
 
 // OtherVersion returns the error of a read that has found a version which the client excluded.
 func OtherVersion(found string) error {
-	return &rejectedError{kind: errConditionNotMet, text: "the key has another version", current: &Current{Omitted: true, Version: found}}
+	return &rejectedError{
+		kind: errConditionNotMet, text: "the key has another version", current: &Current{Omitted: true, Version: found},
+	}
 }
 
 // writeIf returns a function that applies a valid write or delete if its condition holds. The function responds

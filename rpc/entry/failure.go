@@ -135,7 +135,9 @@ func Explain(err error, requestID string) *Failure {
 
 // failure returns the Failure for err. The Failure has an outcome if the request changes keys or a limit rejected the request.
 func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure {
-	f := &Failure{Code: v.code, Reason: v.reason, Message: v.message(err, requestID), Duplicate: errors.Is(err, errDuplicate)}
+	f := &Failure{
+		Code: v.code, Reason: v.reason, Message: v.message(err, requestID), Duplicate: errors.Is(err, errDuplicate),
+	}
 	if changesKeys || v.code == ResourceExhausted {
 		f.Outcome = v.outcome(err).String()
 	}
@@ -187,7 +189,9 @@ func withoutNodes(err error, message string) string {
 		plain := *quorum
 		plain.Replicas = make([]coord.ReplicaError, len(quorum.Replicas))
 		for i, r := range quorum.Replicas {
-			plain.Replicas[i] = coord.ReplicaError{Node: "a node", Err: cmp.Or(replicaFault(r.Err), coord.ErrReplicaUnavailable)}
+			plain.Replicas[i] = coord.ReplicaError{
+				Node: "a node", Err: cmp.Or(replicaFault(r.Err), coord.ErrReplicaUnavailable),
+			}
 		}
 		return cmp.Or(judge(err).kind, coord.ErrNoQuorum).Error() + ": " + plain.Error() + hint
 	}
@@ -199,7 +203,9 @@ func withoutNodes(err error, message string) string {
 
 // replicaFault returns the sentinel error of a storage node that err wraps, or nil.
 func replicaFault(err error) error {
-	for _, kind := range []error{coord.ErrDiskFull, coord.ErrReplicaUnavailable, coord.ErrReplicaRejected, coord.ErrNoQuorum} {
+	for _, kind := range []error{
+		coord.ErrDiskFull, coord.ErrReplicaUnavailable, coord.ErrReplicaRejected, coord.ErrNoQuorum,
+	} {
 		if errors.Is(err, kind) {
 			return kind
 		}
@@ -214,7 +220,8 @@ func (v verdict) outcome(err error) coord.Outcome {
 		return failed.Outcome
 	}
 	switch v.kind {
-	case errUnauthenticated, errForbidden, coord.ErrInvalidRequest, ErrMalformed, coord.ErrShuttingDown, errStarting, coord.ErrOverloaded, limit.ErrRate, limit.ErrQuota,
+	case errUnauthenticated, errForbidden, coord.ErrInvalidRequest, ErrMalformed, coord.ErrShuttingDown,
+		errStarting, coord.ErrOverloaded, limit.ErrRate, limit.ErrQuota,
 		errConditionNotMet, errOutOfBounds, errNotANumber, lease.ErrHeld, lease.ErrEnded, coord.ErrContention:
 		return coord.NotApplied
 	}

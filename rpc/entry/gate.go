@@ -123,7 +123,8 @@ func New(opts Options) (*Gate, error) {
 	}
 	g := &Gate{opts: opts, Traffic: newTraffic(opts.Starting)}
 	g.limiter = limit.New(limit.Options{
-		MaxInFlight: opts.MaxInFlight, MaxBytes: opts.MaxHeldBytes, Tenant: opts.TenantLimits, MaxTenants: opts.MaxTenants,
+		MaxInFlight: opts.MaxInFlight, MaxBytes: opts.MaxHeldBytes,
+		Tenant: opts.TenantLimits, MaxTenants: opts.MaxTenants,
 		Of: func(id string) (coord.TenantLimits, bool) {
 			t, known := g.engine().Tenants.KnownTenant(id)
 			return t.Limits, known

@@ -45,7 +45,8 @@ func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	if err == nil && !readOnly && !r.Delete {
 		err = check.Value(r.Value, p.gate.opts.MaxValue)
 		p.demand.Bytes += len(r.Value)
-		for resource, bytes := range p.gate.Checker.withRecord(mostGrowth(r.Key, len(r.Value), false), r.IdempotencyKey, false) {
+		for resource, bytes := range p.gate.Checker.withRecord(mostGrowth(r.Key, len(r.Value), false),
+			r.IdempotencyKey, false) {
 			p.growth[resource] += bytes
 		}
 	}
@@ -85,7 +86,9 @@ func (p *Group) Reserve(tenant string) (fits bool, err error) {
 
 // admitAll admits all operations of a request with several keys. The tenant's rate limit must let the last operation
 // start within the timeout, and before the deadline of ctx.
-func (g *Gate) admitAll(ctx context.Context, tenant string, d limit.Demand, timeout time.Duration) (*limit.Grant, error) {
+func (g *Gate) admitAll(
+	ctx context.Context, tenant string, d limit.Demand, timeout time.Duration,
+) (*limit.Grant, error) {
 	_ = g.learnTenant(ctx, tenant) // The operations themselves report a missing tenant later.
 	return g.limiter.Admit(tenant, d, time.Until(limit.Within(ctx, timeout)).Round(time.Millisecond))
 }
@@ -135,6 +138,7 @@ func (p *Group) Failure() *Failure {
 	}
 	whole := *p.failure
 	whole.Outcome, whole.RetryAfter = coord.InDoubt.String(), 0
-	whole.Message += fmt.Sprintf("; of %d operations, %d writes have succeeded, and %d more may take effect", p.demand.Operations, p.changed, p.doubted)
+	whole.Message += fmt.Sprintf("; of %d operations, %d writes have succeeded, and %d more may take effect",
+		p.demand.Operations, p.changed, p.doubted)
 	return &whole
 }

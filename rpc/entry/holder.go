@@ -27,5 +27,7 @@ func (g *Gate) Account(c *Caller) limit.Account { return g.limiter.Account(c.Hol
 // NewPool returns the connection limiter of a listener, for the given number of authenticated connections (places).
 // The timeout is how long a connection may stay unauthenticated.
 func (g *Gate) NewPool(p rejections.Protocol, places int, timeout time.Duration) *admission.Pool {
-	return admission.New(admission.Options{Places: places, Timeout: timeout, Protocol: p, Rejections: g.Rejections(), Warn: g.opts.Warn})
+	return admission.New(admission.Options{
+		Places: places, Timeout: timeout, Protocol: p, Rejections: g.Rejections(), Warn: g.opts.Warn,
+	})
 }

@@ -23,7 +23,8 @@ type storedResponse struct {
 var storedErrors = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds, coord.ErrInvalidRequest}
 
 // errDuplicate marks a rejection that is the stored response of an earlier request with the same idempotency key.
-var errDuplicate = errors.New("a duplicate: this is the stored response of an earlier request with the same idempotency key")
+var errDuplicate = errors.New(
+	"a duplicate: this is the stored response of an earlier request with the same idempotency key")
 
 // responseError returns the response of an update's or transaction's function if the response is an error, or else nil.
 func responseError(response any, duplicate bool) error {

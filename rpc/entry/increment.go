@@ -20,7 +20,9 @@ type Increment struct {
 }
 
 // StartIncrement starts an increment like StartWrite. The result is o.Number. The TTL applies only to a new key.
-func (g *Gate) StartIncrement(ctx context.Context, o *Operation, r *KeyRequest, by *Increment, parent string, w Waiter) {
+func (g *Gate) StartIncrement(
+	ctx context.Context, o *Operation, r *KeyRequest, by *Increment, parent string, w Waiter,
+) {
 	o.Method = IncrementKey
 	update, err := g.Checker.increment(r, by, o.Began)
 	g.startUpdate(ctx, o, r, update, parent, w, err)
@@ -34,7 +36,8 @@ func (c *Checker) increment(r *KeyRequest, by *Increment, began time.Time) (coor
 
 func (by *Increment) check(r *KeyRequest) error {
 	if r.conditional() {
-		return check.Invalid("an increment has a condition, keep_ttl, expires_at_ms or type, want min, max and ttl_seconds")
+		return check.Invalid(
+			"an increment has a condition, keep_ttl, expires_at_ms or type, want min, max and ttl_seconds")
 	}
 	if by.Min != nil && by.Max != nil && *by.Min > *by.Max {
 		return check.Invalid("min is %d, want at most max, which is %d", *by.Min, *by.Max)

@@ -27,7 +27,9 @@ type Method struct {
 var (
 	WriteKey  = &Method{Name: "WriteKeyValue", Operation: OperationWrite, access: accessTenant, deadlines: true}
 	DeleteKey = &Method{Name: "DeleteKeyValue", Operation: OperationDelete, access: accessTenant, deadlines: true}
-	ReadKey   = &Method{Name: "ReadKeyValue", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true}
+	ReadKey   = &Method{
+		Name: "ReadKeyValue", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true,
+	}
 
 	// WatchKeys lasts as long as the client wants.
 	WatchKeys = &Method{Name: "WatchKeys", Operation: OperationRead, access: accessTenant, readOnly: true, long: true}
@@ -41,7 +43,9 @@ var Transact = &Method{Name: "Transact", Operation: OperationWrite, access: acce
 // These methods are the kinds of batches. Each operation of a batch also counts as a request for a single key.
 var (
 	BatchWrite = &Method{Name: "BatchWrite", Operation: OperationWrite, access: accessTenant, deadlines: true}
-	BatchRead  = &Method{Name: "BatchRead", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true}
+	BatchRead  = &Method{
+		Name: "BatchRead", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true,
+	}
 )
 
 // FlushKeys deletes all keys of a tenant or of one database. The audit log records a flush.

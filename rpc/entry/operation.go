@@ -64,7 +64,8 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 	if g.start(ctx, o, r, write.Level, &write.Deadline, parent, w, err) {
 		write.Trace = o.Trace
 		if !g.limiter.HasQuota(&o.pass, r.Tenant) || o.Group != nil && o.Group.reserved ||
-			g.limiter.Reserve(r.Tenant, g.Checker.withRecord(mostGrowth(r.Key, len(r.Value), r.Delete), r.IdempotencyKey, r.Delete)) {
+			g.limiter.Reserve(r.Tenant,
+				g.Checker.withRecord(mostGrowth(r.Key, len(r.Value), r.Delete), r.IdempotencyKey, r.Delete)) {
 			g.engine().StartWrite(o.context(), write, o)
 		} else if o.awaitSlot(r) {
 			(&replacement{o, write}).start()
@@ -85,7 +86,10 @@ func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxVa
 // start checks an operation against the caller's rights and the tenant's limits, and sets up tracing. err
 // is the result of validation. If start returns false, the operation has already failed. If a caller waits for the
 // result, start lowers the deadline to that of the caller's context.
-func (g *Gate) start(ctx context.Context, o *Operation, r *KeyRequest, level coord.Level, deadline *time.Time, parent string, w Waiter, err error) bool {
+func (g *Gate) start(
+	ctx context.Context, o *Operation, r *KeyRequest, level coord.Level,
+	deadline *time.Time, parent string, w Waiter, err error,
+) bool {
 	if err == nil {
 		err = o.Caller.mayReach(r.Tenant)
 	}

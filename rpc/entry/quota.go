@@ -12,7 +12,8 @@ import (
 // growth returns how many bytes a change of a key adds to each part of a tenant's quota, negative for freed space.
 func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Need) {
 	lease := coord.IsLeaseKey(key)
-	if next.Kind == coord.MutationNone || lease && found.Exists && next.Kind == coord.MutationSet && !leaseValueGrows(found, next) {
+	if next.Kind == coord.MutationNone ||
+		lease && found.Exists && next.Kind == coord.MutationSet && !leaseValueGrows(found, next) {
 		return need // No change costs nothing. A lease renewal is free even if a few bytes longer, because it must not fail.
 	}
 	size, name := limit.Data, len(key)
@@ -110,7 +111,8 @@ func (c *Checker) withinLimits(tenant, key, idempotencyKey string, update coord.
 func (g *Gate) prepareQuota(r *KeyRequest, update *coord.UpdateRequest) {
 	update.NeedsValue = update.NeedsValue || len(r.Value) > coord.ShortValueBytes
 	if !r.SkipQuota && !r.Delete {
-		g.limiter.Prepare(r.Tenant, g.Checker.withRecord(mostGrowth(r.Key, len(r.Value)+r.OtherBytes, false), r.IdempotencyKey, false))
+		g.limiter.Prepare(r.Tenant,
+			g.Checker.withRecord(mostGrowth(r.Key, len(r.Value)+r.OtherBytes, false), r.IdempotencyKey, false))
 	}
 }
 
@@ -125,7 +127,9 @@ type replacement struct {
 // start reads the key's current value, to find out how much the write really adds to the tenant's storage.
 func (r *replacement) start() {
 	w := &r.write
-	r.gate.engine().Transactions.StartRead(r.context(), coord.ReadRequest{Tenant: w.Tenant, Key: w.Key, Level: w.Level, Deadline: w.Deadline}, r)
+	r.gate.engine().Transactions.StartRead(r.context(), coord.ReadRequest{
+		Tenant: w.Tenant, Key: w.Key, Level: w.Level, Deadline: w.Deadline,
+	}, r)
 }
 
 // Found receives the key's current value, checks the storage quota, and starts the write in a new goroutine, because
@@ -137,7 +141,8 @@ func (r *replacement) Found(current coord.ReadResult, err error) {
 			next.Kind = coord.MutationDelete
 		}
 		need := growth(r.write.Key, &coord.State{Exists: err == nil, Value: current.Value}, &next)
-		err = r.gate.limiter.Store(r.write.Tenant, r.gate.Checker.withRecord(need, r.write.IdempotencyKey, r.write.Delete))
+		err = r.gate.limiter.Store(r.write.Tenant,
+			r.gate.Checker.withRecord(need, r.write.IdempotencyKey, r.write.Delete))
 	}
 	if err != nil && r.write.IdempotencyKey == "" {
 		r.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
@@ -157,7 +162,9 @@ func (m *meter) reserveLocks() bool {
 	for _, key := range m.Writes {
 		names += int64(coord.HeadBytes + len(key))
 	}
-	m.gate.limiter.Prepare(m.Tenant, limit.Need{limit.Data: names + int64(m.Bytes), limit.Records: names, limit.Names: names})
+	m.gate.limiter.Prepare(m.Tenant, limit.Need{
+		limit.Data: names + int64(m.Bytes), limit.Records: names, limit.Names: names,
+	})
 	return m.gate.limiter.Reserve(m.Tenant, limit.Need{limit.Locks: names})
 }
 
@@ -167,7 +174,9 @@ const freeResponseBytes = 256
 // chargeQuota charges the quota for a transaction's changes and idempotency record, and returns the changes that the
 // engine must make. A transaction that deletes keys and adds no data needs no room for its record, unless the response
 // outweighs the deleted keys. The excess then counts against the larger bound, limit.Names.
-func (m *meter) chargeQuota(get func(string) (coord.State, bool), changes map[string]coord.Mutation, response any) (map[string]coord.Mutation, error) {
+func (m *meter) chargeQuota(
+	get func(string) (coord.State, bool), changes map[string]coord.Mutation, response any,
+) (map[string]coord.Mutation, error) {
 	var need limit.Need
 	needed, deletes := make(map[string]coord.Mutation, len(changes)), 0
 	for key, change := range changes {
@@ -186,7 +195,8 @@ func (m *meter) chargeQuota(get func(string) (coord.State, bool), changes map[st
 	switch {
 	case m.IdempotencyKey == "" || len(m.Writes) == 0:
 	case deletes == 0 || need[limit.Data] > 0:
-		need[limit.Records] = int64(coord.HeadBytes + len(coord.ReceiptKey(m.IdempotencyKey)) + len(m.Fingerprint) + len(m.Encode(response)))
+		need[limit.Records] = int64(coord.HeadBytes + len(coord.ReceiptKey(m.IdempotencyKey)) +
+			len(m.Fingerprint) + len(m.Encode(response)))
 	default:
 		need[limit.Names] += max(int64(len(m.Encode(response))-deletes*freeResponseBytes)+need[limit.Data], 0)
 	}

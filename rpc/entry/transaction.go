@@ -67,7 +67,9 @@ func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transactio
 }
 
 // transact runs a transaction. A group that is not nil has already been admitted for the same keys and values.
-func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time, group *Group) (coord.TransactionResult, error) {
+func (g *Gate) transact(
+	ctx context.Context, t *Transaction, began time.Time, group *Group,
+) (coord.TransactionResult, error) {
 	keys, err := checkTransaction(t)
 	if err != nil {
 		return coord.TransactionResult{}, err
@@ -114,13 +116,15 @@ func (g *Gate) transact(ctx context.Context, t *Transaction, began time.Time, gr
 
 // checkTransaction validates a transaction, and returns the number of distinct keys.
 func checkTransaction(t *Transaction) (int, error) {
-	if err := cmp.Or(check.Tenant(t.Tenant), check.Text("idempotency_key", t.IdempotencyKey, 0, coord.MaxIDBytes)); err != nil {
+	if err := cmp.Or(check.Tenant(t.Tenant),
+		check.Text("idempotency_key", t.IdempotencyKey, 0, coord.MaxIDBytes)); err != nil {
 		return 0, err
 	}
 	keys := slices.Concat(t.Writes, t.Reads)
 	slices.Sort(keys)
 	if keys = slices.Compact(keys); len(keys) > coord.MaxTransactionKeys {
-		return 0, fmt.Errorf("%w: it has %d keys, want at most %d", coord.ErrTransactionLimit, len(keys), coord.MaxTransactionKeys)
+		return 0, fmt.Errorf("%w: it has %d keys, want at most %d",
+			coord.ErrTransactionLimit, len(keys), coord.MaxTransactionKeys)
 	}
 	for _, key := range keys {
 		if err := check.Key(key, t.Raw); err != nil {

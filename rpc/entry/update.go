@@ -59,7 +59,9 @@ func currentOf(found *coord.State) *Current {
 
 // StartUpdate starts a conditional operation, and may first block as StartRead does. The response of update becomes
 // o.Response. If r.Delete is set, update may not receive the value. The quota counts what update stores, not r.Value.
-func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateFunc, parent string, w Waiter) {
+func (g *Gate) StartUpdate(
+	ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateFunc, parent string, w Waiter,
+) {
 	o.Method = r.WriteMethod()
 	request, err := g.Checker.update(r, o.Began, update)
 	request.NeedsValue, request.Scheduler, request.Cost = !r.Delete, g.limiter, r.Cost
@@ -67,7 +69,9 @@ func (g *Gate) StartUpdate(ctx context.Context, o *Operation, r *KeyRequest, upd
 }
 
 // startUpdate starts a conditional operation, or rejects the operation if validation failed with err.
-func (g *Gate) startUpdate(ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error) {
+func (g *Gate) startUpdate(
+	ctx context.Context, o *Operation, r *KeyRequest, update coord.UpdateRequest, parent string, w Waiter, err error,
+) {
 	if !g.start(ctx, o, r, update.Level, &update.Deadline, parent, w, err) {
 		return
 	}
@@ -87,5 +91,7 @@ func (o *Operation) updated(r coord.UpdateResult, err error) {
 	}
 	o.Response = r.Response
 	o.Number, _ = r.Response.(int64)
-	o.Written(coord.WriteResult{Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Change: r.Change, Duplicate: r.Duplicate}, err)
+	o.Written(coord.WriteResult{
+		Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Change: r.Change, Duplicate: r.Duplicate,
+	}, err)
 }

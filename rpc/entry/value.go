@@ -24,7 +24,8 @@ func showRead(found coord.ReadResult) (_ coord.ReadResult, err error) {
 		return coord.ReadResult{}, fmt.Errorf("%w: %w", coord.ErrCorrupt, err)
 	}
 	if len(found.Value) > coord.MaxValueBytes {
-		return coord.ReadResult{}, check.Invalid("the %s has %d bytes as JSON, and a response at most %d; read it with the Redis protocol, or dump it",
+		return coord.ReadResult{}, check.Invalid(
+			"the %s has %d bytes as JSON, and a response at most %d; read it with the Redis protocol, or dump it",
 			found.Type, len(found.Value), coord.MaxValueBytes)
 	}
 	return found, nil

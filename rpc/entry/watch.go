@@ -130,7 +130,9 @@ func sizeOf(u *coord.WatchUpdate, values bool) (bytes int) {
 }
 
 func watchUpdate(u *coord.WatchUpdate, values bool) *WatchUpdate {
-	out := &WatchUpdate{Keys: make([]KeyState, len(u.Keys)), Token: base64.RawURLEncoding.EncodeToString(u.Token), Resync: u.Resync}
+	out := &WatchUpdate{
+		Keys: make([]KeyState, len(u.Keys)), Token: base64.RawURLEncoding.EncodeToString(u.Token), Resync: u.Resync,
+	}
 	room := maxWatchedBytes
 	for i := range u.Keys {
 		v, state := &u.Keys[i].Version, &out.Keys[i]
@@ -148,7 +150,10 @@ func watchUpdate(u *coord.WatchUpdate, values bool) *WatchUpdate {
 		if values && v.Type == coord.TypeString {
 			state.Value, state.Omitted = collection.Show(v.Type, v.Value, min(maxWatchedValue, room))
 		} else if values {
-			shown := u.Encodings[state.Key].Get(func() []byte { shown, _ := collection.Show(v.Type, v.Value, maxWatchedValue); return shown })
+			shown := u.Encodings[state.Key].Get(func() []byte {
+				shown, _ := collection.Show(v.Type, v.Value, maxWatchedValue)
+				return shown
+			})
 			if state.Omitted = shown == nil || len(shown) > room; !state.Omitted {
 				state.Value = shown
 			}

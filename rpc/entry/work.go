@@ -16,7 +16,9 @@ func (g *Gate) Compute(ctx context.Context, tenant string, began time.Time, work
 }
 
 // budgeted wraps req.Run, so that t.Budget limits its work, and the transaction's values count as the tenant's memory.
-func (t *Transaction) budgeted(ctx context.Context, req *coord.TransactionRequest, memory *limit.Reservation) coord.TransactionFunc {
+func (t *Transaction) budgeted(
+	ctx context.Context, req *coord.TransactionRequest, memory *limit.Reservation,
+) coord.TransactionFunc {
 	run, deadline, collected := req.Run, req.Deadline, 0
 	req.Collected = func(bytes int) error {
 		collected = bytes

@@ -45,20 +45,26 @@ func (r *Request) token() entry.Token { return web.Token(r.Authorization) }
 type about struct{ tenant, key, target string }
 
 // serve authenticates the sender and runs handle, under the access rule and metrics of the equivalent gRPC method.
-func (s *service) serve(ctx context.Context, r *Request, rpc string, a about, handle func(context.Context) error) error {
+func (s *service) serve(
+	ctx context.Context, r *Request, rpc string, a about, handle func(context.Context) error,
+) error {
 	if r.TimeoutMs > 0 && r.TimeoutMs < responseTimeout.Milliseconds() {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, exchangeOf(ctx).arrived.Add(time.Duration(r.TimeoutMs)*time.Millisecond))
+		ctx, cancel = context.WithDeadline(ctx,
+			exchangeOf(ctx).arrived.Add(time.Duration(r.TimeoutMs)*time.Millisecond))
 		defer cancel()
 	}
 	return s.serveCall(ctx, r, rpc, a, func(ctx context.Context, _ *entry.Call) error { return handle(ctx) })
 }
 
 // serveCall is like serve, but ignores the client's timeout, and also passes the entry.Call to handle.
-func (s *service) serveCall(ctx context.Context, r *Request, rpc string, a about, handle func(context.Context, *entry.Call) error) error {
+func (s *service) serveCall(
+	ctx context.Context, r *Request, rpc string, a about, handle func(context.Context, *entry.Call) error,
+) error {
 	call := entry.Call{
 		Method: entry.MethodNamed(rpc), Source: source{ctx, r.RequestID},
-		Tenant: shorten(a.tenant, coord.MaxTenantBytes), Key: shorten(a.key, coord.MaxKeyBytes), Target: shorten(a.target, coord.MaxIDBytes),
+		Tenant: shorten(a.tenant, coord.MaxTenantBytes), Key: shorten(a.key, coord.MaxKeyBytes),
+		Target: shorten(a.target, coord.MaxIDBytes),
 	}
 	x := exchangeOf(ctx)
 	x.gated = true
@@ -83,6 +89,7 @@ func shorten(s string, most int) string { return s[:min(len(s), most)] }
 // route describes a route for huma, with the common body limits. Huma adds the error response to the description.
 func route(id, method, path, summary string, status int) huma.Operation {
 	return huma.Operation{
-		OperationID: id, Method: method, Path: path, Summary: summary, DefaultStatus: status, MaxBodyBytes: maxBody, BodyReadTimeout: bodyTimeout,
+		OperationID: id, Method: method, Path: path, Summary: summary, DefaultStatus: status,
+		MaxBodyBytes: maxBody, BodyReadTimeout: bodyTimeout,
 	}
 }

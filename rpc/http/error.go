@@ -38,7 +38,8 @@ func (f *failure) GetHeaders() http.Header { return f.headers }
 
 // temporary reports whether the same request may succeed soon.
 func (f *failure) temporary() bool {
-	return f.status == http.StatusTooManyRequests || f.status == http.StatusServiceUnavailable || f.status == http.StatusGatewayTimeout
+	return f.status == http.StatusTooManyRequests || f.status == http.StatusServiceUnavailable ||
+		f.status == http.StatusGatewayTimeout
 }
 
 // write sends the failure directly, for handlers that bypass huma.
@@ -88,8 +89,10 @@ func rejection(f *entry.Failure, requestID string) *failure {
 		headers.Set("WWW-Authenticate", "Bearer")
 	}
 	return &failure{
-		Status: "error", ErrorCode: code, Reason: f.Reason, Message: f.Message, RequestID: requestID, Outcome: f.Outcome, Step: f.Step,
-		RetryAfterMs: (f.RetryAfter + time.Millisecond - 1).Milliseconds(), Holder: f.Holder, IsDuplicate: f.Duplicate, status: status, headers: headers,
+		Status: "error", ErrorCode: code, Reason: f.Reason, Message: f.Message,
+		RequestID: requestID, Outcome: f.Outcome, Step: f.Step,
+		RetryAfterMs: (f.RetryAfter + time.Millisecond - 1).Milliseconds(), Holder: f.Holder,
+		IsDuplicate: f.Duplicate, status: status, headers: headers,
 	}
 }
 
@@ -99,7 +102,10 @@ func malformed(status int, message string, errs []error) *failure {
 	if status == http.StatusUnprocessableEntity || message == "cannot read request body" {
 		status = http.StatusBadRequest
 	}
-	f := &failure{Status: "error", ErrorCode: "INVALID_REQUEST", Reason: "INVALID_REQUEST", Message: message, status: status, headers: http.Header{}}
+	f := &failure{
+		Status: "error", ErrorCode: "INVALID_REQUEST", Reason: "INVALID_REQUEST",
+		Message: message, status: status, headers: http.Header{},
+	}
 	for _, err := range errs {
 		text := err.Error()
 		if d, ok := err.(huma.ErrorDetailer); ok { // Use only parts of huma's error, because the full text would echo the client's input.

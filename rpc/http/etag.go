@@ -35,7 +35,8 @@ func parseETags(header, text string, weak bool) (*entry.Versions, error) {
 		version, after, closed := strings.Cut(tag, `"`)
 		after = strings.TrimLeft(after, " \t")
 		if !opened || !closed || version == "" || after != "" && after[0] != ',' {
-			return nil, check.Invalid(`%s is %.80q, want * or a list of ETags: versions in quotes, none of them empty`, header, text)
+			return nil, check.Invalid(`%s is %.80q, want * or a list of ETags: versions in quotes, none of them empty`,
+				header, text)
 		}
 		if weak || !isWeak {
 			versions.List = append(versions.List, version)

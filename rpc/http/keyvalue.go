@@ -60,40 +60,48 @@ var errNotText = check.Invalid("the value is not text; its bytes are at /v1/tena
 
 // keyValue adds the JSON routes for keys, which are compatible with PairDB's former HTTP gateway.
 func (s *service) keyValue(api huma.API) {
-	huma.Register(api, route("store-key-value", http.MethodPost, "/v1/key-value", "Store a text", 0), func(ctx context.Context, in *storeInput) (*storeOutput, error) {
-		r := entry.KeyRequest{
-			Tenant: in.Body.TenantID, Key: in.Body.Key, Value: []byte(in.Body.Value), Consistency: in.Body.Consistency, IdempotencyKey: in.IdempotencyKey,
-		}
-		out := new(storeOutput)
-		return out, s.serve(ctx, &in.Request, entry.WriteKey.Name, about{tenant: r.Tenant, key: r.Key}, func(ctx context.Context) error {
-			result, err := s.gate.Write(ctx, &r)
-			if err != nil {
-				return err
+	huma.Register(api, route("store-key-value", http.MethodPost, "/v1/key-value", "Store a text", 0),
+		func(ctx context.Context, in *storeInput) (*storeOutput, error) {
+			r := entry.KeyRequest{
+				Tenant: in.Body.TenantID, Key: in.Body.Key, Value: []byte(in.Body.Value),
+				Consistency: in.Body.Consistency, IdempotencyKey: in.IdempotencyKey,
 			}
-			b := &out.Body
-			if b.IdempotencyKey = r.IdempotencyKey; b.IdempotencyKey == "" {
-				b.IdempotencyKey = entry.RandomID()
-			}
-			b.Status, b.Key, b.VectorClock = "success", r.Key, counters(result.Clock)
-			b.ReplicaCount, b.Consistency, b.IsDuplicate = result.Replicas, result.Level.String(), result.Duplicate
-			return nil
+			out := new(storeOutput)
+			return out, s.serve(ctx, &in.Request, entry.WriteKey.Name,
+				about{tenant: r.Tenant, key: r.Key}, func(ctx context.Context) error {
+					result, err := s.gate.Write(ctx, &r)
+					if err != nil {
+						return err
+					}
+					b := &out.Body
+					if b.IdempotencyKey = r.IdempotencyKey; b.IdempotencyKey == "" {
+						b.IdempotencyKey = entry.RandomID()
+					}
+					b.Status, b.Key, b.VectorClock = "success", r.Key, counters(result.Clock)
+					b.ReplicaCount, b.Consistency, b.IsDuplicate = result.Replicas,
+						result.Level.String(), result.Duplicate
+					return nil
+				})
 		})
-	})
-	huma.Register(api, route("load-key-value", http.MethodGet, "/v1/key-value", "Load a text", 0), func(ctx context.Context, in *loadInput) (*loadOutput, error) {
-		out := new(loadOutput)
-		return out, s.serve(ctx, &in.Request, entry.ReadKey.Name, about{tenant: in.TenantID, key: in.Key}, func(ctx context.Context) error {
-			found, err := s.gate.Read(ctx, &entry.KeyRequest{Tenant: in.TenantID, Key: in.Key, Consistency: in.Consistency})
-			if !utf8.Valid(found.Value) { // JSON would corrupt a value that is not UTF-8.
-				return errNotText
-			}
-			out.Body.Status = "success"
-			out.Body.Key = in.Key
-			out.Body.Value = string(found.Value)
-			out.Body.VectorClock = counters(found.Clock)
-			out.Body.Type = entry.TypeName(found.Type)
-			return err
+	huma.Register(api, route("load-key-value", http.MethodGet, "/v1/key-value", "Load a text", 0),
+		func(ctx context.Context, in *loadInput) (*loadOutput, error) {
+			out := new(loadOutput)
+			return out, s.serve(ctx, &in.Request, entry.ReadKey.Name,
+				about{tenant: in.TenantID, key: in.Key}, func(ctx context.Context) error {
+					found, err := s.gate.Read(ctx, &entry.KeyRequest{
+						Tenant: in.TenantID, Key: in.Key, Consistency: in.Consistency,
+					})
+					if !utf8.Valid(found.Value) { // JSON would corrupt a value that is not UTF-8.
+						return errNotText
+					}
+					out.Body.Status = "success"
+					out.Body.Key = in.Key
+					out.Body.Value = string(found.Value)
+					out.Body.VectorClock = counters(found.Clock)
+					out.Body.Type = entry.TypeName(found.Type)
+					return err
+				})
 		})
-	})
 }
 
 func counters(c coord.Clock) map[string]int64 {

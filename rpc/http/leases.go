@@ -110,18 +110,24 @@ type listLeasesOutput struct {
 
 // leases adds the routes of leases. The method selects the operation, because a name may end in any suffix.
 func (s *service) leases(api huma.API) {
-	huma.Register(api, route("acquire-lease", http.MethodPost, leasePath, "Acquire a lease", 0), func(ctx context.Context, in *acquireLeaseInput) (*acquireLeaseOutput, error) {
-		body := cmp.Or(in.Body, &acquisition{})
-		return s.acquireLease(ctx, &in.LeaseInput, body.LeaseTerms, body.WaitMs, nil)
-	})
-	huma.Register(api, route("renew-lease", http.MethodPut, leasePath, "Renew a lease", 0), func(ctx context.Context, in *renewLeaseInput) (*acquireLeaseOutput, error) {
-		return s.acquireLease(ctx, &in.LeaseInput, in.Body.LeaseTerms, 0, &in.Body.FencingToken)
-	})
-	huma.Register(api, route("release-lease", http.MethodDelete, leasePath, "Release a lease", http.StatusNoContent), s.releaseLease)
-	huma.Register(api, route("list-leases", http.MethodGet, "/v1/tenants/{tenant}/leases", "List the leases that are held", 0), s.listLeases)
+	huma.Register(api, route("acquire-lease", http.MethodPost, leasePath, "Acquire a lease", 0),
+		func(ctx context.Context, in *acquireLeaseInput) (*acquireLeaseOutput, error) {
+			body := cmp.Or(in.Body, &acquisition{})
+			return s.acquireLease(ctx, &in.LeaseInput, body.LeaseTerms, body.WaitMs, nil)
+		})
+	huma.Register(api, route("renew-lease", http.MethodPut, leasePath, "Renew a lease", 0),
+		func(ctx context.Context, in *renewLeaseInput) (*acquireLeaseOutput, error) {
+			return s.acquireLease(ctx, &in.LeaseInput, in.Body.LeaseTerms, 0, &in.Body.FencingToken)
+		})
+	huma.Register(api, route("release-lease", http.MethodDelete, leasePath, "Release a lease", http.StatusNoContent),
+		s.releaseLease)
+	huma.Register(api, route("list-leases", http.MethodGet,
+		"/v1/tenants/{tenant}/leases", "List the leases that are held", 0), s.listLeases)
 	get := route("get-lease", http.MethodGet, leasePath, "Read or follow the holder of a lease", 0)
 	state := &huma.MediaType{Schema: api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[leaseState](), true, "")}
-	get.Responses = map[string]*huma.Response{"200": {Content: map[string]*huma.MediaType{"application/json": state, "text/event-stream": state}}}
+	get.Responses = map[string]*huma.Response{
+		"200": {Content: map[string]*huma.MediaType{"application/json": state, "text/event-stream": state}},
+	}
 	huma.Register(api, get, s.getLease)
 }
 
@@ -134,10 +140,15 @@ func parseFencingToken(text string) (int64, error) {
 }
 
 // acquireLease acquires a lease, or renews it if token is not nil.
-func (s *service) acquireLease(ctx context.Context, in *LeaseInput, terms LeaseTerms, waitMs int64, token *string) (*acquireLeaseOutput, error) {
+func (s *service) acquireLease(
+	ctx context.Context, in *LeaseInput, terms LeaseTerms, waitMs int64, token *string,
+) (*acquireLeaseOutput, error) {
 	out := new(acquireLeaseOutput)
 	return out, s.serve(ctx, &in.Request, "AcquireLease", in.about(), func(ctx context.Context) (err error) {
-		r := &lease.Request{Tenant: in.Tenant, Name: in.Name, Holder: terms.Holder, TTLms: terms.TTLms, Value: terms.Value, WaitMs: waitMs}
+		r := &lease.Request{
+			Tenant: in.Tenant, Name: in.Name, Holder: terms.Holder, TTLms: terms.TTLms,
+			Value: terms.Value, WaitMs: waitMs,
+		}
 		if token != nil {
 			if r.Token, err = parseFencingToken(*token); err != nil {
 				return err
@@ -150,7 +161,9 @@ func (s *service) acquireLease(ctx context.Context, in *LeaseInput, terms LeaseT
 			defer conn.EndStream()
 		}
 		held, err := s.gate.Leases.Acquire(ctx, r)
-		out.Body = acquiredLease{held.Holder, strconv.FormatInt(held.Token, 10), held.TTL.Milliseconds(), held.Waited.Milliseconds()}
+		out.Body = acquiredLease{
+			held.Holder, strconv.FormatInt(held.Token, 10), held.TTL.Milliseconds(), held.Waited.Milliseconds(),
+		}
 		return err
 	})
 }
@@ -169,7 +182,8 @@ func (s *service) listLeases(ctx context.Context, in *listLeasesInput) (*listLea
 	out := new(listLeasesOutput)
 	return out, s.serve(ctx, &in.Request, "ListLeases", about{tenant: in.Tenant}, func(ctx context.Context) error {
 		page, next, err := s.gate.Listings.Page(ctx, listing.Range{
-			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse, Token: in.PageToken,
+			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End,
+			Reverse: in.Reverse, Token: in.PageToken,
 			Leases: true,
 		}, in.PageSize)
 		out.Body.Leases = make([]leaseState, len(page.Leases))

@@ -21,7 +21,9 @@ type MessageInput struct {
 
 // registerMessage adds a route for a MessageInput. The type Body only describes the body for OpenAPI.
 // The body is decoded with protojson, so that all of protojson's spellings are accepted.
-func registerMessage[Body, I, O any](api huma.API, id, path, summary string, handler func(context.Context, *I) (*O, error)) {
+func registerMessage[Body, I, O any](
+	api huma.API, id, path, summary string, handler func(context.Context, *I) (*O, error),
+) {
 	operation := route(id, http.MethodPost, path, summary, 0)
 	operation.SkipValidateBody = true // Huma would validate the raw body as a string.
 	huma.Register(api, operation, handler)

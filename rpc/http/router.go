@@ -39,7 +39,9 @@ func (t router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // unknown responds to a request without a route.
 func (t router) unknown(w http.ResponseWriter, r *http.Request) {
 	var allowed []string
-	for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodDelete} {
+	for _, method := range []string{
+		http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodDelete,
+	} {
 		if _, pattern := t.mux.Handler(&http.Request{Method: method, URL: r.URL}); pattern != "/" {
 			allowed = append(allowed, method)
 		}
@@ -48,7 +50,8 @@ func (t router) unknown(w http.ResponseWriter, r *http.Request) {
 	if allowed == nil {
 		failed.ErrorCode = "ROUTE_NOT_FOUND"
 	} else {
-		failed = malformed(http.StatusMethodNotAllowed, "this route has only the methods "+strings.Join(allowed, ", "), nil)
+		failed = malformed(http.StatusMethodNotAllowed,
+			"this route has only the methods "+strings.Join(allowed, ", "), nil)
 		failed.headers.Set("Allow", strings.Join(allowed, ", "))
 	}
 	failed.of(r).write(w)
@@ -68,7 +71,9 @@ func health(api huma.API, live, ready http.HandlerFunc) {
 		for _, status := range statuses {
 			described.Responses[strconv.Itoa(status)] = &huma.Response{
 				Description: http.StatusText(status),
-				Content:     map[string]*huma.MediaType{"application/json": {Schema: &huma.Schema{Type: huma.TypeObject}}},
+				Content: map[string]*huma.MediaType{
+					"application/json": {Schema: &huma.Schema{Type: huma.TypeObject}},
+				},
 			}
 		}
 		api.OpenAPI().AddOperation(&described)
@@ -78,5 +83,6 @@ func health(api huma.API, live, ready http.HandlerFunc) {
 		})
 	}
 	add("get-health", livePath, "Check that the process runs", live, http.StatusOK)
-	add("get-ready", readyPath, "Check that the coordinator can serve requests", ready, http.StatusOK, http.StatusServiceUnavailable)
+	add("get-ready", readyPath, "Check that the coordinator can serve requests",
+		ready, http.StatusOK, http.StatusServiceUnavailable)
 }

@@ -28,16 +28,22 @@ type safeguard struct {
 var safeguards = []safeguard{
 	{header: "If-Match", list: true},
 	// A read route without ETags may ignore any If-None-Match but "*". Clients send back the ETags that proxies add.
-	{header: "If-None-Match", list: true, harmless: func(r *http.Request, value string) bool { return reads(r) && value != "*" }},
+	{header: "If-None-Match", list: true, harmless: func(r *http.Request, value string) bool {
+		return reads(r) && value != "*"
+	}},
 	// If-Unmodified-Since cannot be checked, but may be ignored if If-Match overrides it (RFC 9110, section 13.1.4).
-	{header: "If-Unmodified-Since", harmless: func(r *http.Request, _ string) bool { return r.Header.Get("If-Match") != "" }},
+	{header: "If-Unmodified-Since", harmless: func(r *http.Request, _ string) bool {
+		return r.Header.Get("If-Match") != ""
+	}},
 	// A read may ignore the next four headers, because a complete response with status 200 is valid for each.
 	{header: "If-Modified-Since", harmless: inReads},
 	{header: "Range", harmless: inReads},
 	{header: "If-Range", harmless: inReads},
 	{header: "Idempotency-Key", harmless: inReads},
 	{header: "Content-Range"},
-	{header: "Content-Encoding", list: true, harmless: func(r *http.Request, value string) bool { return reads(r) || strings.EqualFold(value, "identity") }},
+	{header: "Content-Encoding", list: true, harmless: func(r *http.Request, value string) bool {
+		return reads(r) || strings.EqualFold(value, "identity")
+	}},
 	{header: "Content-Md5", harmless: withoutBody},
 	{header: "Content-Digest", list: true, harmless: withoutBody},
 	{header: "Repr-Digest", list: true},
@@ -80,7 +86,9 @@ func checkHeaders(r *http.Request, route *huma.Operation) *failure {
 			continue
 		}
 		value := strings.Join(lines, ", ")
-		declared := slices.ContainsFunc(route.Parameters, func(p *huma.Param) bool { return p.In == "header" && strings.EqualFold(p.Name, s.header) })
+		declared := slices.ContainsFunc(route.Parameters, func(p *huma.Param) bool {
+			return p.In == "header" && strings.EqualFold(p.Name, s.header)
+		})
 		switch {
 		case !declared && s.harmless != nil && s.harmless(r, value):
 		case slices.Contains(lines, ""):
@@ -120,14 +128,16 @@ func checkQuery(r *http.Request) *failure {
 		}
 		if (name == "key" || name == "name") && strings.HasSuffix(r.Pattern, "{"+name+"...}") {
 			if r.PathValue(name) != "" {
-				return badRequest("the %s is given in the path and in the query, want once; write a ? in the path as %%3F", name)
+				return badRequest(
+					"the %s is given in the path and in the query, want once; write a ? in the path as %%3F", name)
 			}
 			r.SetPathValue(name, values[0])
 		}
 	}
 	for parameter := range strings.SplitSeq(r.URL.RawQuery, "&") {
 		// Writes reject empty parameters, except for consistency, where empty means the default level in all protocols.
-		if name, value, assigned := strings.Cut(parameter, "="); assigned && value == "" && name != "consistency" && !reads(r) {
+		if name, value, assigned := strings.Cut(parameter, "="); assigned &&
+			value == "" && name != "consistency" && !reads(r) {
 			return badRequest("the query parameter %.40q is empty; give it a value, or leave it out", name)
 		}
 	}

@@ -91,7 +91,9 @@ func New(opts Options) (*Server, error) {
 	config.RejectUnknownQueryParameters = true // An unencoded '?' in a key would otherwise address another key.
 	// Forms and plain text are decoded as JSON, because some clients, like curl, send JSON with those content types.
 	format := huma.Format{Marshal: huma.DefaultJSONFormat.Marshal, Unmarshal: unmarshal}
-	config.Formats = map[string]huma.Format{"application/json": format, "json": format, "application/x-www-form-urlencoded": format, "text/plain": format}
+	config.Formats = map[string]huma.Format{
+		"application/json": format, "json": format, "application/x-www-form-urlencoded": format, "text/plain": format,
+	}
 	s := &service{opts.Gate, opts.Admin, opts.EventTimeout}
 	api := humago.New(mux, config)
 	api.UseMiddleware(checkSafeguards)
@@ -108,7 +110,8 @@ func New(opts Options) (*Server, error) {
 	}
 	connections := opts.Gate.NewPool(rejections.HTTP, opts.MaxConnections, entry.AuthenticationTimeout)
 	return &Server{opts: opts, connections: connections, http: http.Server{
-		Handler: protect(&opts, admitter{opts.Gate, mux}), ReadHeaderTimeout: headerTimeout, WriteTimeout: responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
+		Handler: protect(&opts, admitter{opts.Gate, mux}), ReadHeaderTimeout: headerTimeout,
+		WriteTimeout: responseTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		ErrorLog: log.New(io.Discard, "", 0), // The log is discarded, because net/http would log errors that clients cause.
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return context.WithValue(admission.Context(ctx, conn), peerKey{}, conn.RemoteAddr().String())
@@ -119,7 +122,8 @@ func New(opts Options) (*Server, error) {
 // protect keeps web pages of other origins from sending requests to a server that runs without authentication.
 func protect(opts *Options, next http.Handler) http.Handler {
 	guard := web.Guard{
-		Policy: web.Policy{Tokens: opts.Gate.NeedsTokens(), Hosts: opts.Hosts}, Protocol: rejections.HTTP, Rejections: opts.Gate.Rejections(),
+		Policy:   web.Policy{Tokens: opts.Gate.NeedsTokens(), Hosts: opts.Hosts},
+		Protocol: rejections.HTTP, Rejections: opts.Gate.Rejections(),
 		Reject: func(w http.ResponseWriter, r *http.Request, f *entry.Failure) { rejection(f, "").of(r).write(w) },
 	}
 	if opts.Exposed {

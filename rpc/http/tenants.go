@@ -58,33 +58,40 @@ type setFactorOutput struct {
 }
 
 func (s *service) tenants(api huma.API) {
-	huma.Register(api, route("create-tenant", http.MethodPost, "/v1/tenants", "Create a tenant", http.StatusCreated), func(ctx context.Context, in *createTenantInput) (*tenantOutput, error) {
-		out := new(tenantOutput)
-		return out, s.serve(ctx, &in.Request, "CreateTenant", about{tenant: in.Body.TenantID, target: in.Body.TenantID}, func(ctx context.Context) error {
-			t, err := s.admin.CreateTenant(ctx, in.Body.TenantID, in.Body.ReplicationFactor)
-			out.fill(&t)
-			return err
+	huma.Register(api, route("create-tenant", http.MethodPost, "/v1/tenants", "Create a tenant", http.StatusCreated),
+		func(ctx context.Context, in *createTenantInput) (*tenantOutput, error) {
+			out := new(tenantOutput)
+			return out, s.serve(ctx, &in.Request, "CreateTenant", about{
+				tenant: in.Body.TenantID, target: in.Body.TenantID,
+			}, func(ctx context.Context) error {
+				t, err := s.admin.CreateTenant(ctx, in.Body.TenantID, in.Body.ReplicationFactor)
+				out.fill(&t)
+				return err
+			})
 		})
-	})
-	huma.Register(api, route("get-tenant", http.MethodGet, "/v1/tenants/{tenant}", "Get a tenant", 0), func(ctx context.Context, in *TenantInput) (*tenantOutput, error) {
-		out := new(tenantOutput)
-		return out, s.serve(ctx, &in.Request, "GetTenant", about{tenant: in.Tenant, target: in.Tenant}, func(ctx context.Context) error {
-			t, err := s.admin.Tenant(ctx, in.Tenant)
-			out.fill(&t)
-			return err
+	huma.Register(api, route("get-tenant", http.MethodGet, "/v1/tenants/{tenant}", "Get a tenant", 0),
+		func(ctx context.Context, in *TenantInput) (*tenantOutput, error) {
+			out := new(tenantOutput)
+			return out, s.serve(ctx, &in.Request, "GetTenant", about{tenant: in.Tenant, target: in.Tenant},
+				func(ctx context.Context) error {
+					t, err := s.admin.Tenant(ctx, in.Tenant)
+					out.fill(&t)
+					return err
+				})
 		})
-	})
-	huma.Register(api, route("set-replication-factor", http.MethodPut, "/v1/tenants/{tenant}/replication-factor", "Change the replication factor", 0), func(ctx context.Context, in *setFactorInput) (*setFactorOutput, error) {
+	huma.Register(api, route("set-replication-factor", http.MethodPut, "/v1/tenants/{tenant}/replication-factor",
+		"Change the replication factor", 0), func(ctx context.Context, in *setFactorInput) (*setFactorOutput, error) {
 		out := new(setFactorOutput)
-		return out, s.serve(ctx, &in.Request, "UpdateReplicationFactor", about{tenant: in.Tenant, target: in.Tenant}, func(ctx context.Context) error {
-			before, migration, err := s.admin.SetReplicationFactor(ctx, in.Tenant, in.Body.ReplicationFactor)
-			b := &out.Body
-			b.Status = "success"
-			b.TenantID = before.ID
-			b.OldReplicationFactor = before.ReplicationFactor
-			b.NewReplicationFactor = in.Body.ReplicationFactor
-			b.MigrationID, b.UpdatedAt = migration.ID, before.UpdatedAt.Unix()
-			return err
-		})
+		return out, s.serve(ctx, &in.Request, "UpdateReplicationFactor", about{tenant: in.Tenant, target: in.Tenant},
+			func(ctx context.Context) error {
+				before, migration, err := s.admin.SetReplicationFactor(ctx, in.Tenant, in.Body.ReplicationFactor)
+				b := &out.Body
+				b.Status = "success"
+				b.TenantID = before.ID
+				b.OldReplicationFactor = before.ReplicationFactor
+				b.NewReplicationFactor = in.Body.ReplicationFactor
+				b.MigrationID, b.UpdatedAt = migration.ID, before.UpdatedAt.Unix()
+				return err
+			})
 	})
 }

@@ -65,34 +65,36 @@ type stepResult struct {
 
 // transactions adds the route for transactions.
 func (s *service) transactions(api huma.API) {
-	registerMessage[transaction](api, "transact", "/v1/tenants/{tenant}/transactions", "Read and change several keys at one moment", s.transact)
+	registerMessage[transaction](api, "transact", "/v1/tenants/{tenant}/transactions",
+		"Read and change several keys at one moment", s.transact)
 }
 
 func (s *service) transact(ctx context.Context, in *transactInput) (*transactOutput, error) {
 	out := new(transactOutput)
-	return out, s.serve(ctx, &in.Request, entry.Transact.Name, about{tenant: in.Tenant}, func(ctx context.Context) error {
-		req, err := in.request()
-		if err != nil {
-			return err
-		}
-		program, err := steps.Compile(s.gate, req)
-		if err != nil {
-			return err
-		}
-		response, err := program.Execute(ctx)
-		if err != nil {
-			return err
-		}
-		b := &out.Body
-		b.Success = true
-		b.Matched = response.Matched
-		b.IsDuplicate = response.IsDuplicate
-		b.Results = make([]stepResult, len(response.Results))
-		for i, r := range response.Results {
-			b.Results[i] = stepResult{r.Absent, notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}
-		}
-		return nil
-	})
+	return out, s.serve(ctx, &in.Request, entry.Transact.Name,
+		about{tenant: in.Tenant}, func(ctx context.Context) error {
+			req, err := in.request()
+			if err != nil {
+				return err
+			}
+			program, err := steps.Compile(s.gate, req)
+			if err != nil {
+				return err
+			}
+			response, err := program.Execute(ctx)
+			if err != nil {
+				return err
+			}
+			b := &out.Body
+			b.Success = true
+			b.Matched = response.Matched
+			b.IsDuplicate = response.IsDuplicate
+			b.Results = make([]stepResult, len(response.Results))
+			for i, r := range response.Results {
+				b.Results[i] = stepResult{r.Absent, notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}
+			}
+			return nil
+		})
 }
 
 func (in *transactInput) request() (*pb.TransactRequest, error) {

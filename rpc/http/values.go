@@ -95,9 +95,11 @@ func (s *service) values(api huma.API) {
 		"application/json":         {Schema: &huma.Schema{Description: "the members of a collection"}},
 	}}}
 	huma.Register(api, get, s.get)
-	huma.Register(api, route("head-value", http.MethodHead, valuePath, "Get the version and the size of a value", http.StatusOK), s.get)
+	huma.Register(api, route("head-value", http.MethodHead, valuePath,
+		"Get the version and the size of a value", http.StatusOK), s.get)
 	huma.Register(api, route("put-value", http.MethodPut, valuePath, "Put a value", http.StatusNoContent), s.put)
-	huma.Register(api, route("delete-value", http.MethodDelete, valuePath, "Delete a value", http.StatusNoContent), s.delete)
+	huma.Register(api, route("delete-value", http.MethodDelete, valuePath,
+		"Delete a value", http.StatusNoContent), s.delete)
 	huma.Register(api, route("list-keys", http.MethodGet, "/v1/tenants/{tenant}/keys", "List keys", 0), s.list)
 
 	// Huma cannot derive the following details of the OpenAPI document from the types.
@@ -111,77 +113,86 @@ func (s *service) values(api huma.API) {
 
 func (s *service) get(ctx context.Context, in *Address) (*getOutput, error) {
 	out := &getOutput{ContentType: "application/octet-stream", CacheControl: noCache}
-	return out, s.serve(ctx, &in.Request, entry.ReadKey.Name, about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
-		condition, err := in.condition()
-		if err != nil {
-			return err
-		}
-		found, err := s.gate.Read(ctx, &entry.KeyRequest{Tenant: in.Tenant, Key: in.Key, Consistency: in.Consistency})
-		if err != nil {
-			return err
-		}
-		version := found.Change.String()
-		out.set(version)
-		out.ExpiresAtMs = optional(found.Expires / int64(time.Millisecond))
-		if out.Type = entry.TypeName(found.Type); out.Type != "" {
-			out.ContentType = "application/json"
-		}
-		switch {
-		case condition.OneOf != nil && !condition.OneOf.Contains(version):
-			return entry.OtherVersion(version)
-		case condition.NoneOf != nil && condition.NoneOf.Contains(version):
-			out.Status = http.StatusNotModified
-		default:
-			out.Status, out.Body, out.ContentLength = http.StatusOK, found.Value, strconv.Itoa(len(found.Value))
-		}
-		return nil
-	})
+	return out, s.serve(ctx, &in.Request, entry.ReadKey.Name,
+		about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
+			condition, err := in.condition()
+			if err != nil {
+				return err
+			}
+			found, err := s.gate.Read(ctx, &entry.KeyRequest{
+				Tenant: in.Tenant, Key: in.Key, Consistency: in.Consistency,
+			})
+			if err != nil {
+				return err
+			}
+			version := found.Change.String()
+			out.set(version)
+			out.ExpiresAtMs = optional(found.Expires / int64(time.Millisecond))
+			if out.Type = entry.TypeName(found.Type); out.Type != "" {
+				out.ContentType = "application/json"
+			}
+			switch {
+			case condition.OneOf != nil && !condition.OneOf.Contains(version):
+				return entry.OtherVersion(version)
+			case condition.NoneOf != nil && condition.NoneOf.Contains(version):
+				out.Status = http.StatusNotModified
+			default:
+				out.Status, out.Body, out.ContentLength = http.StatusOK, found.Value, strconv.Itoa(len(found.Value))
+			}
+			return nil
+		})
 }
 
 func (s *service) put(ctx context.Context, in *putInput) (*putOutput, error) {
 	out := new(putOutput)
-	return out, s.serve(ctx, &in.Request, entry.WriteKey.Name, about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
-		r, err := in.request()
-		if err != nil {
-			return err
-		}
-		if in.TTL != "" {
-			ttl, err := time.ParseDuration(in.TTL)
-			if err != nil || ttl <= 0 || ttl > check.MaxTTL {
-				return check.Invalid("ttl is not a positive time of at most ten years with a unit, for example 90s or 1h")
+	return out, s.serve(ctx, &in.Request, entry.WriteKey.Name,
+		about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
+			r, err := in.request()
+			if err != nil {
+				return err
 			}
-			r.Expiry = entry.Expiry{Kind: entry.ExpiryAfter, Time: ttl}
-		}
-		r.Expiry = r.Expiry.Or(in.KeepTTL, in.ExpiresAtMs)
-		if err := in.verify(in.RawBody); err != nil {
+			if in.TTL != "" {
+				ttl, err := time.ParseDuration(in.TTL)
+				if err != nil || ttl <= 0 || ttl > check.MaxTTL {
+					return check.Invalid(
+						"ttl is not a positive time of at most ten years with a unit, for example 90s or 1h")
+				}
+				r.Expiry = entry.Expiry{Kind: entry.ExpiryAfter, Time: ttl}
+			}
+			r.Expiry = r.Expiry.Or(in.KeepTTL, in.ExpiresAtMs)
+			if err := in.verify(in.RawBody); err != nil {
+				return err
+			}
+			// Copy the value, because huma reuses the body's buffer after the response, when a slow replica may still need it.
+			r.Value = bytes.Clone(in.RawBody)
+			result, err := s.gate.Write(ctx, r)
+			out.set(result.Change.String())
+			out.Duplicate = optional(result.Duplicate)
 			return err
-		}
-		// Copy the value, because huma reuses the body's buffer after the response, when a slow replica may still need it.
-		r.Value = bytes.Clone(in.RawBody)
-		result, err := s.gate.Write(ctx, r)
-		out.set(result.Change.String())
-		out.Duplicate = optional(result.Duplicate)
-		return err
-	})
+		})
 }
 
 func (s *service) delete(ctx context.Context, in *ChangeInput) (*ChangeOutput, error) {
 	out := new(ChangeOutput)
-	return out, s.serve(ctx, &in.Request, entry.DeleteKey.Name, about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
-		r, err := in.request()
-		if err != nil {
+	return out, s.serve(ctx, &in.Request, entry.DeleteKey.Name,
+		about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
+			r, err := in.request()
+			if err != nil {
+				return err
+			}
+			r.Delete = true
+			result, err := s.gate.Write(ctx, r)
+			out.Duplicate = optional(result.Duplicate)
 			return err
-		}
-		r.Delete = true
-		result, err := s.gate.Write(ctx, r)
-		out.Duplicate = optional(result.Duplicate)
-		return err
-	})
+		})
 }
 
 func (in *ChangeInput) request() (*entry.KeyRequest, error) {
 	condition, err := in.condition()
-	return &entry.KeyRequest{Tenant: in.Tenant, Key: in.Key, Consistency: in.Consistency, IdempotencyKey: in.IdempotencyKey, Condition: condition}, err
+	return &entry.KeyRequest{
+		Tenant: in.Tenant, Key: in.Key, Consistency: in.Consistency,
+		IdempotencyKey: in.IdempotencyKey, Condition: condition,
+	}, err
 }
 
 type listInput struct {
@@ -211,7 +222,8 @@ func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) 
 	out := new(listOutput)
 	return out, s.serve(ctx, &in.Request, "ListKeys", about{tenant: in.Tenant}, func(ctx context.Context) error {
 		page, next, err := s.gate.Listings.Page(ctx, listing.Range{
-			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse, Token: in.PageToken, Values: in.IncludeValues,
+			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse,
+			Token: in.PageToken, Values: in.IncludeValues,
 		}, in.PageSize)
 		if err != nil {
 			return err

@@ -51,7 +51,9 @@ func (s *service) watches(api huma.API) {
 	watch.Description = "Sends the newest state of each key that changes, at least once and in the order of its changes. " +
 		"An event without data has only a new id: nothing has changed for a while."
 	watch.Responses = map[string]*huma.Response{"200": {Content: map[string]*huma.MediaType{
-		"text/event-stream": {Schema: api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[watchKeysResponse](), true, "")},
+		"text/event-stream": {
+			Schema: api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[watchKeysResponse](), true, ""),
+		},
 	}}}
 	huma.Register(api, watch, func(_ context.Context, in *watchInput) (*huma.StreamResponse, error) {
 		return &huma.StreamResponse{Body: func(ctx huma.Context) {
@@ -63,24 +65,31 @@ func (s *service) watches(api huma.API) {
 
 func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) {
 	listing := in.LastEventID == "" // listing is true while the existing keys are being sent.
-	s.events(w, r, &in.Request, entry.WatchKeys.Name, about{tenant: in.Tenant}, func(ctx context.Context, send func([]byte) error) error {
-		return s.gate.Watch(ctx, &entry.WatchRequest{
-			Tenant: in.Tenant, Prefix: in.Prefix, Token: in.LastEventID, IncludeValues: in.IncludeValues, FromNow: in.FromNow,
-		}, func(u *entry.WatchUpdate) error {
-			// The first update after the listing of existing keys needs data even without changes, to mark the listing's end.
-			event, err := encode(u, len(u.Keys) == 0 && !u.Resync && !listing)
-			listing = u.Resync
-			if err != nil {
-				return err
-			}
-			return send(event)
+	s.events(w, r, &in.Request, entry.WatchKeys.Name, about{tenant: in.Tenant},
+		func(ctx context.Context, send func([]byte) error) error {
+			return s.gate.Watch(ctx, &entry.WatchRequest{
+				Tenant: in.Tenant, Prefix: in.Prefix, Token: in.LastEventID,
+				IncludeValues: in.IncludeValues, FromNow: in.FromNow,
+			}, func(u *entry.WatchUpdate) error {
+				// The first update after the listing of existing keys needs data even without changes, to mark the listing's end.
+				event, err := encode(u, len(u.Keys) == 0 && !u.Resync && !listing)
+				listing = u.Resync
+				if err != nil {
+					return err
+				}
+				return send(event)
+			})
 		})
-	})
 }
 
 // events is like serve, for a response of server-sent events. The function produce passes each encoded event to send.
-func (s *service) events(w http.ResponseWriter, r *http.Request, in *Request, rpc string, a about, produce func(ctx context.Context, send func([]byte) error) error) {
-	stream := &eventStream{w: w, control: http.NewResponseController(w), timeout: s.eventTimeout, draining: s.gate.Traffic.Draining()}
+func (s *service) events(
+	w http.ResponseWriter, r *http.Request, in *Request, rpc string, a about,
+	produce func(ctx context.Context, send func([]byte) error) error,
+) {
+	stream := &eventStream{
+		w: w, control: http.NewResponseController(w), timeout: s.eventTimeout, draining: s.gate.Traffic.Draining(),
+	}
 	defer stream.hurry()()
 	err := s.serveCall(r.Context(), in, rpc, a, func(ctx context.Context, call *entry.Call) error {
 		defer func() {
@@ -204,7 +213,10 @@ func encode(u *entry.WatchUpdate, idle bool) ([]byte, error) {
 	m := watchKeysResponse{Changes: make([]keyChange, len(u.Keys)), Resync: u.Resync}
 	for i := range u.Keys {
 		k := &u.Keys[i]
-		m.Changes[i] = keyChange{Key: k.Key, Value: notNull(k.Value), Type: k.Type, Version: k.Version, Deleted: k.Deleted, Expired: k.Expired, ValueOmitted: k.Omitted}
+		m.Changes[i] = keyChange{
+			Key: k.Key, Value: notNull(k.Value), Type: k.Type, Version: k.Version,
+			Deleted: k.Deleted, Expired: k.Expired, ValueOmitted: k.Omitted,
+		}
 		if !k.UpdatedAt.IsZero() {
 			m.Changes[i].UpdatedAt = k.UpdatedAt.UnixMilli()
 		}

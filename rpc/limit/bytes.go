@@ -107,7 +107,10 @@ func (l *Limiter) AwaitSlot(p *Pass, allowed int) (err error) {
 		case slots <- struct{}{}:
 		case <-time.After(min(maxSlotWait, time.Duration(p.due-l.now()))):
 			l.limited.Add(1)
-			return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant's byte rate permits %d reads and updates at once", ErrRate, cap(slots)), defaultRetry}
+			return &Rejection{
+				ErrRate, fmt.Sprintf("%v: the tenant's byte rate permits %d reads and updates at once",
+					ErrRate, cap(slots)), defaultRetry,
+			}
 		}
 	}
 	p.slots = slots

@@ -54,7 +54,10 @@ func (l *Limiter) Admit(id string, d Demand, timeout time.Duration) (*Grant, err
 	}
 	// The request takes at most half of the coordinator's free capacity for concurrent operations.
 	free := (l.window.allowed.Load() - l.inFlight.Load()) / 2
-	g := &Grant{limiter: l, pass: pass, began: now, paid: d.Operations, timeout: timeout, width: max(min(int64(d.Operations), maxWidth, free), 1)}
+	g := &Grant{
+		limiter: l, pass: pass, began: now, paid: d.Operations, timeout: timeout,
+		width: max(min(int64(d.Operations), maxWidth, free), 1),
+	}
 	t := pass.tenant
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -102,8 +105,9 @@ func (l *Limiter) checkDuration(id string, operations int, timeout time.Duration
 		return nil
 	}
 	if most := float64(t.operations.Limit()) * max(timeout, time.Second).Seconds(); float64(operations) > most {
-		return &Rejection{Kind: ErrTooLong, Text: fmt.Sprintf("%v: the request has %d operations, want at most %.0f, which take %v at the tenant's limit of %d per second",
-			ErrRate, operations, most, max(timeout, time.Second), t.limits.OperationsPerSecond)}
+		return &Rejection{Kind: ErrTooLong,
+			Text: fmt.Sprintf("%v: the request has %d operations, want at most %.0f, which take %v at the tenant's limit of %d per second",
+				ErrRate, operations, most, max(timeout, time.Second), t.limits.OperationsPerSecond)}
 	}
 	return nil
 }

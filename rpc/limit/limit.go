@@ -116,7 +116,8 @@ func New(o Options) *Limiter {
 }
 
 var unlimited = coord.TenantLimits{
-	OperationsPerSecond: coord.NoLimit, BytesPerSecond: coord.NoLimit, Concurrency: coord.NoLimit, StoredBytes: coord.NoLimit,
+	OperationsPerSecond: coord.NoLimit, BytesPerSecond: coord.NoLimit,
+	Concurrency: coord.NoLimit, StoredBytes: coord.NoLimit,
 }
 
 // InForce returns a tenant's effective limits: its own, or else the defaults in Options.Tenant, or else coord.NoLimit.
@@ -264,7 +265,8 @@ func (p *Pass) used(now int64, failure error) int64 {
 	switch {
 	case failure == nil, errors.Is(failure, coord.ErrKeyNotFound):
 		return min(took*whole/max(p.due-p.began, 1), whole)
-	case took >= int64(tookAWhile) && errors.Is(failure, coord.ErrDeadlineExceeded) && !errors.Is(failure, coord.ErrNoQuorum):
+	case took >= int64(tookAWhile) && errors.Is(failure, coord.ErrDeadlineExceeded) &&
+		!errors.Is(failure, coord.ErrNoQuorum):
 		return whole
 	}
 	return -1
@@ -304,7 +306,8 @@ func (l *Limiter) evictIdle(now int64) {
 	}
 	l.tenants.Range(func(id, value any) bool {
 		t := value.(*tenant)
-		if t.inFlight.Load() == 0 && t.waiting.Load() == 0 && len(t.turns) == 0 && now-t.used.Load() > int64(idle) && l.tenants.CompareAndDelete(id, value) {
+		if t.inFlight.Load() == 0 && t.waiting.Load() == 0 && len(t.turns) == 0 &&
+			now-t.used.Load() > int64(idle) && l.tenants.CompareAndDelete(id, value) {
 			l.count.Add(-1)
 		}
 		return true
@@ -325,14 +328,19 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, now int64) 
 		l.lookUp(t, id, now)
 	}
 	if most := t.limits.Concurrency; most != coord.NoLimit && t.inFlight.Load() >= most {
-		return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant has %d operations in flight, its limit", ErrRate, most), defaultRetry}
+		return &Rejection{
+			ErrRate, fmt.Sprintf("%v: the tenant has %d operations in flight, its limit", ErrRate, most), defaultRetry,
+		}
 	}
 	// Only an earlier overdraft of the bytes per second rejects, so that a value above one second's rate can pass.
 	if err := t.checkBytes(int64(debt), at); err != nil {
 		return err
 	}
 	if t.operations != nil && !t.operations.AllowN(at, 1) {
-		return &Rejection{ErrRate, fmt.Sprintf("%v: the tenant's limit is %d operations per second", ErrRate, t.limits.OperationsPerSecond), untilOne(t.operations, at)}
+		return &Rejection{
+			ErrRate, fmt.Sprintf("%v: the tenant's limit is %d operations per second",
+				ErrRate, t.limits.OperationsPerSecond), untilOne(t.operations, at),
+		}
 	}
 	l.spendBytes(t, bytes, at)
 	l.begin(t)
@@ -352,7 +360,8 @@ func (l *Limiter) confirmed(t *tenant, id string, check func() error) error {
 // reload refreshes a tenant's limits, unless the last reload is recent. The result is false if reload did nothing.
 func (l *Limiter) reload(t *tenant, id string) bool {
 	now, due := l.now(), t.reloadAt.Load()
-	if now < due || t == l.overflow || l.opts.Reload == nil || !t.reloadAt.CompareAndSwap(due, now+int64(reloadInterval)) {
+	if now < due || t == l.overflow || l.opts.Reload == nil ||
+		!t.reloadAt.CompareAndSwap(due, now+int64(reloadInterval)) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), reloadWait)
@@ -418,7 +427,8 @@ func untilOne(r *rate.Limiter, now time.Time) time.Duration {
 	if missing <= 0 {
 		return 0
 	}
-	return time.Duration(min(max(missing/float64(r.Limit())*float64(time.Second), float64(time.Millisecond)), float64(maxRetry)))
+	return time.Duration(min(max(missing/float64(r.Limit())*float64(time.Second), float64(time.Millisecond)),
+		float64(maxRetry)))
 }
 
 // spend takes n tokens from r, even if r has fewer. The bucket then permits nothing until the deficit is paid off.

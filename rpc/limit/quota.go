@@ -94,8 +94,9 @@ func (q *quota) rejection(quota int64, resource int) error {
 	case Names:
 		what, advice = "tombstones, leases and receipts", "wait for tombstones to be collected"
 	}
-	return &Rejection{Kind: ErrQuota, Text: fmt.Sprintf("%v: the tenant may store %d bytes of %s and stores about %d; %s or raise the limit",
-		ErrQuota, bounds(quota)[resource], what, q.estimate(resource), advice)}
+	return &Rejection{Kind: ErrQuota,
+		Text: fmt.Sprintf("%v: the tenant may store %d bytes of %s and stores about %d; %s or raise the limit",
+			ErrQuota, bounds(quota)[resource], what, q.estimate(resource), advice)}
 }
 
 // parts returns how much of each part of a quota is in use.
@@ -289,7 +290,8 @@ func (l *Limiter) Quotas(n int) []QuotaUse {
 		return true
 	})
 	slices.SortFunc(all, func(a, b QuotaUse) int {
-		return cmp.Or(cmp.Compare(float64(b.Stored)/float64(b.Limit), float64(a.Stored)/float64(a.Limit)), cmp.Compare(a.Tenant, b.Tenant))
+		return cmp.Or(cmp.Compare(float64(b.Stored)/float64(b.Limit), float64(a.Stored)/float64(a.Limit)),
+			cmp.Compare(a.Tenant, b.Tenant))
 	})
 	return all[:min(n, len(all))]
 }

@@ -13,7 +13,10 @@ import (
 func tenantTurns() int { return max(runtime.GOMAXPROCS(0)/2, 1) }
 func allTurns() int    { return max(runtime.GOMAXPROCS(0)*3/4, 2) }
 
-var errNoTurn = &Rejection{ErrOverloaded, fmt.Sprintf("%v: too much work on large values, transactions and scripts is waiting for a core", ErrOverloaded), defaultRetry}
+var errNoTurn = &Rejection{
+	ErrOverloaded, fmt.Sprintf("%v: too much work on large values, transactions and scripts is waiting for a core",
+		ErrOverloaded), defaultRetry,
+}
 
 // AwaitTurn waits until the tenant may do costly work. The wait fails with a *Rejection after three quarters of the
 // time until the deadline, so that the client still learns that nothing has happened. After a success, the caller must

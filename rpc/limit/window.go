@@ -97,7 +97,8 @@ func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 	inFlight := l.inFlight.Load()
 	// At the limit on operations in flight, only tenants far below an equal share pass, up to MaxInFlight. Those must
 	// pass, because one tenant's running operations may exceed a limit that has shrunk for a long time.
-	if inFlight >= allowed && (inFlight >= int64(l.opts.MaxInFlight) || t.inFlight.Load() >= allowed/(l.busy.Load()+1)/reserve) {
+	if inFlight >= allowed &&
+		(inFlight >= int64(l.opts.MaxInFlight) || t.inFlight.Load() >= allowed/(l.busy.Load()+1)/reserve) {
 		return errTooMuch
 	}
 	if inFlight >= allowed-max(allowed/reserve, 1) {
@@ -118,5 +119,7 @@ func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 // All overload rejections share these immutable errors, because an overloaded coordinator has no time to build errors.
 var (
 	errTooMuch  = &Rejection{ErrOverloaded, ErrOverloaded.Error() + ": too many operations are in flight", defaultRetry}
-	errTooLarge = &Rejection{ErrOverloaded, ErrOverloaded.Error() + ": too many bytes of values are in flight", defaultRetry}
+	errTooLarge = &Rejection{
+		ErrOverloaded, ErrOverloaded.Error() + ": too many bytes of values are in flight", defaultRetry,
+	}
 )

@@ -149,7 +149,8 @@ func (e *executor) startSteps(j *job) bool {
 		time.Sleep(time.Until(j.group.Due()))
 	}
 	for range j.group.Width() {
-		if len(r.steps) >= r.limit || r.has(j.Steps[j.started].Key) || len(r.steps) > 0 && time.Until(j.group.Due()) > 0 {
+		if len(r.steps) >= r.limit || r.has(j.Steps[j.started].Key) ||
+			len(r.steps) > 0 && time.Until(j.group.Due()) > 0 {
 			break
 		}
 		e.startNext(j, otherKeys)

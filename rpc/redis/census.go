@@ -89,17 +89,18 @@ func (s *session) countKeys(fresh bool) census {
 	}
 	var counted census
 	pages, began := 0, time.Now()
-	failed := s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, censusTimeout, func(ctx context.Context) error {
-		return s.eachPage(ctx, coord.AllDatabases, "", false, func(page *coord.KeysPage) (bool, error) {
-			counted.add(page)
-			if pages++; pages == 1 && page.Next == nil {
-				known.forget(s.tenant)
-			} else {
-				known.put(s.tenant, counted)
-			}
-			return pages < censusPages && time.Since(began) < censusTimeout/2, nil
+	failed := s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")},
+		censusTimeout, func(ctx context.Context) error {
+			return s.eachPage(ctx, coord.AllDatabases, "", false, func(page *coord.KeysPage) (bool, error) {
+				counted.add(page)
+				if pages++; pages == 1 && page.Next == nil {
+					known.forget(s.tenant)
+				} else {
+					known.put(s.tenant, counted)
+				}
+				return pages < censusPages && time.Since(began) < censusTimeout/2, nil
+			})
 		})
-	})
 	if failed != nil && pages == 0 {
 		known.put(s.tenant, last)
 		return last

@@ -9,7 +9,8 @@ import (
 var (
 	errNoDatabase = check.Invalid("the last SELECT has failed, want one that succeeds before commands on keys")
 	errNoTenant   = check.Invalid("the last AUTH has failed, want one that succeeds before commands on keys")
-	errAfterFlush = check.Invalid("FLUSHDB and FLUSHALL run after their MULTI block, want no command on keys behind them")
+	errAfterFlush = check.Invalid(
+		"FLUSHDB and FLUSHALL run after their MULTI block, want no command on keys behind them")
 )
 
 // rejection returns the reply to a failed command. The error code never makes a client retry, because a client

@@ -27,15 +27,24 @@ type infoSection struct {
 
 func parseInfo(c *connection, args [][]byte) command.Task {
 	named := func(name string) bool {
-		return slices.ContainsFunc(args[1:], func(argument []byte) bool { return strings.EqualFold(string(argument), name) })
+		return slices.ContainsFunc(args[1:], func(argument []byte) bool {
+			return strings.EqualFold(string(argument), name)
+		})
 	}
 	all := len(args) == 1 || named("all") || named("default") || named("everything")
 	s, loading := c.server, resp.Boolean(c.session.loading())
 	uptime := int(time.Since(s.started).Seconds())
 	sections := slices.DeleteFunc([]infoSection{
-		{"Server", []string{"redis_version:" + redisVersion, "redis_mode:standalone", "pairdb_version:" + s.opts.Version,
-			fmt.Sprint("process_id:", os.Getpid()), fmt.Sprint("uptime_in_seconds:", uptime), fmt.Sprint("uptime_in_days:", uptime/(24*60*60))}},
-		{"Clients", []string{fmt.Sprint("connected_clients:", s.Connections()), fmt.Sprint("maxclients:", s.opts.MaxConnections), "blocked_clients:0"}},
+		{"Server", []string{"redis_version:" + redisVersion, "redis_mode:standalone",
+			"pairdb_version:" + s.opts.Version,
+			fmt.Sprint("process_id:", os.Getpid()), fmt.Sprint("uptime_in_seconds:", uptime),
+			fmt.Sprint("uptime_in_days:", uptime/(24*60*60))}},
+		{
+			"Clients", []string{
+				fmt.Sprint("connected_clients:", s.Connections()),
+				fmt.Sprint("maxclients:", s.opts.MaxConnections), "blocked_clients:0",
+			},
+		},
 		{"Memory", []string{"maxmemory:0", "maxmemory_policy:noeviction"}},
 		{"Persistence", []string{fmt.Sprint("loading:", loading.Int())}},
 		{"Stats", []string{fmt.Sprint("total_connections_received:", s.lastID.Load()), "evicted_keys:0"}},
@@ -51,7 +60,8 @@ func parseInfo(c *connection, args [][]byte) command.Task {
 		counted, keyspace := c.session.countKeys(fresh), &sections[len(sections)-1]
 		for db, n := range counted.databases {
 			if n.keys > 0 {
-				keyspace.lines = append(keyspace.lines, fmt.Sprintf("db%d:keys=%d,expires=%d,avg_ttl=0", db, counted.estimate(n.keys), counted.estimate(n.expiring)))
+				keyspace.lines = append(keyspace.lines, fmt.Sprintf("db%d:keys=%d,expires=%d,avg_ttl=0",
+					db, counted.estimate(n.keys), counted.estimate(n.expiring)))
 			}
 		}
 		return formatInfo(sections)
@@ -78,7 +88,8 @@ const maxConfigPatterns = 256
 func parseConfig(c *connection, args [][]byte) command.Task {
 	switch {
 	case !strings.EqualFold(string(args[1]), "GET"):
-		return command.Refused(resp.Unsupported, "unknown subcommand '"+resp.Printable(args[1])+"'. Only CONFIG GET is supported.")
+		return command.Refused(resp.Unsupported,
+			"unknown subcommand '"+resp.Printable(args[1])+"'. Only CONFIG GET is supported.")
 	case len(args) == 2 || len(args) > 2+maxConfigPatterns:
 		return command.AbortsMulti(command.ArityError("config|get"))
 	}
@@ -90,9 +101,12 @@ func parseConfig(c *connection, args [][]byte) command.Task {
 	}
 	var found []resp.Reply
 	for _, setting := range [][2]string{
-		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "no"}, {"databases", strconv.Itoa(keyname.Databases)},
-		{"maxclients", strconv.Itoa(c.server.opts.MaxConnections)}, {"maxmemory", "0"}, {"maxmemory-policy", "noeviction"},
-		{"notify-keyspace-events", ""}, {"proto-max-bulk-len", strconv.Itoa(coord.MaxValueBytes)}, {"save", ""}, {"timeout", "0"},
+		{"appendfsync", "always"}, {"appendonly", "yes"}, {"cluster-enabled", "no"},
+		{"databases", strconv.Itoa(keyname.Databases)},
+		{"maxclients", strconv.Itoa(c.server.opts.MaxConnections)},
+		{"maxmemory", "0"}, {"maxmemory-policy", "noeviction"},
+		{"notify-keyspace-events", ""}, {"proto-max-bulk-len", strconv.Itoa(coord.MaxValueBytes)},
+		{"save", ""}, {"timeout", "0"},
 	} {
 		if slices.ContainsFunc(patterns, func(g command.Glob) bool { return g.Matches(setting[0]) }) {
 			found = append(found, resp.String(setting[0]), resp.String(setting[1]))

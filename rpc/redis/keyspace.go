@@ -33,11 +33,16 @@ const (
 var errWalkBytes = check.Invalid("the keys take more than %d bytes; use SCAN", maxWalkBytes)
 
 // Page implements command.Keyspace. The cursor is the high bits of the ring token at which the page begins.
-func (s *session) Page(db int, prefix string, cursor uint64, limit int) (page coord.KeysPage, next uint64, failed *resp.Reply) {
-	failed = s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")}, walkTimeout, func(ctx context.Context) (err error) {
-		page, err = s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, &coord.Cursor{Position: coord.Position{Token: ring.Token(cursor << cursorShift)}}, limit, s.debt)
-		return err
-	})
+func (s *session) Page(
+	db int, prefix string, cursor uint64, limit int,
+) (page coord.KeysPage, next uint64, failed *resp.Reply) {
+	failed = s.serveCall(&entry.Call{Method: entry.MethodNamed("ListKeys")},
+		walkTimeout, func(ctx context.Context) (err error) {
+			page, err = s.gate.Listings.KeysFrom(ctx, s.tenant, db, prefix, &coord.Cursor{
+				Position: coord.Position{Token: ring.Token(cursor << cursorShift)},
+			}, limit, s.debt)
+			return err
+		})
 	if failed != nil || page.Next == nil {
 		return page, 0, failed
 	}
@@ -55,28 +60,29 @@ func (s *session) Page(db int, prefix string, cursor uint64, limit int) (page co
 func (s *session) Walk(db int, prefix string, visit func(key string) (kept int, more bool)) *resp.Reply {
 	held := 0
 	defer func() { s.memory.Hold(-held) }()
-	return s.serveCall(&entry.Call{Method: entry.MethodNamed("ScanKeys")}, walkTimeout, func(ctx context.Context) error {
-		return s.eachPage(ctx, db, prefix, prefix != "", func(page *coord.KeysPage) (bool, error) {
-			bytes, kept, more := 0, 0, true
-			err := s.gate.Compute(ctx, s.tenant, time.Now(), func() {
-				for i := 0; more && i < len(page.Keys); i++ {
-					kept, more = visit(page.Keys[i])
-					bytes += kept
+	return s.serveCall(&entry.Call{Method: entry.MethodNamed("ScanKeys")},
+		walkTimeout, func(ctx context.Context) error {
+			return s.eachPage(ctx, db, prefix, prefix != "", func(page *coord.KeysPage) (bool, error) {
+				bytes, kept, more := 0, 0, true
+				err := s.gate.Compute(ctx, s.tenant, time.Now(), func() {
+					for i := 0; more && i < len(page.Keys); i++ {
+						kept, more = visit(page.Keys[i])
+						bytes += kept
+					}
+				})
+				switch {
+				case err != nil || !more:
+					return false, err
+				case held+bytes > maxWalkBytes:
+					return false, errWalkBytes
+				case held+bytes > limit.Large && !s.memory.HasRoom(bytes):
+					return false, limit.ErrNoMemory
 				}
+				held += bytes
+				s.memory.Hold(bytes)
+				return true, nil
 			})
-			switch {
-			case err != nil || !more:
-				return false, err
-			case held+bytes > maxWalkBytes:
-				return false, errWalkBytes
-			case held+bytes > limit.Large && !s.memory.HasRoom(bytes):
-				return false, limit.ErrNoMemory
-			}
-			held += bytes
-			s.memory.Hold(bytes)
-			return true, nil
 		})
-	})
 }
 
 // Continue implements scripts.Session.
@@ -146,7 +152,9 @@ func (s *session) deleteKeys(ctx context.Context, keys []string, changed *atomic
 // eachPage passes each page of a database's keys to visit, until visit returns false or an error.
 // The tenant's rate limits may reject the first page, but only delay later pages.
 // With byName, the cost grows only with the selected keys. The order of tokens is cheaper for most of a tenant's keys.
-func (s *session) eachPage(ctx context.Context, db int, prefix string, byName bool, visit func(*coord.KeysPage) (more bool, err error)) error {
+func (s *session) eachPage(
+	ctx context.Context, db int, prefix string, byName bool, visit func(*coord.KeysPage) (more bool, err error),
+) error {
 	var page coord.KeysPage
 	if !byName {
 		page.Next = new(coord.Cursor)

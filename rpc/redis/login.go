@@ -122,8 +122,10 @@ func parseHello(c *connection, args [][]byte) command.Task {
 	}
 	c.resp3, c.name = version == 3, name
 	return command.Replied(resp.Map(
-		resp.String("server"), resp.String("redis"), resp.String("version"), resp.String(redisVersion), resp.String("proto"), resp.Integer(version), resp.String("id"), resp.Integer(c.id),
-		resp.String("mode"), resp.String("standalone"), resp.String("role"), resp.String("master"), resp.String("modules"), resp.Array(),
+		resp.String("server"), resp.String("redis"), resp.String("version"), resp.String(redisVersion),
+		resp.String("proto"), resp.Integer(version), resp.String("id"), resp.Integer(c.id),
+		resp.String("mode"), resp.String("standalone"), resp.String("role"),
+		resp.String("master"), resp.String("modules"), resp.Array(),
 	))
 }
 
@@ -151,16 +153,19 @@ func parseClient(c *connection, args [][]byte) command.Task {
 	case sub == "ID" && len(args) == 2:
 		return command.Replied(resp.Integer(c.id))
 	case (sub == "INFO" || sub == "LIST") && len(args) == 2:
-		return command.Replied(resp.Verbatim(fmt.Appendf(nil, "id=%d addr=%s laddr=%s name=%s flags=N db=%d\n", c.id, c.session.Peer(), c.conn.LocalAddr(), c.name, c.db)))
+		return command.Replied(resp.Verbatim(fmt.Appendf(nil, "id=%d addr=%s laddr=%s name=%s flags=N db=%d\n",
+			c.id, c.session.Peer(), c.conn.LocalAddr(), c.name, c.db)))
 	case (sub == "NO-EVICT" || sub == "NO-TOUCH") && len(args) == 3:
 		return command.Replied(resp.OK())
 	case sub == "HELP" && len(args) == 2:
-		return command.Help("CLIENT", "GETNAME", "ID", "INFO", "LIST", "NO-EVICT (ON|OFF)", "NO-TOUCH (ON|OFF)", "SETINFO <option> <value>", "SETNAME <name>")
+		return command.Help("CLIENT", "GETNAME", "ID", "INFO", "LIST", "NO-EVICT (ON|OFF)",
+			"NO-TOUCH (ON|OFF)", "SETINFO <option> <value>", "SETNAME <name>")
 	case sub == "MAINT_NOTIFICATIONS":
 		// Many clients try this CLIENT subcommand on connecting. Redis rejects it too, so the metrics count no rejection.
 		return command.Replied(resp.Error("ERR unknown subcommand '" + resp.Printable(args[1]) + "'. Try CLIENT HELP."))
 	case sub == "TRACKING" || sub == "CACHING":
-		return command.Refused(resp.Unsupported, "client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")
+		return command.Refused(resp.Unsupported,
+			"client-side caching is not supported; switch it off in the client (rueidis and valkey-go: DisableCache)")
 	case slices.Contains([]string{"SETINFO", "SETNAME", "GETNAME", "ID", "INFO", "NO-EVICT", "NO-TOUCH", "HELP"}, sub):
 		return command.BadArguments(command.ArityError("client|" + strings.ToLower(sub)))
 	}

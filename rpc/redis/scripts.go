@@ -42,7 +42,9 @@ func (s *session) FlushScripts(timeout time.Duration) *resp.Reply {
 }
 
 // serveChecked is like serveCall, for the requests that a parser makes before connection.parse checks the connection.
-func (s *session) serveChecked(method *entry.Method, timeout time.Duration, handle func(context.Context) error) *resp.Reply {
+func (s *session) serveChecked(
+	method *entry.Method, timeout time.Duration, handle func(context.Context) error,
+) *resp.Reply {
 	switch {
 	case s.noTenant:
 		return new(rejection(s.fail(errNoTenant, method == entry.ReadKey)))

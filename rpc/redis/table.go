@@ -20,7 +20,8 @@ func newTable(runner *scripts.Runner) *command.Table {
 			own(parseExec, command.Command{Name: "exec", Arity: 1, Flags: command.Immediate,
 				Differs: "A block may name 1,000 keys, and send and store 8 MiB. Beyond that it changes nothing."}),
 			own(parseDiscard, command.Command{Name: "discard", Arity: 1, Flags: command.Immediate}),
-			own(parseWatch, command.Command{Name: "watch", Arity: -2, Keys: command.Keys{First: 1, Last: -1}, Flags: command.Immediate,
+			own(parseWatch, command.Command{Name: "watch", Arity: -2,
+				Keys: command.Keys{First: 1, Last: -1}, Flags: command.Immediate,
 				Differs: "A command that leaves a key as it is may not count as a change. After `WATCH` has failed, `EXEC` fails, too."}),
 			own(parseUnwatch, command.Command{Name: "unwatch", Arity: 1}),
 		}},
@@ -34,9 +35,12 @@ func newTable(runner *scripts.Runner) *command.Table {
 		}},
 		command.Family{Name: "server", Commands: []command.Command{
 			own(parseInfo, command.Command{Name: "info", Arity: -1, Flags: command.NotInScripts,
-				Differs: "It has few fields, and reports version " + redisVersion + ". `# Keyspace` counts up to 10,000 keys of the tenant within half a second. If there are more, it estimates from these, and may miss a small database. " +
+				Differs: "It has few fields, and reports version " + redisVersion +
+					". `# Keyspace` counts up to 10,000 keys of the tenant within half a second. If there are more, it estimates from these, and may miss a small database. " +
 					"Above 1,000 keys, or after many deletes, the count may be 10 s old, except with `INFO keyspace`."}),
-			own(parseConfig, command.Command{Name: "config", Arity: -2, Differs: "Only `GET`, for the few settings that clients and tools ask for."}),
+			own(parseConfig, command.Command{
+				Name: "config", Arity: -2, Differs: "Only `GET`, for the few settings that clients and tools ask for.",
+			}),
 		}},
 	)...)
 }

@@ -23,7 +23,8 @@ const (
 	maxBlockMemory     = 256 << 20
 )
 
-var errTransactionSize = fmt.Errorf("%w: want at most %d bytes of commands and watched keys"+pipelineAdvice, coord.ErrTransactionLimit, maxTransactionBytes)
+var errTransactionSize = fmt.Errorf("%w: want at most %d bytes of commands and watched keys"+pipelineAdvice,
+	coord.ErrTransactionLimit, maxTransactionBytes)
 
 var errBlockReplies = check.Invalid("the replies of the block take more than %d bytes", maxBlockReplyBytes)
 
@@ -128,12 +129,14 @@ func parseWatch(c *connection, args [][]byte) command.Task {
 	read := command.Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
 	for _, argument := range args[1:] {
 		key := string(argument)
-		read.Steps = append(read.Steps, command.Step{Key: key, Op: &command.Read{Other: command.PreserveOther, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
-			if seen[key] == nil {
-				seen[key] = new(found.Observe())
-			}
-			return command.Keep(resp.OK())
-		}}})
+		read.Steps = append(read.Steps, command.Step{Key: key,
+			Op: &command.Read{Other: command.PreserveOther,
+				Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+					if seen[key] == nil {
+						seen[key] = new(found.Observe())
+					}
+					return command.Keep(resp.OK())
+				}}})
 	}
 	return read
 }
@@ -198,7 +201,8 @@ func (x *transaction) run(keys *command.Draft) resp.Reply {
 			return replies[i]
 		}
 		if keys.Allocated() > maxBlockMemory {
-			return resp.Refusal(resp.WorkLimit, fmt.Sprintf("%v: want at most %d bytes of memory for collections%s", coord.ErrTransactionLimit, maxBlockMemory, pipelineAdvice))
+			return resp.Refusal(resp.WorkLimit, fmt.Sprintf("%v: want at most %d bytes of memory for collections%s",
+				coord.ErrTransactionLimit, maxBlockMemory, pipelineAdvice))
 		}
 		if replied += replies[i].Size(); replied > maxBlockReplyBytes {
 			return resp.Refusal(resp.WorkLimit, fmt.Sprintf("%v: want at most %d bytes of replies%s",
@@ -230,7 +234,9 @@ func (c *connection) execSerially(t command.Task, x *transaction, after selectio
 			replies[i] = rejection(c.session.fail(errBlockReplies, true))
 		}
 		if replies[i].IsError() { // A failed KEYS or FLUSHDB makes EXEC return an error, because clients overlook a nested one.
-			return resp.Error(fmt.Sprintf("ERR the block has run, except for command %d and later listings and flushes: %s (in_doubt)", i+1, replies[i].Text()))
+			return resp.Error(fmt.Sprintf(
+				"ERR the block has run, except for command %d and later listings and flushes: %s (in_doubt)",
+				i+1, replies[i].Text()))
 		}
 	}
 	return resp.Array(replies...)

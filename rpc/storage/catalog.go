@@ -38,7 +38,8 @@ func (s *service) Catalog(ctx context.Context, m *storagepb.CatalogRequest) (*st
 		return nil, unaryStatus(err)
 	}
 	return &storagepb.CatalogResponse{
-		NodeId: resp.NodeID, Uuid: resp.UUID, Epoch: resp.Epoch, Stamp: stampMessage(resp.Stamp), Topology: resp.Topology,
+		NodeId: resp.NodeID, Uuid: resp.UUID, Epoch: resp.Epoch,
+		Stamp: stampMessage(resp.Stamp), Topology: resp.Topology,
 		Tenants: tenantMessages(resp.Tenants), Checksum: resp.Checksum, Unrecorded: resp.Unrecorded,
 	}, nil
 }
@@ -49,7 +50,9 @@ func stampMessage(s coord.TopologyStamp) *storagepb.TopologyStamp {
 
 // readStamp and readTenants copy strings, because the strings of a decoded message refer to the message's buffer.
 func readStamp(m *storagepb.TopologyStamp) coord.TopologyStamp {
-	return coord.TopologyStamp{Cluster: strings.Clone(m.GetCluster()), Epoch: m.GetEpoch(), Version: m.GetVersion(), Ring: m.GetRing()}
+	return coord.TopologyStamp{
+		Cluster: strings.Clone(m.GetCluster()), Epoch: m.GetEpoch(), Version: m.GetVersion(), Ring: m.GetRing(),
+	}
 }
 
 func tenantMessages(records []coord.TenantRecord) (messages []*storagepb.TenantRecord) {
@@ -67,10 +70,12 @@ func tenantMessages(records []coord.TenantRecord) (messages []*storagepb.TenantR
 func readTenants(messages []*storagepb.TenantRecord) (records []coord.TenantRecord) {
 	for _, m := range messages {
 		records = append(records, coord.TenantRecord{
-			ID: strings.Clone(m.Id), Generation: m.Generation, Deleted: m.Deleted, ReplicationFactor: int(m.ReplicationFactor),
-			Since: m.Since, CreatedAt: m.CreatedAt, UpdatedAt: m.UpdatedAt,
+			ID: strings.Clone(m.Id), Generation: m.Generation, Deleted: m.Deleted,
+			ReplicationFactor: int(m.ReplicationFactor),
+			Since:             m.Since, CreatedAt: m.CreatedAt, UpdatedAt: m.UpdatedAt,
 			Limits: coord.TenantLimits{
-				OperationsPerSecond: m.OperationsPerSecond, BytesPerSecond: m.BytesPerSecond, Concurrency: m.Concurrency, StoredBytes: m.StoredBytes,
+				OperationsPerSecond: m.OperationsPerSecond, BytesPerSecond: m.BytesPerSecond,
+				Concurrency: m.Concurrency, StoredBytes: m.StoredBytes,
 			},
 		})
 	}

@@ -125,11 +125,15 @@ func Dial(opts Options) (*Client, error) {
 		inFlight: opts.MaxLargeInFlight, hungAfter: 10 * opts.HungAfter, large: true}, nil)
 	small := newLink(&opts, clock, linkLimits{calls: opts.MaxCalls, bytes: opts.MaxBytes,
 		inFlight: opts.MaxCalls, hungAfter: opts.HungAfter}, large.do)
-	return &Client{opts: opts, clock: clock, small: small, large: large, conn: conn, stub: storagepb.NewStorageServiceClient(conn)}, nil
+	return &Client{
+		opts: opts, clock: clock, small: small, large: large, conn: conn, stub: storagepb.NewStorageServiceClient(conn),
+	}, nil
 }
 
 // newConn returns a gRPC connection to the node, which connects at the first use.
-func newConn(opts *Options, dial func(context.Context, string) (net.Conn, error), observer stats.Handler) (*grpc.ClientConn, error) {
+func newConn(
+	opts *Options, dial func(context.Context, string) (net.Conn, error), observer stats.Handler,
+) (*grpc.ClientConn, error) {
 	settings := []grpc.DialOption{
 		grpc.WithTransportCredentials(opts.TLS),
 		grpc.WithContextDialer(dial),
@@ -219,10 +223,13 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		return coord.NodeDescription{}, err
 	}
 	return coord.NodeDescription{
-		ID:               resp.Id,
-		UUID:             resp.Uuid,
-		Version:          strings.Clone(resp.Version),
-		Supports:         coord.ClusterVersions{Oldest: coord.ClusterVersion(resp.OldestClusterVersion), Newest: coord.ClusterVersion(resp.NewestClusterVersion)},
+		ID:      resp.Id,
+		UUID:    resp.Uuid,
+		Version: strings.Clone(resp.Version),
+		Supports: coord.ClusterVersions{
+			Oldest: coord.ClusterVersion(resp.OldestClusterVersion),
+			Newest: coord.ClusterVersion(resp.NewestClusterVersion),
+		},
 		Keys:             resp.Keys,
 		Bytes:            resp.Bytes,
 		DiskUsedFraction: resp.DiskUsedFraction,
@@ -238,18 +245,22 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 
 // Sizes returns how many bytes the node stores in keyspaces.
 func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, error) {
-	resp, err := unary(ctx, c, "sizes of keyspaces on", c.waits(), c.stub.Sizes, &storagepb.SizesRequest{Keyspaces: keyspaces})
+	resp, err := unary(ctx, c, "sizes of keyspaces on", c.waits(), c.stub.Sizes,
+		&storagepb.SizesRequest{Keyspaces: keyspaces})
 	if err != nil {
 		return nil, err
 	}
 	if len(resp.Bytes) != len(keyspaces) {
-		return nil, fmt.Errorf("%w: %s sent %d sizes for %d keyspaces", coord.ErrReplicaUnavailable, c.opts.name(), len(resp.Bytes), len(keyspaces))
+		return nil, fmt.Errorf("%w: %s sent %d sizes for %d keyspaces",
+			coord.ErrReplicaUnavailable, c.opts.name(), len(resp.Bytes), len(keyspaces))
 	}
 	sizes := make([]coord.Usage, len(keyspaces))
 	for i := range sizes {
 		if i < len(resp.Overheads) {
 			o := resp.Overheads[i]
-			sizes[i] = coord.Usage{LeasesAndReceipts: o.LeasesAndReceipts, Tombstones: o.Tombstones, Transient: o.Transient}
+			sizes[i] = coord.Usage{
+				LeasesAndReceipts: o.LeasesAndReceipts, Tombstones: o.Tombstones, Transient: o.Transient,
+			}
 		}
 		sizes[i].Live = resp.Bytes[i]
 	}
@@ -258,25 +269,31 @@ func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, 
 
 // DropExpiredValues makes the node free the bytes of values whose expiry is earlier than the argument before.
 func (c *Client) DropExpiredValues(ctx context.Context, before int64) (more bool, err error) {
-	resp, err := unary(ctx, c, "strip expired values on", c.waits(), c.stub.Strip, &storagepb.StripRequest{Before: before})
+	resp, err := unary(ctx, c, "strip expired values on", c.waits(),
+		c.stub.Strip, &storagepb.StripRequest{Before: before})
 	return resp.GetMore(), err
 }
 
 // Scan lists a page of keys.
 func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return coord.ScanPage{}, notSent("scan %s: limit is %d, want 1 to %d", c.opts.name(), req.Limit, coord.MaxScanPage)
+		return coord.ScanPage{}, notSent("scan %s: limit is %d, want 1 to %d",
+			c.opts.name(), req.Limit, coord.MaxScanPage)
 	}
 	resp, err := unary(ctx, c, "scan", c.waits(), c.stub.Scan, &storagepb.ScanRequest{
 		Keyspace: req.Keyspace, Prefix: req.Prefix, After: positionMessage(req.After), Limit: uint32(req.Limit),
-		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span), DeadFor: int64(req.DeadFor), ReceiptTtl: int64(req.ReceiptTTL),
-		Since: momentMessage(req.Since), Unchanged: req.Unchanged, ValueBytes: uint32(req.ValueBytes), Snapshot: uint64(req.Snapshot),
+		Epoch: req.Epoch, Generation: req.Generation, Span: spanMessage(req.Span),
+		DeadFor: int64(req.DeadFor), ReceiptTtl: int64(req.ReceiptTTL),
+		Since: momentMessage(req.Since), Unchanged: req.Unchanged,
+		ValueBytes: uint32(req.ValueBytes), Snapshot: uint64(req.Snapshot),
 		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
 	})
 	if err != nil {
 		return coord.ScanPage{}, err
 	}
-	page := coord.ScanPage{Items: make([]coord.ScanItem, len(resp.Items)), Next: readPosition(resp.Next), At: readMoment(resp.At)}
+	page := coord.ScanPage{
+		Items: make([]coord.ScanItem, len(resp.Items)), Next: readPosition(resp.Next), At: readMoment(resp.At),
+	}
 	page.OldestUnlisted = time.Duration(resp.OldestUnlisted)
 	shared := new(stream.Strings)
 	for i, m := range resp.Items {
@@ -291,7 +308,8 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		// Keys are copied, because a key outlives the page and must not keep the whole message in memory.
 		page.Items[i] = coord.ScanItem{
 			Position: coord.Position{Token: p.Token, Keyspace: shared.Copy(p.Keyspace), Key: strings.Clone(p.Key)},
-			Head:     v.Head, Value: v.Value, Valued: m.Valued, Unchanged: m.Unchanged, Dead: time.Duration(m.Dead), Lease: readLease(m.Lease),
+			Head:     v.Head, Value: v.Value, Valued: m.Valued, Unchanged: m.Unchanged,
+			Dead: time.Duration(m.Dead), Lease: readLease(m.Lease),
 		}
 	}
 	if page.Next != nil {
@@ -303,7 +321,8 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 // Checksums returns a checksum of the node's data in each requested token range.
 func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
-		return nil, notSent("checksums of %s: %d spans, want at most %d", c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
+		return nil, notSent("checksums of %s: %d spans, want at most %d",
+			c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
 	}
 	m := &storagepb.ChecksumsRequest{Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: spanMessages(req.Spans)}
 	resp, err := unary(ctx, c, "checksums of", c.waits(), c.stub.Checksums, m)
@@ -319,8 +338,12 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 
 // LowWaterMarks raises the timestamps that new versions in the given token ranges must exceed, and returns these
 // timestamps for all ranges of the node.
-func (c *Client) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
-	resp, err := unary(ctx, c, "low-water marks of", c.waits(), c.stub.Floors, &storagepb.FloorsRequest{Epoch: epoch, Generation: generation, Raise: lowWaterMarkMessages(raise)})
+func (c *Client) LowWaterMarks(
+	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
+) ([]coord.LowWaterMark, error) {
+	resp, err := unary(ctx, c, "low-water marks of", c.waits(), c.stub.Floors, &storagepb.FloorsRequest{
+		Epoch: epoch, Generation: generation, Raise: lowWaterMarkMessages(raise),
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -334,10 +357,12 @@ func (c *Client) LowWaterMarks(ctx context.Context, epoch, generation uint64, ra
 // Changes returns which keys have changed, or waits for the next change.
 func (c *Client) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
 	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return coord.ChangesPage{}, notSent("changes of %s: limit is %d, want 1 to %d", c.opts.name(), req.Limit, coord.MaxScanPage)
+		return coord.ChangesPage{}, notSent("changes of %s: limit is %d, want 1 to %d",
+			c.opts.name(), req.Limit, coord.MaxScanPage)
 	}
 	resp, err := unary(ctx, c, "changes of", c.waits(), c.stub.Changes, &storagepb.ChangesRequest{
-		Keyspace: req.Keyspace, After: req.After, Limit: uint32(req.Limit), WaitMs: uint32(req.Wait.Milliseconds()), Generation: req.Generation, Now: req.Now,
+		Keyspace: req.Keyspace, After: req.After, Limit: uint32(req.Limit),
+		WaitMs: uint32(req.Wait.Milliseconds()), Generation: req.Generation, Now: req.Now,
 	})
 	if err != nil {
 		return coord.ChangesPage{}, err
@@ -345,30 +370,37 @@ func (c *Client) Changes(ctx context.Context, req coord.ChangesRequest) (coord.C
 	if resp.Forgotten {
 		return coord.ChangesPage{}, fmt.Errorf("changes of %s: %w", c.opts.name(), coord.ErrChangesForgotten)
 	}
-	page := coord.ChangesPage{Next: resp.Next, More: resp.More, Epoch: resp.Epoch, Changes: make([]coord.KeyChange, len(resp.Changes))}
+	page := coord.ChangesPage{
+		Next: resp.Next, More: resp.More, Epoch: resp.Epoch, Changes: make([]coord.KeyChange, len(resp.Changes)),
+	}
 	for i, m := range resp.Changes {
 		writer := coord.Writer{ID: m.WriterId, Incarnation: m.WriterIncarnation}
-		page.Changes[i] = coord.KeyChange{Key: m.Key, Version: coord.Ballot{Timestamp: m.Timestamp, Writer: writer}, At: m.At}
+		page.Changes[i] = coord.KeyChange{
+			Key: m.Key, Version: coord.Ballot{Timestamp: m.Timestamp, Writer: writer}, At: m.At,
+		}
 	}
 	return page, nil
 }
 
 // RaiseGeneration raises the counter on the node's disk by which an outdated copy of the disk is recognized.
 func (c *Client) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {
-	resp, err := unary(ctx, c, "raise the generation of", failFast, c.stub.Advance, &storagepb.AdvanceRequest{Known: known, Least: least})
+	resp, err := unary(ctx, c, "raise the generation of", failFast, c.stub.Advance,
+		&storagepb.AdvanceRequest{Known: known, Least: least})
 	return resp.GetGeneration(), err
 }
 
 // Wipe deletes everything on the node's disk if the disk is an outdated copy: if the disk's counter (see
 // RaiseGeneration) is less than the argument below.
 func (c *Client) Wipe(ctx context.Context, below uint64, uuid string) (bool, error) {
-	resp, err := unary(ctx, c, "clear the disk of", failFast, c.stub.Clear, &storagepb.ClearRequest{Below: below, Uuid: uuid})
+	resp, err := unary(ctx, c, "clear the disk of", failFast, c.stub.Clear,
+		&storagepb.ClearRequest{Below: below, Uuid: uuid})
 	return resp.GetCleared(), err
 }
 
 // DropDamaged deletes the node's keys in the damaged token ranges within spans, so that the keys can be written again.
 func (c *Client) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
-	_, err := unary(ctx, c, "discard the damaged ranges of", c.waits(), c.stub.Discard, &storagepb.DiscardRequest{Epoch: epoch, Spans: spanMessages(spans)})
+	_, err := unary(ctx, c, "discard the damaged ranges of", c.waits(), c.stub.Discard,
+		&storagepb.DiscardRequest{Epoch: epoch, Spans: spanMessages(spans)})
 	return err
 }
 

@@ -42,7 +42,10 @@ func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 		}
 	}
 	c.started = started
-	c.latest.Store(&coord.Heartbeat{Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall), At: started.Add(clock), Degraded: m.Ailing})
+	c.latest.Store(&coord.Heartbeat{
+		Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall),
+		At: started.Add(clock), Degraded: m.Ailing,
+	})
 }
 
 // last returns the node's latest report, with the newest durable commit (Synced) of any report. Before the first

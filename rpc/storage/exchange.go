@@ -37,7 +37,9 @@ type exchange struct {
 }
 
 // Exchange serves a stream of operations.
-func (s *service) Exchange(coordinator grpc.BidiStreamingServer[storagepb.ExchangeRequest, storagepb.ExchangeResponse]) error {
+func (s *service) Exchange(
+	coordinator grpc.BidiStreamingServer[storagepb.ExchangeRequest, storagepb.ExchangeResponse],
+) error {
 	if s.server.isStopping() {
 		return errStopping
 	}
@@ -56,7 +58,9 @@ func (s *service) Exchange(coordinator grpc.BidiStreamingServer[storagepb.Exchan
 }
 
 // respondToHello returns the first message to a coordinator, which identifies the node.
-func (s *Server) respondToHello(ctx context.Context, hello *storagepb.CoordinatorHello) (*storagepb.ExchangeResponse, error) {
+func (s *Server) respondToHello(
+	ctx context.Context, hello *storagepb.CoordinatorHello,
+) (*storagepb.ExchangeResponse, error) {
 	if hello == nil {
 		return nil, status.Error(codes.InvalidArgument, "the first message contains no hello")
 	}
@@ -72,7 +76,8 @@ func (s *Server) respondToHello(ctx context.Context, hello *storagepb.Coordinato
 	now := s.opts.Replica.Heartbeat()
 	return &storagepb.ExchangeResponse{
 		Hello:       &storagepb.NodeHello{Id: d.ID, Uuid: d.UUID},
-		Incarnation: now.Incarnation, Clock: uint64(now.Clock), Wall: now.Wall.UnixNano(), Synced: now.Synced, Ailing: now.Degraded,
+		Incarnation: now.Incarnation, Clock: uint64(now.Clock), Wall: now.Wall.UnixNano(),
+		Synced: now.Synced, Ailing: now.Degraded,
 	}, nil
 }
 
@@ -122,7 +127,8 @@ func (x *exchange) receive() error {
 		n := len(message.Operations)
 		x.server.messages.add(n)
 		if n > maxBatchOperations {
-			return status.Errorf(codes.InvalidArgument, "message contains %d operations, want at most %d", n, maxBatchOperations)
+			return status.Errorf(codes.InvalidArgument, "message contains %d operations, want at most %d",
+				n, maxBatchOperations)
 		}
 		bytes := 0
 		for _, op := range message.Operations {
@@ -304,7 +310,8 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 // sendsValue reports whether the reply contains the value that was found.
 func (t *task) sendsValue() bool {
 	c := &t.call
-	return t.err == nil && c.Kind == coord.CallRead && !c.Omitted && (c.MaxValue == 0 || len(c.Held.Value) <= c.MaxValue)
+	return t.err == nil && c.Kind == coord.CallRead && !c.Omitted &&
+		(c.MaxValue == 0 || len(c.Held.Value) <= c.MaxValue)
 }
 
 // reply encodes the result of the operation into m. version is reusable memory for the version in m.

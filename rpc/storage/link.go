@@ -107,7 +107,8 @@ func (l *link) enqueue(call *coord.Call) error {
 		return down.err
 	}
 	calls := l.table.Len()
-	if calls >= l.limits.calls || calls > 0 && l.table.Bytes()+bytes > l.limits.bytes || l.limits.large && l.exceedsShare(call, bytes) {
+	if calls >= l.limits.calls || calls > 0 && l.table.Bytes()+bytes > l.limits.bytes ||
+		l.limits.large && l.exceedsShare(call, bytes) {
 		l.mu.Unlock()
 		return l.full
 	}
@@ -137,7 +138,8 @@ const shareFactor = 4
 // need no such rule, because the coordinator admits fewer operations than the stream for small values can hold.
 func (l *link) exceedsShare(call *coord.Call, bytes int) bool {
 	ownCalls, ownBytes := l.table.Sum(func(other *coord.Call) bool { return other.Keyspace == call.Keyspace })
-	return ownCalls > 0 && (ownCalls >= shareFactor*(l.limits.calls-l.table.Len()) || ownBytes+bytes > shareFactor*(l.limits.bytes-l.table.Bytes()-bytes))
+	return ownCalls > 0 && (ownCalls >= shareFactor*(l.limits.calls-l.table.Len()) ||
+		ownBytes+bytes > shareFactor*(l.limits.bytes-l.table.Bytes()-bytes))
 }
 
 func (l *link) signal() {

@@ -89,7 +89,9 @@ func useOnce(conn net.Conn) func(context.Context, string) (net.Conn, error) {
 // greet exchanges the first messages of a stream, and checks that the expected node responds.
 func (l *link) greet(s operations) error {
 	// The error of Send is ignored, because gRPC reports why a stream has failed through the following Recv.
-	_ = s.Send(&storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{Uuid: l.opts.UUID, Synced: l.clock.synced.Load()}})
+	_ = s.Send(&storagepb.ExchangeRequest{
+		Hello: &storagepb.CoordinatorHello{Uuid: l.opts.UUID, Synced: l.clock.synced.Load()},
+	})
 	m, err := s.Recv()
 	if err != nil {
 		return errors.New(status.Convert(err).Message())

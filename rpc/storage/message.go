@@ -21,21 +21,26 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 	case m.Timestamp <= 0:
 		return false, fmt.Errorf("%w: version timestamp is %d, want a positive one", coord.ErrCorrupt, m.Timestamp)
 	case m.WriterId == "" || len(m.WriterId) > coord.MaxIDBytes:
-		return false, fmt.Errorf("%w: writer id is %d bytes, want 1 to %d", coord.ErrCorrupt, len(m.WriterId), coord.MaxIDBytes)
+		return false, fmt.Errorf("%w: writer id is %d bytes, want 1 to %d",
+			coord.ErrCorrupt, len(m.WriterId), coord.MaxIDBytes)
 	case len(m.Clock) > coord.MaxClockEntries:
-		return false, fmt.Errorf("%w: clock has %d entries, want at most %d", coord.ErrCorrupt, len(m.Clock), coord.MaxClockEntries)
+		return false, fmt.Errorf("%w: clock has %d entries, want at most %d",
+			coord.ErrCorrupt, len(m.Clock), coord.MaxClockEntries)
 	case m.Tombstone && len(m.Value) > 0:
 		return false, fmt.Errorf("%w: tombstone has a value of %d bytes, want none", coord.ErrCorrupt, len(m.Value))
 	case m.Expires != 0 && (m.Expires <= m.Timestamp && len(m.History) == 0 || m.Tombstone):
-		return false, fmt.Errorf("%w: version expires at %d, written at %d, tombstone %t", coord.ErrCorrupt, m.Expires, m.Timestamp, m.Tombstone)
+		return false, fmt.Errorf("%w: version expires at %d, written at %d, tombstone %t",
+			coord.ErrCorrupt, m.Expires, m.Timestamp, m.Tombstone)
 	case m.Stripped && (m.Expires == 0 || len(m.Value) > 0):
-		return false, fmt.Errorf("%w: stripped version expires at %d and has %d bytes, want an expiry and no value", coord.ErrCorrupt, m.Expires, len(m.Value))
+		return false, fmt.Errorf("%w: stripped version expires at %d and has %d bytes, want an expiry and no value",
+			coord.ErrCorrupt, m.Expires, len(m.Value))
 	case m.Type > math.MaxUint8 || !coord.ValueType(m.Type).Known() || m.Tombstone && m.Type != 0:
 		return false, fmt.Errorf("%w: version has type %d, tombstone %t", coord.ErrCorrupt, m.Type, m.Tombstone)
 	case len(m.Lock) > 0 && len(m.History) == 0:
 		return false, fmt.Errorf("%w: version has a lock but no history", coord.ErrCorrupt)
 	case len(m.Value) > coord.MaxValueBytes:
-		return false, fmt.Errorf("%w: value is %d bytes, want at most %d", coord.ErrCorrupt, len(m.Value), coord.MaxValueBytes)
+		return false, fmt.Errorf("%w: value is %d bytes, want at most %d",
+			coord.ErrCorrupt, len(m.Value), coord.MaxValueBytes)
 	}
 	v.Timestamp = m.Timestamp
 	v.Writer = coord.Writer{ID: shared.Copy(m.WriterId), Incarnation: m.WriterIncarnation}
@@ -44,7 +49,8 @@ func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings)
 	if len(m.Clock) > 0 {
 		v.Clock = make(coord.Clock, len(m.Clock))
 		for i, e := range m.Clock {
-			if e.Id == "" || len(e.Id) > coord.MaxIDBytes || i > 0 && m.Clock[i-1].Id >= e.Id || e.Counter < 0 || e.Updated > m.Timestamp {
+			if e.Id == "" || len(e.Id) > coord.MaxIDBytes || i > 0 && m.Clock[i-1].Id >= e.Id ||
+				e.Counter < 0 || e.Updated > m.Timestamp {
 				return false, fmt.Errorf("%w: clock entry %d is out of order or range", coord.ErrCorrupt, i)
 			}
 			v.Clock[i] = coord.ClockEntry{ID: shared.Copy(e.Id), Counter: e.Counter, Updated: e.Updated}
@@ -137,7 +143,10 @@ func readLease(m *storagepb.Lease) *coord.LeaseState {
 	if m == nil {
 		return nil
 	}
-	return &coord.LeaseState{Holder: strings.Clone(m.Holder), Value: strings.Clone(m.Value), Token: m.FencingToken, Left: time.Duration(m.Left)}
+	return &coord.LeaseState{
+		Holder: strings.Clone(m.Holder), Value: strings.Clone(m.Value),
+		Token: m.FencingToken, Left: time.Duration(m.Left),
+	}
 }
 
 func momentMessage(m coord.Moment) *storagepb.Moment {
@@ -193,12 +202,14 @@ func lowWaterMarkMessages(marks []coord.LowWaterMark) []*storagepb.LowWaterMark 
 func readLowWaterMarks(messages []*storagepb.LowWaterMark) ([]coord.LowWaterMark, error) {
 	const ranges = 1 << coord.RangeBits
 	if len(messages) > ranges {
-		return nil, fmt.Errorf("%w: low-water marks of %d ranges, there are %d", coord.ErrCorrupt, len(messages), ranges)
+		return nil, fmt.Errorf("%w: low-water marks of %d ranges, there are %d",
+			coord.ErrCorrupt, len(messages), ranges)
 	}
 	marks := make([]coord.LowWaterMark, len(messages))
 	for i, m := range messages {
 		if m.Range >= ranges || m.Timestamp <= 0 {
-			return nil, fmt.Errorf("%w: low-water mark %d of range %d, want one above 0 of a range below %d", coord.ErrCorrupt, m.Timestamp, m.Range, ranges)
+			return nil, fmt.Errorf("%w: low-water mark %d of range %d, want one above 0 of a range below %d",
+				coord.ErrCorrupt, m.Timestamp, m.Range, ranges)
 		}
 		marks[i] = coord.LowWaterMark{Range: uint16(m.Range), Timestamp: m.Timestamp}
 	}
@@ -239,7 +250,8 @@ func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanCh
 	checksums := make([]coord.SpanChecksums, len(resp.Checksums))
 	for i, m := range resp.Checksums {
 		if len(m.Keyspace) != len(m.Keys) || len(m.Keyspace) != len(m.Checksum) {
-			return nil, fmt.Errorf("%w: span %d has %d keyspaces, %d counts and %d checksums", coord.ErrCorrupt, i, len(m.Keyspace), len(m.Keys), len(m.Checksum))
+			return nil, fmt.Errorf("%w: span %d has %d keyspaces, %d counts and %d checksums",
+				coord.ErrCorrupt, i, len(m.Keyspace), len(m.Keys), len(m.Checksum))
 		}
 		checksums[i] = make(coord.SpanChecksums, len(m.Keyspace))
 		for j, at := range m.Keyspace {

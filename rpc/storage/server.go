@@ -121,7 +121,8 @@ func NewServer(opts ServerOptions) (*Server, error) {
 	storagepb.RegisterStorageServiceServer(s.grpc, &service{s, opts.Replica})
 	grpc_health_v1.RegisterHealthServer(s.grpc, s.health)
 	reflection.Register(s.grpc)
-	s.health.SetServingStatus(storagepb.StorageService_ServiceDesc.ServiceName, grpc_health_v1.HealthCheckResponse_SERVING)
+	s.health.SetServingStatus(storagepb.StorageService_ServiceDesc.ServiceName,
+		grpc_health_v1.HealthCheckResponse_SERVING)
 	return s, nil
 }
 
@@ -160,7 +161,9 @@ var errStopping = status.Error(codes.Unavailable, "the storage node is shutting 
 
 // interceptUnary rejects the unary calls of the storage service during shutdown, and otherwise limits each
 // call to maxUnaryTime. Health checks pass unchanged, so that a client can see the shutdown.
-func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+func (s *Server) interceptUnary(
+	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (any, error) {
 	if _, storage := info.Server.(*service); !storage {
 		return handle(ctx, req)
 	}
@@ -175,7 +178,8 @@ func (s *Server) interceptUnary(ctx context.Context, req any, info *grpc.UnarySe
 			return nil, unaryStatus(err)
 		}
 		if who.UUID != want[0] {
-			return nil, status.Errorf(codes.Unavailable, "the data directory there is %s, want %.64s", who.UUID, want[0])
+			return nil, status.Errorf(codes.Unavailable, "the data directory there is %s, want %.64s",
+				who.UUID, want[0])
 		}
 	}
 	return handle(ctx, req)
@@ -197,7 +201,8 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 	}
 	return &storagepb.DescribeResponse{
 		Id: d.ID, Uuid: d.UUID, Keys: d.Keys, Bytes: d.Bytes, DiskUsedFraction: d.DiskUsedFraction,
-		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster, Damaged: spanMessages(d.Damaged), Stalled: int64(d.Stalled),
+		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
+		Damaged: spanMessages(d.Damaged), Stalled: int64(d.Stalled),
 		Forfeited: d.LostGeneration, DiskFull: d.DiskFull, Version: d.Version,
 		OldestClusterVersion: uint32(d.Supports.Oldest), NewestClusterVersion: uint32(d.Supports.Newest),
 	}, nil
@@ -206,7 +211,8 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 // Sizes returns how many bytes the replica stores in keyspaces.
 func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*storagepb.SizesResponse, error) {
 	if len(req.Keyspaces) > coord.MaxSizes {
-		return nil, status.Errorf(codes.InvalidArgument, "%d keyspaces are named, want at most %d", len(req.Keyspaces), coord.MaxSizes)
+		return nil, status.Errorf(codes.InvalidArgument, "%d keyspaces are named, want at most %d",
+			len(req.Keyspaces), coord.MaxSizes)
 	}
 	sizes, err := s.replica.Sizes(ctx, req.Keyspaces)
 	if err != nil {
@@ -215,7 +221,9 @@ func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*stor
 	resp := new(storagepb.SizesResponse)
 	for _, u := range sizes {
 		resp.Bytes = append(resp.Bytes, u.Live)
-		resp.Overheads = append(resp.Overheads, &storagepb.Overhead{LeasesAndReceipts: u.LeasesAndReceipts, Tombstones: u.Tombstones, Transient: u.Transient})
+		resp.Overheads = append(resp.Overheads, &storagepb.Overhead{
+			LeasesAndReceipts: u.LeasesAndReceipts, Tombstones: u.Tombstones, Transient: u.Transient,
+		})
 	}
 	return resp, nil
 }
@@ -258,7 +266,8 @@ func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*
 // Clear deletes everything on the disk if the disk's counter (see Advance) shows that the disk is an outdated copy.
 func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*storagepb.ClearResponse, error) {
 	if req.Uuid == "" || len(req.Uuid) > coord.MaxIDBytes {
-		return nil, status.Errorf(codes.InvalidArgument, "the uuid has %d bytes, want 1 to %d", len(req.Uuid), coord.MaxIDBytes)
+		return nil, status.Errorf(codes.InvalidArgument, "the uuid has %d bytes, want 1 to %d",
+			len(req.Uuid), coord.MaxIDBytes)
 	}
 	cleared, err := s.replica.Wipe(ctx, req.Below, req.Uuid)
 	if err != nil {
@@ -270,7 +279,8 @@ func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*stor
 // Discard deletes the keys of token ranges that are damaged on disk, so that the keys can be written again.
 func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*storagepb.DiscardResponse, error) {
 	if len(req.Spans) > coord.MaxDamagedSpans {
-		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxDamagedSpans)
+		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d",
+			len(req.Spans), coord.MaxDamagedSpans)
 	}
 	if err := s.replica.DropDamaged(ctx, req.Epoch, readSpans(req.Spans)); err != nil {
 		return nil, unaryStatus(err)
@@ -289,10 +299,13 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 	}
 	defer end()
 	page, err := s.replica.Scan(ctx, coord.ScanRequest{
-		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span), Keyspace: req.Keyspace, Prefix: req.Prefix,
-		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor), ReceiptTTL: time.Duration(req.ReceiptTtl), Limit: int(req.Limit),
-		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes), Snapshot: coord.SnapshotID(req.Snapshot),
-		Order: coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
+		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span),
+		Keyspace: req.Keyspace, Prefix: req.Prefix,
+		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor),
+		ReceiptTTL: time.Duration(req.ReceiptTtl), Limit: int(req.Limit),
+		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes),
+		Snapshot: coord.SnapshotID(req.Snapshot),
+		Order:    coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
 	})
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
@@ -300,12 +313,18 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		}
 		return nil, unaryStatus(err)
 	}
-	resp := &storagepb.ScanResponse{Items: make([]*storagepb.ScanItem, 0, len(page.Items)), Next: positionMessage(page.Next), At: momentMessage(page.At)}
+	resp := &storagepb.ScanResponse{
+		Items: make([]*storagepb.ScanItem, 0, len(page.Items)),
+		Next:  positionMessage(page.Next), At: momentMessage(page.At),
+	}
 	resp.OldestUnlisted = int64(page.OldestUnlisted)
 	size := 0
 	for i := range page.Items {
 		item := &page.Items[i]
-		m := &storagepb.ScanItem{Position: positionMessage(&item.Position), Head: new(versionMessage).set(&item.Head, item.Value), Unchanged: item.Unchanged, Valued: item.Valued}
+		m := &storagepb.ScanItem{
+			Position: positionMessage(&item.Position), Head: new(versionMessage).set(&item.Head, item.Value),
+			Unchanged: item.Unchanged, Valued: item.Valued,
+		}
 		m.Dead, m.Lease = int64(item.Dead), leaseMessage(item.Lease)
 		size += m.SizeVT()
 		if i > 0 && size > scanPageBytes {
@@ -327,7 +346,8 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	stop := context.AfterFunc(s.server.life, cancel) // A shutdown ends this long poll, instead of waiting for a key to change.
 	defer stop()
 	page, err := s.replica.Changes(ctx, coord.ChangesRequest{
-		Keyspace: req.Keyspace, After: req.After, Limit: int(req.Limit), Wait: time.Duration(req.WaitMs) * time.Millisecond, Generation: req.Generation, Now: req.Now,
+		Keyspace: req.Keyspace, After: req.After, Limit: int(req.Limit),
+		Wait: time.Duration(req.WaitMs) * time.Millisecond, Generation: req.Generation, Now: req.Now,
 	})
 	switch {
 	case errors.Is(err, coord.ErrChangesForgotten):
@@ -337,25 +357,35 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	case err != nil:
 		return nil, unaryStatus(err)
 	}
-	resp := &storagepb.ChangesResponse{Next: page.Next, More: page.More, Epoch: page.Epoch, Changes: make([]*storagepb.KeyChange, len(page.Changes))}
+	resp := &storagepb.ChangesResponse{
+		Next: page.Next, More: page.More, Epoch: page.Epoch, Changes: make([]*storagepb.KeyChange, len(page.Changes)),
+	}
 	for i := range page.Changes {
 		c := &page.Changes[i]
-		resp.Changes[i] = &storagepb.KeyChange{Key: c.Key, Timestamp: c.Version.Timestamp, WriterId: c.Version.Writer.ID, WriterIncarnation: c.Version.Writer.Incarnation, At: c.At}
+		resp.Changes[i] = &storagepb.KeyChange{
+			Key: c.Key, Timestamp: c.Version.Timestamp, WriterId: c.Version.Writer.ID,
+			WriterIncarnation: c.Version.Writer.Incarnation, At: c.At,
+		}
 	}
 	return resp, nil
 }
 
 // Checksums returns a checksum of each requested token range. The call counts towards MaxScans.
-func (s *service) Checksums(ctx context.Context, req *storagepb.ChecksumsRequest) (*storagepb.ChecksumsResponse, error) {
+func (s *service) Checksums(
+	ctx context.Context, req *storagepb.ChecksumsRequest,
+) (*storagepb.ChecksumsResponse, error) {
 	if len(req.Spans) > coord.MaxChecksumSpans {
-		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d", len(req.Spans), coord.MaxChecksumSpans)
+		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d",
+			len(req.Spans), coord.MaxChecksumSpans)
 	}
 	end, err := s.server.beginScan(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	checksums, err := s.replica.Checksums(ctx, coord.ChecksumRequest{Epoch: req.Epoch, Spans: readSpans(req.Spans), Keyspace: req.Keyspace})
+	checksums, err := s.replica.Checksums(ctx, coord.ChecksumRequest{
+		Epoch: req.Epoch, Spans: readSpans(req.Spans), Keyspace: req.Keyspace,
+	})
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
 			return &storagepb.ChecksumsResponse{StaleEpoch: epoch}, nil

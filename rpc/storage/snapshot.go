@@ -26,7 +26,8 @@ func (s *service) Hold(ctx context.Context, req *storagepb.HoldRequest) (*storag
 		return nil, status.Error(codes.InvalidArgument, "the snapshot has no id")
 	}
 	at, err := s.replica.HoldCommits(ctx, coord.HoldRequest{
-		Snapshot: coord.SnapshotID(req.Snapshot), Limit: time.Duration(req.Limit), Epoch: req.Epoch, Generation: req.Generation,
+		Snapshot: coord.SnapshotID(req.Snapshot), Limit: time.Duration(req.Limit),
+		Epoch: req.Epoch, Generation: req.Generation,
 	})
 	if err != nil && epochOf(err) == 0 {
 		return nil, unaryStatus(err)
@@ -36,7 +37,8 @@ func (s *service) Hold(ctx context.Context, req *storagepb.HoldRequest) (*storag
 
 // ReleaseCommits lets the node commit again.
 func (c *Client) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base coord.NodeMark) (coord.Lineage, error) {
-	resp, err := unary(ctx, c, "release the commits of", failFast, c.stub.Release, &storagepb.ReleaseRequest{Snapshot: uint64(id), Base: markMessage(base)})
+	resp, err := unary(ctx, c, "release the commits of", failFast, c.stub.Release,
+		&storagepb.ReleaseRequest{Snapshot: uint64(id), Base: markMessage(base)})
 	return coord.Lineage(min(resp.GetLineage(), math.MaxUint8)), err
 }
 
@@ -51,12 +53,15 @@ func (s *service) Release(ctx context.Context, req *storagepb.ReleaseRequest) (*
 
 // CloseSnapshot ends a snapshot of the node.
 func (c *Client) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remember bool) error {
-	_, err := unary(ctx, c, "close the snapshot of", c.waits(), c.stub.CloseSnapshot, &storagepb.CloseSnapshotRequest{Mark: markMessage(mark), Remember: remember})
+	_, err := unary(ctx, c, "close the snapshot of", c.waits(), c.stub.CloseSnapshot,
+		&storagepb.CloseSnapshotRequest{Mark: markMessage(mark), Remember: remember})
 	return err
 }
 
 // CloseSnapshot ends a snapshot of the replica.
-func (s *service) CloseSnapshot(ctx context.Context, req *storagepb.CloseSnapshotRequest) (*storagepb.CloseSnapshotResponse, error) {
+func (s *service) CloseSnapshot(
+	ctx context.Context, req *storagepb.CloseSnapshotRequest,
+) (*storagepb.CloseSnapshotResponse, error) {
 	if err := s.replica.CloseSnapshot(ctx, readMark(req.Mark), req.Remember); err != nil {
 		return nil, unaryStatus(err)
 	}

@@ -87,15 +87,19 @@ func writeBacklog(tx Tx, node string, before, now backlog) error {
 
 // MarkDirty implements coord.BacklogStore.
 func (s *Store) MarkDirty(ctx context.Context, node string, ranges []uint16) error {
-	return s.updateRanges(ctx, fmt.Sprintf("mark %d ranges dirty for node %q", len(ranges), node), node, ranges, (*backlog).markDirty)
+	return s.updateRanges(ctx, fmt.Sprintf("mark %d ranges dirty for node %q", len(ranges), node),
+		node, ranges, (*backlog).markDirty)
 }
 
 // MarkClean implements coord.BacklogStore.
 func (s *Store) MarkClean(ctx context.Context, node string, ranges []uint16) error {
-	return s.updateRanges(ctx, fmt.Sprintf("mark %d ranges clean for node %q", len(ranges), node), node, ranges, (*backlog).markClean)
+	return s.updateRanges(ctx, fmt.Sprintf("mark %d ranges clean for node %q", len(ranges), node),
+		node, ranges, (*backlog).markClean)
 }
 
-func (s *Store) updateRanges(ctx context.Context, doing, node string, ranges []uint16, change func(*backlog, uint16)) error {
+func (s *Store) updateRanges(
+	ctx context.Context, doing, node string, ranges []uint16, change func(*backlog, uint16),
+) error {
 	for _, r := range ranges {
 		if r >= 1<<coord.RangeBits {
 			return fmt.Errorf("%s: range %d is not below %d", doing, r, 1<<coord.RangeBits)

@@ -70,7 +70,8 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 		replaced = append(replaced, []any{r.ID})
 		if l := r.Limits; !r.Deleted {
 			tenants = append(tenants, []any{r.ID, r.ReplicationFactor, r.CreatedAt, r.UpdatedAt,
-				l.OperationsPerSecond, l.BytesPerSecond, l.Concurrency, l.StoredBytes, coord.TenantKeyspace(r.ID, r.Generation), r.Since})
+				l.OperationsPerSecond, l.BytesPerSecond, l.Concurrency, l.StoredBytes,
+				coord.TenantKeyspace(r.ID, r.Generation), r.Since})
 		}
 		if r.Deletions() > 0 {
 			generations = append(generations, []any{r.ID, r.Deletions()})
@@ -86,7 +87,10 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 		{"DELETE FROM tenants WHERE id = $1", replaced},
 		{`INSERT INTO tenants (id, replication_factor, created_at, updated_at, operations_per_second, bytes_per_second,
 			concurrency, stored_bytes, keyspace, since) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, tenants},
-		{"INSERT INTO tenant_generations (id, generation) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET generation = $2", generations},
+		{
+			"INSERT INTO tenant_generations (id, generation) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET generation = $2",
+			generations,
+		},
 		{"INSERT INTO deleted_keyspaces (keyspace) VALUES ($1) ON CONFLICT DO NOTHING", keyspaces},
 	} {
 		if err := tx(step.statement, step.lists, nil); err != nil {

@@ -19,21 +19,26 @@ func (s *Store) Announce(ctx context.Context, self coord.RunningCoordinator, ttl
 			grpc_address = excluded.grpc_address, ops_address = excluded.ops_address, ends = excluded.ends,
 			oldest_cluster_version = excluded.oldest_cluster_version, newest_cluster_version = excluded.newest_cluster_version
 			WHERE coordinators.incarnation <= excluded.incarnation`,
-			self.Writer.ID, int64(self.Writer.Incarnation), self.Version, self.StartedAt.Unix(), self.GRPCAddress, self.OpsAddress, int64(ttl),
+			self.Writer.ID, int64(self.Writer.Incarnation), self.Version, self.StartedAt.Unix(),
+			self.GRPCAddress, self.OpsAddress, int64(ttl),
 			int64(self.Supports.Oldest), int64(self.Supports.Newest))
 	})
 	if err != nil {
 		return err
 	}
 	// After an outage all announcements have expired. In one transaction, each coordinator would hold its own row and wait for the other rows.
-	return s.update(ctx, doing, func(tx Tx) error { return tx.Exec("DELETE FROM coordinators WHERE ends <= " + s.dialect.Now) })
+	return s.update(ctx, doing, func(tx Tx) error {
+		return tx.Exec("DELETE FROM coordinators WHERE ends <= " + s.dialect.Now)
+	})
 }
 
 // Coordinators implements coord.Metadata.
 func (s *Store) Coordinators(ctx context.Context) (running []coord.RunningCoordinator, err error) {
 	err = s.read(ctx, "list coordinators", func(tx Tx) (err error) {
-		running, err = list(tx, scanCoordinator, `SELECT node_id, incarnation, version, started_at, grpc_address, ops_address,
-			oldest_cluster_version, newest_cluster_version FROM coordinators WHERE ends > `+s.dialect.Now+` ORDER BY node_id`)
+		running, err = list(tx, scanCoordinator,
+			`SELECT node_id, incarnation, version, started_at, grpc_address, ops_address,
+			oldest_cluster_version, newest_cluster_version FROM coordinators WHERE ends > `+
+				s.dialect.Now+` ORDER BY node_id`)
 		return err
 	})
 	return running, err
@@ -42,7 +47,8 @@ func (s *Store) Coordinators(ctx context.Context) (running []coord.RunningCoordi
 func scanCoordinator(r Row) (coord.RunningCoordinator, error) {
 	var c coord.RunningCoordinator
 	var started int64
-	err := r.Scan(&c.Writer.ID, &c.Writer.Incarnation, &c.Version, &started, &c.GRPCAddress, &c.OpsAddress, &c.Supports.Oldest, &c.Supports.Newest)
+	err := r.Scan(&c.Writer.ID, &c.Writer.Incarnation, &c.Version, &started, &c.GRPCAddress,
+		&c.OpsAddress, &c.Supports.Oldest, &c.Supports.Newest)
 	c.StartedAt = time.Unix(started, 0).UTC()
 	return c, err
 }

@@ -17,7 +17,8 @@ func Failed(ctx context.Context, doing string, err error, rejected func(error) b
 		return nil
 	case IsResponse(err):
 		return err
-	case rejected(err) || errors.Is(err, coord.ErrCorrupt) || errors.Is(err, ErrUnsupportedSchema) || errors.Is(err, coord.ErrClusterVersion):
+	case rejected(err) || errors.Is(err, coord.ErrCorrupt) || errors.Is(err, ErrUnsupportedSchema) ||
+		errors.Is(err, coord.ErrClusterVersion):
 		return fmt.Errorf("%s: %w", doing, err)
 	}
 	return Unavailable(ctx, coord.ErrMetadataUnavailable, doing, err)
@@ -38,7 +39,8 @@ func Unavailable(ctx context.Context, kind error, doing string, err error) error
 // IsResponse reports whether an error is already meant for the caller, rather than a raw failure of the database.
 func IsResponse(err error) bool {
 	for _, known := range []error{
-		coord.ErrTenantNotFound, coord.ErrTenantExists, coord.ErrMigrationConflict, coord.ErrNodeIDTaken, coord.ErrMetadataUnavailable,
+		coord.ErrTenantNotFound, coord.ErrTenantExists, coord.ErrMigrationConflict,
+		coord.ErrNodeIDTaken, coord.ErrMetadataUnavailable,
 	} {
 		if errors.Is(err, known) {
 			return true

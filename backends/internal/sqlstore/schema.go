@@ -66,7 +66,8 @@ func (s *Schema) Migrate(tx Tx, version coord.ClusterVersion) error {
 		m := s.Migrations[number-1]
 		err := s.Run(tx, m.Script)
 		if err == nil {
-			err = tx.Exec("INSERT INTO pairdb_migrations (number, cluster_version) VALUES ($1, $2)", number, int64(m.ClusterVersion))
+			err = tx.Exec("INSERT INTO pairdb_migrations (number, cluster_version) VALUES ($1, $2)",
+				number, int64(m.ClusterVersion))
 		}
 		if err != nil {
 			return fmt.Errorf("apply schema migration %d: %w", number, err)
@@ -93,7 +94,8 @@ func (s *Schema) applied(tx Tx) (number int, err error) {
 		return 0, s.wantEmpty(tx)
 	}
 	var needs coord.ClusterVersion
-	if _, err := tx.Get([]any{&number, &needs}, "SELECT number, cluster_version FROM pairdb_migrations ORDER BY number DESC LIMIT 1"); err != nil {
+	if _, err := tx.Get([]any{&number, &needs},
+		"SELECT number, cluster_version FROM pairdb_migrations ORDER BY number DESC LIMIT 1"); err != nil {
 		return 0, fmt.Errorf("read the schema's migrations: %w", err)
 	}
 	if number > len(s.Migrations) && needs > coord.NewestClusterVersion {
@@ -113,7 +115,9 @@ func (s *Schema) wantEmpty(tx Tx) error {
 	if recorded, err := s.exists(tx, "pairdb_migrations"); err != nil || recorded {
 		return err
 	}
-	return fmt.Errorf("%w: its tables are those of a build before 0.1.0, or of another application: start with an empty database", ErrUnsupportedSchema)
+	return fmt.Errorf(
+		"%w: its tables are those of a build before 0.1.0, or of another application: start with an empty database",
+		ErrUnsupportedSchema)
 }
 
 func (s *Schema) exists(tx Tx, table string) (bool, error) {

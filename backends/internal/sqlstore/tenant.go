@@ -15,7 +15,8 @@ const tenantColumns = `id, replication_factor, created_at, updated_at, operation
 func scanTenant(r Row) (t coord.Tenant, err error) {
 	var created, updated int64
 	err = r.Scan(&t.ID, &t.ReplicationFactor, &created, &updated,
-		&t.Limits.OperationsPerSecond, &t.Limits.BytesPerSecond, &t.Limits.Concurrency, &t.Limits.StoredBytes, &t.Keyspace, &t.Since, &t.AsOf)
+		&t.Limits.OperationsPerSecond, &t.Limits.BytesPerSecond, &t.Limits.Concurrency,
+		&t.Limits.StoredBytes, &t.Keyspace, &t.Since, &t.AsOf)
 	t.CreatedAt = time.Unix(created, 0).UTC()
 	t.UpdatedAt = time.Unix(updated, 0).UTC()
 	return t, err
@@ -44,19 +45,25 @@ func (s *Store) Tenant(ctx context.Context, id string) (t coord.Tenant, err erro
 
 // CreateTenant implements coord.Metadata. Topology changes and deletions of tenants wait for the creation, so that
 // the tenant gets the current epoch and a keyspace that no tenant had before.
-func (s *Store) CreateTenant(ctx context.Context, id string, replicationFactor int, epoch uint64) (coord.Tenant, error) {
+func (s *Store) CreateTenant(
+	ctx context.Context, id string, replicationFactor int, epoch uint64,
+) (coord.Tenant, error) {
 	var t coord.Tenant
 	err := s.update(ctx, fmt.Sprintf("create tenant %q", id), func(tx Tx) (err error) {
 		if err := tx.Exec("SELECT epoch FROM topology" + s.dialect.ForShare); err != nil {
 			return fmt.Errorf("lock the topology: %w", err)
 		}
 		var generation uint64
-		if _, err := tx.Get([]any{&generation}, "SELECT generation FROM tenant_generations WHERE id = $1", id); err != nil {
+		if _, err := tx.Get([]any{&generation}, "SELECT generation FROM tenant_generations WHERE id = $1",
+			id); err != nil {
 			return err
 		}
-		t, err = oneTenant(tx, coord.ErrTenantExists, id, `INSERT INTO tenants (id, replication_factor, created_at, updated_at, keyspace, since)
-			SELECT $1, $2, now, now, $3, epoch FROM topology, (SELECT `+s.dialect.seconds()+` AS now) AS clock WHERE true
-			ON CONFLICT (id) DO NOTHING RETURNING `+tenantColumns, id, replicationFactor, coord.TenantKeyspace(id, generation))
+		t, err = oneTenant(tx, coord.ErrTenantExists, id,
+			`INSERT INTO tenants (id, replication_factor, created_at, updated_at, keyspace, since)
+			SELECT $1, $2, now, now, $3, epoch FROM topology, (SELECT `+
+				s.dialect.seconds()+` AS now) AS clock WHERE true
+			ON CONFLICT (id) DO NOTHING RETURNING `+tenantColumns, id, replicationFactor,
+			coord.TenantKeyspace(id, generation))
 		if err != nil {
 			return err
 		}
@@ -98,7 +105,8 @@ func (s *Store) DeleteTenant(ctx context.Context, id string) error {
 		if err := tx.Exec("SELECT epoch FROM topology" + s.dialect.ForUpdate); err != nil {
 			return fmt.Errorf("lock the topology: %w", err)
 		}
-		t, err := oneTenant(tx, coord.ErrTenantNotFound, id, "DELETE FROM tenants WHERE id = $1 RETURNING "+tenantColumns, id)
+		t, err := oneTenant(tx, coord.ErrTenantNotFound, id,
+			"DELETE FROM tenants WHERE id = $1 RETURNING "+tenantColumns, id)
 		if err != nil {
 			return err
 		}
@@ -114,7 +122,8 @@ func (s *Store) DeleteTenant(ctx context.Context, id string) error {
 func (s *Store) DeletedKeyspaces(ctx context.Context, after string, limit int) (keyspaces []string, err error) {
 	err = s.read(ctx, "list keyspaces of deleted tenants", func(tx Tx) (err error) {
 		keyspaces, err = list(tx, scanValue[string],
-			"SELECT keyspace FROM deleted_keyspaces WHERE keyspace > $1 ORDER BY keyspace LIMIT $2", after, max(limit, 0))
+			"SELECT keyspace FROM deleted_keyspaces WHERE keyspace > $1 ORDER BY keyspace LIMIT $2",
+			after, max(limit, 0))
 		return err
 	})
 	return keyspaces, err
@@ -130,7 +139,8 @@ func (s *Store) ForgetKeyspace(ctx context.Context, keyspace string) error {
 // Tenants implements coord.Metadata.
 func (s *Store) Tenants(ctx context.Context, after string, limit int) (tenants []coord.Tenant, err error) {
 	err = s.read(ctx, "list tenants", func(tx Tx) (err error) {
-		tenants, err = list(tx, scanTenant, "SELECT "+tenantColumns+" FROM tenants WHERE id > $1 ORDER BY id LIMIT $2", after, max(limit, 0))
+		tenants, err = list(tx, scanTenant, "SELECT "+tenantColumns+" FROM tenants WHERE id > $1 ORDER BY id LIMIT $2",
+			after, max(limit, 0))
 		return err
 	})
 	return tenants, err

@@ -22,7 +22,8 @@ func (s *Store) NewerTopology(ctx context.Context, than uint64) (t coord.Topolog
 	err = s.read(ctx, "read topology", func(tx Tx) (err error) {
 		var version, epoch uint64
 		var document []byte
-		newer, err = tx.Get([]any{&version, &epoch, &document}, "SELECT version, epoch, document FROM topology WHERE version > $1", than)
+		newer, err = tx.Get([]any{&version, &epoch, &document},
+			"SELECT version, epoch, document FROM topology WHERE version > $1", than)
 		if err != nil || !newer {
 			return err
 		}
@@ -53,14 +54,17 @@ func (s *Store) SetTopology(ctx context.Context, step coord.TopologyStep) error 
 		if err := step.CheckReplicas(fewest, most); err != nil || step.Resize == nil {
 			return err
 		}
-		return tx.Exec("UPDATE tenants SET replication_factor = $2, since = $3, "+s.touch(0)+" WHERE id = $1 AND keyspace = $4",
+		return tx.Exec("UPDATE tenants SET replication_factor = $2, since = $3, "+
+			s.touch(0)+" WHERE id = $1 AND keyspace = $4",
 			step.Resize.Tenant, step.Resize.ReplicationFactor, step.Next.Epoch, step.Resize.Keyspace)
 	})
 }
 
 // replaceTopology replaces the topology if the stored topology has the given version. The same transaction runs the
 // function in the last argument, and the schema migrations that the new cluster version allows.
-func (s *Store) replaceTopology(ctx context.Context, doing string, version uint64, next *coord.Topology, others func(Tx) error) error {
+func (s *Store) replaceTopology(
+	ctx context.Context, doing string, version uint64, next *coord.Topology, others func(Tx) error,
+) error {
 	document, err := next.Encode()
 	if err != nil {
 		return fmt.Errorf("%s: %w", doing, err)
@@ -83,6 +87,7 @@ func (s *Store) replaceTopology(ctx context.Context, doing string, version uint6
 		if err := others(tx); err != nil {
 			return err
 		}
-		return tx.Exec("UPDATE topology SET version = $1, epoch = $2, document = $3", next.Version, next.Epoch, document)
+		return tx.Exec("UPDATE topology SET version = $1, epoch = $2, document = $3",
+			next.Version, next.Epoch, document)
 	})
 }

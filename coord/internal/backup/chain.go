@@ -39,13 +39,16 @@ func (s *Service) EndBackup(ctx context.Context, snapshot *coord.Snapshot, missi
 		return coord.BackupMark{}, err
 	}
 	mark := snapshot.BackupMark
-	nodes := slices.DeleteFunc(slices.Collect(maps.Values(v.Peers)), func(p *cluster.Peer) bool { return nodeMark(&mark, p).Snapshot == 0 })
+	nodes := slices.DeleteFunc(slices.Collect(maps.Values(v.Peers)), func(p *cluster.Peer) bool {
+		return nodeMark(&mark, p).Snapshot == 0
+	})
 	whole := func(p *cluster.Peer) bool { return !slices.Contains(missing, p.Node.ID) }
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
-	_, errs := cluster.AskEnough(bounded, nodes, cluster.AtLeast(len(nodes)-1), protocol.RequestStragglerWait, func(ctx context.Context, p *cluster.Peer) (none struct{}, _ error) {
-		return none, p.Replica.CloseSnapshot(ctx, nodeMark(&snapshot.BackupMark, p), whole(p))
-	})
+	_, errs := cluster.AskEnough(bounded, nodes, cluster.AtLeast(len(nodes)-1), protocol.RequestStragglerWait,
+		func(ctx context.Context, p *cluster.Peer) (none struct{}, _ error) {
+			return none, p.Replica.CloseSnapshot(ctx, nodeMark(&snapshot.BackupMark, p), whole(p))
+		})
 	mark.Nodes = map[string]coord.Moment{}
 	for _, p := range cluster.Succeeded(nodes, errs) {
 		if whole(p) {
@@ -73,7 +76,9 @@ func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.Ba
 	case previous.Snapshot == 0:
 		return nil, "the previous backup is not of one moment"
 	case age > grace-graceMargin:
-		return nil, fmt.Sprintf("the previous backup began %v ago, and deleted keys are remembered for %v (tombstone_grace)", age.Round(time.Second), grace)
+		return nil, fmt.Sprintf(
+			"the previous backup began %v ago, and deleted keys are remembered for %v (tombstone_grace)",
+			age.Round(time.Second), grace)
 	case age < -graceMargin:
 		return nil, fmt.Sprintf("the previous backup began %v ahead of the cluster's clock", -age.Round(time.Second))
 	case previous.Epoch != c.Epoch || c.view.Migration != nil:
@@ -89,7 +94,9 @@ func (c *cut) base(previous *coord.BackupMark, grace time.Duration) (_ *coord.Ba
 		case c.lineage[i] == coord.LineageIntact:
 			base.Nodes[p.Node.ID], confirmed = mark.At, append(confirmed, p)
 		case c.lineage[i] == coord.LineageCollected:
-			full = fmt.Sprintf("storage node %s has forgotten keys that were deleted after the previous backup (tombstone_grace)", p.Node.ID)
+			full = fmt.Sprintf(
+				"storage node %s has forgotten keys that were deleted after the previous backup (tombstone_grace)",
+				p.Node.ID)
 		default:
 			full = fmt.Sprintf("the previous backup is not from the past of storage node %s: its disk has gone back or was damaged, or the backup is of a clone", p.Node.ID)
 		}

@@ -97,7 +97,9 @@ func (s *Service) cut(ctx context.Context, previous *coord.BackupMark) (*cut, er
 			if err := s.cluster.LearnRing(ctx, stale.Epoch); err != nil {
 				return nil, err
 			}
-		} else if i := slices.IndexFunc(c.errs, func(err error) bool { return errors.Is(err, coord.ErrOverloaded) }); i >= 0 && err != nil {
+		} else if i := slices.IndexFunc(c.errs, func(err error) bool {
+			return errors.Is(err, coord.ErrOverloaded)
+		}); i >= 0 && err != nil {
 			return nil, c.errs[i]
 		} else if try == maxCuts && err != nil {
 			return nil, err
@@ -132,18 +134,19 @@ func (c *cut) ping(ctx context.Context) time.Duration {
 	defer cancel()
 	for ends := time.Now().Add(protocol.RetryLimit); ; {
 		var trips []time.Duration
-		trips, c.errs = cluster.AskEnough(ctx, c.asked, c.covers, protocol.RequestStragglerWait, func(ctx context.Context, p *cluster.Peer) (time.Duration, error) {
-			began := time.Now()
-			switch d, err := p.Replica.Describe(ctx); {
-			case err != nil:
-				return 0, err
-			case d.UUID != cmp.Or(p.Node.UUID, d.UUID):
-				return 0, errOtherDisk
-			case d.Stalled > 0:
-				return 0, coord.StalledError(d.Stalled)
-			}
-			return time.Since(began), nil
-		})
+		trips, c.errs = cluster.AskEnough(ctx, c.asked, c.covers, protocol.RequestStragglerWait,
+			func(ctx context.Context, p *cluster.Peer) (time.Duration, error) {
+				began := time.Now()
+				switch d, err := p.Replica.Describe(ctx); {
+				case err != nil:
+					return 0, err
+				case d.UUID != cmp.Or(p.Node.UUID, d.UUID):
+					return 0, errOtherDisk
+				case d.Stalled > 0:
+					return 0, coord.StalledError(d.Stalled)
+				}
+				return time.Since(began), nil
+			})
 		if c.check() == nil || time.Now().After(ends) || !backoff.Sleep(ctx, protocol.PollMax) {
 			return slices.Max(append(trips, 0))
 		}
@@ -180,14 +183,18 @@ func (c *cut) narrow(ctx context.Context) error {
 //
 // The moment of the cut is when the release is sent. A node counts only if the node was holding its commits at that
 // moment: the response to the hold has arrived before, and the release has found the node still holding.
-func (c *cut) take(ctx context.Context, limit time.Duration, previous *coord.BackupMark, wall func() time.Time) []*cluster.Peer {
+func (c *cut) take(
+	ctx context.Context, limit time.Duration, previous *coord.BackupMark, wall func() time.Time,
+) []*cluster.Peer {
 	t, id := &c.view.Topology, coord.SnapshotID(1+rand.Uint64N(math.MaxUint64))
 	nodes := cluster.Succeeded(c.asked, c.errs)
 	began := time.Now()
 	holding, cancel := context.WithTimeout(ctx, limit/2)
 	defer cancel()
 	moments, holdErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Moment, error) {
-		return p.Replica.HoldCommits(holding, coord.HoldRequest{Snapshot: id, Limit: limit, Epoch: t.Epoch, Generation: p.Disk.Generation()})
+		return p.Replica.HoldCommits(holding, coord.HoldRequest{
+			Snapshot: id, Limit: limit, Epoch: t.Epoch, Generation: p.Disk.Generation(),
+		})
 	})
 	mark := coord.BackupMark{Snapshot: id, At: wall(), Epoch: t.Epoch, Nodes: map[string]coord.Moment{}}
 	c.pause = time.Since(began)

@@ -42,7 +42,8 @@ type reader interface {
 func (s *Service) reader(ctx context.Context, req *coord.ExportRequest) (reader, error) {
 	switch {
 	case req.AcceptLoss && (req.Since != nil || req.Snapshot != nil):
-		return nil, fmt.Errorf("%w: an export that accepts data loss cannot be incremental, or read a snapshot", coord.ErrInvalidRequest)
+		return nil, fmt.Errorf("%w: an export that accepts data loss cannot be incremental, or read a snapshot",
+			coord.ErrInvalidRequest)
 	case req.AcceptLoss:
 		return new(salvage), nil
 	case req.Snapshot == nil:
@@ -78,7 +79,10 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 	if err != nil {
 		return err
 	}
-	x := &export{service: s, ExportRequest: req, reader: from, throttle: cluster.NewThrottle(s.options.CopyRate), limit: exportPage, window: firstExportWindow}
+	x := &export{
+		service: s, ExportRequest: req, reader: from, throttle: cluster.NewThrottle(s.options.CopyRate),
+		limit: exportPage, window: firstExportWindow,
+	}
 	for {
 		began := time.Now()
 		page, err := x.page(ctx)
@@ -175,7 +179,9 @@ func (x *export) stillThere(ctx context.Context) error {
 }
 
 // read fetches the values of the listed keys (found), until the page holds exportBytes.
-func (x *export) read(ctx context.Context, v *cluster.View, tenant *coord.Tenant, found []cluster.FoundKey, next *coord.Position) (coord.ExportPage, error) {
+func (x *export) read(
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, found []cluster.FoundKey, next *coord.Position,
+) (coord.ExportPage, error) {
 	page := coord.ExportPage{Keyspace: x.Keyspace, After: next, Versions: make([]coord.KeyVersion, 0, len(found))}
 	size := 0
 	for at := 0; at < len(found); {

@@ -39,7 +39,9 @@ func (h *highest) complete(page *coord.ExportPage) { page.Missing = slices.Sorte
 
 // merge merges the responses to a scan. A former replica receives no writes, so the keys that have moved away from a
 // node may have been deleted long ago, and are ignored.
-func (h *highest) merge(v *cluster.View, tenant *coord.Tenant, responses []cluster.ScanResponse) ([]cluster.FoundKey, *coord.Position) {
+func (h *highest) merge(
+	v *cluster.View, tenant *coord.Tenant, responses []cluster.ScanResponse,
+) ([]cluster.FoundKey, *coord.Position) {
 	var place cluster.Placement
 	for i := range responses {
 		r := &responses[i]
@@ -54,7 +56,8 @@ func (h *highest) merge(v *cluster.View, tenant *coord.Tenant, responses []clust
 // call returns a call that reads a key from a node.
 func (h *highest) call(v *cluster.View, p *cluster.Peer, kind coord.CallKind, key *coord.Position) *coord.Call {
 	return &coord.Call{
-		Kind: kind, Keyspace: key.Keyspace, Key: key.Key, Token: key.Token, Snapshot: h.snapshot, Epoch: v.Topology.Epoch,
+		Kind: kind, Keyspace: key.Keyspace, Key: key.Key, Token: key.Token,
+		Snapshot: h.snapshot, Epoch: v.Topology.Epoch,
 		Generation: p.Disk.Generation(), Deadline: time.Now().Add(cluster.BackgroundTimeout),
 	}
 }

@@ -22,7 +22,9 @@ import (
 // the backup is from does not apply a change that has failed there.
 //
 // Import brings a key back if the key was deleted after the backup and the tombstone has been collected.
-func (s *Service) Import(ctx context.Context, tenantID string, versions []coord.KeyVersion) (result coord.ImportResult, err error) {
+func (s *Service) Import(
+	ctx context.Context, tenantID string, versions []coord.KeyVersion,
+) (result coord.ImportResult, err error) {
 	if err := s.cluster.InFlight.Begin(); err != nil {
 		return result, err
 	}
@@ -57,7 +59,9 @@ type remaining struct {
 
 // offer sends small values straight to the replicas, without reading first. Like a delayed write, such a version yields
 // to Paxos promises and to higher versions. An undecided version is not sent (see awaitUnlocked).
-func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, result *coord.ImportResult) (rest []remaining) {
+func offer(
+	v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, result *coord.ImportResult,
+) (rest []remaining) {
 	offers := make([]cluster.Offer, len(versions))
 	peers := make([]*cluster.Peer, 0, len(versions)*tenant.ReplicationFactor)
 	for i, k := range versions {
@@ -65,7 +69,8 @@ func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, r
 		offers[i] = cluster.Offer{Position: at, Version: backdated(k.Version), Intent: coord.IntentPropose}
 		var where cluster.Placement
 		v.Place(&where, at.Keyspace, at.Token, tenant.ReplicationFactor)
-		if v.Migration == nil && !k.Undecided && len(k.Version.Value) <= coord.ShortValueBytes && len(where.Peers()) == tenant.ReplicationFactor {
+		if v.Migration == nil && !k.Undecided && len(k.Version.Value) <= coord.ShortValueBytes &&
+			len(where.Peers()) == tenant.ReplicationFactor {
 			peers = append(peers, where.Peers()...)
 			offers[i].To = peers[len(peers)-tenant.ReplicationFactor:]
 		}
@@ -86,7 +91,9 @@ func offer(v *cluster.View, tenant *coord.Tenant, versions []coord.KeyVersion, r
 
 // restore uses quorum operations to import the versions that direct writes (see offer) did not get to all replicas.
 // If a transaction has locked a key, restore waits for the end of the lock, and returns the version to be tried again.
-func (s *Service) restore(ctx context.Context, tenantID string, offers []remaining, result *coord.ImportResult) (again []remaining, err error) {
+func (s *Service) restore(
+	ctx context.Context, tenantID string, offers []remaining, result *coord.ImportResult,
+) (again []remaining, err error) {
 	v, tenant, err := s.cluster.Tenants.Await(ctx, tenantID, time.Time{})
 	if err != nil {
 		return nil, err
@@ -96,7 +103,10 @@ func (s *Service) restore(ctx context.Context, tenantID string, offers []remaini
 	}
 	keys := make([]kv.Key, len(offers))
 	for i := range offers {
-		keys[i] = kv.Key{Tenant: tenant, Name: offers[i].Key, Transfer: &protocol.Transfer{Restored: &offers[i].Version, Undecided: offers[i].undecided}}
+		keys[i] = kv.Key{
+			Tenant: tenant, Name: offers[i].Key,
+			Transfer: &protocol.Transfer{Restored: &offers[i].Version, Undecided: offers[i].undecided},
+		}
 	}
 	if _, err := s.kv.ReadKeys(protocol.ModeRestore, v, keys); err != nil {
 		return nil, err

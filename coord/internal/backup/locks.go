@@ -27,7 +27,10 @@ type judge struct {
 }
 
 func newJudge(decode CommitDecoder, earlier coord.Verdicts) judge {
-	j := judge{decode: decode, verdicts: coord.Verdicts{}, unsent: coord.Verdicts{}, commits: map[coord.TransactionID]map[string]coord.Mutation{}}
+	j := judge{
+		decode: decode, verdicts: coord.Verdicts{}, unsent: coord.Verdicts{},
+		commits: map[coord.TransactionID]map[string]coord.Mutation{},
+	}
 	maps.Copy(j.verdicts, earlier)
 	return j
 }
@@ -56,7 +59,9 @@ func (j *judge) resolve(k *coord.KeyVersion, copies func(key string) ([]coord.Ve
 }
 
 // changes returns the changes of a lock's transaction, or nil unless the transaction has committed.
-func (j *judge) changes(lock *coord.Lock, copies func(key string) ([]coord.Version, error)) (map[string]coord.Mutation, error) {
+func (j *judge) changes(
+	lock *coord.Lock, copies func(key string) ([]coord.Version, error),
+) (map[string]coord.Mutation, error) {
 	committed, judged := j.verdicts[lock.ID]
 	if changes := j.commits[lock.ID]; changes != nil || judged && !committed {
 		return changes, nil
@@ -82,7 +87,8 @@ func (j *judge) changes(lock *coord.Lock, copies func(key string) ([]coord.Versi
 			return changes, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: the storage nodes that have the commit of transaction %v no longer respond", coord.ErrSnapshotLost, lock.ID)
+	return nil, fmt.Errorf("%w: the storage nodes that have the commit of transaction %v no longer respond",
+		coord.ErrSnapshotLost, lock.ID)
 }
 
 func (j *judge) keep(id coord.TransactionID, changes map[string]coord.Mutation, bytes int) {

@@ -15,7 +15,9 @@ type quorumReader struct {
 	locks kv.Locks
 }
 
-func (quorumReader) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest) ([]cluster.FoundKey, *coord.Position, error) {
+func (quorumReader) list(
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest,
+) ([]cluster.FoundKey, *coord.Position, error) {
 	req.ValueBytes = exportBytes
 	responses, err := v.ScanMembers(tenant.ReplicationFactor).Page(ctx, req)
 	found, next := cluster.MergeScans(responses)
@@ -23,7 +25,9 @@ func (quorumReader) list(ctx context.Context, v *cluster.View, tenant *coord.Ten
 }
 
 // versions reads each key at quorum, unless the scan has already returned a committed version with the value.
-func (r quorumReader) versions(ctx context.Context, v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
+func (r quorumReader) versions(
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey,
+) ([]coord.KeyVersion, error) {
 	all := make([]coord.KeyVersion, len(window))
 	var keys []kv.Key
 	var at []int

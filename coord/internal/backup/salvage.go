@@ -21,7 +21,9 @@ type salvage struct{ highest }
 
 // list returns the next keys. list fails if no node responds, or only nodes with replaced disks, because the result
 // would look like a tenant without keys.
-func (s *salvage) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest) ([]cluster.FoundKey, *coord.Position, error) {
+func (s *salvage) list(
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest,
+) ([]cluster.FoundKey, *coord.Position, error) {
 	peers := slices.Clone(v.Members)
 	for _, p := range v.NextMembers {
 		if !cluster.Contains(peers, p) {
@@ -95,7 +97,9 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ScanReque
 // scanAroundDamage returns a page of keys that ends before a corrupt block on the node's disk. scanAroundDamage tries
 // ever narrower token spans, and skips the narrowest span if that span is damaged too. So the export gets past the
 // block, and omits little more than the block's keys.
-func (s *salvage) scanAroundDamage(ctx context.Context, p *cluster.Peer, req coord.ScanRequest) (page coord.ScanPage, err error) {
+func (s *salvage) scanAroundDamage(
+	ctx context.Context, p *cluster.Peer, req coord.ScanRequest,
+) (page coord.ScanPage, err error) {
 	end := req.Span.Last
 	if req.After != nil {
 		req.Span.First = req.After.Token
@@ -115,7 +119,9 @@ func (s *salvage) scanAroundDamage(ctx context.Context, p *cluster.Peer, req coo
 
 // versions reads each key from a node that has listed the key's highest version. If no such node responds, versions
 // fails, so that the export continues with a new listing. A value that is damaged on all such nodes gets the zero version.
-func (s *salvage) versions(_ context.Context, v *cluster.View, _ *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
+func (s *salvage) versions(
+	_ context.Context, v *cluster.View, _ *coord.Tenant, window []cluster.FoundKey,
+) ([]coord.KeyVersion, error) {
 	all, errs := s.values(v, window)
 	intact := func(r coord.ReplicaError) bool { return !errors.Is(r.Err, coord.ErrCorrupt) }
 	for _, err := range errs {

@@ -41,15 +41,19 @@ func newSnapshotReader(req *coord.ExportRequest, decode CommitDecoder) (*snapsho
 	r.snapshot = r.cut.Snapshot
 	if req.Since != nil {
 		if r.base = r.cut.Base; r.base == nil || r.base.Snapshot != req.Since.Snapshot {
-			return nil, fmt.Errorf("%w: since must be the previous_mark for which BeginBackup has returned the snapshot and no full_reason", coord.ErrInvalidRequest)
+			return nil, fmt.Errorf("%w: since must be the previous_mark for which BeginBackup has returned the snapshot and no full_reason",
+				coord.ErrInvalidRequest)
 		}
 	}
 	return r, nil
 }
 
-func (r *snapshotReader) list(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest) (_ []cluster.FoundKey, _ *coord.Position, err error) {
+func (r *snapshotReader) list(
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest,
+) (_ []cluster.FoundKey, _ *coord.Position, err error) {
 	if tenant.Since > r.cut.Epoch {
-		return nil, nil, fmt.Errorf("%w: the replication factor of tenant %q has changed", coord.ErrSnapshotLost, tenant.ID)
+		return nil, nil, fmt.Errorf("%w: the replication factor of tenant %q has changed",
+			coord.ErrSnapshotLost, tenant.ID)
 	}
 	if r.current != v {
 		if r.view, err = v.Earlier(r.cut.Ring); err != nil {
@@ -78,7 +82,9 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest
 	healthy := slices.DeleteFunc(slices.Clone(nodes), func(p *cluster.Peer) bool { return r.failure(p.Node.ID) != nil })
 	headsOnly := healthy[:min(max(rf-1-len(r.view.Members)+len(healthy), 0), max(len(healthy)-1, 0))]
 	req.Snapshot, req.ValueBytes = r.snapshot, exportBytes
-	scan := cluster.MemberScan{View: r.view, ReplicationFactor: rf, Nodes: nodes, SilentAfter: cluster.BackgroundTimeout}
+	scan := cluster.MemberScan{
+		View: r.view, ReplicationFactor: rf, Nodes: nodes, SilentAfter: cluster.BackgroundTimeout,
+	}
 	scan.Ask = func(p *cluster.Peer, ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 		req.Since = nodeMark(r.base, p).At
 		if cluster.Contains(headsOnly, p) {
@@ -117,7 +123,10 @@ func (r *snapshotReader) usable(rf int) ([]*cluster.Peer, error) {
 	for _, step := range []struct {
 		kind   error
 		reason func(*cluster.Peer) error
-	}{{coord.ErrNotInSnapshot, r.absent}, {coord.ErrSnapshotLost, r.lost}, {coord.ErrNoQuorum, func(p *cluster.Peer) error { return r.excluded[p.Node.ID] }}} {
+	}{
+		{coord.ErrNotInSnapshot, r.absent}, {coord.ErrSnapshotLost, r.lost},
+		{coord.ErrNoQuorum, func(p *cluster.Peer) error { return r.excluded[p.Node.ID] }},
+	} {
 		for i, p := range members {
 			if errs[i] == nil {
 				if errs[i] = step.reason(p); errs[i] != nil {
@@ -178,7 +187,9 @@ type question struct {
 }
 
 // questions appends a question for each replica of k that serves the current page, except for k.Holders.
-func (r *snapshotReader) questions(to []question, tenant *coord.Tenant, kind coord.CallKind, k *cluster.FoundKey) []question {
+func (r *snapshotReader) questions(
+	to []question, tenant *coord.Tenant, kind coord.CallKind, k *cluster.FoundKey,
+) []question {
 	var place cluster.Placement
 	r.view.Place(&place, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
 	for _, p := range place.Peers() {
@@ -212,7 +223,9 @@ func (r *snapshotReader) exclude(id string, err error) error {
 }
 
 // versions returns the highest version of each key, with the change of a committed transaction in place of a lock.
-func (r *snapshotReader) versions(_ context.Context, _ *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey) ([]coord.KeyVersion, error) {
+func (r *snapshotReader) versions(
+	_ context.Context, _ *cluster.View, tenant *coord.Tenant, window []cluster.FoundKey,
+) ([]coord.KeyVersion, error) {
 	all, errs := r.values(r.view, window)
 	if err := errors.Join(errs...); err != nil {
 		if quorum, ok := errors.AsType[*coord.QuorumError](err); ok {

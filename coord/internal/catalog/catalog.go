@@ -89,7 +89,8 @@ func (c *Catalog) Run(ctx context.Context) {
 			pause = min(retry.Next(), pause)
 		}
 		// Outages of nodes and of the store are not reported here, because other tasks notice an outage first.
-		if errors.Is(err, coord.ErrDiverged) || !errors.Is(err, coord.ErrNoQuorum) && !errors.Is(err, coord.ErrMetadataUnavailable) {
+		if errors.Is(err, coord.ErrDiverged) ||
+			!errors.Is(err, coord.ErrNoQuorum) && !errors.Is(err, coord.ErrMetadataUnavailable) {
 			c.options.Report(ctx, "compare the metadata store with the storage nodes", err)
 		}
 		if !backoff.Wait(ctx, pause, c.wake) {

@@ -84,7 +84,8 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			return nil, err
 		}
 	}
-	return nil, fmt.Errorf("%w: the catalog changed %d times while it was compared", coord.ErrMetadataUnavailable, maxSteps)
+	return nil, fmt.Errorf("%w: the catalog changed %d times while it was compared",
+		coord.ErrMetadataUnavailable, maxSteps)
 }
 
 // accept records an exchange in which no node had anything newer than the metadata store, and returns r.
@@ -105,7 +106,8 @@ func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, res
 	case c.escalation <- struct{}{}:
 		defer func() { <-c.escalation }()
 	case <-ctx.Done():
-		return fmt.Errorf("%w: it is being restored from the storage nodes: %w", coord.ErrMetadataUnavailable, ctx.Err())
+		return fmt.Errorf("%w: it is being restored from the storage nodes: %w",
+			coord.ErrMetadataUnavailable, ctx.Err())
 	}
 	if c.restorations.Load() != restorations {
 		return nil
@@ -183,7 +185,8 @@ func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch u
 		return err
 	}
 	return c.memory.diverge(fmt.Errorf("%w: it has epoch %d, the nodes have seen another ring at epoch %d, and no majority confirms either;"+
-		" start the nodes that are down, or name those with the right ring in: coordinator recover HOST:PORT", coord.ErrDiverged, stored.Epoch, epoch))
+		" start the nodes that are down, or name those with the right ring in: coordinator recover HOST:PORT",
+		coord.ErrDiverged, stored.Epoch, epoch))
 }
 
 // winner returns the newest topology with the ring that a majority holds at the epoch of r, or nil.
@@ -192,10 +195,13 @@ func (k *comparison) winner(r *round) *coord.Topology {
 	for _, t := range candidates {
 		ring := t.Stamp()
 		have, need := r.count(t, true, func(r *reply) bool {
-			return (r.err == nil || errors.Is(r.err, coord.ErrFenced)) && r.Stamp.Epoch == ring.Epoch && !r.Stamp.Conflicts(ring)
+			return (r.err == nil || errors.Is(r.err, coord.ErrFenced)) &&
+				r.Stamp.Epoch == ring.Epoch && !r.Stamp.Conflicts(ring)
 		})
 		if t.Epoch == r.stored.topology.Epoch && have >= max(need, 1) {
-			newest, _ := newestOf(slices.DeleteFunc(candidates, func(o *coord.Topology) bool { return o.Stamp().Conflicts(ring) }))
+			newest, _ := newestOf(slices.DeleteFunc(candidates, func(o *coord.Topology) bool {
+				return o.Stamp().Conflicts(ring)
+			}))
 			return newest
 		}
 	}
@@ -248,7 +254,9 @@ func (c *Catalog) restore(ctx context.Context, r coord.Restoration, stored *stat
 }
 
 func summary(r *coord.Restoration, stored *state) coord.Recovery {
-	s := coord.Recovery{Cluster: r.Topology.Cluster, StoredEpoch: stored.topology.Epoch, Epoch: r.Topology.Epoch, Needed: true}
+	s := coord.Recovery{
+		Cluster: r.Topology.Cluster, StoredEpoch: stored.topology.Epoch, Epoch: r.Topology.Epoch, Needed: true,
+	}
 	for _, record := range r.Tenants {
 		if record.Deleted {
 			s.Deletions++

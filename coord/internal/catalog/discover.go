@@ -77,7 +77,8 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 			continue
 		}
 		if cluster != "" && r.topology.Cluster != cluster {
-			return last, fmt.Errorf("storage node %s belongs to cluster %s, but %s to cluster %s; check the storage_node blocks",
+			return last, fmt.Errorf(
+				"storage node %s belongs to cluster %s, but %s to cluster %s; check the storage_node blocks",
 				r.node.ID, r.topology.Cluster, source, cluster)
 		}
 		candidates, cluster, source = append(candidates, r.topology), r.topology.Cluster, "storage node "+r.node.ID
@@ -92,7 +93,8 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 		return r.topology != nil || n != nil && n.Address() == r.node.Address() || n == nil && newest.Known(r.node.ID)
 	})
 	if last.Version == 0 && 2*len(strangers) > len(seeds) {
-		return last, errors.Join(fmt.Errorf("%d of the %d configured nodes have shown no topology", len(strangers), len(seeds)), errors.Join(errs...))
+		return last, errors.Join(fmt.Errorf("%d of the %d configured nodes have shown no topology",
+			len(strangers), len(seeds)), errors.Join(errs...))
 	}
 	if err := l.ownership.MayServe(ctx, newest); err != nil {
 		return last, err

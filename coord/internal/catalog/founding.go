@@ -66,7 +66,8 @@ func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error)
 		}
 	}
 	if err != nil {
-		err = fmt.Errorf("%w: waiting for %s, because a silent node may belong to a cluster (%v)%s", coord.ErrNotFounded, strings.Join(silent, ", "), err, advice)
+		err = fmt.Errorf("%w: waiting for %s, because a silent node may belong to a cluster (%v)%s",
+			coord.ErrNotFounded, strings.Join(silent, ", "), err, advice)
 	}
 	return false, err
 }
@@ -88,7 +89,8 @@ func (c *Catalog) seek(ctx context.Context, p timeouts, k *comparison) error {
 		return err
 	}
 	if err != nil && !errors.Is(err, coord.ErrClusterVersion) {
-		return c.fenceOff(ctx, fmt.Sprintf("it is empty, and the configured nodes do not agree on a cluster (%v);", err))
+		return c.fenceOff(ctx, fmt.Sprintf("it is empty, and the configured nodes do not agree on a cluster (%v);",
+			err))
 	}
 	k.known.topology = t
 	return c.guard.note(err)

@@ -59,7 +59,9 @@ func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (*round, e
 }
 
 func conflictError(epoch uint64) error {
-	return fmt.Errorf("%w: the storage nodes have different rings at epoch %d, which only the metadata store can settle", coord.ErrNoQuorum, epoch)
+	return fmt.Errorf(
+		"%w: the storage nodes have different rings at epoch %d, which only the metadata store can settle",
+		coord.ErrNoQuorum, epoch)
 }
 
 // adopt remembers what was read from the nodes without the metadata store.

@@ -25,7 +25,9 @@ const storeWait = 300 * time.Millisecond
 var lookup = timeouts{time.Second, brief.stragglers}
 
 // read returns the result of fromStore, or else what pick finds among the records in s that a majority holds.
-func read[T any](ctx context.Context, c *Catalog, s scope, fromStore func(context.Context) (T, error), pick func(*state) (T, error)) (T, error) {
+func read[T any](
+	ctx context.Context, c *Catalog, s scope, fromStore func(context.Context) (T, error), pick func(*state) (T, error),
+) (T, error) {
 	ask := func(limit time.Duration) (result T, final bool, err error) {
 		bounded, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
@@ -51,7 +53,8 @@ func read[T any](ctx context.Context, c *Catalog, s scope, fromStore func(contex
 	}
 	// The store may be back, or merely slow.
 	result, _, err := ask(thorough.majority)
-	if errors.Is(err, coord.ErrMetadataUnavailable) && !errors.Is(err, coord.ErrDiverged) && errors.Is(failure, coord.ErrNoQuorum) {
+	if errors.Is(err, coord.ErrMetadataUnavailable) && !errors.Is(err, coord.ErrDiverged) &&
+		errors.Is(failure, coord.ErrNoQuorum) {
 		err = fmt.Errorf("the metadata store does not respond, and neither do enough storage nodes: %w", failure)
 	}
 	return result, err
@@ -67,15 +70,18 @@ func (s *state) tenant(id string) (coord.Tenant, error) {
 		r = resized(r, &s.topology.Migrations[i])
 	}
 	return coord.Tenant{
-		ID: id, Keyspace: coord.TenantKeyspace(id, r.Generation), ReplicationFactor: r.ReplicationFactor, Limits: r.Limits,
-		CreatedAt: time.Unix(r.CreatedAt, 0).UTC(), UpdatedAt: time.Unix(r.UpdatedAt, 0).UTC(), Since: r.Since, AsOf: s.topology.Epoch,
+		ID: id, Keyspace: coord.TenantKeyspace(id, r.Generation),
+		ReplicationFactor: r.ReplicationFactor, Limits: r.Limits,
+		CreatedAt: time.Unix(r.CreatedAt, 0).UTC(), UpdatedAt: time.Unix(r.UpdatedAt, 0).UTC(),
+		Since: r.Since, AsOf: s.topology.Epoch,
 	}, nil
 }
 
 // resized returns r with the replication factor that m has given to the tenant. The nodes may have received the
 // topology that completes m, but not yet the tenant's new record.
 func resized(r coord.TenantRecord, m *coord.Migration) coord.TenantRecord {
-	if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted && m.Tenant == r.ID && r.Since <= m.Joint &&
+	if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted &&
+		m.Tenant == r.ID && r.Since <= m.Joint &&
 		r.Covers(m.Keyspace) && !r.Deletes(m.Keyspace) {
 		r.ReplicationFactor, r.Since = m.To, m.Joint+1
 	}
@@ -104,14 +110,18 @@ func (r Reader) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	return r.tenant(ctx, id, r.catalog.storedTenant)
 }
 
-func (r Reader) tenant(ctx context.Context, id string, fromStore func(context.Context, string) (coord.Tenant, error)) (coord.Tenant, error) {
-	return read(ctx, r.catalog, scope{tenant: id}, func(ctx context.Context) (coord.Tenant, error) { return fromStore(ctx, id) },
+func (r Reader) tenant(
+	ctx context.Context, id string, fromStore func(context.Context, string) (coord.Tenant, error),
+) (coord.Tenant, error) {
+	return read(ctx, r.catalog, scope{tenant: id},
+		func(ctx context.Context) (coord.Tenant, error) { return fromStore(ctx, id) },
 		func(s *state) (coord.Tenant, error) { return s.tenant(id) })
 }
 
 // Tenants is like coord.TenantStore.Tenants.
 func (r Reader) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
-	return read(ctx, r.catalog, everything, func(ctx context.Context) ([]coord.Tenant, error) { return r.catalog.storedTenants(ctx, after, limit) },
+	return read(ctx, r.catalog, everything,
+		func(ctx context.Context) ([]coord.Tenant, error) { return r.catalog.storedTenants(ctx, after, limit) },
 		func(s *state) ([]coord.Tenant, error) {
 			tenants := s.existing(after)
 			return tenants[:min(max(limit, 0), len(tenants))], nil

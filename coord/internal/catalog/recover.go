@@ -38,18 +38,21 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	}
 	switch {
 	case found.Foreign(old) && len(stored.tenants) > 0:
-		return coord.Recovery{}, fmt.Errorf("%w: the nodes belong to cluster %s, but the metadata store has tenants of cluster %s; use an empty store",
+		return coord.Recovery{}, fmt.Errorf(
+			"%w: the nodes belong to cluster %s, but the metadata store has tenants of cluster %s; use an empty store",
 			coord.ErrMigrationConflict, found.Cluster, old.Cluster)
 	case k.known.topology.Store != "" && k.known.topology.Store != stored.topology.Store:
 		if err := c.takeOver(ctx, &k, &stored, epoch, plan); err != nil {
 			return coord.Recovery{}, err
 		}
-	case found.Conflicts(old), c.Stats().Diverged != nil && found.Epoch >= old.Epoch, epoch > found.Epoch && (found.Foreign(old) || epoch > old.Epoch):
+	case found.Conflicts(old), c.Stats().Diverged != nil && found.Epoch >= old.Epoch,
+		epoch > found.Epoch && (found.Foreign(old) || epoch > old.Epoch):
 		k.known.topology = topology.Reissued(&k.known.topology, epoch)
 	}
 	restoration := k.restoration(&stored)
 	result := summary(&restoration, &stored)
-	result.Needed = found.Foreign(old) || k.known.ahead(&stored) || !slices.Equal(restoration.Topology.Nodes, stored.topology.Nodes)
+	result.Needed = found.Foreign(old) || k.known.ahead(&stored) ||
+		!slices.Equal(restoration.Topology.Nodes, stored.topology.Nodes)
 	result.Nodes = c.copies.probe(ctx, &restoration.Topology)
 	if plan || !result.Needed {
 		return result, nil
@@ -87,7 +90,9 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 	for _, n := range nodes {
 		r, err := c.readNode(ctx, n, everything)
 		if err != nil {
-			return k, 0, fmt.Errorf("%w: no storage node responds at %s; check the address, or leave out a node that is down: %w", coord.ErrNoQuorum, n.Address(), err)
+			return k, 0, fmt.Errorf(
+				"%w: no storage node responds at %s; check the address, or leave out a node that is down: %w",
+				coord.ErrNoQuorum, n.Address(), err)
 		}
 		k.reached = append(k.reached, r)
 	}
@@ -97,7 +102,8 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 			continue // The node's disk may be new, and may have joined the empty store.
 		}
 		if topologies = append(topologies, r.topology); r.Stamp.Cluster != topologies[0].Cluster {
-			return k, 0, fmt.Errorf("%w: the node at %s belongs to cluster %s, others to cluster %s; name the nodes of one cluster",
+			return k, 0, fmt.Errorf(
+				"%w: the node at %s belongs to cluster %s, others to cluster %s; name the nodes of one cluster",
 				coord.ErrInvalidRequest, r.node.Address(), r.Stamp.Cluster, topologies[0].Cluster)
 		}
 		epoch = max(epoch, r.Epoch)
@@ -106,11 +112,14 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 		}
 	}
 	if len(topologies) == 0 {
-		return k, 0, fmt.Errorf("%w: none of the nodes knows a tenant; name nodes that were members", coord.ErrInvalidRequest)
+		return k, 0, fmt.Errorf("%w: none of the nodes knows a tenant; name nodes that were members",
+			coord.ErrInvalidRequest)
 	}
 	newest, conflict := newestOf(topologies)
 	if conflict {
-		return k, 0, fmt.Errorf("%w: the nodes have different rings at epoch %d; name only those that have the right one", coord.ErrInvalidRequest, newest.Epoch)
+		return k, 0, fmt.Errorf(
+			"%w: the nodes have different rings at epoch %d; name only those that have the right one",
+			coord.ErrInvalidRequest, newest.Epoch)
 	}
 	k.known.topology = *newest
 	return k, epoch, nil

@@ -127,7 +127,9 @@ func (r *round) majority(t *coord.Topology, forRing bool) error {
 }
 
 func (r *round) shortfall(have, need int) error {
-	failed := &coord.QuorumError{Phase: "compare the catalog with the storage nodes", Level: coord.Quorum, Have: have, Need: need}
+	failed := &coord.QuorumError{
+		Phase: "compare the catalog with the storage nodes", Level: coord.Quorum, Have: have, Need: need,
+	}
 	for _, reply := range r.replies {
 		if reply.err != nil {
 			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: reply.node.ID, Err: reply.err})

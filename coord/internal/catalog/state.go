@@ -46,7 +46,9 @@ func (s *state) checksum() (sum uint64) {
 
 // beyond returns the records of s that other lacks or has in an older form, sorted by id.
 func (s *state) beyond(other *state) []coord.TenantRecord {
-	records := slices.DeleteFunc(slices.Collect(maps.Values(s.tenants)), func(r coord.TenantRecord) bool { return !r.After(other.tenants[r.ID]) })
+	records := slices.DeleteFunc(slices.Collect(maps.Values(s.tenants)), func(r coord.TenantRecord) bool {
+		return !r.After(other.tenants[r.ID])
+	})
 	slices.SortFunc(records, func(a, b coord.TenantRecord) int { return strings.Compare(a.ID, b.ID) })
 	return records
 }

@@ -46,7 +46,8 @@ func (c *Catalog) usableTenant(ctx context.Context, id string) (coord.Tenant, er
 			return t, err
 		}
 	}
-	return coord.Tenant{}, fmt.Errorf("%w: tenant %q changed %d times while it was read", coord.ErrMetadataUnavailable, id, maxSteps)
+	return coord.Tenant{}, fmt.Errorf("%w: tenant %q changed %d times while it was read",
+		coord.ErrMetadataUnavailable, id, maxSteps)
 }
 
 // Tenant reads a tenant from the metadata store only.
@@ -146,7 +147,9 @@ func (c *Catalog) KnownTenants() (tenants []coord.TenantRecord) {
 }
 
 // CreateTenant creates a tenant in the store, and replicates the record to a majority of the nodes.
-func (c *Catalog) CreateTenant(ctx context.Context, id string, replicationFactor int, epoch uint64) (t coord.Tenant, err error) {
+func (c *Catalog) CreateTenant(
+	ctx context.Context, id string, replicationFactor int, epoch uint64,
+) (t coord.Tenant, err error) {
 	err = c.changeTenant(ctx, id, func() (err error) {
 		t, err = c.fence.CreateTenant(ctx, id, replicationFactor, epoch)
 		return err
@@ -155,7 +158,9 @@ func (c *Catalog) CreateTenant(ctx context.Context, id string, replicationFactor
 }
 
 // SetTenantLimits changes a tenant's limits in the store, and replicates the record to a majority of the nodes.
-func (c *Catalog) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (t coord.Tenant, err error) {
+func (c *Catalog) SetTenantLimits(
+	ctx context.Context, id string, change coord.LimitsChange,
+) (t coord.Tenant, err error) {
 	err = c.changeTenant(ctx, id, func() (err error) {
 		t, err = c.fence.SetTenantLimits(ctx, id, change)
 		return err

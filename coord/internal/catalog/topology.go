@@ -47,7 +47,9 @@ func (m *memory) remember(t *coord.Topology) {
 
 // admit returns t, which was read from the metadata store, or a newer topology, but only after sending the topology's
 // epoch to the storage nodes. seen and offered are the results of memory.stamps from before t was read.
-func (c *Catalog) admit(ctx context.Context, t coord.Topology, seen, offered coord.TopologyStamp) (coord.Topology, error) {
+func (c *Catalog) admit(
+	ctx context.Context, t coord.Topology, seen, offered coord.TopologyStamp,
+) (coord.Topology, error) {
 	stamp := t.Stamp()
 	if (stamp == seen || stamp.After(seen)) && stamp.Epoch == offered.Epoch && stamp.Ring == offered.Ring {
 		c.memory.remember(&t)
@@ -67,7 +69,9 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	seen := c.memory.recall(onlyTopology).topology
 	needsMajority := !exempt(&seen, &step.Next)
 	// The forced removal of a member is stored first, because several removals together may restore a majority.
-	queues := needsMajority && topology.Unfinished(&step.Next, func(m *coord.Migration) bool { return seen.Migration(m.ID) == nil && !topology.Rebuilds(m) }) != nil
+	queues := needsMajority && topology.Unfinished(&step.Next, func(m *coord.Migration) bool {
+		return seen.Migration(m.ID) == nil && !topology.Rebuilds(m)
+	}) != nil
 	s, p := onlyTopology, brief
 	if step.Next.Epoch != seen.Epoch {
 		s, p = everything, decisive
@@ -83,7 +87,8 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
 	} else if s.all || queues {
 		// The majority must leave out nodes whose data is lost, so the migrations of both topologies are considered.
-		now.Migrations = append(step.Next.Migrations[:len(step.Next.Migrations):len(step.Next.Migrations)], now.Migrations...)
+		now.Migrations = append(step.Next.Migrations[:len(step.Next.Migrations):len(step.Next.Migrations)],
+			now.Migrations...)
 		if err := r.majority(&now, true); err != nil {
 			return err
 		}
@@ -116,14 +121,16 @@ func exempt(now, next *coord.Topology) bool {
 	acceptsLoss := func(m *coord.Migration) bool { return m.AcceptLoss }
 	return topology.Unfinished(now, acceptsLoss) != nil || topology.Unfinished(next, func(m *coord.Migration) bool {
 		old := now.Migration(m.ID)
-		return m.AcceptLoss || m.Kind == coord.MigrationReplace && m.Joining != nil && (old == nil || old.Joining == nil || *old.Joining != *m.Joining)
+		return m.AcceptLoss || m.Kind == coord.MigrationReplace && m.Joining != nil &&
+			(old == nil || old.Joining == nil || *old.Joining != *m.Joining)
 	}) != nil || slices.ContainsFunc(next.Nodes, func(n coord.StorageNode) bool {
 		old := now.Node(n.ID)
 		dropped := now.WaitingReplacement(n.ID) != nil && topology.Unfinished(next, topology.Of(n.ID)) == nil
 		if dropped && now.Epoch == next.Epoch {
 			return true // Dropping a replacement needs no more nodes than queueing it did.
 		}
-		return old == nil && n.UUID == "" || old != nil && now.Epoch == next.Epoch && (old.UUID != n.UUID || old.Address() != n.Address())
+		return old == nil && n.UUID == "" ||
+			old != nil && now.Epoch == next.Epoch && (old.UUID != n.UUID || old.Address() != n.Address())
 	})
 }
 

@@ -59,7 +59,9 @@ func (g *versionGuard) NewerTopology(ctx context.Context, version uint64) (coord
 
 // call passes a request to a storage node, and checks the node's cluster version. A newer version on a node of this
 // cluster makes the versionGuard fail permanently. A newer version on any other node only fails the call.
-func (c *copies) call(ctx context.Context, n coord.StorageNode, req coord.CatalogRequest) (coord.CatalogResponse, error) {
+func (c *copies) call(
+	ctx context.Context, n coord.StorageNode, req coord.CatalogRequest,
+) (coord.CatalogResponse, error) {
 	resp, err := c.send(ctx, n, req)
 	if err != nil || resp.Stamp.Foreign(req.Stamp) {
 		return resp, err

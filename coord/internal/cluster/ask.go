@@ -40,7 +40,10 @@ var ErrSilent = fmt.Errorf("%w: no response in time", coord.ErrReplicaUnavailabl
 // reported a newer ring. The remaining nodes count as silent when no response has arrived for silentAfter. Nodes that
 // were recently silent get only as much time again as has already passed, so that work with many steps does not wait
 // in each step. While responses are lacking, AskEnough retries unavailable nodes, so ask must be idempotent.
-func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, silentAfter time.Duration, ask func(context.Context, *Peer) (T, error)) (responses []T, errs []error) {
+func AskEnough[T any](
+	ctx context.Context, peers []*Peer, enough Enough, silentAfter time.Duration,
+	ask func(context.Context, *Peer) (T, error),
+) (responses []T, errs []error) {
 	responses, errs = make([]T, len(peers)), make([]error, len(peers))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -82,7 +85,8 @@ func AskEnough[T any](ctx context.Context, peers []*Peer, enough Enough, silentA
 			}
 			if !cancelled && ctx.Err() == nil {
 				for i, p := range peers {
-					if !Contains(pending, p) && errors.Is(errs[i], coord.ErrReplicaUnavailable) && !errors.Is(errs[i], coord.ErrCorrupt) && !errors.Is(errs[i], coord.ErrSnapshotLost) {
+					if !Contains(pending, p) && errors.Is(errs[i], coord.ErrReplicaUnavailable) &&
+						!errors.Is(errs[i], coord.ErrCorrupt) && !errors.Is(errs[i], coord.ErrSnapshotLost) {
 						start(i, p)
 					}
 				}

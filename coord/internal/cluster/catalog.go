@@ -14,7 +14,9 @@ func (c *Cluster) Catalog() *catalog.Catalog { return c.catalog }
 
 // callCatalog reads or updates a node's copy of the topology and tenant records. A node that the current View lacks
 // gets a temporary connection.
-func (c *Cluster) callCatalog(ctx context.Context, n coord.StorageNode, req coord.CatalogRequest) (coord.CatalogResponse, error) {
+func (c *Cluster) callCatalog(
+	ctx context.Context, n coord.StorageNode, req coord.CatalogRequest,
+) (coord.CatalogResponse, error) {
 	if p := c.view.Load().Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Address() == n.Address() {
 		return p.Replica.Catalog(ctx, req)
 	}

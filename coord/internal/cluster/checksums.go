@@ -14,7 +14,9 @@ import (
 // Checksums yields the index of each range, and the range's checksums from every replica that responds.
 // The checksums of many tenants do not fit into one response, so Checksums fetches a few ranges at a time.
 // Replicas that fail are added to silent, which may be nil.
-func (v *View) Checksums(ctx context.Context, replicaRanges []ReplicaRange, keyspace string, silent map[*Peer]bool) iter.Seq2[int, map[*Peer]coord.SpanChecksums] {
+func (v *View) Checksums(
+	ctx context.Context, replicaRanges []ReplicaRange, keyspace string, silent map[*Peer]bool,
+) iter.Seq2[int, map[*Peer]coord.SpanChecksums] {
 	return func(yield func(int, map[*Peer]coord.SpanChecksums) bool) {
 		failed := map[*Peer]bool{}
 		for done, window := 0, ChecksumBatch; done < len(replicaRanges); {
@@ -36,7 +38,9 @@ func (v *View) Checksums(ctx context.Context, replicaRanges []ReplicaRange, keys
 // firstChecksums sends one request to each replica, and returns the checksums of the first ranges, at least one.
 // The result ends where the shortest response ends, because checksums from different times would differ.
 // Replicas in failed are skipped, and replicas that fail now are added to failed.
-func (v *View) firstChecksums(ctx context.Context, replicaRanges []ReplicaRange, keyspace string, failed map[*Peer]bool) []map[*Peer]coord.SpanChecksums {
+func (v *View) firstChecksums(
+	ctx context.Context, replicaRanges []ReplicaRange, keyspace string, failed map[*Peer]bool,
+) []map[*Peer]coord.SpanChecksums {
 	checksums, held := make([]map[*Peer]coord.SpanChecksums, len(replicaRanges)), map[*Peer][]int{}
 	for i := range replicaRanges {
 		checksums[i] = map[*Peer]coord.SpanChecksums{}
@@ -49,13 +53,14 @@ func (v *View) firstChecksums(ctx context.Context, replicaRanges []ReplicaRange,
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	replicas := slices.Collect(maps.Keys(held))
-	responses, errs := AskEnough(ctx, replicas, AtLeast(1), protocol.MaintenanceStragglerWait, func(ctx context.Context, replica *Peer) ([]coord.SpanChecksums, error) {
-		req := coord.ChecksumRequest{Epoch: v.Topology.Epoch, Keyspace: keyspace}
-		for _, i := range held[replica] {
-			req.Spans = append(req.Spans, replicaRanges[i].Span)
-		}
-		return replica.Replica.Checksums(ctx, req)
-	})
+	responses, errs := AskEnough(ctx, replicas, AtLeast(1), protocol.MaintenanceStragglerWait,
+		func(ctx context.Context, replica *Peer) ([]coord.SpanChecksums, error) {
+			req := coord.ChecksumRequest{Epoch: v.Topology.Epoch, Keyspace: keyspace}
+			for _, i := range held[replica] {
+				req.Spans = append(req.Spans, replicaRanges[i].Span)
+			}
+			return replica.Replica.Checksums(ctx, req)
+		})
 	end := len(replicaRanges)
 	for r, replica := range replicas {
 		if errs[r] != nil || len(responses[r]) == 0 {
@@ -86,7 +91,9 @@ func KeyspacesOf(responded map[*Peer]coord.SpanChecksums) (keyspaces []string) {
 
 // CompareChecksums reports whether the replicas that responded hold the same keys and versions of a keyspace.
 // The result keys is the highest key count of any of these replicas.
-func CompareChecksums(responded map[*Peer]coord.SpanChecksums, replicas []*Peer, keyspace string) (keys int64, equal bool) {
+func CompareChecksums(
+	responded map[*Peer]coord.SpanChecksums, replicas []*Peer, keyspace string,
+) (keys int64, equal bool) {
 	equal = true
 	var seen *coord.KeyspaceChecksum
 	for _, p := range replicas {

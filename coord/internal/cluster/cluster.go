@@ -79,11 +79,15 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	c.HLC = protocol.NewHLC(firstWriter(&c.options), c.Clock.Wall, options.MaxClockOffset)
 	c.view.Store(&View{Ring: &ring.Ring{}})
 	c.catalog = catalog.New(catalog.Options{
-		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval, Restored: c.catalogRestored, Report: c.Report,
+		Store: options.Metadata, Call: c.callCatalog, Interval: options.TopologyInterval,
+		Restored: c.catalogRestored, Report: c.Report,
 		Supports: options.Supports, Outdated: c.fail, Learned: c.learned, Ownership: options.Ownership,
 		Changed: func(id string) { c.Tenants.cache.Invalidate(id) },
 	})
-	c.Identity = &Identity{options: &c.options, catalog: c.catalog, hlc: c.HLC, report: c.Report, startedAt: startedAt, nonce: rand.Text()[:13], held: c.options.Identity}
+	c.Identity = &Identity{
+		options: &c.options, catalog: c.catalog, hlc: c.HLC, report: c.Report, startedAt: startedAt,
+		nonce: rand.Text()[:13], held: c.options.Identity,
+	}
 	c.Ownership = options.Ownership
 	c.Ownership.NodeID = func() string { return c.Identity.Writer().ID }
 	c.Tenants = newTenants(c.catalog, &c.view, c.Refresh, c.Clock, &c.options)
@@ -104,7 +108,9 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 // Run keeps the topology, the cached tenants, the clock correction and the node id up to date until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
-	for _, task := range []func(context.Context){c.catalog.Run, c.Identity.run, c.watchTopology, c.watchDisks, c.Identity.announce} {
+	for _, task := range []func(context.Context){
+		c.catalog.Run, c.Identity.run, c.watchTopology, c.watchDisks, c.Identity.announce,
+	} {
 		tasks.Go(func() { task(ctx) })
 	}
 	tasks.Go(func() { c.catalog.Reader().Follow(ctx, c.Tenants.renewLease) })

@@ -33,7 +33,8 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 	for i := range states {
 		s := &states[i]
 		// A node whose disk hangs, or whose cluster or cluster version is wrong, is still asked, to notice a recovery.
-		if s.Unavailable != nil && !s.Foreign && !errors.As(s.Unavailable, new(coord.StalledError)) && !errors.Is(s.Unavailable, coord.ErrClusterVersion) {
+		if s.Unavailable != nil && !s.Foreign && !errors.As(s.Unavailable, new(coord.StalledError)) &&
+			!errors.Is(s.Unavailable, coord.ErrClusterVersion) {
 			continue
 		}
 		all.Go(func() {
@@ -93,7 +94,8 @@ func (c *Cluster) Identify(ctx context.Context, n coord.StorageNode) (coord.Node
 	defer replica.Close()
 	who, err := replica.Describe(ctx)
 	if err != nil {
-		return coord.NodeDescription{}, &coord.QuorumError{Phase: "ask storage node who it is", Level: coord.One, Need: 1,
+		return coord.NodeDescription{}, &coord.QuorumError{Phase: "ask storage node who it is",
+			Level: coord.One, Need: 1,
 			Replicas: []coord.ReplicaError{{Node: n.ID + " at " + n.Address(), Err: err}}}
 	}
 	return who, nil
@@ -117,7 +119,10 @@ func (c *Cluster) NodeStates(v *View, backlogs map[string]coord.HintBacklog) []c
 	states := make([]coord.NodeState, 0, len(v.Topology.Nodes))
 	for _, n := range v.Topology.Nodes {
 		p := v.Peers[n.ID]
-		s := coord.NodeState{StorageNode: n, Unavailable: p.Unavailable(), Latency: time.Duration(p.Mean.Load()), Backlog: backlogs[n.ID]}
+		s := coord.NodeState{
+			StorageNode: n, Unavailable: p.Unavailable(), Latency: time.Duration(p.Mean.Load()),
+			Backlog: backlogs[n.ID],
+		}
 		s.ClockOffset, s.ClockKnown = c.Clock.offset(p)
 		if who := p.described.Load(); who != nil {
 			addDescription(&s, who, &v.Topology)

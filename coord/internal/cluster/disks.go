@@ -148,7 +148,9 @@ func (c *Cluster) RaiseDueGenerations(ctx context.Context, peers []*Peer) error 
 	now := c.Clock.Now()
 	notFor := func(age time.Duration) func(*Peer) bool {
 		return func(p *Peer) bool {
-			return p.Unavailable() == nil && (p.NodeClock().Incarnation != p.Disk.raisedIn.Load() || now-protocol.Instant(p.Disk.raisedAt.Load()) >= protocol.Instant(age))
+			return p.Unavailable() == nil &&
+				(p.NodeClock().Incarnation != p.Disk.raisedIn.Load() ||
+					now-protocol.Instant(p.Disk.raisedAt.Load()) >= protocol.Instant(age))
 		}
 	}
 	if !slices.ContainsFunc(peers, notFor(raiseEvery)) {
@@ -183,7 +185,9 @@ func (c *Cluster) raise(ctx context.Context, peers []*Peer) error {
 	}
 	asking, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
-	raised, errs := AskEach(peers, func(p *Peer) (uint64, error) { return p.Replica.RaiseGeneration(asking, p.Disk.Generation(), 0) })
+	raised, errs := AskEach(peers, func(p *Peer) (uint64, error) {
+		return p.Replica.RaiseGeneration(asking, p.Disk.Generation(), 0)
+	})
 	for i, p := range peers {
 		if errs[i] == nil {
 			p.Disk.rise(raised[i])
@@ -192,7 +196,8 @@ func (c *Cluster) raise(ctx context.Context, peers []*Peer) error {
 	recording, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	// Without a majority the counters are still in the metadata store, and raising them again would not help.
-	if err := c.ChangeTopology(recording, c.view.Load().RecordGenerations); err != nil && !errors.Is(err, coord.ErrNoQuorum) {
+	if err := c.ChangeTopology(recording, c.view.Load().RecordGenerations); err != nil &&
+		!errors.Is(err, coord.ErrNoQuorum) {
 		return err
 	}
 	for i, p := range peers {

@@ -27,7 +27,10 @@ type MemberScan struct {
 
 // ScanMembers returns a scan of the current keys, for a tenant with the replication factor rf.
 func (v *View) ScanMembers(rf int) *MemberScan {
-	return &MemberScan{View: v, ReplicationFactor: rf, Nodes: v.IntactMembers(), SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).Scan}
+	return &MemberScan{
+		View: v, ReplicationFactor: rf, Nodes: v.IntactMembers(),
+		SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).Scan,
+	}
 }
 
 // IntactMembers returns the members from before the topology change in progress, except those that have lost data.
@@ -36,7 +39,9 @@ func (v *View) IntactMembers() []*Peer {
 	if v.Migration == nil {
 		return v.Members
 	}
-	return slices.DeleteFunc(slices.Clone(v.Members), func(p *Peer) bool { return topology.LostAnywhere(v.Migration, p.Node.ID) })
+	return slices.DeleteFunc(slices.Clone(v.Members), func(p *Peer) bool {
+		return topology.LostAnywhere(v.Migration, p.Node.ID)
+	})
 }
 
 // Page asks the nodes for a page of keys. If too few nodes can be reached, Page retries for protocol.RetryLimit, and
@@ -64,13 +69,14 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	share := shareOf(req.Limit)
 	var fallBack atomic.Bool
 	covered := func(responded []*Peer) bool { return fallBack.Load() || s.View.Covers(s.ReplicationFactor, responded) }
-	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-		page, err := scan(ctx, p, req.After, share)
-		if s.CanFallBack && errors.Is(err, coord.ErrIndexIncomplete) {
-			fallBack.Store(true)
-		}
-		return page, err
-	})
+	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter,
+		func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+			page, err := scan(ctx, p, req.After, share)
+			if s.CanFallBack && errors.Is(err, coord.ErrIndexIncomplete) {
+				fallBack.Store(true)
+			}
+			return page, err
+		})
 	var responses []ScanResponse
 	for i, err := range errs {
 		if stale := (*coord.StaleRingError)(nil); errors.As(err, &stale) {
@@ -95,7 +101,10 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 // extendScans continues scans that were asked for too few keys, until the responses together cover the first
 // limit keys. Asking every node for limit keys at once would mostly fetch keys of later pages in a large cluster.
 // If a node fails or is silent, that node's response stays unchanged, and the page is shorter.
-func extendScans(ctx context.Context, order coord.Order, responses []ScanResponse, asked, limit int, scan func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error)) {
+func extendScans(
+	ctx context.Context, order coord.Order, responses []ScanResponse, asked, limit int,
+	scan func(ctx context.Context, p *Peer, after *coord.Position, limit int) (coord.ScanPage, error),
+) {
 	for asked < limit {
 		end, more := nthPosition(order, responses, limit), min(3*asked, limit-asked)
 		var peers []*Peer
@@ -111,9 +120,10 @@ func extendScans(ctx context.Context, order coord.Order, responses []ScanRespons
 		if len(peers) == 0 {
 			return
 		}
-		rest, errs := AskEnough(ctx, peers, AtLeast(0), protocol.RequestStragglerWait, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-			return scan(ctx, p, short[p].Next, more)
-		})
+		rest, errs := AskEnough(ctx, peers, AtLeast(0), protocol.RequestStragglerWait,
+			func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+				return scan(ctx, p, short[p].Next, more)
+			})
 		for i, p := range peers {
 			if page := short[p]; errs[i] == nil {
 				page.Items, page.Next = append(page.Items, rest[i].Items...), rest[i].Next

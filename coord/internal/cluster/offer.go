@@ -47,7 +47,8 @@ func (o Offerer) Send(offers []Offer, timeout time.Duration) {
 	}
 	count := 0
 	for i := range offers {
-		offers[i].Accepted = len(offers[i].To) > 0 && !slices.ContainsFunc(offers[i].To, func(p *Peer) bool { return !usable[p] })
+		offers[i].Accepted = len(offers[i].To) > 0 &&
+			!slices.ContainsFunc(offers[i].To, func(p *Peer) bool { return !usable[p] })
 		count += len(offers[i].To)
 	}
 	calls, out, deadline := make([]coord.Call, 0, count), NewCallGroup(), time.Now().Add(timeout)
@@ -55,7 +56,8 @@ func (o Offerer) Send(offers []Offer, timeout time.Duration) {
 		if offer := &offers[i]; offer.Accepted {
 			for _, p := range offer.To {
 				calls = append(calls, coord.Call{
-					Kind: coord.CallApply, Intent: offer.Intent, Keyspace: offer.Keyspace, Key: offer.Key, Token: offer.Token,
+					Kind: coord.CallApply, Intent: offer.Intent, Keyspace: offer.Keyspace,
+					Key: offer.Key, Token: offer.Token,
 					Epoch: o.epoch, Version: offer.Version, Deadline: deadline,
 					Incarnation: o.clocks[p].Incarnation, NodeClock: o.clocks[p].Clock, Generation: p.Disk.Generation(),
 				})

@@ -124,7 +124,8 @@ func (p *Peer) Responded(now protocol.Instant, took time.Duration, learn bool, e
 
 // Silent reports whether calls are in flight and no response has arrived for protocol.SilentAfter.
 func (p *Peer) Silent(now protocol.Instant) bool {
-	return p.Outstanding.Load() > 0 && now-protocol.Instant(p.respondedAt.Load()) > protocol.Instant(protocol.SilentAfter)
+	return p.Outstanding.Load() > 0 &&
+		now-protocol.Instant(p.respondedAt.Load()) > protocol.Instant(protocol.SilentAfter)
 }
 
 // frozen returns an error for status reports if the peer has answered no call for at least frozenAfter.
@@ -230,11 +231,14 @@ func (p *Peer) NodeClock() NodeClock {
 }
 
 // Changes asks the node which keys of a keyspace have changed.
-func (p *Peer) Changes(ctx context.Context, keyspace string, after uint64, wait time.Duration) (coord.ChangesPage, error) {
+func (p *Peer) Changes(
+	ctx context.Context, keyspace string, after uint64, wait time.Duration,
+) (coord.ChangesPage, error) {
 	ctx, cancel := context.WithTimeout(ctx, wait+changesTimeout)
 	defer cancel()
 	return p.Replica.Changes(ctx, coord.ChangesRequest{
-		Keyspace: keyspace, After: after, Limit: ChangesPage, Wait: wait, Generation: p.Disk.Generation(), Now: p.clock.Wall().UnixNano(),
+		Keyspace: keyspace, After: after, Limit: ChangesPage, Wait: wait,
+		Generation: p.Disk.Generation(), Now: p.clock.Wall().UnixNano(),
 	})
 }
 

@@ -25,12 +25,15 @@ type ScanResponse struct {
 
 // ScanAll asks nodes for the same page of a scan, and returns the responses and the joined errors of the other
 // nodes. ScanAll serves background work, and waits for silent nodes only until enough nodes have responded.
-func ScanAll(ctx context.Context, peers []*Peer, enough Enough, req coord.ScanRequest) (responses []ScanResponse, failure error) {
+func ScanAll(
+	ctx context.Context, peers []*Peer, enough Enough, req coord.ScanRequest,
+) (responses []ScanResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
-	pages, errs := AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-		return p.Scan(ctx, req)
-	})
+	pages, errs := AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
+		func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+			return p.Scan(ctx, req)
+		})
 	for i, p := range peers {
 		if errs[i] == nil {
 			responses = append(responses, ScanResponse{p, pages[i]})

@@ -22,10 +22,12 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 	}
 	v := c.view.Load()
 	failed := &coord.QuorumError{Phase: "measure tenants", Level: coord.Quorum, Need: (len(v.Members) + 1) / 2}
-	responses, errs := AskEnough(ctx, v.Members, AtLeast(failed.Need), protocol.RequestStragglerWait, func(ctx context.Context, p *Peer) ([]coord.Usage, error) {
-		return p.Replica.Sizes(ctx, keyspaces)
-	})
-	sizes := coord.StoredSizes{Usage: make([]coord.Usage, len(tenants)), Above: v.Migration != nil || topology.NeedsCleanup(&v.Topology)}
+	responses, errs := AskEnough(ctx, v.Members, AtLeast(failed.Need), protocol.RequestStragglerWait,
+		func(ctx context.Context, p *Peer) ([]coord.Usage, error) {
+			return p.Replica.Sizes(ctx, keyspaces)
+		})
+	sizes := coord.StoredSizes{Usage: make([]coord.Usage, len(tenants)), Above: v.Migration != nil ||
+		topology.NeedsCleanup(&v.Topology)}
 	for n, err := range errs {
 		if err != nil {
 			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: v.Members[n].Node.ID, Err: err})

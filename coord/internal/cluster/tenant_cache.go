@@ -60,7 +60,10 @@ const (
 	tenantRetry = time.Second
 )
 
-func newTenants(store *catalog.Catalog, view *atomic.Pointer[View], refreshView func(context.Context) error, clock *Clock, o *Options) *Tenants {
+func newTenants(
+	store *catalog.Catalog, view *atomic.Pointer[View],
+	refreshView func(context.Context) error, clock *Clock, o *Options,
+) *Tenants {
 	t := &Tenants{
 		catalog: store, view: view, refreshView: refreshView, options: o,
 		ttl: protocol.Instant(o.TenantTTL), clock: clock, onLookup: o.Events.TenantCache,
@@ -116,7 +119,8 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 		case r.Err == nil:
 			return r.Value.tenant, nil
 		case errors.Is(r.Err, otter.ErrNotFound):
-			return nil, fmt.Errorf("%w: %q; create it with: coordinator tenant create %s", coord.ErrTenantNotFound, id, id)
+			return nil, fmt.Errorf("%w: %q; create it with: coordinator tenant create %s",
+				coord.ErrTenantNotFound, id, id)
 		case have:
 			t.extend(cached)
 			return cached.tenant, nil

@@ -129,7 +129,8 @@ func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (*View, *
 			return nil, nil, err
 		}
 		if now := t.view.Load(); now == v {
-			return nil, nil, fmt.Errorf("%w: tenant %q belongs to epoch %d, but the known topology to epoch %d", coord.ErrMetadataUnavailable, id, tenant.Since, v.Topology.Epoch)
+			return nil, nil, fmt.Errorf("%w: tenant %q belongs to epoch %d, but the known topology to epoch %d",
+				coord.ErrMetadataUnavailable, id, tenant.Since, v.Topology.Epoch)
 		}
 	}
 }
@@ -205,5 +206,8 @@ func (t *Tenants) orphan(ctx context.Context, keyspace string) (*coord.Tenant, e
 	case r.Covers(keyspace):
 		return nil, fmt.Errorf("%w: tenant %q has just been created", coord.ErrMigrationConflict, r.ID)
 	}
-	return &coord.Tenant{ID: coord.TenantOfKeyspace(keyspace), Keyspace: keyspace, ReplicationFactor: catalog.UnrecordedFactor, Unrecorded: true}, nil
+	return &coord.Tenant{
+		ID: coord.TenantOfKeyspace(keyspace), Keyspace: keyspace,
+		ReplicationFactor: catalog.UnrecordedFactor, Unrecorded: true,
+	}, nil
 }

@@ -59,7 +59,8 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 	peers := make(map[string]*Peer, len(t.Nodes))
 	for _, n := range t.Nodes {
 		// A node that has left and joined again gets a new Peer, which knows nothing about the former disk.
-		if p := old.Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Joined == n.Joined && p.Node.Address() == n.Address() {
+		if p := old.Peers[n.ID]; p != nil && p.Node.UUID == n.UUID &&
+			p.Node.Joined == n.Joined && p.Node.Address() == n.Address() {
 			peers[n.ID] = p
 			c.note(p, &n)
 			continue // The connection is reused. Other fields of p.Node may be outdated: the topology has the current ones.

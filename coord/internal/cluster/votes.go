@@ -133,7 +133,9 @@ func (v *View) MetadataLost() (err error) {
 		case who.Cluster == v.Topology.Cluster:
 			return nil
 		default:
-			err = fmt.Errorf("%w, which hold another cluster; if the store was lost, an operator must run: coordinator recover", coord.ErrDiverged)
+			err = fmt.Errorf(
+				"%w, which hold another cluster; if the store was lost, an operator must run: coordinator recover",
+				coord.ErrDiverged)
 		}
 	}
 	return err
@@ -145,5 +147,7 @@ func (v *View) CheckNodes() error {
 	if len(v.Topology.Nodes) > 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: no storage node is registered; start one, or if the metadata store was lost, run: coordinator recover", coord.ErrNoQuorum)
+	return fmt.Errorf(
+		"%w: no storage node is registered; start one, or if the metadata store was lost, run: coordinator recover",
+		coord.ErrNoQuorum)
 }

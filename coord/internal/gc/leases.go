@@ -27,7 +27,10 @@ func (k *Collector) deleteEnded(ctx context.Context, ended []coord.Position) err
 		errs := make([]error, len(window))
 		var all sync.WaitGroup
 		for i, at := range window {
-			req := coord.UpdateRequest{Tenant: coord.TenantOfKeyspace(at.Keyspace), Key: at.Key, Update: k.options.Receipts.DeleteEnded, Uncharged: true}
+			req := coord.UpdateRequest{
+				Tenant: coord.TenantOfKeyspace(at.Keyspace), Key: at.Key,
+				Update: k.options.Receipts.DeleteEnded, Uncharged: true,
+			}
 			if coord.IsLeaseKey(at.Key) {
 				req.Key = coord.LeaseName(at.Key)
 				req.Lease = true

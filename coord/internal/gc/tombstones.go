@@ -92,7 +92,8 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 			}
 			natural := cluster.First(s.Replicas, tenant.ReplicationFactor)
 			droppable := mayDrop && len(natural) == tenant.ReplicationFactor && collectable(key, natural)
-			if coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone || !droppable && coord.EndsByAge(key.Key, &key.Newest) {
+			if coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone ||
+				!droppable && coord.EndsByAge(key.Key, &key.Newest) {
 				if holders(key, natural) >= coord.Majority(tenant.ReplicationFactor) {
 					ended = append(ended, key.Position)
 				}

@@ -72,7 +72,9 @@ func (w resultWaiter) Found(r coord.ReadResult, err error) {
 //
 // Watches use StartTransfer instead of ReadKeys, because a slow key must not delay the events of other keys.
 // StartTransfer needs no goroutine for each key, and responds as soon as a client's read would.
-func (x *Executor) StartTransfer(ctx context.Context, tenant, key string, mode protocol.ReadMode, into *protocol.Transfer, w coord.Waiter) {
+func (x *Executor) StartTransfer(
+	ctx context.Context, tenant, key string, mode protocol.ReadMode, into *protocol.Transfer, w coord.Waiter,
+) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		w.Found(coord.ReadResult{}, err)
 		return

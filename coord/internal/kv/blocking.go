@@ -17,7 +17,9 @@ func (x *Executor) Write(ctx context.Context, req coord.WriteRequest) (coord.Wri
 }
 
 // Read calls StartRead and waits for the response.
-func (x *Executor) Read(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions) (coord.ReadResult, error) {
+func (x *Executor) Read(
+	ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions,
+) (coord.ReadResult, error) {
 	f := x.futures.Get().(*future)
 	x.StartRead(ctx, req, options, f)
 	r := f.await()

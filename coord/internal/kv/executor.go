@@ -16,7 +16,9 @@ import (
 type Options struct {
 	// Reserve is coord.Idempotency.Reserve, and also returns the store in which the attempt takes its further steps.
 	// The last argument is protocol.RecordArguments.Blind.
-	Reserve func(context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration, bool) (coord.IdempotencyRecord, coord.Idempotency, error)
+	Reserve func(
+		context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration, bool,
+	) (coord.IdempotencyRecord, coord.Idempotency, error)
 
 	DefaultLevel   coord.Level
 	WriteTimeout   time.Duration

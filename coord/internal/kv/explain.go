@@ -33,7 +33,8 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	cluster.Rank(peers, now, level, down)
 	backlogs := x.handoff.Backlogs()
 	e := coord.Explanation{
-		Epoch: v.Topology.Epoch, Token: ring.KeyToken(tenant, key), ReplicationFactor: t.ReplicationFactor, Level: level,
+		Epoch: v.Topology.Epoch, Token: ring.KeyToken(tenant, key),
+		ReplicationFactor: t.ReplicationFactor, Level: level,
 		HedgeAfter: cluster.HedgeAfter(peers, protocol.Needed(level, t.ReplicationFactor)),
 	}
 	best := cluster.BestMeans(peers)
@@ -49,7 +50,9 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	}
 	for _, l := range []coord.Level{coord.One, coord.Quorum, coord.All} {
 		_, met := votes.Meet(t.Keyspace, e.Token, t.ReplicationFactor, l)
-		e.Levels = append(e.Levels, coord.ExplainedLevel{Level: l, Need: protocol.Needed(l, t.ReplicationFactor), Met: met})
+		e.Levels = append(e.Levels, coord.ExplainedLevel{
+			Level: l, Need: protocol.Needed(l, t.ReplicationFactor), Met: met,
+		})
 	}
 	return e, nil
 }

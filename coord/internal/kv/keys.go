@@ -53,7 +53,8 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 
 func acceptsAnyOrder(req *coord.KeysRequest) bool { return req.After == nil && !req.Ranged() }
 
-var errNoIndex = fmt.Errorf("%w: start, end and reverse need cluster version %d; an operator must run: coordinator upgrade finish",
+var errNoIndex = fmt.Errorf(
+	"%w: start, end and reverse need cluster version %d; an operator must run: coordinator upgrade finish",
 	coord.ErrUpgradeUnfinished, coord.ClusterVersion2)
 
 // Only the responses of several nodes together show that a key is deleted or expired, so the coordinator skips such
@@ -67,7 +68,9 @@ const (
 
 // keys lists a page with one view of the ring and tenant. The error is a *coord.StaleRingError if a node knows a
 // newer ring.
-func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
+func (x *Executor) keys(
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest, locks Locks,
+) (coord.KeysPage, error) {
 	l := listing{KeysRequest: req, view: v, tenant: tenant, room: min(max(req.Limit, 1), coord.MaxScanPage)}
 	scan, members := l.firstScan(), v.ScanMembers(tenant.ReplicationFactor)
 	members.CanFallBack, l.page.Ordered = acceptsAnyOrder(&req), scan.Order != coord.ByToken
@@ -103,7 +106,8 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 		scan.After = l.add(found, next, scan.Order, responses, now)
 		// A scan by token also stops early at the keys of other tenants, whose number nothing bounds.
 		stalled := !l.page.Ordered && l.skipped == skipped
-		if scan.After == nil || l.room == 0 || stalled || l.skipped >= maxSkipped || l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
+		if scan.After == nil || l.room == 0 || stalled || l.skipped >= maxSkipped ||
+			l.bytes >= maxListedBytes/2 || time.Since(began) > skipTime {
 			break
 		}
 		// Skipped keys, such as deleted ones, left room. The next scan asks for twice the keys expected to fill the page.
@@ -119,7 +123,8 @@ func (x *Executor) keys(ctx context.Context, v *cluster.View, tenant *coord.Tena
 // firstScan returns the scan with which the page begins.
 func (l *listing) firstScan() coord.ScanRequest {
 	scan := coord.ScanRequest{
-		Epoch: l.view.Topology.Epoch, Span: ring.Everything(), Keyspace: l.tenant.Keyspace, Prefix: l.Prefix, Limit: l.room,
+		Epoch: l.view.Topology.Epoch, Span: ring.Everything(), Keyspace: l.tenant.Keyspace,
+		Prefix: l.Prefix, Limit: l.room,
 		Order: coord.ByName, Start: l.Start, End: l.End,
 	}
 	if l.Reverse {
@@ -222,7 +227,9 @@ const maxListedBytes = 512 << 10
 
 // add adds the live entries of a scan, as far as there is room. The result is the position after which the listing
 // continues, or nil at the end of the listing.
-func (l *listing) add(found []cluster.FoundKey, next *coord.Position, order coord.Order, responses []cluster.ScanResponse, now time.Time) *coord.Position {
+func (l *listing) add(
+	found []cluster.FoundKey, next *coord.Position, order coord.Order, responses []cluster.ScanResponse, now time.Time,
+) *coord.Position {
 	for i := range found {
 		key := &found[i]
 		var lease *coord.LeaseState
@@ -242,7 +249,9 @@ func (l *listing) add(found []cluster.FoundKey, next *coord.Position, order coor
 		default:
 			if key.Valued && l.bytes < maxListedBytes && key.Committed(l.view, l.tenant) {
 				l.bytes += len(key.Value)
-				l.page.Values = append(l.page.Values, coord.ListedValue{Index: len(l.page.Keys), Value: key.Value, Expires: key.Newest.Expires})
+				l.page.Values = append(l.page.Values, coord.ListedValue{
+					Index: len(l.page.Keys), Value: key.Value, Expires: key.Newest.Expires,
+				})
 			}
 			l.page.Keys, l.page.Types = append(l.page.Keys, key.Key), append(l.page.Types, key.Newest.Type)
 			l.page.Expiring = append(l.page.Expiring, key.Newest.Expires != 0)
@@ -257,7 +266,9 @@ func (l *listing) add(found []cluster.FoundKey, next *coord.Position, order coor
 func leaseOf(key *cluster.FoundKey, order coord.Order, responses []cluster.ScanResponse) (lease *coord.LeaseState) {
 	for i := range responses {
 		items := responses[i].Page.Items
-		at, ok := slices.BinarySearchFunc(items, key.Position, func(item coord.ScanItem, p coord.Position) int { return order.Compare(item.Position, p) })
+		at, ok := slices.BinarySearchFunc(items, key.Position, func(item coord.ScanItem, p coord.Position) int {
+			return order.Compare(item.Position, p)
+		})
 		if !ok || items[at].Head.Compare(&key.Newest) != 0 {
 			continue
 		}

@@ -20,7 +20,8 @@ func (o *operation) store(step protocol.StoreStep, records coord.Idempotency) {
 	switch step {
 	case protocol.StepReserve:
 		err = o.standAside(func() (err error) {
-			record, records, err = o.x.options.Reserve(ctx, o.record, a.Fingerprint, a.Attempt, o.reservationTime(), a.Blind)
+			record, records, err = o.x.options.Reserve(ctx, o.record, a.Fingerprint,
+				a.Attempt, o.reservationTime(), a.Blind)
 			return err
 		})
 	case protocol.StepAssignVersion:

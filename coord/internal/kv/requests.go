@@ -52,7 +52,9 @@ func (x *Executor) awaitTenantOfWrite(ctx context.Context, req coord.WriteReques
 	x.startWrite(ctx, v, t, &req, w)
 }
 
-func (x *Executor) startWrite(ctx context.Context, v *cluster.View, t *coord.Tenant, req *coord.WriteRequest, w coord.Waiter) {
+func (x *Executor) startWrite(
+	ctx context.Context, v *cluster.View, t *coord.Tenant, req *coord.WriteRequest, w coord.Waiter,
+) {
 	o := x.open(opWrite, v, t, req.Key, req.Level, req.Deadline)
 	o.waiter = o.cancellable(ctx, w)
 	o.takeWrite(req)
@@ -73,7 +75,9 @@ func (x *Executor) StartRead(ctx context.Context, req coord.ReadRequest, options
 	go x.awaitTenantOfRead(ctx, req, options, w)
 }
 
-func (x *Executor) awaitTenantOfRead(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
+func (x *Executor) awaitTenantOfRead(
+	ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter,
+) {
 	v, t, err := x.cluster.Tenants.Await(ctx, req.Tenant, req.Deadline)
 	if err != nil {
 		x.cluster.InFlight.End()
@@ -83,7 +87,10 @@ func (x *Executor) awaitTenantOfRead(ctx context.Context, req coord.ReadRequest,
 	x.startRead(ctx, v, t, &req, options, w)
 }
 
-func (x *Executor) startRead(ctx context.Context, v *cluster.View, t *coord.Tenant, req *coord.ReadRequest, options protocol.ReadOptions, w coord.Waiter) {
+func (x *Executor) startRead(
+	ctx context.Context, v *cluster.View, t *coord.Tenant, req *coord.ReadRequest,
+	options protocol.ReadOptions, w coord.Waiter,
+) {
 	o := x.open(opRead, v, t, req.Key, req.Level, req.Deadline)
 	o.waiter = o.cancellable(ctx, w)
 	if options.Transfer == nil { // Client reads are billed to the tenant. Backup reads, which have a Transfer, are not.
@@ -94,7 +101,9 @@ func (x *Executor) startRead(ctx context.Context, v *cluster.View, t *coord.Tena
 }
 
 // open takes an operation from the pool, and chooses and ranks the key's replicas. The operation is returned locked.
-func (x *Executor) open(kind operationKind, v *cluster.View, t *coord.Tenant, key string, level coord.Level, due time.Time) *operation {
+func (x *Executor) open(
+	kind operationKind, v *cluster.View, t *coord.Tenant, key string, level coord.Level, due time.Time,
+) *operation {
 	if level == coord.LevelDefault {
 		level = x.options.DefaultLevel
 	}

@@ -22,11 +22,15 @@ func (o *operation) traceFrom(t *coord.Trace) {
 }
 
 func (o *operation) traceCall(out *outCall) {
-	o.trace.Record(coord.TraceStep{At: time.Duration(out.sentAt - o.started), Kind: coord.TraceSend, Node: out.peer.Node.ID, What: out.send.Phase.String(), Hedge: out.send.Hedge, Span: out.Trace.Span})
+	o.trace.Record(coord.TraceStep{
+		At: time.Duration(out.sentAt - o.started), Kind: coord.TraceSend, Node: out.peer.Node.ID,
+		What: out.send.Phase.String(), Hedge: out.send.Hedge, Span: out.Trace.Span,
+	})
 }
 
 func (o *operation) traceReply(out *outCall, now protocol.Instant) {
-	s := coord.TraceStep{At: time.Duration(now - o.started), Kind: coord.TraceReply, Node: out.peer.Node.ID, What: out.send.Phase.String(),
+	s := coord.TraceStep{At: time.Duration(now - o.started), Kind: coord.TraceReply,
+		Node: out.peer.Node.ID, What: out.send.Phase.String(),
 		Took: time.Duration(now - out.sentAt), Err: out.Err, Span: out.Trace.Span}
 	if out.Err == nil {
 		s.Held = out.Held.Head
@@ -52,5 +56,8 @@ func (o *operation) traceEffects(fx *protocol.Effects) {
 }
 
 func (o *operation) traceStored(step protocol.StoreStep, err error) {
-	o.trace.Record(coord.TraceStep{At: time.Duration(o.x.cluster.Clock.Now() - o.started), Kind: coord.TraceRecorded, What: step.String(), Err: err})
+	o.trace.Record(coord.TraceStep{
+		At:   time.Duration(o.x.cluster.Clock.Now() - o.started),
+		Kind: coord.TraceRecorded, What: step.String(), Err: err,
+	})
 }

@@ -42,7 +42,10 @@ func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 	}
 	early.ready.Add(1)
 	if !req.Deadline.IsZero() {
-		early.timer = time.AfterFunc(time.Until(req.Deadline), func() { early.ready.Wait(); t.Leave(coord.ErrDeadlineExceeded) })
+		early.timer = time.AfterFunc(time.Until(req.Deadline), func() {
+			early.ready.Wait()
+			t.Leave(coord.ErrDeadlineExceeded)
+		})
 	}
 	if ctx.Done() != nil {
 		early.stop = context.AfterFunc(ctx, func() { early.ready.Wait(); t.Leave(cluster.AbandonError(ctx)) })

@@ -48,17 +48,21 @@ func (c *Checker) checkTwin(ctx context.Context, n coord.StorageNode, incarnatio
 
 // askWitnesses fails if another coordinator reaches n's disk, in any process but the one with the incarnation except.
 // The result reports whether any coordinator has answered.
-func (c *Checker) askWitnesses(ctx context.Context, t *coord.Topology, n coord.StorageNode, except uint64) (bool, error) {
+func (c *Checker) askWitnesses(
+	ctx context.Context, t *coord.Topology, n coord.StorageNode, except uint64,
+) (bool, error) {
 	answer, err := witness.Ask(ctx, c.Store, witness.Question{Asker: c.NodeID(), Disk: n.UUID, Except: except})
 	switch {
 	case err != nil:
 		return false, err
 	case answer.ReachedBy != "":
-		return true, refuse("storage node %s runs already, because coordinator %s reaches it at %s; check the metadata block",
+		return true, refuse(
+			"storage node %s runs already, because coordinator %s reaches it at %s; check the metadata block",
 			n.ID, answer.ReachedBy, n.Address())
 	case answer.Majority && len(c.responding(ctx, t.Nodes)) == 0:
-		return true, fmt.Errorf("%w: other coordinators reach the storage nodes of cluster %s, but this process reaches none;"+
-			" check the metadata block, the network and the certificates", coord.ErrUnverified, t.Cluster)
+		return true,
+			fmt.Errorf("%w: other coordinators reach the storage nodes of cluster %s, but this process reaches none;"+
+				" check the metadata block, the network and the certificates", coord.ErrUnverified, t.Cluster)
 	}
 	return answer.Witnessed, nil
 }

@@ -91,7 +91,8 @@ func (c *Checker) checkNode(ctx context.Context, own coord.StorageNode, held, st
 			return refuseCopy(own.ID, at.address)
 		}
 		if registered != nil && at.has(registered.UUID) {
-			return refuse("storage node %s runs already at %s, with another disk; check -storage-node and the metadata block",
+			return refuse(
+				"storage node %s runs already at %s, with another disk; check -storage-node and the metadata block",
 				own.ID, at.address)
 		}
 	}

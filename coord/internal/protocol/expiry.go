@@ -11,7 +11,8 @@ func (r *Read) mayBeExtended() bool {
 // unfinished update may have extended. If the value has expired during the round, even an update that began after the
 // promises may have found the value live.
 func (c *proposer) mayBeExtended() bool {
-	if c.found.Expires == 0 || c.applied >= 0 || !c.found.Expired(c.hlc.wall()) && !(c.repeats && c.found.Expired(c.judged)) {
+	if c.found.Expires == 0 || c.applied >= 0 ||
+		!c.found.Expired(c.hlc.wall()) && !(c.repeats && c.found.Expired(c.judged)) {
 		return false
 	}
 	return c.undecided > c.found.Timestamp || !c.found.Expired(c.began)

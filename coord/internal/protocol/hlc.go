@@ -38,7 +38,9 @@ type HLC struct {
 
 // NewHLC returns the clock of a writer. The clock is safe for concurrent use.
 func NewHLC(writer coord.Writer, wall func() time.Time, maxOffset time.Duration) *HLC {
-	return &HLC{writer: writer, wall: wall, maxOffset: maxOffset, Stuck: make(chan struct{}, 1), seed: maphash.MakeSeed()}
+	return &HLC{
+		writer: writer, wall: wall, maxOffset: maxOffset, Stuck: make(chan struct{}, 1), seed: maphash.MakeSeed(),
+	}
 }
 
 // A shard remembers the vector clock counters of at least the last hlcShardKeys written keys, by token. Of two keys
@@ -68,7 +70,9 @@ type issued struct {
 // issue returns the metadata of a new version of a key. seen is the highest timestamp of the versions that it
 // replaces, and clock is the join of their vector clocks. The intent is IntentWrite, so that replicas check this
 // process's clock, or IntentPropose if the timestamp is far in the future only because a replica's version was.
-func (s *HLC) issue(token ring.Token, tenant, key string, seen int64, clock coord.Clock, tombstone bool) (coord.Head, coord.Intent) {
+func (s *HLC) issue(
+	token ring.Token, tenant, key string, seen int64, clock coord.Clock, tombstone bool,
+) (coord.Head, coord.Intent) {
 	shard := &s.shards[token%hlcShards]
 	shard.mu.Lock()
 	defer shard.mu.Unlock()

@@ -67,7 +67,10 @@ type Response struct {
 
 // ResponseTo returns the response in a finished call. The response refers to the call's memory.
 func ResponseTo(call *coord.Call) Response {
-	return Response{&call.Held, call.Valued, call.Age, call.LowWaterMark, call.Undecided, call.OldestPriority, call.Err, call.Version.Ballot()}
+	return Response{
+		&call.Held, call.Valued, call.Age, call.LowWaterMark, call.Undecided,
+		call.OldestPriority, call.Err, call.Version.Ballot(),
+	}
 }
 
 // NewerEpoch returns the replica's epoch if err says that a call had a lower epoch, and otherwise 0.

@@ -172,7 +172,8 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 		case err != nil:
 			c.proposals.fail(i, err)
 		case held.Compare(&c.version.Head) < 0:
-			c.proposals.fail(i, fmt.Errorf("%w: it returned an older version than it was given", coord.ErrReplicaUnavailable))
+			c.proposals.fail(i, fmt.Errorf("%w: it returned an older version than it was given",
+				coord.ErrReplicaUnavailable))
 		default:
 			c.proposals.tally.ack(i)
 		}

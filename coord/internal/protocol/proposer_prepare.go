@@ -81,7 +81,8 @@ func (c *proposer) committed() bool {
 }
 
 // errForgotten ends an operation whose proposal is older than all changes in the key's coord.History.
-var errForgotten = fmt.Errorf("%w: the change got no response, and other clients have changed the key since", coord.ErrNoQuorum)
+var errForgotten = fmt.Errorf("%w: the change got no response, and other clients have changed the key since",
+	coord.ErrNoQuorum)
 
 // decide chooses what the Paxos round proposes, after a majority has promised the round's ballot.
 func (c *proposer) decide(now Instant, fx *Effects) {

@@ -135,8 +135,10 @@ func (r *Read) Restart(now Instant, fx *Effects) {
 		r.conclude(fx)
 		return
 	}
-	*r = Read{ReplicaPlan: r.ReplicaPlan, hlc: r.hlc, mode: r.mode, wall: r.wall, deadline: r.deadline, hedges: r.hedges,
-		awaitRepair: r.awaitRepair, transfer: r.transfer, headOnly: r.headOnly, rereads: r.rereads, preempted: r.preempted}
+	*r = Read{ReplicaPlan: r.ReplicaPlan, hlc: r.hlc, mode: r.mode,
+		wall: r.wall, deadline: r.deadline, hedges: r.hedges,
+		awaitRepair: r.awaitRepair, transfer: r.transfer, headOnly: r.headOnly,
+		rereads: r.rereads, preempted: r.preempted}
 	r.Start(now, fx)
 }
 
@@ -398,7 +400,10 @@ func (r *Read) respond(fx *Effects) {
 		r.fillTransfer()
 	}
 	if r.best.Live(r.wall) {
-		r.result = coord.ReadResult{Value: r.best.Value, Type: r.best.Type, Clock: r.best.Clock, Change: r.best.Change(), Expires: r.best.Expires, UpdatedAt: r.best.UpdatedAt(), Now: r.wall}
+		r.result = coord.ReadResult{
+			Value: r.best.Value, Type: r.best.Type, Clock: r.best.Clock, Change: r.best.Change(),
+			Expires: r.best.Expires, UpdatedAt: r.best.UpdatedAt(), Now: r.wall,
+		}
 	} else {
 		r.result, r.err = coord.ReadResult{Change: r.best.Change(), Now: r.wall}, coord.ErrKeyNotFound
 	}

@@ -130,7 +130,8 @@ func (r *Read) contend(now Instant, fx *Effects) bool {
 // compete continues the read with rounds of Paxos, whose ballots are above the given timestamp.
 func (r *Read) compete(above int64, now Instant, fx *Effects) {
 	r.stage = readContending
-	r.proposer = &proposer{ReplicaPlan: &r.ReplicaPlan, hlc: r.hlc, chooser: r, deadline: r.deadline, roundTrip: r.hedgeAfter,
+	r.proposer = &proposer{ReplicaPlan: &r.ReplicaPlan, hlc: r.hlc, chooser: r,
+		deadline: r.deadline, roundTrip: r.hedgeAfter,
 		above: max(above, r.best.Timestamp), restores: r.restores(), repeats: !r.restores(), judged: r.wall}
 	if r.value {
 		r.proposer.seen = r.best

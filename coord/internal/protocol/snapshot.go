@@ -34,7 +34,10 @@ func (s *Snapshot) addProposer(p *proposer) {
 
 // Snapshot returns the state of the write.
 func (w *Write) Snapshot() Snapshot {
-	s := Snapshot{Version: &w.version, ClocksKnown: w.clocksOK, Duplicate: w.duplicate, FromRecord: w.doneAt != 0 && w.sends.asked == 0}
+	s := Snapshot{
+		Version: &w.version, ClocksKnown: w.clocksOK, Duplicate: w.duplicate,
+		FromRecord: w.doneAt != 0 && w.sends.asked == 0,
+	}
 	s.addProposer(w.proposer)
 	return s
 }

@@ -46,7 +46,10 @@ const (
 // RecordArguments implements Recorder.
 func (e *Update) RecordArguments() RecordArguments {
 	k := e.idempotent
-	a := RecordArguments{Fingerprint: k.fingerprint, Attempt: k.attempt, Version: k.record.Version, Response: k.record.Response, Level: max(e.level, coord.Quorum)}
+	a := RecordArguments{
+		Fingerprint: k.fingerprint, Attempt: k.attempt, Version: k.record.Version,
+		Response: k.record.Response, Level: max(e.level, coord.Quorum),
+	}
 	if k.record.State != 0 {
 		a.Attempt = k.record.Attempt // Removing the idempotency record requires the id of the attempt that made the record.
 	}
@@ -58,7 +61,8 @@ func (e *Update) followRecord(fx *Effects) {
 	k, c := e.idempotent, &e.proposer
 	switch {
 	case k.busy:
-	case c.stage == proposerEnded && errors.Is(c.err, errForgotten) && !errors.Is(c.err, coord.ErrIdempotencyUnavailable):
+	case c.stage == proposerEnded && errors.Is(c.err, errForgotten) &&
+		!errors.Is(c.err, coord.ErrIdempotencyUnavailable):
 		k.forgotten, k.pollUntil = true, Never
 		c.stage, c.err, fx.Store = proposerIdle, nil, StepReserve
 	case c.stage == proposerVoid:
@@ -83,7 +87,9 @@ func (e *Update) followRecord(fx *Effects) {
 			c.stage, fx.Store = proposerEnded, StepRelease
 			return
 		}
-		k.record = coord.IdempotencyRecord{Attempt: k.attempt, Version: decided, Response: append([]byte{changed}, response...)}
+		k.record = coord.IdempotencyRecord{
+			Attempt: k.attempt, Version: decided, Response: append([]byte{changed}, response...),
+		}
 		k.busy, fx.Store = true, StepAssignVersion
 	case c.stage == proposerEnded && c.err == nil && k.record.State != coord.RecordDone:
 		e.respondFrom(&k.record)
@@ -128,7 +134,8 @@ func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 		if k.retryAt > k.pollUntil {
 			c.doubt(errOutcomeUnknown)
 		}
-	case record.State == coord.RecordDone, record.State == coord.RecordAssigned && len(record.Response) > 0 && record.Response[0] == responseUnchanged:
+	case record.State == coord.RecordDone,
+		record.State == coord.RecordAssigned && len(record.Response) > 0 && record.Response[0] == responseUnchanged:
 		e.respondFrom(&record)
 		record.State = coord.RecordDone
 		k.record, c.stage = record, proposerEnded
@@ -145,7 +152,9 @@ func (e *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 
 // respondFrom takes the update's result from the response that is stored in an idempotency record.
 func (e *Update) respondFrom(record *coord.IdempotencyRecord) {
-	r := coord.UpdateResult{Change: record.Version.Change(), Clock: record.Version.Clock, Duplicate: record.Attempt != e.idempotent.attempt}
+	r := coord.UpdateResult{
+		Change: record.Version.Change(), Clock: record.Version.Clock, Duplicate: record.Attempt != e.idempotent.attempt,
+	}
 	if len(record.Response) == 0 {
 		e.proposer.fail(fmt.Errorf("%w: idempotency record without a response", coord.ErrCorrupt))
 		return

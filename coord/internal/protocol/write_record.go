@@ -11,7 +11,9 @@ import (
 
 // RecordArguments implements Recorder.
 func (w *Write) RecordArguments() RecordArguments {
-	return RecordArguments{Fingerprint: w.fingerprint, Attempt: w.attempt, Version: w.version.Head, Level: w.level, Blind: w.blind}
+	return RecordArguments{
+		Fingerprint: w.fingerprint, Attempt: w.attempt, Version: w.version.Head, Level: w.level, Blind: w.blind,
+	}
 }
 
 // Recorded implements Recorder.
@@ -45,7 +47,8 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 	}
 	// A blind write learns only now what a reservation would have shown, and must report the same outcome.
 	failure, stated := errors.AsType[*coord.WriteError](err)
-	if w.blind && (stated && failure.Outcome == coord.NotApplied || record.State >= coord.RecordAssigned && record.Fingerprint != w.fingerprint) {
+	if w.blind && (stated && failure.Outcome == coord.NotApplied ||
+		record.State >= coord.RecordAssigned && record.Fingerprint != w.fingerprint) {
 		w.assignSent = false
 	}
 	w.blind = false
@@ -54,7 +57,8 @@ func (w *Write) versionAssigned(record coord.IdempotencyRecord, err error, now I
 		return
 	}
 	switch {
-	case record.State >= coord.RecordAssigned && record.Attempt == w.attempt && record.Version.Compare(&w.version.Head) == 0:
+	case record.State >= coord.RecordAssigned && record.Attempt == w.attempt &&
+		record.Version.Compare(&w.version.Head) == 0:
 		w.send(now, fx)
 	case record.State == 0:
 		// The reservation of the idempotency record ended before the version was stored there. The attempt keeps its id,

@@ -117,7 +117,8 @@ func (w *Write) contend(now Instant, fx *Effects) bool {
 		return false
 	}
 	w.stage = writeContending
-	w.proposer = &proposer{ReplicaPlan: &w.ReplicaPlan, hlc: w.hlc, chooser: w, deadline: w.deadline, roundTrip: w.hedgeAfter,
+	w.proposer = &proposer{ReplicaPlan: &w.ReplicaPlan, hlc: w.hlc, chooser: w,
+		deadline: w.deadline, roundTrip: w.hedgeAfter,
 		above: above, attempts: []coord.Head{w.version.Head}}
 	w.proposer.begin(now, fx)
 	w.settle(fx)

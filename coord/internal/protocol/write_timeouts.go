@@ -103,7 +103,8 @@ func (w *Write) expire(fx *Effects) {
 		}
 		w.fail(w.unsent(), w.clocks.shortfall("read clocks for "+w.phaseName(), &w.ReplicaPlan), fx)
 	case writeWaiting:
-		w.fail(coord.InDoubt, fmt.Errorf("%w: another attempt with this idempotency key is still in progress", coord.ErrIdempotencyUnavailable), fx)
+		w.fail(coord.InDoubt, fmt.Errorf("%w: another attempt with this idempotency key is still in progress",
+			coord.ErrIdempotencyUnavailable), fx)
 	case writeAssigning:
 		w.fail(coord.InDoubt, fmt.Errorf("%w: it did not respond in time", coord.ErrIdempotencyUnavailable), fx)
 	case writeSending:

@@ -17,7 +17,8 @@ func (r *Rebalancer) cleanUpNext(ctx context.Context, v *cluster.View) (bool, er
 	}
 	for i := range v.Topology.Nodes {
 		n := &v.Topology.Nodes[i]
-		if n.CleanupEpoch == 0 || n.Status == coord.NodeInactive || v.Peers[n.ID].Unavailable() != nil || v.Peers[n.ID].Lagging() {
+		if n.CleanupEpoch == 0 || n.Status == coord.NodeInactive ||
+			v.Peers[n.ID].Unavailable() != nil || v.Peers[n.ID].Lagging() {
 			continue
 		}
 		return true, r.cleanUp(ctx, v, n.ID)
@@ -34,7 +35,9 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 		return err
 	}
 	for after := (*coord.Position)(nil); ; {
-		req := coord.ScanRequest{Epoch: v.Topology.Epoch, Span: ring.Everything(), After: after, Limit: cluster.DropPage}
+		req := coord.ScanRequest{
+			Epoch: v.Topology.Epoch, Span: ring.Everything(), After: after, Limit: cluster.DropPage,
+		}
 		responses, err := cluster.ScanAll(ctx, []*cluster.Peer{p}, cluster.AtLeast(1), req)
 		if err != nil {
 			return err

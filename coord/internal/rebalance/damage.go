@@ -56,7 +56,8 @@ func (r *Rebalancer) heal(ctx context.Context, v *cluster.View, p *cluster.Peer)
 	}
 	if err := r.supplied(ctx, v, planned, intact); err != nil {
 		return fmt.Errorf("storage node %s has corrupt tables, and cannot be healed: %w; its readable keys stay;"+
-			" if the other replicas are lost for good: coordinator node add -accept-data-loss %s %s", m.Node, err, m.Node, p.Node.Address())
+			" if the other replicas are lost for good: coordinator node add -accept-data-loss %s %s",
+			m.Node, err, m.Node, p.Node.Address())
 	}
 	defer r.notify()
 	return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) {
@@ -65,7 +66,9 @@ func (r *Rebalancer) heal(ctx context.Context, v *cluster.View, p *cluster.Peer)
 }
 
 // changeAt changes the topology, unless the epoch is no longer the epoch of v.
-func (r *Rebalancer) changeAt(ctx context.Context, v *cluster.View, change func(*coord.Topology) (coord.Topology, error)) error {
+func (r *Rebalancer) changeAt(
+	ctx context.Context, v *cluster.View, change func(*coord.Topology) (coord.Topology, error),
+) error {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	return r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
@@ -79,7 +82,9 @@ func (r *Rebalancer) changeAt(ctx context.Context, v *cluster.View, change func(
 
 // supplied returns an error unless the other replicas can supply the damaged spans of the migration in progress
 // in t. supplied scans the spans on the other replicas, which may have unnoticed damage too.
-func (r *Rebalancer) supplied(ctx context.Context, v *cluster.View, t coord.Topology, intact func(*cluster.Peer) bool) error {
+func (r *Rebalancer) supplied(
+	ctx context.Context, v *cluster.View, t coord.Topology, intact func(*cluster.Peer) bool,
+) error {
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	factors, err := r.metadata.ReplicationFactors(bounded)
 	cancel()
@@ -149,8 +154,11 @@ func (r *Rebalancer) includeDamage(ctx context.Context, v *cluster.View, failure
 		if damaged == nil || !intact(p) {
 			continue
 		}
-		if m.AcceptLoss || id == m.Node && r.supplied(ctx, v, topology.WithDamage(&v.Topology, id, damaged), intact) == nil {
-			return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) { return topology.WithDamage(t, id, damaged), nil })
+		if m.AcceptLoss ||
+			id == m.Node && r.supplied(ctx, v, topology.WithDamage(&v.Topology, id, damaged), intact) == nil {
+			return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) {
+				return topology.WithDamage(t, id, damaged), nil
+			})
 		}
 	}
 	return nil
@@ -158,7 +166,9 @@ func (r *Rebalancer) includeDamage(ctx context.Context, v *cluster.View, failure
 
 func blamesDamage(err error) bool {
 	if quorum := (*coord.QuorumError)(nil); errors.As(err, &quorum) {
-		return slices.ContainsFunc(quorum.Replicas, func(r coord.ReplicaError) bool { return errors.Is(r.Err, coord.ErrCorrupt) })
+		return slices.ContainsFunc(quorum.Replicas, func(r coord.ReplicaError) bool {
+			return errors.Is(r.Err, coord.ErrCorrupt)
+		})
 	}
 	return errors.Is(err, coord.ErrCorrupt)
 }

@@ -104,7 +104,8 @@ func (s *rangeMove) marksRaised(m *coord.Migration, factors []int, raised func(*
 			}
 		}
 		if have < need {
-			return fmt.Errorf("%w: %d of %d required replicas have raised their low-water marks, of %s", coord.ErrReplicaUnavailable, have, need, nodeNames(next))
+			return fmt.Errorf("%w: %d of %d required replicas have raised their low-water marks, of %s",
+				coord.ErrReplicaUnavailable, have, need, nodeNames(next))
 		}
 	}
 	return nil
@@ -173,7 +174,9 @@ func raisedBy(raises []markRaise, responded func(*cluster.Peer) bool) func(*clus
 
 // raiseMarks raises the nodes' low-water marks (timestamps that new versions must exceed), and returns each node's
 // marks. A markRaise without marks only reads. failure joins the errors of the nodes that did not respond.
-func raiseMarks(ctx context.Context, epoch uint64, raises []markRaise, enough cluster.Enough) (responses []markResponse, failure error) {
+func raiseMarks(
+	ctx context.Context, epoch uint64, raises []markRaise, enough cluster.Enough,
+) (responses []markResponse, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	peers := make([]*cluster.Peer, len(raises))
@@ -181,14 +184,16 @@ func raiseMarks(ctx context.Context, epoch uint64, raises []markRaise, enough cl
 	for i, r := range raises {
 		peers[i], raise[r.peer] = r.peer, r.marks
 	}
-	marks, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait, func(ctx context.Context, p *cluster.Peer) ([]coord.LowWaterMark, error) {
-		return p.Replica.LowWaterMarks(ctx, epoch, p.Disk.Generation(), raise[p])
-	})
+	marks, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
+		func(ctx context.Context, p *cluster.Peer) ([]coord.LowWaterMark, error) {
+			return p.Replica.LowWaterMarks(ctx, epoch, p.Disk.Generation(), raise[p])
+		})
 	for i, r := range raises {
 		if errs[i] == nil {
 			responses = append(responses, markResponse{r.peer, marks[i]})
 		} else {
-			failure = errors.Join(failure, fmt.Errorf("low-water marks of storage node %s: %w", r.peer.Node.ID, errs[i]))
+			failure = errors.Join(failure,
+				fmt.Errorf("low-water marks of storage node %s: %w", r.peer.Node.ID, errs[i]))
 		}
 	}
 	return responses, failure

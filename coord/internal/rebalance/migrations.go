@@ -144,9 +144,11 @@ func withWayOut(m *coord.Migration, err error) error {
 	way := "coordinator migration cancel " + m.ID
 	switch {
 	case m.Kind == coord.MigrationReplace && blamesDamage(err):
-		return fmt.Errorf("%w; to do without the damaged ranges: coordinator node add -accept-data-loss %s %s", err, m.Node, m.Joining.Address())
+		return fmt.Errorf("%w; to do without the damaged ranges: coordinator node add -accept-data-loss %s %s",
+			err, m.Node, m.Joining.Address())
 	case m.Kind == coord.MigrationReplace:
-		way = fmt.Sprintf("start them with empty disks, and run: coordinator node add -accept-data-loss %s %s", m.Node, m.Joining.Address())
+		way = fmt.Sprintf("start them with empty disks, and run: coordinator node add -accept-data-loss %s %s",
+			m.Node, m.Joining.Address())
 	case m.Kind == coord.MigrationRemove && !m.Force:
 		way += ", or: coordinator node remove -force -accept-data-loss " + m.Node
 	case m.Force:
@@ -235,7 +237,8 @@ func (r *Rebalancer) impossible(ctx context.Context, t *coord.Topology, m *coord
 			return "", err
 		}
 		if len(factors) > 0 && members-1 < factors[len(factors)-1] && !m.Force {
-			return fmt.Sprintf("%d nodes would be left, but a tenant has replication factor %d", members-1, factors[len(factors)-1]), nil
+			return fmt.Sprintf("%d nodes would be left, but a tenant has replication factor %d",
+				members-1, factors[len(factors)-1]), nil
 		}
 	case coord.MigrationReplace:
 		if t.Node(m.Node) == nil {

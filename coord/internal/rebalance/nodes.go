@@ -53,9 +53,11 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun coord.Migration, err error) {
 	t := &r.cluster.View().Topology
 	known := t.Node(n.ID)
-	if known != nil && r.cluster.Catalog().Reader().StoreDown() && known.Address() == n.Address() && cmp.Or(n.Zone, known.Zone) == known.Zone {
+	if known != nil && r.cluster.Catalog().Reader().StoreDown() && known.Address() == n.Address() &&
+		cmp.Or(n.Zone, known.Zone) == known.Zone {
 		if who, err := r.cluster.Identify(ctx, n); err == nil && who.UUID == known.UUID {
-			return coord.Migration{}, cmp.Or(topology.CheckDescription(t, *known, who), r.cluster.Catalog().Reader().CatchUp(ctx))
+			return coord.Migration{}, cmp.Or(topology.CheckDescription(t, *known, who),
+				r.cluster.Catalog().Reader().CatchUp(ctx))
 		}
 	}
 	return r.addNode(ctx, n, func(*coord.Topology) error { return nil }, cluster.ErrRepeated)
@@ -70,12 +72,16 @@ func (r *Rebalancer) CheckMove(ctx context.Context, n coord.StorageNode) error {
 // AddNodeIf is like AddNode, but fails with the error that check returns for the topology to be changed. The check
 // and the change are atomic. check may be called several times. AddNodeIf serves starting
 // processes, and so waits for no majority if the node is registered already.
-func (r *Rebalancer) AddNodeIf(ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error) (begun coord.Migration, err error) {
+func (r *Rebalancer) AddNodeIf(
+	ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error,
+) (begun coord.Migration, err error) {
 	return r.addNode(ctx, n, check, cluster.ErrUnchanged)
 }
 
 // addNode passes the error registered to ChangeTopology if the topology has the node already.
-func (r *Rebalancer) addNode(ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error, registered error) (begun coord.Migration, err error) {
+func (r *Rebalancer) addNode(
+	ctx context.Context, n coord.StorageNode, check func(*coord.Topology) error, registered error,
+) (begun coord.Migration, err error) {
 	if err := topology.CheckNode(n); err != nil {
 		return coord.Migration{}, err
 	}
@@ -95,8 +101,10 @@ func (r *Rebalancer) addNode(ctx context.Context, n coord.StorageNode, check fun
 		case known == nil:
 			if who.Keys > 0 {
 				if !t.Known(n.ID) {
-					return coord.TopologyStep{}, fmt.Errorf("%w: the data directory of node %q holds %d keys, but the node was never a member;"+
-						" if the metadata store went back in time, run: coordinator recover %s", coord.ErrNodeInUse, n.ID, who.Keys, n.Address())
+					return coord.TopologyStep{},
+						fmt.Errorf("%w: the data directory of node %q holds %d keys, but the node was never a member;"+
+							" if the metadata store went back in time, run: coordinator recover %s",
+							coord.ErrNodeInUse, n.ID, who.Keys, n.Address())
 				}
 				// A former member must first drop the keys on its disk, which clients may have deleted since the node left.
 				n.CleanupEpoch = max(t.Epoch, 1)
@@ -124,7 +132,8 @@ func (r *Rebalancer) addNode(ctx context.Context, n coord.StorageNode, check fun
 				coord.ErrNodeInUse, n.ID, known.UUID, n.Address(), who.UUID)
 		}
 		if r.cluster.Holds(ctx, known) {
-			return coord.TopologyStep{}, fmt.Errorf("%w: node id %q is held by the node at %s, which responds; only a lost node can be replaced",
+			return coord.TopologyStep{}, fmt.Errorf(
+				"%w: node id %q is held by the node at %s, which responds; only a lost node can be replaced",
 				coord.ErrNodeInUse, n.ID, known.Address())
 		}
 		if known.Status == coord.NodeInactive {
@@ -188,7 +197,9 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 // join returns the topology change that adds a new member. No copy is needed while every tenant's replication factor
 // exceeds the number of members. Otherwise join queues a migration. A migration is also needed if so many members were
 // lost that a quorum might include none of the remaining members, and for a node that does not respond.
-func (r *Rebalancer) join(ctx context.Context, t *coord.Topology, n coord.StorageNode, direct bool) (coord.TopologyStep, coord.Migration, error) {
+func (r *Rebalancer) join(
+	ctx context.Context, t *coord.Topology, n coord.StorageNode, direct bool,
+) (coord.TopologyStep, coord.Migration, error) {
 	factors, err := r.metadata.ReplicationFactors(ctx)
 	if err != nil {
 		return coord.TopologyStep{}, coord.Migration{}, err
@@ -236,9 +247,11 @@ func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Remova
 				if _, err := topology.Cancel(t, m.ID, time.Time{}); err != nil {
 					next = "wait for its end"
 				}
-				return coord.TopologyStep{}, fmt.Errorf("%w: migration %s of node %q has not ended; %s", coord.ErrMigrationConflict, m.ID, id, next)
+				return coord.TopologyStep{}, fmt.Errorf("%w: migration %s of node %q has not ended; %s",
+					coord.ErrMigrationConflict, m.ID, id, next)
 			case !how.AcceptLoss || m.AcceptLoss:
-				return coord.TopologyStep{}, fmt.Errorf("%w: forced migration %s of node %q has not ended", coord.ErrMigrationConflict, m.ID, id)
+				return coord.TopologyStep{}, fmt.Errorf("%w: forced migration %s of node %q has not ended",
+					coord.ErrMigrationConflict, m.ID, id)
 			}
 			// The operator adds consent to data loss to a removal that is already queued or running.
 			step.Next = topology.AcceptLoss(t, m.ID)
@@ -263,21 +276,27 @@ func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Remova
 
 // queueRemoval adds the removal of a member to the topology. The removal fails if a tenant would have too few
 // replicas, unless m.Force is set. A forced removal fails if data would be lost, unless m.AcceptLoss is set.
-func (r *Rebalancer) queueRemoval(t *coord.Topology, m coord.Migration, factors []int) (next coord.Topology, err error) {
+func (r *Rebalancer) queueRemoval(
+	t *coord.Topology, m coord.Migration, factors []int,
+) (next coord.Topology, err error) {
 	if len(factors) > 0 {
 		left, most, least := t.Members()-1, factors[len(factors)-1], factors[0]
 		switch {
 		case left < most && !m.Force:
-			return next, fmt.Errorf("%w: %d nodes would be left, but a tenant has replication factor %d", coord.ErrNodeInUse, left, most)
+			return next, fmt.Errorf("%w: %d nodes would be left, but a tenant has replication factor %d",
+				coord.ErrNodeInUse, left, most)
 		case m.Force && !m.AcceptLoss && (least == 1 || left == 0):
-			return next, fmt.Errorf("%w: node %q is the only replica of some keys, which would be lost; accept_data_loss allows this", coord.ErrNodeInUse, m.Node)
+			return next, fmt.Errorf(
+				"%w: node %q is the only replica of some keys, which would be lost; accept_data_loss allows this",
+				coord.ErrNodeInUse, m.Node)
 		}
 	}
 	if next, err = topology.Queue(t, m); err == nil && m.Force && !m.AcceptLoss {
 		available := func(p *cluster.Peer) bool { return p.Unavailable() == nil }
 		if failure := rebuildable(r.cluster.View(), next, m.ID, factors, available); failure != nil {
 			err = fmt.Errorf("%w: the data of node %q cannot be rebuilt without loss now: %w;"+
-				" wait for these nodes, or use accept_data_loss to continue without them", coord.ErrNodeInUse, m.Node, failure)
+				" wait for these nodes, or use accept_data_loss to continue without them",
+				coord.ErrNodeInUse, m.Node, failure)
 		}
 	}
 	return next, err
@@ -286,7 +305,9 @@ func (r *Rebalancer) queueRemoval(t *coord.Topology, m coord.Migration, factors 
 // rebuildable returns an error if too few usable nodes are left to rebuild the data of a lost node. The migration,
 // which is queued in t, would then wait for the missing nodes, and so would client operations. The check is
 // skipped while another migration is in progress, or if v lacks a node of t.
-func rebuildable(v *cluster.View, t coord.Topology, migration string, factors []int, usable func(*cluster.Peer) bool) error {
+func rebuildable(
+	v *cluster.View, t coord.Topology, migration string, factors []int, usable func(*cluster.Peer) bool,
+) error {
 	planned, err := plannedView(v, t, migration)
 	if planned == nil {
 		return err
@@ -315,7 +336,9 @@ func plannedView(v *cluster.View, t coord.Topology, migration string) (*cluster.
 
 // SetReplicationFactor starts to change a tenant's replication factor, and returns the tenant's state before the
 // migration. The migration has no id if nothing has to change.
-func (r *Rebalancer) SetReplicationFactor(ctx context.Context, id string, replicationFactor int) (before coord.Tenant, begun coord.Migration, err error) {
+func (r *Rebalancer) SetReplicationFactor(
+	ctx context.Context, id string, replicationFactor int,
+) (before coord.Tenant, begun coord.Migration, err error) {
 	if before, err = r.metadata.Tenant(ctx, id); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err
 	}

@@ -66,9 +66,10 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 					return step, err
 				}
 				if err := rebuildable(v, step.Next, m.ID, factors, intact); err != nil {
-					return step, fmt.Errorf("the disks of storage nodes %s are older copies, and cannot be rebuilt: %w;"+
-						" nothing is changed until these nodes respond, or the older disks are accepted with: coordinator node accept-older %s",
-						strings.Join(older, ", "), err, strings.Join(older, " "))
+					return step,
+						fmt.Errorf("the disks of storage nodes %s are older copies, and cannot be rebuilt: %w;"+
+							" nothing is changed until these nodes respond, or the older disks are accepted with: coordinator node accept-older %s",
+							strings.Join(older, ", "), err, strings.Join(older, " "))
 				}
 				if !queue {
 					return step, cluster.ErrUnchanged
@@ -142,7 +143,8 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 		case err != nil:
 			return nil, fmt.Errorf("ask storage node %s for its generation: %w", id, err)
 		case p.Disk.Fault() != nil && who.UUID != p.Node.UUID:
-			return nil, fmt.Errorf("%w: the disk of node %q has been cleared, and is being rebuilt", coord.ErrMigrationConflict, id)
+			return nil, fmt.Errorf("%w: the disk of node %q has been cleared, and is being rebuilt",
+				coord.ErrMigrationConflict, id)
 		case p.Disk.Fault() != nil:
 			generations[p] = who.Generation
 			accepted = append(accepted, id)

@@ -28,7 +28,8 @@ func (r *Rebalancer) JoinOwnNode(ctx context.Context, own coord.StorageNode) err
 		return err
 	}
 	if reached.UUID != own.UUID {
-		return fmt.Errorf("the address %s leads to another process with the node %s; each machine needs its own -storage-node",
+		return fmt.Errorf(
+			"the address %s leads to another process with the node %s; each machine needs its own -storage-node",
 			own.Address(), own.ID)
 	}
 	_, err = r.AddNodeIf(ctx, own, func(t *coord.Topology) error {

@@ -18,7 +18,8 @@ import (
 func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Plan, error) {
 	v := r.cluster.View()
 	if v.Migration != nil {
-		return coord.Plan{}, fmt.Errorf("%w: migration %s is in progress; plan again when it has ended", coord.ErrMigrationConflict, v.Migration.ID)
+		return coord.Plan{}, fmt.Errorf("%w: migration %s is in progress; plan again when it has ended",
+			coord.ErrMigrationConflict, v.Migration.ID)
 	}
 	factors, err := r.metadata.ReplicationFactors(ctx)
 	if err != nil {
@@ -32,7 +33,10 @@ func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Pla
 	if err != nil {
 		return coord.Plan{}, fmt.Errorf("plan: %w", err)
 	}
-	p := planning{r: r, v: v, factors: factors, m: next.Current(), after: after, nodes: map[string]*coord.PlanNode{}, moves: map[[2]string]*coord.PlanMove{}}
+	p := planning{
+		r: r, v: v, factors: factors, m: next.Current(), after: after, nodes: map[string]*coord.PlanNode{},
+		moves: map[[2]string]*coord.PlanMove{},
+	}
 	for _, r := range []*ring.Ring{v.Ring, after} {
 		for _, n := range r.Nodes() {
 			p.nodes[n.ID] = &coord.PlanNode{ID: n.ID}
@@ -47,7 +51,9 @@ func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Pla
 }
 
 // plannedTopology returns t as it would be once the requested migration had begun. A removal is checked as in RemoveNode.
-func (r *Rebalancer) plannedTopology(t *coord.Topology, req coord.PlanRequest, factors []int) (queued coord.Topology, err error) {
+func (r *Rebalancer) plannedTopology(
+	t *coord.Topology, req coord.PlanRequest, factors []int,
+) (queued coord.Topology, err error) {
 	m := coord.Migration{ID: "planned"}
 	switch {
 	case req.Zones:
@@ -90,9 +96,10 @@ type planning struct {
 func (p *planning) run(ctx context.Context) error {
 	most := p.factors[len(p.factors)-1]
 	p.size = map[*cluster.Peer]float64{}
-	described, errs := cluster.AskEnough(ctx, p.v.Members, cluster.AtLeast(1), protocol.MaintenanceStragglerWait, func(ctx context.Context, peer *cluster.Peer) (coord.NodeDescription, error) {
-		return peer.Describe(ctx)
-	})
+	described, errs := cluster.AskEnough(ctx, p.v.Members, cluster.AtLeast(1), protocol.MaintenanceStragglerWait,
+		func(ctx context.Context, peer *cluster.Peer) (coord.NodeDescription, error) {
+			return peer.Describe(ctx)
+		})
 	for i, who := range described {
 		if errs[i] == nil && who.Keys > 0 {
 			p.size[p.v.Members[i]] = float64(who.Bytes) / float64(who.Keys)
@@ -101,7 +108,9 @@ func (p *planning) run(ctx context.Context) error {
 	ranges := ring.Ranges(p.v.Ring, most, p.after, most)
 	replicaRanges := make([]cluster.ReplicaRange, len(ranges))
 	for i := range ranges {
-		replicaRanges[i] = cluster.ReplicaRange{Span: ranges[i].Span, Replicas: cluster.Pick(p.v.Members, ranges[i].Old)}
+		replicaRanges[i] = cluster.ReplicaRange{
+			Span: ranges[i].Span, Replicas: cluster.Pick(p.v.Members, ranges[i].Old),
+		}
 	}
 	for i, responded := range p.v.Checksums(ctx, replicaRanges, "", nil) {
 		if err := p.weigh(ctx, &ranges[i], replicaRanges[i].Replicas, responded); err != nil {
@@ -112,7 +121,9 @@ func (p *planning) run(ctx context.Context) error {
 }
 
 // weigh adds one range to the estimate: each node's share and keys before and after the change, and the keys that move.
-func (p *planning) weigh(ctx context.Context, r *ring.Range, replicas []*cluster.Peer, responded map[*cluster.Peer]coord.SpanChecksums) error {
+func (p *planning) weigh(
+	ctx context.Context, r *ring.Range, replicas []*cluster.Peer, responded map[*cluster.Peer]coord.SpanChecksums,
+) error {
 	old, next := p.v.Ring.Nodes(), p.after.Nodes()
 	for _, n := range r.Old {
 		p.nodes[old[n].ID].ShareBefore += r.Share() / float64(len(r.Old))

@@ -27,7 +27,8 @@ func (r *Rebalancer) loadProgress(ctx context.Context, m *coord.Migration) (p co
 		return p, err
 	}
 	if err := json.Unmarshal(saved, &p); err != nil {
-		return coord.MigrationProgress{}, fmt.Errorf("read checkpoint of migration %s: %w: %w", m.ID, coord.ErrCorrupt, err)
+		return coord.MigrationProgress{}, fmt.Errorf("read checkpoint of migration %s: %w: %w",
+			m.ID, coord.ErrCorrupt, err)
 	}
 	return p, nil
 }

@@ -42,7 +42,8 @@ func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 	for _, r := range ring.Ranges(v.Ring, from, next, to) {
 		for _, span := range splitAtDamage(r.Span, m) {
 			s := rangeMove{span, cluster.Pick(v.Members, r.Old), cluster.Pick(members, r.New)}
-			if m.Kind == coord.MigrationResize || slices.ContainsFunc(factors, func(rf int) bool { return s.moves(rf, m) }) {
+			if m.Kind == coord.MigrationResize ||
+				slices.ContainsFunc(factors, func(rf int) bool { return s.moves(rf, m) }) {
 				moved = append(moved, s)
 			}
 		}
@@ -108,7 +109,8 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 			}
 		}
 		if have < need {
-			return fmt.Errorf("%w: %d of %d required replicas responded to the scan, of %s", coord.ErrReplicaUnavailable, have, need, nodeNames(old))
+			return fmt.Errorf("%w: %d of %d required replicas responded to the scan, of %s",
+				coord.ErrReplicaUnavailable, have, need, nodeNames(old))
 		}
 	}
 	return nil

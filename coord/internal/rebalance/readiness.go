@@ -147,5 +147,6 @@ func (r readiness) drop(ctx context.Context, m *coord.Migration) error {
 func sameDisks(checked, now *coord.Topology, migration string) bool {
 	same := func(a, b coord.StorageNode) bool { return a.UUID == b.UUID && a.Address() == b.Address() }
 	was, is := checked.Migration(migration).Joining, now.Migration(migration).Joining
-	return checked.Epoch == now.Epoch && slices.EqualFunc(checked.Nodes, now.Nodes, same) && (is == nil || same(*was, *is))
+	return checked.Epoch == now.Epoch && slices.EqualFunc(checked.Nodes, now.Nodes, same) &&
+		(is == nil || same(*was, *is))
 }

@@ -116,7 +116,10 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 
 // page copies the next keys of a span, and returns the position after which the copy continues, or nil at the end.
 func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Position) (*coord.Position, error) {
-	req := coord.ScanRequest{Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after, Limit: cluster.ScanPage, ValueBytes: scanValueBytes}
+	req := coord.ScanRequest{
+		Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after,
+		Limit: cluster.ScanPage, ValueBytes: scanValueBytes,
+	}
 	offerer := cluster.NewOfferer(cp.v, s.new)
 	responses, failure := cluster.ScanAll(ctx, s.asked(cp.m), cp.fences(*s), req)
 	responded := func(p *cluster.Peer) bool {
@@ -150,8 +153,13 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		case k.Valued && where.IsMajority(k.Holders):
 			// A majority of the old replicas holds the key's newest version, which therefore is committed. So the
 			// version is written straight to the new replicas, even if they have promised a higher Paxos ballot.
-			lacking := slices.DeleteFunc(slices.Clone(pending), func(p *cluster.Peer) bool { return cluster.Contains(k.Holders, p) })
-			offers = append(offers, cluster.Offer{Position: k.Position, Version: coord.Version{Head: k.Newest, Value: k.Value}, Intent: coord.IntentRepair, To: lacking})
+			lacking := slices.DeleteFunc(slices.Clone(pending), func(p *cluster.Peer) bool {
+				return cluster.Contains(k.Holders, p)
+			})
+			offers = append(offers, cluster.Offer{
+				Position: k.Position, Version: coord.Version{Head: k.Newest, Value: k.Value},
+				Intent: coord.IntentRepair, To: lacking,
+			})
 			offered = append(offered, key)
 		default:
 			keys = append(keys, key)
@@ -213,7 +221,10 @@ const scanValueBytes = 1 << 20
 const offersPerRead = 4
 
 // inWindows calls copyKeys for batches of scale*cp.window keys, as fast as the nodes and Options.CopyRate allow.
-func (cp *streaming) inWindows(ctx context.Context, s *rangeMove, keys, scale int, copyKeys func(from, to int) (copied int, bytes int64, err error)) error {
+func (cp *streaming) inWindows(
+	ctx context.Context, s *rangeMove, keys, scale int,
+	copyKeys func(from, to int) (copied int, bytes int64, err error),
+) error {
 	for from := 0; from < keys; {
 		to, started := min(from+scale*cp.window, keys), cp.r.cluster.Clock.Now()
 		copied, bytes, err := copyKeys(from, to)
@@ -237,7 +248,9 @@ func (cp *streaming) inWindows(ctx context.Context, s *rangeMove, keys, scale in
 func (cp *streaming) fences(moves ...rangeMove) cluster.Enough {
 	return func(peers []*cluster.Peer) bool {
 		responded := func(p *cluster.Peer) bool { return cluster.Contains(peers, p) }
-		return !cp.m.AcceptLoss && !slices.ContainsFunc(moves, func(s rangeMove) bool { return s.fenced(cp.m, cp.factors, responded) != nil })
+		return !cp.m.AcceptLoss && !slices.ContainsFunc(moves, func(s rangeMove) bool {
+			return s.fenced(cp.m, cp.factors, responded) != nil
+		})
 	}
 }
 
@@ -270,7 +283,9 @@ func (cp *streaming) count(ctx context.Context, moves []rangeMove) (keys int64) 
 		for _, p := range moves[i].asked(cp.m) {
 			// Keys are counted on one responsive node that still has its data: a replaced disk would report too few.
 			if p.Unavailable() == nil && !p.Lagging() && !moves[i].lost(cp.m, p) {
-				replicaRanges = append(replicaRanges, cluster.ReplicaRange{Span: moves[i].Span, Replicas: []*cluster.Peer{p}})
+				replicaRanges = append(replicaRanges, cluster.ReplicaRange{
+					Span: moves[i].Span, Replicas: []*cluster.Peer{p},
+				})
 				break
 			}
 		}

@@ -33,14 +33,20 @@ func NewStore(keys Keys, lifetime Lifetime) *Store { return &Store{keys, lifetim
 // address returns the tenant and the internal key of a request's record.
 func address(request *coord.IdempotentRequest) (tenant, key string) {
 	hash := idempotency.Hash(request)
-	return coord.TenantOfKeyspace(request.Tenant), coord.ReceiptKey(coord.RequestMark + base64.RawStdEncoding.EncodeToString(hash[:]))
+	return coord.TenantOfKeyspace(request.Tenant), coord.ReceiptKey(coord.RequestMark +
+		base64.RawStdEncoding.EncodeToString(hash[:]))
 }
 
 // Reserve implements coord.Idempotency with a quorum read, and keeps no reservation. The read must find every
 // assignment: a request that a limit rejects takes no further step, and would be reported as not applied.
-func (s *Store) Reserve(ctx context.Context, request coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, _ time.Duration) (record coord.IdempotencyRecord, err error) {
+func (s *Store) Reserve(
+	ctx context.Context, request coord.IdempotentRequest, fp coord.Fingerprint,
+	attempt coord.AttemptID, _ time.Duration,
+) (record coord.IdempotencyRecord, err error) {
 	tenant, key := address(&request)
-	read, err := s.keys.Read(ctx, coord.ReadRequest{Tenant: tenant, Key: key, Level: coord.Quorum}, protocol.ReadOptions{})
+	read, err := s.keys.Read(ctx, coord.ReadRequest{
+		Tenant: tenant, Key: key, Level: coord.Quorum,
+	}, protocol.ReadOptions{})
 	switch found := read.State(err == nil); {
 	case errors.Is(err, coord.ErrKeyNotFound):
 		err = nil
@@ -58,7 +64,10 @@ func (s *Store) Reserve(ctx context.Context, request coord.IdempotentRequest, fp
 }
 
 // AssignVersion implements coord.Idempotency with a write if absent.
-func (s *Store) AssignVersion(ctx context.Context, request coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (s *Store) AssignVersion(
+	ctx context.Context, request coord.IdempotentRequest, fp coord.Fingerprint,
+	attempt coord.AttemptID, version coord.Head, response []byte,
+) (coord.IdempotencyRecord, error) {
 	if _, err := idempotency.EncodeAssigned(&version, response); err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
@@ -66,14 +75,18 @@ func (s *Store) AssignVersion(ctx context.Context, request coord.IdempotentReque
 		if record.State != 0 || attempt == (coord.AttemptID{}) {
 			return false
 		}
-		*record = coord.IdempotencyRecord{State: coord.RecordAssigned, Fingerprint: fp, Attempt: attempt, Version: version, Response: response}
+		*record = coord.IdempotencyRecord{
+			State: coord.RecordAssigned, Fingerprint: fp, Attempt: attempt, Version: version, Response: response,
+		}
 		return true
 	})
 }
 
 // Complete implements coord.Idempotency, and makes the record's TTL begin again. Complete skips a plain write at Quorum,
 // which saves a round of Paxos: every later version of the key shows that the write has taken effect (coord.Head.Fate).
-func (s *Store) Complete(ctx context.Context, request coord.IdempotentRequest, version coord.Head, level coord.Level) error {
+func (s *Store) Complete(
+	ctx context.Context, request coord.IdempotentRequest, version coord.Head, level coord.Level,
+) error {
 	if err := idempotency.CheckLevel(level); err != nil || level == coord.Quorum && !version.Conditional() {
 		return err
 	}
@@ -91,7 +104,9 @@ func (s *Store) Complete(ctx context.Context, request coord.IdempotentRequest, v
 func (*Store) Release(context.Context, coord.IdempotentRequest, coord.AttemptID) error { return nil }
 
 // Retract implements coord.Idempotency.
-func (s *Store) Retract(ctx context.Context, request coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head) error {
+func (s *Store) Retract(
+	ctx context.Context, request coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head,
+) error {
 	_, err := s.change(ctx, &request, func(record *coord.IdempotencyRecord) bool {
 		if record.State != coord.RecordAssigned || record.Attempt != attempt || record.Version.Compare(&version) != 0 {
 			return false
@@ -110,27 +125,30 @@ func (*Store) Close() error { return nil }
 
 // change runs one atomic step on a record, and returns the record after the step. The step must be pure, and reports
 // whether the step has changed the record. The zero record stands for none, and replaces a record that has ended.
-func (s *Store) change(ctx context.Context, request *coord.IdempotentRequest, step func(*coord.IdempotencyRecord) bool) (coord.IdempotencyRecord, error) {
+func (s *Store) change(
+	ctx context.Context, request *coord.IdempotentRequest, step func(*coord.IdempotencyRecord) bool,
+) (coord.IdempotencyRecord, error) {
 	tenant, key := address(request)
-	result, err := s.keys.Update(ctx, coord.UpdateRequest{Tenant: tenant, Key: key, NeedsValue: true, Update: func(found coord.State, now time.Time) (coord.Mutation, any) {
-		var record coord.IdempotencyRecord
-		holds := s.lifetime.Holds(&found)
-		if holds {
-			var err error
-			if record, err = idempotency.Decode(found.Value); err != nil {
-				return coord.Mutation{}, err
+	result, err := s.keys.Update(ctx, coord.UpdateRequest{Tenant: tenant, Key: key, NeedsValue: true,
+		Update: func(found coord.State, now time.Time) (coord.Mutation, any) {
+			var record coord.IdempotencyRecord
+			holds := s.lifetime.Holds(&found)
+			if holds {
+				var err error
+				if record, err = idempotency.Decode(found.Value); err != nil {
+					return coord.Mutation{}, err
+				}
 			}
-		}
-		switch changed := step(&record); {
-		case record.State == 0 && found.Exists:
-			return coord.Mutation{Kind: coord.MutationDelete}, record
-		case !changed:
-			return coord.Mutation{}, record
-		}
-		set := s.lifetime.Set(idempotency.Append(nil, &record), now)
-		set.Auxiliary = holds || record.Version.Tombstone // Full disks must not stop a deletion, or the end of a request.
-		return set, record
-	}})
+			switch changed := step(&record); {
+			case record.State == 0 && found.Exists:
+				return coord.Mutation{Kind: coord.MutationDelete}, record
+			case !changed:
+				return coord.Mutation{}, record
+			}
+			set := s.lifetime.Set(idempotency.Append(nil, &record), now)
+			set.Auxiliary = holds || record.Version.Tombstone // Full disks must not stop a deletion, or the end of a request.
+			return set, record
+		}})
 	record, ok := result.Response.(coord.IdempotencyRecord)
 	if !ok {
 		corrupt, _ := result.Response.(error)

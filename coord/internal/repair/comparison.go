@@ -51,7 +51,8 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 			if keys, equal := cluster.CompareChecksums(responded, replicas, keyspace); !equal {
 				p.progress.Differed++
 				p.r.differed.Add(1)
-				if err := p.narrow(ctx, cluster.ReplicaRange{Span: s.Span, Replicas: replicas}, tenant, keys); err != nil {
+				if err := p.narrow(ctx, cluster.ReplicaRange{Span: s.Span, Replicas: replicas},
+					tenant, keys); err != nil {
 					return err
 				}
 			}
@@ -65,7 +66,8 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 	if keys <= leafKeys || s.Last-s.First < splitInto {
 		// The checksums are compared again, because the difference may have been a write in flight.
 		for _, responded := range p.v.Checksums(ctx, []cluster.ReplicaRange{s}, t.Keyspace, p.silent) {
-			if _, equal := cluster.CompareChecksums(responded, s.Replicas, t.Keyspace); equal && len(responded) == len(s.Replicas) {
+			if _, equal := cluster.CompareChecksums(responded, s.Replicas, t.Keyspace); equal &&
+				len(responded) == len(s.Replicas) {
 				return nil
 			}
 		}
@@ -96,7 +98,9 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 // reconcile lists a tenant's keys in a span on all replicas, and repairs the keys whose versions differ.
 func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant) error {
 	for after := (*coord.Position)(nil); ; {
-		req := coord.ScanRequest{Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, After: after, Limit: cluster.ScanPage}
+		req := coord.ScanRequest{
+			Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, After: after, Limit: cluster.ScanPage,
+		}
 		responses, failure := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req)
 		for _, replica := range s.Replicas {
 			if !slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == replica }) {
@@ -125,7 +129,9 @@ func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *c
 }
 
 // repairKeys writes the newest version of each stale key to the replicas that lack the version.
-func (p *comparison) repairKeys(ctx context.Context, replicas []*cluster.Peer, t *coord.Tenant, stale []cluster.FoundKey) error {
+func (p *comparison) repairKeys(
+	ctx context.Context, replicas []*cluster.Peer, t *coord.Tenant, stale []cluster.FoundKey,
+) error {
 	keys := make([]kv.Key, len(stale))
 	for i := range stale {
 		keys[i] = kv.Key{Tenant: t, Name: stale[i].Key, Transfer: new(protocol.Transfer)}

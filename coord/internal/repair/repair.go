@@ -66,7 +66,8 @@ func (r *Repairer) Run(ctx context.Context) {
 		r.cluster.Report(ctx, "repair dirty ranges", r.repairDirty(ctx))
 		began := time.Now()
 		var progress coord.RepairProgress
-		_, err := r.round(ctx, coord.RepairRequest{Span: ring.Everything()}, r.options.RepairInterval, &progress, func() {})
+		_, err := r.round(ctx, coord.RepairRequest{Span: ring.Everything()},
+			r.options.RepairInterval, &progress, func() {})
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -112,13 +113,17 @@ func (r *Repairer) Repair(ctx context.Context, req coord.RepairRequest, callback
 
 // round compares the replicas of a span once. The argument "in" is the time to spread the work over, or 0 for full
 // speed. silent contains the replicas that did not respond to every call, and so may still differ.
-func (r *Repairer) round(ctx context.Context, req coord.RepairRequest, in time.Duration, progress *coord.RepairProgress, callback func()) (silent map[*cluster.Peer]bool, err error) {
+func (r *Repairer) round(
+	ctx context.Context, req coord.RepairRequest, in time.Duration, progress *coord.RepairProgress, callback func(),
+) (silent map[*cluster.Peer]bool, err error) {
 	v := r.cluster.View()
 	if v.Migration != nil {
 		if in > 0 {
 			return nil, nil // Background anti-entropy pauses during a migration, which itself compares the moving ranges.
 		}
-		return nil, fmt.Errorf("%w: migration %s is in progress and compares what it moves; repair again when it has ended", coord.ErrMigrationConflict, v.Migration.ID)
+		return nil, fmt.Errorf(
+			"%w: migration %s is in progress and compares what it moves; repair again when it has ended",
+			coord.ErrMigrationConflict, v.Migration.ID)
 	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	factors, err := r.options.ReplicationFactors(bounded)

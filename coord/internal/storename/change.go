@@ -35,7 +35,8 @@ func (s *Selector) Switch(ctx context.Context, discard bool) (names coord.Idempo
 		if t.Version == 0 || t.Founding() {
 			return step, fmt.Errorf("%w: start all storage nodes first", coord.ErrNotFounded)
 		} else if t.ClusterVersion() < coord.ClusterVersion2 {
-			return step, fmt.Errorf("%w: the idempotency store can be changed after: coordinator upgrade finish", coord.ErrUpgradeUnfinished)
+			return step, fmt.Errorf("%w: the idempotency store can be changed after: coordinator upgrade finish",
+				coord.ErrUpgradeUnfinished)
 		}
 		name, err := s.options.Store.name(ctx, t)
 		if err != nil {
@@ -63,11 +64,13 @@ func (s *Selector) checkOverlap(ctx context.Context, t *coord.Topology, next coo
 	const orDiscard = "or give up that store's records with -discard-records"
 	old := &t.Idempotency
 	if old.Previous.ID != "" && old.Previous.ID != next.ID {
-		return fmt.Errorf("%w: %s is still consulted for %v; wait, %s", coord.ErrMigrationConflict, old.Previous.Place, old.Remaining, orDiscard)
+		return fmt.Errorf("%w: %s is still consulted for %v; wait, %s",
+			coord.ErrMigrationConflict, old.Previous.Place, old.Remaining, orDiscard)
 	}
 	if err := s.options.Previous.identify(ctx, t); err != nil || s.options.Previous.is(old.Current) {
 		return err
 	}
-	return fmt.Errorf("%w: the cluster uses the idempotency store %q; configure it as previous_idempotency on all coordinators, %s",
+	return fmt.Errorf(
+		"%w: the cluster uses the idempotency store %q; configure it as previous_idempotency on all coordinators, %s",
 		coord.ErrMigrationConflict, old.Current.Place, orDiscard)
 }

@@ -36,8 +36,10 @@ func (s *Selector) Run(ctx context.Context) {
 		s.rejection.Store(&err)
 		// Only this process's monotonic clock measures the overlap, so no wall clock can shorten the overlap.
 		waited := time.Since(seenAt)
-		if unnamed(&v.Topology) || seen.Previous.ID != "" && waited >= min(seen.Remaining, s.options.Overlap/overlapSteps) {
-			if err := s.advance(ctx, seen, waited); !errors.Is(err, coord.ErrMetadataUnavailable) && !errors.Is(err, coord.ErrNoQuorum) {
+		if unnamed(&v.Topology) ||
+			seen.Previous.ID != "" && waited >= min(seen.Remaining, s.options.Overlap/overlapSteps) {
+			if err := s.advance(ctx, seen, waited); !errors.Is(err, coord.ErrMetadataUnavailable) &&
+				!errors.Is(err, coord.ErrNoQuorum) {
 				s.cluster.Report(ctx, "record the idempotency store", err)
 			}
 		}

@@ -38,10 +38,13 @@ func (s *Selector) first() *Store { return cmp.Or(s.options.Previous, s.options.
 // premature rejects the cluster store in a cluster of release 0.1.0. That release lacks the store, so the cluster's
 // records are in another one, and nothing fences that store before cluster version 2.
 func (s *Selector) premature(t *coord.Topology) error {
-	if t.ClusterVersion() >= coord.ClusterVersion2 || t.Founding() || len(t.Nodes) == 0 || s.first().place != coord.ClusterStore {
+	if t.ClusterVersion() >= coord.ClusterVersion2 || t.Founding() ||
+		len(t.Nodes) == 0 || s.first().place != coord.ClusterStore {
 		return nil
 	}
-	return fmt.Errorf(`%w: idempotency "cluster" needs cluster version 2; configure the former store as previous_idempotency`, coord.ErrOtherIdempotencyStore)
+	return fmt.Errorf(
+		`%w: idempotency "cluster" needs cluster version 2; configure the former store as previous_idempotency`,
+		coord.ErrOtherIdempotencyStore)
 }
 
 // known returns the configured stores that the topology names, without I/O. previous is nil unless a change is under way.
@@ -81,7 +84,8 @@ func (s *Selector) mismatch(names *coord.IdempotencyStores) error {
 	if s.options.Previous != nil {
 		have += " and " + s.options.Previous.place
 	}
-	return fmt.Errorf("%w: the cluster uses %s, but this coordinator has %s", coord.ErrOtherIdempotencyStore, want, have)
+	return fmt.Errorf("%w: the cluster uses %s, but this coordinator has %s",
+		coord.ErrOtherIdempotencyStore, want, have)
 }
 
 // sealWriter marks a version as a seal, whose timestamp is the epoch of the change. No node id has parentheses.
@@ -91,7 +95,10 @@ const sealWriter = "(moved)"
 // in the returned store. Reserve fails with coord.ErrOtherIdempotencyStore if this coordinator lacks a store that the
 // topology names. Outside a change of the store, Reserve makes one call on the store. A blind attempt, whose
 // assignment will find any record, makes no call on the cluster store, which keeps no reservations.
-func (s *Selector) Reserve(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, lease time.Duration, blind bool) (coord.IdempotencyRecord, coord.Idempotency, error) {
+func (s *Selector) Reserve(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,
+	attempt coord.AttemptID, lease time.Duration, blind bool,
+) (coord.IdempotencyRecord, coord.Idempotency, error) {
 	for sealedAt := uint64(0); ; {
 		t := &s.cluster.View().Topology
 		since := t.Idempotency.Since
@@ -100,7 +107,9 @@ func (s *Selector) Reserve(ctx context.Context, key coord.IdempotentRequest, fp 
 			return coord.IdempotencyRecord{}, nil, err
 		}
 		if blind && previous == nil && store.place == coord.ClusterStore {
-			return coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}, &binding{store.records, s.cluster, since}, nil
+			return coord.IdempotencyRecord{
+				State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt,
+			}, &binding{store.records, s.cluster, since}, nil
 		}
 		sealing := previous != nil && sealedAt != since
 		if sealing {
@@ -108,7 +117,9 @@ func (s *Selector) Reserve(ctx context.Context, key coord.IdempotentRequest, fp 
 		}
 		record, err := store.records.Reserve(ctx, key, fp, attempt, lease)
 		if err == nil && sealing && record.State == coord.RecordReserved && record.Attempt == attempt {
-			record, err = store.records.AssignVersion(ctx, key, fp, attempt, coord.Head{Timestamp: int64(since), Writer: coord.Writer{ID: sealWriter}}, nil)
+			record, err = store.records.AssignVersion(ctx, key, fp, attempt, coord.Head{
+				Timestamp: int64(since), Writer: coord.Writer{ID: sealWriter},
+			}, nil)
 		}
 		switch epoch := uint64(record.Version.Timestamp); {
 		case err != nil, record.State == 0: // A missing record means that the reservation expired before the seal was stored.
@@ -116,7 +127,8 @@ func (s *Selector) Reserve(ctx context.Context, key coord.IdempotentRequest, fp 
 			return record, &binding{store.records, s.cluster, since}, nil
 		case epoch > t.Epoch:
 			if err = s.cluster.LearnRing(ctx, epoch); err != nil {
-				err = fmt.Errorf("%w: the store was changed at epoch %d: %w", coord.ErrOtherIdempotencyStore, epoch, err)
+				err = fmt.Errorf("%w: the store was changed at epoch %d: %w",
+					coord.ErrOtherIdempotencyStore, epoch, err)
 			}
 		case sealing && epoch == since:
 			sealedAt = since
@@ -138,7 +150,10 @@ type binding struct {
 
 // AssignVersion treats a reservation as expired if the topology or a seal shows that the store was changed since,
 // so that the attempt reserves again.
-func (b *binding) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
+func (b *binding) AssignVersion(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,
+	attempt coord.AttemptID, version coord.Head, response []byte,
+) (coord.IdempotencyRecord, error) {
 	if b.cluster.View().Topology.Idempotency.Since != b.since {
 		return coord.IdempotencyRecord{}, nil
 	}

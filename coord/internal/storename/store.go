@@ -52,7 +52,8 @@ func (s *Store) identify(ctx context.Context, t *coord.Topology) error {
 		return nil
 	}
 	// The assignment only reads, because attempt id 0 never holds a reservation.
-	record, err := s.records.AssignVersion(ctx, nameKey(t), coord.Fingerprint{}, coord.AttemptID{}, coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "lookup"}}, nil)
+	record, err := s.records.AssignVersion(ctx, nameKey(t), coord.Fingerprint{}, coord.AttemptID{},
+		coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "lookup"}}, nil)
 	if err != nil || record.State != 0 {
 		return s.note(record, err)
 	}

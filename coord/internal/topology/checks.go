@@ -11,9 +11,11 @@ import (
 func CheckNode(n coord.StorageNode) error {
 	switch {
 	case n.ID == "" || len(n.ID) > coord.MaxIDBytes:
-		return fmt.Errorf("%w: node id has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(n.ID), coord.MaxIDBytes)
+		return fmt.Errorf("%w: node id has %d bytes, want 1 to %d",
+			coord.ErrInvalidRequest, len(n.ID), coord.MaxIDBytes)
 	case n.VirtualNodes < 1 || n.VirtualNodes > ring.MaxVirtualNodes:
-		return fmt.Errorf("%w: node %q has %d virtual nodes, want 1 to %d", coord.ErrInvalidRequest, n.ID, n.VirtualNodes, ring.MaxVirtualNodes)
+		return fmt.Errorf("%w: node %q has %d virtual nodes, want 1 to %d",
+			coord.ErrInvalidRequest, n.ID, n.VirtualNodes, ring.MaxVirtualNodes)
 	}
 	return nil
 }
@@ -49,5 +51,6 @@ func CheckDescription(t *coord.Topology, n coord.StorageNode, who coord.NodeDesc
 // ForeignNodeError returns ErrNodeInUse for a node that holds the topology of another cluster.
 func ForeignNodeError(n coord.StorageNode, cluster string) error {
 	return fmt.Errorf("%w: node %q belongs to cluster %s, which the metadata store does not know;"+
-		" if the store was lost, keep the node's data and run: coordinator recover %s", coord.ErrNodeInUse, n.ID, cluster, n.Address())
+		" if the store was lost, keep the node's data and run: coordinator recover %s",
+		coord.ErrNodeInUse, n.ID, cluster, n.Address())
 }

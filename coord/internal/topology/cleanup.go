@@ -55,7 +55,8 @@ func NodesToClean(t *coord.Topology, m *coord.Migration) (nodes []string) {
 func WithCleaned(t *coord.Topology, id string, epoch uint64) (coord.Topology, error) {
 	n := t.Node(id)
 	if n == nil || t.Epoch != epoch {
-		return coord.Topology{}, fmt.Errorf("%w: node %q was cleaned up at epoch %d, but the epoch is now %d", coord.ErrMigrationConflict, id, epoch, t.Epoch)
+		return coord.Topology{}, fmt.Errorf("%w: node %q was cleaned up at epoch %d, but the epoch is now %d",
+			coord.ErrMigrationConflict, id, epoch, t.Epoch)
 	}
 	cleaned := *n
 	cleaned.CleanupEpoch = 0

@@ -83,7 +83,8 @@ func AcceptLostDisks(t *coord.Topology, id string, now time.Time) (next coord.To
 			return next, err
 		}
 	case !Rebuilds(current):
-		return next, fmt.Errorf("%w: another migration is in progress; first run: coordinator migration cancel %s", coord.ErrMigrationConflict, current.ID)
+		return next, fmt.Errorf("%w: another migration is in progress; first run: coordinator migration cancel %s",
+			coord.ErrMigrationConflict, current.ID)
 	case current != own && Lost(current, id):
 		return *t, nil
 	default:

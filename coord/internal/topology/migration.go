@@ -27,7 +27,9 @@ func NextVersion(t *coord.Topology) coord.Topology {
 }
 
 func setNode(t *coord.Topology, n coord.StorageNode) {
-	at, found := slices.BinarySearchFunc(t.Nodes, n.ID, func(n coord.StorageNode, id string) int { return strings.Compare(n.ID, id) })
+	at, found := slices.BinarySearchFunc(t.Nodes, n.ID, func(n coord.StorageNode, id string) int {
+		return strings.Compare(n.ID, id)
+	})
 	if found {
 		t.Nodes[at] = n
 	} else {
@@ -134,7 +136,8 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 	}
 	switch {
 	case m.EndedAt.IsZero() && m.Force:
-		return coord.Topology{}, fmt.Errorf("%w: migration %s was forced and cannot be cancelled", coord.ErrMigrationConflict, id)
+		return coord.Topology{}, fmt.Errorf("%w: migration %s was forced and cannot be cancelled",
+			coord.ErrMigrationConflict, id)
 	case m.Status == coord.MigrationPending && !Lost(t.Current(), m.Node):
 		next := NextVersion(t)
 		m := next.Migration(id)
@@ -147,7 +150,8 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 	case !m.EndedAt.IsZero():
 		return coord.Topology{}, fmt.Errorf("%w: migration %s has ended (%s)", coord.ErrMigrationConflict, id, m.Status)
 	case Rebuilds(m):
-		return coord.Topology{}, fmt.Errorf("%w: migration %s rebuilds what a lost node held and cannot be cancelled", coord.ErrMigrationConflict, id)
+		return coord.Topology{}, fmt.Errorf("%w: migration %s rebuilds what a lost node held and cannot be cancelled",
+			coord.ErrMigrationConflict, id)
 	}
 	next, ended, err := endMigration(t, coord.MigrationCancelled, now)
 	if err != nil {
@@ -209,11 +213,14 @@ func WithLostDisk(t *coord.Topology, id string) (coord.Topology, error) {
 	return WithNode(t, n), nil
 }
 
-func endMigration(t *coord.Topology, status coord.MigrationStatus, now time.Time) (coord.Topology, coord.Migration, error) {
+func endMigration(
+	t *coord.Topology, status coord.MigrationStatus, now time.Time,
+) (coord.Topology, coord.Migration, error) {
 	next := NextVersion(t)
 	m := next.Current()
 	if m == nil {
-		return coord.Topology{}, coord.Migration{}, fmt.Errorf("%w: no migration is in progress", coord.ErrMigrationConflict)
+		return coord.Topology{}, coord.Migration{}, fmt.Errorf("%w: no migration is in progress",
+			coord.ErrMigrationConflict)
 	}
 	next.Epoch++
 	m.Status, m.EndedAt = status, now

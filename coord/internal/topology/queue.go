@@ -57,13 +57,16 @@ func Queue(t *coord.Topology, m coord.Migration) (coord.Topology, error) {
 		if Yields(t, u, m.Force) {
 			return false
 		}
-		return m.Node != "" && u.Node == m.Node || m.Tenant != "" && u.Tenant == m.Tenant || m.Kind == coord.MigrationZones && u.Kind == m.Kind
+		return m.Node != "" && u.Node == m.Node || m.Tenant != "" && u.Tenant == m.Tenant ||
+			m.Kind == coord.MigrationZones && u.Kind == m.Kind
 	})
 	if other != nil {
-		return coord.Topology{}, fmt.Errorf("%w: migration %s of the same %s has not ended", coord.ErrMigrationConflict, other.ID, targetOf(other))
+		return coord.Topology{}, fmt.Errorf("%w: migration %s of the same %s has not ended",
+			coord.ErrMigrationConflict, other.ID, targetOf(other))
 	}
 	if waiting >= maxWaitingMigrations {
-		return coord.Topology{}, fmt.Errorf("%w: %d migrations are already waiting", coord.ErrMigrationConflict, waiting)
+		return coord.Topology{}, fmt.Errorf("%w: %d migrations are already waiting",
+			coord.ErrMigrationConflict, waiting)
 	}
 	next := NextVersion(t)
 	if replacement := next.WaitingReplacement(m.Node); replacement != nil {

@@ -13,11 +13,13 @@ import (
 // of a cluster with the older version.
 func Upgraded(t *coord.Topology, to coord.ClusterVersion) (coord.Topology, error) {
 	if len(t.Nodes) == 0 {
-		return coord.Topology{}, fmt.Errorf("%w: the cluster has no storage nodes; start them, or if the metadata store was lost, run: coordinator recover HOST:PORT",
-			coord.ErrUpgradeBlocked)
+		return coord.Topology{},
+			fmt.Errorf("%w: the cluster has no storage nodes; start them, or if the metadata store was lost, run: coordinator recover HOST:PORT",
+				coord.ErrUpgradeBlocked)
 	}
 	if m := Unfinished(t, func(*coord.Migration) bool { return true }); m != nil {
-		return coord.Topology{}, fmt.Errorf("%w: migration %s has not ended; wait for it, or cancel it", coord.ErrUpgradeBlocked, m.ID)
+		return coord.Topology{}, fmt.Errorf("%w: migration %s has not ended; wait for it, or cancel it",
+			coord.ErrUpgradeBlocked, m.ID)
 	}
 	next := NextVersion(t)
 	next.Epoch = max(next.Epoch, to.FirstEpoch())

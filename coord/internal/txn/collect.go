@@ -148,7 +148,9 @@ func (g *group) startLock(k *key, to chan<- finding) {
 }
 
 func (g *group) startRead(k *key, deadline time.Time, options protocol.ReadOptions, to chan<- finding) {
-	g.m.store.StartRead(context.Background(), coord.ReadRequest{Tenant: g.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}, options, &finder{k, to})
+	g.m.store.StartRead(context.Background(), coord.ReadRequest{
+		Tenant: g.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline,
+	}, options, &finder{k, to})
 }
 
 // finder receives the result of a read.

@@ -185,7 +185,9 @@ func (m *Manager) open(ctx context.Context, r *record) (err error) {
 
 // replace changes a transaction record as the function next says. If the record holds the commit of a transaction
 // other than the one with the id "finished", replace first applies that commit's changes.
-func (m *Manager) replace(ctx context.Context, tenant, key string, finished coord.TransactionID, next func(*coord.State) coord.Mutation) (coord.ChangeID, error) {
+func (m *Manager) replace(
+	ctx context.Context, tenant, key string, finished coord.TransactionID, next func(*coord.State) coord.Mutation,
+) (coord.ChangeID, error) {
 	for {
 		applied := finished // The Update function below gets its own copy of the id, as it may outlive this call.
 		result, err := m.store.Update(ctx, coord.UpdateRequest{

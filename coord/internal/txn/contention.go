@@ -44,7 +44,9 @@ func (g *group) wait() error {
 	blocked := func(k *key) bool { return k.obstacle != 0 }
 	stuck := g.using(blocked)
 	// A few blocked members make way for the others, but only once: the next group waits for them.
-	if first && !g.wary && 2*len(stuck) <= len(g.members) && !slices.ContainsFunc(g.members, func(r *member) bool { return stuck[r] && r.deferred }) {
+	if first && !g.wary && 2*len(stuck) <= len(g.members) && !slices.ContainsFunc(g.members, func(r *member) bool {
+		return stuck[r] && r.deferred
+	}) {
 		g.postpone(func(r *member) bool { return stuck[r] }, maxMembers)
 		return nil
 	}

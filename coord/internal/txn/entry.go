@@ -43,7 +43,8 @@ func encodeCommit(id coord.TransactionID, changes map[string]coord.Mutation) []b
 	b := append(append(make([]byte, 0, size), stateCommitted), id[:]...)
 	for key, change := range changes {
 		b = append(binary.AppendUvarint(b, uint64(len(key))), key...)
-		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(change.Kind)|uint64(change.Type)<<typeShift), uint64(change.Expires))
+		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(change.Kind)|uint64(change.Type)<<typeShift),
+			uint64(change.Expires))
 		b = append(binary.AppendUvarint(b, uint64(len(change.Value))), change.Value...)
 	}
 	return b
@@ -86,8 +87,12 @@ func (e *entry) changesOf(id coord.TransactionID) (map[string]coord.Mutation, er
 	changes := map[string]coord.Mutation{}
 	for len(rest) > 0 {
 		key, kind, expires, value := bytes(), number(), number(), bytes()
-		m := coord.Mutation{Kind: coord.MutationKind(kind % (1 << typeShift)), Type: coord.ValueType(kind >> typeShift), Value: value, Expires: int64(expires)}
-		if !valid || kind > math.MaxUint8 || !m.Type.Known() || m.Kind != coord.MutationSet && m.Kind != coord.MutationDelete {
+		m := coord.Mutation{
+			Kind: coord.MutationKind(kind % (1 << typeShift)), Type: coord.ValueType(kind >> typeShift),
+			Value: value, Expires: int64(expires),
+		}
+		if !valid || kind > math.MaxUint8 || !m.Type.Known() ||
+			m.Kind != coord.MutationSet && m.Kind != coord.MutationDelete {
 			return nil, errCorrupt
 		}
 		changes[string(key)] = m

@@ -42,7 +42,10 @@ type outcome struct {
 // decide runs the members' functions. The result is nil if the group must go on without a commit. A member that needs
 // further keys, or does not fit into the commit, has no outcome. That never happens to the first member, so no member starves.
 func (g *group) decide(now time.Time) *decision {
-	d := &decision{g: g, now: now, changes: map[string]coord.Mutation{}, provisional: map[string]coord.ChangeID{}, read: map[*key]bool{}}
+	d := &decision{
+		g: g, now: now, changes: map[string]coord.Mutation{},
+		provisional: map[string]coord.ChangeID{}, read: map[*key]bool{},
+	}
 	// A commit takes two round trips and a synced write. A check takes one round trip, but may have been delayed.
 	d.need = g.checkTook + min(2*g.checkTook, commitTrips*g.trip())
 	began, writer := time.Now(), rand.Uint32()
@@ -156,7 +159,8 @@ func (d *decision) run(o *outcome) {
 		own[name], size = change, size+len(change.Value)+max(len(name)-coord.MaxKeyBytes, 0)
 	}
 	if size > coord.MaxChangedBytes {
-		o.err = fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)", coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)
+		o.err = fmt.Errorf("%w: it stores %d bytes, want at most %d (%d MiB)",
+			coord.ErrTransactionLimit, size, coord.MaxChangedBytes, coord.MaxChangedBytes>>20)
 		return
 	}
 	if r.receipt != "" {
@@ -175,11 +179,12 @@ func (d *decision) run(o *outcome) {
 // fits reports whether an outcome can be a part of the decision. The response must not reveal the provisional version
 // of a key that may end with that version, because a later comparison with the real version would fail.
 func (d *decision) fits(o *outcome) bool {
-	return d.size+sizeOf(o.changes) <= coord.MaxChangedBytes && !slices.ContainsFunc(o.member.Versions, func(name string) bool {
-		_, changed := d.changes[name]
-		_, replaced := o.changes[name]
-		return changed && !replaced
-	})
+	return d.size+sizeOf(o.changes) <= coord.MaxChangedBytes &&
+		!slices.ContainsFunc(o.member.Versions, func(name string) bool {
+			_, changed := d.changes[name]
+			_, replaced := o.changes[name]
+			return changed && !replaced
+		})
 }
 
 func sizeOf(changes map[string]coord.Mutation) (size int) {
@@ -226,7 +231,8 @@ func (d *decision) adds() bool {
 func (r *member) remember(response any, lifetime receipt.Lifetime, now time.Time) (coord.Mutation, error) {
 	encoded := r.Encode(response)
 	if len(encoded) > coord.MaxReceiptBytes {
-		return coord.Mutation{}, fmt.Errorf("%w: its response has %d bytes, want at most %d with an idempotency key", coord.ErrTransactionLimit, len(encoded), coord.MaxReceiptBytes)
+		return coord.Mutation{}, fmt.Errorf("%w: its response has %d bytes, want at most %d with an idempotency key",
+			coord.ErrTransactionLimit, len(encoded), coord.MaxReceiptBytes)
 	}
 	return lifetime.Set(append(bytes.Clone(r.Fingerprint[:]), encoded...), now), nil
 }

@@ -117,7 +117,9 @@ func (g *group) run() (unfinished []*member) {
 		// The next group could not lock the keys any earlier, and so gets the clients that have just had their responses.
 		backoff.Wait(g.ctx, gatherTrips*g.m.store.Trip(g.tenant, ""), g.unlocked)
 	}
-	return slices.DeleteFunc(append(g.unfinished, g.members...), func(r *member) bool { return r.ended() || !time.Now().Before(r.Deadline) })
+	return slices.DeleteFunc(append(g.unfinished, g.members...), func(r *member) bool {
+		return r.ended() || !time.Now().Before(r.Deadline)
+	})
 }
 
 // admit adds members to the group.

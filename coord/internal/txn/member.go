@@ -49,9 +49,11 @@ type member struct {
 type keySet map[string]bool
 
 var (
-	errHeldUp        = fmt.Errorf("%w: other requests have held the keys of the transaction until its deadline", coord.ErrContention)
-	errTooLate       = fmt.Errorf("%w: too little time was left for the commit", coord.ErrDeadlineExceeded)
-	errSilent        = fmt.Errorf("%w: the replicas of the transaction did not respond within the write timeout", coord.ErrNoQuorum)
+	errHeldUp = fmt.Errorf("%w: other requests have held the keys of the transaction until its deadline",
+		coord.ErrContention)
+	errTooLate = fmt.Errorf("%w: too little time was left for the commit", coord.ErrDeadlineExceeded)
+	errSilent  = fmt.Errorf("%w: the replicas of the transaction did not respond within the write timeout",
+		coord.ErrNoQuorum)
 	errCommitInDoubt = errors.New("commit")
 )
 
@@ -69,7 +71,8 @@ func (r *member) declare() error {
 		}
 	}
 	if strings.HasPrefix(r.IdempotencyKey, coord.RequestMark) {
-		return fmt.Errorf("%w: the idempotency key begins with %q, which is reserved", coord.ErrInvalidRequest, coord.RequestMark)
+		return fmt.Errorf("%w: the idempotency key begins with %q, which is reserved",
+			coord.ErrInvalidRequest, coord.RequestMark)
 	}
 	if len(r.Writes) > 0 && r.IdempotencyKey != "" {
 		r.receipt = coord.ReceiptKey(r.IdempotencyKey)
@@ -114,7 +117,8 @@ func (r *member) discover(found keySet, first bool) error {
 				continue
 			}
 			if r.undeclared++; r.undeclared > coord.MaxUndeclaredKeys {
-				return fmt.Errorf("%w: want at most %d keys that it has not declared", coord.ErrTransactionLimit, coord.MaxUndeclaredKeys)
+				return fmt.Errorf("%w: want at most %d keys that it has not declared",
+					coord.ErrTransactionLimit, coord.MaxUndeclaredKeys)
 			}
 		}
 		if err := r.add(name, writable); err != nil {
@@ -248,7 +252,8 @@ func (r *member) grow(bytes int) {
 	r.size += bytes
 	r.do(func() error {
 		if r.size > coord.MaxCollectedBytes {
-			return fmt.Errorf("%w: want keys whose values have at most %d bytes (%d MiB)", coord.ErrTransactionLimit, coord.MaxCollectedBytes, coord.MaxCollectedBytes>>20)
+			return fmt.Errorf("%w: want keys whose values have at most %d bytes (%d MiB)",
+				coord.ErrTransactionLimit, coord.MaxCollectedBytes, coord.MaxCollectedBytes>>20)
 		}
 		if r.Collected != nil {
 			return r.Collected(r.size)
@@ -261,7 +266,9 @@ func (r *member) grow(bytes int) {
 func (r *member) trace(name string, began time.Time, err error) {
 	if r.Trace != nil {
 		r.do(func() error {
-			r.Trace.Record(coord.TraceStep{At: began.Sub(r.began), Kind: coord.TraceTransaction, What: name, Took: time.Since(began), Err: err})
+			r.Trace.Record(coord.TraceStep{
+				At: began.Sub(r.began), Kind: coord.TraceTransaction, What: name, Took: time.Since(began), Err: err,
+			})
 			return nil
 		})
 	}

@@ -90,7 +90,10 @@ func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) 
 	// would abort each other's transactions. So the former record is left to Sweep.
 	if owner := nodeID(); r.pool == nil || r.owner != owner {
 		name := owner + "/" + strconv.Itoa(r.number)
-		r = &record{pool: p, tenant: strings.Clone(tenant), name: name, key: coord.RecordKey(name), owner: owner, number: r.number}
+		r = &record{
+			pool: p, tenant: strings.Clone(tenant), name: name, key: coord.RecordKey(name),
+			owner: owner, number: r.number,
+		}
 		r.renew()
 	}
 	r.failure = nil
@@ -102,7 +105,9 @@ func (ps *pools) join(tenant string) *pool {
 	defer ps.mu.Unlock()
 	now := time.Now()
 	if now.Sub(ps.pruned) > poolLifetime {
-		maps.DeleteFunc(ps.byTenant, func(_ string, p *pool) bool { return p.users == 0 && now.Sub(p.used) > poolLifetime })
+		maps.DeleteFunc(ps.byTenant, func(_ string, p *pool) bool {
+			return p.users == 0 && now.Sub(p.used) > poolLifetime
+		})
 		ps.pruned = now
 	}
 	p := ps.byTenant[tenant]

@@ -236,7 +236,8 @@ func (q *queue) take(g *group, keys keySet, room int, fits func(*member) bool) (
 			return true
 		}
 		large := len(keys) > 0 && len(keys)+len(r.keys) > maxGroupKeys
-		if len(taken) >= min(room, r.room) && len(taken) > 0 || room <= 0 || large || q.wanted.conflicts(r) || q.busy(r, g) || !fits(r) {
+		if len(taken) >= min(room, r.room) && len(taken) > 0 || room <= 0 || large ||
+			q.wanted.conflicts(r) || q.busy(r, g) || !fits(r) {
 			q.wanted.include(r)
 			return false
 		}

@@ -16,7 +16,9 @@ func (m *Manager) Read(ctx context.Context, req coord.ReadRequest) (coord.ReadRe
 	return m.read(ctx, req, protocol.ReadOptions{})
 }
 
-func (m *Manager) read(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions) (coord.ReadResult, error) {
+func (m *Manager) read(
+	ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions,
+) (coord.ReadResult, error) {
 	found, err := m.store.Read(ctx, req, options)
 	if found.Lock == nil {
 		return found, err
@@ -59,7 +61,9 @@ func (r *reader) wait(found coord.ReadResult, err error) {
 // transaction, which may already be ordered before an unconditional write that has replaced another of its locks (see
 // the package comment). The read need not wait for a later lock: such a lock was set during the read, so the value
 // under the lock was current during the read.
-func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, found coord.ReadResult, err error) (coord.ReadResult, error) {
+func (m *Manager) readPast(
+	ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, found coord.ReadResult, err error,
+) (coord.ReadResult, error) {
 	m.count(&m.stats.Waits, 1)
 	ctx, cancel := bound(ctx, req.Deadline, m.options.ReadTimeout)
 	defer cancel()
@@ -67,7 +71,8 @@ func (m *Manager) readPast(ctx context.Context, req coord.ReadRequest, options p
 	one := req.Level == coord.One || req.Level == coord.LevelDefault && m.options.DefaultLevel == coord.One
 	if one {
 		deadline, _ := ctx.Deadline()
-		waiting, cancel = context.WithTimeout(ctx, min(graceTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2))
+		waiting, cancel = context.WithTimeout(ctx,
+			min(graceTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2))
 		defer cancel()
 	}
 	req.Trace = nil // Only the first read is traced, not the rereads after waiting for the lock.
@@ -139,7 +144,9 @@ func (m *Manager) LockOf(ctx context.Context, tenant, key string) (*coord.LockSt
 	status := &coord.LockStatus{Lock: *version.Lock}
 	var held entry
 	if version, status.Err = m.highest(ctx, tenant, coord.RecordKey(status.Record)); status.Err == nil {
-		held, status.Err = decodeEntry(&coord.State{Exists: version.Exists() && !version.Tombstone, Value: version.Value})
+		held, status.Err = decodeEntry(&coord.State{
+			Exists: version.Exists() && !version.Tombstone, Value: version.Value,
+		})
 	}
 	switch {
 	case status.Err != nil:

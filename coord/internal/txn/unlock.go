@@ -30,7 +30,9 @@ type unlockResult struct {
 }
 
 // startUnlocks queues the removal of a transaction's locks. changes is nil unless the transaction has committed.
-func (m *Manager) startUnlocks(tenant string, id coord.TransactionID, keys []string, changes map[string]coord.Mutation) *unlocks {
+func (m *Manager) startUnlocks(
+	tenant string, id coord.TransactionID, keys []string, changes map[string]coord.Mutation,
+) *unlocks {
 	u := &unlocks{m.store, tenant, id, changes, make(chan unlockResult, len(keys))}
 	for _, key := range keys {
 		u.start(key, 1)

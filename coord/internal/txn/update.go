@@ -28,19 +28,25 @@ func (m *Manager) StartUpdate(ctx context.Context, req coord.UpdateRequest, call
 	})
 }
 
-func (m *Manager) callBackLater(ctx context.Context, req coord.UpdateRequest, blocked coord.UpdateResult, callback func(coord.UpdateResult, error)) {
+func (m *Manager) callBackLater(
+	ctx context.Context, req coord.UpdateRequest, blocked coord.UpdateResult, callback func(coord.UpdateResult, error),
+) {
 	callback(m.updateLater(ctx, req, blocked))
 }
 
 // updateLater repeats an operation that a transaction's lock or claim has kept from running, once the key is free.
-func (m *Manager) updateLater(ctx context.Context, req coord.UpdateRequest, result coord.UpdateResult) (_ coord.UpdateResult, err error) {
+func (m *Manager) updateLater(
+	ctx context.Context, req coord.UpdateRequest, result coord.UpdateResult,
+) (_ coord.UpdateResult, err error) {
 	m.count(&m.stats.Waits, 1)
 	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
 	defer cancel()
 	req.Since = coord.NewSince(m.options.Wall())
 	req.Trace = nil // Only the first try of the update is traced, not the retries.
 	for began := time.Now(); result.Blocked; {
-		if err := m.await(ctx, address{req.Tenant, req.Key}, waiter{lock: result.Lock, since: req.Since, began: began}); err != nil {
+		if err := m.await(ctx, address{req.Tenant, req.Key}, waiter{
+			lock: result.Lock, since: req.Since, began: began,
+		}); err != nil {
 			return coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
 		}
 		result, err = m.store.Update(ctx, req)

@@ -85,12 +85,16 @@ func (w *wait) resolve(v *verdict, trip time.Duration) error {
 
 // ask finds out whether the transaction of a lock has ended, and returns the changes of a committed transaction.
 // If abort is set, an open transaction is aborted.
-func (m *Manager) ask(ctx context.Context, tenant string, lock *coord.Lock, abort bool) (changes map[string]coord.Mutation, ended bool, err error) {
+func (m *Manager) ask(
+	ctx context.Context, tenant string, lock *coord.Lock, abort bool,
+) (changes map[string]coord.Mutation, ended bool, err error) {
 	if abort {
 		changes, err = m.abort(ctx, tenant, lock)
 		return changes, true, err
 	}
-	found, err := m.store.Read(ctx, coord.ReadRequest{Tenant: tenant, Key: coord.RecordKey(lock.Record), Level: coord.Quorum}, protocol.ReadOptions{})
+	found, err := m.store.Read(ctx, coord.ReadRequest{
+		Tenant: tenant, Key: coord.RecordKey(lock.Record), Level: coord.Quorum,
+	}, protocol.ReadOptions{})
 	if unlessAbsent(err) != nil {
 		return nil, false, err
 	}

@@ -78,9 +78,13 @@ func (m *Manager) waitFor(a address, lock coord.TransactionID) (*wait, error) {
 		return nil, coord.ErrShuttingDown
 	case w != nil:
 	case m.waits.ofTenant[a.tenant] >= maxWaits-len(m.waits.byKey):
-		return nil, fmt.Errorf("%w: requests of the tenant wait for the locks of %d keys", coord.ErrOverloaded, m.waits.ofTenant[a.tenant])
+		return nil, fmt.Errorf("%w: requests of the tenant wait for the locks of %d keys",
+			coord.ErrOverloaded, m.waits.ofTenant[a.tenant])
 	default:
-		w = &wait{address: address{strings.Clone(a.tenant), strings.Clone(a.key)}, m: m, wake: make(chan struct{}, 1), waiters: map[*waiter]struct{}{}}
+		w = &wait{
+			address: address{strings.Clone(a.tenant), strings.Clone(a.key)}, m: m,
+			wake: make(chan struct{}, 1), waiters: map[*waiter]struct{}{},
+		}
 		m.waits.byKey[w.address] = w
 		m.waits.ofTenant[w.tenant]++
 		m.waits.running.Go(w.run)
@@ -142,7 +146,9 @@ func (w *wait) run() {
 			backoff.Wait(m.life, min(graceTrips*trip, maxPause), w.wake)
 		}
 		backoff.Sleep(m.life, rand.N(longest))
-		head, err := m.store.Read(m.life, coord.ReadRequest{Tenant: w.tenant, Key: w.key, Level: coord.Quorum}, w.beginPoll(trip, longest))
+		head, err := m.store.Read(m.life, coord.ReadRequest{
+			Tenant: w.tenant, Key: w.key, Level: coord.Quorum,
+		}, w.beginPoll(trip, longest))
 		err = unlessAbsent(err)
 		if !w.endPoll(&head, err, failures) {
 			return

@@ -77,9 +77,13 @@ func survey(ctx context.Context, c *cluster.Cluster, t *coord.Topology) (coord.U
 	u := coord.Upgrade{Current: t.ClusterVersion(), Target: t.ClusterVersion()}
 	// The store may lack this coordinator's record, or still have the record of an earlier process with the same id.
 	self := c.Identity.Self()
-	coordinators = append(slices.DeleteFunc(coordinators, func(r coord.RunningCoordinator) bool { return r.Writer.ID == self.Writer.ID }), self)
+	coordinators = append(slices.DeleteFunc(coordinators, func(r coord.RunningCoordinator) bool {
+		return r.Writer.ID == self.Writer.ID
+	}), self)
 	for _, r := range coordinators {
-		u.Processes = append(u.Processes, coord.Process{Coordinator: true, ID: r.Writer.ID, Version: r.Version, Supports: r.Supports})
+		u.Processes = append(u.Processes, coord.Process{
+			Coordinator: true, ID: r.Writer.ID, Version: r.Version, Supports: r.Supports,
+		})
 	}
 	slices.SortFunc(u.Processes, func(a, b coord.Process) int { return strings.Compare(a.ID, b.ID) })
 	states := c.Nodes(ctx, nil)
@@ -130,5 +134,6 @@ func blocked(u coord.Upgrade) error {
 	if more := len(reasons) - maxListed; more > 0 {
 		reasons = append(reasons[:maxListed], fmt.Sprintf("and %d more", more))
 	}
-	return fmt.Errorf("%w: every process must support cluster version %d, but %s", coord.ErrUpgradeBlocked, u.Target, strings.Join(reasons, "; "))
+	return fmt.Errorf("%w: every process must support cluster version %d, but %s",
+		coord.ErrUpgradeBlocked, u.Target, strings.Join(reasons, "; "))
 }

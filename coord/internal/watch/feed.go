@@ -103,9 +103,10 @@ func (f *feed) read(ctx context.Context, a *audience, id, after uint64, othersSu
 	}
 	f.mu.Unlock()
 	enough := func([]*cluster.Peer) bool { return othersSuffice }
-	pages, errs := cluster.AskEnough(ctx, []*cluster.Peer{t.peer}, enough, protocol.RequestStragglerWait, func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
-		return p.Changes(ctx, f.keyspace, after, 0)
-	})
+	pages, errs := cluster.AskEnough(ctx, []*cluster.Peer{t.peer}, enough, protocol.RequestStragglerWait,
+		func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
+			return p.Changes(ctx, f.keyspace, after, 0)
+		})
 	return pages[0], errs[0]
 }
 
@@ -117,7 +118,8 @@ func (f *feed) current(a *audience, logs map[uint64]*followedLog, quorum int) bo
 	missing := 0
 	for id, t := range f.tails {
 		l, w := logs[id], a.windows[t]
-		if l == nil || t.begin == 0 || l.at < w.begin || len(w.after(l.at)) > 0 || time.Since(t.respondedAt) > coord.WatchLag {
+		if l == nil || t.begin == 0 || l.at < w.begin || len(w.after(l.at)) > 0 ||
+			time.Since(t.respondedAt) > coord.WatchLag {
 			missing++
 		}
 	}

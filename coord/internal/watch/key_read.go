@@ -47,10 +47,13 @@ func includes(found *coord.Head, reported coord.Ballot, wall func() time.Time) b
 // newest returns the result of the last read of a key, if that read is recent enough (keyRead.covers) and did not
 // begin before the watch did: the client may have seen newer versions than an earlier read. Otherwise newest starts
 // a read if it can (keyRead.begin), and the watch is woken when a read of the key has ended or another read is free.
-func (f *feed) newest(w *watch, key string, pending pendingKey) (found coord.Version, encoding *coord.Encoding, ok bool) {
+func (f *feed) newest(
+	w *watch, key string, pending pendingKey,
+) (found coord.Version, encoding *coord.Encoding, ok bool) {
 	f.mu.Lock()
 	l := f.reads[key]
-	if l != nil && !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) && l.covers(pending) && !overtaken(&l.Version.Head, f.hub.wall) {
+	if l != nil && !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) &&
+		l.covers(pending) && !overtaken(&l.Version.Head, f.hub.wall) {
 		defer f.mu.Unlock()
 		w.lastKey, w.lastVersion, w.repeats = key, l.Version.Head, 0
 		return l.Version, l.encoding, true

@@ -68,7 +68,10 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 	if err != nil {
 		return err
 	}
-	w := &watch{hub: h, req: req, send: send, keyspace: tenant.Keyspace, began: time.Now(), wake: make(chan struct{}, 1), due: true}
+	w := &watch{
+		hub: h, req: req, send: send, keyspace: tenant.Keyspace, began: time.Now(),
+		wake: make(chan struct{}, 1), due: true,
+	}
 	if req.Token != nil {
 		if w.follower, err = resume(req.Token, w.keyspace); err != nil {
 			return err
@@ -93,7 +96,8 @@ func (w *watch) restart(fromNow bool) {
 func (w *watch) resync() error {
 	w.hub.resyncs.Add(1)
 	if w.listing || w.inResync {
-		return fmt.Errorf("%w: watch: changes were forgotten before all keys were sent: begin again", coord.ErrReplicaUnavailable)
+		return fmt.Errorf("%w: watch: changes were forgotten before all keys were sent: begin again",
+			coord.ErrReplicaUnavailable)
 	}
 	w.restart(false)
 	return nil
@@ -170,7 +174,8 @@ func (w *watch) step(ctx context.Context) error {
 func (w *watch) follow(ctx context.Context) error {
 	// Tenants.Await takes a lock that all watches of the tenant share, and is needed only for a new view.
 	if v := w.hub.cluster.View(); v == w.view && !w.incomplete {
-		if tenant, err := w.hub.cluster.Tenants.Cached(ctx, w.req.Tenant, v.Topology.TenantsEpoch); err != nil || tenant.Keyspace == w.keyspace {
+		if tenant, err := w.hub.cluster.Tenants.Cached(ctx, w.req.Tenant, v.Topology.TenantsEpoch); err != nil ||
+			tenant.Keyspace == w.keyspace {
 			return err
 		}
 	}
@@ -193,9 +198,10 @@ func (w *watch) follow(ctx context.Context) error {
 			}
 		}
 		enough := func(responded []*cluster.Peer) bool { return w.follower.logs != nil || ring.coveredBy(responded) }
-		pages, errs := cluster.AskEnough(ctx, fresh, enough, protocol.RequestStragglerWait, func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
-			return p.Changes(ctx, w.keyspace, 0, 0)
-		})
+		pages, errs := cluster.AskEnough(ctx, fresh, enough, protocol.RequestStragglerWait,
+			func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
+				return p.Changes(ctx, w.keyspace, 0, 0)
+			})
 		ends, newest := map[uint64]coord.ChangesPage{}, v.Topology.Epoch
 		for i, p := range fresh {
 			if errs[i] == nil {
@@ -245,7 +251,9 @@ func (r *followedRing) coveredBy(peers []*cluster.Peer) bool {
 
 // logsOf returns what a watch must know about the ring, and the nodes whose change logs the watch reads.
 func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster.Peer) {
-	r := followedRing{epoch: v.Topology.Epoch, disks: map[uint64]diskRole{}, quorum: coord.Majority(t.ReplicationFactor)}
+	r := followedRing{
+		epoch: v.Topology.Epoch, disks: map[uint64]diskRole{}, quorum: coord.Majority(t.ReplicationFactor),
+	}
 	peers := map[uint64]*cluster.Peer{}
 	add := func(members []*cluster.Peer, role diskRole) {
 		for _, p := range members {

@@ -64,7 +64,9 @@ func (l *checkLine) String() string {
 
 // checkBackup reads and verifies a whole backup, and calls each (if not nil) with every block. For a compressed
 // file, the error suggests a pipeline such as "zcat FILE | COMMAND", in which COMMAND is the argument command.
-func checkBackup(ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*Block)) (*backupFile, error) {
+func checkBackup(
+	ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*Block),
+) (*backupFile, error) {
 	b := &backupFile{path: path, tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{}}
 	var line checkLine
 	line.all.Store(sizeOf(source))
@@ -195,14 +197,16 @@ func belongTogether(files []*backupFile) error {
 		previous := b.contents.Previous
 		if previous == nil && i == 0 || previous != nil && i > 0 && previous.ID == files[i-1].contents.ID {
 			if b.contents.format() != files[0].contents.format() {
-				return fmt.Errorf("%s has format %d, and cannot continue a backup of format %d", b.path, b.contents.format(), files[0].contents.format())
+				return fmt.Errorf("%s has format %d, and cannot continue a backup of format %d",
+					b.path, b.contents.format(), files[0].contents.format())
 			}
 			continue
 		}
 		if previous == nil {
 			return fmt.Errorf("%s is a full backup: restore it without %s", b.path, files[i-1].path)
 		}
-		what := fmt.Sprintf("%s contains only what has changed since the backup of %s", b.path, human.Time(previous.CreatedAt))
+		what := fmt.Sprintf("%s contains only what has changed since the backup of %s",
+			b.path, human.Time(previous.CreatedAt))
 		if at := slices.IndexFunc(files, func(f *backupFile) bool { return f.contents.ID == previous.ID }); at >= 0 {
 			return fmt.Errorf("%s: name it directly after that one, which is %s", what, files[at].path)
 		}

@@ -215,7 +215,8 @@ type End struct {
 }
 
 func (e *End) String() string {
-	return fmt.Sprintf("%d blocks, %d versions, %d bytes and the SHA-256 checksum %s", e.Blocks, e.Versions, e.Bytes, e.SHA256)
+	return fmt.Sprintf("%d blocks, %d versions, %d bytes and the SHA-256 checksum %s",
+		e.Blocks, e.Versions, e.Bytes, e.SHA256)
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -251,7 +252,10 @@ func decodeVersions(b []byte, format uint32) (*Versions, error) {
 	}
 	for ; n > 0 && d.err == nil; n-- {
 		undecided := format == formatMoment && d.flags() == flagUndecided
-		one := Version{Undecided: undecided, Key: string(d.bytes("key", keyname.MaxBytes)), Head: d.bytes("head", maxHead), Value: d.bytes("value", coord.MaxValueBytes)}
+		one := Version{
+			Undecided: undecided, Key: string(d.bytes("key", keyname.MaxBytes)), Head: d.bytes("head", maxHead),
+			Value: d.bytes("value", coord.MaxValueBytes),
+		}
 		if d.err != nil {
 			break
 		}

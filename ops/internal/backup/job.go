@@ -48,7 +48,9 @@ type Result struct {
 
 // WriteFile writes a backup to path, which must not exist. The file is named path.partial until the backup is
 // written and verified. A later WriteFile replaces a partial file.
-func WriteFile(ctx context.Context, conn *remote.Conn, path string, opts Options, reporter progress.Reporter) (*Result, error) {
+func WriteFile(
+	ctx context.Context, conn *remote.Conn, path string, opts Options, reporter progress.Reporter,
+) (*Result, error) {
 	b := &backupJob{conn: conn, opts: opts, reporter: reporter, restarts: maxRestarts}
 	if err := checkAbsent(path); err != nil {
 		return nil, err
@@ -64,7 +66,9 @@ func WriteFile(ctx context.Context, conn *remote.Conn, path string, opts Options
 }
 
 // WriteStream writes a backup to stdout, and cannot begin again. Nothing is written unless a coordinator is reached.
-func WriteStream(ctx context.Context, conn *remote.Conn, stdout io.Writer, opts Options, reporter progress.Reporter) (*Result, error) {
+func WriteStream(
+	ctx context.Context, conn *remote.Conn, stdout io.Writer, opts Options, reporter progress.Reporter,
+) (*Result, error) {
 	b := &backupJob{conn: conn, opts: opts, reporter: reporter}
 	if err := b.readPrevious(ctx, "-"); err != nil {
 		return nil, err
@@ -122,7 +126,8 @@ func (b *backupJob) readPrevious(ctx context.Context, out string) error {
 		path = standardInput
 	}
 	if source, err = decrypt(source, nil); errors.Is(err, errNoIdentity) {
-		return fmt.Errorf("%s is encrypted; for incremental backups with encryption, give -out a directory or a bucket", path)
+		return fmt.Errorf("%s is encrypted; for incremental backups with encryption, give -out a directory or a bucket",
+			path)
 	} else if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
@@ -198,7 +203,10 @@ func (b *backupJob) writeFile(ctx context.Context, path string) error {
 
 func (b *backupJob) result(path string) *Result {
 	c := b.contents
-	r := &Result{File: path, Tenants: len(c.Tenants) - len(b.unread), MissingTenants: b.unread, DataLoss: c.DataLoss, MissingNodes: b.missing}
+	r := &Result{
+		File: path, Tenants: len(c.Tenants) - len(b.unread), MissingTenants: b.unread,
+		DataLoss: c.DataLoss, MissingNodes: b.missing,
+	}
 	r.Versions, r.Bytes = b.file.Written()
 	if c.Moment != 0 {
 		r.Moment = time.UnixMilli(c.Moment).UTC()

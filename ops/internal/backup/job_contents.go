@@ -73,7 +73,9 @@ func (b *backupJob) record(ctx context.Context) {
 		return
 	}
 	err := b.conn.Retry(ctx, func(ctx context.Context) error {
-		_, err := b.conn.RecordBackup(ctx, &pb.RecordBackupRequest{ClusterId: c.Cluster, AgeSeconds: uint32(time.Since(b.Start).Seconds())})
+		_, err := b.conn.RecordBackup(ctx, &pb.RecordBackupRequest{
+			ClusterId: c.Cluster, AgeSeconds: uint32(time.Since(b.Start).Seconds()),
+		})
 		return err
 	})
 	if err != nil {

@@ -21,7 +21,9 @@ const (
 
 // beginBackup calls BeginBackup. An empty request only asks for the cluster's id and time. The local clock stands in
 // for a coordinator of release 0.1.0, which sends no time.
-func beginBackup(ctx context.Context, conn *remote.Conn, req *pb.BeginBackupRequest) (begun *pb.BeginBackupResponse, err error) {
+func beginBackup(
+	ctx context.Context, conn *remote.Conn, req *pb.BeginBackupRequest,
+) (begun *pb.BeginBackupResponse, err error) {
 	err = conn.Retry(ctx, func(ctx context.Context) (err error) {
 		begun, err = conn.BeginBackup(ctx, req)
 		return err
@@ -46,7 +48,10 @@ func (b *backupJob) begin(ctx context.Context) error {
 	if err != nil {
 		return b.suggest(err)
 	}
-	c := &Contents{ID: uuid.NewString(), CreatedAt: begun.GetMomentMs() / 1000, Only: b.opts.Tenant, Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss}
+	c := &Contents{
+		ID: uuid.NewString(), CreatedAt: begun.GetMomentMs() / 1000, Only: b.opts.Tenant,
+		Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss,
+	}
 	if b.contents, b.snapshot = c, begun.GetSnapshot(); len(b.snapshot) > 0 {
 		c.Moment = begun.GetMomentMs()
 	} else if !c.DataLoss {
@@ -95,7 +100,8 @@ func (b *backupJob) end(ctx context.Context) (mark []byte) {
 	if err == nil {
 		b.snapshot = nil
 	} else if ctx.Err() == nil {
-		b.reporter.Printf("warning: the next backup will be a full one, because the snapshot could not be closed: %s", b.conn.Describe(err))
+		b.reporter.Printf("warning: the next backup will be a full one, because the snapshot could not be closed: %s",
+			b.conn.Describe(err))
 	}
 	return mark
 }

@@ -18,8 +18,13 @@ import (
 
 // WriteStore adds a backup of one tenant, or of all tenants if tenant is empty, to a store. The backup is
 // incremental if possible. Old backups are removed only after the new backup was verified.
-func WriteStore(ctx context.Context, conn *remote.Conn, store Store, tenant string, policy Policy, reporter progress.Reporter) (*Result, error) {
-	s := &storeJob{backupJob: backupJob{conn: conn, opts: Options{Tenant: tenant}, reporter: reporter, restarts: maxRestarts}, store: store, policy: policy}
+func WriteStore(
+	ctx context.Context, conn *remote.Conn, store Store, tenant string, policy Policy, reporter progress.Reporter,
+) (*Result, error) {
+	s := &storeJob{
+		backupJob: backupJob{conn: conn, opts: Options{Tenant: tenant}, reporter: reporter, restarts: maxRestarts},
+		store:     store, policy: policy,
+	}
 	cluster, err := beginBackup(ctx, conn, new(pb.BeginBackupRequest))
 	if err != nil {
 		return nil, err
@@ -81,7 +86,8 @@ func (s *storeJob) abortAbandoned(ctx context.Context) {
 func (s *storeJob) choosePrevious(ctx context.Context, l listing, cluster string) error {
 	s.last = l.last(func(e *Entry) bool { return e.readable() && e.Cluster == cluster && e.Only == s.opts.Tenant })
 	if other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != cluster }); other != nil {
-		s.reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed", s.store.Path(""), other.Cluster)
+		s.reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed",
+			s.store.Path(""), other.Cluster)
 	}
 	if s.last == nil || s.policy.Full {
 		return nil

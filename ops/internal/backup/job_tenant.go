@@ -24,10 +24,12 @@ func (b *backupJob) tenant(ctx context.Context, id string) (t *Tenant, err error
 		if err != nil {
 			return err
 		}
-		t = &Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(), Keyspace: known.GetKeyspace(), Limits: Limits{
-			OperationsPerSecond: limits.GetSet().GetOperationsPerSecond(), BytesPerSecond: limits.GetSet().GetBytesPerSecond(),
-			Concurrency: limits.GetSet().GetConcurrency(), StoredBytes: limits.GetSet().GetStoredBytes(),
-		}}
+		t = &Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
+			Keyspace: known.GetKeyspace(), Limits: Limits{
+				OperationsPerSecond: limits.GetSet().GetOperationsPerSecond(),
+				BytesPerSecond:      limits.GetSet().GetBytesPerSecond(),
+				Concurrency:         limits.GetSet().GetConcurrency(), StoredBytes: limits.GetSet().GetStoredBytes(),
+			}}
 		return nil
 	})
 	return t, err
@@ -94,7 +96,8 @@ func ofTenant(err error) bool {
 	}
 	s := status.Convert(err)
 	reason, _ := remote.Details(s)
-	return reason != "" && s.Code() != codes.Unauthenticated && s.Code() != codes.PermissionDenied && s.Code() != codes.InvalidArgument
+	return reason != "" && s.Code() != codes.Unauthenticated &&
+		s.Code() != codes.PermissionDenied && s.Code() != codes.InvalidArgument
 }
 
 // writeTenant writes a tenant's settings and versions. The result cause says why the export has ended early.
@@ -105,7 +108,8 @@ func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err erro
 		return cause, b.file.Tenant(&Tenant{ID: id})
 	}
 	req := &pb.ExportVersionsRequest{
-		TenantId: id, Snapshot: b.snapshot, ClusterId: b.contents.Cluster, Keyspace: t.Keyspace, AcceptDataLoss: b.contents.DataLoss,
+		TenantId: id, Snapshot: b.snapshot, ClusterId: b.contents.Cluster,
+		Keyspace: t.Keyspace, AcceptDataLoss: b.contents.DataLoss,
 	}
 	// Only changes are exported, unless the tenant was created after the previous backup or is missing from that backup.
 	if p := b.previous; b.contents.Previous != nil {
@@ -123,7 +127,9 @@ func (b *backupJob) writeVersions(m *pb.ExportVersionsResponse) error {
 	block := &Versions{Token: m.GetResumeToken(), Versions: make([]Version, len(m.GetVersions()))}
 	bytes := 0
 	for i, v := range m.GetVersions() {
-		block.Versions[i] = Version{Key: v.GetKey(), Head: v.GetHead(), Value: v.GetValue(), Undecided: v.GetUndecided()}
+		block.Versions[i] = Version{
+			Key: v.GetKey(), Head: v.GetHead(), Value: v.GetValue(), Undecided: v.GetUndecided(),
+		}
 		bytes += len(v.GetKey()) + len(v.GetValue())
 	}
 	if err := b.file.Versions(block); err != nil {

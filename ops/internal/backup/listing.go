@@ -140,8 +140,11 @@ func (e *Entry) link(previous *Entry, objects map[string]Object) {
 		e.Problem = e.object() + " is missing"
 	case data.Size != e.Size:
 		e.Problem = fmt.Sprintf("%s has %d bytes instead of %d", e.object(), data.Size, e.Size)
-	case previous != nil && previous.readable() && (previous.Chain != e.Chain || previous.Cluster != e.Cluster || previous.Only != e.Only || previous.OneMoment != e.OneMoment):
-		e.Problem = fmt.Sprintf("%s cannot continue %s, which is of another chain, cluster, tenant or format", e.Name, e.Previous)
+	case previous != nil && previous.readable() &&
+		(previous.Chain != e.Chain || previous.Cluster != e.Cluster ||
+			previous.Only != e.Only || previous.OneMoment != e.OneMoment):
+		e.Problem = fmt.Sprintf("%s cannot continue %s, which is of another chain, cluster, tenant or format",
+			e.Name, e.Previous)
 	case previous != nil:
 		e.Problem = previous.Problem
 	case e.Previous != "":

@@ -78,7 +78,8 @@ func (m *Manifest) place() Place {
 // compare orders backups, oldest first.
 func (m *Manifest) compare(other *Manifest) int {
 	a, b := m.place(), other.place()
-	return cmp.Or(a.After.Compare(b.After), cmp.Compare(a.Number, b.Number), m.Time.Compare(other.Time), strings.Compare(m.Name, other.Name))
+	return cmp.Or(a.After.Compare(b.After), cmp.Compare(a.Number, b.Number),
+		m.Time.Compare(other.Time), strings.Compare(m.Name, other.Name))
 }
 
 // check returns an error if the manifest contradicts itself.
@@ -87,7 +88,8 @@ func (m *Manifest) check() error {
 	case m.Base == nil || slices.Contains(m.Base.Tenants, nil) || m.Time.IsZero():
 		return errors.New("it is incomplete")
 	case m.Number < 0 || m.Number > maxNumber || m.Size <= 0 || m.Versions < 0:
-		return fmt.Errorf("it has the number %d, %d bytes and %d versions, which cannot be true", m.Number, m.Size, m.Versions)
+		return fmt.Errorf("it has the number %d, %d bytes and %d versions, which cannot be true",
+			m.Number, m.Size, m.Versions)
 	case m.Previous == m.Name || (m.Previous == "") != (m.Chain == m.Name):
 		return fmt.Errorf("it continues %q in the chain of %q, which cannot be true", m.Previous, m.Chain)
 	}
@@ -177,7 +179,8 @@ func decodeManifest(text []byte) (*Manifest, error) {
 		return nil, err
 	}
 	if stored.Format < firstManifestFormat || stored.Format > manifestFormat {
-		return nil, fmt.Errorf("it has format %d, and this release knows formats up to %d", stored.Format, manifestFormat)
+		return nil, fmt.Errorf("it has format %d, and this release knows formats up to %d",
+			stored.Format, manifestFormat)
 	}
 	var body bytes.Buffer
 	if json.Compact(&body, stored.Backup) != nil || fmt.Sprintf("%x", sha256.Sum256(body.Bytes())) != stored.Checksum {
@@ -224,7 +227,8 @@ func (v *verifiedObject) Read(p []byte) (int, error) {
 	n, err := v.ReadCloser.Read(p)
 	_, _ = v.read.Write(p[:n]) // Writing to a hash never fails.
 	if m := v.manifest; err == io.EOF && v.read.String() != m.SHA256 {
-		err = fmt.Errorf("found %d bytes with the SHA-256 checksum %s, expected %d with %s", v.read.size, v.read, m.Size, m.SHA256)
+		err = fmt.Errorf("found %d bytes with the SHA-256 checksum %s, expected %d with %s",
+			v.read.size, v.read, m.Size, m.SHA256)
 	}
 	return n, err
 }

@@ -53,19 +53,25 @@ func NewReader(r io.Reader) (*Reader, error) {
 	case !resembles(begun):
 		return nil, &NotBackupError{Compressed: compression(begun)}
 	case !bytes.HasPrefix([]byte(magic), begun):
-		return nil, &DamageError{Found: fmt.Sprintf("%q", begun), Want: fmt.Sprintf("%q, the beginning of every backup", magic)}
+		return nil, &DamageError{
+			Found: fmt.Sprintf("%q", begun), Want: fmt.Sprintf("%q, the beginning of every backup", magic),
+		}
 	case err != nil:
 		return nil, b.short(n, headerBytes, err)
 	}
 	body, sum := header[:headerBytes-4], binary.LittleEndian.Uint32(header[headerBytes-4:])
 	if want := crc32.Checksum(body, castagnoli); sum != want {
-		return nil, &DamageError{Found: fmt.Sprintf("a header with the checksum %08x", sum), Want: fmt.Sprintf("%08x", want)}
+		return nil, &DamageError{
+			Found: fmt.Sprintf("a header with the checksum %08x", sum), Want: fmt.Sprintf("%08x", want),
+		}
 	}
 	switch b.format = binary.LittleEndian.Uint32(header[len(magic):]); {
 	case b.format < formatQuorum:
 		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, b.format)
 	case b.format > formatMoment:
-		return nil, fmt.Errorf("%w: %d, but this release supports formats up to %d; use the newer release that wrote the file", ErrUnknownFormat, b.format, formatMoment)
+		return nil, fmt.Errorf(
+			"%w: %d, but this release supports formats up to %d; use the newer release that wrote the file",
+			ErrUnknownFormat, b.format, formatMoment)
 	}
 	b.sum.Write(header)
 	b.offset = headerBytes64
@@ -101,7 +107,10 @@ func (b *Reader) short(n, size int, err error) error {
 	if err != io.EOF && err != io.ErrUnexpectedEOF {
 		return fmt.Errorf("read backup: %w", err)
 	}
-	return &DamageError{Offset: b.offset, Found: fmt.Sprintf("the end of the file after %d more bytes", n), Want: fmt.Sprintf("at least %d", size), Short: true}
+	return &DamageError{
+		Offset: b.offset, Found: fmt.Sprintf("the end of the file after %d more bytes", n),
+		Want: fmt.Sprintf("at least %d", size), Short: true,
+	}
 }
 
 func (b *Reader) damaged(found, want string, args ...any) error {
@@ -158,7 +167,8 @@ func (b *Reader) read() (payload []byte, kind Kind, err error) {
 	b.buffer = rest.Bytes()
 	sum := binary.LittleEndian.Uint32(b.buffer)
 	if is := crc32.Checksum(b.buffer[4:], castagnoli); is != sum {
-		return nil, 0, b.damaged(fmt.Sprintf("a block whose bytes have the checksum %08x", is), "%08x, which it says", sum)
+		return nil, 0, b.damaged(fmt.Sprintf("a block whose bytes have the checksum %08x", is),
+			"%08x, which it says", sum)
 	}
 	if number := binary.LittleEndian.Uint64(b.buffer[8:]); number != uint64(b.blocks) {
 		return nil, 0, b.damaged(fmt.Sprintf("block %d", number), "block %d", b.blocks)
@@ -217,7 +227,8 @@ func (b *Reader) follow(x *Block) error {
 			return err
 		}
 		if b.contents = x.Contents; b.contents.format() != b.format {
-			return b.damaged(fmt.Sprintf("the contents of format %d", b.contents.format()), "those of format %d", b.format)
+			return b.damaged(fmt.Sprintf("the contents of format %d", b.contents.format()),
+				"those of format %d", b.format)
 		}
 	case KindTenant:
 		if err := order(!inTenant && b.last != 0); err != nil {
@@ -245,16 +256,21 @@ func (b *Reader) follow(x *Block) error {
 		found := *x.TenantEnd
 		found.Gone, found.Missing = false, ""
 		if found != b.tenant {
-			return b.damaged(fmt.Sprintf("the end of tenant %q with %d versions and %d bytes", found.ID, found.Versions, found.Bytes),
+			return b.damaged(fmt.Sprintf("the end of tenant %q with %d versions and %d bytes",
+				found.ID, found.Versions, found.Bytes),
 				"that of %q with %d and %d", b.tenant.ID, b.tenant.Versions, b.tenant.Bytes)
 		}
 	case KindEnd:
 		if err := order(!inTenant && b.last != 0); err != nil {
 			return err
 		}
-		want := End{Blocks: b.blocks, Versions: b.total.Versions, Bytes: b.total.Bytes, SHA256: hex.EncodeToString(b.sum.Sum(nil))}
+		want := End{
+			Blocks: b.blocks, Versions: b.total.Versions, Bytes: b.total.Bytes,
+			SHA256: hex.EncodeToString(b.sum.Sum(nil)),
+		}
 		if x.End.String() != want.String() || b.tenants != len(b.contents.Tenants) {
-			return b.damaged(fmt.Sprintf("the end of %d tenants with %s", b.tenants, x.End), "that of %d with %s", len(b.contents.Tenants), &want)
+			return b.damaged(fmt.Sprintf("the end of %d tenants with %s", b.tenants, x.End), "that of %d with %s",
+				len(b.contents.Tenants), &want)
 		}
 	}
 	return nil

@@ -49,7 +49,10 @@ func (o *RestoreOptions) CommandLine(paths []string) string {
 	for _, flag := range []struct {
 		set  bool
 		name string
-	}{{o.AsNew, "-as-new"}, {o.AsNew && o.Tenant == "", "-all-tenants"}, {o.Deleted, "-deleted"}, {o.Plan, "-plan"}, {!o.Create, "-create=false"}, {o.check, "-check"}} {
+	}{
+		{o.AsNew, "-as-new"}, {o.AsNew && o.Tenant == "", "-all-tenants"}, {o.Deleted, "-deleted"},
+		{o.Plan, "-plan"}, {!o.Create, "-create=false"}, {o.check, "-check"},
+	} {
 		if flag.set {
 			words = append(words, flag.name)
 		}
@@ -139,7 +142,9 @@ type RestoreResult struct {
 
 // Check verifies backup files without a coordinator. Several files must be a full backup and its incremental
 // backups, in order. At most one path may be "-".
-func Check(ctx context.Context, paths []string, opts RestoreOptions, reporter progress.Reporter) ([]CheckResult, error) {
+func Check(
+	ctx context.Context, paths []string, opts RestoreOptions, reporter progress.Reporter,
+) ([]CheckResult, error) {
 	opts.check = true
 	r := &restoreJob{opts: opts, paths: paths, reporter: reporter}
 	defer r.close()
@@ -170,7 +175,9 @@ func Check(ctx context.Context, paths []string, opts RestoreOptions, reporter pr
 // All files are verified before anything changes. At most one path may be "-".
 // If the only path is a directory or a bucket (see IsLocation), the options choose among the backups there.
 // The failure of one among several tenants is no error; see RestoreResult.Missing.
-func Restore(ctx context.Context, conn *remote.Conn, paths []string, opts RestoreOptions, reporter progress.Reporter) (*RestoreResult, error) {
+func Restore(
+	ctx context.Context, conn *remote.Conn, paths []string, opts RestoreOptions, reporter progress.Reporter,
+) (*RestoreResult, error) {
 	r := &restoreJob{conn: conn, opts: opts, paths: paths, reporter: reporter}
 	defer r.close()
 	if err := r.readAll(ctx); err != nil {
@@ -224,9 +231,11 @@ func (r *restoreJob) checkSelection(ctx context.Context) error {
 	switch id := r.opts.Tenant; {
 	case id == "" || last.has(id):
 	case last.tenants[id] == nil:
-		return r.suggestTenant(ctx, id, fmt.Errorf("%s does not contain tenant %q; it contains %s", last.path, id, cmp.Or(human.Enumerate("and", last.contents.Tenants...), "no tenant")))
+		return r.suggestTenant(ctx, id, fmt.Errorf("%s does not contain tenant %q; it contains %s",
+			last.path, id, cmp.Or(human.Enumerate("and", last.contents.Tenants...), "no tenant")))
 	case last.tenants[id].Gone:
-		return r.suggestTenant(ctx, id, fmt.Errorf("%s lacks tenant %q, which was deleted during the backup", last.path, id))
+		return r.suggestTenant(ctx, id,
+			fmt.Errorf("%s lacks tenant %q, which was deleted during the backup", last.path, id))
 	default:
 		return r.unread(ctx, id)
 	}
@@ -242,7 +251,8 @@ func (r *restoreJob) checkSelection(ctx context.Context) error {
 		for _, prefix := range r.opts.Prefixes {
 			prefixes = append(prefixes, human.Quote(prefix))
 		}
-		return fmt.Errorf("%s %s no key that begins with %s", human.Enumerate("and", names...), contain, human.Enumerate("or", prefixes...))
+		return fmt.Errorf("%s %s no key that begins with %s",
+			human.Enumerate("and", names...), contain, human.Enumerate("or", prefixes...))
 	}
 	return nil
 }
@@ -288,7 +298,9 @@ func (r *restoreJob) selected(versions []Version) []Version {
 		return versions
 	}
 	return slices.DeleteFunc(versions, func(v Version) bool {
-		return !slices.ContainsFunc(r.opts.Prefixes, func(prefix string) bool { return strings.HasPrefix(v.Key, prefix) })
+		return !slices.ContainsFunc(r.opts.Prefixes, func(prefix string) bool {
+			return strings.HasPrefix(v.Key, prefix)
+		})
 	})
 }
 
@@ -320,7 +332,8 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 			r.restored++
 			continue
 		}
-		if r.opts.Tenant != "" || len(r.last().contents.Tenants) == 1 || ctx.Err() != nil || errors.As(err, new(fatalError)) {
+		if r.opts.Tenant != "" || len(r.last().contents.Tenants) == 1 ||
+			ctx.Err() != nil || errors.As(err, new(fatalError)) {
 			return err
 		}
 		r.reporter.Printf("error: %s", r.conn.Describe(err))

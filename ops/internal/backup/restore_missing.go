@@ -11,7 +11,8 @@ import (
 func (r *restoreJob) unread(ctx context.Context, id string) error {
 	last := r.last()
 	if t := last.tenants[id]; t != nil && t.Missing != "" {
-		return r.suggestTenant(ctx, id, fmt.Errorf("%s lacks tenant %q, which the backup could not read: %s", last.path, id, t.Missing))
+		return r.suggestTenant(ctx, id,
+			fmt.Errorf("%s lacks tenant %q, which the backup could not read: %s", last.path, id, t.Missing))
 	}
 	return nil
 }
@@ -28,7 +29,8 @@ func (r *restoreJob) suggestTenant(ctx context.Context, id string, err error) er
 			break
 		}
 		if slices.ContainsFunc(m.Base.Tenants, func(t *Tenant) bool { return t.ID == id }) {
-			return fmt.Errorf("%w; for the nearest backup that has it, use -tenant %s -at %s", err, id, m.Time.Format(time.RFC3339Nano))
+			return fmt.Errorf("%w; for the nearest backup that has it, use -tenant %s -at %s",
+				err, id, m.Time.Format(time.RFC3339Nano))
 		}
 	}
 	return err

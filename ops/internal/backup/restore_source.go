@@ -14,7 +14,9 @@ import (
 
 // open returns a reader for verifying a backup, and a function that reopens the backup for the restore.
 // An object is downloaded twice, so that a restore needs no disk space.
-func (r *restoreJob) open(ctx context.Context, path string) (first io.Reader, again func() (io.Reader, error), err error) {
+func (r *restoreJob) open(
+	ctx context.Context, path string,
+) (first io.Reader, again func() (io.Reader, error), err error) {
 	plain := func(source io.Reader) (io.Reader, error) {
 		p, err := decrypt(source, r.identities)
 		if err != nil {
@@ -67,7 +69,8 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 		if err := r.checkNotOwn(ctx, chosen, other); err != nil {
 			return fmt.Errorf("%s: %w", location, err)
 		}
-		r.reporter.Printf("it is of cluster %s; for the backups of another one, add: -cluster %s", chosen.Cluster, other.Cluster)
+		r.reporter.Printf("it is of cluster %s; for the backups of another one, add: -cluster %s",
+			chosen.Cluster, other.Cluster)
 	}
 	if name := l.orphanAfter(chosen.Time, r.opts.At); name != "" {
 		r.reporter.Printf("warning: %s is newer, but has no manifest: that backup is running or has failed, or its manifest was lost", name)
@@ -119,7 +122,8 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 	}
 	matching := listing{entries: slices.DeleteFunc(slices.Clone(l.entries), func(e *Entry) bool {
 		return !at.IsZero() && e.Time.After(at) ||
-			e.readable() && (opts.Cluster != "" && e.Cluster != opts.Cluster || opts.Tenant != "" && e.Only != "" && e.Only != opts.Tenant)
+			e.readable() && (opts.Cluster != "" && e.Cluster != opts.Cluster ||
+				opts.Tenant != "" && e.Only != "" && e.Only != opts.Tenant)
 	})}
 	// Unless a tenant was selected, a backup of all tenants is preferred even to a later backup of one tenant.
 	if opts.Tenant == "" && l.last(func(e *Entry) bool { return e.readable() && e.Only == "" }) != nil {
@@ -138,7 +142,9 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 			err = withEarlier(err, &good.Manifest)
 		}
 		return nil, err
-	case opts.Tenant == "" && matching.last(func(e *Entry) bool { return e.readable() && e.Only != chosen.Only }) != nil:
+	case opts.Tenant == "" && matching.last(func(e *Entry) bool {
+		return e.readable() && e.Only != chosen.Only
+	}) != nil:
 		return nil, errors.New("each backup has only one tenant; choose one with -tenant")
 	}
 	return chosen, matching.checkSuccession(chosen)
@@ -153,7 +159,8 @@ func (l listing) checkSuccession(chosen *Entry) error {
 	}
 	empty := !slices.ContainsFunc(chosen.chain(), func(e *Entry) bool { return e.Versions > 0 })
 	if empty || l.last(func(e *Entry) bool { return e.Cluster == chosen.Cluster && e.Time.Before(other.Time) }) != nil {
-		return fmt.Errorf("there are backups of several clusters; choose -cluster %s (last at %s) or -cluster %s (last at %s)",
+		return fmt.Errorf(
+			"there are backups of several clusters; choose -cluster %s (last at %s) or -cluster %s (last at %s)",
 			chosen.Cluster, human.Time(chosen.Time.Unix()), other.Cluster, human.Time(other.Time.Unix()))
 	}
 	return nil

@@ -78,7 +78,9 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 // tenant returns the cluster's tenant with an id. A missing tenant is created like t if the options allow, except in a dry
 // run, which returns nil for a missing tenant. The result limits holds the rate limits and quota that the caller must
 // still restore, and is zero if RestoreOptions.AsNew is set and the tenant existed.
-func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb.GetTenantResponse, limits Limits, err error) {
+func (r *restoreJob) tenant(
+	ctx context.Context, id string, t *Tenant,
+) (made *pb.GetTenantResponse, limits Limits, err error) {
 	get := func(ctx context.Context) (err error) {
 		made, err = r.conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: id})
 		return err
@@ -94,14 +96,17 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb
 	}
 	if status.Code(err) == codes.NotFound {
 		if !r.opts.Create {
-			return nil, Limits{}, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w", id, err)
+			return nil, Limits{}, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
+				id, err)
 		}
 		if r.opts.Plan {
 			r.reporter.Printf("tenant %q does not exist and would be created", id)
 			return nil, Limits{}, nil
 		}
 		err = r.conn.Retry(ctx, func(ctx context.Context) error {
-			_, err := r.conn.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor})
+			_, err := r.conn.CreateTenant(ctx, &pb.CreateTenantRequest{
+				TenantId: id, ReplicationFactor: t.ReplicationFactor,
+			})
 			if status.Code(err) == codes.AlreadyExists { // An earlier attempt may have created the tenant and lost the response.
 				return nil
 			}
@@ -124,7 +129,9 @@ func (r *restoreJob) tenant(ctx context.Context, id string, t *Tenant) (made *pb
 // checkEmpty fails if a tenant has any version, so that a mistyped RestoreOptions.Into cannot merge two tenants.
 // Unlike a listing of keys, an export is permitted for the admin role.
 func (r *restoreJob) checkEmpty(ctx context.Context, id string) error {
-	stream, err := r.conn.ExportVersions(ctx, &pb.ExportVersionsRequest{TenantId: id, MaxResponseBytes: remote.MaxMessageBytes})
+	stream, err := r.conn.ExportVersions(ctx, &pb.ExportVersionsRequest{
+		TenantId: id, MaxResponseBytes: remote.MaxMessageBytes,
+	})
 	for err == nil {
 		var page *pb.ExportVersionsResponse
 		if page, err = stream.Recv(); len(page.GetVersions()) > 0 {
@@ -145,11 +152,13 @@ func (r *restoreJob) limits(ctx context.Context, id string, l Limits) error {
 	return r.conn.Retry(ctx, func(ctx context.Context) error {
 		now, err := r.conn.GetTenantLimits(ctx, &pb.GetTenantLimitsRequest{TenantId: id})
 		set := now.GetSet()
-		if err != nil || set.GetOperationsPerSecond() != 0 || set.GetBytesPerSecond() != 0 || set.GetConcurrency() != 0 || set.GetStoredBytes() != 0 {
+		if err != nil || set.GetOperationsPerSecond() != 0 || set.GetBytesPerSecond() != 0 ||
+			set.GetConcurrency() != 0 || set.GetStoredBytes() != 0 {
 			return err
 		}
 		_, err = r.conn.SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{
-			TenantId: id, OperationsPerSecond: &l.OperationsPerSecond, BytesPerSecond: &l.BytesPerSecond, Concurrency: &l.Concurrency,
+			TenantId: id, OperationsPerSecond: &l.OperationsPerSecond,
+			BytesPerSecond: &l.BytesPerSecond, Concurrency: &l.Concurrency,
 			StoredBytes: &l.StoredBytes,
 		})
 		return err
@@ -193,9 +202,12 @@ func (r *restoreJob) restore(ctx context.Context, tenant string, exists bool, ve
 }
 
 // importVersions sends versions, and retries after transient errors.
-func (r *restoreJob) importVersions(ctx context.Context, tenant string, versions []Version) (done *pb.ImportVersionsResponse, err error) {
+func (r *restoreJob) importVersions(
+	ctx context.Context, tenant string, versions []Version,
+) (done *pb.ImportVersionsResponse, err error) {
 	req := &pb.ImportVersionsRequest{
-		TenantId: tenant, Versions: make([]*pb.StoredVersion, len(versions)), AsNew: r.opts.AsNew, Plan: r.opts.Plan, OnlyAbsent: r.opts.Deleted,
+		TenantId: tenant, Versions: make([]*pb.StoredVersion, len(versions)), AsNew: r.opts.AsNew,
+		Plan: r.opts.Plan, OnlyAbsent: r.opts.Deleted,
 	}
 	for i, v := range versions {
 		req.Versions[i] = &pb.StoredVersion{Key: v.Key, Head: v.Head, Value: v.Value, Undecided: v.Undecided}

@@ -29,9 +29,12 @@ func openBucket(ctx context.Context, path string, timeout time.Duration) (Store,
 	if prefix = strings.Trim(prefix, "/"); prefix != "" {
 		prefix += "/"
 	}
-	endpoint, err := url.Parse(cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com"))
-	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" || endpoint.User != nil || strings.Trim(endpoint.Path, "/") != "" {
-		return nil, errors.New("$AWS_ENDPOINT_URL_S3 or $AWS_ENDPOINT_URL is invalid: want https://HOST[:PORT] or http://HOST[:PORT]")
+	endpoint, err := url.Parse(cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"),
+		os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com"))
+	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" ||
+		endpoint.User != nil || strings.Trim(endpoint.Path, "/") != "" {
+		return nil, errors.New(
+			"$AWS_ENDPOINT_URL_S3 or $AWS_ENDPOINT_URL is invalid: want https://HOST[:PORT] or http://HOST[:PORT]")
 	}
 	encryption, err := serverSideEncryption()
 	if err != nil {
@@ -44,7 +47,9 @@ func openBucket(ctx context.Context, path string, timeout time.Duration) (Store,
 	region := cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"))
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	creds, err := findCredentials(&credentials.CredContext{Context: ctx, Client: &http.Client{Transport: transport}}, region)
+	creds, err := findCredentials(&credentials.CredContext{
+		Context: ctx, Client: &http.Client{Transport: transport},
+	}, region)
 	if err != nil {
 		return nil, fmt.Errorf("credentials for S3: %w", err)
 	}
@@ -92,13 +97,16 @@ func findCredentials(cc *credentials.CredContext, region string) (*credentials.C
 	case os.Getenv("AWS_ACCESS_KEY_ID") != "" || os.Getenv("AWS_SECRET_ACCESS_KEY") != "":
 		return try("$AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY", new(credentials.EnvAWS))
 	case os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") != "":
-		return try("web identity", &credentials.IAM{Region: region, Endpoint: cmp.Or(os.Getenv("AWS_ENDPOINT_URL_STS"), os.Getenv("AWS_ENDPOINT_URL"))})
+		return try("web identity", &credentials.IAM{
+			Region: region, Endpoint: cmp.Or(os.Getenv("AWS_ENDPOINT_URL_STS"), os.Getenv("AWS_ENDPOINT_URL")),
+		})
 	}
 	creds, err := try("shared credentials file", new(credentials.FileAWSCredentials))
 	switch {
 	case err == nil || os.Getenv("AWS_PROFILE") != "" || os.Getenv("AWS_SHARED_CREDENTIALS_FILE") != "":
 		return creds, err
-	case os.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") != "" || os.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") != "":
+	case os.Getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI") != "" ||
+		os.Getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") != "":
 		return try("role of the container", new(credentials.IAM))
 	case !strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"):
 		var none error
@@ -112,7 +120,8 @@ func findCredentials(cc *credentials.CredContext, region string) (*credentials.C
 
 func newTransport(timeout time.Duration) (*http.Transport, error) {
 	t := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DisableCompression: true, MaxIdleConnsPerHost: manifestsAtOnce, IdleConnTimeout: timeout / 2,
+		Proxy: http.ProxyFromEnvironment, DisableCompression: true,
+		MaxIdleConnsPerHost: manifestsAtOnce, IdleConnTimeout: timeout / 2,
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := (&net.Dialer{Timeout: timeout}).DialContext(ctx, network, address)
 			if err != nil {

@@ -85,13 +85,15 @@ func (u *upload) sendPart() error {
 	opts.Md5Base64, opts.Sha256Hex = u.checksums()
 	return b.do(u.ctx, "write", u.name, func() (err error) {
 		if u.id == "" {
-			u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, key, minio.PutObjectOptions{ServerSideEncryption: b.encryption})
+			u.id, err = b.client.NewMultipartUpload(u.ctx, b.name, key,
+				minio.PutObjectOptions{ServerSideEncryption: b.encryption})
 			if err != nil {
 				return err
 			}
 		}
 		number := len(u.parts) + 1
-		part, err := b.client.PutObjectPart(u.ctx, b.name, key, u.id, number, bytes.NewReader(u.buffer), int64(len(u.buffer)), opts)
+		part, err := b.client.PutObjectPart(u.ctx, b.name, key, u.id, number,
+			bytes.NewReader(u.buffer), int64(len(u.buffer)), opts)
 		if err == nil {
 			u.parts, u.buffer = append(u.parts, minio.CompletePart{PartNumber: number, ETag: part.ETag}), u.buffer[:0]
 		}
@@ -106,7 +108,8 @@ func (u *upload) complete() error {
 		m, s := u.checksums()
 		return b.do(u.ctx, "write", u.name, func() error {
 			opts := minio.PutObjectOptions{DisableContentSha256: true, ServerSideEncryption: b.encryption}
-			info, err := b.client.PutObject(u.ctx, b.name, key, bytes.NewReader(u.buffer), int64(len(u.buffer)), m, s, opts)
+			info, err := b.client.PutObject(u.ctx, b.name, key, bytes.NewReader(u.buffer),
+				int64(len(u.buffer)), m, s, opts)
 			if info.VersionID != "" && info.VersionID != "null" { // Asking for the bucket's settings would need another permission.
 				b.versioned.Store(true)
 			}
@@ -137,7 +140,8 @@ func (b *bucket) Abort(ctx context.Context, abandoned func(name string) bool) er
 		}
 		for _, u := range page.Uploads {
 			if name, ok := strings.CutPrefix(u.Key, b.prefix); ok && abandoned(name) {
-				if err := b.client.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID); err != nil && responseOf(err).Code != minio.NoSuchUpload {
+				if err := b.client.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID); err != nil &&
+					responseOf(err).Code != minio.NoSuchUpload {
 					return err
 				}
 			}

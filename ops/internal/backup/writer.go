@@ -76,7 +76,8 @@ func (b *Writer) TenantMissing(reason string) error {
 // End writes the last block. The mark must be nil in format 2.
 func (b *Writer) End(mark []byte) error {
 	return b.object(KindEnd, &End{
-		Blocks: b.blocks, Versions: b.total.Versions, Bytes: b.total.Bytes, SHA256: hex.EncodeToString(b.sum.Sum(nil)), Mark: mark,
+		Blocks: b.blocks, Versions: b.total.Versions, Bytes: b.total.Bytes,
+		SHA256: hex.EncodeToString(b.sum.Sum(nil)), Mark: mark,
 	})
 }
 

@@ -20,7 +20,9 @@ const deletePage = 1000
 
 // DeletePrefix deletes the keys with a prefix, and returns their number. The argument each is the template of the deletes.
 // A page is listed only after the deletes of the previous page, so that both do not compete for the tenant's rate.
-func DeletePrefix(ctx context.Context, conn *remote.Conn, prefix string, each client.WriteRequest, reporter progress.Reporter) (int64, error) {
+func DeletePrefix(
+	ctx context.Context, conn *remote.Conn, prefix string, each client.WriteRequest, reporter progress.Reporter,
+) (int64, error) {
 	var deleted atomic.Int64
 	count := func() string { return "deleted " + human.Count(deleted.Load(), "key") }
 	defer reporter.Show(progress.Func(count))()

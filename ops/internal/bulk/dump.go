@@ -34,7 +34,9 @@ type DumpOptions struct {
 
 // Dump writes the keys, values and expiry times of a tenant, from all numbered Redis databases, as JSON lines in
 // no fixed order, and returns the totals. A dump is not a snapshot.
-func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter) (*progress.Tally, error) {
+func Dump(
+	ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter,
+) (*progress.Tally, error) {
 	d := &dumper{conn: conn, opts: opts}
 	d.Start = time.Now()
 	defer reporter.Show(&d.Tally)()
@@ -50,7 +52,9 @@ func Dump(ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions,
 }
 
 // DumpFile is like Dump, but replaces the file at path atomically.
-func DumpFile(ctx context.Context, conn *remote.Conn, path string, opts DumpOptions, reporter progress.Reporter) (totals *progress.Tally, err error) {
+func DumpFile(
+	ctx context.Context, conn *remote.Conn, path string, opts DumpOptions, reporter progress.Reporter,
+) (totals *progress.Tally, err error) {
 	err = replaceFile(path, func(w io.Writer) (err error) {
 		totals, err = Dump(ctx, conn, w, opts, reporter)
 		return err
@@ -148,7 +152,9 @@ func (d *dumper) list(ctx context.Context, prefix string, slots chan<- slot) err
 func (d *dumper) read(ctx context.Context, key string) dumped {
 	var found client.ReadResult
 	err := d.conn.Retry(ctx, func(ctx context.Context) (err error) {
-		found, err = d.conn.Pipelined.Read(ctx, client.ReadRequest{Key: key, Tenant: d.opts.Tenant, Level: client.Level(d.opts.Consistency), Raw: true})
+		found, err = d.conn.Pipelined.Read(ctx, client.ReadRequest{
+			Key: key, Tenant: d.opts.Tenant, Level: client.Level(d.opts.Consistency), Raw: true,
+		})
 		return err
 	})
 	switch {

@@ -77,7 +77,9 @@ type ImportResult struct {
 func (i *importJob) String() string { return fmt.Sprintf("%s, %d kept", &i.Tally, i.kept.Load()) }
 
 // run checks that all tenants exist, calls the function read, and writes the entries that the function passes to Add.
-func (i *importJob) run(ctx context.Context, tenants []string, read func(context.Context) error) (_ *ImportResult, err error) {
+func (i *importJob) run(
+	ctx context.Context, tenants []string, read func(context.Context) error,
+) (_ *ImportResult, err error) {
 	if err := i.needTenants(ctx, tenants); err != nil {
 		return nil, err
 	}
@@ -194,7 +196,8 @@ func (i *importJob) write(e *Entry) {
 		i.Bytes.Add(weight(e))
 	case errors.Is(err, client.ErrConditionNotMet):
 		i.kept.Add(1)
-	case errors.Is(err, client.ErrInvalidRequest) && strings.Contains(err.Error(), collection.ErrTooManyMembers.Error()):
+	case errors.Is(err, client.ErrInvalidRequest) &&
+		strings.Contains(err.Error(), collection.ErrTooManyMembers.Error()):
 		i.Skipped(kindName(e.Type)+" beyond redis.max_members", e.Key, 1) // The importer does not know this setting, so the coordinator's rejection decides.
 	case i.ctx.Err() != nil: // A write that fails because the import was stopped is not reported as a failed key.
 	case failsAll(err):

@@ -21,7 +21,9 @@ import (
 
 // ImportRedis imports the strings and collections of Redis into opts.Tenant, which must exist.
 // Once writing has begun, the result is valid even with an error.
-func ImportRedis(ctx context.Context, conn *remote.Conn, source RedisSource, opts ImportOptions, reporter progress.Reporter) (*ImportResult, error) {
+func ImportRedis(
+	ctx context.Context, conn *remote.Conn, source RedisSource, opts ImportOptions, reporter progress.Reporter,
+) (*ImportResult, error) {
 	i := &importJob{conn: conn, opts: opts, reporter: reporter, partial: source.Partial}
 	f, err := os.Open(source.Location)
 	if errors.Is(err, fs.ErrNotExist) && isAddress(source.Location) {
@@ -58,7 +60,9 @@ type PairDBSource struct {
 }
 
 // ImportPairDB imports the newest value of each key. Once writing has begun, the result is valid even with an error.
-func ImportPairDB(ctx context.Context, conn *remote.Conn, source PairDBSource, opts ImportOptions, reporter progress.Reporter) (result *ImportResult, err error) {
+func ImportPairDB(
+	ctx context.Context, conn *remote.Conn, source PairDBSource, opts ImportOptions, reporter progress.Reporter,
+) (result *ImportResult, err error) {
 	i := &importJob{conn: conn, opts: opts, reporter: reporter}
 	data, err := FindPairDB(source.Dirs, i)
 	if err != nil {
@@ -88,7 +92,9 @@ func (i *importJob) createTenants(ctx context.Context, url string) error {
 	}
 	for _, t := range tenants {
 		err := i.conn.Once(ctx, func(ctx context.Context) error {
-			_, err := i.conn.CreateTenant(ctx, &pb.CreateTenantRequest{TenantId: t.ID, ReplicationFactor: t.ReplicationFactor})
+			_, err := i.conn.CreateTenant(ctx, &pb.CreateTenantRequest{
+				TenantId: t.ID, ReplicationFactor: t.ReplicationFactor,
+			})
 			return err
 		})
 		if err != nil && status.Code(err) != codes.AlreadyExists {

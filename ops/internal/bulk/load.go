@@ -47,8 +47,13 @@ type LoadResult struct {
 
 // Load reads JSON lines from input, and writes the keys to the cluster. If a key occurs twice, the later line wins.
 // Once writing has begun, Load returns a result even with an error.
-func Load(ctx context.Context, conn *remote.Conn, input io.Reader, opts LoadOptions, reporter progress.Reporter) (_ *LoadResult, err error) {
-	l := &loader{conn: conn, writer: newWriter(conn, opts.Concurrency), opts: opts, reporter: reporter, memory: semaphore.NewWeighted(maxLoadBytes), seed: maphash.MakeSeed()}
+func Load(
+	ctx context.Context, conn *remote.Conn, input io.Reader, opts LoadOptions, reporter progress.Reporter,
+) (_ *LoadResult, err error) {
+	l := &loader{
+		conn: conn, writer: newWriter(conn, opts.Concurrency), opts: opts, reporter: reporter,
+		memory: semaphore.NewWeighted(maxLoadBytes), seed: maphash.MakeSeed(),
+	}
 	ctx, l.stop = context.WithCancelCause(ctx)
 	defer l.stop(nil)
 	l.Start = time.Now()

@@ -59,7 +59,8 @@ func FindPairDB(dirs []string, to Sink) (*PairDB, error) {
 			return nil, err
 		}
 		if len(p.files) == before {
-			return nil, fmt.Errorf("%s is not the data folder of a storage node: it contains neither commitlog-*.log nor *.sst", dir)
+			return nil, fmt.Errorf(
+				"%s is not the data folder of a storage node: it contains neither commitlog-*.log nor *.sst", dir)
 		}
 	}
 	return p, nil

@@ -126,7 +126,9 @@ func (r *versionReader) next() (*version, error) {
 	if _, err := r.in.Peek(1); err != nil {
 		return nil, err
 	}
-	v := &version{Tenant: string(r.field()), Key: string(r.field()), Value: r.field(), Deleted: r.number() != 0, Time: r.number()}
+	v := &version{
+		Tenant: string(r.field()), Key: string(r.field()), Value: r.field(), Deleted: r.number() != 0, Time: r.number(),
+	}
 	for n := r.number(); n > 0 && r.err == nil; n-- {
 		v.Clock = append(v.Clock, tick{string(r.field()), r.number()})
 	}

@@ -34,7 +34,8 @@ const maxAuxBytes = 64
 // appendOnlyAdvice tells the user how to import a Redis append-only file, which cannot be read directly.
 const appendOnlyAdvice = "start a server with the append-only files, and import from the server"
 
-var errAppendOnly = errors.New("this is the base of an append-only file, without the changes since its last rewrite; " + appendOnlyAdvice)
+var errAppendOnly = errors.New("this is the base of an append-only file, without the changes since its last rewrite; " +
+	appendOnlyAdvice)
 
 // clusterFile is the warning for an RDB file from a Redis Cluster node. Such a file names only the slots
 // that have keys, and so does not tell whether there are other nodes.
@@ -143,7 +144,8 @@ func (f *rdbFile) entry(kind byte, expires int64, database uint64, onlyDB *int, 
 	begin := f.bytesRead - 1
 	layout, known := f.layout(kind)
 	if !known {
-		return fmt.Errorf("the entry at byte %d has type %d, which is unknown in a file of version %s: import from the running server instead", begin, kind, f.name)
+		return fmt.Errorf("the entry at byte %d has type %d, which is unknown in a file of version %s: import from the running server instead",
+			begin, kind, f.name)
 	}
 	key, problem := f.text(coord.MaxKeyBytes)
 	e, where := Entry{Key: string(key), Expires: expires}, fmt.Sprintf("key %q", key)

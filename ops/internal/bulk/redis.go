@@ -228,7 +228,8 @@ func (r *redisServer) pass(key string, k redisKey, now time.Time) error {
 		return nil
 	}
 	if size := max(k.size.Val(), int64(len(k.value.Val()))); size > coord.MaxValueBytes {
-		r.to.Damaged(fmt.Sprintf("key %q", key), fmt.Errorf("%d bytes are too long, the limit is %d", size, coord.MaxValueBytes))
+		r.to.Damaged(fmt.Sprintf("key %q", key),
+			fmt.Errorf("%d bytes are too long, the limit is %d", size, coord.MaxValueBytes))
 		return nil
 	}
 	e, exists := r.entry(key, k.expires.Val(), now)

@@ -44,7 +44,9 @@ func readCluster(ctx context.Context, seed *redisServer, options driver.Options)
 		}
 	}
 	if served != clusterSlots {
-		return fmt.Errorf("only %d of the cluster's %d slots have a primary; repair the cluster, or import each node with -partial", served, clusterSlots)
+		return fmt.Errorf(
+			"only %d of the cluster's %d slots have a primary; repair the cluster, or import each node with -partial",
+			served, clusterSlots)
 	}
 	unmoved := func(r *redisServer) error { return r.unmoved(ctx, ranges) }
 	read := func(r *redisServer) error { return r.readAll(ctx) }

@@ -71,7 +71,8 @@ func ReadRedis(ctx context.Context, source RedisSource, to RedisSink) error {
 		return err
 	}
 	if after.behind != nil || after.history != state.history {
-		return errors.New("the server's replication changed during the import, so keys may be missing; run the import again")
+		return errors.New(
+			"the server's replication changed during the import, so keys may be missing; run the import again")
 	}
 	return nil
 }
@@ -184,7 +185,8 @@ func (r *redisServer) state(ctx context.Context) (s redisState, err error) {
 		}
 		s.history = info["master_replid"]
 		if info["master_link_status"] != "up" {
-			s.behind = fmt.Errorf("the server is a replica that is not synchronised with its primary; import from the primary, %s:%s",
+			s.behind = fmt.Errorf(
+				"the server is a replica that is not synchronised with its primary; import from the primary, %s:%s",
 				info["master_host"], info["master_port"])
 		}
 		return s, nil

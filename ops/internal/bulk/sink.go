@@ -33,7 +33,10 @@ const latestExpiry = math.MaxInt64 / int64(time.Millisecond)
 
 // request returns the write request for an entry. The caller sets the tenant.
 func (e *Entry) request(consistency string) client.WriteRequest {
-	r := client.WriteRequest{Key: keyname.Stored(e.DB, e.Key), Value: e.Value, Type: entry.TypeName(e.Type), Raw: true, Level: client.Level(consistency)}
+	r := client.WriteRequest{
+		Key: keyname.Stored(e.DB, e.Key), Value: e.Value, Type: entry.TypeName(e.Type),
+		Raw: true, Level: client.Level(consistency),
+	}
 	if e.Expires != 0 {
 		r.ExpiresAt = time.UnixMilli(min(e.Expires, latestExpiry))
 	}

@@ -73,7 +73,9 @@ func readStored(in *bufio.Reader, rest int64) (v *version, size int64, err error
 	}
 	length := int64(int32(binary.LittleEndian.Uint32(header[:])))
 	if length <= 0 || length > min(rest-tableHeader, maxStoredBytes) {
-		return nil, 0, &damagedEntry{fmt.Errorf("its size is %d bytes, and the file has %d more", length, rest-tableHeader)}
+		return nil, 0, &damagedEntry{
+			fmt.Errorf("its size is %d bytes, and the file has %d more", length, rest-tableHeader),
+		}
 	}
 	text := make([]byte, length)
 	if _, err := io.ReadFull(in, text); err != nil {

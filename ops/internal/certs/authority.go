@@ -68,7 +68,8 @@ func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P25
 func (a *Authority) certify(path string, ttl time.Duration) error {
 	der, err := readOrCreate(path, "CERTIFICATE", publicFile, func() ([]byte, error) {
 		template := &x509.Certificate{
-			Subject: pkix.Name{CommonName: "PairDB authority"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(ttl),
+			Subject: pkix.Name{CommonName: "PairDB authority"}, NotBefore: time.Now().Add(-time.Hour),
+			NotAfter: time.Now().Add(ttl),
 			KeyUsage: x509.KeyUsageCertSign, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
 		}
 		return x509.CreateCertificate(rand.Reader, template, template, a.key.Public(), a.key)
@@ -80,7 +81,8 @@ func (a *Authority) certify(path string, ttl time.Duration) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	if time.Now().After(a.cert.NotAfter) {
-		return fmt.Errorf("%s expired on %s; delete only this file, and renew all certificates", path, a.cert.NotAfter.Format(time.DateOnly))
+		return fmt.Errorf("%s expired on %s; delete only this file, and renew all certificates",
+			path, a.cert.NotAfter.Format(time.DateOnly))
 	}
 	return nil
 }
@@ -151,13 +153,16 @@ func (a *Authority) Issue(out string, names []string, role string, ttl time.Dura
 func loopback() []string { return []string{"localhost", "127.0.0.1", "::1"} }
 
 // sign writes a certificate to base.pem, for the key in base-key.pem, and returns the expiry. A missing key is created.
-func (a *Authority) sign(base, holder string, hosts []string, ttl time.Duration, usage ...x509.ExtKeyUsage) (time.Time, error) {
+func (a *Authority) sign(
+	base, holder string, hosts []string, ttl time.Duration, usage ...x509.ExtKeyUsage,
+) (time.Time, error) {
 	key, err := privateKey(base+"-key.pem", newKey)
 	if err != nil {
 		return time.Time{}, err
 	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: holder}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(min(ttl, time.Until(a.cert.NotAfter))),
+		Subject: pkix.Name{CommonName: holder}, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter: time.Now().Add(min(ttl, time.Until(a.cert.NotAfter))),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: usage,
 	}
 	for _, host := range slices.Compact(slices.Sorted(slices.Values(hosts))) {
@@ -171,5 +176,6 @@ func (a *Authority) sign(base, holder string, hosts []string, ttl time.Duration,
 	if err != nil {
 		return time.Time{}, fmt.Errorf("sign %s.pem: %w", base, err)
 	}
-	return template.NotAfter, write(base+".pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), publicFile, os.Rename)
+	return template.NotAfter, write(base+".pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
+		publicFile, os.Rename)
 }

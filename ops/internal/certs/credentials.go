@@ -193,7 +193,9 @@ func (c *Credentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.Auth
 }
 
 // ClientHandshake secures an outgoing connection. authority is the server's HOST:PORT.
-func (c *Credentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (c *Credentials) ClientHandshake(
+	ctx context.Context, authority string, conn net.Conn,
+) (net.Conn, credentials.AuthInfo, error) {
 	if c.serverName != "" {
 		authority = c.serverName
 	}

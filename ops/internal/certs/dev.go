@@ -69,7 +69,10 @@ var ErrExist = errors.New("the certificates exist")
 // authority's private key was not kept.
 func (d Dev) existing(dir string, hosts []string) error {
 	var missing []string
-	all := []string{d.CA, d.ServerCert, d.ServerKey, d.CoordinatorCert, d.CoordinatorKey, d.StorageCert, d.StorageKey, d.ClientCert, d.ClientKey}
+	all := []string{
+		d.CA, d.ServerCert, d.ServerKey, d.CoordinatorCert, d.CoordinatorKey,
+		d.StorageCert, d.StorageKey, d.ClientCert, d.ClientKey,
+	}
 	for _, file := range all {
 		if _, err := os.Stat(file); err != nil {
 			missing = append(missing, filepath.Base(file))
@@ -82,7 +85,8 @@ func (d Dev) existing(dir string, hosts []string) error {
 		return nil
 	}
 	unusable := func(format string, a ...any) error {
-		return fmt.Errorf("the certificates in %s "+format+"; delete them to create all of them again", append([]any{dir}, a...)...)
+		return fmt.Errorf("the certificates in %s "+format+"; delete them to create all of them again",
+			append([]any{dir}, a...)...)
 	}
 	if len(missing) > 0 {
 		return unusable("lack %s", strings.Join(missing, ", "))

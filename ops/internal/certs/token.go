@@ -95,7 +95,9 @@ func tokenKey(dir string) (ed25519.PrivateKey, error) {
 		return key, err
 	})
 	if err == nil {
-		_, err = readOrCreate(public, "PUBLIC KEY", publicFile, func() ([]byte, error) { return x509.MarshalPKIXPublicKey(key.Public()) })
+		_, err = readOrCreate(public, "PUBLIC KEY", publicFile, func() ([]byte, error) {
+			return x509.MarshalPKIXPublicKey(key.Public())
+		})
 	}
 	return key, err
 }

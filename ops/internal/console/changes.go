@@ -27,7 +27,9 @@ func (c *Console) serveChanges(w http.ResponseWriter, r *http.Request, engine *E
 	}()
 	c.stream(w, r, func(send func(string, any) error) {
 		begun := false
-		err := engine.Watch(ctx, coord.WatchRequest{Tenant: q.Tenant, Prefix: q.Key, FromNow: true}, func(u coord.WatchUpdate) error {
+		err := engine.Watch(ctx, coord.WatchRequest{
+			Tenant: q.Tenant, Prefix: q.Key, FromNow: true,
+		}, func(u coord.WatchUpdate) error {
 			if begun && !slices.ContainsFunc(u.Keys, func(k coord.KeyVersion) bool { return k.Key == q.Key }) {
 				return nil
 			}

@@ -131,12 +131,19 @@ var files = map[string]string{
 	"/console/uplot.css": "uplot/uPlot.css",
 }
 
-var contentTypes = map[string]string{".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8"}
+var contentTypes = map[string]string{
+	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8",
+}
 
 // New returns a console without an engine. The console samples the process until Close.
 func New(o Options) *Console {
-	c := &Console{options: o, mux: http.NewServeMux(), streams: make(chan struct{}, maxStreams), closed: make(chan struct{})}
-	c.watcher = watcher{options: &c.options, engine: c.engine.Load, points: newRecent[point](maxPoints), events: newRecent[event](maxEvents)}
+	c := &Console{
+		options: o, mux: http.NewServeMux(), streams: make(chan struct{}, maxStreams), closed: make(chan struct{}),
+	}
+	c.watcher = watcher{
+		options: &c.options, engine: c.engine.Load, points: newRecent[point](maxPoints),
+		events: newRecent[event](maxEvents),
+	}
 	for path, file := range files {
 		c.mux.HandleFunc("GET "+path, serveFile(file))
 	}
@@ -153,7 +160,8 @@ func New(o Options) *Console {
 // ServeHTTP serves / and all paths under /console/. The server must protect the handler with a web.Guard.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
-	h.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
+	h.Set("Content-Security-Policy",
+		"default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-store")
 	c.mux.ServeHTTP(w, r)

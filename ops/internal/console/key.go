@@ -80,7 +80,8 @@ func (c *Console) readKeyRequest(w http.ResponseWriter, r *http.Request, listing
 		return q, false
 	}
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes)).Decode(&q); err != nil {
-		writeError(w, http.StatusBadRequest, fmt.Sprintf("the request is not valid JSON of at most %d bytes: %v", maxRequestBytes, err))
+		writeError(w, http.StatusBadRequest,
+			fmt.Sprintf("the request is not valid JSON of at most %d bytes: %v", maxRequestBytes, err))
 		return q, false
 	}
 	if q.Tenant == "" || q.Key == "" && !listing || strings.Contains(q.Tenant, ":") {
@@ -121,9 +122,13 @@ func inspectKey(ctx context.Context, engine *Engine, q keyRequest) (keyResponse,
 	if err != nil {
 		return keyResponse{}, err
 	}
-	a := keyResponse{Place: fraction(e.Token), Token: fmt.Sprintf("%016x", uint64(e.Token)), Factor: e.ReplicationFactor}
+	a := keyResponse{
+		Place: fraction(e.Token), Token: fmt.Sprintf("%016x", uint64(e.Token)), Factor: e.ReplicationFactor,
+	}
 	for i := range e.Replicas {
-		a.Replicas = append(a.Replicas, shownReplica{e.Replicas[i].Node.ID, e.Replicas[i].Place, e.Replicas[i].Standing.String()})
+		a.Replicas = append(a.Replicas, shownReplica{
+			e.Replicas[i].Node.ID, e.Replicas[i].Place, e.Replicas[i].Standing.String(),
+		})
 	}
 	for i := range copies {
 		a.Copies = append(a.Copies, showCopy(&copies[i]))

@@ -77,7 +77,8 @@ func (r *Requests) Add(q Request) {
 	var g *requestGroup
 	for i := len(r.groups) - 1; i >= 0 && g == nil; i-- {
 		o := &r.groups[i]
-		if o.Operation == q.Operation && o.Tenant == tenant && o.Outcome == outcome && at-o.LastMillis < sameMoment.Milliseconds() {
+		if o.Operation == q.Operation && o.Tenant == tenant && o.Outcome == outcome &&
+			at-o.LastMillis < sameMoment.Milliseconds() {
 			g = o
 		}
 	}
@@ -85,7 +86,9 @@ func (r *Requests) Add(q Request) {
 		if len(r.groups) == maxGroups {
 			r.groups = append(r.groups[:0], r.groups[1:]...)
 		}
-		r.groups = append(r.groups, requestGroup{FirstMillis: at, Operation: q.Operation, Tenant: tenant, Outcome: outcome, Failed: failed, TookMillis: -1})
+		r.groups = append(r.groups, requestGroup{
+			FirstMillis: at, Operation: q.Operation, Tenant: tenant, Outcome: outcome, Failed: failed, TookMillis: -1,
+		})
 		g = &r.groups[len(r.groups)-1]
 	}
 	g.Count++

@@ -38,7 +38,9 @@ func draw(s coord.Status) *shownRing {
 		}
 		shown.Nodes = append(shown.Nodes, n.ID)
 	}
-	slices.SortFunc(places, func(a, b place) int { return cmp.Or(cmp.Compare(a.token, b.token), cmp.Compare(a.node, b.node)) })
+	slices.SortFunc(places, func(a, b place) int {
+		return cmp.Or(cmp.Compare(a.token, b.token), cmp.Compare(a.node, b.node))
+	})
 	shown.Share = make([]float64, len(shown.Nodes))
 	for i, p := range places {
 		before := places[(i+len(places)-1)%len(places)].token

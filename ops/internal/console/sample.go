@@ -50,7 +50,9 @@ func (s span) latencies(of func(*metrics.Snapshot) []uint64) latencies {
 		total += grown[i]
 	}
 	bounds := s.to.counted.BoundsSeconds
-	return latencies{s.rate(0, total), quantile(0.5, grown, bounds), quantile(0.95, grown, bounds), quantile(0.99, grown, bounds)}
+	return latencies{
+		s.rate(0, total), quantile(0.5, grown, bounds), quantile(0.95, grown, bounds), quantile(0.99, grown, bounds),
+	}
 }
 
 func reads(s *metrics.Snapshot) []uint64  { return s.Reads.Buckets }

@@ -169,12 +169,18 @@ func describeState(s span, known catalogue, o *Options) state {
 	to := s.to
 	f := &to.facts
 	e := state{
-		AtMillis: to.at.UnixMilli(), Findings: to.findings, Version: o.Version, BackupMillis: 1000 * to.counters.LastBackup,
-		Reads: s.latencies(reads), Writes: s.latencies(writes), Failed: s.rate(s.from.counted.Failed, to.counted.Failed),
-		Repairs: shownRepairs{to.counted.Conflicts, to.counted.Repairs, to.counters.HintsReplayed, to.counters.HintsGivenUp},
+		AtMillis: to.at.UnixMilli(), Findings: to.findings, Version: o.Version,
+		BackupMillis: 1000 * to.counters.LastBackup,
+		Reads:        s.latencies(reads), Writes: s.latencies(writes),
+		Failed: s.rate(s.from.counted.Failed, to.counted.Failed),
+		Repairs: shownRepairs{
+			to.counted.Conflicts, to.counted.Repairs, to.counters.HintsReplayed, to.counters.HintsGivenUp,
+		},
 	}
 	t := &to.counters.Transactions
-	e.Transactions = shownTransactions{t.Committed + t.Unchanged, t.NotApplied + t.InDoubt, t.Attempts, t.Waits, t.Aborts}
+	e.Transactions = shownTransactions{
+		t.Committed + t.Unchanged, t.NotApplied + t.InDoubt, t.Attempts, t.Waits, t.Aborts,
+	}
 	if o.Collections != nil {
 		e.Collections = o.Collections.Large()
 	}
@@ -192,7 +198,9 @@ func describeState(s span, known catalogue, o *Options) state {
 		e.Nodes = append(e.Nodes, s.node(&f.Status.Nodes[i]))
 	}
 	for _, r := range known.coordinators {
-		e.Coordinators = append(e.Coordinators, shownCoordinator{r.Writer.ID, r.Version, r.StartedAt.UnixMilli(), r.GRPCAddress, r.OpsAddress})
+		e.Coordinators = append(e.Coordinators, shownCoordinator{
+			r.Writer.ID, r.Version, r.StartedAt.UnixMilli(), r.GRPCAddress, r.OpsAddress,
+		})
 	}
 	e.Tenants = s.tenants(&known, o.TenantLimits)
 	if m := f.Status.Migration; m != nil {
@@ -203,7 +211,8 @@ func describeState(s span, known catalogue, o *Options) state {
 
 func (s span) node(n *coord.NodeState) shownNode {
 	shown := shownNode{
-		ID: n.ID, Address: n.Address(), State: "up", ClockSeconds: short(n.ClockOffset.Seconds()), Keys: n.Keys, Disk: short(n.DiskUsedFraction),
+		ID: n.ID, Address: n.Address(), State: "up", ClockSeconds: short(n.ClockOffset.Seconds()),
+		Keys: n.Keys, Disk: short(n.DiskUsedFraction),
 		Hints: n.Backlog.Hints, DirtyRanges: n.Backlog.DirtyRanges,
 	}
 	if n.Port == 0 {
@@ -246,8 +255,11 @@ func (s span) tenants(known *catalogue, fallback coord.TenantLimits) []shownTena
 			stored = known.stored[i]
 		}
 		l := t.Limits.Or(fallback)
-		all = append(all, shownTenant{t.ID, t.ReplicationFactor, stored.Live, stored.LeasesAndReceipts + stored.Tombstones + stored.Transient,
-			shownLimits{max(l.OperationsPerSecond, 0), max(l.BytesPerSecond, 0), max(l.Concurrency, 0), max(l.StoredBytes, 0)}, rates[t.ID]})
+		all = append(all, shownTenant{t.ID, t.ReplicationFactor, stored.Live,
+			stored.LeasesAndReceipts + stored.Tombstones + stored.Transient,
+			shownLimits{
+				max(l.OperationsPerSecond, 0), max(l.BytesPerSecond, 0), max(l.Concurrency, 0), max(l.StoredBytes, 0),
+			}, rates[t.ID]})
 		delete(rates, t.ID)
 	}
 	for id, rate := range rates {

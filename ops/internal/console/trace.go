@@ -48,7 +48,9 @@ func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Eng
 	defer cancel()
 	began := time.Now()
 	recorded := new(coord.Trace)
-	_, err = engine.Read(ctx, coord.ReadRequest{Tenant: q.Tenant, Key: q.Key, Level: level, Deadline: began.Add(keyTimeout), Trace: recorded})
+	_, err = engine.Read(ctx, coord.ReadRequest{
+		Tenant: q.Tenant, Key: q.Key, Level: level, Deadline: began.Add(keyTimeout), Trace: recorded,
+	})
 	a := traceResponse{Found: err == nil, TookMillis: millis(time.Since(began))}
 	switch {
 	case errors.Is(err, coord.ErrTenantNotFound):

@@ -138,7 +138,10 @@ func (w *watcher) add(s *sample) {
 
 func (s span) point() point {
 	r, w := s.latencies(reads), s.latencies(writes)
-	return point{float64(s.to.at.Unix()), r.PerSecond, w.PerSecond, s.rate(s.from.counted.Failed, s.to.counted.Failed), r.P50, r.P99, w.P50, w.P99}
+	return point{
+		float64(s.to.at.Unix()), r.PerSecond, w.PerSecond, s.rate(s.from.counted.Failed, s.to.counted.Failed),
+		r.P50, r.P99, w.P50, w.P99,
+	}
 }
 
 // take samples the process. The call blocks for a second if a dependency does not respond.
@@ -179,7 +182,10 @@ func (s span) tenantRates() map[string]tenantRate {
 	rates := map[string]tenantRate{}
 	for _, t := range s.to.tenants {
 		b := before[t.ID]
-		rates[t.ID] = tenantRate{s.rate(b.Reads, t.Reads), s.rate(b.Writes, t.Writes), s.rate(b.Failed, t.Failed), s.rate(b.Rejected, t.Rejected)}
+		rates[t.ID] = tenantRate{
+			s.rate(b.Reads, t.Reads), s.rate(b.Writes, t.Writes), s.rate(b.Failed, t.Failed),
+			s.rate(b.Rejected, t.Rejected),
+		}
 	}
 	return rates
 }

@@ -31,7 +31,10 @@ func (f *Injector) lose() error {
 			return nil
 		}
 		if f.losses.CompareAndSwap(left, left-1) {
-			return &coord.WriteError{Outcome: coord.InDoubt, Err: fmt.Errorf("%w: the responses of the replicas were lost on request", coord.ErrNoQuorum)}
+			return &coord.WriteError{
+				Outcome: coord.InDoubt, Err: fmt.Errorf("%w: the responses of the replicas were lost on request",
+					coord.ErrNoQuorum),
+			}
 		}
 	}
 }

@@ -67,7 +67,8 @@ func (f *Injector) Close() {
 func (f *Injector) SetStopped(id string, stopped bool) error {
 	node := f.stopped[id]
 	if node == nil {
-		return fmt.Errorf("%w: node is %.100q, want one of the embedded storage nodes [%s]", ErrArgument, id, strings.Join(slices.Sorted(maps.Keys(f.stopped)), ", "))
+		return fmt.Errorf("%w: node is %.100q, want one of the embedded storage nodes [%s]",
+			ErrArgument, id, strings.Join(slices.Sorted(maps.Keys(f.stopped)), ", "))
 	}
 	node.Store(stopped)
 	return nil
@@ -96,7 +97,8 @@ func (f *Injector) Advance(by time.Duration) error {
 	f.advancing.Lock()
 	defer f.advancing.Unlock()
 	if left := maxOffset - f.Offset(); by < 0 || by > left {
-		return fmt.Errorf("%w: advance is %v, want 0s to %v: clocks only move forward, by at most 100 years in all", ErrArgument, by, left)
+		return fmt.Errorf("%w: advance is %v, want 0s to %v: clocks only move forward, by at most 100 years in all",
+			ErrArgument, by, left)
 	}
 	f.offset.Add(int64(by))
 	close(f.advanced)

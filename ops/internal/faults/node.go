@@ -83,8 +83,12 @@ func (n *node) Changes(ctx context.Context, r coord.ChangesRequest) (coord.Chang
 	return ask(n, func() (coord.ChangesPage, error) { return n.replica.Changes(ctx, r) })
 }
 
-func (n *node) LowWaterMarks(ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
-	return ask(n, func() ([]coord.LowWaterMark, error) { return n.replica.LowWaterMarks(ctx, epoch, generation, raise) })
+func (n *node) LowWaterMarks(
+	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
+) ([]coord.LowWaterMark, error) {
+	return ask(n, func() ([]coord.LowWaterMark, error) {
+		return n.replica.LowWaterMarks(ctx, epoch, generation, raise)
+	})
 }
 
 func (n *node) RaiseGeneration(ctx context.Context, known, least uint64) (uint64, error) {

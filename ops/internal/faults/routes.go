@@ -22,8 +22,12 @@ type Cluster interface {
 // Routes returns the handler of all paths under /dev/. The server must protect the handler with a web.Guard.
 func Routes(c Cluster) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/dev/nodes/{id}/stop", route{do: func(r *http.Request, _ string) error { return c.StopNode(r.PathValue("id")) }})
-	mux.Handle("/dev/nodes/{id}/start", route{do: func(r *http.Request, _ string) error { return c.StartNode(r.PathValue("id")) }})
+	mux.Handle("/dev/nodes/{id}/stop", route{do: func(r *http.Request, _ string) error {
+		return c.StopNode(r.PathValue("id"))
+	}})
+	mux.Handle("/dev/nodes/{id}/start", route{do: func(r *http.Request, _ string) error {
+		return c.StartNode(r.PathValue("id"))
+	}})
 	mux.Handle("/dev/reset", route{do: func(*http.Request, string) error { return c.Reset() }})
 	mux.Handle("/dev/lose-responses", route{"count", func(_ *http.Request, text string) error {
 		count, err := strconv.Atoi(text)
@@ -35,12 +39,14 @@ func Routes(c Cluster) http.Handler {
 	mux.Handle("/dev/clock", route{"advance", func(_ *http.Request, text string) error {
 		by, err := time.ParseDuration(text)
 		if err != nil {
-			return fmt.Errorf("%w: advance is %.100q, want a duration in the query, such as ?advance=90s; the units are ms, s, m and h", ErrArgument, text)
+			return fmt.Errorf("%w: advance is %.100q, want a duration in the query, such as ?advance=90s; the units are ms, s, m and h",
+				ErrArgument, text)
 		}
 		return c.Advance(by)
 	}})
 	mux.HandleFunc("/dev/", func(w http.ResponseWriter, _ *http.Request) {
-		fail(w, http.StatusNotFound, errors.New("no such route; want /dev/nodes/ID/stop, /dev/nodes/ID/start, /dev/lose-responses, /dev/clock or /dev/reset"))
+		fail(w, http.StatusNotFound,
+			errors.New("no such route; want /dev/nodes/ID/stop, /dev/nodes/ID/start, /dev/lose-responses, /dev/clock or /dev/reset"))
 	})
 	return mux
 }

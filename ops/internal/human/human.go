@@ -37,7 +37,8 @@ func Enumerate(conjunction string, words ...string) string {
 // ShellLine joins words to a command line for a shell.
 func ShellLine(words ...string) string {
 	special := func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("-_./:=,@%+", r)
+		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') &&
+			!strings.ContainsRune("-_./:=,@%+", r)
 	}
 	for i, word := range words {
 		if word == "" || strings.ContainsFunc(word, special) {

@@ -60,7 +60,9 @@ func (f *File) read() (coord.Topology, error) {
 		return coord.Topology{}, err
 	}
 	if c.Store != f.owner.Store && c.Address != f.owner.Address {
-		return coord.Topology{}, fmt.Errorf("the file belongs to the coordinator at %s with the metadata store %s; give each cluster its own data_dir", c.Address, c.Store)
+		return coord.Topology{}, fmt.Errorf(
+			"the file belongs to the coordinator at %s with the metadata store %s; give each cluster its own data_dir",
+			c.Address, c.Store)
 	}
 	return coord.DecodeTopology(c.Topology)
 }

@@ -104,12 +104,14 @@ func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value
 	ctx = context.WithoutCancel(ctx)
 	if g.Pipeline {
 		_, err := conn.Pipelined.Write(ctx, client.WriteRequest{
-			Tenant: g.TenantOf(key), Key: g.key(key), Value: value, Level: client.Level(g.Consistency), TTL: g.keep, IfPresent: ifPresent,
+			Tenant: g.TenantOf(key), Key: g.key(key), Value: value, Level: client.Level(g.Consistency),
+			TTL: g.keep, IfPresent: ifPresent,
 		})
 		return err
 	}
 	request := &pb.WriteKeyValueRequest{
-		TenantId: g.TenantOf(key), Key: g.key(key), Value: value, Consistency: g.Consistency, TtlSeconds: int64(g.keep / time.Second),
+		TenantId: g.TenantOf(key), Key: g.key(key), Value: value, Consistency: g.Consistency,
+		TtlSeconds: int64(g.keep / time.Second),
 	}
 	if g.Keyed {
 		request.IdempotencyKey = strconv.FormatUint(rand.Uint64(), 36)
@@ -125,12 +127,16 @@ func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value
 
 func (g *generator) read(ctx context.Context, conn *remote.Conn, key int) error {
 	if g.Pipeline {
-		_, err := conn.Pipelined.Read(ctx, client.ReadRequest{Tenant: g.TenantOf(key), Key: g.key(key), Level: client.Level(g.Consistency)})
+		_, err := conn.Pipelined.Read(ctx, client.ReadRequest{
+			Tenant: g.TenantOf(key), Key: g.key(key), Level: client.Level(g.Consistency),
+		})
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, conn.Timeout)
 	defer cancel()
-	_, err := conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: g.TenantOf(key), Key: g.key(key), Consistency: g.Consistency})
+	_, err := conn.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{
+		TenantId: g.TenantOf(key), Key: g.key(key), Consistency: g.Consistency,
+	})
 	return err
 }
 
@@ -138,12 +144,16 @@ func (g *generator) key(i int) string { return cmp.Or(g.Prefix, "bench-") + strc
 
 // Fill writes every key once, with the largest value. Fill retries writes after temporary errors,
 // and returns how many attempts have failed.
-func Fill(ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter) (failed int64, err error) {
+func Fill(
+	ctx context.Context, conns []*remote.Conn, opts Options, reporter progress.Reporter,
+) (failed int64, err error) {
 	g := newGenerator(conns, opts, reporter)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var next, failures atomic.Int64
-	defer reporter.Show(progress.Func(func() string { return fmt.Sprintf("writing key %d of %d", next.Load(), g.Keys) }))()
+	defer reporter.Show(progress.Func(func() string {
+		return fmt.Sprintf("writing key %d of %d", next.Load(), g.Keys)
+	}))()
 	var workers sync.WaitGroup
 	for w := range g.Workers {
 		conn := conns[w%len(conns)]
@@ -234,7 +244,8 @@ func (g *generator) measure(ctx context.Context) *Report {
 	workers.Wait()
 	took := time.Since(start)
 	report := &Report{
-		Seconds: took.Seconds(), Workers: g.Workers, Connections: len(g.conns), Keys: g.Keys, Distribution: g.Distribution,
+		Seconds: took.Seconds(), Workers: g.Workers, Connections: len(g.conns),
+		Keys: g.Keys, Distribution: g.Distribution,
 		ValueSize: g.Sizes.Max, ValueSizeMin: g.Sizes.Min, Rate: g.Rate, Pipeline: g.Pipeline, Series: stopSeries(),
 	}
 	if g.ReadPercent < 100 {

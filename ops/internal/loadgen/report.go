@@ -85,7 +85,8 @@ func (m *measured) summary(operation string, took time.Duration) Operation {
 	h := m.latency
 	return Operation{
 		Operation: operation, Count: h.TotalCount(), OpsPerSecond: float64(h.TotalCount()) / took.Seconds(),
-		MeanMicros: h.Mean(), P50Micros: h.ValueAtQuantile(50), P90Micros: h.ValueAtQuantile(90), P95Micros: h.ValueAtQuantile(95),
+		MeanMicros: h.Mean(), P50Micros: h.ValueAtQuantile(50), P90Micros: h.ValueAtQuantile(90),
+		P95Micros: h.ValueAtQuantile(95),
 		P99Micros: h.ValueAtQuantile(99), P999Micros: h.ValueAtQuantile(99.9), MaxMicros: h.Max(), Errors: m.errors,
 	}
 }

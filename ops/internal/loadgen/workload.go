@@ -22,7 +22,9 @@ func ParseSizes(text string) (Sizes, error) {
 	least, err := strconv.Atoi(low)
 	most, err2 := strconv.Atoi(high)
 	if err != nil || err2 != nil || least < 0 || most < least || most > coord.MaxValueBytes {
-		return Sizes{}, fmt.Errorf("-value-size %q is neither a number of bytes nor a range such as 100-4000; the maximum is %d", text, coord.MaxValueBytes)
+		return Sizes{}, fmt.Errorf(
+			"-value-size %q is neither a number of bytes nor a range such as 100-4000; the maximum is %d",
+			text, coord.MaxValueBytes)
 	}
 	return Sizes{least, most}, nil
 }

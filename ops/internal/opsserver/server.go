@@ -95,7 +95,9 @@ func admitOperators(o Options, next http.Handler) http.Handler {
 }
 
 func newMux(o Options) http.Handler {
-	return web.Guard{Policy: o.Browsers, Protocol: rejections.Ops, Rejections: o.Rejections, Reject: web.RejectOperator}.Protect(routes(o))
+	return web.Guard{
+		Policy: o.Browsers, Protocol: rejections.Ops, Rejections: o.Rejections, Reject: web.RejectOperator,
+	}.Protect(routes(o))
 }
 
 func routes(o Options) http.Handler {
@@ -109,7 +111,8 @@ func routes(o Options) http.Handler {
 	}
 	if o.PProf {
 		for path, profile := range map[string]http.HandlerFunc{
-			"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
+			"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile,
+			"symbol": pprof.Symbol, "trace": pprof.Trace,
 		} {
 			if o.AuthorizePProf != nil {
 				profile = o.AuthorizePProf(profile).ServeHTTP

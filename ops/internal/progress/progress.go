@@ -33,7 +33,8 @@ type Tally struct {
 func (t *Tally) String() string {
 	took := time.Since(t.Start)
 	rate := float64(t.Records.Load()) / max(took.Seconds(), 1e-9)
-	s := fmt.Sprintf("%d records, %s, %.0f records/s, %s", t.Records.Load(), human.Size(t.Bytes.Load()), rate, took.Round(time.Millisecond))
+	s := fmt.Sprintf("%d records, %s, %.0f records/s, %s",
+		t.Records.Load(), human.Size(t.Bytes.Load()), rate, took.Round(time.Millisecond))
 	if n := t.Failed.Load(); n > 0 {
 		s += fmt.Sprintf(", %d failed", n)
 	}

@@ -17,13 +17,17 @@ import (
 var errCutOff = status.Error(codes.Unavailable, "the coordinator ended the export early")
 
 // Export calls receive for each message of an export. To resume a broken stream, Export modifies req.
-func (c *Conn) Export(ctx context.Context, req *pb.ExportVersionsRequest, receive func(*pb.ExportVersionsResponse) error) error {
+func (c *Conn) Export(
+	ctx context.Context, req *pb.ExportVersionsRequest, receive func(*pb.ExportVersionsResponse) error,
+) error {
 	req.MaxResponseBytes = MaxMessageBytes
 	return c.Resume(ctx, Transient, func() (bool, error) { return c.exportOnce(ctx, req, receive) })
 }
 
 // exportOnce reads one export stream until the stream ends or breaks.
-func (c *Conn) exportOnce(ctx context.Context, req *pb.ExportVersionsRequest, receive func(*pb.ExportVersionsResponse) error) (progressed bool, err error) {
+func (c *Conn) exportOnce(
+	ctx context.Context, req *pb.ExportVersionsRequest, receive func(*pb.ExportVersionsResponse) error,
+) (progressed bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := c.ExportVersions(ctx, req)

@@ -25,7 +25,9 @@ const leasePageSize = 1000
 func (c *Conn) Leases(ctx context.Context, tenant, prefix string) (leases []*pb.HeldLease, err error) {
 	for token := ""; ; {
 		bounded, cancel := context.WithTimeout(ctx, c.Timeout)
-		page, err := c.ListLeases(bounded, &pb.ListLeasesRequest{TenantId: tenant, Prefix: prefix, PageSize: leasePageSize, PageToken: token})
+		page, err := c.ListLeases(bounded, &pb.ListLeasesRequest{
+			TenantId: tenant, Prefix: prefix, PageSize: leasePageSize, PageToken: token,
+		})
 		cancel()
 		if err != nil {
 			return nil, err
@@ -39,12 +41,16 @@ func (c *Conn) Leases(ctx context.Context, tenant, prefix string) (leases []*pb.
 
 // EachKey calls found for each key that a request selects. The value is nil unless the coordinator sent a value.
 // To resume a broken stream, EachKey modifies req.
-func (c *Conn) EachKey(ctx context.Context, req *pb.ScanKeysRequest, found func(key string, value *pb.ScannedValue) error) error {
+func (c *Conn) EachKey(
+	ctx context.Context, req *pb.ScanKeysRequest, found func(key string, value *pb.ScannedValue) error,
+) error {
 	return c.Resume(ctx, client.Temporary, func() (bool, error) { return c.scanOnce(ctx, req, found) })
 }
 
 // scanOnce reads one stream of keys until the stream ends or breaks.
-func (c *Conn) scanOnce(ctx context.Context, req *pb.ScanKeysRequest, found func(string, *pb.ScannedValue) error) (progressed bool, err error) {
+func (c *Conn) scanOnce(
+	ctx context.Context, req *pb.ScanKeysRequest, found func(string, *pb.ScannedValue) error,
+) (progressed bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := c.ScanKeys(ctx, req)

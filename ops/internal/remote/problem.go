@@ -66,10 +66,16 @@ func (e *Endpoint) Describe(err error) Problem {
 // question returns a question for the user that points to the likely cause of a failed connection.
 func (e *Endpoint) question(message string) string {
 	for _, likely := range []struct{ text, question string }{
-		{"looked like an HTTP/1.1 header", "an HTTP server listens there, perhaps the ops port. Is -addr the gRPC port?"},
+		{
+			"looked like an HTTP/1.1 header",
+			"an HTTP server listens there, perhaps the ops port. Is -addr the gRPC port?",
+		},
 		{"the proxy ", "does a coordinator run behind the proxy?"},
 		{"error reading server preface", "does it want TLS? See -ca and -tls"},
-		{"does not look like a TLS handshake", "is it without TLS? Then leave out -ca, -cert, -key and -tls, and their variables"},
+		{
+			"does not look like a TLS handshake",
+			"is it without TLS? Then leave out -ca, -cert, -key and -tls, and their variables",
+		},
 		{"tls: certificate required", "does it want a client certificate? See -cert and -key"},
 		{"x509: certificate signed by unknown authority", "does -ca name the authority that signed its certificate?"},
 	} {
@@ -78,7 +84,8 @@ func (e *Endpoint) question(message string) string {
 		}
 	}
 	question := "is it running there? -addr or $COORDINATOR_ADDR names another"
-	if proxy, err := httpproxy.FromEnvironment().ProxyFunc()(&url.URL{Scheme: "https", Host: e.Addr}); err == nil && proxy != nil {
+	if proxy, err := httpproxy.FromEnvironment().ProxyFunc()(&url.URL{Scheme: "https", Host: e.Addr}); err == nil &&
+		proxy != nil {
 		question += ". The proxy " + proxy.Host + " of $HTTPS_PROXY is not used"
 	}
 	return question

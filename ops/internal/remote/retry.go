@@ -33,13 +33,16 @@ func (e *Endpoint) RetryIf(ctx context.Context, retriable func(error) bool, call
 
 // Resume calls the function read, which reopens a stream where the stream broke, until the function succeeds or has
 // used all attempts without progress. Streams have no timeout.
-func (e *Endpoint) Resume(ctx context.Context, retriable func(error) bool, read func() (progressed bool, err error)) error {
+func (e *Endpoint) Resume(
+	ctx context.Context, retriable func(error) bool, read func() (progressed bool, err error),
+) error {
 	for attempt := 1; ; attempt++ {
 		progressed, err := read()
 		if progressed {
 			attempt = 1
 		}
-		if err == nil || !retriable(err) || attempt == cmp.Or(e.Attempts, DefaultAttempts) || client.Backoff(ctx, attempt, err) != nil {
+		if err == nil || !retriable(err) || attempt == cmp.Or(e.Attempts, DefaultAttempts) ||
+			client.Backoff(ctx, attempt, err) != nil {
 			return err
 		}
 	}

@@ -15,7 +15,9 @@ import (
 func (v Verdict) Message() *pb.Verdict {
 	m := &pb.Verdict{State: v.State}
 	for _, f := range v.Findings {
-		m.Findings = append(m.Findings, &pb.Finding{Severity: int32(f.Severity), What: f.What, Means: f.Means, Do: f.Do})
+		m.Findings = append(m.Findings, &pb.Finding{
+			Severity: int32(f.Severity), What: f.What, Means: f.Means, Do: f.Do,
+		})
 	}
 	return m
 }
@@ -31,7 +33,9 @@ func FactsOf(s *pb.GetStatusResponse) Facts {
 	for _, store := range s.GetStores() {
 		f.Products[store.GetName()] = store.GetProduct()
 		if !store.GetReachable() {
-			f.Dependencies = append(f.Dependencies, health.Dependency{Name: store.GetName(), State: "down", Error: store.GetUnavailableReason()})
+			f.Dependencies = append(f.Dependencies, health.Dependency{
+				Name: store.GetName(), State: "down", Error: store.GetUnavailableReason(),
+			})
 		}
 	}
 	var t coord.Topology
@@ -40,10 +44,12 @@ func FactsOf(s *pb.GetStatusResponse) Facts {
 		info := n.GetNode()
 		state := coord.NodeState{
 			StorageNode: coord.StorageNode{
-				ID: info.GetNodeId(), Host: info.GetHost(), Port: int(info.GetPort()), Status: coord.NodeStatus(info.GetStatus()),
+				ID: info.GetNodeId(), Host: info.GetHost(), Port: int(info.GetPort()),
+				Status:       coord.NodeStatus(info.GetStatus()),
 				VirtualNodes: int(info.GetVirtualNodes()), PlacedZone: info.GetPlacedZone(),
 			},
-			DiskUsedFraction: float64(info.GetDiskUsagePercent()) / 100, DamagedShare: n.GetDamagedShare(), Rebuilding: n.GetRebuilding(),
+			DiskUsedFraction: float64(info.GetDiskUsagePercent()) / 100,
+			DamagedShare:     n.GetDamagedShare(), Rebuilding: n.GetRebuilding(),
 			ClockKnown: n.ClockOffsetMs != nil, ClockOffset: time.Duration(n.GetClockOffsetMs()) * time.Millisecond,
 		}
 		if !n.GetReachable() {

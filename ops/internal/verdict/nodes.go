@@ -145,7 +145,8 @@ func (f *Facts) reach() (Severity, string) {
 		return cmp.Or(cmp.Compare(a.Reads, b.Reads), cmp.Compare(a.Writes, b.Writes))
 	})
 	lost := func(share float64, verb string) string {
-		rest := fmt.Sprintf("be %s at level %s by tenants with %s.", verb, o.Level, human.Count(int64(o.Factor), "replica"))
+		rest := fmt.Sprintf("be %s at level %s by tenants with %s.",
+			verb, o.Level, human.Count(int64(o.Factor), "replica"))
 		if share > 0.995 {
 			return "No key can " + rest
 		}
@@ -172,7 +173,8 @@ func (f *Facts) lostZones() string {
 	if len(up) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" Nothing is left in %s %s.", choose(len(up), "zone", "zones"), strings.Join(slices.Sorted(maps.Keys(up)), ", "))
+	return fmt.Sprintf(" Nothing is left in %s %s.",
+		choose(len(up), "zone", "zones"), strings.Join(slices.Sorted(maps.Keys(up)), ", "))
 }
 
 // Describe returns what a topology change does.

@@ -41,7 +41,9 @@ type total struct {
 // Facts returns the current inputs of Judge, and blocks for a second if a dependency does not respond. The engine is nil
 // before the start. A caller that has just asked the storage nodes passes their states in nodes, and other callers nil.
 func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
-	f := Facts{Dependencies: o.Health.Dependencies(), Products: o.Products, Insecure: o.Insecure, Failed: o.recentFailures()}
+	f := Facts{
+		Dependencies: o.Health.Dependencies(), Products: o.Products, Insecure: o.Insecure, Failed: o.recentFailures(),
+	}
 	f.Ready, f.Reason = o.Health.Ready()
 	f.Now = time.Now()
 	if o.Files != nil {

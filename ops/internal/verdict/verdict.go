@@ -105,7 +105,9 @@ type judgement struct {
 // add records a problem for operators. Invalid UTF-8 from error texts is replaced, because protobuf and HTML need text.
 func (j *judgement) add(s Severity, what, means string, r Remedy, details ...any) {
 	do := r.with(details...)
-	j.findings = append(j.findings, Finding{s, what, strings.ToValidUTF8(means, "\uFFFD"), strings.ToValidUTF8(do, "\uFFFD")})
+	j.findings = append(j.findings, Finding{
+		s, what, strings.ToValidUTF8(means, "\uFFFD"), strings.ToValidUTF8(do, "\uFFFD"),
+	})
 }
 
 func (j *judgement) failing() bool {
@@ -128,11 +130,13 @@ func Judge(f Facts) Verdict {
 	j.judgeFiles()
 	j.judgeConnections()
 	if f.Insecure {
-		j.add(Degraded, "This coordinator is open to everybody.", "Anyone who can reach its ports can read and change all data.",
+		j.add(Degraded, "This coordinator is open to everybody.",
+			"Anyone who can reach its ports can read and change all data.",
 			Secure)
 	}
 	if f.Failed > 0 && !j.failing() {
-		j.add(Degraded, fmt.Sprintf("%s failed in the last %.0f seconds.", human.Count(int64(f.Failed), "request"), failureWindow.Seconds()),
+		j.add(Degraded, fmt.Sprintf("%s failed in the last %.0f seconds.",
+			human.Count(int64(f.Failed), "request"), failureWindow.Seconds()),
 			"Other requests work.", ReadLog)
 	}
 	if n := len(f.Status.Nodes); len(j.findings) == 0 {
@@ -153,7 +157,8 @@ func (j *judgement) judgeProcess() {
 			"It finishes its requests and rejects new ones. Other coordinators are not affected.", NoRemedy)
 		return
 	case strings.HasPrefix(j.Reason, "isolated"):
-		j.add(Failing, "This coordinator is cut off from most storage nodes.", "Its requests fail, and it is not ready. Other coordinators reach the nodes.",
+		j.add(Failing, "This coordinator is cut off from most storage nodes.",
+			"Its requests fail, and it is not ready. Other coordinators reach the nodes.",
 			CheckNetwork)
 	}
 	starting := j.starting()
@@ -195,7 +200,8 @@ func (j *judgement) judgeCatalog() {
 				addresses = append(addresses, s.Nodes[i].Address())
 			}
 		}
-		j.add(Failing, "The metadata store is lost, or belongs to another cluster.", "No key can be read or written. The storage nodes keep their data.",
+		j.add(Failing, "The metadata store is lost, or belongs to another cluster.",
+			"No key can be read or written. The storage nodes keep their data.",
 			Recover, strings.Join(addresses, " "))
 	}
 	if err := s.Catalog.Diverged; err != nil {
@@ -208,12 +214,14 @@ func (j *judgement) judgeCatalog() {
 			ChooseStore, err)
 	}
 	if err := s.IdempotencyRejection; err != nil {
-		j.add(Failing, "This coordinator cannot use the cluster's idempotency store.", "Writes with an idempotency key are rejected. All other requests work.",
+		j.add(Failing, "This coordinator cannot use the cluster's idempotency store.",
+			"Writes with an idempotency key are rejected. All other requests work.",
 			SwitchIdempotency, err)
 	}
 	for _, keyspace := range s.Catalog.Unrecorded {
 		id := coord.TenantOfKeyspace(keyspace)
-		j.add(Degraded, fmt.Sprintf("Storage nodes hold keys of the unknown tenant %q.", id), "The keys are kept, but cannot be read.",
+		j.add(Degraded, fmt.Sprintf("Storage nodes hold keys of the unknown tenant %q.",
+			id), "The keys are kept, but cannot be read.",
 			CreateTenant, id)
 	}
 }

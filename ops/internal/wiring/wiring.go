@@ -22,8 +22,10 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 // the result of Gate, so that any faults injected there affect administrators as well as applications.
 func Admin(e *engine.Coordinator, gate *entry.Engine) *admin.Engine {
 	return &admin.Engine{
-		Tenants: e.Tenants, Members: e.Members, Migrations: e.Members, Cluster: e.Cluster, Status: e, Backups: e.Backups,
-		Reads: e.Transactions, StartUpdate: gate.Transactions.StartUpdate, Explain: e.KV.Explain, Repair: e.Repairs.Repair,
+		Tenants: e.Tenants, Members: e.Members, Migrations: e.Members,
+		Cluster: e.Cluster, Status: e, Backups: e.Backups,
+		Reads: e.Transactions, StartUpdate: gate.Transactions.StartUpdate,
+		Explain: e.KV.Explain, Repair: e.Repairs.Repair,
 		SwitchIdempotency: e.Idempotency.Switch,
 	}
 }

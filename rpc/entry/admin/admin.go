@@ -62,7 +62,9 @@ type Members interface {
 	ApplyZones(context.Context) (coord.Migration, error)
 	// Plan is a dry run: it returns which data a change of the storage nodes or zones would move.
 	Plan(context.Context, coord.PlanRequest) (coord.Plan, error)
-	SetReplicationFactor(ctx context.Context, id string, replicationFactor int) (before coord.Tenant, _ coord.Migration, _ error)
+	SetReplicationFactor(
+		ctx context.Context, id string, replicationFactor int,
+	) (before coord.Tenant, _ coord.Migration, _ error)
 }
 
 // Migrations shows and cancels the migrations that Members has started.
@@ -128,5 +130,7 @@ type Service struct {
 
 // New returns a Service. The Service calls the function engine only for requests that gate has accepted.
 func New(gate *entry.Gate, engine func() *Engine) *Service {
-	return &Service{Engine: engine, gate: gate, imports: make(chan struct{}, maxImports), exports: make(chan struct{}, maxExports)}
+	return &Service{
+		Engine: engine, gate: gate, imports: make(chan struct{}, maxImports), exports: make(chan struct{}, maxExports),
+	}
 }

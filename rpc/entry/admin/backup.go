@@ -34,7 +34,8 @@ func (s *Service) BeginBackup(ctx context.Context, previous []byte, snapshot boo
 	if err != nil {
 		return start, err
 	}
-	start.BackupStart, err = s.Engine().Backups.BeginBackup(ctx, coord.BackupRequest{Snapshot: snapshot, Previous: mark})
+	start.BackupStart, err = s.Engine().Backups.BeginBackup(ctx,
+		coord.BackupRequest{Snapshot: snapshot, Previous: mark})
 	if err != nil {
 		return start, err
 	}
@@ -81,7 +82,9 @@ type ExportRequest struct {
 
 // Export passes a tenant's versions to send in parts. The token next continues after a part, and is empty after
 // the last part. A part is valid only during the call of send.
-func (s *Service) Export(ctx context.Context, r ExportRequest, send func(part *coord.ExportPage, next string) error) (err error) {
+func (s *Service) Export(
+	ctx context.Context, r ExportRequest, send func(part *coord.ExportPage, next string) error,
+) (err error) {
 	if err := cmp.Or(check.Tenant(r.Tenant), check.Text("cluster_id", r.Cluster, 0, coord.MaxIDBytes)); err != nil {
 		return err
 	}

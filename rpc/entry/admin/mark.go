@@ -29,7 +29,9 @@ func textOfMark(m *coord.BackupMark) *markText {
 	if m == nil {
 		return nil
 	}
-	t := &markText{Snapshot: m.Snapshot, At: m.At.UnixMilli(), Epoch: m.Epoch, Nodes: make(map[string][2]uint64, len(m.Nodes))}
+	t := &markText{
+		Snapshot: m.Snapshot, At: m.At.UnixMilli(), Epoch: m.Epoch, Nodes: make(map[string][2]uint64, len(m.Nodes)),
+	}
 	for id, at := range m.Nodes {
 		t.Nodes[id] = [2]uint64{at.Incarnation, uint64(at.Clock)}
 	}
@@ -40,7 +42,10 @@ func (t *markText) mark() *coord.BackupMark {
 	if t == nil {
 		return nil
 	}
-	m := &coord.BackupMark{Snapshot: t.Snapshot, At: time.UnixMilli(t.At), Epoch: t.Epoch, Nodes: make(map[string]coord.Moment, len(t.Nodes))}
+	m := &coord.BackupMark{
+		Snapshot: t.Snapshot, At: time.UnixMilli(t.At), Epoch: t.Epoch,
+		Nodes: make(map[string]coord.Moment, len(t.Nodes)),
+	}
 	for id, at := range t.Nodes {
 		m.Nodes[id] = coord.Moment{Incarnation: at[0], Clock: time.Duration(at[1])}
 	}

@@ -76,14 +76,16 @@ func (s *Service) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss
 			if err := s.Engine().Members.CheckMove(ctx, n); errors.Is(err, coord.ErrWrongCluster) {
 				return err // A copy must learn that it is one, and stop.
 			}
-			return fmt.Errorf("%w, which is needed to change the address of node %q while it responds at %s", entry.ErrNoAdmin, n.ID, m.Address())
+			return fmt.Errorf("%w, which is needed to change the address of node %q while it responds at %s",
+				entry.ErrNoAdmin, n.ID, m.Address())
 		}
 	}
 	return err
 }
 
 func (n *NodeToAdd) check() (coord.StorageNode, error) {
-	if err := cmp.Or(check.NodeID(n.ID), check.Host(n.Host), check.Port(n.Port), check.VirtualNodes(n.VirtualNodes)); err != nil {
+	if err := cmp.Or(check.NodeID(n.ID), check.Host(n.Host), check.Port(n.Port),
+		check.VirtualNodes(n.VirtualNodes)); err != nil {
 		return coord.StorageNode{}, err
 	}
 	if err := coord.CheckZone(n.Zone); err != nil {
@@ -131,7 +133,8 @@ func (n *NodeToRemove) check() (coord.Removal, error) {
 		return coord.Removal{}, err
 	}
 	if n.AcceptDataLoss && !n.Force {
-		return coord.Removal{}, check.Invalid("accept_data_loss is set without force; a node that is not lost loses nothing")
+		return coord.Removal{}, check.Invalid(
+			"accept_data_loss is set without force; a node that is not lost loses nothing")
 	}
 	return coord.Removal{Force: n.Force, AcceptLoss: n.AcceptDataLoss}, nil
 }

@@ -11,7 +11,9 @@ import (
 
 // Explain returns what an operation on a key would do. If a replica reports that a transaction has locked the key,
 // Explain also returns the lock.
-func (s *Service) Explain(ctx context.Context, tenant, key, consistency string) (coord.Explanation, *coord.LockStatus, error) {
+func (s *Service) Explain(
+	ctx context.Context, tenant, key, consistency string,
+) (coord.Explanation, *coord.LockStatus, error) {
 	level, err := s.gate.Checker.Address(&entry.KeyRequest{Tenant: tenant, Key: key, Consistency: consistency})
 	if err != nil {
 		return coord.Explanation{}, nil, err
@@ -26,7 +28,9 @@ func (s *Service) Explain(ctx context.Context, tenant, key, consistency string) 
 
 // Repair compares and repairs the replicas of the keys with ring tokens from first to last. An empty tenant means
 // all tenants, and two tokens of 0 mean all keys. The repair ends when the coordinator begins to shut down.
-func (s *Service) Repair(ctx context.Context, tenant string, first, last uint64, progress func(coord.RepairProgress)) error {
+func (s *Service) Repair(
+	ctx context.Context, tenant string, first, last uint64, progress func(coord.RepairProgress),
+) error {
 	if tenant != "" {
 		if err := check.Tenant(tenant); err != nil {
 			return err

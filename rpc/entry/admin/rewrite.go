@@ -41,7 +41,9 @@ const (
 // Rewrite writes the values from a backup as new versions, which replace even values written after the backup. Only
 // keys whose value or expiry differs from the backup change. After an error, some keys may have been written.
 // As in Import, no limit for clients applies.
-func (s *Service) Rewrite(ctx context.Context, tenant string, versions []coord.KeyVersion, opts RewriteOptions) (Rewritten, error) {
+func (s *Service) Rewrite(
+	ctx context.Context, tenant string, versions []coord.KeyVersion, opts RewriteOptions,
+) (Rewritten, error) {
 	end, err := s.beginImport(ctx, tenant, versions)
 	if err != nil {
 		return Rewritten{}, err
@@ -79,7 +81,9 @@ func (s *Service) Rewrite(ctx context.Context, tenant string, versions []coord.K
 	return r, nil
 }
 
-func (s *Service) rewrite(ctx context.Context, tenant string, v *coord.KeyVersion, opts RewriteOptions) (rewriting, error) {
+func (s *Service) rewrite(
+	ctx context.Context, tenant string, v *coord.KeyVersion, opts RewriteOptions,
+) (rewriting, error) {
 	decide := rewriteAs(&v.Version, opts.OnlyAbsent)
 	if opts.Plan {
 		found, err := s.Engine().Reads.Read(ctx, coord.ReadRequest{Tenant: tenant, Key: v.Key, Level: coord.Quorum})

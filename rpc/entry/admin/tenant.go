@@ -22,8 +22,11 @@ func (s *Service) CreateTenant(ctx context.Context, id string, replicationFactor
 }
 
 // SetReplicationFactor returns the tenant before the change, and the migration, which has no id if no data must move.
-func (s *Service) SetReplicationFactor(ctx context.Context, id string, replicationFactor int32) (coord.Tenant, coord.Migration, error) {
-	if err := cmp.Or(check.Tenant(id), check.ReplicationFactor("new_replication_factor", replicationFactor)); err != nil {
+func (s *Service) SetReplicationFactor(
+	ctx context.Context, id string, replicationFactor int32,
+) (coord.Tenant, coord.Migration, error) {
+	if err := cmp.Or(check.Tenant(id),
+		check.ReplicationFactor("new_replication_factor", replicationFactor)); err != nil {
 		return coord.Tenant{}, coord.Migration{}, err
 	}
 	return s.Engine().Members.SetReplicationFactor(ctx, id, int(replicationFactor))
@@ -38,7 +41,9 @@ func (s *Service) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 }
 
 // Tenants returns a page of the tenants, ordered by id, and the next page's token, which is empty after the last page.
-func (s *Service) Tenants(ctx context.Context, pageSize int32, token string) (page []coord.Tenant, next string, err error) {
+func (s *Service) Tenants(
+	ctx context.Context, pageSize int32, token string,
+) (page []coord.Tenant, next string, err error) {
 	limit, err := check.PageSize(pageSize)
 	if err != nil {
 		return nil, "", err

@@ -24,7 +24,8 @@ import (
 // The methods of Conn return these errors, which wrap coord.ErrOverloaded.
 var (
 	ErrConnections = fmt.Errorf("%w: too many connections are open", coord.ErrOverloaded)
-	ErrStreams     = fmt.Errorf("%w: too many connections are used by watches and waits for leases", coord.ErrOverloaded)
+	ErrStreams     = fmt.Errorf("%w: too many connections are used by watches and waits for leases",
+		coord.ErrOverloaded)
 )
 
 const (
@@ -201,7 +202,8 @@ func (g *groups) sizeOf(name string) int {
 // largest returns the group with the most connections. The group with the oldest connection wins a tie.
 func (g *groups) largest() (largest *group) {
 	for _, next := range g.named {
-		if largest == nil || next.Len() > largest.Len() || next.Len() == largest.Len() && next.since().Before(largest.since()) {
+		if largest == nil || next.Len() > largest.Len() ||
+			next.Len() == largest.Len() && next.since().Before(largest.since()) {
 			largest = next
 		}
 	}

@@ -43,7 +43,8 @@ type Lease struct {
 }
 
 func checkNames(tenant, name, holder string) error {
-	return cmp.Or(check.Tenant(tenant), check.Text("name", name, 1, coord.MaxLeaseNameBytes), check.Text("holder", holder, 0, coord.MaxIDBytes))
+	return cmp.Or(check.Tenant(tenant), check.Text("name", name, 1, coord.MaxLeaseNameBytes),
+		check.Text("holder", holder, 0, coord.MaxIDBytes))
 }
 
 // checkAcquire validates a request to acquire or renew a lease.
@@ -81,7 +82,9 @@ func (s *Service) Acquire(ctx context.Context, r *Request) (Lease, error) {
 		update := coord.RenewLease(holder, r.Value, r.Token, ttl)
 		if r.Token == 0 {
 			update = coord.AcquireLease(holder, r.Value, ttl)
-			s.opts.Limiter.Prepare(r.Tenant, limit.Need{limit.Records: int64(2*coord.HeadBytes + len(r.Name) + len(holder) + len(r.Value))})
+			s.opts.Limiter.Prepare(r.Tenant, limit.Need{
+				limit.Records: int64(2*coord.HeadBytes + len(r.Name) + len(holder) + len(r.Value)),
+			})
 		}
 		lease, err := s.update(ctx, r, update, r.Token > 0)
 		lease.Holder, lease.TTL = holder, ttl

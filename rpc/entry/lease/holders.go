@@ -65,7 +65,9 @@ func (s *Service) reserve(tenant string) (free func(), err error) {
 }
 
 // await calls attempt whenever it is the request's turn, until the holder has the lease or r.WaitMs have passed.
-func (s *Service) await(ctx context.Context, r *Request, holder string, attempt func(context.Context) (Lease, error)) (Lease, error) {
+func (s *Service) await(
+	ctx context.Context, r *Request, holder string, attempt func(context.Context) (Lease, error),
+) (Lease, error) {
 	free, err := s.reserve(r.Tenant)
 	if err != nil {
 		return Lease{}, err

@@ -103,7 +103,9 @@ func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.K
 // The cursor after is as in coord.KeysRequest. Any page may be empty. The prefix is not encoded, may be any bytes, and
 // only narrows the search in one database: the page may include keys whose decoded name lacks the prefix.
 // The tenant may have overdrawn its rate by debt bytes, as for a request that was admitted earlier.
-func (l *Lister) KeysFrom(ctx context.Context, tenant string, db int, prefix string, after *coord.Cursor, size, debt int) (coord.KeysPage, error) {
+func (l *Lister) KeysFrom(
+	ctx context.Context, tenant string, db int, prefix string, after *coord.Cursor, size, debt int,
+) (coord.KeysPage, error) {
 	if err := check.Tenant(tenant); err != nil {
 		return coord.KeysPage{}, err
 	}
@@ -117,13 +119,18 @@ func (l *Lister) KeysFrom(ctx context.Context, tenant string, db int, prefix str
 // Check validates a Range, and returns the request for the engine. The error wraps coord.ErrInvalidRequest.
 func (r *Range) Check() (request coord.KeysRequest, err error) {
 	name := func(field, text string) error { return check.Text(field, text, 0, coord.MaxKeyBytes) }
-	if err := cmp.Or(check.Tenant(r.Tenant), name("prefix", r.Prefix), name("start", r.Start), name("end", r.End)); err != nil {
+	if err := cmp.Or(check.Tenant(r.Tenant), name("prefix", r.Prefix),
+		name("start", r.Start), name("end", r.End)); err != nil {
 		return request, err
 	}
 	if r.End != "" && r.Start > r.End {
-		return request, check.Invalid("start is above end; start is the lowest key and end lies above the highest, also with reverse")
+		return request, check.Invalid(
+			"start is above end; start is the lowest key and end lies above the highest, also with reverse")
 	}
-	request = coord.KeysRequest{Tenant: r.Tenant, Prefix: r.Prefix, Start: r.Start, End: r.End, Reverse: r.Reverse, Values: r.Values, Leases: r.Leases}
+	request = coord.KeysRequest{
+		Tenant: r.Tenant, Prefix: r.Prefix, Start: r.Start, End: r.End,
+		Reverse: r.Reverse, Values: r.Values, Leases: r.Leases,
+	}
 	request.After, err = pagetoken.ParseKeys(&request, r.Token)
 	return request, err
 }

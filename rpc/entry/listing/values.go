@@ -48,13 +48,17 @@ type pageValue struct {
 
 // withAllValues reads the values that a listed page lacks, and drops the keys that were deleted meanwhile. The page
 // ends early at maxPageBytes, after half of the timeout, or before a failed read. Only the first key can fail the page.
-func (l *Lister) withAllValues(ctx context.Context, r *coord.KeysRequest, listed coord.KeysPage) (coord.KeysPage, error) {
+func (l *Lister) withAllValues(
+	ctx context.Context, r *coord.KeysRequest, listed coord.KeysPage,
+) (coord.KeysPage, error) {
 	if err := l.showPage(ctx, r.Tenant, &listed); err != nil {
 		return coord.KeysPage{}, err
 	}
 	values := make([]*pageValue, len(listed.Keys))
 	for _, v := range listed.Values {
-		values[v.Index] = &pageValue{ReadResult: coord.ReadResult{Value: v.Value, Type: listed.Types[v.Index], Expires: v.Expires}}
+		values[v.Index] = &pageValue{
+			ReadResult: coord.ReadResult{Value: v.Value, Type: listed.Types[v.Index], Expires: v.Expires},
+		}
 	}
 	page := coord.KeysPage{Ordered: listed.Ordered, Next: listed.Next}
 	late := time.Now().Add(time.Until(limit.Within(ctx, l.Timeout)) / 2)
@@ -86,7 +90,9 @@ func (l *Lister) withAllValues(ctx context.Context, r *coord.KeysRequest, listed
 }
 
 // readValues reads the first n missing values concurrently. The values count as the tenant's memory until release is called.
-func (l *Lister) readValues(ctx context.Context, tenant string, keys []string, values []*pageValue, n int) (release func()) {
+func (l *Lister) readValues(
+	ctx context.Context, tenant string, keys []string, values []*pageValue, n int,
+) (release func()) {
 	account := l.Limiter.Account(tenant)
 	var reads sync.WaitGroup
 	var held atomic.Int64

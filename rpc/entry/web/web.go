@@ -50,7 +50,8 @@ func (g Guard) Protect(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("X-Content-Type-Options", "nosniff")
-		h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; form-action 'none'; frame-ancestors 'none'")
+		h.Set("Content-Security-Policy",
+			"default-src 'none'; style-src 'unsafe-inline'; form-action 'none'; frame-ancestors 'none'")
 		if g.Tokens || slices.Contains(g.Public, r.URL.Path) {
 			next.ServeHTTP(w, r)
 			return
@@ -62,7 +63,10 @@ func (g Guard) Protect(next http.Handler) http.Handler {
 			if g.Rejections != nil {
 				g.Rejections.Add(g.Protocol, rejections.CrossSite)
 			}
-			g.Reject(w, r, &entry.Failure{Code: entry.PermissionDenied, Reason: string(rejections.Forbidden), Message: "forbidden: " + err.Error()})
+			g.Reject(w, r, &entry.Failure{
+				Code: entry.PermissionDenied, Reason: string(rejections.Forbidden),
+				Message: "forbidden: " + err.Error(),
+			})
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -39,7 +39,8 @@ func checkLengths(compare, then, otherwise int) error {
 	case longest == 0:
 		return check.Invalid("the transaction is empty, want a comparison or a step")
 	case longest > MaxElements:
-		return fmt.Errorf("%w: a list has %d elements, want at most %d, with at most %d keys", coord.ErrTransactionLimit, longest, MaxElements, coord.MaxTransactionKeys)
+		return fmt.Errorf("%w: a list has %d elements, want at most %d, with at most %d keys",
+			coord.ErrTransactionLimit, longest, MaxElements, coord.MaxTransactionKeys)
 	}
 	return nil
 }

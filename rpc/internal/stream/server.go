@@ -42,7 +42,9 @@ func ServerOptions(security credentials.TransportCredentials) []grpc.ServerOptio
 		grpc.StaticStreamWindowSize(Window),
 		grpc.StaticConnWindowSize(ConnectionWindow),
 		// Clients ping every 10 s. The server allows a shorter interval, because timers may fire early.
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 8 * time.Second, PermitWithoutStream: true}),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
+			MinTime: 8 * time.Second, PermitWithoutStream: true,
+		}),
 	}
 }
 

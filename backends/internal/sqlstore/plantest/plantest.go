@@ -67,7 +67,8 @@ func (d Database) Fill(t *testing.T, rows int) {
 			}
 			if values != "" && err == nil {
 				err = tx.Exec(fmt.Sprintf(`WITH RECURSIVE numbers (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM numbers WHERE i < %d)
-					INSERT INTO %s SELECT %s FROM (SELECT i, '%s' || (10000000 + i) AS id FROM numbers) AS ids`, rows, table, strings.ReplaceAll(values, "BLOB", d.Blob), idDigits))
+					INSERT INTO %s SELECT %s FROM (SELECT i, '%s' || (10000000 + i) AS id FROM numbers) AS ids`,
+					rows, table, strings.ReplaceAll(values, "BLOB", d.Blob), idDigits))
 			}
 		}
 		return err
@@ -139,13 +140,18 @@ func Run(t *testing.T, d Database, rows int, metadata coord.Metadata, hints coor
 		Call{"AcquireIdentity"}, // A coordinator acquires an id only at the start.
 		Call{"Announce", coord.RunningCoordinator{Writer: coord.Writer{ID: "c1"}}, time.Minute},
 		Call{"AcquireLease", middle, "c1", time.Minute}, Call{"ReleaseLease", middle, "c1"},
-		Call{"Checkpoint", middle}, Call{"SaveCheckpoint", middle, []byte("x")}, Call{"SaveCheckpoint", middle, []byte(nil)},
+		Call{"Checkpoint", middle}, Call{"SaveCheckpoint", middle, []byte("x")},
+		Call{"SaveCheckpoint", middle, []byte(nil)},
 		Call{"Tenant", middle}, Call{"Tenants", middle, page}, Call{"TenantRecords", middle, page},
 		Call{"SetTenantLimits", middle, coord.LimitsChange{}},
 		Call{"CreateTenant", "new", 3, 0}, Call{"DeleteTenant", "new"},
 		Call{"DeletedKeyspaces", middle, page}, Call{"ForgetKeyspace", middle},
 		Call{"NewerTopology", 0}, Call{"SetTopology", coord.TopologyStep{Next: next}},
-		Call{"Restore", coord.Restoration{Replaces: next.Version, Topology: restored, Tenants: []coord.TenantRecord{{ID: middle}}}},
+		Call{
+			"Restore", coord.Restoration{
+				Replaces: next.Version, Topology: restored, Tenants: []coord.TenantRecord{{ID: middle}},
+			},
+		},
 	)
 	if err := d.DB.Update(t.Context(), func(tx sqlstore.Tx) error {
 		return tx.Exec("INSERT INTO backlogs VALUES ('n0', $1, $1, $2) ON CONFLICT DO NOTHING", rows, make([]byte, 512))

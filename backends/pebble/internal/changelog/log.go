@@ -88,7 +88,10 @@ func decodeChange(b []byte) (c coord.KeyChange, err error) {
 
 // Open loads the watched keyspaces at a start of the node. The logs together stay within about the given byte limit.
 func Open(db *pebble.DB, incarnation uint64, limit int64) (*Log, error) {
-	l := &Log{db: db, opened: time.Now(), limit: limit, keyspaces: map[string]*watchedKeyspace{}, last: layout.FirstPosition(incarnation)}
+	l := &Log{
+		db: db, opened: time.Now(), limit: limit, keyspaces: map[string]*watchedKeyspace{},
+		last: layout.FirstPosition(incarnation),
+	}
 	bytes, err := db.EstimateDiskUsage([]byte{layout.Change}, []byte{layout.Change + 1})
 	if err != nil {
 		return nil, fmt.Errorf("read the change log: %w", layout.Explain(err))
@@ -109,7 +112,9 @@ func Open(db *pebble.DB, incarnation uint64, limit int64) (*Log, error) {
 
 // lastChange returns the sequence number of a keyspace's newest change in (since, upTo], or since if there is none.
 func (l *Log) lastChange(keyspace string, since, upTo uint64) (uint64, error) {
-	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: changeKey(keyspace, since+1), UpperBound: changeKey(keyspace, max(since, upTo)+1)})
+	it, err := l.db.NewIter(&pebble.IterOptions{
+		LowerBound: changeKey(keyspace, since+1), UpperBound: changeKey(keyspace, max(since, upTo)+1),
+	})
 	if err != nil {
 		return 0, fmt.Errorf("read the change log: %w", layout.Explain(err))
 	}
@@ -295,7 +300,9 @@ func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.Cha
 	if req.After > end {
 		return page, forgotten
 	}
-	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: changeKey(req.Keyspace, req.After), UpperBound: changeKey(req.Keyspace, end+1)})
+	it, err := l.db.NewIter(&pebble.IterOptions{
+		LowerBound: changeKey(req.Keyspace, req.After), UpperBound: changeKey(req.Keyspace, end+1),
+	})
 	if err != nil {
 		return page, fmt.Errorf("%w: read the change log: %w", coord.ErrReplicaUnavailable, layout.Explain(err))
 	}
@@ -325,7 +332,8 @@ func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.Cha
 		page.Changes = append(page.Changes, change)
 	}
 	if err := it.Error(); err != nil {
-		return coord.ChangesPage{}, fmt.Errorf("%w: read the change log: %w", coord.ErrReplicaUnavailable, layout.Explain(err))
+		return coord.ChangesPage{}, fmt.Errorf("%w: read the change log: %w",
+			coord.ErrReplicaUnavailable, layout.Explain(err))
 	}
 	return page, nil
 }

@@ -55,7 +55,9 @@ func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Durati
 	defer t.mu.Unlock()
 	now := time.Now()
 	if now.Sub(t.pruned) > maxHold {
-		maps.DeleteFunc(t.byKey, func(_ coord.Position, h held) bool { return !now.Before(h[0].ends) && !now.Before(h[1].ends) })
+		maps.DeleteFunc(t.byKey, func(_ coord.Position, h held) bool {
+			return !now.Before(h[0].ends) && !now.Before(h[1].ends)
+		})
 		t.pruned = now
 	}
 	h, known := t.byKey[*key]
@@ -68,7 +70,9 @@ func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Durati
 		if !h[0].claim.Before(claim.Since) {
 			h = held{h[1], h[0]}
 		}
-		t.byKey[coord.Position{Token: key.Token, Keyspace: strings.Clone(key.Keyspace), Key: strings.Clone(key.Key)}] = h
+		t.byKey[coord.Position{
+			Token: key.Token, Keyspace: strings.Clone(key.Keyspace), Key: strings.Clone(key.Key),
+		}] = h
 	}
 	t.size.Store(int64(len(t.byKey)))
 	return h[0].claim

@@ -102,7 +102,9 @@ func Identify(db *pebble.DB, nodeID string, b *layout.Batch) (string, error) {
 		b.PutJSON([]byte(layout.IdentityKey), created)
 		return created.UUID, checkEmpty(db)
 	case found.Format > dataFormat:
-		return "", fmt.Errorf("its format is %d, and this release knows formats up to %d: only a newer release can open it", found.Format, dataFormat)
+		return "", fmt.Errorf(
+			"its format is %d, and this release knows formats up to %d: only a newer release can open it",
+			found.Format, dataFormat)
 	case found.Format < dataFormat:
 		return "", layout.ErrUnreleased
 	case found.NodeID != nodeID:
@@ -139,7 +141,10 @@ func Load(r pebble.Reader, nodeID, uuid string, incarnation uint64) (*Disk, erro
 	lost, err2 := layout.Number(r, layout.LostGenerationKey)
 	synced, err3 := layout.Number(r, layout.SyncedKey)
 	d := &Disk{nodeID: nodeID, buffer: slices.Grow([]byte(layout.SyncedKey), 8)}
-	d.state.Store(&State{UUID: uuid, Generation: generation, LostGeneration: lost, resumed: synced, first: max(synced+1, layout.FirstPosition(incarnation))})
+	d.state.Store(&State{
+		UUID: uuid, Generation: generation, LostGeneration: lost, resumed: synced,
+		first: max(synced+1, layout.FirstPosition(incarnation)),
+	})
 	d.synced.Store(synced)
 	return d, cmp.Or(err1, err2, err3)
 }

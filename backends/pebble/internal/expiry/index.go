@@ -62,7 +62,10 @@ func decode(stored []byte) (Position, error) {
 		return Position{}, fmt.Errorf("decode expiry: %w: %d bytes", coord.ErrCorrupt, len(stored))
 	}
 	token, keyspace, key, err := layout.SplitKey(stored[8:]) // SplitKey ignores the first byte.
-	return Position{int64(binary.BigEndian.Uint64(stored[1:])), coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}}, err
+	return Position{
+		int64(binary.BigEndian.Uint64(stored[1:])),
+		coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)},
+	}, err
 }
 
 // Indexed reports whether a version belongs in the expiry index: the value expires, and has not been dropped yet.

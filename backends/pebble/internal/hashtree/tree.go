@@ -75,7 +75,8 @@ func KeyBytes(key *coord.Position, value int) int64 {
 
 // usage returns what a version adds to the size of the keyspace. The caller holds t.mu.
 func (t *Tree) usage(key *coord.Position, h *coord.Head, value int) coord.Usage {
-	return expiry.Usage(key.Key, h, value, h.Expires != 0 && (expiry.Position{At: h.Expires, Key: *key}).Compare(t.horizon) < 0)
+	return expiry.Usage(key.Key, h, value, h.Expires != 0 &&
+		(expiry.Position{At: h.Expires, Key: *key}).Compare(t.horizon) < 0)
 }
 
 // MoveHorizon sets the point before which values count as expired, and adds the given bytes to the keyspaces' sizes.
@@ -303,7 +304,9 @@ func (t *Tree) Size() (bytes int64, known bool) {
 func (t *Tree) LiveKeyspaces() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Keys(t.sizes)), func(name string) bool { return t.sizes[name].Live == 0 })
+	return slices.DeleteFunc(slices.Collect(maps.Keys(t.sizes)), func(name string) bool {
+		return t.sizes[name].Live == 0
+	})
 }
 
 // Sizes returns what each keyspace holds, or false while the tree is being built.
@@ -361,7 +364,9 @@ func find(leaf []leafEntry, name string) (int, bool) {
 	if len(leaf) == 1 && leaf[0].keyspace.name == name {
 		return 0, true // Most leaves have a single entry.
 	}
-	return slices.BinarySearchFunc(leaf, name, func(e leafEntry, name string) int { return strings.Compare(e.keyspace.name, name) })
+	return slices.BinarySearchFunc(leaf, name, func(e leafEntry, name string) int {
+		return strings.Compare(e.keyspace.name, name)
+	})
 }
 
 // Table adds up the number of keys and the checksum of a token range, for each keyspace.
@@ -379,7 +384,9 @@ func NewTable(only string) *Table {
 func (t *Table) Add(keyspace string, keys int64, sum uint64) {
 	if t.only == "" || keyspace == t.only {
 		s := t.checksums[keyspace]
-		t.checksums[keyspace] = coord.KeyspaceChecksum{Keyspace: keyspace, Keys: s.Keys + keys, Checksum: s.Checksum ^ sum}
+		t.checksums[keyspace] = coord.KeyspaceChecksum{
+			Keyspace: keyspace, Keys: s.Keys + keys, Checksum: s.Checksum ^ sum,
+		}
 	}
 }
 

@@ -104,7 +104,8 @@ func Number(r pebble.Reader, key string) (uint64, error) {
 // Explain turns Pebble's error about a damaged or missing file into one line that wraps coord.ErrCorrupt.
 // Any other error is returned unchanged.
 func Explain(err error) error {
-	missing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBDoesNotExist) || errors.Is(err, pebble.ErrDBNotPristine)
+	missing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBDoesNotExist) ||
+		errors.Is(err, pebble.ErrDBNotPristine)
 	if !missing && !pebble.IsCorruptionError(err) {
 		return err
 	}

@@ -46,7 +46,8 @@ const (
 )
 
 // ErrUnreleased is the error for a data directory whose format no release has used.
-var ErrUnreleased = errors.New("it was written by a build before 0.1.0, or by another program: start with an empty data directory")
+var ErrUnreleased = errors.New(
+	"it was written by a build before 0.1.0, or by another program: start with an empty data directory")
 
 // FirstPosition returns the number from which a node counts changes and synced commits after a start. The incarnation
 // is at least the start time in milliseconds, and no node commits 2^20 changes in a millisecond. So a number is never

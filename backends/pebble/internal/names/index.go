@@ -180,7 +180,9 @@ func (x *Index) Walk(r pebble.Reader, req *coord.ScanRequest, visit func(coord.P
 		if len(it.Value()) != 8 {
 			return fmt.Errorf("decode the index entry of key %q: %w", key, coord.ErrCorrupt)
 		}
-		if more, err := visit(coord.Position{Token: ring.Token(binary.BigEndian.Uint64(it.Value())), Keyspace: req.Keyspace, Key: key}); err != nil || !more {
+		if more, err := visit(coord.Position{
+			Token: ring.Token(binary.BigEndian.Uint64(it.Value())), Keyspace: req.Keyspace, Key: key,
+		}); err != nil || !more {
 			return err
 		}
 		valid = next()

@@ -157,7 +157,8 @@ func (s *shard) repack(more int) {
 
 	all := held.heads[cold] + held.heads[hot] + held.values[cold] + held.values[hot]
 	cells, packed := s.needed(), s.cells[:0]
-	if want := min(all+all/2+4*more, limit); want > cap(packed) || want < cap(packed)/2 || limit < cap(packed)-s.limit/64 {
+	if want := min(all+all/2+4*more, limit); want > cap(packed) ||
+		want < cap(packed)/2 || limit < cap(packed)-s.limit/64 {
 		packed = make([]byte, 0, want)
 	}
 	s.cells, s.keys = packed, 0

@@ -43,7 +43,9 @@ type damage struct {
 
 // New returns a Scrubber for a database that is opened in dir with the given options.
 func New(dir string, options *pebble.Options, period time.Duration) *Scrubber {
-	s := &Scrubber{dir: dir, options: options.Clone(), period: period, wake: make(chan struct{}, 1), suspects: map[string]bool{}}
+	s := &Scrubber{
+		dir: dir, options: options.Clone(), period: period, wake: make(chan struct{}, 1), suspects: map[string]bool{},
+	}
 	s.options.EnsureDefaults()
 	s.damaged.Store(new([]damage))
 	return s
@@ -179,7 +181,9 @@ func (s *Scrubber) checkEnds(db *pebble.DB, keys pebble.KeyRange) error {
 
 // writeTable writes the keys that a batch has in a range to a new table file, unless the range is empty.
 func (s *Scrubber) writeTable(path string, b *pebble.Batch, keys pebble.KeyRange) (written bool, err error) {
-	it, err := b.NewBatchOnlyIter(context.Background(), &pebble.IterOptions{LowerBound: keys.Start, UpperBound: keys.End})
+	it, err := b.NewBatchOnlyIter(context.Background(), &pebble.IterOptions{
+		LowerBound: keys.Start, UpperBound: keys.End,
+	})
 	if err != nil {
 		return false, err
 	}
@@ -191,7 +195,8 @@ func (s *Scrubber) writeTable(path string, b *pebble.Batch, keys pebble.KeyRange
 	if err != nil {
 		return false, err
 	}
-	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), s.options.MakeWriterOptions(0, s.options.FormatMajorVersion.MaxTableFormat()))
+	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f),
+		s.options.MakeWriterOptions(0, s.options.FormatMajorVersion.MaxTableFormat()))
 	for ; it.Valid() && err == nil; it.Next() {
 		err = w.Set(it.Key(), it.Value())
 	}

@@ -40,7 +40,9 @@ func (h *History) Load(r pebble.Reader) error {
 	if len(b) != 16 {
 		return fmt.Errorf("read the moment of the last dropped tombstone: %w", coord.ErrCorrupt)
 	}
-	h.dropped = coord.Moment{Incarnation: binary.BigEndian.Uint64(b), Clock: time.Duration(binary.BigEndian.Uint64(b[8:]))}
+	h.dropped = coord.Moment{
+		Incarnation: binary.BigEndian.Uint64(b), Clock: time.Duration(binary.BigEndian.Uint64(b[8:])),
+	}
 	return nil
 }
 

@@ -52,6 +52,10 @@ func (p *Page) terms(prefix, of string, read func() map[string]auth.Term) {
 			}
 		}})
 	}
-	gauge(prefix+"_expiry_time_seconds", "End of "+of+", in Unix seconds.", func(t auth.Term) float64 { return float64(t.Expires.Unix()) })
-	gauge(prefix+"_lifetime_seconds", "Whole lifetime of "+of+".", func(t auth.Term) float64 { return t.Lifetime.Seconds() })
+	gauge(prefix+"_expiry_time_seconds", "End of "+of+", in Unix seconds.", func(t auth.Term) float64 {
+		return float64(t.Expires.Unix())
+	})
+	gauge(prefix+"_lifetime_seconds", "Whole lifetime of "+of+".", func(t auth.Term) float64 {
+		return t.Lifetime.Seconds()
+	})
 }

@@ -15,7 +15,12 @@ func (p *Page) Migrations(read func() []Migration) {
 			}
 		}})
 	}
-	each("coordinator_migration_keys_moved", "Keys moved by a topology change in progress.", func(m Migration) float64 { return float64(m.Moved) })
-	each("coordinator_migration_keys", "Estimated number of keys that a topology change in progress moves in total.", func(m Migration) float64 { return float64(m.Keys) })
-	p.Gauge("coordinator_migrations_running", "Topology changes in progress.", func() float64 { return float64(len(read())) })
+	each("coordinator_migration_keys_moved", "Keys moved by a topology change in progress.", func(m Migration) float64 {
+		return float64(m.Moved)
+	})
+	each("coordinator_migration_keys", "Estimated number of keys that a topology change in progress moves in total.",
+		func(m Migration) float64 { return float64(m.Keys) })
+	p.Gauge("coordinator_migrations_running", "Topology changes in progress.", func() float64 {
+		return float64(len(read()))
+	})
 }

@@ -8,7 +8,13 @@ func (p *Page) Pool(store string, read func() coord.PoolStats) {
 	p.Gauge(name+"acquired", "Connections in use.", func() float64 { return float64(read().Acquired) })
 	p.Gauge(name+"idle", "Idle connections.", func() float64 { return float64(read().Idle) })
 	p.Gauge(name+"max", "Maximum number of connections.", func() float64 { return float64(read().Max) })
-	p.Counter(name+"waits_total", "Calls that had to wait for a connection.", func() uint64 { return uint64(read().Waits) })
-	p.Gauge(name+"waited_seconds", "Total time that calls waited for a connection.", func() float64 { return read().Waited.Seconds() })
-	p.Counter(name+"cancelled_total", "Calls that were cancelled while they waited for a connection.", func() uint64 { return uint64(read().Cancelled) })
+	p.Counter(name+"waits_total", "Calls that had to wait for a connection.", func() uint64 {
+		return uint64(read().Waits)
+	})
+	p.Gauge(name+"waited_seconds", "Total time that calls waited for a connection.", func() float64 {
+		return read().Waited.Seconds()
+	})
+	p.Counter(name+"cancelled_total", "Calls that were cancelled while they waited for a connection.", func() uint64 {
+		return uint64(read().Cancelled)
+	})
 }

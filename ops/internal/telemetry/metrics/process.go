@@ -14,13 +14,19 @@ var processFamilies = []family{
 	{name: "go_goroutines", kind: "gauge", help: "Number of goroutines."},
 	{name: "go_threads", kind: "gauge", help: "Number of operating system threads."},
 	{name: "go_gomaxprocs", kind: "gauge", help: "Maximum number of threads that run Go code at once."},
-	{name: "go_memstats_alloc_bytes", kind: "gauge", help: "Bytes in heap objects, including garbage that is not collected yet."},
+	{
+		name: "go_memstats_alloc_bytes", kind: "gauge",
+		help: "Bytes in heap objects, including garbage that is not collected yet.",
+	},
 	{name: "go_memstats_alloc_bytes_total", kind: "counter", help: "Bytes allocated on the heap since the start."},
 	{name: "go_memstats_mallocs_total", kind: "counter", help: "Heap objects allocated since the start."},
 	{name: "go_memstats_frees_total", kind: "counter", help: "Heap objects freed since the start."},
 	{name: "go_memstats_heap_inuse_bytes", kind: "gauge", help: "Bytes in heap spans in use."},
 	{name: "go_memstats_heap_idle_bytes", kind: "gauge", help: "Bytes in idle heap spans."},
-	{name: "go_memstats_heap_released_bytes", kind: "gauge", help: "Bytes of the heap returned to the operating system."},
+	{
+		name: "go_memstats_heap_released_bytes", kind: "gauge",
+		help: "Bytes of the heap returned to the operating system.",
+	},
 	{name: "go_memstats_heap_objects", kind: "gauge", help: "Number of heap objects."},
 	{name: "go_memstats_stack_inuse_bytes", kind: "gauge", help: "Bytes in stacks."},
 	{name: "go_memstats_next_gc_bytes", kind: "gauge", help: "Heap size at which the next garbage collection starts."},
@@ -45,9 +51,10 @@ func (p *Page) Process(version, commit string) {
 		w.sample("go_info", label("version", runtime.Version()), 1)
 	}})
 	processors := float64(runtime.GOMAXPROCS(0))
-	p.add(family{"go_available_processors", "gauge", "Processors that the process may use; go_gomaxprocs is how many it does use at present.", func(w *writer) {
-		w.sample("go_available_processors", "", processors)
-	}})
+	p.add(family{"go_available_processors", "gauge",
+		"Processors that the process may use; go_gomaxprocs is how many it does use at present.", func(w *writer) {
+			w.sample("go_available_processors", "", processors)
+		}})
 	for _, f := range processFamilies {
 		f.write = func(w *writer) { w.text(w.readProcess()[f.name]...) }
 		p.add(f)

@@ -18,7 +18,9 @@ func (p *Page) Quotas(read func(n int) []Quota) {
 			}
 		}})
 	}
-	each("coordinator_tenant_stored_bytes", "Bytes of the keys and values of a tenant with a quota. Only tenants that have written since the start are listed, at most the 100 fullest.",
+	each("coordinator_tenant_stored_bytes",
+		"Bytes of the keys and values of a tenant with a quota. Only tenants that have written since the start are listed, at most the 100 fullest.",
 		func(q Quota) int64 { return q.Stored })
-	each("coordinator_tenant_stored_bytes_limit", "The quota of that tenant in bytes.", func(q Quota) int64 { return q.Limit })
+	each("coordinator_tenant_stored_bytes_limit", "The quota of that tenant in bytes.",
+		func(q Quota) int64 { return q.Limit })
 }

@@ -15,23 +15,29 @@ func (p *Page) Rejections(c *rejections.Counter) {
 			w.count(rejected, label("protocol", string(n.Protocol))+","+label("reason", string(n.Reason)), n.N)
 		}
 	}})
-	p.add(family{unknown, "counter", "Redis commands that do not exist here, by name. The number of names is limited.", func(w *writer) {
-		for _, n := range c.UnknownCommands() {
-			w.count(unknown, label("command", n.Name), n.N)
-		}
-	}})
+	p.add(family{unknown, "counter", "Redis commands that do not exist here, by name. The number of names is limited.",
+		func(w *writer) {
+			for _, n := range c.UnknownCommands() {
+				w.count(unknown, label("command", n.Name), n.N)
+			}
+		}})
 	// This total is exported even while 0, because an alert cannot detect an increase of a series that did not exist.
-	p.Counter("coordinator_connections_rejected_total", "Client connections of all protocols that were rejected or closed because of max_connections.", func() uint64 {
-		return c.Of(rejections.GRPC, rejections.ConnectionLimit) + c.Of(rejections.Redis, rejections.ConnectionLimit) + c.Of(rejections.HTTP, rejections.ConnectionLimit)
-	})
+	p.Counter("coordinator_connections_rejected_total",
+		"Client connections of all protocols that were rejected or closed because of max_connections.", func() uint64 {
+			return c.Of(rejections.GRPC, rejections.ConnectionLimit) + c.Of(rejections.Redis,
+				rejections.ConnectionLimit) + c.Of(rejections.HTTP, rejections.ConnectionLimit)
+		})
 }
 
 // LargeCollections adds a gauge with the member counts of the largest collections that were written recently.
 func (p *Page) LargeCollections(c *collection.Census) {
 	const name = "coordinator_large_collection_members"
-	p.add(family{name, "gauge", "Members of the largest collections with at least 4096 members that were written within the last hour.", func(w *writer) {
-		for _, l := range c.Large() {
-			w.count(name, label("tenant", l.Tenant)+","+label("database", strconv.Itoa(l.Database))+","+label("key", l.Key), uint64(l.Members))
-		}
-	}})
+	p.add(family{name, "gauge",
+		"Members of the largest collections with at least 4096 members that were written within the last hour.",
+		func(w *writer) {
+			for _, l := range c.Large() {
+				w.count(name, label("tenant", l.Tenant)+","+label("database",
+					strconv.Itoa(l.Database))+","+label("key", l.Key), uint64(l.Members))
+			}
+		}})
 }

@@ -81,11 +81,15 @@ func New(version, commit string) *Set {
 	s.Process(version, commit)
 	s.conflicts = s.counter("coordinator_conflicts_detected_total",
 		"Pairs of concurrent versions of a key.")
-	s.repairs = s.counter("coordinator_repairs_triggered_total", "Read repairs: versions sent to a replica that lacked them.")
-	s.waits = s.counter("coordinator_replica_waits_total", "Operations that waited because too few replicas could be reached.")
+	s.repairs = s.counter("coordinator_repairs_triggered_total",
+		"Read repairs: versions sent to a replica that lacked them.")
+	s.waits = s.counter("coordinator_replica_waits_total",
+		"Operations that waited because too few replicas could be reached.")
 	s.counters("coordinator_cache_hits_total", "Lookups that found their entry in a cache.", "cache", s.cacheHits)
-	s.counters("coordinator_cache_misses_total", "Lookups that did not find their entry in a cache.", "cache", s.cacheMisses)
-	s.counters("coordinator_quorum_failures_total", "Operations that failed because too few replicas responded.", "operation", s.quorumFailures)
+	s.counters("coordinator_cache_misses_total", "Lookups that did not find their entry in a cache.",
+		"cache", s.cacheMisses)
+	s.counters("coordinator_quorum_failures_total", "Operations that failed because too few replicas responded.",
+		"operation", s.quorumFailures)
 	s.counters("coordinator_background_errors_total", "Failures of background work.", "work", s.background)
 	s.addRequests()
 	s.addReplicas()
@@ -96,15 +100,17 @@ func New(version, commit string) *Set {
 }
 
 func (s *Set) addRequests() {
-	s.add(family{"coordinator_requests_total", "counter", "Finished requests by method and status code.", func(w *writer) {
-		s.methods.each(func(method string, m *Method) {
-			for c := range m.codes {
-				if n := m.codes[c].Get(); n > 0 || shownCodes[c] {
-					w.count("coordinator_requests_total", label("method", method)+","+label("code", code.Code(c).String()), n)
+	s.add(family{"coordinator_requests_total", "counter",
+		"Finished requests by method and status code.", func(w *writer) {
+			s.methods.each(func(method string, m *Method) {
+				for c := range m.codes {
+					if n := m.codes[c].Get(); n > 0 || shownCodes[c] {
+						w.count("coordinator_requests_total",
+							label("method", method)+","+label("code", code.Code(c).String()), n)
+					}
 				}
-			}
-		})
-	}})
+			})
+		}})
 	const took = "coordinator_request_duration_seconds"
 	s.add(family{took, "histogram", "Time from the arrival of a request to its response.", func(w *writer) {
 		s.methods.each(func(method string, m *Method) { m.took.write(w, took, label("method", method)) })
@@ -127,7 +133,8 @@ func (s *Set) addReplicas() {
 	}
 	perNode("coordinator_replica_errors_total", "Failed calls to a storage node.",
 		func(r *replica) *metrics.Counter { return &r.errors })
-	perNode("coordinator_hedged_requests_total", "Reads that also asked this storage node because the first one was slow.",
+	perNode("coordinator_hedged_requests_total",
+		"Reads that also asked this storage node because the first one was slow.",
 		func(r *replica) *metrics.Counter { return &r.hedges })
 }
 
@@ -141,7 +148,9 @@ func (s *Set) current() coord.Status {
 
 func (s *Set) addStatus() {
 	status := s.current
-	s.Gauge("coordinator_in_flight_requests", "Requests in flight.", func() float64 { return float64(status().InFlight) })
+	s.Gauge("coordinator_in_flight_requests", "Requests in flight.", func() float64 {
+		return float64(status().InFlight)
+	})
 	ofRing := func(name, help string, of func(coord.Status) float64) {
 		s.add(family{name, "gauge", help + " Absent until a ring is loaded.", func(w *writer) {
 			if s.status.Load() != nil {
@@ -149,9 +158,14 @@ func (s *Set) addStatus() {
 			}
 		}})
 	}
-	ofRing("coordinator_ring_epoch", "Epoch of the current ring.", func(s coord.Status) float64 { return float64(s.Epoch) })
-	ofRing("coordinator_cluster_version", "Version of the cluster.", func(s coord.Status) float64 { return float64(coord.ClusterVersionOf(s.Epoch)) })
-	ofRing("coordinator_cluster_version_target", "Newest cluster version that this coordinator or a storage node supports.",
+	ofRing("coordinator_ring_epoch", "Epoch of the current ring.", func(s coord.Status) float64 {
+		return float64(s.Epoch)
+	})
+	ofRing("coordinator_cluster_version", "Version of the cluster.", func(s coord.Status) float64 {
+		return float64(coord.ClusterVersionOf(s.Epoch))
+	})
+	ofRing("coordinator_cluster_version_target",
+		"Newest cluster version that this coordinator or a storage node supports.",
 		func(s coord.Status) float64 { return float64(s.TargetVersion) })
 	perNode := func(name, help string, of func(coord.NodeState) float64) {
 		s.add(family{name, "gauge", help, func(w *writer) {
@@ -164,40 +178,48 @@ func (s *Set) addStatus() {
 		return oneIf(n.Unavailable == nil)
 	})
 	const offset = "coordinator_replica_clock_offset_seconds"
-	s.add(family{offset, "gauge", "How far the wall clock of a storage node is ahead of the time that this coordinator uses.", func(w *writer) {
-		for _, n := range status().Nodes {
-			if n.ClockKnown {
-				w.sample(offset, label("node", n.ID), n.ClockOffset.Seconds())
+	s.add(family{offset, "gauge",
+		"How far the wall clock of a storage node is ahead of the time that this coordinator uses.", func(w *writer) {
+			for _, n := range status().Nodes {
+				if n.ClockKnown {
+					w.sample(offset, label("node", n.ID), n.ClockOffset.Seconds())
+				}
 			}
-		}
-	}})
-	s.Gauge("coordinator_clock_correction_seconds", "What this coordinator adds to its wall clock, because it differs from the median clock of the storage nodes.",
+		}})
+	s.Gauge("coordinator_clock_correction_seconds",
+		"What this coordinator adds to its wall clock, because it differs from the median clock of the storage nodes.",
 		func() float64 { return status().ClockCorrection.Seconds() })
 	perNode("coordinator_hints_pending", "Hints for a storage node: versions that it missed and will be sent.",
 		func(n coord.NodeState) float64 { return float64(n.Backlog.Hints) })
 	perNode("coordinator_hints_pending_bytes", "Size of the hints for a storage node.",
 		func(n coord.NodeState) float64 { return float64(n.Backlog.Bytes) })
-	perNode("coordinator_hints_oldest_seconds", "Age of the oldest hint for a storage node, or 0.", func(n coord.NodeState) float64 {
-		if n.Backlog.Oldest.IsZero() {
-			return 0
-		}
-		return max(time.Since(n.Backlog.Oldest).Seconds(), 0)
-	})
+	perNode("coordinator_hints_oldest_seconds", "Age of the oldest hint for a storage node, or 0.",
+		func(n coord.NodeState) float64 {
+			if n.Backlog.Oldest.IsZero() {
+				return 0
+			}
+			return max(time.Since(n.Backlog.Oldest).Seconds(), 0)
+		})
 	perNode("coordinator_dirty_ranges", "Dirty ranges of a storage node: it has missed writes there.",
 		func(n coord.NodeState) float64 { return float64(n.Backlog.DirtyRanges) })
-	perNode("coordinator_replica_keys", "Estimated number of keys on a storage node.", func(n coord.NodeState) float64 { return float64(n.Keys) })
+	perNode("coordinator_replica_keys", "Estimated number of keys on a storage node.", func(n coord.NodeState) float64 {
+		return float64(n.Keys)
+	})
 	perNode("coordinator_replica_disk_used_ratio", "Used share of a storage node's disk, 0 to 1.",
 		func(n coord.NodeState) float64 { return n.DiskUsedFraction })
-	perNode("coordinator_replica_damaged_ratio", "Share of all tokens whose keys a storage node cannot all read, 0 to 1.",
+	perNode("coordinator_replica_damaged_ratio",
+		"Share of all tokens whose keys a storage node cannot all read, 0 to 1.",
 		func(n coord.NodeState) float64 { return n.DamagedShare })
-	perNode("coordinator_replica_rebuilding", "1 while the disk of a storage node, or a part of it, is being rebuilt, else 0.",
+	perNode("coordinator_replica_rebuilding",
+		"1 while the disk of a storage node, or a part of it, is being rebuilt, else 0.",
 		func(n coord.NodeState) float64 { return oneIf(n.Rebuilding) })
 }
 
 func (s *Set) addMaintenance() {
-	s.Gauge("coordinator_maintenance_lease_held", "1 if this coordinator holds the maintenance lease of the cluster, else 0.", func() float64 {
-		return oneIf(s.current().Maintenance.LeaseHolder)
-	})
+	s.Gauge("coordinator_maintenance_lease_held",
+		"1 if this coordinator holds the maintenance lease of the cluster, else 0.", func() float64 {
+			return oneIf(s.current().Maintenance.LeaseHolder)
+		})
 	counter := func(name, help string, of func(coord.MaintenanceStats) int64) {
 		s.Counter(name, help, func() uint64 { return uint64(of(s.current().Maintenance)) })
 	}
@@ -211,13 +233,15 @@ func (s *Set) addMaintenance() {
 		func(c coord.MaintenanceStats) int64 { return c.Repairs.Compared })
 	counter("coordinator_repair_spans_differed_total", "Ranges in which replicas differed.",
 		func(c coord.MaintenanceStats) int64 { return c.Repairs.Differed })
-	counter("coordinator_repair_spans_skipped_total", "Ranges that were not compared completely, because a replica did not respond.",
+	counter("coordinator_repair_spans_skipped_total",
+		"Ranges that were not compared completely, because a replica did not respond.",
 		func(c coord.MaintenanceStats) int64 { return c.Repairs.Skipped })
 	counter("coordinator_repair_keys_total", "Keys repaired by anti-entropy.",
 		func(c coord.MaintenanceStats) int64 { return c.Repairs.Repaired })
 	counter("coordinator_tombstones_forgotten_total", "Tombstones and expired values removed from all replicas.",
 		func(c coord.MaintenanceStats) int64 { return c.Collected })
-	s.Gauge("coordinator_oldest_dead_record_age_seconds", "Age of the oldest tombstone, expired value or ended lease that the last collection has left.",
+	s.Gauge("coordinator_oldest_dead_record_age_seconds",
+		"Age of the oldest tombstone, expired value or ended lease that the last collection has left.",
 		func() float64 { return s.current().Maintenance.OldestDead.Seconds() })
 }
 

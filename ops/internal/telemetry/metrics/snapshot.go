@@ -45,7 +45,9 @@ func (s *Set) Snapshot() Snapshot {
 	for _, b := range bounds {
 		n.BoundsSeconds = append(n.BoundsSeconds, b.Seconds())
 	}
-	for method, of := range map[string]*Latencies{"ReadKeyValue": &n.Reads, "WriteKeyValue": &n.Writes, "DeleteKeyValue": &n.Writes, "Transact": &n.Writes} {
+	for method, of := range map[string]*Latencies{
+		"ReadKeyValue": &n.Reads, "WriteKeyValue": &n.Writes, "DeleteKeyValue": &n.Writes, "Transact": &n.Writes,
+	} {
 		m := s.methods.get(method)
 		of.add(&m.took)
 		for _, c := range faults {

@@ -185,15 +185,17 @@ func (s *Set) addTenants() {
 			s.tenants.each(func(id string, t *Tenant) { w.count(name, label("tenant", id), of(t)) })
 		}})
 	}
-	each("coordinator_tenant_failures_total", "Reads and writes of a tenant that failed for reasons that the client did not cause.",
+	each("coordinator_tenant_failures_total",
+		"Reads and writes of a tenant that failed for reasons that the client did not cause.",
 		func(t *Tenant) uint64 { return t.failed.Get() })
 	each("coordinator_tenant_rejections_total", "Reads and writes of a tenant that were rejected because of a limit.",
 		func(t *Tenant) uint64 { return t.rejected.Get() })
-	s.add(family{"coordinator_tenant_request_seconds_total", "counter", "Total duration of a tenant's reads and writes.", func(w *writer) {
-		s.tenants.each(func(id string, t *Tenant) {
-			w.sample("coordinator_tenant_request_seconds_total", label("tenant", id), float64(t.micros.Get())/1e6)
-		})
-	}})
+	s.add(family{"coordinator_tenant_request_seconds_total", "counter",
+		"Total duration of a tenant's reads and writes.", func(w *writer) {
+			s.tenants.each(func(id string, t *Tenant) {
+				w.sample("coordinator_tenant_request_seconds_total", label("tenant", id), float64(t.micros.Get())/1e6)
+			})
+		}})
 }
 
 // TenantTotals holds a tenant's counts since the tenant got its own metrics.

@@ -35,7 +35,10 @@ func Rows(t *pb.Trace) (rows []Row, end int64) {
 				note = "hedge: the first replica was slow; "
 			}
 			begun["call "+s.GetWhat()+" "+s.GetNodeId()] = len(rows)
-			rows = append(rows, Row{Node: s.GetNodeId(), What: whatOf[s.GetWhat()], From: s.GetAtUs(), Open: true, Hedge: s.GetHedge(), Note: note})
+			rows = append(rows, Row{
+				Node: s.GetNodeId(), What: whatOf[s.GetWhat()], From: s.GetAtUs(),
+				Open: true, Hedge: s.GetHedge(), Note: note,
+			})
 		case "record":
 			begun["record "+s.GetWhat()] = len(rows)
 			rows = append(rows, Row{What: s.GetWhat(), From: s.GetAtUs(), Open: true})
@@ -44,15 +47,23 @@ func Rows(t *pb.Trace) (rows []Row, end int64) {
 		case "recorded":
 			endRow(rows, begun, "record "+s.GetWhat(), s)
 		case "hint":
-			rows = append(rows, Row{Node: s.GetNodeId(), What: "hint", From: s.GetAtUs(), To: s.GetAtUs(), Note: "will be sent when the node is back"})
+			rows = append(rows, Row{
+				Node: s.GetNodeId(), What: "hint", From: s.GetAtUs(), To: s.GetAtUs(),
+				Note: "will be sent when the node is back",
+			})
 		case "transaction":
-			row := Row{What: s.GetWhat(), From: s.GetAtUs(), To: s.GetAtUs() + s.GetTookUs(), Failed: s.GetError() != "", Note: micros(max(s.GetTookUs(), 1))}
+			row := Row{
+				What: s.GetWhat(), From: s.GetAtUs(), To: s.GetAtUs() + s.GetTookUs(),
+				Failed: s.GetError() != "", Note: micros(max(s.GetTookUs(), 1)),
+			}
 			if row.Failed {
 				row.Note += ", failed: " + s.GetError()
 			}
 			rows = append(rows, row)
 		case "response":
-			rows = append(rows, Row{What: "response", From: s.GetAtUs(), To: s.GetAtUs(), Note: "at " + micros(max(s.GetAtUs(), 1))})
+			rows = append(rows, Row{
+				What: "response", From: s.GetAtUs(), To: s.GetAtUs(), Note: "at " + micros(max(s.GetAtUs(), 1)),
+			})
 		}
 	}
 	for i := range rows {

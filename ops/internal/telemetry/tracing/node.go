@@ -23,7 +23,8 @@ func (t *Tracing) Call(call *coord.Call, began time.Time, err error) {
 	})
 	_, span := t.tracer.Start(trace.ContextWithSpanContext(context.Background(), parent), "storage "+call.Kind.String(),
 		trace.WithSpanKind(trace.SpanKindServer), trace.WithTimestamp(began),
-		trace.WithAttributes(semconv.DBSystemNameKey.String("pairdb"), semconv.DBOperationName(call.Kind.String()), nodeKey.String(t.options.Instance)))
+		trace.WithAttributes(semconv.DBSystemNameKey.String("pairdb"),
+			semconv.DBOperationName(call.Kind.String()), nodeKey.String(t.options.Instance)))
 	if err != nil {
 		span.SetStatus(codes.Error, strings.ToValidUTF8(err.Error(), "\uFFFD"))
 		span.SetAttributes(semconv.ErrorTypeKey.String(errorType(err)))

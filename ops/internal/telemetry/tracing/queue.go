@@ -72,7 +72,9 @@ func (q *queue) lost(err error) {
 }
 
 func (q *queue) stats() Stats {
-	return Stats{Exported: q.exported.Load(), Dropped: q.dropped.Load(), Failed: q.failed.Load(), Waiting: q.waiting.Load()}
+	return Stats{
+		Exported: q.exported.Load(), Dropped: q.dropped.Load(), Failed: q.failed.Load(), Waiting: q.waiting.Load(),
+	}
 }
 
 // counted is a span exporter that updates the counters of a queue.

@@ -51,12 +51,15 @@ func (t *Tracing) Failed(ctx context.Context, reason string) {
 // Operation starts the span of one operation in a batch or pipeline, whose RPC is in ctx. parent is
 // the W3C traceparent that the client sent for the operation. If parent is empty, the RPC's span is the parent.
 // Without such a span the operation may start a new trace. Both results are nil if the operation is not sampled.
-func (t *Tracing) Operation(ctx context.Context, parent, method, tenant, key string, level coord.Level) (*coord.Trace, func(entry.Code, string)) {
+func (t *Tracing) Operation(
+	ctx context.Context, parent, method, tenant, key string, level coord.Level,
+) (*coord.Trace, func(entry.Code, string)) {
 	kind, outer := trace.SpanKindInternal, trace.SpanContextFromContext(ctx)
 	switch {
 	case parent != "":
 		kind = trace.SpanKindServer
-		outer = trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(), traceparent(parent)))
+		outer = trace.SpanContextFromContext(propagation.TraceContext{}.Extract(context.Background(),
+			traceparent(parent)))
 	case outer.IsRemote(): // The client's span that opened the stream is not used as the parent of the stream's many operations.
 		outer = trace.SpanContext{}
 	}
@@ -127,7 +130,8 @@ func (t *Tracing) follow(parent trace.SpanContext, tenant string) *coord.Trace {
 	tenant = strings.Clone(tenant) // tenant may point into a request's buffer.
 	return &coord.Trace{
 		Context: coord.TraceContext{
-			High: binary.BigEndian.Uint64(id[:8]), Low: binary.BigEndian.Uint64(id[8:]), Span: binary.BigEndian.Uint64(span[:]),
+			High: binary.BigEndian.Uint64(id[:8]), Low: binary.BigEndian.Uint64(id[8:]),
+			Span: binary.BigEndian.Uint64(span[:]),
 		},
 		Ended: func(r *coord.Trace) { t.record(r, parent, tenant) },
 	}
@@ -142,7 +146,10 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 	if left > 0 {
 		common = append(common, leftOutKey.Int(left))
 	}
-	span := func(ctx context.Context, name string, kind trace.SpanKind, from, to time.Duration, err error, about ...attribute.KeyValue) {
+	span := func(
+		ctx context.Context, name string, kind trace.SpanKind, from, to time.Duration,
+		err error, about ...attribute.KeyValue,
+	) {
 		_, s := t.tracer.Start(ctx, name, trace.WithSpanKind(kind), trace.WithTimestamp(began.Add(from)),
 			trace.WithAttributes(common...), trace.WithAttributes(about...))
 		if err != nil {
@@ -170,7 +177,8 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 			if reply != nil {
 				end, err = reply.At, reply.Err
 				if err == nil {
-					about = append(about, versionKey.String(reply.Held.String()), relationKey.String(reply.Relation.String()))
+					about = append(about, versionKey.String(reply.Held.String()),
+						relationKey.String(reply.Relation.String()))
 				}
 			}
 			span(preset(outer, s.Span), "replica "+s.What, trace.SpanKindClient, s.At, end, err, about...)

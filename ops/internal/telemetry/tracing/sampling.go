@@ -13,7 +13,8 @@ import (
 // isRequest reports whether an RPC gets a span. Health checks, reflection and streams of operations get no span.
 // A stream lasts for minutes or longer, and each operation on a stream gets a separate span.
 func isRequest(method string) bool {
-	return !strings.HasPrefix(method, "/grpc.") && !strings.HasSuffix(method, "/Pipeline") && !strings.HasSuffix(method, "/Exchange")
+	return !strings.HasPrefix(method, "/grpc.") && !strings.HasSuffix(method, "/Pipeline") &&
+		!strings.HasSuffix(method, "/Exchange")
 }
 
 // requests is a sampler that starts traces for incoming requests, but not for

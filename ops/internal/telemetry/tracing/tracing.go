@@ -78,7 +78,8 @@ func Open(o Options) (*Tracing, error) {
 		return nil, fmt.Errorf("open the OTLP exporter to %s: %w", o.Endpoint, err)
 	}
 	about, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithSchemaURL(semconv.SchemaURL),
-		resource.WithAttributes(semconv.ServiceName(o.Service), semconv.ServiceInstanceID(o.Instance), semconv.ServiceVersion(o.Version)),
+		resource.WithAttributes(semconv.ServiceName(o.Service), semconv.ServiceInstanceID(o.Instance),
+			semconv.ServiceVersion(o.Version)),
 		resource.WithFromEnv())
 	if err != nil {
 		return nil, fmt.Errorf("describe this process in traces (OTEL_RESOURCE_ATTRIBUTES): %w", err)
@@ -93,7 +94,8 @@ func open(o Options, exporter sdktrace.SpanExporter, about *resource.Resource) *
 			sdktrace.WithIDGenerator(ids{}), sdktrace.WithSpanProcessor(t.queue))
 	}
 	t.rpcs = provider(sdktrace.ParentBased(&requests{sdktrace.TraceIDRatioBased(o.SampleRatio)}))
-	t.tracer = provider(sdktrace.AlwaysSample()).Tracer(scope, trace.WithInstrumentationVersion(o.Version), trace.WithSchemaURL(semconv.SchemaURL))
+	t.tracer = provider(sdktrace.AlwaysSample()).Tracer(scope, trace.WithInstrumentationVersion(o.Version),
+		trace.WithSchemaURL(semconv.SchemaURL))
 	return t
 }
 

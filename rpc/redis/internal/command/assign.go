@@ -80,7 +80,8 @@ func parseSet(env Env, args [][]byte) Task {
 	}
 	var options [3]choice
 	if _, valid := parseChoices(args[3:], options[:],
-		[]string{"EX", "PX", "EXAT", "PXAT", "KEEPTTL"}, []string{"NX", "XX", "IFEQ", "IFNE"}, []string{"GET"}); !valid {
+		[]string{"EX", "PX", "EXAT", "PXAT", "KEEPTTL"}, []string{"NX", "XX", "IFEQ", "IFNE"},
+		[]string{"GET"}); !valid {
 		if slices.ContainsFunc(args[3:], isDigestOption) {
 			return Replied(noDigests())
 		}
@@ -95,12 +96,13 @@ func parseSet(env Env, args [][]byte) Task {
 
 func parseSetNX(env Env, args [][]byte) Task {
 	value := env.Own(args[2])
-	return OnKey(args[1], &Update{Value: value, Other: ReplaceOther, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
-		if found.Exists {
-			return Keep(resp.Integer(0))
-		}
-		return store(value, 0, resp.Integer(1))
-	}})
+	return OnKey(args[1], &Update{Value: value, Other: ReplaceOther,
+		Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+			if found.Exists {
+				return Keep(resp.Integer(0))
+			}
+			return store(value, 0, resp.Integer(1))
+		}})
 }
 
 // settingWith returns the parser of SETEX or PSETEX. The unit of the time argument is "EX" or "PX".
@@ -141,7 +143,8 @@ func parseMSetEX(env Env, args [][]byte) Task {
 		return BadArguments("ERR wrong number of key-value pairs")
 	}
 	var options [2]choice
-	if _, valid := parseChoices(args[2+2*n:], options[:], []string{"EX", "PX", "EXAT", "PXAT", "KEEPTTL"}, []string{"NX", "XX"}); !valid {
+	if _, valid := parseChoices(args[2+2*n:], options[:], []string{"EX", "PX", "EXAT", "PXAT", "KEEPTTL"},
+		[]string{"NX", "XX"}); !valid {
 		return BadArguments(SyntaxError)
 	}
 	life, rejection := parseLifetime(options[0], "msetex")

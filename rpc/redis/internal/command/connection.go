@@ -12,7 +12,10 @@ import (
 func connectionCommands() []Command {
 	const noReplicas = "The reply is `OK`, and nothing changes: every coordinator reads and writes."
 	return []Command{
-		{Name: "ping", Arity: -1, Parser: parsePing, Differs: "The reply is `LOADING` until the coordinator can serve keys."},
+		{
+			Name: "ping", Arity: -1, Parser: parsePing,
+			Differs: "The reply is `LOADING` until the coordinator can serve keys.",
+		},
 		{Name: "echo", Arity: 2, Parser: parsePing},
 		{Name: "readonly", Arity: 1, Parser: parseNoOp, Differs: noReplicas},
 		{Name: "readwrite", Arity: 1, Parser: parseNoOp, Differs: noReplicas},
@@ -58,5 +61,6 @@ func parseDatabase(text []byte) (db int, rejection string) {
 
 func parseTime(env Env, _ [][]byte) Task {
 	now := env.Now()
-	return Replied(resp.Array(resp.String(strconv.FormatInt(now.Unix(), 10)), resp.String(strconv.Itoa(now.Nanosecond()/1000))))
+	return Replied(resp.Array(resp.String(strconv.FormatInt(now.Unix(), 10)),
+		resp.String(strconv.Itoa(now.Nanosecond()/1000))))
 }

@@ -75,7 +75,8 @@ const (
 
 func parseIncrEX(_ Env, args [][]byte) Task {
 	var options [6]choice
-	repeated, valid := parseChoices(args[2:], options[:], []string{"BYINT", "BYFLOAT"}, []string{"LBOUND"}, []string{"UBOUND"},
+	repeated, valid := parseChoices(args[2:], options[:], []string{"BYINT", "BYFLOAT"},
+		[]string{"LBOUND"}, []string{"UBOUND"},
 		[]string{"SATURATE"}, []string{"EX", "PX", "EXAT", "PXAT", "PERSIST"}, []string{"ENX"})
 	operands := [3]choice(options[:3])
 	saturate := options[3].name != ""

@@ -31,7 +31,9 @@ type Draft struct {
 // Atomically calls run with a new working copy of the keys, and returns the changes and the reply. There are no changes
 // if the reply is a resp.Refusal, an error that Redis would not give. The budget limits the bytes handled, but
 // a collection counts by the work done on it, instead of by its size at each access.
-func Atomically(get func(string) (coord.State, bool), now time.Time, budget *coord.Budget, run func(*Draft) resp.Reply) (map[string]coord.Mutation, resp.Reply) {
+func Atomically(
+	get func(string) (coord.State, bool), now time.Time, budget *coord.Budget, run func(*Draft) resp.Reply,
+) (map[string]coord.Mutation, resp.Reply) {
 	d := &Draft{budget: budget, decoded: map[string]Collection{}}
 	d.Draft = coord.NewDraft(func(key string) (coord.State, bool) {
 		found, ok := get(key)
@@ -105,7 +107,9 @@ func (d *Draft) Copy(from, to string) {
 		d.Allocate(len(source.Value))
 	}
 	delete(d.decoded, to)
-	d.Apply(to, coord.Mutation{Kind: coord.MutationSet, Value: source.Value, Type: source.Type, Expires: source.Expires})
+	d.Apply(to, coord.Mutation{
+		Kind: coord.MutationSet, Value: source.Value, Type: source.Type, Expires: source.Expires,
+	})
 }
 
 // Decoded returns the cached decoded form of the key's current value (see Draft.Keep), or nil.

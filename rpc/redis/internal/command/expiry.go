@@ -16,8 +16,14 @@ func expiryCommands() []Command {
 		{Name: "expire", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("expire", "EX"), Differs: far},
 		{Name: "pexpire", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("pexpire", "PX"), Differs: far},
 		{Name: "expireat", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("expireat", "EXAT"), Differs: far},
-		{Name: "pexpireat", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("pexpireat", "PXAT"), Differs: far},
-		{Name: "persist", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: persist, SkipQuota: true, Other: PreserveOther})},
+		{
+			Name: "pexpireat", Arity: -3, Keys: oneKey(), Flags: Write,
+			Parser: expiring("pexpireat", "PXAT"), Differs: far,
+		},
+		{
+			Name: "persist", Arity: 2, Keys: oneKey(), Flags: Write,
+			Parser: keyOnly(&Update{Run: persist, SkipQuota: true, Other: PreserveOther}),
+		},
 		{Name: "ttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly,
 			Parser: inspecting(reportExpiry(entry.ExpiryAfter, time.Second))},
 		{Name: "pttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly,
@@ -56,14 +62,16 @@ func expiring(name, unit string) Parser {
 		case rejection != "":
 			return BadArguments(rejection)
 		}
-		return OnKey(args[1], &Update{SkipQuota: true, Other: PreserveOther, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-			until, next := found.Expires, life.End(found, now)
-			later := next/int64(time.Millisecond) - until/int64(time.Millisecond)
-			if !found.Exists || nx && until != 0 || xx && until == 0 || gt && (until == 0 || later <= 0) || lt && until != 0 && later >= 0 {
-				return Keep(resp.Integer(0))
-			}
-			return storeUntil(found.Value, next, now, resp.Integer(1))
-		}})
+		return OnKey(args[1], &Update{SkipQuota: true, Other: PreserveOther,
+			Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+				until, next := found.Expires, life.End(found, now)
+				later := next/int64(time.Millisecond) - until/int64(time.Millisecond)
+				if !found.Exists || nx && until != 0 || xx && until == 0 ||
+					gt && (until == 0 || later <= 0) || lt && until != 0 && later >= 0 {
+					return Keep(resp.Integer(0))
+				}
+				return storeUntil(found.Value, next, now, resp.Integer(1))
+			}})
 	}
 }
 

@@ -59,9 +59,10 @@ func parseDelete(_ Env, args [][]byte) Task {
 
 // parseExists is the parser of EXISTS and TOUCH.
 func parseExists(_ Env, args [][]byte) Task {
-	return Task{Join: sum, Steps: each(args[1:], &Read{Other: PreserveOther, Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
-		return Keep(resp.Boolean(found.Exists))
-	}})}
+	return Task{Join: sum, Steps: each(args[1:], &Read{Other: PreserveOther,
+		Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
+			return Keep(resp.Boolean(found.Exists))
+		}})}
 }
 
 func typeOf(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {

@@ -29,7 +29,9 @@ func parseLCS(_ Env, args [][]byte) Task {
 		case rejection != "":
 			return resp.Error(rejection)
 		case int64(len(a.Value))*int64(len(b.Value)) > maxLCSCells:
-			return resp.Refusal(resp.WorkLimit, fmt.Sprintf("String too long for LCS: the lengths are %d and %d, want a product of at most %d", len(a.Value), len(b.Value), maxLCSCells))
+			return resp.Refusal(resp.WorkLimit,
+				fmt.Sprintf("String too long for LCS: the lengths are %d and %d, want a product of at most %d",
+					len(a.Value), len(b.Value), maxLCSCells))
 		default:
 			return o.reply(a.Value, commonRuns(a.Value, b.Value))
 		}
@@ -88,7 +90,8 @@ func (o lcsOptions) reply(a []byte, runs []commonRun) resp.Reply {
 			matches = append(matches, resp.Array(span(r.a), span(r.b)))
 		}
 	}
-	return resp.Map(resp.String("matches"), resp.Array(matches...), resp.String("len"), resp.Integer(int64(len(common))))
+	return resp.Map(resp.String("matches"), resp.Array(matches...),
+		resp.String("len"), resp.Integer(int64(len(common))))
 }
 
 // commonRun is a contiguous part of a common subsequence. The fields a and b are the offsets in the two strings.

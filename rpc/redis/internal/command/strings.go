@@ -20,11 +20,20 @@ func stringCommands() []Command {
 		{Name: "get", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: keyOnly(&Read{Run: get})},
 		{Name: "mget", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseMGet, Differs: keyByKey},
 		{Name: "getex", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseGetEX},
-		{Name: "getdel", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: getDel, SkipQuota: true})},
+		{
+			Name: "getdel", Arity: 2, Keys: oneKey(), Flags: Write,
+			Parser: keyOnly(&Update{Run: getDel, SkipQuota: true}),
+		},
 		{Name: "delex", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseDelEX, Differs: digests},
-		{Name: "delifeq", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseDelIfEq, Differs: "It is a command of Valkey."},
+		{
+			Name: "delifeq", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseDelIfEq,
+			Differs: "It is a command of Valkey.",
+		},
 
-		{Name: "set", Arity: -3, Keys: oneKey(), Flags: Write, Parser: parseSet, Differs: digests + " `NX`, `XX`, `IFEQ` and `IFNE` exclude each other in any order."},
+		{
+			Name: "set", Arity: -3, Keys: oneKey(), Flags: Write, Parser: parseSet,
+			Differs: digests + " `NX`, `XX`, `IFEQ` and `IFNE` exclude each other in any order.",
+		},
 		{Name: "setnx", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseSetNX},
 		{Name: "setex", Arity: 4, Keys: oneKey(), Flags: Write, Parser: settingWith("setex", "EX")},
 		{Name: "psetex", Arity: 4, Keys: oneKey(), Flags: Write, Parser: settingWith("psetex", "PX")},
@@ -37,7 +46,10 @@ func stringCommands() []Command {
 		{Name: "getrange", Arity: 4, Keys: oneKey(), Flags: ReadOnly, Parser: parseGetRange},
 		{Name: "substr", Arity: 4, Keys: oneKey(), Flags: ReadOnly, Parser: parseGetRange},
 		{Name: "append", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseAppend},
-		{Name: "setrange", Arity: 4, Keys: oneKey(), Flags: Write, Parser: parseSetRange, Differs: "The string may grow to 10 MiB, and the error says so."},
+		{
+			Name: "setrange", Arity: 4, Keys: oneKey(), Flags: Write, Parser: parseSetRange,
+			Differs: "The string may grow to 10 MiB, and the error says so.",
+		},
 		{Name: "lcs", Arity: -3, Keys: twoKeys(), Flags: ReadOnly | NotInScripts, Parser: parseLCS,
 			Differs: "The product of the two lengths may be at most " + strconv.Itoa(maxLCSCells) + "."},
 
@@ -46,7 +58,10 @@ func stringCommands() []Command {
 		{Name: "incrby", Arity: 3, Keys: oneKey(), Flags: Write, Parser: addingTimes(1)},
 		{Name: "decrby", Arity: 3, Keys: oneKey(), Flags: Write, Parser: addingTimes(-1)},
 		{Name: "incrbyfloat", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseIncrByFloat},
-		{Name: "increx", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseIncrEX, Differs: "If several arguments are wrong, the error may name another one."},
+		{
+			Name: "increx", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseIncrEX,
+			Differs: "If several arguments are wrong, the error may name another one.",
+		},
 	}
 }
 
@@ -74,16 +89,17 @@ func parseGetEX(_ Env, args [][]byte) Task {
 		return OnKey(args[1], &Read{Run: get})
 	}
 	life, rejection := parseLifetime(option[0], "getex")
-	return OnKey(args[1], &Update{SkipQuota: true, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-		next := life.End(found, now)
-		switch {
-		case found.Exists && rejection != "":
-			return Keep(resp.Error(rejection))
-		case !found.Exists || next == found.Expires:
-			return Keep(value(found))
-		}
-		return storeUntil(found.Value, next, now, value(found))
-	}})
+	return OnKey(args[1], &Update{SkipQuota: true,
+		Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+			next := life.End(found, now)
+			switch {
+			case found.Exists && rejection != "":
+				return Keep(resp.Error(rejection))
+			case !found.Exists || next == found.Expires:
+				return Keep(value(found))
+			}
+			return storeUntil(found.Value, next, now, value(found))
+		}})
 }
 
 func getDel(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
@@ -103,17 +119,18 @@ func parseDelEX(env Env, args [][]byte) Task {
 	var option [1]choice
 	_, valid := parseChoices(args[2:], option[:], []string{"IFEQ", "IFNE"})
 	remove, digest := removeIf(conditionOf(env, option[0])), isDigestOption(args[2])
-	return OnKey(args[1], &Update{SkipQuota: true, Other: PreserveOther, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-		switch {
-		case found.Exists && found.Type != coord.TypeString:
-			return Keep(resp.Error("ERR Key should be of string type if conditions are specified"))
-		case found.Exists && digest:
-			return Keep(noDigests())
-		case found.Exists && !valid:
-			return Keep(resp.Error("ERR Invalid condition. Use IFEQ or IFNE"))
-		}
-		return remove(found, now)
-	}})
+	return OnKey(args[1], &Update{SkipQuota: true, Other: PreserveOther,
+		Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+			switch {
+			case found.Exists && found.Type != coord.TypeString:
+				return Keep(resp.Error("ERR Key should be of string type if conditions are specified"))
+			case found.Exists && digest:
+				return Keep(noDigests())
+			case found.Exists && !valid:
+				return Keep(resp.Error("ERR Invalid condition. Use IFEQ or IFNE"))
+			}
+			return remove(found, now)
+		}})
 }
 
 func parseDelIfEq(env Env, args [][]byte) Task {
@@ -158,12 +175,13 @@ func parseGetRange(_ Env, args [][]byte) Task {
 
 func parseAppend(env Env, args [][]byte) Task {
 	more := env.Own(args[2])
-	return OnKey(args[1], &Update{Value: more, Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-		if found.Exists && len(more) == 0 {
-			return strLen(found, now)
-		}
-		return overwrite(found, int64(len(found.Value)), more)
-	}})
+	return OnKey(args[1], &Update{Value: more,
+		Run: func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+			if found.Exists && len(more) == 0 {
+				return strLen(found, now)
+			}
+			return overwrite(found, int64(len(found.Value)), more)
+		}})
 }
 
 func parseSetRange(env Env, args [][]byte) Task {
@@ -189,7 +207,8 @@ func parseSetRange(env Env, args [][]byte) Task {
 // overwrite stores a copy of the found string, with part written at offset. Zero bytes fill any gap.
 func overwrite(found *coord.State, offset int64, part []byte) (coord.Mutation, resp.Reply) {
 	if offset > int64(coord.MaxValueBytes-len(part)) {
-		return Keep(resp.Refusal(resp.SizeLimit, "string exceeds maximum allowed size ("+strconv.Itoa(coord.MaxValueBytes)+" bytes)"))
+		return Keep(resp.Refusal(resp.SizeLimit,
+			"string exceeds maximum allowed size ("+strconv.Itoa(coord.MaxValueBytes)+" bytes)"))
 	}
 	next := make([]byte, max(len(found.Value), int(offset)+len(part)))
 	copy(next, found.Value)

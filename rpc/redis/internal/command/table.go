@@ -70,7 +70,10 @@ func (t *Table) All() []*Command {
 
 func (t *Table) serverCommands() []Command {
 	return []Command{
-		{Name: "time", Arity: 1, Parser: parseTime, Differs: "In a `MULTI` block, it is the time at which the command was queued."},
+		{
+			Name: "time", Arity: 1, Parser: parseTime,
+			Differs: "In a `MULTI` block, it is the time at which the command was queued.",
+		},
 		{Name: "command", Arity: -1, Flags: NotInScripts, Parser: t.parseCommand,
 			Differs: "Only `COUNT`, `DOCS`, `GETKEYS`, `INFO` and `LIST` without a filter. The entries have no tips, key specifications or subcommands, and `DOCS` is empty."},
 	}
@@ -103,7 +106,8 @@ func (t *Table) parseCommand(env Env, args [][]byte) Task {
 			found = append(found, t.Lookup(name).describe())
 		}
 	default:
-		return Refused(resp.Unsupported, "unknown subcommand or wrong number of arguments for '"+resp.Printable(args[1])+"'. Try COMMAND HELP.")
+		return Refused(resp.Unsupported,
+			"unknown subcommand or wrong number of arguments for '"+resp.Printable(args[1])+"'. Try COMMAND HELP.")
 	}
 	return Replied(resp.Array(found...))
 }

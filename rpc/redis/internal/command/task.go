@@ -181,7 +181,9 @@ const (
 )
 
 // apply checks the type of the current value, calls run, and sets the type of the new value.
-func (run Func) apply(want coord.ValueType, other OtherType, found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+func (run Func) apply(
+	want coord.ValueType, other OtherType, found *coord.State, now time.Time,
+) (coord.Mutation, resp.Reply) {
 	mismatch := found.Exists && found.Type != want
 	if mismatch && other == RefuseOther {
 		return Keep(resp.Error(WrongTypeError))

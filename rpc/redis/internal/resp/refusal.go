@@ -15,7 +15,9 @@ const (
 
 // String returns the name of the cause in metrics.
 func (c Cause) String() string {
-	return [...]string{"", "MEMBER_LIMIT", "SIZE_LIMIT", "WORK_LIMIT", "UNSUPPORTED", "UNKNOWN_COMMAND", "SCRIPT_ABORTED"}[c]
+	return [...]string{
+		"", "MEMBER_LIMIT", "SIZE_LIMIT", "WORK_LIMIT", "UNSUPPORTED", "UNKNOWN_COMMAND", "SCRIPT_ABORTED",
+	}[c]
 }
 
 // Refusal returns an error reply for a command that Redis would execute. Client libraries overlook such an error among

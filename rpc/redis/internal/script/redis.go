@@ -156,7 +156,8 @@ func setProtocol(c lua.Call) []lua.Value {
 func setReplication(c lua.Call) []lua.Value {
 	require(c, len(c.Args) == 1, "ERR redis.set_repl() requires one argument.")
 	targets, _ := c.ToNumber(c.Args[0])
-	require(c, targets > -1 && targets < replicateAll+1, "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")
+	require(c, targets > -1 && targets < replicateAll+1,
+		"ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")
 	return nil
 }
 
@@ -165,6 +166,7 @@ func mayCall(c lua.Call) []lua.Value {
 	require(c, len(c.Args) > 0, "ERR Please specify at least one argument for this redis lib call")
 	name, _ := c.ToString(c.Args[0])
 	c.Allocate(len(name))
-	require(c, lua.Private[session](c.Machine).host.Knows([]byte(name)), "ERR Invalid command passed to redis.acl_check_cmd()")
+	require(c, lua.Private[session](c.Machine).host.Knows([]byte(name)),
+		"ERR Invalid command passed to redis.acl_check_cmd()")
 	return c.Return(true)
 }

@@ -169,5 +169,6 @@ func (s *Script) failure(m *lua.Machine, raised *lua.Error) resp.Reply {
 		text = lua.TypeName(v)
 	}
 	(&replier{Machine: m}).count(len(text))
-	return resp.Error(fmt.Sprintf("%s%s script: %s, on @%s:%d.", code, lua.BeforeNUL(text), s.SHA, raised.Source, raised.Line))
+	return resp.Error(fmt.Sprintf("%s%s script: %s, on @%s:%d.",
+		code, lua.BeforeNUL(text), s.SHA, raised.Source, raised.Line))
 }

@@ -81,7 +81,8 @@ func (c *call) atLeast(i int, least int64, rejection string) int64 {
 // signedCount parses argument i as an integer, and rejects math.MinInt64, which cannot be negated.
 func (c *call) signedCount(i int) int64 {
 	n := c.integer(i)
-	c.require(n != math.MinInt64, "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807")
+	c.require(n != math.MinInt64,
+		"ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807")
 	return n
 }
 
@@ -123,7 +124,8 @@ func parseFloat(argument []byte) (f float64, valid, inRange bool) {
 		}
 	}
 	f, err := strconv.ParseFloat(text, 64)
-	if err != nil && !math.IsInf(f, 0) || math.IsNaN(f) || bytes.ContainsFunc(argument, func(r rune) bool { return r == '_' || r > '~' }) {
+	if err != nil && !math.IsInf(f, 0) || math.IsNaN(f) ||
+		bytes.ContainsFunc(argument, func(r rune) bool { return r == '_' || r > '~' }) {
 		return 0, false, false
 	}
 	digits, _, _ := strings.Cut(text, exponent)

@@ -128,7 +128,9 @@ func (c *combination) members(vs *values) []member {
 // parseSets is the parser of SUNION, SINTER and SDIFF.
 func (o operator) parseSets(c *call) command.Task {
 	sets := combination{operator: o, keys: c.keys(1, len(c.args))}
-	return c.multiKey(sets.keys, nil, func(vs *values) resp.Reply { return resp.Set(parts(sets.members(vs), nameOf)...) })
+	return c.multiKey(sets.keys, nil, func(vs *values) resp.Reply {
+		return resp.Set(parts(sets.members(vs), nameOf)...)
+	})
 }
 
 func (o operator) parseSetsStore(c *call) command.Task {
@@ -208,7 +210,9 @@ func (c *call) combineOptions(from int, sets *combination, out output) (withScor
 			}
 		case weighted && c.is(i, "aggregate"):
 			i++
-			a := slices.IndexFunc([]string{sum: "sum", least: "min", greatest: "max", occurrences: "count"}, func(word string) bool { return c.is(i, word) })
+			a := slices.IndexFunc([]string{
+				sum: "sum", least: "min", greatest: "max", occurrences: "count",
+			}, func(word string) bool { return c.is(i, word) })
 			if c.require(a >= 0, command.SyntaxError) {
 				sets.aggregate = aggregate(a)
 			}

@@ -15,7 +15,10 @@ func hashCommands() []command.Command {
 	hash, one := parsersOf(coord.TypeHash), command.Keys{First: 1, Last: 1}
 	return []command.Command{
 		{Name: "hset", Arity: -4, Keys: one, Flags: writes, Parser: hash(setFields(count))},
-		{Name: "hmset", Arity: -4, Keys: one, Flags: writes, Parser: hash(setFields(func(int) resp.Reply { return resp.OK() }))},
+		{
+			Name: "hmset", Arity: -4, Keys: one, Flags: writes,
+			Parser: hash(setFields(func(int) resp.Reply { return resp.OK() })),
+		},
 		{Name: "hsetnx", Arity: 4, Keys: one, Flags: writes, Parser: hash(parseHSetNX)},
 		{Name: "hincrby", Arity: 4, Keys: one, Flags: writes, Parser: hash(parseHIncrBy)},
 		{Name: "hincrbyfloat", Arity: 4, Keys: one, Flags: writes, Parser: hash(parseHIncrByFloat)},
@@ -31,7 +34,10 @@ func hashCommands() []command.Command {
 		{Name: "hvals", Arity: 2, Keys: one, Flags: reads, Parser: hash(listAll(resp.Array, valueOf))},
 		{Name: "hgetall", Arity: 2, Keys: one, Flags: reads, Parser: hash(listAll(resp.Map, nameOf, valueOf)),
 			Differs: "The fields are in the order in which they were added. Redis keeps that order only in a small hash."},
-		{Name: "hrandfield", Arity: -2, Keys: one, Flags: reads, Parser: hash(sample("withvalues", valueOf)), Differs: randomDiffers},
+		{
+			Name: "hrandfield", Arity: -2, Keys: one, Flags: reads,
+			Parser: hash(sample("withvalues", valueOf)), Differs: randomDiffers,
+		},
 		{Name: "hscan", Arity: -3, Keys: one, Flags: reads, Parser: hash(scan(nameOf, valueOf)), Differs: scanDiffers},
 	}
 }

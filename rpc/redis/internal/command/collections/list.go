@@ -21,11 +21,17 @@ func listCommands() []command.Command {
 			Differs: "An index beyond 32 bits is out of range. Redis may ignore its upper bits."},
 		{Name: "lpop", Arity: -2, Keys: one, Flags: writes, Parser: list(popItems(front))},
 		{Name: "rpop", Arity: -2, Keys: one, Flags: writes, Parser: list(popItems(back))},
-		{Name: "lmpop", Arity: -4, Keys: command.Keys{Count: 1}, Flags: writes, Parser: list(popFirst("left", "right", nameOf))},
+		{
+			Name: "lmpop", Arity: -4, Keys: command.Keys{Count: 1}, Flags: writes,
+			Parser: list(popFirst("left", "right", nameOf)),
+		},
 		{Name: "lrem", Arity: 4, Keys: one, Flags: writes, Parser: list(parseLRem)},
 		{Name: "ltrim", Arity: 4, Keys: one, Flags: writes, Parser: list(parseLTrim)},
 		{Name: "lmove", Arity: 5, Keys: two, Flags: writes, Parser: list(parseLMove)},
-		{Name: "rpoplpush", Arity: 3, Keys: two, Flags: writes, Parser: list(func(c *call) command.Task { return c.move(back, front) })},
+		{
+			Name: "rpoplpush", Arity: 3, Keys: two, Flags: writes,
+			Parser: list(func(c *call) command.Task { return c.move(back, front) }),
+		},
 
 		{Name: "llen", Arity: 2, Keys: one, Flags: reads, Parser: list(parseLength)},
 		{Name: "lindex", Arity: 3, Keys: one, Flags: reads, Parser: list(parseLIndex)},

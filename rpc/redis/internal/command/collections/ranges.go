@@ -152,7 +152,8 @@ func (q *query) read(c *call, at int, out output) {
 			q.by = byName
 		}
 	}
-	c.require(q.by != byRank || q.limit == -1, "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
+	c.require(q.by != byRank ||
+		q.limit == -1, "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
 	c.require(q.by != byName || !q.withScores, "ERR syntax error, WITHSCORES not supported in combination with BYLEX")
 	q.find = c.span(at, q.by, q.reverse)
 	if q.by == byRank {

@@ -46,13 +46,18 @@ func scan(which ...part) func(*call) command.Task {
 				return resp.Error(rejection)
 			}
 			if len(v.members) > 0 && !possible {
-				return resp.Refusal(resp.SizeLimit, "the pattern matches more than "+strconv.Itoa(coord.MaxKeyBytes)+" single bytes")
+				return resp.Refusal(resp.SizeLimit,
+					"the pattern matches more than "+strconv.Itoa(coord.MaxKeyBytes)+" single bytes")
 			}
 			v.keys.Charge(v.bytes + len(v.members)*memberBytes)
 			steps := baseSteps + stepsPerByte*collection.Size(v.valueType, v.members)
-			found := slices.DeleteFunc(slices.Clone(v.ordered()), func(m member) bool { return !pattern.MatchesWithin(string(m.Name), &steps) })
+			found := slices.DeleteFunc(slices.Clone(v.ordered()), func(m member) bool {
+				return !pattern.MatchesWithin(string(m.Name), &steps)
+			})
 			if steps < 0 {
-				return resp.Refusal(resp.WorkLimit, "the pattern needs more than "+strconv.Itoa(stepsPerByte)+" comparisons for each byte of the members")
+				return resp.Refusal(resp.WorkLimit,
+					"the pattern needs more than "+strconv.Itoa(stepsPerByte)+
+						" comparisons for each byte of the members")
 			}
 			return resp.Array(resp.String("0"), resp.Array(parts(found, shown...)...))
 		})

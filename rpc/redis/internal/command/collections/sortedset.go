@@ -30,23 +30,47 @@ func sortedSetCommands() []command.Command {
 		{Name: "zrevrank", Arity: -3, Keys: one, Flags: reads, Parser: zset(rankFrom(back))},
 		{Name: "zcount", Arity: 4, Keys: one, Flags: reads, Parser: zset(byScore.parseCount)},
 		{Name: "zlexcount", Arity: 4, Keys: one, Flags: reads, Parser: zset(byName.parseCount)},
-		{Name: "zrandmember", Arity: -2, Keys: one, Flags: reads, Parser: zset(sample("withscores", scoreOf)), Differs: randomDiffers},
-		{Name: "zscan", Arity: -3, Keys: one, Flags: reads, Parser: zset(scan(nameOf, scoreText)), Differs: scanDiffers},
+		{
+			Name: "zrandmember", Arity: -2, Keys: one, Flags: reads,
+			Parser: zset(sample("withscores", scoreOf)), Differs: randomDiffers,
+		},
+		{
+			Name: "zscan", Arity: -3, Keys: one, Flags: reads,
+			Parser: zset(scan(nameOf, scoreText)), Differs: scanDiffers,
+		},
 
 		{Name: "zrange", Arity: -4, Keys: one, Flags: reads, Parser: zset(query{general: true}.parse)},
 		{Name: "zrevrange", Arity: -4, Keys: one, Flags: reads, Parser: zset(query{reverse: true}.parse)},
 		{Name: "zrangebyscore", Arity: -4, Keys: one, Flags: reads, Parser: zset(query{by: byScore}.parse)},
-		{Name: "zrevrangebyscore", Arity: -4, Keys: one, Flags: reads, Parser: zset(query{by: byScore, reverse: true}.parse)},
+		{
+			Name: "zrevrangebyscore", Arity: -4, Keys: one, Flags: reads,
+			Parser: zset(query{by: byScore, reverse: true}.parse),
+		},
 		{Name: "zrangebylex", Arity: -4, Keys: one, Flags: reads, Parser: zset(query{by: byName}.parse)},
-		{Name: "zrevrangebylex", Arity: -4, Keys: one, Flags: reads, Parser: zset(query{by: byName, reverse: true}.parse)},
-		{Name: "zrangestore", Arity: -5, Keys: command.Keys{First: 1, Last: 2}, Flags: writes, Parser: zset(parseZRangeStore)},
+		{
+			Name: "zrevrangebylex", Arity: -4, Keys: one, Flags: reads,
+			Parser: zset(query{by: byName, reverse: true}.parse),
+		},
+		{
+			Name: "zrangestore", Arity: -5, Keys: command.Keys{First: 1, Last: 2},
+			Flags: writes, Parser: zset(parseZRangeStore),
+		},
 
 		{Name: "zunion", Arity: -3, Keys: inputs, Flags: reads, Parser: zset(combineSorted(union, listed))},
 		{Name: "zinter", Arity: -3, Keys: inputs, Flags: reads, Parser: zset(combineSorted(intersection, listed))},
 		{Name: "zdiff", Arity: -3, Keys: inputs, Flags: reads, Parser: zset(combineSorted(difference, listed))},
-		{Name: "zunionstore", Arity: -4, Keys: outputAndInputs, Flags: writes, Parser: zset(combineSorted(union, stored))},
-		{Name: "zinterstore", Arity: -4, Keys: outputAndInputs, Flags: writes, Parser: zset(combineSorted(intersection, stored))},
-		{Name: "zdiffstore", Arity: -4, Keys: outputAndInputs, Flags: writes, Parser: zset(combineSorted(difference, stored))},
+		{
+			Name: "zunionstore", Arity: -4, Keys: outputAndInputs, Flags: writes,
+			Parser: zset(combineSorted(union, stored)),
+		},
+		{
+			Name: "zinterstore", Arity: -4, Keys: outputAndInputs, Flags: writes,
+			Parser: zset(combineSorted(intersection, stored)),
+		},
+		{
+			Name: "zdiffstore", Arity: -4, Keys: outputAndInputs, Flags: writes,
+			Parser: zset(combineSorted(difference, stored)),
+		},
 		{Name: "zintercard", Arity: -3, Keys: inputs, Flags: reads, Parser: zset(combineSorted(intersection, counted))},
 	}
 }
@@ -79,7 +103,8 @@ func (a *addition) parse(c *call) int {
 		default:
 			c.require(c.has(i) && (len(c.args)-i)%2 == 0, command.SyntaxError)
 			c.require(!a.onlyNew || !a.onlyOld, "ERR XX and NX options at the same time are not compatible")
-			c.require(!(a.onlyNew && (a.onlyGreater || a.onlyLess) || a.onlyGreater && a.onlyLess), "ERR GT, LT, and/or NX options at the same time are not compatible")
+			c.require(!(a.onlyNew && (a.onlyGreater || a.onlyLess) || a.onlyGreater && a.onlyLess),
+				"ERR GT, LT, and/or NX options at the same time are not compatible")
 			c.require(!a.increment || !c.has(i+2), "ERR INCR option supports a single increment-element pair")
 			return i
 		}

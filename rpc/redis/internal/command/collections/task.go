@@ -28,13 +28,17 @@ func (c *call) read(op operation) command.Task {
 // shrink returns a runnable command that applies op to the key's collection. The function op may only remove members.
 func (c *call) shrink(op operation) command.Task {
 	key, run := c.onValue(op)
-	return command.OnKey(key, &command.Update{Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType, SkipQuota: true})
+	return command.OnKey(key, &command.Update{
+		Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType, SkipQuota: true,
+	})
 }
 
 // write returns a runnable command that applies op to the key's collection. The function op may add or change members.
 func (c *call) write(op operation) command.Task {
 	key, run := c.onValue(op)
-	return command.OnKey(key, &command.Update{Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType, Value: c.sent})
+	return command.OnKey(key, &command.Update{
+		Run: command.SingleKeyFunc(key, run), InDraft: run, Type: c.valueType, Value: c.sent,
+	})
 }
 
 // onValue returns the command's key, and the function that applies op to the key's collection.
@@ -68,12 +72,15 @@ func (c *call) onValues(run func(*values) resp.Reply) func(*command.Draft) resp.
 		case vs.failure.IsError():
 			return vs.failure
 		case reply.Size() > maxWorkBytes:
-			return resp.Refusal(resp.SizeLimit, fmt.Sprintf("the reply would have %d bytes, want at most %d", reply.Size(), maxWorkBytes))
+			return resp.Refusal(resp.SizeLimit,
+				fmt.Sprintf("the reply would have %d bytes, want at most %d", reply.Size(), maxWorkBytes))
 		}
 		for key, v := range vs.byKey {
 			// A collection that has more than redis.max_members members, because the setting was lowered, may change but not grow.
 			if n := len(v.members); n > max(maxMembers, v.found) {
-				return resp.Refusal(resp.MemberLimit, fmt.Sprintf("the %s would have %d members, want at most %d (redis.max_members)", v.valueType, n, maxMembers))
+				return resp.Refusal(resp.MemberLimit,
+					fmt.Sprintf("the %s would have %d members, want at most %d (redis.max_members)",
+						v.valueType, n, maxMembers))
 			}
 			v.store(key, sent)
 		}
@@ -98,14 +105,17 @@ func (vs *values) openAs(t coord.ValueType, key string) *value {
 		if vs.work += v.bytes + v.found*memberBytes; vs.work <= maxWorkBytes {
 			return v
 		}
-		vs.failure = resp.Refusal(resp.WorkLimit, fmt.Sprintf("the keys of the command hold more than %d bytes, counting %d for each member", maxWorkBytes, memberBytes))
+		vs.failure = resp.Refusal(resp.WorkLimit,
+			fmt.Sprintf("the keys of the command hold more than %d bytes, counting %d for each member",
+				maxWorkBytes, memberBytes))
 	}
 	return &value{keys: vs.keys, valueType: t}
 }
 
 // overwrite replaces a value of any type with members, removes the expiry, and returns the reply of a STORE command.
 func (vs *values) overwrite(key string, members []member) resp.Reply {
-	v := &value{keys: vs.keys, valueType: vs.valueType, members: members, changed: len(members) > 0 || vs.keys.Get(key).Exists}
+	v := &value{keys: vs.keys, valueType: vs.valueType, members: members, changed: len(members) > 0 ||
+		vs.keys.Get(key).Exists}
 	v.bytes, vs.byKey[key] = collection.Size(v.valueType, members), v
 	for i := range members {
 		members[i].Score += 0 // Adding 0 turns a score of -0 into 0.

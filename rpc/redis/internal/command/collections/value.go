@@ -87,7 +87,9 @@ func (v *value) compare(name []byte, n int) { v.visit(n * (2 + len(name)/32)) }
 // ordered returns the members in the order in which they are stored and listed. A changed set of integers is sorted
 // here; all other collections are always in order.
 func (v *value) ordered() []member {
-	if v.dirty && v.valueType == coord.TypeSet && !slices.ContainsFunc(v.members, func(m member) bool { return !isInteger(m.Name) }) {
+	if v.dirty && v.valueType == coord.TypeSet && !slices.ContainsFunc(v.members, func(m member) bool {
+		return !isInteger(m.Name)
+	}) {
 		slices.SortFunc(v.members, compareIntegers)
 		v.scores, v.searches = nil, 0
 	}

@@ -28,7 +28,10 @@ type call struct {
 
 // newCall copies args. keys says how many leading arguments become KEYS; the rest become ARGV.
 func newCall(client Client, s *script.Script, args [][]byte, keys int, readOnly bool) *call {
-	c := &call{script: s, readOnly: readOnly, commands: client.Commands(), db: client.Database(), maxMembers: client.MaxMembers()}
+	c := &call{
+		script: s, readOnly: readOnly, commands: client.Commands(),
+		db: client.Database(), maxMembers: client.MaxMembers(),
+	}
 	all := make([]string, len(args))
 	for i, argument := range args {
 		all[i], c.bytes = string(argument), c.bytes+len(argument)

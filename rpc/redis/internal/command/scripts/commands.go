@@ -63,8 +63,11 @@ func (r *Runner) Count(o Outcome) uint64 { return r.outcomes[o].Load() }
 func (r *Runner) Family() command.Family {
 	eval := func(name string, flags command.Flags, differs string) command.Command {
 		bySHA, readOnly := strings.HasPrefix(name, "evalsha"), flags == command.ReadOnly
-		return command.Command{Name: name, Arity: -3, Keys: command.Keys{Count: 2, Names: true}, Flags: flags | command.NoScript, Differs: differs,
-			Parser: r.parser(func(c Client, args [][]byte) command.Task { return r.parseEval(c, args, bySHA, readOnly) })}
+		return command.Command{Name: name, Arity: -3, Keys: command.Keys{Count: 2, Names: true},
+			Flags: flags | command.NoScript, Differs: differs,
+			Parser: r.parser(func(c Client, args [][]byte) command.Task {
+				return r.parseEval(c, args, bySHA, readOnly)
+			})}
 	}
 	return command.Family{Name: "scripting", Commands: []command.Command{
 		eval("eval", command.Write, "Scripts have [bounds and a few differences](redis.md#scripts)."),

@@ -32,7 +32,8 @@ var (
 	errUnlisted = errors.New("the script has reached a listing")
 	// errListAndCreate rejects a script that calls KEYS or SCAN and creates a key. Listing is not atomic, so two
 	// concurrent scripts that count keys and then add one would miss each other's key.
-	errListAndCreate = errors.New("a script that calls KEYS or SCAN cannot create keys, because listings are not atomic")
+	errListAndCreate = errors.New(
+		"a script that calls KEYS or SCAN cannot create keys, because listings are not atomic")
 )
 
 // listings are the replies to the KEYS and SCAN commands of a script. A transaction cannot list keys, so the script
@@ -62,7 +63,9 @@ func (h *host) list(meter script.Meter, args [][]byte) (resp.Reply, error) {
 	for _, argument := range args {
 		wanted.args = append(wanted.args, string(argument))
 	}
-	at := slices.IndexFunc(l.fetched, func(f listing) bool { return f.db == wanted.db && slices.Equal(f.args, wanted.args) })
+	at := slices.IndexFunc(l.fetched, func(f listing) bool {
+		return f.db == wanted.db && slices.Equal(f.args, wanted.args)
+	})
 	switch {
 	case l.err != nil:
 		return resp.Reply{}, l.err

@@ -20,7 +20,8 @@ const missingCommands = ` arcount ardel ardelrange arget argetrange argrep arinf
 // only if Redis fails too. A name with a dot belongs to a module, such as JSON.
 func unknownCommand(name []byte) resp.Reply {
 	word := " " + strings.ToLower(resp.Printable(name))
-	if strings.Contains(word, ".") || strings.Contains(missingCommands, word+" ") || strings.Contains(missingCommands, word+"\n") {
+	if strings.Contains(word, ".") || strings.Contains(missingCommands, word+" ") ||
+		strings.Contains(missingCommands, word+"\n") {
 		return resp.MissingCommand(name)
 	}
 	return resp.Error("ERR Unknown Redis command called from script")

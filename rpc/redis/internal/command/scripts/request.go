@@ -126,7 +126,8 @@ func isUnfinished(reply resp.Reply) bool {
 // onKey returns the attempt to run the request as an operation on one key, which is cheaper than a transaction.
 func (r *Request) onKey(key string) *command.Script {
 	cheap := r.cheap // The operation keeps its declared cost, even if the function runs again.
-	op := r.block.SingleKey(len(r.block.Writes) == 0 && r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
+	op := r.block.SingleKey(len(r.block.Writes) == 0 &&
+		r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
 		changes, reply, finished := r.attempt(func(name string) (coord.State, bool) {
 			if name != key {
 				return coord.State{}, false
@@ -138,14 +139,15 @@ func (r *Request) onKey(key string) *command.Script {
 		}
 		return changes[key], reply
 	})
-	return &command.Script{Op: op, Keys: r.names.besides(key), Alone: r.alone, Cost: r.cost(), Ended: func(reply resp.Reply, failed bool) *command.Step {
-		if !failed && isUnfinished(reply) {
-			r.admitted = true
-			return new(r.transaction())
-		}
-		r.end(failed)
-		return nil
-	}}
+	return &command.Script{Op: op, Keys: r.names.besides(key), Alone: r.alone, Cost: r.cost(),
+		Ended: func(reply resp.Reply, failed bool) *command.Step {
+			if !failed && isUnfinished(reply) {
+				r.admitted = true
+				return new(r.transaction())
+			}
+			r.end(failed)
+			return nil
+		}}
 }
 
 // cost estimates the request's CPU work. Unless cheapBudget applies, each script counts as above coord.CheapBytes.
@@ -162,7 +164,9 @@ func (r *Request) readOnly() bool {
 
 // attempt runs the script or MULTI block once, within cheapBudget or smallBudget. The last result is false if the run
 // exceeded that budget, or needed a key that the function get does not have.
-func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time, cheap bool) (map[string]coord.Mutation, resp.Reply, bool) {
+func (r *Request) attempt(
+	get func(string) (coord.State, bool), now time.Time, cheap bool,
+) (map[string]coord.Mutation, resp.Reply, bool) {
 	budget := smallBudget()
 	if cheap {
 		budget = cheapBudget()
@@ -176,7 +180,9 @@ func (r *Request) attempt(get func(string) (coord.State, bool), now time.Time, c
 	return changes, reply, !r.run.cutShort && len(r.run.missing) == 0
 }
 
-func (r *Request) execute(get func(string) (coord.State, bool), now time.Time, budget lua.Budget) (map[string]coord.Mutation, resp.Reply) {
+func (r *Request) execute(
+	get func(string) (coord.State, bool), now time.Time, budget lua.Budget,
+) (map[string]coord.Mutation, resp.Reply) {
 	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}, small: budget.Steps < fullSteps}
 	changes, reply := command.Atomically(r.run.fetch, now, r.budget, r.block.Run)
 	r.spent += r.run.account.Used.Steps
@@ -226,7 +232,9 @@ func (r *Request) transaction() command.Step {
 }
 
 // transact implements coord.TransactionFunc.
-func (r *Request) transact(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+func (r *Request) transact(
+	get func(string) (coord.State, bool), now time.Time,
+) (map[string]coord.Mutation, any, error) {
 	if r.cheap {
 		if changes, reply, _ := r.attempt(get, now, true); r.cheap {
 			r.run.guess()

@@ -71,7 +71,8 @@ const maxGuessedKeys = coord.MaxTransactionKeys - 2*coord.MaxUndeclaredKeys
 // if the key were absent, so that one attempt discovers all keys of a loop over the script's KEYS array. Later keys
 // outside that array may stem from wrong values, and are ignored.
 func (r *run) fetch(key string) (coord.State, bool) {
-	if len(r.missing) > 0 && (r.names.lacks(key) || r.asked >= maxGuessedKeys && len(r.missing) >= coord.MaxUndeclaredKeys/2) {
+	if len(r.missing) > 0 &&
+		(r.names.lacks(key) || r.asked >= maxGuessedKeys && len(r.missing) >= coord.MaxUndeclaredKeys/2) {
 		return coord.State{}, false
 	}
 	r.asked++

@@ -38,7 +38,9 @@ func jsonLibrary(find func(*lua.Machine) *jsonSettings) fields {
 		}
 	}
 	number := func(name string, highest int, field func(*jsonSettings) *int) {
-		add(name, 1, func(c lua.Call, s *jsonSettings) []lua.Value { return c.Return(setNumber(c, 1, field(s), 1, highest)) })
+		add(name, 1, func(c lua.Call, s *jsonSettings) []lua.Value {
+			return c.Return(setNumber(c, 1, field(s), 1, highest))
+		})
 	}
 	toggle := func(name string, field func(*jsonSettings) *lua.Value) {
 		add(name, 1, func(c lua.Call, s *jsonSettings) []lua.Value {

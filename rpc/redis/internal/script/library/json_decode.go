@@ -116,7 +116,9 @@ func (d *jsonDecoder) next() {
 	first := byteAt(rest, 0)
 	switch mark := strings.IndexByte("{}[]:,\x00", first); {
 	case mark >= 0:
-		d.kind = [...]string{tokenObject, tokenObjectEnd, tokenArray, tokenArrayEnd, tokenColon, tokenComma, tokenEnd}[mark]
+		d.kind = [...]string{
+			tokenObject, tokenObjectEnd, tokenArray, tokenArrayEnd, tokenColon, tokenComma, tokenEnd,
+		}[mark]
 	case first == '"':
 		d.text()
 	case strings.HasPrefix(rest, "true"):
@@ -133,7 +135,8 @@ func (d *jsonDecoder) next() {
 func (d *jsonDecoder) number(rest string) {
 	f, length := d.ScanNumber(rest)
 	digits := strings.TrimPrefix(rest, "-")
-	strict := isDigit(byteAt(digits, 0)) && (digits[0] != '0' || !isDigit(byteAt(digits, 1)) && byteAt(digits, 1)|0x20 != 'x')
+	strict := isDigit(byteAt(digits, 0)) &&
+		(digits[0] != '0' || !isDigit(byteAt(digits, 1)) && byteAt(digits, 1)|0x20 != 'x')
 	switch plain := rest[0] == '-' || isDigit(rest[0]); {
 	case length > 0 && rest[0] != '.' && (strict || d.decodeInvalid == true):
 		d.kind, d.token, d.at = tokenNumber, f, d.start+length

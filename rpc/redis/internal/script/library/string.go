@@ -149,7 +149,8 @@ func gsub(c lua.Call) []lua.Value {
 	if text, ok := c.ToString(replacement); ok {
 		replacement = text
 	}
-	c.Check(slices.Contains([]string{"string", "table", "function"}, lua.TypeName(replacement)), 3, "string/function/table expected")
+	c.Check(slices.Contains([]string{"string", "table", "function"}, lua.TypeName(replacement)),
+		3, "string/function/table expected")
 	m, out := newMatcher(c, s, pattern), c.NewBuffer()
 	if m.cutAnchor() {
 		limit = min(limit, 1)

@@ -84,7 +84,8 @@ func (cs *Coroutines) Yield(values []Value) []Value {
 	m, own := cs.m, cs.m.thread
 	c := own.coroutine
 	m.Spend(len(own.callers) + len(values))
-	if c == nil || own.site == nil || slices.ContainsFunc(own.callers[2:], func(f frame) bool { return f.site == nil }) {
+	if c == nil || own.site == nil ||
+		slices.ContainsFunc(own.callers[2:], func(f frame) bool { return f.site == nil }) {
 		m.failHere("attempt to yield across metamethod/C-call boundary")
 	}
 	c.status, c.values = "suspended", values

@@ -50,7 +50,9 @@ func lexemeLength(s string) (n int) {
 		}
 		return min(n+1, len(s))
 	default:
-		n = strings.IndexFunc(s, func(r rune) bool { return r != '_' && (r < '0' || r > '9') && (r|' ' < 'a' || r|' ' > 'z') })
+		n = strings.IndexFunc(s, func(r rune) bool {
+			return r != '_' && (r < '0' || r > '9') && (r|' ' < 'a' || r|' ' > 'z')
+		})
 	}
 	if n < 0 {
 		return len(s)
