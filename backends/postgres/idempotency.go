@@ -132,7 +132,8 @@ func (c *Idempotency) Reserve(
 ) (coord.IdempotencyRecord, error) {
 	const reserve = `INSERT INTO idempotency_records AS record (id, state, level, fingerprint, attempt, ends)
 		VALUES ($1, 1, 0, $2, $3, clock_timestamp() + $4::interval)
-		ON CONFLICT (id) DO UPDATE SET state = 1, level = 0, fingerprint = excluded.fingerprint, attempt = excluded.attempt,
+		ON CONFLICT (id) DO UPDATE SET state = 1, level = 0, fingerprint = excluded.fingerprint,
+		attempt = excluded.attempt,
 		version = NULL, assigned = NULL, ends = clock_timestamp() + $4::interval
 		WHERE record.ends <= clock_timestamp() RETURNING ` + recordColumns
 	const read = "SELECT " + recordColumns + " FROM idempotency_records WHERE id = $1"

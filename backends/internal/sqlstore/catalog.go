@@ -13,7 +13,8 @@ import (
 // The limit is a literal, because a generic plan of Postgres would expect a large part of the table.
 func tenantRecords(limit int) string {
 	return fmt.Sprintf(`SELECT * FROM (
-		SELECT id, coalesce((SELECT generation FROM tenant_generations WHERE id = tenants.id), 0), replication_factor, since, created_at, updated_at,
+		SELECT id, coalesce((SELECT generation FROM tenant_generations WHERE id = tenants.id), 0),
+		replication_factor, since, created_at, updated_at,
 			operations_per_second, bytes_per_second, concurrency, stored_bytes
 		FROM tenants WHERE id >= $1 ORDER BY id LIMIT %[1]d
 	) AS existing UNION ALL SELECT id, generation - 1, 0, 0, 0, 0, 0, 0, 0, 0 FROM (

@@ -15,9 +15,11 @@ func (s *Store) Announce(ctx context.Context, self coord.RunningCoordinator, ttl
 		return tx.Exec(`INSERT INTO coordinators (node_id, incarnation, version, started_at, grpc_address, ops_address, ends,
 			oldest_cluster_version, newest_cluster_version)
 			SELECT $1, $2, $3, $4, $5, $6, now + $7, $8, $9 FROM (SELECT `+s.dialect.Now+` AS now) AS clock WHERE true
-			ON CONFLICT (node_id) DO UPDATE SET incarnation = excluded.incarnation, version = excluded.version, started_at = excluded.started_at,
+			ON CONFLICT (node_id) DO UPDATE SET incarnation = excluded.incarnation,
+			version = excluded.version, started_at = excluded.started_at,
 			grpc_address = excluded.grpc_address, ops_address = excluded.ops_address, ends = excluded.ends,
-			oldest_cluster_version = excluded.oldest_cluster_version, newest_cluster_version = excluded.newest_cluster_version
+			oldest_cluster_version = excluded.oldest_cluster_version,
+			newest_cluster_version = excluded.newest_cluster_version
 			WHERE coordinators.incarnation <= excluded.incarnation`,
 			self.Writer.ID, int64(self.Writer.Incarnation), self.Version, self.StartedAt.Unix(),
 			self.GRPCAddress, self.OpsAddress, int64(ttl),

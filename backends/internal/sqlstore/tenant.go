@@ -151,7 +151,8 @@ func (s *Store) ReplicationFactors(ctx context.Context) (factors []int, err erro
 	err = s.read(ctx, "list replication factors", func(tx Tx) (err error) {
 		factors, err = list(tx, scanValue[int], `WITH RECURSIVE factors (factor) AS (
 			SELECT min(replication_factor) FROM tenants UNION ALL
-			SELECT (SELECT min(replication_factor) FROM tenants WHERE replication_factor > factor) FROM factors WHERE factor IS NOT NULL
+			SELECT (SELECT min(replication_factor) FROM tenants WHERE replication_factor > factor)
+			FROM factors WHERE factor IS NOT NULL
 		) SELECT factor FROM factors WHERE factor IS NOT NULL ORDER BY factor`)
 		return err
 	})

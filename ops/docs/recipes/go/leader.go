@@ -13,7 +13,9 @@ var ErrDeposed = errors.New("a newer leader has taken over")
 
 // Lead waits until this process is the leader, and runs work for one term. The work must stop when its context ends.
 // To stand for election again, call Lead again.
-func Lead(ctx context.Context, db *client.Client, name, address string, work func(ctx context.Context, token int64) error) error {
+func Lead(
+	ctx context.Context, db *client.Client, name, address string, work func(ctx context.Context, token int64) error,
+) error {
 	lease, err := db.Lease(ctx, client.LeaseRequest{Name: "leader/" + name, Value: address, Wait: true})
 	if err != nil {
 		return err

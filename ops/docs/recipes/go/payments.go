@@ -23,7 +23,9 @@ func Pay(ctx context.Context, db *client.Client, id string, payment Payment) (st
 		return "", fmt.Errorf("the amount is %d cents, want more than 0", payment.Cents)
 	}
 	status, err := settle(ctx, db, id, payment, "paid",
-		client.Step{Kind: client.StepIncrement, Key: "balance/" + payment.Payer, Delta: -payment.Cents, Min: new(int64(0))},
+		client.Step{
+			Kind: client.StepIncrement, Key: "balance/" + payment.Payer, Delta: -payment.Cents, Min: new(int64(0)),
+		},
 		client.Step{Kind: client.StepIncrement, Key: "balance/" + payment.Payee, Delta: payment.Cents})
 	if errors.Is(err, client.ErrOutOfBounds) {
 		// Without a record of the refusal, a delayed attempt could still pay after the next deposit.
@@ -33,7 +35,9 @@ func Pay(ctx context.Context, db *client.Client, id string, payment Payment) (st
 }
 
 // settle stores the status and runs the steps, unless the payment has a record. The result is the stored status.
-func settle(ctx context.Context, db *client.Client, id string, payment Payment, status string, steps ...client.Step) (string, error) {
+func settle(
+	ctx context.Context, db *client.Client, id string, payment Payment, status string, steps ...client.Step,
+) (string, error) {
 	key := "payment/" + id
 	record := struct {
 		Payment
