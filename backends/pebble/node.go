@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/changelog"
 	"github.com/pairdb/coordinator/backends/pebble/internal/claims"
@@ -66,6 +67,12 @@ type Node struct {
 }
 
 var _ coord.Replica = (*Node)(nil)
+
+// HasNode reports whether a directory has the database of a node. It changes nothing.
+func HasNode(dir string) bool {
+	found, err := pebble.Peek(dir, vfs.Default)
+	return err == nil && found.Exists
+}
 
 // OpenNode opens or creates the storage node in opts.Dir. OpenNode fails with ErrInUse if the directory is open already.
 func OpenNode(opts NodeOptions) (*Node, error) {

@@ -29,6 +29,10 @@ func embeddedIDs(cfg *config.Config) (ids []string) {
 func (c *coordinator) openEmbedded(k *core) error {
 	k.nodes = embedded{}
 	ids := embeddedIDs(k.cfg)
+	present := map[string]bool{}
+	for _, id := range ids {
+		present[id] = pebble.HasNode(filepath.Join(k.cfg.DataDir, id))
+	}
 	for _, id := range ids {
 		o := pebble.NodeOptions{
 			ID: id, Version: Version(), Dir: filepath.Join(k.cfg.DataDir, id),
@@ -48,7 +52,10 @@ func (c *coordinator) openEmbedded(k *core) error {
 		}
 		k.onClose("embedded storage node "+id, node.Close)
 		k.watch(node.Failed())
-		k.nodes[id] = (borrowed{node})
+		if err := checkWholeCluster(node, k.cfg.DataDir, present); err != nil {
+			return err
+		}
+		k.nodes[id] = borrowed{node}
 		if k.faults != nil {
 			k.nodes[id] = k.faults.Replica(id, borrowed{node})
 		}
@@ -57,6 +64,22 @@ func (c *coordinator) openEmbedded(k *core) error {
 		c.log.Info("embedded storage nodes do not sync: acknowledged writes survive a crash of this process, but not of the machine")
 	}
 	return nil
+}
+
+// checkWholeCluster fails for the disk of a node that has served over the network, unless the disks of all members are
+// present. The process would otherwise take the cluster from the other members.
+func checkWholeCluster(node *pebble.Node, dir string, present map[string]bool) error {
+	held, err := node.Catalog(context.Background(), coord.CatalogRequest{Limit: 1})
+	if err != nil || len(held.Topology) == 0 {
+		return err
+	}
+	t, err := coord.DecodeTopology(held.Topology)
+	absent := func(n coord.StorageNode) bool { return !present[n.ID] }
+	if own := t.Node(held.NodeID); own != nil && own.Host != embeddedHost && slices.ContainsFunc(t.Nodes, absent) {
+		return fmt.Errorf("%w: %s has the disk of storage node %s at %s, whose cluster runs elsewhere;"+
+			" give -dev and embedded nodes a directory of their own", coord.ErrWrongCluster, dir, own.ID, own.Address())
+	}
+	return err
 }
 
 // checkEmbedded fails if the embedded nodes would replace the nodes of another process, which is so if their ids are

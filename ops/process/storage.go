@@ -3,8 +3,10 @@ package process
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
+	"path/filepath"
 	"time"
 
 	"google.golang.org/grpc/credentials"
@@ -175,6 +177,13 @@ func (s *storageNode) serveCoordinators(l net.Listener) {
 }
 
 func (s *storageNode) openNode(page *metrics.Page) (*pebble.Node, error) {
+	// A path that is one level off would pass for an empty disk, and retire the real one.
+	for _, near := range []string{"..", s.opts.ID} {
+		if dir := filepath.Join(s.opts.DataDir, near); pebble.HasNode(dir) && !pebble.HasNode(s.opts.DataDir) {
+			return nil, fmt.Errorf("%w: %s has no storage node, but %s has; correct -data or data_dir",
+				coord.ErrWrongCluster, s.opts.DataDir, dir)
+		}
+	}
 	node, err := pebble.OpenNode(pebble.NodeOptions{
 		ID: s.opts.ID, Version: Version(), Dir: s.opts.DataDir, Sync: s.opts.Sync, MemoryBytes: s.storeBytes,
 		MaxOpenFiles: min(maxTables, s.descriptors.Tables), MaxChangeBytes: s.opts.WatchLog << 20,

@@ -148,8 +148,8 @@ func TestRejectionsReloadATenantRarely(t *testing.T) {
 			l.Leave(pass, 0, err)
 			time.Sleep(time.Millisecond)
 		}
-		if reloads != 2 {
-			t.Errorf("%d reloads in a second of rejections, want 2", reloads)
+		if reloads != 4 {
+			t.Errorf("%d reloads in a second of rejections, want 4", reloads)
 		}
 	})
 }

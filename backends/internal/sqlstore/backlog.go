@@ -148,10 +148,11 @@ func scanBacklog(r Row) (found coord.HintBacklog, err error) {
 
 // ConvertHints implements coord.BacklogStore.
 func (s *Store) ConvertHints(ctx context.Context, limit int) error {
-	const statement = `DELETE FROM hints WHERE (node, token, keyspace, key) IN
-		(SELECT node, token, keyspace, key FROM hints ORDER BY node, token LIMIT $1) RETURNING node, token, size`
+	// The limit is a literal, because Postgres may plan a scan of the whole table for a parameter.
+	statement := fmt.Sprintf(`DELETE FROM hints WHERE (node, token, keyspace, key) IN
+		(SELECT node, token, keyspace, key FROM hints ORDER BY node, token LIMIT %d) RETURNING node, token, size`, limit)
 	return s.updateBacklogs(ctx, "convert stored hints", func(tx Tx, backlogs backlogTable) error {
-		return tx(statement, [][]any{{limit}}, func(_ int, r Row) error {
+		return tx(statement, [][]any{nil}, func(_ int, r Row) error {
 			var node string
 			var token, size int64
 			err := r.Scan(&node, &token, &size)

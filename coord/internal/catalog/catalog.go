@@ -15,6 +15,7 @@ import (
 // Ownership keeps a coordinator away from a cluster that is not its own (see ownership.Checker).
 type Ownership interface {
 	MayServe(ctx context.Context, t *coord.Topology) error
+	MayServeWithoutStore(ctx context.Context, t *coord.Topology) error
 	MayRecover(ctx context.Context, t *coord.Topology, named []coord.StorageNode) error
 }
 

@@ -96,7 +96,7 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 		return last, errors.Join(fmt.Errorf("%d of the %d configured nodes have shown no topology",
 			len(strangers), len(seeds)), errors.Join(errs...))
 	}
-	if err := l.ownership.MayServe(ctx, newest); err != nil {
+	if err := l.ownership.MayServeWithoutStore(ctx, newest); err != nil {
 		return last, err
 	}
 	return *newest, l.copies.guard.tooNew(newest.Epoch)

@@ -89,8 +89,7 @@ func (c *Catalog) seek(ctx context.Context, p timeouts, k *comparison) error {
 		return err
 	}
 	if err != nil && !errors.Is(err, coord.ErrClusterVersion) {
-		return c.fenceOff(ctx, fmt.Sprintf("it is empty, and the configured nodes do not agree on a cluster (%v);",
-			err))
+		return c.fenceOff(ctx, fmt.Sprintf("it is empty, and the configured nodes confirm no cluster (%v);", err))
 	}
 	k.known.topology = t
 	return c.guard.note(err)

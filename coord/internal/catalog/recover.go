@@ -50,6 +50,7 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 		k.known.topology = topology.Reissued(&k.known.topology, epoch)
 	}
 	restoration := k.restoration(&stored)
+	c.leads.completeMove(newest, &restoration.Topology, named)
 	result := summary(&restoration, &stored)
 	result.Needed = found.Foreign(old) || k.known.ahead(&stored) ||
 		!slices.Equal(restoration.Topology.Nodes, stored.topology.Nodes)
@@ -63,6 +64,22 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	// The restored store is compared with all members, as those that the operator did not name may have newer data.
 	_, err = c.compare(ctx, everything, decisive)
 	return result, err
+}
+
+// completeMove gives the members that were not named the addresses of the seeds, if all named ones have moved to
+// theirs. The copies of some stopped machines would otherwise claim the originals of the others.
+func (l *leads) completeMove(from, to *coord.Topology, named []coord.StorageNode) {
+	for _, n := range named {
+		configured := func(s coord.StorageNode) bool { return s.ID == n.ID && s.Address() == n.Address() }
+		if slices.ContainsFunc(from.Nodes, configured) || !slices.ContainsFunc(l.seeds, configured) {
+			return
+		}
+	}
+	for _, s := range l.seeds {
+		if n := to.Node(s.ID); n != nil {
+			n.Host, n.Port = s.Host, s.Port
+		}
+	}
 }
 
 // takeOver gives k a topology that names the metadata store, above every epoch of that store and of the members.

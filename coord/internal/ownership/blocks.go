@@ -56,6 +56,25 @@ func (c *Checker) MayServe(ctx context.Context, t *coord.Topology) error {
 	return nil
 }
 
+// MayServeWithoutStore is MayServe for a topology that was read from the nodes. If all blocks lead to disks at new
+// addresses, those may be copies, and t's addresses those of the originals, which must get no request when they return.
+func (c *Checker) MayServeWithoutStore(ctx context.Context, t *coord.Topology) error {
+	if err := c.MayServe(ctx, t); err != nil || namesMember(t, c.Blocks) {
+		return err
+	}
+	var moved error
+	for _, at := range c.visitAll(ctx, c.Blocks) {
+		if n := t.Node(at.ID); n != nil && at.has(n.UUID) {
+			if c.visit(ctx, *n).incarnation == at.incarnation {
+				return nil // The block has only another name for the address.
+			}
+			moved = fmt.Errorf("%w: storage node %s was at %s, and has moved or is a copy",
+				coord.ErrUnverified, n.ID, n.Address())
+		}
+	}
+	return moved
+}
+
 // namesMember reports whether a block has the id and the address of a member.
 func namesMember(t *coord.Topology, blocks []coord.StorageNode) bool {
 	return slices.ContainsFunc(blocks, func(b coord.StorageNode) bool {

@@ -73,6 +73,12 @@ func (c *Checker) MayRecover(ctx context.Context, t *coord.Topology, named []coo
 	if err := c.MayServe(ctx, t); err != nil {
 		return err
 	}
+	for _, at := range c.visitAll(ctx, slices.Concat(named, c.Blocks)) {
+		if n := t.Node(at.ID); n != nil && !at.has(n.UUID) && c.visit(ctx, *n).has(n.UUID) {
+			return refuse("storage node %s runs already at %s, so the one at %s is another cluster's;"+
+				" check the storage_node blocks", n.ID, n.Address(), at.address)
+		}
+	}
 	var moved []coord.StorageNode
 	for _, to := range named {
 		if n := t.Node(to.ID); n != nil && n.UUID == to.UUID && n.Address() != to.Address() {

@@ -132,9 +132,9 @@ func (r *Rebalancer) addNode(
 				coord.ErrNodeInUse, n.ID, known.UUID, n.Address(), who.UUID)
 		}
 		if r.cluster.Holds(ctx, known) {
-			return coord.TopologyStep{}, fmt.Errorf(
-				"%w: node id %q is held by the node at %s, which responds; only a lost node can be replaced",
-				coord.ErrNodeInUse, n.ID, known.Address())
+			// The refusal is final, because a node that kept trying would get the id when its holder restarts.
+			return step, fmt.Errorf("%w: %w: node id %q is held by the node at %s, which responds;"+
+				" only a lost node can be replaced", coord.ErrWrongCluster, coord.ErrNodeInUse, n.ID, known.Address())
 		}
 		if known.Status == coord.NodeInactive {
 			return coord.TopologyStep{Next: topology.WithJoiningDisk(t, n)}, nil

@@ -142,7 +142,7 @@ func (f *Facts) reach() (Severity, string) {
 		return Degraded, "All keys can be read and written."
 	}
 	o := slices.MaxFunc(f.Outages, func(a, b coord.Outage) int {
-		return cmp.Or(cmp.Compare(a.Reads, b.Reads), cmp.Compare(a.Writes, b.Writes))
+		return cmp.Or(cmp.Compare(a.Reads, b.Reads), cmp.Compare(a.Writes, b.Writes), a.Factor-b.Factor)
 	})
 	lost := func(share float64, verb string) string {
 		rest := fmt.Sprintf("be %s at level %s by tenants with %s.",

@@ -74,7 +74,7 @@ func (r Remedy) Template() string {
 		StartOrRemove: "%s Start %s again: a node catches up by itself, even with an empty disk. If it is gone" +
 			" for good: `coordinator node remove -force %s`",
 		StartOrReplace: "%s Start %s again: a node catches up by itself. If its machine is gone for good, start" +
-			" the node on another one, with the same id and an empty disk.",
+			" the node on another one, with the same id and an empty disk. If it runs, its log says why it is refused.",
 		StartWithDisks: "%s Start %s again, and keep the data: the other nodes cannot rebuild all keys. " +
 			"Only if a disk is lost for good, start its node on an empty one.",
 		AddNode: "Start a storage node with an empty disk, and add it: `coordinator node add ID " +

@@ -83,7 +83,7 @@ func Trouble(d health.Dependency) string {
 	if mentions("(SQLSTATE 28", "WRONGPASS", "NOAUTH") {
 		return "rejects the credentials"
 	}
-	if strings.HasPrefix(d.Error, coord.ErrWritesRefused.Error()) {
+	if strings.HasPrefix(d.Error, coord.ErrWritesRefused.Error()) || mentions("read only connection") {
 		return "refuses writes"
 	}
 	// The database is missing or closed, a privilege is missing, or there are too many connections.
@@ -209,7 +209,7 @@ func (j *judgement) judgeCatalog() {
 	}
 	if err := s.Catalog.Fenced; err != nil {
 		j.add(Degraded, "This coordinator does not use its metadata store.",
-			"Keys are served, but this coordinator neither changes tenants and nodes "+
+			"Keys do not need it, but this coordinator neither changes tenants and nodes "+
 				"nor runs rebuilds and migrations.",
 			ChooseStore, err)
 	}

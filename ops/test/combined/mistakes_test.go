@@ -70,6 +70,16 @@ func TestWorstMistakes(t *testing.T) {
 	node := live.Apart().AddNode("storage-1")
 	node.Dir, node.Join = filepath.Join(copied, node.ID), machines[1].Address
 	wantRefusal(t, "is a copy", node)
+	node.Dir = t.TempDir()
+	wantRefusal(t, "is held by", node)
+
+	t.Log("The path is one level off, or dev mode gets a member's directory.")
+	node.Dir = copied
+	wantRefusal(t, "has no storage node, but", node)
+	args := []string{"-dev", "-data", copied, "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0"}
+	if _, said, code := harness.RunCommand(t, nil, args...); code != 1 || !strings.Contains(said, "runs elsewhere") {
+		t.Errorf("dev mode: exit %d: %s", code, said)
+	}
 
 	t.Log("One machine gets the URL of an empty database.")
 	machines[2].Terminate()

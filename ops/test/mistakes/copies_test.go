@@ -126,6 +126,48 @@ func TestRecoverOnCopies(t *testing.T) {
 	})
 }
 
+func TestColdCopiesLeaveReturningOriginalsAlone(t *testing.T) {
+	for name, recovers := range map[string]bool{"without a command": false, "after recover": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(s site) {
+				for i := range 3 {
+					s.stop(i)
+				}
+				copies := s.spares("staging", copiedDisk, s.NewStore(s.EmptyDump()))
+				s.Boot(copies[0])
+				s.Boot(copies[1])
+				time.Sleep(settling)
+				staging := copies[0].Coordinator.Engine()
+				if recovers {
+					s.Must(s.recover(copies[0].Coordinator, copies[0].Node, copies[1].Node))
+				}
+				for _, n := range s.Nodes() {
+					n.Start()
+				}
+				for range 50 {
+					write := coord.WriteRequest{Tenant: cluster.Tenant, Key: "order", Value: []byte("staging")}
+					_, _ = staging.KV.Write(s.Context(), write) // Only the effect on the originals matters.
+					time.Sleep(100 * time.Millisecond)
+				}
+				s.Coordinators[0].Start()
+				s.wantUntouched(s.Coordinators[0], s.before)
+				s.wantOrder(s.Coordinators[0])
+			})
+		})
+	}
+}
+
+func TestRecoverWithALeftoverBlock(t *testing.T) {
+	run(t, func(s site) {
+		staging := s.spares("staging", emptyDisk, s.NewStore(s.EmptyDump()))[0]
+		staging.Blocks[2] = s.Nodes()[2]
+		s.Boot(staging)
+		time.Sleep(settling)
+		s.wantRefusal(s.recover(staging.Coordinator, s.Nodes()[2]), "runs already")
+		s.wantUntouched(s.Coordinators[0], s.before)
+	})
+}
+
 func TestMovesNeedNoCommand(t *testing.T) {
 	for name, steps := range map[string][][]int{"together": {{0, 1, 2}}, "one by one": {{0}, {1}, {2}}} {
 		t.Run(name, func(t *testing.T) {

@@ -218,7 +218,7 @@ func TestRecoverChoosesAmongNodesThatDisagree(t *testing.T) {
 			w.loseStore()
 		}, co)
 		time.Sleep(10 * time.Second)
-		w.wantFenced(co, "do not agree")
+		w.wantFenced(co, "confirm no cluster")
 		w.recover(co)
 		w.wantOrders(co, "shop")
 	})
