@@ -20,7 +20,7 @@ TXN     = ./ops/test/transactions
 DOCS    = ./ops/test/docs
 CLIENTS = ./ops/test/clients
 
-.PHONY: build release dev test test-ci test-soak test-docs applications redis-suite soak race lint vuln freeze golden proto fuzz sim cluster month faults \
+.PHONY: build help release dev test test-ci test-soak test-docs applications redis-suite soak race lint vuln freeze golden proto fuzz sim cluster month faults \
 	planted mutants overload hostile scale upgrade-test bench many image clean
 
 # The first two tags leave Go's template packages out of two dependencies. Templates look up methods by name, which
@@ -30,6 +30,9 @@ BUILD = $(GO) build -buildvcs=true -trimpath -tags grpcnotrace,urfave_cli_no_tem
 
 build: ## one static binary, ./coordinator
 	$(BUILD) -o coordinator .
+
+help: ## this list
+	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / { printf "%-13s %s\n", $$1, $$2 }' Makefile
 
 VERSION    = $(shell sed -n 's/^const version = "\(.*\)"/\1/p' ops/process/version.go)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
@@ -184,6 +187,6 @@ bench: ## CPU time per operation; BENCH="-against PROGRAM" compares with another
 many: ## what 200 storage nodes cost, compared with 3 nodes; MANY=-h lists all flags
 	$(GO) run ./ops/test/bench many $(MANY)
 
-clean:
+clean: ## remove ./coordinator and the cached test results
 	rm -f coordinator
 	$(GO) clean -testcache
