@@ -12,7 +12,7 @@ import (
 func TestLinks(t *testing.T) {
 	root := filepath.Join("..", "..", "..")
 	var pages []string
-	for _, dir := range []string{".", "rpc/clients/*"} {
+	for _, dir := range []string{".", ".github", "rpc/clients/*"} {
 		found, err := filepath.Glob(filepath.Join(root, dir, "*.md"))
 		must(t, err)
 		pages = append(pages, found...)
