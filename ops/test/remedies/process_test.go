@@ -12,14 +12,11 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
-	"github.com/pairdb/coordinator/backends/redistest"
 	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
@@ -42,25 +39,23 @@ func TestEveryRemedyIsFollowed(t *testing.T) {
 	}
 }
 
-// machine runs a real coordinator, for the remedies that concern files, stores and the start.
+// machine is an operator with a real coordinator, for the remedies that concern files, stores and the start.
 type machine struct {
 	operator
-	*harness.Process
-	dir   string
-	args  []string // args start the coordinator.
-	flags []string // flags are added to each client command.
+	*harness.Member
+	cluster *harness.Cluster
 }
 
 func TestRemediesOfProcesses(t *testing.T) {
 	for _, story := range processStories {
 		t.Run(story.name, func(t *testing.T) {
 			t.Parallel()
-			m := &machine{dir: t.TempDir(), operator: operator{t: t, remedy: story.remedy}}
+			m := &machine{operator: operator{t: t, remedy: story.remedy}}
 			m.eventually = func(check func() error) { harness.Eventually(t, time.Minute, check) }
 			m.command = m.cli
 			story.play(m)
 			m.finishes(verdict.GrowDisk) // The real disk may be nearly full.
-			m.restart()
+			m.Restart()
 			if got := m.runs("get", "cart"); got != "apples" {
 				t.Errorf("got %q", got)
 			}
@@ -68,20 +63,16 @@ func TestRemediesOfProcesses(t *testing.T) {
 	}
 }
 
-const (
-	local    = "metadata \"sqlite\" {}\nidempotency \"cluster\" {}\n"
-	embedded = "storage { embedded = 1 }\n"
-	hostTLS  = "tls {\n cert_file = \"DIR/host/host.pem\"\n key_file = \"DIR/host/host-key.pem\"\n"
-	toNodes  = "storage {\n" + hostTLS + "ca_file = \"DIR/host/ca.pem\"\n}\n}\n"
-	toUsers  = "server {\n" + hostTLS + "}\n}\n"
-	tokens   = "auth {\n jwt {\n key \"pairdb\" {\n algorithm = \"EdDSA\"\n file = \"DIR/host/token.pem\"\n}\n}\n}\n"
+var (
+	secure = harness.Shape{Embedded: true, Idempotency: "cluster"}
+	open   = harness.Shape{Embedded: true, Idempotency: "cluster", NoTLS: true, NoTokens: true}
 )
 
 var processStories = []story[*machine]{
 	{verdict.RenewCertificate, "an expired certificate is renewed", func(m *machine) {
+		m.combined(secure)
 		m.issue("-ttl", "300h", "host")
-		m.flags = []string{"-ca", m.path("host/ca.pem")}
-		m.found(local + embedded + toUsers)
+		m.found()
 		m.reads(degraded, "host.pem expires")
 		m.eventually(m.Logged("host.pem expires"))
 		m.issue("-ttl", "1ns", "host")
@@ -94,17 +85,17 @@ var processStories = []story[*machine]{
 		m.renew("node")
 	}},
 	{verdict.RenewAuthority, "the authority is renewed", func(m *machine) {
-		m.issue("host")
+		m.combined(secure)
 		m.shortenAuthority()
 		m.issue("host")
-		m.found(local+toNodes+block(harness.FreeAddress(m.t)), "-storage-node", "n1")
+		m.found()
 		m.reads(degraded, "ca.pem expires")
 		m.must(os.Remove(m.path("authority/ca.pem")))
 		m.renew("host")
 	}},
 	{verdict.CorrectFile, "a certificate that would fail a start is taken back", func(m *machine) {
-		m.issue("host")
-		m.found(local+toNodes+block(harness.FreeAddress(m.t)), "-storage-node", "n1")
+		m.combined(secure)
+		m.found()
 		m.must(os.Rename(m.path("host"), m.path("right")))
 		m.issue("-role", "storage", "host")
 		m.must(os.Rename(m.path("host/storage.pem"), m.path("host/host.pem")))
@@ -121,78 +112,77 @@ var processStories = []story[*machine]{
 		m.issue("node")
 	}},
 	{verdict.RestoreAccess, "rotated passwords are put into their files", func(m *machine) {
-		postgres, database, redis := m.foundWithStores()
+		m.foundWithStores()
 		m.runs("put", "-idempotency-key", "i", "k", "v")
-		postgres.Administer(m.t, database, "ALTER ROLE "+postgrestest.User+" PASSWORD 'new'")
-		_, err := redis.Do(m.t.Context(), "config", "set", "requirepass", "new")
+		m.cluster.Postgres.Administer(m.t, m.cluster.Database, "ALTER ROLE "+postgrestest.User+" PASSWORD 'new'")
+		_, err := m.cluster.Redis.Do(m.t.Context(), "config", "set", "requirepass", "new")
 		m.must(err)
 		m.reads(degraded, "New connections to Postgres")
 		m.reads(degraded, "New connections to Redis")
-		m.write("password", "new")
+		m.writePasswords("new", "new")
 	}},
 	{verdict.CheckStore, "stores that stop or refuse are repaired", func(m *machine) {
-		postgres, _, _ := m.foundWithStores()
-		postgres.Stop(m.t)
+		m.foundWithStores()
+		m.cluster.Postgres.Stop(m.t)
 		m.reads(degraded, "Postgres (metadata store) does not respond")
-		m.write("password", "wrong")
-		postgres.Start(m.t)
-		m.restart()
+		m.writePasswords("wrong", "wrong")
+		m.cluster.Postgres.Start(m.t)
+		m.Restart()
 		m.reads(failing, "Postgres (metadata store) rejects the credentials")
 		m.reads(failing, "Redis (idempotency store) rejects the credentials")
-		m.write("password", postgrestest.Password)
+		m.writePasswords(postgrestest.Password, harness.RedisPassword)
 	}},
 	{verdict.Secure, "an open coordinator is secured", func(m *machine) {
-		m.found(local + embedded + "insecure = true")
+		m.combined(open)
+		m.Config = "insecure = true"
+		m.found()
 		m.reads(degraded, "open to everybody")
-		m.issue("host")
-		m.write("token", m.runs("token", "-authority", m.path("authority"),
-			"-subject", "operator", "-role", "admin", "-tenant", "default"))
-		m.flags = []string{"-ca", m.path("host/ca.pem"), "-token-file", m.path("token")}
-		m.Terminate()
-		m.start(local + embedded + toUsers + tokens)
+		m.Config = ""
+		m.cluster.Secure()
+		m.Restart()
 	}},
 	{verdict.StartFirstNode, "the first node joins", func(m *machine) {
-		m.start(local)
+		m.separate(open)
+		m.Start()
 		m.reads(failing, "no storage nodes")
 		harness.Start(m.t, harness.ServingLine, m.copies("storage",
 			"ID", "n1", "HOST:PORT", "127.0.0.1:0", "DIRECTORY", m.path("n1"), "COORDINATOR", m.GRPC)...)
 		m.fill()
 	}},
 	{verdict.StartFounders, "a silent founder starts", func(m *machine) {
-		address := harness.FreeAddress(m.t)
-		m.start(local + block(address))
+		m.separate(open)
+		node := m.cluster.AddNode("n1")
+		m.Start()
 		m.reads(failing, "not founded")
-		m.startNode(address)
+		node.Start()
 		m.fill()
 	}},
 	{verdict.ReadLog, "the log explains a failed request", func(m *machine) {
-		address := harness.FreeAddress(m.t)
-		node := m.startNode(address)
-		m.found(local + block(address))
+		m.separate(open)
+		node := m.cluster.AddNode("n1").Start()
+		m.found()
 		node.Terminate()
 		m.command("status")
 		m.command("get", "cart")
-		m.startNode(address)
+		node.Start()
 		m.reads(degraded, "failed in the last")
 		m.eventually(m.Logged("required replicas can be reached: n1"))
 	}},
 	{verdict.AwaitStart, "a coordinator waits for its predecessor", func(m *machine) {
-		m.found(local + embedded)
+		m.separate(open)
+		m.Config = "storage { embedded = 1 }"
+		m.found()
 		predecessor, ops := m.Process, harness.FreeAddress(m.t)
-		args := slices.Clone(m.args)
-		args[slices.Index(args, "-ops-listen")+1] = ops
-		m.Process = harness.Start(m.t, nil, args...)
+		m.Address = harness.FreeAddress(m.t)
+		m.Flags = []string{"-ops-listen", ops}
+		m.StartUntil(nil)
 		m.readsPage(ops, degraded, "is starting")
 		predecessor.Kill()
 		m.AwaitServing()
 	}},
 }
 
-func block(address string) string {
-	return fmt.Sprintf("storage_node \"n1\" { address = %q }\n", address)
-}
-
-func (m *machine) path(name string) string { return filepath.Join(m.dir, name) }
+func (m *machine) path(name string) string { return m.cluster.Path(name) }
 
 func (m *machine) must(err error) {
 	m.t.Helper()
@@ -201,11 +191,23 @@ func (m *machine) must(err error) {
 	}
 }
 
-func (m *machine) write(name, text string) { m.must(os.WriteFile(m.path(name), []byte(text), 0o600)) }
+func (m *machine) write(name, text string) {
+	m.must(os.WriteFile(m.path(name), []byte(text), 0o600))
+}
 
+func (m *machine) writePasswords(postgres, redis string) {
+	m.write("postgres-password", postgres)
+	m.write("redis-password", redis)
+}
+
+// cli runs a command in the test's process, because the operator repeats "status" many times.
 func (m *machine) cli(args ...string) (stdout, stderr string, code int) {
-	if args[0] != "certs" && args[0] != "token" {
-		args = slices.Concat(args, m.flags, []string{"-addr", m.GRPC})
+	if args[0] != "certs" {
+		args = append(args, "-addr", m.GRPC)
+		if m.CA != "" {
+			m.write("token", m.Token)
+			args = append(args, "-ca", m.CA, "-token-file", m.path("token"))
+		}
 	}
 	var out, said strings.Builder
 	code = cli.Run(m.t.Context(), args, cli.Env{Stdout: &out, Stderr: &said})
@@ -229,21 +231,16 @@ func (m *machine) readsPage(ops string, severity verdict.Severity, text string) 
 	})
 }
 
-func (m *machine) start(config string, flags ...string) {
-	m.write("c.hcl", strings.ReplaceAll(config, "DIR", m.dir))
-	m.args = append(flags, "-config", m.path("c.hcl"), "-data", m.path("data"), "-node-id", "c",
-		"-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0")
-	m.Process = harness.Start(m.t, harness.ServingLine, m.args...)
+// combined prepares a cluster of one process with both roles.
+func (m *machine) combined(shape harness.Shape) {
+	m.cluster = harness.NewCluster(m.t, shape).Apart()
+	m.Member = m.cluster.AddCombined("n1")
 }
 
-func (m *machine) restart() {
-	m.Terminate()
-	m.Process = harness.Start(m.t, harness.ServingLine, m.args...)
-}
-
-func (m *machine) startNode(address string, flags ...string) *harness.Process {
-	args := []string{"storage", "-id", "n1", "-data", m.path("n1"), "-listen", address}
-	return harness.Start(m.t, harness.ServingLine, append(args, flags...)...)
+// separate prepares a cluster of one coordinator without a storage node.
+func (m *machine) separate(shape harness.Shape) {
+	m.cluster = harness.NewCluster(m.t, shape).Apart()
+	m.Member = m.cluster.AddCoordinator("c")
 }
 
 // fill writes the key that must be there in the end.
@@ -253,45 +250,45 @@ func (m *machine) fill() {
 	m.runs("put", "cart", "apples")
 }
 
-func (m *machine) found(config string, flags ...string) {
-	m.start(config, flags...)
+func (m *machine) found() {
+	m.Start()
 	m.fill()
 }
 
+// foundWithNode gives the storage node a certificate of its own.
 func (m *machine) foundWithNode(ttl string) {
-	m.issue("host")
+	m.separate(secure)
 	m.issue("-role", "storage", "-ttl", ttl, "node")
-	node := m.startNode("127.0.0.1:0", "-tls-client-ca", m.path("node/ca.pem"),
-		"-tls-cert", m.path("node/storage.pem"), "-tls-key", m.path("node/storage-key.pem"))
-	m.found(local + toNodes + block(node.GRPC))
+	node := m.cluster.AddNode("n1")
+	node.Flags = []string{"-tls-cert", m.path("node/storage.pem"), "-tls-key", m.path("node/storage-key.pem")}
+	node.Start()
+	m.found()
 }
 
-func (m *machine) foundWithStores() (postgres *postgrestest.Server, database string, redis *redistest.Server) {
-	postgres = postgrestest.Start(m.t)
-	database = postgres.Database(m.t)
-	redis = redistest.Start(m.t, redistest.Options{Password: postgrestest.Password})
-	address, err := url.Parse(database)
+func (m *machine) foundWithStores() {
+	m.combined(harness.Shape{Idempotency: "redis"})
+	address, err := url.Parse(m.cluster.Database)
 	m.must(err)
 	address.User = url.User(postgrestest.User)
-	m.write("password", postgrestest.Password)
-	m.found(block(harness.FreeAddress(m.t))+fmt.Sprintf(`
+	m.writePasswords(postgrestest.Password, harness.RedisPassword)
+	m.Config = fmt.Sprintf(`
 		metadata "postgres" {
 			url           = %q
-			password_file = "DIR/password"
+			password_file = %q
 		}
 		idempotency "redis" {
 			address       = %q
-			password_file = "DIR/password"
-		}`, address, redis.Addr()), "-storage-node", "n1")
-	return postgres, database, redis
+			password_file = %q
+		}`, address, m.path("postgres-password"), m.cluster.RedisAddress, m.path("redis-password"))
+	m.found()
 }
 
 func (m *machine) issue(args ...string) {
-	m.runs(append([]string{"certs", "-authority", m.path("authority"), "-out", m.dir}, args...)...)
+	m.runs(append([]string{"certs", "-authority", m.path("authority"), "-out", m.path(".")}, args...)...)
 }
 
 func (m *machine) renew(host string) {
-	m.runs(append(m.copies("certs", "DIRECTORY", m.path("authority"), "HOST...", host), "-out", m.dir)...)
+	m.runs(append(m.copies("certs", "DIRECTORY", m.path("authority"), "HOST...", host), "-out", m.path("."))...)
 }
 
 // shortenAuthority makes the authority expire tomorrow.

@@ -71,12 +71,7 @@ func NewCluster(t *testing.T, shape Shape) *Cluster {
 	if _, stderr, code := RunCommand(t, nil, "certs", "-authority", c.authority(), "-out", c.dir, "host"); code != 0 {
 		t.Fatal(stderr)
 	}
-	if !shape.NoTLS {
-		c.CA = c.PEM("ca")
-	}
-	if !shape.NoTokens {
-		c.Token = c.Sign("*", 24*time.Hour, "admin")
-	}
+	c.setCredentials()
 	for i := range shape.Coordinators {
 		c.AddCoordinator(fmt.Sprint("coordinator-", i+1))
 	}
@@ -91,6 +86,24 @@ func NewCluster(t *testing.T, shape Shape) *Cluster {
 	c.GRPC = c.Coordinators[0].Address
 	return c
 }
+
+// Secure turns on TLS and tokens, for each member at its next start.
+func (c *Cluster) Secure() {
+	c.shape.NoTLS, c.shape.NoTokens = false, false
+	c.setCredentials()
+}
+
+func (c *Cluster) setCredentials() {
+	if !c.shape.NoTLS {
+		c.CA = c.PEM("ca")
+	}
+	if !c.shape.NoTokens {
+		c.Token = c.Sign("*", 24*time.Hour, "admin")
+	}
+}
+
+// Path returns the path of a file beside the directories "authority" and "host", which hold the certificates.
+func (c *Cluster) Path(name string) string { return filepath.Join(c.dir, name) }
 
 func (c *Cluster) authority() string { return filepath.Join(c.dir, "authority") }
 
