@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -99,9 +100,9 @@ func TestDevKeepsItsDataWhenKilled(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	dev := harness.StartDev(t, "-data", dir)
-	acknowledged := loadUntil(t, dev, func() { dev.Kill() })
+	load := loadUntil(t, dev, func() { dev.Kill() })
 	dev = harness.StartDev(t, "-data", dir)
-	verify(t, dev, acknowledged)
+	load.Check(dev.Client(client.Options{}))
 }
 
 func TestDevRecoversItsMetadata(t *testing.T) {
@@ -122,62 +123,34 @@ func TestDevDrains(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	dev := harness.StartDev(t, "-data", dir)
-	acknowledged := loadUntil(t, dev, func() {
+	load := loadUntil(t, dev, func() {
 		if code := dev.Terminate(); code != 0 {
 			t.Errorf("exit %d\n%s", code, dev.Output())
 		}
 	})
 	dev = harness.StartDev(t, "-data", dir)
-	verify(t, dev, acknowledged)
+	load.Check(dev.Client(client.Options{}))
 }
 
-// loadUntil writes different keys from many clients, ends the process after
-// 3000 acknowledged writes, and returns all acknowledged ones.
-func loadUntil(t *testing.T, p *harness.Process, end func()) map[string]string {
+// loadUntil writes different keys from many clients, and ends the process after 3200 acknowledged writes.
+func loadUntil(t *testing.T, p *harness.Process, end func()) *harness.Load {
 	t.Helper()
-	client := p.Dial()
-	var mu sync.Mutex
-	acknowledged := map[string]string{}
-	enough := make(chan struct{})
-	var workers sync.WaitGroup
-	for w := range 16 {
-		workers.Go(func() {
-			for i := 0; ; i++ {
-				key, value := fmt.Sprintf("w%d-%d", w, i), strings.Repeat(fmt.Sprint(i), 1+rand.IntN(50))
-				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-				_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: key, Value: []byte(value)})
-				cancel()
-				if err != nil {
-					return // the process has ended
-				}
-				mu.Lock()
-				acknowledged[key] = value
-				if len(acknowledged) == 3000 {
-					close(enough)
-				}
-				mu.Unlock()
-			}
-		})
+	api, load := p.Dial(), harness.NewLoad(t)
+	put := func(ctx context.Context, key string, value []byte) error {
+		_, err := api.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{TenantId: "default", Key: key, Value: value})
+		return err
 	}
-	select {
-	case <-enough:
-	case <-time.After(harness.StartTimeout):
-		t.Errorf("3000 writes took more than %v", harness.StartTimeout)
-	}
-	end()
-	workers.Wait()
-	return acknowledged
-}
-
-func verify(t *testing.T, p *harness.Process, want map[string]string) {
-	t.Helper()
-	client := p.Dial()
-	for key, value := range want {
-		resp, err := client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: "default", Key: key})
-		if err != nil || string(resp.GetValue()) != value {
-			t.Fatalf("%s: %q, %v; it was acknowledged with %q", key, resp.GetValue(), err, value)
+	load.Run(16, 0, func(worker, n int) error {
+		if load.Write(put, fmt.Sprintf("w%d-%d", worker, n), 10+rand.IntN(150)) != nil {
+			time.Sleep(50 * time.Millisecond) // Each refused write adds a key to check.
+			return harness.ErrExcused
 		}
-	}
+		return nil
+	})
+	load.Await(200, time.Minute)
+	end()
+	load.Stop()
+	return load
 }
 
 func TestOneDataDirectoryOneProcess(t *testing.T) {

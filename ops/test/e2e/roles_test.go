@@ -5,7 +5,6 @@ package e2e
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -18,26 +17,20 @@ import (
 // The role storage is enough for the whole life of a node, and tenants learn nothing about nodes.
 func TestRoles(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	cluster := harness.NewCluster(t, harness.Shape{Coordinators: 1, Join: true, Embedded: true, NoTLS: true})
+	cluster.Token = "" // Each call brings its own.
+	c := cluster.Coordinators[0].Start()
 	token := func(name string, args ...string) string {
-		stdout, stderr, code := harness.RunCommand(t, nil, append([]string{"token", "-dev", dir}, args...)...)
+		sign := []string{"token", "-authority", cluster.Path("authority"), "-subject", name}
+		stdout, stderr, code := harness.RunCommand(t, nil, append(sign, args...)...)
 		if code != 0 {
 			t.Fatal(stderr)
 		}
-		must(t, os.WriteFile(filepath.Join(dir, name), []byte(stdout), 0o600))
-		return filepath.Join(dir, name)
+		must(t, os.WriteFile(cluster.Path(name), []byte(stdout), 0o600))
+		return cluster.Path(name)
 	}
 	admin, shop := token("admin", "-role", "admin", "-tenant", "*"), token("shop", "-tenant", "shop")
 	storage, first := token("storage", "-role", "storage"), token("first", "-role", "storage", "-node", "storage-1")
-	c := harness.StartConfigured(t, "coordinator-1", t.TempDir(), `
-auth {
-  jwt {
-    key "dev" {
-      algorithm = "EdDSA"
-      file      = "`+dir+`/token.pem"
-    }
-  }
-}`)
 	run := func(token string, want int, contains string, args ...string) string {
 		t.Helper()
 		out, stderr, code := c.Command(append(args, "-token-file", token)...)
@@ -46,13 +39,16 @@ auth {
 		}
 		return out + stderr
 	}
-	join := func(id, data, token string) *harness.Process {
+	join := func(id, data, token string) *harness.Member {
 		t.Helper()
-		p := harness.StartStorage(t, id, data, "-join", c.GRPC, "-token-file", token)
+		p := cluster.AddNode(id)
+		p.Dir = data
+		p.Flags = []string{"-sync=true", "-token-file", token}
+		p.Start()
 		harness.Eventually(t, harness.StartTimeout, p.Logged(`"joined"`))
 		return p
 	}
-	nodes := []*harness.Process{join("storage-1", t.TempDir(), first), join("storage-2", t.TempDir(), storage), join("storage-3", t.TempDir(), storage)}
+	nodes := []*harness.Member{join("storage-1", t.TempDir(), first), join("storage-2", t.TempDir(), storage), join("storage-3", t.TempDir(), storage)}
 	run(admin, 0, "created", "tenant", "create", "shop")
 	run(shop, 0, "", "put", "k", "v", "-tenant", "shop")
 
