@@ -48,7 +48,7 @@ type round struct {
 
 	seed   uint64
 	faults []fault
-	seen   *harness.History
+	load   *harness.Load
 
 	watches   []*faultWatch
 	libraries libraries
@@ -94,7 +94,7 @@ type failure struct {
 
 func newRound(t *testing.T, faults []fault, seed uint64) *round {
 	return &round{t: t, seed: seed, faults: faults, once: map[string]string{},
-		seen: harness.NewHistory(), libraries: libraries{holders: map[string]*holder{}, passed: []int{0}}}
+		load: harness.NewLoad(t), libraries: libraries{holders: map[string]*holder{}, passed: []int{0}}}
 }
 
 // run disturbs servers under load until ctx ends, and then restores them.
@@ -103,28 +103,39 @@ func (r *round) run(ctx context.Context) {
 	for lane := range lanes {
 		running.Go(func() { r.disturb(ctx, lane) })
 	}
+	pause := faultClients * time.Second / time.Duration(*faultsRate)
 	for id := range faultClients {
-		running.Go(func() { r.use(ctx, id) })
+		r.load.Run(1, pause, r.mixed(ctx, rand.New(rand.NewPCG(r.seed, uint64(lanes+id)))))
 	}
 	for i, s := range r.coordinators() {
-		running.Go(func() { r.bankThrough(ctx, s, rand.New(rand.NewPCG(r.seed, uint64(lanes+faultClients+i)))) })
+		rng := rand.New(rand.NewPCG(r.seed, uint64(lanes+faultClients+i)))
+		r.load.Run(1, pause*burstLength/4, judgedLater(func(_, _ int) { r.bankThrough(ctx, s, rng) }))
 	}
 	for i := range libraryClients {
-		running.Go(func() { r.useLibraries(ctx, r.coordinators()[i%2], rand.New(rand.NewPCG(^r.seed, uint64(i)))) })
+		rng := rand.New(rand.NewPCG(^r.seed, uint64(i)))
+		r.load.Run(1, 4*pause, judgedLater(func(_, _ int) { r.useLibraries(ctx, r.coordinators()[i%2], rng) }))
 	}
-	running.Go(func() { r.list(ctx) })
+	r.load.Run(1, 500*time.Millisecond, judgedLater(func(_, _ int) { r.list() }))
+	<-ctx.Done()
+	r.load.Stop()
 	running.Wait()
 }
 
-// list lists the keys of the clients' first operations again and again, until ctx ends.
-func (r *round) list(ctx context.Context) {
-	for ; ctx.Err() == nil; harness.Pause(ctx, 500*time.Millisecond) {
-		listing := failure{what: "listing", from: time.Now()}
-		for _, err := range r.client.Keys(context.Background(), fmt.Sprintf("%d-0-", r.seed)) {
-			listing.err = err
-		}
-		r.count(listing)
+// judgedLater returns a step that leaves its failures to the round, which excuses them once all outages are known.
+func judgedLater(operation func(worker, n int)) harness.Step {
+	return func(worker, n int) error {
+		operation(worker, n)
+		return nil
 	}
+}
+
+// list lists the keys of the clients' first operations.
+func (r *round) list() {
+	listing := failure{what: "listing", from: time.Now()}
+	for _, err := range r.client.Keys(context.Background(), fmt.Sprintf("%d-0-", r.seed)) {
+		listing.err = err
+	}
+	r.count(listing)
 }
 
 // disturb applies one fault after the other. The choice does not depend on time. The lanes share
@@ -188,17 +199,16 @@ func (r *round) endOutage(o *outage) {
 func (r *round) short() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.seen.Short() || r.libraries.short() || slices.ContainsFunc(r.faults, func(f fault) bool {
+	return r.load.History.Short() || r.libraries.short() || slices.ContainsFunc(r.faults, func(f fault) bool {
 		return !slices.ContainsFunc(r.outages, func(o *outage) bool { return o.fault.name == f.name })
 	})
 }
 
-// use is a client that works until ctx ends.
-func (r *round) use(ctx context.Context, id int) {
-	rng := rand.New(rand.NewPCG(r.seed, uint64(lanes+id)))
+// mixed returns the step of one client, which makes a random operation.
+func (r *round) mixed(ctx context.Context, rng *rand.Rand) harness.Step {
 	var keyed client.WriteRequest // the last one that was acknowledged, with its answer
 	var answer client.WriteResult
-	for n := 0; ctx.Err() == nil; n++ {
+	return judgedLater(func(id, n int) {
 		value := fmt.Sprintf("%d-%d-%d", r.seed, id, n)
 		req := client.WriteRequest{Key: fmt.Sprintf("%d-%d-%d", r.seed, n/operationsPerKey, rng.IntN(faultKeys)), Value: []byte(value)}
 		switch kind := rng.IntN(27); {
@@ -216,7 +226,7 @@ func (r *round) use(ctx context.Context, id int) {
 			}
 		case kind < 18:
 			if keyed.Key == "" {
-				continue
+				return
 			}
 			// A second effect would also show in the history, which lacks this request.
 			began := time.Now()
@@ -241,8 +251,7 @@ func (r *round) use(ctx context.Context, id int) {
 				r.mu.Unlock()
 			}
 		}
-		harness.Pause(ctx, time.Duration(rng.Float64()*2*faultClients/float64(*faultsRate)*float64(time.Second)))
-	}
+	})
 }
 
 // change replaces the value that it has read, unless another client was faster.
@@ -254,17 +263,17 @@ func (r *round) change(id int, key, value string) {
 	began := time.Now()
 	_, err = r.client.Write(context.Background(), client.WriteRequest{Key: key, Value: []byte(value), IfAbsent: found.Version == "", IfVersion: found.Version})
 	in := harness.Register{Write: true, Value: value, Conditional: true, Expected: string(found.Value)}
-	now := time.Since(r.seen.Began).Nanoseconds()
+	now := time.Since(r.load.History.Began).Nanoseconds()
 	failed := (*client.Error)(nil)
 	switch {
 	case err == nil:
-		r.seen.Add(id, key, in, began, now, harness.Register{Applied: true})
+		r.load.History.Add(id, key, in, began, now, harness.Register{Applied: true})
 	case errors.Is(err, client.ErrConditionNotMet) && errors.As(err, &failed):
-		r.seen.Add(id, key, harness.Register{}, began, now, harness.Register{Value: string(failed.Current.Value)})
+		r.load.History.Add(id, key, harness.Register{}, began, now, harness.Register{Value: string(failed.Current.Value)})
 		err = nil
 	default:
 		if _, outcome := harness.InfoOf(err); outcome != string(client.NotApplied) {
-			r.seen.Add(id, key, in, began, harness.InDoubt, harness.Register{})
+			r.load.History.Add(id, key, in, began, harness.InDoubt, harness.Register{})
 		}
 	}
 	r.count(failure{what: "conditional write", changed: key, from: began, write: true, err: err})
@@ -309,14 +318,14 @@ func (r *round) lead(ctx context.Context, rng *rand.Rand) {
 
 func (r *round) read(id int, key string) error {
 	began := time.Now()
-	err := r.seen.Read(r.client, id, key)
+	err := r.load.History.Read(r.client, id, key)
 	r.count(failure{what: "read", from: began, err: err})
 	return err
 }
 
 func (r *round) write(id int, req client.WriteRequest) (client.WriteResult, error) {
 	began := time.Now()
-	result, err := r.seen.Write(r.client, id, req)
+	result, err := r.load.History.Write(r.client, id, req)
 	r.count(failure{what: "write", from: began, write: true, keyed: req.IdempotencyKey != "", err: err})
 	return result, err
 }
@@ -369,8 +378,8 @@ func (r *round) overtaken(f failure) bool {
 	if _, outcome := harness.InfoOf(f.err); outcome != string(client.InDoubt) || !errors.Is(f.err, client.ErrQuorumNotReached) {
 		return false
 	}
-	from, to := f.from.Sub(r.seen.Began).Nanoseconds(), f.to.Sub(r.seen.Began).Nanoseconds()
-	return slices.ContainsFunc(r.seen.Operations[f.changed], func(op porcupine.Operation) bool {
+	from, to := f.from.Sub(r.load.History.Began).Nanoseconds(), f.to.Sub(r.load.History.Began).Nanoseconds()
+	return slices.ContainsFunc(r.load.History.Operations[f.changed], func(op porcupine.Operation) bool {
 		in := op.Input.(harness.Register)
 		return in.Write && !in.Conditional && op.Call < to && op.Return > from && op.Return != harness.InDoubt
 	})
@@ -393,17 +402,17 @@ func (r *round) judge() {
 	for _, s := range r.servers {
 		s.mustRun()
 	}
-	keys, values := slices.Sorted(maps.Keys(r.seen.Operations)), map[string]string{}
+	keys, values := slices.Sorted(maps.Keys(r.load.History.Operations)), map[string]string{}
 	for _, key := range keys {
 		harness.Eventually(r.t, harness.StartTimeout, func() error { return r.read(faultClients, key) })
-		operations := r.seen.Operations[key]
+		operations := r.load.History.Operations[key]
 		last := operations[len(operations)-1].Output.(harness.Register).Value
 		values[key] = last
 		if want, ok := r.once[key]; ok && last != want {
 			r.t.Errorf("%s holds %q: the acknowledged write of %q is lost", key, last, want)
 		}
 	}
-	r.seen.Check(r.t)
+	r.load.History.Check(r.t)
 	r.judgeBank()
 	r.judgeLibraries()
 	if r.counted > 0 {

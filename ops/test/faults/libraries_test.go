@@ -42,18 +42,16 @@ type holder struct {
 	until time.Time
 }
 
-// useLibraries takes locks and makes limited requests through a coordinator, until ctx ends.
+// useLibraries takes a lock or makes a limited request through a coordinator.
 func (r *round) useLibraries(ctx context.Context, s *server, rng *rand.Rand) {
-	for ; ctx.Err() == nil; harness.Pause(ctx, time.Duration(rng.Float64()*8*faultClients/float64(*faultsRate)*float64(time.Second))) {
-		// The client repeats commands after errors, as it does for users. The address changes with each restart.
-		redis := driver.NewClient(&driver.Options{Addr: *s.redis.Load()})
-		if rng.IntN(2) == 0 {
-			r.lock(ctx, redis, rng)
-		} else {
-			r.request(ctx, redis, rng)
-		}
-		redis.Close()
+	// The client repeats commands after errors, as it does for users. The address changes with each restart.
+	redis := driver.NewClient(&driver.Options{Addr: *s.redis.Load()})
+	if rng.IntN(2) == 0 {
+		r.lock(ctx, redis, rng)
+	} else {
+		r.request(ctx, redis, rng)
 	}
+	redis.Close()
 }
 
 // lock tries to lock one key, or sometimes two in a transaction. It holds them for a moment, and

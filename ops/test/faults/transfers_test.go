@@ -50,56 +50,54 @@ func (r *round) coordinators() []*server {
 // A burst is burstLength requests on the same accounts, burstSize at a time, so that transfers share commits.
 const burstLength, burstSize = 64, 16
 
-// bankThrough moves amounts between accounts through gRPC and Redis until ctx ends, and checks
+// bankThrough moves amounts between accounts through gRPC and Redis in one burst, and checks
 // that their total stays 0.
 func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
-	for ; ctx.Err() == nil; harness.Pause(ctx, time.Duration(rng.Float64()*burstLength/2*faultClients/float64(*faultsRate)*float64(time.Second))) {
-		order, amount := rng.Perm(accounts), 1+rng.Int64N(1000)
-		from, to, shared := order[0], order[1], fmt.Sprint(rng.Uint64())
-		r.mu.Lock()
-		earlier := r.bank.highest[from]
-		r.mu.Unlock()
-		// The members of a group fail together, so only the first failure of a burst is judged.
-		var failed atomic.Bool
-		count := func(f failure) {
-			if f.err == nil || !failed.Swap(true) {
-				r.count(f)
-			}
+	order, amount := rng.Perm(accounts), 1+rng.Int64N(1000)
+	from, to, shared := order[0], order[1], fmt.Sprint(rng.Uint64())
+	r.mu.Lock()
+	earlier := r.bank.highest[from]
+	r.mu.Unlock()
+	// The members of a group fail together, so only the first failure of a burst is judged.
+	var failed atomic.Bool
+	count := func(f failure) {
+		if f.err == nil || !failed.Swap(true) {
+			r.count(f)
 		}
-		var running errgroup.Group
-		running.SetLimit(burstSize)
-		for i := 0; i < burstLength && ctx.Err() == nil; i++ {
-			kind, own, short := rng.IntN(40), fmt.Sprint(rng.Uint64()), time.Duration(rng.Int64N(int64(100*time.Millisecond)))
-			t := transfer{from: from, to: to, amount: amount, id: own, earlier: earlier}
-			switch rng.IntN(6) {
-			case 0:
-				t.keyed = true
-			case 1:
-				t.keyed, t.id = true, shared
-			}
-			running.Go(func() error {
-				switch began := time.Now(); {
-				case kind < 17:
-					count(failure{what: "transfer", from: began, write: true, err: r.commit(context.Background(), t)})
-				case kind < 19:
-					hurried, cancel := context.WithTimeout(ctx, short)
-					defer cancel()
-					_ = r.commit(hurried, t) // A short deadline is reason enough to fail.
-				case kind < 38:
-					r.transferred(transferWithRedis(ctx, s, account(from), account(to), amount))
-				case kind < 39:
-					count(failure{what: "audit", from: began, err: r.audit()})
-				default:
-					var balances *driver.SliceCmd
-					if withRedis(ctx, s, func(p driver.Pipeliner) { balances = p.MGet(ctx, allAccounts()...) }) == nil {
-						r.checkTotal(len(balances.Val()), func(i int) string { text, _ := balances.Val()[i].(string); return text })
-					}
-				}
-				return nil
-			})
-		}
-		_ = running.Wait()
 	}
+	var running errgroup.Group
+	running.SetLimit(burstSize)
+	for i := 0; i < burstLength && ctx.Err() == nil; i++ {
+		kind, own, short := rng.IntN(40), fmt.Sprint(rng.Uint64()), time.Duration(rng.Int64N(int64(100*time.Millisecond)))
+		t := transfer{from: from, to: to, amount: amount, id: own, earlier: earlier}
+		switch rng.IntN(6) {
+		case 0:
+			t.keyed = true
+		case 1:
+			t.keyed, t.id = true, shared
+		}
+		running.Go(func() error {
+			switch began := time.Now(); {
+			case kind < 17:
+				count(failure{what: "transfer", from: began, write: true, err: r.commit(context.Background(), t)})
+			case kind < 19:
+				hurried, cancel := context.WithTimeout(ctx, short)
+				defer cancel()
+				_ = r.commit(hurried, t) // A short deadline is reason enough to fail.
+			case kind < 38:
+				r.transferred(transferWithRedis(ctx, s, account(from), account(to), amount))
+			case kind < 39:
+				count(failure{what: "audit", from: began, err: r.audit()})
+			default:
+				var balances *driver.SliceCmd
+				if withRedis(ctx, s, func(p driver.Pipeliner) { balances = p.MGet(ctx, allAccounts()...) }) == nil {
+					r.checkTotal(len(balances.Val()), func(i int) string { text, _ := balances.Val()[i].(string); return text })
+				}
+			}
+			return nil
+		})
+	}
+	_ = running.Wait()
 }
 
 // transfer is a transaction that also draws the next serial number of the account that pays.
