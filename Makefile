@@ -13,12 +13,12 @@ BUF         = github.com/bufbuild/buf/cmd/buf@v1.75.0
 # `make lint` runs vet. The tests that start processes share the program of `make build`.
 TEST    = $(GO) test -vet=off
 PROCESS = PAIRDB_TEST_PROGRAM="$(CURDIR)/coordinator" $(TEST)
-PLANTED = GO="$(GO)" ops/test/mutant/go.sh test -vet=off
+PLANTED = GO="$(GO)" ops/test/support/mutant/go.sh test -vet=off
 SIM     = ./coord/internal/sim
 CLUSTER = ./ops/test/cluster
-TXN     = ./ops/test/transactions
-DOCS    = ./ops/test/docs
-CLIENTS = ./ops/test/clients
+TXN     = ./ops/test/engine/transactions
+DOCS    = ./ops/test/repository/docs
+CLIENTS = ./ops/test/clients/thirdparty
 
 .PHONY: build help release dev test test-ci test-soak test-docs applications redis-suite soak race lint vuln freeze golden proto fuzz sim cluster month faults \
 	planted mutants overload hostile scale upgrade-test bench many image clean
@@ -76,10 +76,10 @@ test-ci: build ## the tests that CI adds: the other process tests, outages of st
 test-soak: build ## the process tests that are too slow for CI
 	@$(call tier,soak)
 
-applications: build ## real applications on the Redis port, also the large ones; first run `ops/test/clients/install.sh soak`
+applications: build ## real applications on the Redis port, also the large ones; first run `ops/test/clients/thirdparty/install.sh soak`
 	cd $(CLIENTS) && $(PROCESS) -tags soak -count=1 -v -run 'Applications' .
 
-redis-suite: build ## Redis's own tests on the Redis port; first run `ops/test/clients/install.sh soak`
+redis-suite: build ## Redis's own tests on the Redis port; first run `ops/test/clients/thirdparty/install.sh soak`
 	cd $(CLIENTS) && $(PROCESS) -tags soak -count=1 -v -timeout 30m -run 'TestRedisSuite' .
 
 # Each step that passes leaves a stamp with its seconds, so an interrupted soak continues with the
@@ -106,7 +106,7 @@ soak_faults  = faults FOR=10m FAULTS=all SEED=$(lastword $(subst -, ,$*))
 soak_fuzz    = fuzz FUZZSTAMPS=$(STAMPS)/fuzzed
 soak_race    = race RACE=./...
 
-RACE ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/integration ./ops/test/virtualtime
+RACE ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/clients/goclient ./ops/test/support/virtualtime
 
 race: build ## the quick tests of the packages RACE, with the race detector; needs a C compiler
 	CGO_ENABLED=1 $(PROCESS) -race -timeout 30m $(RACE)
@@ -115,14 +115,14 @@ lint: ## formatting, vet and staticcheck, for the tests of all tiers too
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
 	$(GO) vet -tags soak,overload,hostile,freeze ./...
 	git apply --check testdata/planted.patch
-	$(GO) vet -tags mutant $(SIM) $(CLUSTER) $(TXN) ./ops/test/refill
+	$(GO) vet -tags mutant $(SIM) $(CLUSTER) $(TXN) ./ops/test/operations/recovery
 	$(GO) run $(STATICCHECK) -tags soak ./...
 
 vuln: ## known vulnerabilities in dependencies; needs the network
 	$(GO) run $(GOVULNCHECK) ./...
 
 freeze: build ## record the formats of a new release in testdata/releases; needs Postgres and Redis
-	$(PROCESS) -tags freeze -count=1 -run TestFreeze ./ops/test/frozen
+	$(PROCESS) -tags freeze -count=1 -run TestFreeze ./ops/test/operations/formats
 
 golden: ## rewrite the expected output of the scenarios, and the page of Redis commands; review the diff as code
 	$(TEST) $(SIM) -run TestScenarios -rewrite
@@ -150,15 +150,15 @@ cluster: ## the real engine in virtual time with random faults; RUNS=n sets the 
 	$(TEST) $(CLUSTER) -count=1 -timeout 0 -run TestRandomFaults -cluster.runs=$(or $(RUNS),100) -cluster.seed=$(or $(SEED),1)
 
 month: ## a quiet month in virtual time, which must not grow in memory, disk or work; DAYS=n, a multiple of 4; over a minute of CPU time a day
-	$(TEST) ./ops/test/quiet -count=1 -cpu 1 -v -timeout 0 -quiet.days=$(or $(DAYS),28) -quiet.day=24h
+	$(TEST) ./ops/test/engine/quiet -count=1 -cpu 1 -v -timeout 0 -quiet.days=$(or $(DAYS),28) -quiet.day=24h
 
 faults: build ## real processes under load with random faults for FOR=1m; SEED=n chooses the sequence, FAULTS=kill,cut,... or all the kinds, RATE=n limits the operations per second, QUICK=1 fails on operations of more than 2 s
-	$(PROCESS) -tags ci ./ops/test/faults -count=1 -v -timeout 0 -run 'TestFaults$$' -faults.for=$(or $(FOR),1m) \
+	$(PROCESS) -tags ci ./ops/test/program/faults -count=1 -v -timeout 0 -run 'TestFaults$$' -faults.for=$(or $(FOR),1m) \
 		$(if $(QUICK),-faults.quick) $(if $(RATE),-faults.rate=$(RATE)) \
 		$(if $(SEED),-faults.seed=$(SEED)) $(if $(FAULTS),-faults=$(FAULTS))
 
 planted: ## show that the simulator and cluster runs find planted bugs
-	$(PLANTED) -run TestPlantedBugs -timeout 30m $(SIM) $(CLUSTER) $(TXN) ./ops/test/refill
+	$(PLANTED) -run TestPlantedBugs -timeout 30m $(SIM) $(CLUSTER) $(TXN) ./ops/test/operations/recovery
 
 mutants: ## the same for the simulator, with more checks; keeps the seeds that find them in testdata
 	$(PLANTED) -v -run 'TestPlantedBugs|TestDirections|TestHistoriesFindBugs' -timeout 1h $(SIM) -sim.record
@@ -167,18 +167,18 @@ overload: ## ten times the possible load, and a noisy tenant; needs an idle mach
 	$(TEST) -tags overload -run TestOverloadAndFairness -v -timeout 0 ./ops/process
 
 hostile: build ## hostile clients, at full size: a minute against each protocol
-	$(PROCESS) -tags hostile ./ops/test/hostile -count=1 -v -timeout 30m -hostile.for=1m
-	$(TEST) -count=1 -run 'TestIdleConnections|TestSlowReaders|TestRapidResets|TestHugeHeaders' -v ./rpc/api \
+	$(PROCESS) -tags hostile ./ops/test/protocols/hostile -count=1 -v -timeout 30m -hostile.for=1m
+	$(TEST) -count=1 -run 'TestIdleConnections|TestSlowReaders|TestRapidResets|TestHugeHeaders' -v ./rpc/grpcapi \
 		-hostile.connections=10000 -hostile.resets=500000 -hostile.readers=100
 
 scale: build ## topology changes, lost disks, repairs and tombstones at full size; about 15 minutes
-	$(PROCESS) -tags soak ./ops/test/topology -parallel 1 -count=1 -v -timeout 30m -topology.keys=100000 -repair.keys=1000000 \
+	$(PROCESS) -tags soak ./ops/test/operations/topology -parallel 1 -count=1 -v -timeout 30m -topology.keys=100000 -repair.keys=1000000 \
 		-run 'TestTopologyUnderLoad|TestReplacedDiskIsRebuilt|TestReplicasConverge|TestEqualReplicas|TestTombstonesAreForgotten'
 
 upgrade-test: build ## upgrade a cluster under load from the commit FROM to this tree, roll back, and finish; without FROM, or with NEXT=1, to a made-up successor with a new cluster version; KEYS=n, OPERATIONS=n, SEED=n
 	old=$$(mktemp -d) && trap 'rm -rf "$$old"' EXIT && \
 	$(if $(FROM),git archive -o "$$old/tree.tar" "$(FROM)" && (cd "$$old" && tar xf tree.tar && $(GO) build -buildvcs=false -o coordinator .) &&) \
-	$(PROCESS) -tags soak ./ops/test/upgrade -count=1 -v -timeout 0 -run 'TestUpgrade(OfCombinedProcesses)?$$' $(if $(FROM),-upgrade.old="$$old/coordinator") \
+	$(PROCESS) -tags soak ./ops/test/operations/upgrade -count=1 -v -timeout 0 -run 'TestUpgrade(OfCombinedProcesses)?$$' $(if $(FROM),-upgrade.old="$$old/coordinator") \
 		-upgrade.keys=$(or $(KEYS),1000000) $(if $(NEXT),-upgrade.next) $(if $(OPERATIONS),-upgrade.operations=$(OPERATIONS)) $(if $(SEED),-upgrade.seed=$(SEED))
 
 bench: ## CPU time per operation; BENCH="-against PROGRAM" compares with another build, BENCH=-h lists all flags

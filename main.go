@@ -1,6 +1,6 @@
 // Coordinator is PairDB's coordinator, storage node and command-line client in one binary.
 //
-// The command "go test ./ops/test/e2e" tests this package.
+// The command "go test ./ops/test/program/commands" tests this package.
 package main
 
 import (

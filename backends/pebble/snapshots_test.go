@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/test/virtualtime"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 func takeSnapshot(t *testing.T, n *Node, id coord.SnapshotID, base coord.NodeMark) (coord.NodeMark, coord.Lineage) {

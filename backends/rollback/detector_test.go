@@ -11,7 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/idempotency"
-	"github.com/pairdb/coordinator/ops/test/virtualtime"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 const ttl = time.Minute

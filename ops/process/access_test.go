@@ -33,12 +33,12 @@ import (
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
-	"github.com/pairdb/coordinator/ops/test/fakeengine"
-	"github.com/pairdb/coordinator/rpc/api"
+	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
 // rules defines who may call each RPC: callers with the request's tenant,
@@ -444,7 +444,7 @@ func TestAccessMatrix(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := api.New(api.Options{Gate: gate, Admin: fakeengine.Admin(gate, fakeengine.Parts(e)), TLS: g.Clients})
+	s, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: fakeengine.Admin(gate, fakeengine.Parts(e)), TLS: g.Clients})
 	if err != nil {
 		t.Fatal(err)
 	}

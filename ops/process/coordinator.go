@@ -21,10 +21,10 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
-	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/web"
+	"github.com/pairdb/coordinator/rpc/grpcapi"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
@@ -44,7 +44,7 @@ type coordinator struct {
 	admin              *admin.Service
 	console            *console.Console
 	judge              judge
-	server             *api.Server
+	server             *grpcapi.Server
 	stopOthers         func(context.Context) error
 	messages           storage.Messages
 	node               *storageNode // node is nil without the flag -storage-node.
@@ -176,7 +176,7 @@ func (c *coordinator) start(ctx context.Context) error {
 	c.console = console.New(console.Options{
 		Version: Version(), Metrics: c.metrics, Observer: &c.judge.Observer, Requests: c.requests.recent,
 		Rejections: &c.rejections, Collections: &c.collections,
-		TenantLimits: c.cfg.Gate.TenantLimits, TraceMessage: api.TraceMessage,
+		TenantLimits: c.cfg.Gate.TenantLimits, TraceMessage: grpcapi.TraceMessage,
 		Authorize: c.authorizeOperator(), ShowKeys: c.dev,
 		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped,
 	})
@@ -282,18 +282,18 @@ func (c *coordinator) opsOptions() opsserver.Options {
 
 // serveClients starts the gRPC server before the engine. Requests are rejected until the engine is ready,
 // so that clients learn at once why the coordinator cannot serve yet.
-func (c *coordinator) serveClients(l net.Listener, connections int) (*api.Server, error) {
+func (c *coordinator) serveClients(l net.Listener, connections int) (*grpcapi.Server, error) {
 	measureLimits(c.metrics, c.gate.Limiter())
 	c.metrics.Gauge("coordinator_lease_waiters", "Requests that wait for a lease or follow its holder.",
 		func() float64 { return float64(c.gate.Leases.Waiting()) })
-	o := api.Options{
+	o := grpcapi.Options{
 		Gate: c.gate, Admin: c.admin, Version: Version(), Judge: c.judge.status,
 		TLS: c.guard.Clients, MaxConnections: connections,
 	}
 	if c.traces != nil {
 		o.Spans = c.traces.Handler()
 	}
-	server, err := api.New(o)
+	server, err := grpcapi.New(o)
 	if err != nil {
 		return nil, err
 	}

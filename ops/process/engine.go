@@ -15,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/lasttopology"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
-	"github.com/pairdb/coordinator/rpc/api"
+	"github.com/pairdb/coordinator/rpc/grpcapi"
 	"github.com/pairdb/coordinator/rpc/storage"
 )
 
@@ -177,7 +177,7 @@ func (c *coordinator) registerSoon(ctx context.Context, k *core) error {
 }
 
 // engineEvents returns callbacks that count the engine's events, and log the events that an operator needs.
-func (c *coordinator) engineEvents(server *api.Server) coord.Events {
+func (c *coordinator) engineEvents(server *grpcapi.Server) coord.Events {
 	e := c.metrics.Events()
 	count := e.Conflict
 	e.Conflict = func(tenant, key string, winner, loser coord.Head) {

@@ -2,7 +2,7 @@ package process
 
 import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
-	"github.com/pairdb/coordinator/rpc/api"
+	"github.com/pairdb/coordinator/rpc/grpcapi"
 	"github.com/pairdb/coordinator/rpc/http"
 	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis"
@@ -10,7 +10,7 @@ import (
 )
 
 // measureServer adds client connections to the metrics.
-func measureServer(page *metrics.Set, s *api.Server) {
+func measureServer(page *metrics.Set, s *grpcapi.Server) {
 	page.Gauge("coordinator_connections", "Open client connections.", func() float64 {
 		return float64(s.Connections())
 	})

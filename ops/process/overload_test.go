@@ -24,9 +24,9 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ring"
-	"github.com/pairdb/coordinator/rpc/api"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
 // overloadFor is how long each phase lasts. The figures are those of a machine
@@ -172,7 +172,7 @@ func startLoadTest(t *testing.T) *loadTest {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := api.New(api.Options{Gate: gate})
+	s, err := grpcapi.New(grpcapi.Options{Gate: gate})
 	fail(err)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	fail(err)

@@ -14,7 +14,7 @@ import (
 const exampleAddress = "127.0.0.1:50051"
 
 // TestMain runs the examples only if PAIRDB_EXAMPLE_ADDRESS names an empty coordinator.
-// TestClientExamples in ops/test/integration provides one, because these tests must not
+// TestClientExamples in ops/test/clients/goclient provides one, because these tests must not
 // import a server.
 func TestMain(m *testing.M) {
 	flag.Parse()

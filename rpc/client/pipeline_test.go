@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord/backoff"
-	"github.com/pairdb/coordinator/ops/test/virtualtime"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/ops/test/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/test/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 )

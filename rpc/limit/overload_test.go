@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/test/virtualtime"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 // backend executes 1000 operations per second, one after the other, however many are

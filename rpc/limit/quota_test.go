@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/test/virtualtime"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 // stored is a cluster that stores what was written at the last look.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/test/virtualtime"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 // untilRejected admits and ends operations until one is rejected, and returns their number.

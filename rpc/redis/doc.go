@@ -15,5 +15,5 @@
 // or else as a transaction. Every other command with several keys is an entry.Group, which is validated and
 // admitted as a whole, but runs key by key.
 //
-// The command "go test ./rpc/redis ./ops/test/protocols" tests this package.
+// The command "go test ./rpc/redis ./ops/test/protocols/parity" tests this package.
 package redis

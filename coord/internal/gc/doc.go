@@ -29,5 +29,5 @@
 // A locked version is never dropped or stripped, because the lock's transaction may have committed a
 // change. The Sweeper receives locked versions, and the transaction records that have long been idle.
 //
-// The command "go test ./ops/test/cluster ./ops/test/transactions" tests this package.
+// The command "go test ./ops/test/cluster ./ops/test/engine/transactions" tests this package.
 package gc

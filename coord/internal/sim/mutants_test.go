@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/test/mutant"
+	"github.com/pairdb/coordinator/ops/test/support/mutant"
 )
 
 // plantedBug is a bug that the simulator must find. Direct names how to direct a

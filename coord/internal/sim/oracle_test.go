@@ -10,7 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/ops/test/mutant"
+	"github.com/pairdb/coordinator/ops/test/support/mutant"
 )
 
 // These are the predicates P1 to P11, checked with full knowledge at the

@@ -118,7 +118,7 @@ func (f simFailure) report(direction string) string {
 	fmt.Fprintf(&b, "seed %d: %v\n", f.seed, f.violation)
 	replay := "make sim SEED"
 	if direction != "" {
-		replay = fmt.Sprintf("ops/test/mutant/go.sh test ./coord/internal/sim -run 'TestDirections/^%s$' -sim.seed", direction)
+		replay = fmt.Sprintf("ops/test/support/mutant/go.sh test ./coord/internal/sim -run 'TestDirections/^%s$' -sim.seed", direction)
 	}
 	fmt.Fprintf(&b, "replay: %s=%d\n%s\n", replay, f.seed, &s.swarm)
 	if s.violation == nil || s.violation.Error() != f.violation.Error() {

@@ -16,5 +16,5 @@
 // A's epoch, and A then assigns nothing in the previous store. This is a fencing token (Burrows, "The Chubby lock
 // service for loosely-coupled distributed systems", 2006, section 2.4), with a forwarding record for the requests in flight.
 //
-// The command "go test ./ops/test/idempotency" tests this package.
+// The command "go test ./ops/test/engine/idempotency" tests this package.
 package storename

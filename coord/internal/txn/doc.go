@@ -61,5 +61,5 @@
 // Control for Distributed Database Systems", 1978). A request that is 8 round trips old claims priority on its keys
 // (coord.Priority), so that younger requests cannot overtake it for ever.
 //
-// The command "go test ./ops/test/transactions" tests this package.
+// The command "go test ./ops/test/engine/transactions" tests this package.
 package txn

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/ops/test/virtualtime"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 // site is an authority and the directory of its hosts.

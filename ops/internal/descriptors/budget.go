@@ -1,5 +1,5 @@
 // Package descriptors divides the file descriptors of a process among the uses, so that clients cannot starve the
-// stores and the health checks. The tests run with go test -tags ci ./ops/test/e2e.
+// stores and the health checks. The tests run with go test -tags ci ./ops/test/program/commands.
 package descriptors
 
 // unlimited is the number of file descriptors that is assumed if the system's limit is higher or unknown.

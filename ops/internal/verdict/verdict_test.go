@@ -10,7 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
-	"github.com/pairdb/coordinator/ops/test/virtualtime"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 // cluster returns the facts of a healthy cluster, with a change.

@@ -1,6 +1,6 @@
 // Package wiring fills entry.Engine and admin.Engine, through which the API handlers call an engine.Coordinator.
 //
-// The command "go test ./ops/test/protocols ./ops/test/integration" tests this package.
+// The command "go test ./ops/test/protocols/parity ./ops/test/clients/goclient" tests this package.
 package wiring
 
 import (

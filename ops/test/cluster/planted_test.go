@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/cluster"
-	"github.com/pairdb/coordinator/ops/test/mutant"
+	"github.com/pairdb/coordinator/ops/test/support/mutant"
 )
 
 // TestPlantedBugs shows that scenarios which pass on the product fail with a

@@ -4,7 +4,7 @@
 // The methods validate the arguments and call the engine. A protocol sends a request that has no arguments
 // directly to Service.Engine.
 //
-// The command "go test ./rpc/entry/admin ./rpc/api ./ops/test/integration" tests this package.
+// The command "go test ./rpc/entry/admin ./rpc/grpcapi ./ops/test/clients/goclient" tests this package.
 package admin
 
 import (

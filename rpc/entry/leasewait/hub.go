@@ -5,7 +5,7 @@
 // other coordinators. The package decides only when a waiter tries. Paxos decides who gets the lease, so an
 // outdated observation costs an attempt or some time, and never safety.
 //
-// The tests run with: go test ./ops/test/protocols -run Lease
+// The tests run with: go test ./ops/test/protocols/parity -run Lease
 package leasewait
 
 import (

@@ -1,6 +1,6 @@
 // Package batch runs a BatchWriteRequest or BatchReadRequest as independent operations, for gRPC and HTTP.
 //
-// The command "go test ./rpc/api ./ops/test/protocols" tests this package.
+// The command "go test ./rpc/grpcapi ./ops/test/protocols/parity" tests this package.
 package batch
 
 import (

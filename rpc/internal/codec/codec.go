@@ -1,6 +1,6 @@
 // Package codec encodes and decodes gRPC messages with generated code, without reflection and with few copies.
 //
-// The command "go test ./rpc/storage ./rpc/api" tests this package.
+// The command "go test ./rpc/storage ./rpc/grpcapi" tests this package.
 package codec
 
 import (

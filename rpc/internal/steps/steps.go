@@ -1,6 +1,6 @@
 // Package steps runs a TransactRequest as a transaction, for gRPC and HTTP.
 //
-// The command "go test ./rpc/api ./ops/test/protocols" tests this package.
+// The command "go test ./rpc/grpcapi ./ops/test/protocols/parity" tests this package.
 package steps
 
 import (

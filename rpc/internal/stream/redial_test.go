@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/ops/test/virtualtime"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 // Pauses grow, and end early if something needs the connection.

@@ -6,5 +6,5 @@
 // Two rules are enforced in one place each, so that no command can forget a rule. Command.Parse turns a client's
 // keys into stored keys, which also encode the database. KeyOp.Apply checks and sets the type of a value.
 //
-// The command "go test ./rpc/redis/... ./ops/test/protocols" tests this package.
+// The command "go test ./rpc/redis/... ./ops/test/protocols/parity" tests this package.
 package command

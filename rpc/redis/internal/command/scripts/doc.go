@@ -18,5 +18,5 @@
 //
 // Sources are stored in internal keys of the tenant, which a coordinator reads when a SHA is not in the cache.
 //
-// The command "go test ./rpc/redis/internal/command/scripts ./ops/test/protocols" tests this package.
+// The command "go test ./rpc/redis/internal/command/scripts ./ops/test/protocols/parity" tests this package.
 package scripts

@@ -3,7 +3,7 @@
 //
 // Every function follows the rule of package lua: work and memory are paid for in advance.
 //
-// The command "go test ./rpc/redis/internal/script ./ops/test/protocols" tests this package.
+// The command "go test ./rpc/redis/internal/script ./ops/test/protocols/parity" tests this package.
 package library
 
 import (

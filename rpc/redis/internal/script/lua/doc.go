@@ -15,5 +15,5 @@
 // differ from the C implementation: pairs visits a table's list and then the other keys in insertion
 // order, and # may choose another border in a list with holes.
 //
-// The command "go test ./rpc/redis/internal/script ./ops/test/protocols" tests this package.
+// The command "go test ./rpc/redis/internal/script ./ops/test/protocols/parity" tests this package.
 package lua

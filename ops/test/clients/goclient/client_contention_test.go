@@ -1,0 +1,121 @@
+package goclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+// adder adds 1 to the key "hot" by a read and a commit.
+type adder func(context.Context, *client.Client) error
+
+func withEachAdder(t *testing.T, test func(*testing.T, *engine, *client.Client, adder)) {
+	t.Parallel()
+	for name, add := range map[string]adder{
+		"Transact": func(ctx context.Context, c *client.Client) error { return c.Transact(ctx, addOne("hot")) },
+		"Update": func(ctx context.Context, c *client.Client) error {
+			return c.Update(ctx, "hot", func(old []byte) ([]byte, error) {
+				n, _ := strconv.Atoi(string(old))
+				return []byte(strconv.Itoa(n + 1)), nil
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) { test(t, e, c, add) })
+		})
+	}
+}
+
+func TestCallsOnAHotKeyTakeTurns(t *testing.T) {
+	withEachAdder(t, func(t *testing.T, e *engine, c *client.Client, add adder) {
+		const goroutines = 200
+		var all sync.WaitGroup
+		var total atomic.Int64
+		counts := make([]int, goroutines)
+		for i := range counts {
+			all.Go(func() {
+				for total.Load() < 2*goroutines {
+					if err := add(t.Context(), c); err != nil {
+						t.Error(err)
+						return
+					}
+					counts[i]++
+					total.Add(1)
+				}
+			})
+		}
+		all.Wait()
+		holds(t, c, "hot", fmt.Sprint(total.Load()))
+		// Only the first call of each goroutine meets no queue, and may commit in vain.
+		if most := int(total.Load()) + goroutines + 20; e.updates > most || slices.Min(counts) < 2 {
+			t.Errorf("%d commits were sent, want at most %d; the goroutines have succeeded %v times", e.updates, most, counts)
+		}
+	})
+}
+
+func TestContentionLeavesNoDoubt(t *testing.T) {
+	withEachAdder(t, func(t *testing.T, e *engine, c *client.Client, add adder) {
+		var all sync.WaitGroup
+		var succeeded, failed atomic.Int64
+		clients := []*client.Client{c, inMemory(t, e)}
+		for i := range 200 {
+			all.Go(func() {
+				for range 2 {
+					ctx, cancel := context.WithTimeout(t.Context(), 80*time.Millisecond+time.Duration(i)*50*time.Microsecond)
+					err := add(ctx, clients[i%2])
+					cancel()
+					if failure, _ := errors.AsType[*client.Error](err); err == nil {
+						succeeded.Add(1)
+					} else if failed.Add(1); failure.Outcome == client.InDoubt {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		all.Wait()
+		if holds(t, c, "hot", fmt.Sprint(succeeded.Load())); succeeded.Load() < 10 || failed.Load() == 0 {
+			t.Errorf("%d calls have succeeded and %d have failed, want progress and overload", succeeded.Load(), failed.Load())
+		}
+	})
+}
+
+func TestStuckFunctionLosesItsTurn(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		runs := 0
+		err := c.Transact(t.Context(), func(tx *client.Tx) error {
+			err := addOne("hot")(tx)
+			if runs++; runs <= 2 { // The second run has the turn that the inner call waits for.
+				err = c.Transact(t.Context(), addOne("hot"))
+			}
+			return err
+		})
+		if holds(t, c, "hot", "3"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestCommitIsNotRepeatedJustBeforeTheDeadline(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		e.before = func(_, _ bool, _ string) error {
+			return &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrContention}
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
+		defer cancel()
+		_, err := c.Commit(ctx, client.TransactRequest{Then: []client.Step{writeStep("hot", "1")}})
+		if !errors.Is(err, client.ErrContention) || e.updates != 1 {
+			t.Errorf("%v after %d attempts, want contention after one", err, e.updates)
+		}
+	})
+}

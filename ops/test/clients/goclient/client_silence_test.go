@@ -1,0 +1,349 @@
+package goclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/pairdb/coordinator/coord"
+	realengine "github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/rpc/client"
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/grpcapi"
+)
+
+// pair is a cluster in virtual time whose coordinators c1 and c2 serve gRPC in memory.
+type pair struct {
+	*cluster.Cluster
+	t         *testing.T
+	listeners map[string]*bufconn.Listener
+	paused    atomic.Pointer[chan struct{}] // closed when c1 resumes; nil while it runs
+	refuses   atomic.Bool                   // c2 accepts no connections
+	writes    atomic.Int64                  // that c1 was asked for
+	reads     atomic.Int64                  // likewise
+}
+
+// counted counts the operations of streams that reach c1.
+type counted struct {
+	entry.Transactions
+	inner *realengine.Coordinator
+	pair  *pair
+}
+
+func (e counted) parts() (*entry.Engine, *realengine.Coordinator) {
+	p := wiring.Gate(e.inner)
+	p.StartWrite, p.Transactions = e.StartWrite, e
+	return p, e.inner
+}
+
+func (e counted) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
+	e.pair.writes.Add(1)
+	e.inner.KV.StartWrite(ctx, r, w)
+}
+
+func (e counted) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
+	e.pair.reads.Add(1)
+	e.Transactions.StartRead(ctx, r, w)
+}
+
+func withPair(t *testing.T, test func(*testing.T, *pair)) {
+	cluster.InVirtualTime(t, func(t *testing.T) {
+		p := &pair{Cluster: cluster.New(t, cluster.Config{Latency: 5 * time.Millisecond}), t: t, listeners: map[string]*bufconn.Listener{}}
+		first := p.AddCoordinator(nil).Engine()
+		p.serve("c1", counted{first.Transactions, first, p})
+		p.serve("c2", plain{p.AddCoordinator(nil).Engine()})
+		p.Bootstrap()
+		p.Put("k", "v")
+		defer p.heal()
+		test(t, p)
+	})
+}
+
+func (p *pair) serve(name string, e served) {
+	gate, service, err := newGate(e, entry.Options{})
+	p.Must(err)
+	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
+	p.Must(err)
+	lis, served := bufconn.Listen(1<<20), make(chan error, 1)
+	p.listeners[name] = lis
+	go func() { served <- server.Serve(lis) }()
+	p.t.Cleanup(func() {
+		if err := errors.Join(server.Stop(context.Background()), <-served); err != nil {
+			p.t.Error(err)
+		}
+	})
+}
+
+func (p *pair) client(opts client.Options) *client.Client {
+	opts.Tenant = cluster.Tenant
+	opts.DialOptions = []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, name string) (net.Conn, error) {
+		if name == "c2" && p.refuses.Load() {
+			return nil, errors.New("connection refused")
+		}
+		conn, err := p.listeners[name].DialContext(ctx)
+		if err == nil && name == "c1" {
+			conn = &pausable{Conn: conn, pair: p, closed: make(chan struct{})}
+		}
+		return conn, err
+	})}
+	return dial(p.t, "passthrough:///c1,passthrough:///c2", opts)
+}
+
+// pausable is a connection that carries nothing while c1 is paused.
+type pausable struct {
+	net.Conn
+	pair    *pair
+	closing sync.Once
+	closed  chan struct{}
+}
+
+func (c *pausable) await() {
+	if resumed := c.pair.paused.Load(); resumed != nil {
+		select {
+		case <-*resumed:
+		case <-c.closed:
+		}
+	}
+}
+
+func (c *pausable) Read(b []byte) (int, error) {
+	defer c.await()
+	return c.Conn.Read(b)
+}
+
+func (c *pausable) Write(b []byte) (int, error) {
+	c.await()
+	return c.Conn.Write(b)
+}
+
+func (c *pausable) Close() error {
+	c.closing.Do(func() { close(c.closed) })
+	return c.Conn.Close()
+}
+
+func (p *pair) pause() { p.paused.Store(new(make(chan struct{}))) }
+
+func (p *pair) cutOff(reach cluster.Reach) {
+	for _, n := range p.Nodes() {
+		p.Coordinators[0].Route(n).Set(reach)
+	}
+}
+
+func (p *pair) heal() {
+	if resumed := p.paused.Swap(nil); resumed != nil {
+		close(*resumed)
+	}
+	p.Heal()
+}
+
+// forEachFault runs a test for each way in which c1 can be useless without refusing connections.
+func forEachFault(t *testing.T, test func(t *testing.T, p *pair, inject func())) {
+	t.Parallel()
+	for name, fault := range map[string]func(*pair){
+		"paused":       (*pair).pause,
+		"nodes silent": func(p *pair) { p.cutOff(cluster.Silent) },
+		"nodes refuse": func(p *pair) { p.cutOff(cluster.Rejected) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPair(t, func(t *testing.T, p *pair) { test(t, p, func() { fault(p) }) })
+		})
+	}
+}
+
+// repeat calls step in a loop in each of four goroutines, until stop is called.
+func repeat(step func(worker int)) (stop func()) {
+	var stopped atomic.Bool
+	var workers sync.WaitGroup
+	for worker := range 4 {
+		workers.Go(func() {
+			for !stopped.Load() {
+				step(worker)
+			}
+		})
+	}
+	return func() {
+		stopped.Store(true)
+		workers.Wait()
+	}
+}
+
+// growth returns how much a counter grows in half a second.
+func growth(counter *atomic.Int64) int64 {
+	before := counter.Load()
+	time.Sleep(500 * time.Millisecond)
+	return counter.Load() - before
+}
+
+func inDoubt(err error) bool {
+	var failed *client.Error
+	return errors.As(err, &failed) && failed.Outcome == client.InDoubt
+}
+
+func TestRateRecoversFromFaultyCoordinator(t *testing.T) {
+	forEachFault(t, func(t *testing.T, p *pair, inject func()) {
+		c, ctx := p.client(client.Options{}), t.Context()
+		var succeeded atomic.Int64
+		var doubts [4]atomic.Int64
+		defer repeat(func(worker int) {
+			key, began := fmt.Sprint("k", worker), time.Now()
+			var err error
+			if worker%2 == 0 {
+				err = c.Put(ctx, key, nil)
+			} else if _, err = c.Get(ctx, "k"); time.Since(began) > time.Second {
+				t.Errorf("a read took %v", time.Since(began))
+			}
+			switch {
+			case err == nil:
+				succeeded.Add(1)
+			case !inDoubt(err) || worker%2 != 0 || doubts[worker].Add(1) > 2:
+				t.Errorf("only a writer's write in flight, and its next one before c1 is avoided, may fail, in doubt: %v", err)
+			}
+		})()
+		usual := growth(&succeeded)
+		inject()
+		time.Sleep(1500 * time.Millisecond)
+		for range 6 {
+			if got := growth(&succeeded); got < usual*8/10 {
+				t.Errorf("%d operations in half a second, and %d before the fault", got, usual)
+			}
+		}
+		p.heal()
+		time.Sleep(2 * time.Second)
+		// Workers in lockstep can meet the round robin so that c1 gets only reads, or only writes.
+		reads, writes := p.reads.Load(), p.writes.Load()
+		all := growth(&succeeded)
+		if reads, writes = p.reads.Load()-reads, p.writes.Load()-writes; reads+writes < all/4 {
+			t.Errorf("c1 is not used again: it got %d reads and %d writes of %d operations", reads, writes, all)
+		}
+	})
+}
+
+func TestLeaseSurvivesFaultyCoordinator(t *testing.T) {
+	forEachFault(t, func(t *testing.T, p *pair, inject func()) {
+		c := p.client(client.Options{})
+		var leases []*client.Lease // several, so that the renewals of each do not alternate between the coordinators
+		for i := range 6 {
+			lease, err := c.Lease(t.Context(), client.LeaseRequest{Name: fmt.Sprint("n", i), TTL: 6 * time.Second, Margin: 2 * time.Second})
+			p.Must(err)
+			leases = append(leases, lease)
+			time.Sleep(150 * time.Millisecond)
+		}
+		inject()
+		time.Sleep(20 * time.Second)
+		for _, lease := range leases {
+			if err := errors.Join(context.Cause(lease.Context()), lease.Release()); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+// A write that has left its coordinator may still take effect there, so it is repeated only
+// with an idempotency key.
+func TestIncrementsCountOnceDespiteFaultyCoordinator(t *testing.T) {
+	forEachFault(t, func(t *testing.T, p *pair, inject func()) {
+		clients := [2]*client.Client{p.client(client.Options{}), p.client(client.Options{IdempotentWrites: true})}
+		var succeeded, doubts [4]int
+		stop := repeat(func(worker int) {
+			switch _, err := clients[worker%2].Increment(t.Context(), client.IncrementRequest{Key: fmt.Sprint("n", worker), Delta: 1}); {
+			case err == nil:
+				succeeded[worker]++
+			case inDoubt(err) && worker%2 == 0:
+				doubts[worker]++
+			default:
+				t.Errorf("worker %d: %v", worker, err)
+			}
+		})
+		time.Sleep(203 * time.Millisecond)
+		inject()
+		time.Sleep(3 * time.Second)
+		p.heal()
+		time.Sleep(time.Second)
+		stop()
+		for worker, least := range succeeded {
+			if got, _ := strconv.Atoi(p.Get(fmt.Sprint("n", worker))); got < least || got > least+doubts[worker] {
+				t.Errorf("worker %d counted to %d with %d increments, and %d in doubt", worker, got, least, doubts[worker])
+			}
+		}
+	})
+}
+
+// The command line uses Conn, with a new client whose first coordinator is faulty.
+func TestRPCsLeaveFaultyCoordinator(t *testing.T) {
+	forEachFault(t, func(t *testing.T, p *pair, inject func()) {
+		stub := func() coordinatorpb.CoordinatorServiceClient {
+			return coordinatorpb.NewCoordinatorServiceClient(p.client(client.Options{}).Conn())
+		}
+		connected, read := stub(), &coordinatorpb.ReadKeyValueRequest{TenantId: cluster.Tenant, Key: "k"}
+		_, err := connected.ReadKeyValue(t.Context(), read)
+		p.Must(err)
+		inject()
+		for name, s := range map[string]coordinatorpb.CoordinatorServiceClient{"connected": connected, "new": stub()} {
+			began := time.Now()
+			if _, err := s.ReadKeyValue(t.Context(), read); err != nil || time.Since(began) > time.Second {
+				t.Errorf("read of a %s client: %v after %v", name, err, time.Since(began))
+			}
+		}
+		began := time.Now()
+		if _, err := stub().GetStatus(t.Context(), &coordinatorpb.GetStatusRequest{}); err != nil || time.Since(began) > time.Second {
+			t.Errorf("status: %v after %v", err, time.Since(began))
+		}
+		if _, err := stub().WriteKeyValue(t.Context(), &coordinatorpb.WriteKeyValueRequest{TenantId: cluster.Tenant, Key: "k"}); err != nil {
+			t.Errorf("write: %v", err)
+		}
+	})
+}
+
+// c2 is still restarting when c1 falls silent, and returns while the client compares them.
+func TestCallMovesToCoordinatorThatReturns(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		p.refuses.Store(true)
+		c := p.client(client.Options{})
+		p.Must(c.Put(t.Context(), "k", nil))
+		time.Sleep(5 * time.Second) // the backoff reaches its maximum
+		p.pause()
+		time.AfterFunc(450*time.Millisecond, func() { p.refuses.Store(false) })
+		began := time.Now()
+		if _, err := c.Get(t.Context(), "k"); err != nil || time.Since(began) > 1200*time.Millisecond {
+			t.Errorf("read: %v after %v", err, time.Since(began))
+		}
+	})
+}
+
+// If all coordinators are slow, none is avoided, and no write is abandoned.
+func TestSlowClusterCausesNoErrors(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		c := p.client(client.Options{})
+		defer repeat(func(worker int) {
+			if err := c.Put(t.Context(), fmt.Sprint("k", worker), nil); err != nil {
+				t.Error(err)
+			}
+		})()
+		time.Sleep(time.Second)
+		if probes := p.reads.Load(); probes > 0 {
+			t.Errorf("%d probes while all is well", probes)
+		}
+		for _, n := range p.Nodes() {
+			n.StallDisk()
+		}
+		time.Sleep(3 * time.Second)
+		p.heal()
+		if probes := p.reads.Load(); probes == 0 || probes > 15 {
+			t.Errorf("%d probes in 3 s, want 1 to 15", probes)
+		}
+	})
+}

@@ -1,0 +1,163 @@
+package formats
+
+import (
+	"errors"
+	"maps"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/pairdb/coordinator/backends/pebble"
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ring"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// nodeIDs are also the names of the data directories.
+func nodeIDs() []string { return []string{"storage-1", "storage-2", "storage-3"} }
+
+func TestClusterWithSQLiteAndBadger(t *testing.T) { testCluster(t, withBadger) }
+
+func TestClusterWithTheClusterStore(t *testing.T) { testCluster(t, withCluster, firstRelease) }
+
+// testCluster starts the cluster of each release, which ended with a crash of all processes.
+func testCluster(t *testing.T, kind string, except ...string) {
+	t.Parallel()
+	eachRelease(t, func(t *testing.T, release string) {
+		s := emptyStores(t, kind, unpack(t, filepath.Join(release, kind+".zip")))
+		s.load(t)
+		wantHint(t, s)
+		coordinator := s.startCoordinator(t)
+		client := coordinator.Dial()
+		for _, id := range nodeIDs() {
+			register(t, client, id, harness.StartStorage(t, id, s.path(id), "-sync=false").GRPC)
+		}
+		harness.Eventually(t, harness.StartTimeout, func() error {
+			_, err := client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: tenant, Key: hinted, Consistency: "all"})
+			return err
+		})
+		was := readJSON[observed](t, s.path(observedFile))
+		if versions := wantEntries(t, client, atCrash); !maps.Equal(versions, was.Versions) {
+			t.Errorf("the versions are %v, and were %v", versions, was.Versions)
+		}
+		if got := must(client.ReadKeyValue(t.Context(), &pb.ReadKeyValueRequest{TenantId: tenant, Key: locked}))(t); string(got.Value) != "committed" {
+			t.Errorf("the key of the transaction is %v", got)
+		}
+		if got := must(client.WriteKeyValue(t.Context(), writeOnce()))(t); !got.IsDuplicate {
+			t.Errorf("a repeated write returns %v", got)
+		}
+		if got := must(client.IncrementKeyValue(t.Context(), incrementOnce()))(t); !got.IsDuplicate || got.Value != 42 {
+			t.Errorf("a repeated increment returns %v", got)
+		}
+		wantTokens(t, client, was)
+		if filepath.Base(release) != firstRelease {
+			if got := must(client.Transact(t.Context(), transactOnce()))(t); !got.IsDuplicate || string(got.Results[1].Value) != "5" {
+				t.Errorf("a repeated transaction returns %v", got)
+			}
+		} else if kind == withBadger {
+			wantNewChain(t, coordinator, release)
+		}
+	}, except...)
+}
+
+// register adds a node, or tells the cluster its new address.
+func register(t *testing.T, client pb.CoordinatorServiceClient, id, address string) {
+	host, port := harness.SplitAddress(t, address)
+	var added *pb.AddStorageNodeResponse
+	harness.Eventually(t, harness.StartTimeout, func() (err error) {
+		added, err = client.AddStorageNode(t.Context(), &pb.AddStorageNodeRequest{NodeId: id, Host: host, Port: port, VirtualNodes: 4})
+		return err
+	})
+	if added.MigrationId != "" {
+		harness.AwaitMigration(t, client, added.MigrationId, "completed")
+	}
+}
+
+// wantHint checks that the stored hint of a release becomes a dirty range.
+func wantHint(t *testing.T, s *stores) {
+	metadata := s.openMetadata(t)
+	defer metadata.Close()
+	if err := metadata.ConvertHints(t.Context(), 1000); err != nil {
+		t.Fatal(err)
+	}
+	dirty, backlogs := must(metadata.DirtyRanges(t.Context(), "storage-3"))(t), must(metadata.Backlogs(t.Context()))(t)
+	if !slices.Contains(dirty, coord.RangeOf(ring.KeyToken(tenant, hinted))) || backlogs[0].Hints > 0 {
+		t.Errorf("the dirty ranges are %v, and the backlogs %+v", dirty, backlogs)
+	}
+}
+
+// wantTokens checks that clients can continue with the tokens that they have.
+func wantTokens(t *testing.T, client pb.CoordinatorServiceClient, was observed) {
+	renewal := &pb.AcquireLeaseRequest{TenantId: tenant, Name: lease, Holder: "worker", FencingToken: was.FencingToken}
+	if got := must(client.AcquireLease(t.Context(), renewal))(t); got.FencingToken != was.FencingToken {
+		t.Errorf("the renewal of the lease returns %v", got)
+	}
+	if got := must(client.ListKeys(t.Context(), &pb.ListKeysRequest{TenantId: tenant, Prefix: "page/", PageToken: was.PageToken}))(t); len(got.Keys) != 1 {
+		t.Errorf("the second page is %v", got)
+	}
+	watch := must(client.WatchKeys(t.Context(), &pb.WatchKeysRequest{TenantId: tenant, ResumeToken: was.ResumeToken}))(t)
+	for added := false; !added; {
+		added = slices.ContainsFunc(must(watch.Recv())(t).Changes, func(c *pb.KeyChange) bool { return c.Key == "added" })
+	}
+}
+
+// TestDataDirectory checks what clients cannot see.
+func TestDataDirectory(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, func(t *testing.T, release string) {
+		dir := unpack(t, filepath.Join(release, withBadger+".zip"))
+		node := must(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
+		defer node.Close()
+		heads := headsOf(t, node)
+		lock := heads[locked].Lock
+		if !heads["deleted"].Tombstone || heads[expired].Expires == 0 || lock == nil || heads[coord.RecordKey(lock.Record)].Timestamp == 0 {
+			t.Fatalf("a tombstone, an expired value, a lock or its record is missing: %v", heads)
+		}
+		// The node has promised the ballot of the lock. After a crash, that holds for every key.
+		done := make(caller, 1)
+		call := &coord.Call{Kind: coord.CallPrepare, Intent: coord.IntentPropose, Keyspace: tenant, Key: "new", Token: ring.KeyToken(tenant, "new"), Caller: done}
+		call.Version.Timestamp, call.Version.Writer = heads[locked].Timestamp-1, heads[locked].Writer
+		node.Do(call)
+		if err := (<-done).Err; !errors.As(err, new(*coord.PreemptedError)) {
+			t.Errorf("a ballot below the promise: got %v, want it preempted", err)
+		}
+	})
+}
+
+type caller chan *coord.Call
+
+func (c caller) Done(call *coord.Call) { c <- call }
+
+// headsOf returns what a node holds, by key.
+func headsOf(t *testing.T, node coord.Replica) map[string]coord.Head {
+	heads := map[string]coord.Head{}
+	for _, item := range must(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(t).Items {
+		heads[item.Position.Key] = item.Head
+	}
+	return heads
+}
+
+func TestDataDirectoryGetsItsIndexByName(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, func(t *testing.T, release string) {
+		dir := unpack(t, filepath.Join(release, withBadger+".zip"))
+		node := must(pebble.OpenNode(pebble.NodeOptions{ID: "storage-1", Dir: filepath.Join(dir, "storage-1"), MinFreeBytes: 1}))(t)
+		defer node.Close()
+		want := map[string][]string{}
+		for _, item := range must(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(t).Items {
+			want[item.Position.Keyspace] = append(want[item.Position.Keyspace], item.Position.Key)
+		}
+		epoch := max(must(node.Describe(t.Context()))(t).Epoch, coord.ClusterVersion2.FirstEpoch())
+		for keyspace, keys := range want {
+			var page coord.ScanPage
+			harness.Eventually(t, harness.StartTimeout, func() (err error) {
+				page, err = node.Scan(t.Context(), coord.ScanRequest{Epoch: epoch, Keyspace: keyspace, Order: coord.ByName, Limit: 1000})
+				return err
+			})
+			if slices.Sort(keys); !slices.EqualFunc(page.Items, keys, func(item coord.ScanItem, key string) bool { return item.Position.Key == key }) {
+				t.Errorf("keyspace %q lists %v, want %q", keyspace, page.Items, keys)
+			}
+		}
+	})
+}

@@ -1,0 +1,221 @@
+//go:build freeze
+
+package formats
+
+import (
+	"archive/zip"
+	"bytes"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/storage"
+)
+
+// TestFreeze writes the files of the current release. It needs Postgres, pg_dump and Redis.
+func TestFreeze(t *testing.T) {
+	release := filepath.Join(releases, programVersion(t))
+	if _, err := os.Stat(release); !errors.Is(err, fs.ErrNotExist) {
+		t.Fatalf("%s is frozen already", release)
+	}
+	// The frozen topology contains Badger's absolute path, so TMPDIR must not name a user or a machine.
+	recordingDir := filepath.Join(os.TempDir(), "pairdb")
+	check(t, os.Mkdir(recordingDir, 0o700))
+	t.Cleanup(func() { os.RemoveAll(recordingDir) })
+	out := t.TempDir()
+	check(t, os.WriteFile(filepath.Join(out, descriptorsFile), must(proto.Marshal(compile(t, sources(t))))(t), 0o644))
+	for _, kind := range []string{withBadger, withCluster, withPostgres, withRedis} {
+		dir := filepath.Join(recordingDir, kind)
+		check(t, os.Mkdir(dir, 0o700))
+		s, backups := emptyStores(t, kind, dir), t.TempDir()
+		if kind == withBadger {
+			backups = out
+		}
+		(&recording{T: t, stores: s}).record(backups)
+		s.save(t)
+		pack(t, s.dir, filepath.Join(out, kind+".zip"))
+	}
+	check(t, os.CopyFS(release, os.DirFS(out)))
+}
+
+// recording is a cluster whose files are to be frozen.
+type recording struct {
+	*testing.T
+	stores      *stores
+	coordinator *harness.Process
+	client      pb.CoordinatorServiceClient
+	nodes       []*harness.Process
+	links       []*harness.Link // in front of the nodes
+	observed    observed
+}
+
+func (r *recording) record(backups string) {
+	for range nodeIDs() {
+		r.links = append(r.links, harness.StartLink(r.T))
+	}
+	r.start()
+	for i, id := range nodeIDs() {
+		register(r.T, r.client, id, r.links[i].Address)
+	}
+	keyspace := r.createTenant()
+	r.write(inFullBackup)
+	r.writeOthers()
+
+	// A restart moves all that from the logs to tables.
+	for _, p := range append([]*harness.Process{r.coordinator}, r.nodes...) {
+		p.Terminate()
+	}
+	if r.stores.kind == withBadger {
+		r.stores.prolongBadger(r.T, keyspace)
+	}
+	r.start()
+	harness.Eventually(r.T, harness.StartTimeout, func() error {
+		_, err := r.client.ReadKeyValue(r.Context(), &pb.ReadKeyValueRequest{TenantId: tenant, Key: once, Consistency: "all"})
+		return err
+	})
+	r.backUp(backups, func() {
+		r.takeTokens()
+		r.write(inIncrementalBackup)
+	})
+
+	r.nodes[2].Kill()
+	r.write(atCrash)
+	r.awaitHint()
+	r.observed.Versions = wantEntries(r.T, r.client, atCrash)
+	writeJSON(r.T, r.stores.path(observedFile), r.observed)
+	r.crashInTransaction()
+}
+
+func (r *recording) start() {
+	r.nodes = nil
+	for i, id := range nodeIDs() {
+		r.nodes = append(r.nodes, harness.StartStorage(r.T, id, r.stores.path(id)))
+		r.links[i].LeadTo(r.nodes[i].GRPC)
+	}
+	r.coordinator = r.stores.startCoordinator(r.T)
+	r.client = r.coordinator.Dial()
+}
+
+func (r *recording) createTenant() (keyspace string) {
+	must(r.client.CreateTenant(r.Context(), &pb.CreateTenantRequest{TenantId: tenant}))(r.T)
+	must(r.client.DeleteTenant(r.Context(), &pb.DeleteTenantRequest{TenantId: tenant}))(r.T)
+	must(r.client.CreateTenant(r.Context(), &pb.CreateTenantRequest{TenantId: tenant}))(r.T)
+	must(r.client.SetTenantLimits(r.Context(), &pb.SetTenantLimitsRequest{TenantId: tenant, StoredBytes: proto.Int64(tenantBytes)}))(r.T)
+	return must(r.client.GetTenant(r.Context(), &pb.GetTenantRequest{TenantId: tenant}))(r.T).Keyspace
+}
+
+func (r *recording) write(now stage) {
+	for _, e := range entries(r.T) {
+		switch {
+		case e.stage != now:
+		case e.value == "":
+			must(r.client.DeleteKeyValue(r.Context(), &pb.DeleteKeyValueRequest{TenantId: tenant, Key: e.key}))(r.T)
+		default:
+			must(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
+				TenantId: tenant, Key: e.key, Value: []byte(e.value), Type: e.kind, ExpiresAtMs: e.expires, Raw: true,
+			}))(r.T)
+		}
+	}
+}
+
+func (r *recording) writeOthers() {
+	must(r.client.WriteKeyValue(r.Context(), writeOnce()))(r.T)
+	must(r.client.IncrementKeyValue(r.Context(), incrementOnce()))(r.T)
+	must(r.client.Transact(r.Context(), transactOnce()))(r.T)
+	must(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{TenantId: tenant, Key: expired, Value: []byte("gone"), TtlSeconds: 1}))(r.T)
+}
+
+// backUp writes full backups before a change, and incremental ones after it.
+func (r *recording) backUp(out string, change func()) {
+	full, bucket, identity := filepath.Join(out, fullBackup), r.TempDir(), must(age.GenerateX25519Identity())(r.T)
+	toBucket := []string{"backup", "-out", bucket + "/", "-recipient", identity.Recipient().String()}
+	run(r.T, r.coordinator, "backup", "-out", full)
+	run(r.T, r.coordinator, toBucket...)
+	change()
+	for _, args := range [][]string{{"backup", "-out", filepath.Join(out, incrementalBackup), "-since", full}, toBucket} {
+		if output := run(r.T, r.coordinator, args...); !strings.Contains(output, " since ") {
+			r.Fatalf("the backup is not incremental: %s", output)
+		}
+	}
+	check(r.T, os.WriteFile(filepath.Join(bucket, identityFile), []byte(identity.String()+"\n"), 0o600))
+	pack(r.T, bucket, filepath.Join(out, bucketArchive))
+}
+
+func (r *recording) takeTokens() {
+	// A lease ends by the running time of the nodes, so the date does not matter.
+	request := &pb.AcquireLeaseRequest{TenantId: tenant, Name: lease, Holder: "worker", TtlMs: (24 * time.Hour).Milliseconds()}
+	r.observed.FencingToken = must(r.client.AcquireLease(r.Context(), request))(r.T).FencingToken
+	for page := new(pb.ListKeysResponse); len(page.Keys) == 0; r.observed.PageToken = page.NextPageToken {
+		page = must(r.client.ListKeys(r.Context(), &pb.ListKeysRequest{TenantId: tenant, Prefix: "page/", PageSize: 1, PageToken: r.observed.PageToken}))(r.T)
+	}
+	watch := must(r.client.WatchKeys(r.Context(), &pb.WatchKeysRequest{TenantId: tenant, FromNow: true}))(r.T)
+	for r.observed.ResumeToken == "" {
+		r.observed.ResumeToken = must(watch.Recv())(r.T).ResumeToken
+	}
+}
+
+func (r *recording) awaitHint() {
+	metadata := r.stores.openMetadata(r.T)
+	defer metadata.Close()
+	harness.Eventually(r.T, harness.StartTimeout, func() error {
+		if len(must(metadata.Backlogs(r.Context()))(r.T)) == 0 {
+			return errors.New("no hint is stored")
+		}
+		return nil
+	})
+}
+
+// crashInTransaction kills all processes after a commit. Slow links keep the locks until then.
+func (r *recording) crashInTransaction() {
+	for _, link := range r.links {
+		link.Slow(100 * time.Millisecond)
+	}
+	must(r.client.Transact(r.Context(), &pb.TransactRequest{TenantId: tenant, Then: []*pb.Step{
+		{Kind: pb.Step_KIND_WRITE, Key: locked, Value: []byte("committed")},
+		{Kind: pb.Step_KIND_DELETE, Key: "other"},
+	}}))(r.T)
+	r.coordinator.Kill()
+	for _, p := range r.nodes[:2] {
+		node := must(storage.Dial(storage.Options{Address: p.GRPC}))(r.T)
+		if headsOf(r.T, node)[locked].Lock == nil {
+			r.Fatal("the coordinator has unlocked the key before it was killed; try again")
+		}
+		check(r.T, node.Close())
+		p.Kill()
+	}
+}
+
+// pack writes an archive of a directory. It fails if a file tells of this machine.
+func pack(t *testing.T, dir, path string) {
+	var archive bytes.Buffer
+	w := zip.NewWriter(&archive)
+	transient := regexp.MustCompile(`(\.lock|-shm|LOCK|BALLAST)$`)
+	private := []string{filepath.Dir(t.TempDir()), must(os.UserHomeDir())(t) + "/"}
+	if host := must(os.Hostname())(t); len(host) > 4 { // a shorter name occurs by chance
+		private = append(private, host)
+	}
+	check(t, fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() || transient.MatchString(name) {
+			return err
+		}
+		content := must(os.ReadFile(filepath.Join(dir, name)))(t)
+		if slices.ContainsFunc(private, func(s string) bool { return bytes.Contains(content, []byte(s)) }) {
+			t.Fatalf("%s contains one of %q", name, private)
+		}
+		_, err = must(w.Create(name))(t).Write(content)
+		return err
+	}))
+	check(t, w.Close())
+	check(t, os.WriteFile(path, archive.Bytes(), 0o644))
+}

@@ -1,0 +1,63 @@
+// Package formats checks that this build reads what every release has written, and keeps its
+// .proto files compatible. The files of each release are in testdata/releases, and never change.
+// `make freeze` adds those of the current one.
+package formats
+
+import (
+	"archive/zip"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+)
+
+const releases = "../../../../testdata/releases"
+
+// firstRelease has cluster version 1, and so lacks the cluster store, snapshots and receipts that outlast a day.
+const firstRelease = "0.1.0"
+
+func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
+
+// eachRelease runs a test with the directory of each release, except those named.
+func eachRelease(t *testing.T, test func(t *testing.T, release string), except ...string) {
+	entries, err := os.ReadDir(releases)
+	if err != nil || len(entries) == 0 {
+		t.Fatalf("no releases: %v", err)
+	}
+	for _, entry := range entries {
+		if !slices.Contains(except, entry.Name()) {
+			t.Run(entry.Name(), func(t *testing.T) { test(t, filepath.Join(releases, entry.Name())) })
+		}
+	}
+}
+
+// unpack returns a temporary directory with the files of an archive.
+func unpack(t *testing.T, path string) string {
+	archive, dir := must(zip.OpenReader(path))(t), t.TempDir()
+	defer archive.Close()
+	check(t, os.CopyFS(dir, archive))
+	return dir
+}
+
+func readJSON[T any](t *testing.T, path string) (value T) {
+	check(t, json.Unmarshal(must(os.ReadFile(path))(t), &value))
+	return value
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func must[T any](value T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		check(t, err)
+		return value
+	}
+}

@@ -1,0 +1,48 @@
+package console
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"regexp"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+)
+
+// The web page in the documentation shows values as they change.
+func TestLivePage(t *testing.T) {
+	text, err := os.ReadFile("../../../docs/web-page.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page := regexp.MustCompile("(?ms)^```html\n(.*?)^```$").FindSubmatch(text)
+	if page == nil {
+		t.Fatal("the documentation has no web page")
+	}
+	grpc, api := freeAddress(t), freeAddress(t)
+	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-http-listen", api, "-ops-listen", "127.0.0.1:0", "-redis-listen", "127.0.0.1:0")
+	client(t, "put", "-addr", grpc, "greeting", "grüß dich")
+	site := http.NewServeMux()
+	site.Handle("/v1/", httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api}))
+	site.HandleFunc("/live.html", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "text/html; charset=utf-8")
+		_, _ = w.Write(page[1])
+	})
+	site.HandleFunc("/favicon.ico", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "") })
+	server := httptest.NewServer(site)
+	t.Cleanup(server.CloseClientConnections) // Close would wait for the watch
+	ctx := visit(t, server.URL+"/live.html", chromedp.Navigate(server.URL+"/live.html"))
+	shows := func(values string) {
+		t.Helper()
+		waitFor(t, ctx, "JSON.stringify(JSON.parse(document.body.innerText || '{}')) === '"+values+"'")
+	}
+	shows(`{"greeting":"grüß dich"}`)
+	client(t, "put", "-addr", grpc, "greeting", "hello")
+	shows(`{"greeting":"hello"}`)
+	client(t, "delete", "-addr", grpc, "greeting")
+	shows(`{}`)
+}

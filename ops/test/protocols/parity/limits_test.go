@@ -1,0 +1,63 @@
+package parity
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// A tenant whose requests are all rejected must still get its new limits, with the first request after the change.
+func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
+	const tenant = "limited"
+	low, none := int64(1000), int64(coord.NoLimit)
+	for name, limited := range map[string]struct {
+		change coord.LimitsChange
+		want   error
+	}{
+		"quota": {coord.LimitsChange{StoredBytes: &low}, limit.ErrQuota},
+		"rate":  {coord.LimitsChange{BytesPerSecond: &low}, limit.ErrRate},
+	} {
+		for _, end := range []string{"raised", "deleted", "created again"} {
+			t.Run(name+" "+end, func(t *testing.T) {
+				cluster.InVirtualTime(t, func(t *testing.T) {
+					c := newCluster(t, cluster.Config{}, 1)
+					e, ctx := c.Engine(), t.Context()
+					gate, err := entry.New(entry.Options{Engine: wiring.Gate(e)})
+					must(t, err)
+					write := func() error {
+						time.Sleep(time.Second)
+						_, err := gate.Write(ctx, &entry.KeyRequest{Tenant: tenant, Key: "k", Value: make([]byte, 100_000)})
+						return err
+					}
+					_, err = e.Tenants.CreateTenant(ctx, tenant, 3)
+					must(t, err)
+					_, err = e.Tenants.SetTenantLimits(ctx, tenant, limited.change)
+					must(t, err)
+					if err := errors.Join(write(), write(), write()); !errors.Is(err, limited.want) {
+						t.Fatalf("with the limit: %v, want %v", err, limited.want)
+					}
+					var want error
+					switch end {
+					case "raised":
+						_, err = e.Tenants.SetTenantLimits(ctx, tenant, coord.LimitsChange{StoredBytes: &none, BytesPerSecond: &none})
+					case "deleted":
+						err, want = e.Tenants.DeleteTenant(ctx, tenant), coord.ErrTenantNotFound
+					default:
+						must(t, e.Tenants.DeleteTenant(ctx, tenant))
+						_, err = e.Tenants.CreateTenant(ctx, tenant, 3)
+					}
+					must(t, err)
+					if err := write(); !errors.Is(err, want) {
+						t.Errorf("got %v, want %v", err, want)
+					}
+				})
+			})
+		}
+	}
+}

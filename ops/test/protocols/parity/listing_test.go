@@ -1,0 +1,277 @@
+package parity
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// listedPage is a response to a listing, as HTTP sends it.
+type listedPage struct {
+	Keys    []string
+	Values  [][]byte
+	Types   []string
+	Next    string `json:"next_page_token"`
+	Ordered bool
+}
+
+// lister is a client of a protocol that lists ranges.
+type lister interface {
+	page(*pb.ListKeysRequest) (listedPage, result)
+}
+
+func (c *grpcClient) page(r *pb.ListKeysRequest) (listedPage, result) {
+	r.TenantId = cluster.Tenant
+	a, err := c.stub.ListKeys(c.ctx, r)
+	page := listedPage{Keys: a.GetKeys(), Next: a.GetNextPageToken(), Ordered: a.GetOrdered()}
+	for i, v := range a.GetValues() {
+		if int(v.Index) != i {
+			c.site.t.Errorf("value %d has the index %d", i, v.Index)
+		}
+		page.Values, page.Types = append(page.Values, append([]byte{}, v.Value...)), append(page.Types, v.Type)
+	}
+	return page, grpcResult(err)
+}
+
+func (c *httpClient) page(r *pb.ListKeysRequest) (page listedPage, _ result) {
+	query := url.Values{
+		"prefix": {r.Prefix}, "start": {r.Start}, "end": {r.End}, "reverse": {fmt.Sprint(r.Reverse)},
+		"page_size": {fmt.Sprint(r.PageSize)}, "page_token": {r.PageToken}, "include_values": {fmt.Sprint(r.IncludeValues)},
+	}
+	failed, body, _ := c.do(http.MethodGet, "/v1/tenants/"+cluster.Tenant+"/keys?"+query.Encode(), "")
+	if failed.reason == "" {
+		must(c.site.t, json.Unmarshal([]byte(body), &page))
+	}
+	return page, failed
+}
+
+// withListers runs a test for gRPC and for HTTP, each with a cluster of a version.
+func withListers(t *testing.T, version coord.ClusterVersion, test func(*site, lister)) {
+	t.Parallel()
+	for name, connect := range map[string]func(*site, string) client{"grpc": connectGRPC, "http": connectHTTP} {
+		t.Run(fmt.Sprint(name, version), func(t *testing.T) {
+			cluster.InVirtualTime(t, func(t *testing.T) {
+				supports := coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: version}
+				c := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond, Supports: supports, Options: func(o *engine.Options) { o.Supports = supports }}, 1)
+				s := newSite(t, c, c.Engine(), settings{})
+				test(s, connect(s, "").(lister))
+			})
+		})
+	}
+}
+
+// pagesOf returns all pages of a listing.
+func pagesOf(s *site, c lister, r *pb.ListKeysRequest) (pages []listedPage) {
+	for {
+		page, failed := c.page(r)
+		if failed.reason != "" || len(pages) > 100 {
+			s.t.Fatalf("%v, page %d: %+v", r, len(pages), failed)
+		}
+		if pages, r.PageToken = append(pages, page), page.Next; page.Next == "" {
+			return pages
+		}
+	}
+}
+
+func TestListRanges(t *testing.T) {
+	withListers(t, coord.ClusterVersion2, func(s *site, c lister) {
+		for _, key := range strings.Fields("b/3 é a b/1 b/10 c b/2 b/25 B") {
+			s.Put(key, "v")
+		}
+		s.Put("b/25", "")
+		for want, r := range map[string]*pb.ListKeysRequest{
+			"[[B a b/1] [b/10 b/2 b/3] [c é]]": {PageSize: 3},
+			"[[é c b/3] [b/2 b/10 b/1] [a B]]": {PageSize: 3, Reverse: true},
+			"[[b/10 b/2] [b/3]]":               {PageSize: 2, Start: "b/10", End: "c"},
+			"[[b/3 b/2] [b/10]]":               {PageSize: 2, Start: "b/10", End: "c", Reverse: true},
+			"[[b/2 b/3]]":                      {Prefix: "b/", Start: "b/11"},
+			"[[b/10 b/1]]":                     {Prefix: "b/", Start: "a", End: "b/2", Reverse: true},
+			"[[]]":                             {Start: "c", End: "c"},
+		} {
+			var got [][]string
+			for _, page := range pagesOf(s, c, r) {
+				if got = append(got, page.Keys); !page.Ordered || page.Values != nil {
+					s.t.Errorf("%v: %+v", r, page)
+				}
+			}
+			if fmt.Sprint(got) != want {
+				s.t.Errorf("%v: got %v, want %s", r, got, want)
+			}
+		}
+		first, _ := c.page(&pb.ListKeysRequest{Start: "a", PageSize: 1})
+		for _, r := range []*pb.ListKeysRequest{
+			{Start: "b", End: "a"}, {Start: "b", End: "a", Reverse: true},
+			{PageToken: first.Next}, {PageToken: first.Next, Start: "b"}, {PageToken: first.Next, Start: "a", End: "z"},
+			{PageToken: first.Next, Start: "a", Reverse: true}, {PageToken: first.Next, Start: "a", Prefix: "a"},
+		} {
+			if _, failed := c.page(r); failed.reason != "INVALID_REQUEST" {
+				s.t.Errorf("%v: %+v", r, failed)
+			}
+		}
+	})
+}
+
+func TestRangesNeedAFinishedUpgrade(t *testing.T) {
+	withListers(t, coord.OldestClusterVersion, func(s *site, c lister) {
+		s.Put("k", "v")
+		for _, r := range []*pb.ListKeysRequest{{Start: "a"}, {End: "z"}, {Reverse: true}} {
+			if _, failed := c.page(r); failed.reason != "UPGRADE_UNFINISHED" {
+				s.t.Errorf("%v: %+v", r, failed)
+			}
+		}
+		if page, failed := c.page(&pb.ListKeysRequest{Prefix: "k"}); len(page.Keys) != 1 || page.Ordered {
+			s.t.Errorf("%+v, %+v", page, failed)
+		}
+	})
+}
+
+// checkValues lists values of all sizes, which do not fit into one page.
+func checkValues(s *site, c lister, reverse bool) {
+	want := map[string]string{"hash": `{"f":"v"}`, "empty": ""}
+	connectRedis(s, "").(*redisClient).expect("HSET hash f v -> 1")
+	_, err := s.Engine().KV.Write(s.Context(), coord.WriteRequest{Tenant: cluster.Tenant, Key: "empty", Level: coord.All})
+	must(s.t, err)
+	for i, size := range []int{1, 5000, 2 << 20, 10, 5000, 3<<20 + 1, 1 << 20, 5000, 5000, 5000, 20} {
+		key := fmt.Sprintf("k%02d", i)
+		want[key] = strings.Repeat(string(rune('a'+i)), size)
+		s.Put(key, want[key])
+	}
+	var keys []string
+	pages := pagesOf(s, c, &pb.ListKeysRequest{IncludeValues: true, Reverse: reverse})
+	for _, page := range pages {
+		bytes := 0
+		for i, key := range page.Keys {
+			if bytes += len(page.Values[i]); page.Values[i] == nil || string(page.Values[i]) != want[key] || key == "hash" && page.Types[i] != "hash" {
+				s.t.Errorf("%s is %.20q, of the types %q", key, page.Values[i], page.Types)
+			}
+		}
+		if keys = append(keys, page.Keys...); bytes > 3<<20 && len(page.Keys) > 1 {
+			s.t.Errorf("the page %q has %d bytes", page.Keys, bytes)
+		}
+	}
+	if reverse {
+		slices.Reverse(keys)
+	}
+	if len(keys) != len(want) || pages[0].Ordered && !slices.IsSorted(keys) || len(slices.Compact(slices.Sorted(slices.Values(keys)))) != len(want) {
+		s.t.Errorf("listed %q", keys)
+	}
+}
+
+func TestListValues(t *testing.T) {
+	withListers(t, coord.ClusterVersion2, func(s *site, c lister) {
+		_, reverse := c.(*grpcClient)
+		checkValues(s, c, reverse)
+	})
+}
+
+func TestListValuesBeforeTheUpgrade(t *testing.T) {
+	withListers(t, coord.OldestClusterVersion, func(s *site, c lister) { checkValues(s, c, false) })
+}
+
+// Each read counts against the tenant's rate, so a listing fails here if short values are read, or if a rejected read
+// fails its page.
+func TestListValuesAtALowRate(t *testing.T) {
+	withListers(t, coord.ClusterVersion2, func(s *site, c lister) {
+		s.Fill("short", 20, "v")
+		long := s.Fill("long", 20, strings.Repeat("v", coord.ShortValueBytes+1))
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(6))})
+		if page, failed := c.page(&pb.ListKeysRequest{Prefix: "short", IncludeValues: true}); len(page.Values) != 20 {
+			s.t.Errorf("%d short values: %+v", len(page.Values), failed)
+		}
+		var got []string
+		for r := (&pb.ListKeysRequest{Prefix: "long", IncludeValues: true}); len(got) < len(long); {
+			time.Sleep(time.Second)
+			page, failed := c.page(r)
+			if len(page.Keys) == 0 || len(page.Keys) == len(long) || len(page.Values) != len(page.Keys) {
+				s.t.Fatalf("after %q: %q, %+v", got, page.Keys, failed)
+			}
+			got, r.PageToken = append(got, page.Keys...), page.Next
+		}
+		if slices.Sort(long); !slices.Equal(got, long) {
+			s.t.Errorf("listed %q", got)
+		}
+	})
+}
+
+// orders is a replica that counts the scans of a tenant, by their order.
+type orders struct {
+	coord.Replica
+	byName, byToken *atomic.Int64
+}
+
+func (o orders) Scan(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
+	switch {
+	case r.Order != coord.ByToken:
+		o.byName.Add(1)
+	case r.Keyspace != "":
+		o.byToken.Add(1)
+	}
+	return o.Replica.Scan(ctx, r)
+}
+
+func TestWhatUsesTheIndex(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		var byName, byToken atomic.Int64
+		for _, n := range s.Nodes() {
+			n.Intercept(orders{n.Store(), &byName, &byToken})
+		}
+		check := func(what string, index bool) {
+			time.Sleep(time.Millisecond) // In virtual time, the last node has received its scan by then.
+			if names, tokens := byName.Swap(0), byToken.Swap(0); (names > 0) != index || (tokens > 0) == index {
+				s.t.Errorf("%s has sent %d scans by name, and %d by token", what, names, tokens)
+			}
+		}
+		c.expect("MSET a1 v a3 v a2 v b v -> OK", "SELECT 2 -> OK", "MSET a4 v c v -> OK", "SELECT 0 -> OK")
+		g := connectGRPC(s, "").(*grpcClient)
+		_, err := g.stub.ListLeases(g.ctx, &pb.ListLeasesRequest{TenantId: cluster.Tenant})
+		must(s.t, err)
+		check("ListLeases", true)
+		watching, stop := context.WithCancel(g.ctx)
+		watch, err := g.stub.WatchKeys(watching, &pb.WatchKeysRequest{TenantId: cluster.Tenant, Prefix: "a"})
+		must(s.t, err)
+		for listed := 0; listed < 3; {
+			update, err := watch.Recv()
+			must(s.t, err)
+			listed += len(update.Changes)
+		}
+		stop()
+		check("WatchKeys", true)
+		for _, r := range []*pb.ScanKeysRequest{{}, {AnyOrder: true}, {AnyOrder: true, Start: "a"}} {
+			r.TenantId = cluster.Tenant
+			stream, err := g.stub.ScanKeys(g.ctx, r)
+			must(s.t, err)
+			page, err := stream.Recv()
+			if must(s.t, err); len(page.Keys) != 4 || page.Ordered != (!r.AnyOrder || r.Start != "") {
+				s.t.Errorf("%v: %v", r, page)
+			}
+			check(r.String(), page.Ordered)
+		}
+		for _, step := range []struct {
+			line  string
+			index bool
+		}{
+			{"KEYS a* -> [a1 a2 a3]", true}, {"KEYS *b -> [b]", false}, {"SCAN 0 MATCH b* -> [0 [b]]", false},
+			{"DBSIZE -> 4", false}, {"INFO keyspace -> # Keyspace", false},
+			{"FLUSHDB -> OK", true}, {"RANDOMKEY -> <nil>", false},
+		} {
+			c.expect(step.line)
+			check(step.line, step.index)
+		}
+		c.expect("SELECT 2 -> OK", "KEYS a* -> [a4]")
+		check("KEYS in database 2", true)
+		c.expect("FLUSHALL -> OK", "DBSIZE -> 0")
+		check("FLUSHALL", false)
+	})
+}

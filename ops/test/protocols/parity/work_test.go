@@ -1,0 +1,150 @@
+package parity
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+var costlyValue = strings.Repeat("v", 2*coord.CheapBytes)
+
+// transactOverHTTP runs steps, which are JSON objects.
+func transactOverHTTP(s *site, steps ...string) result {
+	r, _, _ := connectHTTP(s, "").(*httpClient).do("POST", "/v1/tenants/"+cluster.Tenant+"/transactions", `{"then":[`+strings.Join(steps, ",")+`]}`, "Content-Type", "application/json")
+	return r
+}
+
+func readStep(key string) string { return fmt.Sprintf(`{"kind":"KIND_READ","key":%q}`, key) }
+
+func TestOnlyCostlyWorkWaitsForTheTenantsTurn(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		c.do("SADD", "large", costlyValue)
+		c.do("SET", "text", costlyValue[:2000])
+		// The comparisons make the compiled script larger than coord.CheapBytes.
+		cheap := "if false then return " + strings.Repeat("1 < 2, ", 50) + "0 end for _, k in ipairs(KEYS) do redis.call('incr', k) end return 1"
+		const grows = "for i = 1, redis.call('strlen', KEYS[1]) * 3 do end return 1"
+		c.do("SCRIPT", "LOAD", cheap)
+		c.do("SCRIPT", "LOAD", grows)
+		account := s.gate.Limiter().Account(cluster.Tenant)
+		for account.AwaitTurn(s.Context(), time.Now().Add(time.Second)) == nil {
+			defer account.EndTurn()
+		}
+		c.expect("INCR n -> 1", "SADD small a -> 1", "SMEMBERS small -> [a]", "RENAME n m -> OK")
+		c.expectReply(eval(cheap, "a"), "1")
+		c.expectReply(eval(cheap, "a", "b"), "1")
+		c.expectReply(eval(grows, "a"), "1")
+		c.expectReply(eval(grows, "text"), "ERR OVERLOADED")
+		c.expectReply(eval(grows, "a"), "ERR OVERLOADED")
+		if got := c.block([]string{"INCR", "m"}, []string{"EXPIRE", "m", "1000"}); got != "[2 1]" {
+			t.Errorf("a small block: %s", got)
+		}
+		if r := transactOverHTTP(s, readStep("small"), readStep("m")); r != (result{}) {
+			t.Errorf("a small transaction: %v", r)
+		}
+		for _, command := range []string{"SMEMBERS large", "SUNIONSTORE small large", "LCS text text", "LCS text m", "KEYS *", "SCAN 0", "EVAL return 0"} {
+			if r := redisResult(c.do(strings.Fields(command)...)); r.reason != "OVERLOADED" || r.outcome != "not_applied" {
+				t.Errorf("%s: %.200v", command, r)
+			}
+		}
+		if r := transactOverHTTP(s, readStep("large")); !strings.Contains(r.message, "waiting for a core") {
+			t.Errorf("a transaction: %v", r)
+		}
+		if _, err := s.gate.Read(s.Context(), &entry.KeyRequest{Tenant: cluster.Tenant, Key: "large"}); !errors.Is(err, coord.ErrOverloaded) {
+			t.Errorf("a read as JSON: %v", err)
+		}
+	})
+}
+
+// ended is closed when an operation ends.
+type ended chan struct{}
+
+func (e ended) Ended() { close(e) }
+
+func TestCostlyUpdatesLeaveTheSharedGoroutines(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		s.Put("large", costlyValue)
+		s.Put("medium", costlyValue[:2*coord.ShortValueBytes])
+		for _, c := range []struct {
+			key            string
+			cost, held     int
+			inline, inTurn bool
+		}{{"small", 0, 0, true, false}, {"small", 2 * coord.CheapBytes, 0, false, true}, {"medium", 0, 0, false, false}, {"large", 0, len(costlyValue), false, true}} {
+			o, done := &entry.Operation{Call: entry.Call{Began: time.Now()}}, make(ended)
+			s.gate.StartUpdate(context.Background(), o, &entry.KeyRequest{Tenant: cluster.Tenant, Key: c.key, Cost: c.cost}, func(coord.State, time.Time) (coord.Mutation, any) {
+				stack := string(debug.Stack())
+				inline, inTurn := strings.Contains(stack, ".Done("), strings.Contains(stack, ".Compute(")
+				if held := s.gate.Limiter().Bytes(); inline != c.inline || inTurn != c.inTurn || held != int64(c.held) {
+					t.Errorf("%+v: the function holds %d bytes, and runs in\n%s", c, held, stack)
+				}
+				return coord.Mutation{}, "ran"
+			}, "", done)
+			if <-done; o.Response != "ran" {
+				t.Errorf("%+v: %v", c, o.Err)
+			}
+		}
+	})
+}
+
+func TestTransactionsHaveABudget(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		c.do("HSET", "h", "f", strings.Repeat("\x01", 720_000))
+		write := `{"kind":"KIND_INCREMENT","key":"n","delta":1}`
+		if r := transactOverHTTP(s, append(slices.Repeat([]string{readStep("h")}, 4000), write)...); r.outcome != "not_applied" || !strings.Contains(r.message, fmt.Sprint(coord.MaxWorkBytes)) {
+			t.Errorf("steps: %v", r)
+		}
+		if got := c.block(append(slices.Repeat([][]string{{"HSCAN", "h", "0", "MATCH", "x"}}, 2000), []string{"INCR", "n"})...); !strings.Contains(got, fmt.Sprint(coord.MaxWorkBytes)) {
+			t.Errorf("a block: %.200s", got)
+		}
+		for timeout, want := range map[time.Duration]error{time.Second: coord.ErrDeadlineExceeded, time.Minute: coord.ErrTransactionLimit} {
+			slow := new(entry.Transaction)
+			slow.Tenant, slow.Writes = cluster.Tenant, []string{"h", "n"}
+			slow.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+				keys := coord.NewDraft(get, now, &slow.Budget)
+				keys.Apply("n", coord.Mutation{Kind: coord.MutationSet})
+				for keys.Get("h").Exists {
+					time.Sleep(100 * time.Millisecond)
+				}
+				return keys.Changes(), nil, nil
+			}
+			ctx, cancel := context.WithTimeout(s.Context(), timeout)
+			if _, err := s.gate.Transact(ctx, slow); !errors.Is(err, want) {
+				t.Errorf("slow steps: %v, want %v", err, want)
+			}
+			cancel()
+		}
+		c.expect("EXISTS n -> 0")
+	})
+}
+
+func TestValuesOfTransactionsCountAsMemory(t *testing.T) {
+	withRedis(t, settings{Options: entry.Options{MaxHeldBytes: 1 << 20}}, func(s *site, c *redisClient) {
+		s.Put("a", strings.Repeat("v", 1<<20))
+		other := limit.Reservation{Account: s.gate.Limiter().Account(cluster.Tenant)}
+		other.Hold(1)
+		defer other.Hold(-1)
+		must(t, other.Grow(1<<20))
+		c.expect("RENAME a b -> ERR OVERLOADED")
+		other.Release()
+		c.expect("RENAME a b -> OK")
+	})
+}
+
+func TestScriptsWithoutKeysObeyTheRate(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(5))})
+		s.exhaust()
+		if r := redisResult(c.do("EVAL", "return 1", "0")); r.reason != "RATE_LIMIT_EXCEEDED" {
+			t.Errorf("got %v", r)
+		}
+	})
+}

@@ -1,0 +1,52 @@
+// Package fakeengine lets one value of a test play all roles of the engine.
+//
+// The command "go test ./rpc/grpcapi ./rpc/http" tests this package.
+package fakeengine
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
+)
+
+// Engine has every method that the gate and the administrative API call. A fake embeds a nil Engine,
+// and defines the methods that the test reaches.
+type Engine interface {
+	entry.Transactions
+	entry.Tenants
+	admin.Tenants
+	admin.Members
+	admin.Migrations
+	admin.Cluster
+	admin.Status
+	admin.Backups
+	admin.Reads
+	StartWrite(context.Context, coord.WriteRequest, coord.Waiter)
+	Keys(context.Context, coord.KeysRequest) (coord.KeysPage, error)
+	Watch(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error
+	Now() time.Time
+	Explain(ctx context.Context, tenant, key string, level coord.Level) (coord.Explanation, error)
+	Repair(context.Context, coord.RepairRequest, func(coord.RepairProgress)) error
+}
+
+// Parts returns e as the engine of a gate.
+func Parts(e Engine) *entry.Engine {
+	return &entry.Engine{StartWrite: e.StartWrite, Transactions: e, Tenants: e, Keys: e.Keys, Watch: e.Watch, StoredSizes: e.StoredSizes, Now: e.Now}
+}
+
+// Admin returns an administrative API on the fake that was passed to Parts.
+func Admin(gate *entry.Gate, parts *entry.Engine) *admin.Service {
+	return admin.New(gate, func() *admin.Engine {
+		e := parts.Transactions.(Engine)
+		return &admin.Engine{
+			Tenants: e, Members: e, Migrations: e, Cluster: e, Status: e, Backups: e, Reads: e,
+			StartUpdate: e.StartUpdate, Explain: e.Explain, Repair: e.Repair,
+			SwitchIdempotency: func(ctx context.Context, _ bool) (coord.IdempotencyStores, bool, error) {
+				return e.Status(ctx).Idempotency, false, nil
+			},
+		}
+	})
+}

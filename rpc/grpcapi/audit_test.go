@@ -1,0 +1,275 @@
+package grpcapi
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
+	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// How many requests of a kind the audit log records in a second.
+const (
+	forbiddenASecond = 10
+	importsASecond   = 1
+)
+
+const tokenSecret = "0123456789abcdef0123456789abcdef"
+
+// testVerifier accepts the tokens of withToken.
+func testVerifier(t testing.TB) *auth.Verifier {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "secret")
+	if err := os.WriteFile(file, []byte(tokenSecret), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	v, err := auth.New(auth.Options{Keys: []auth.Key{{ID: "k", Algorithm: "HS256", File: file}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return v
+}
+
+func withToken(t testing.TB, ctx context.Context, ends time.Duration, claims jwt.MapClaims) context.Context {
+	t.Helper()
+	claims["exp"] = time.Now().Add(ends).Unix()
+	token := jwt.NewWithClaims(jwt.SigningMethodHS256, claims)
+	token.Header["kid"] = "k"
+	text, err := token.SignedString([]byte(tokenSecret))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+text)
+}
+
+// A request has the same id in the request log and in the audit log.
+func TestBothLogsNameARequestAlike(t *testing.T) {
+	var observed, audited string
+	engine := &script{create: func(id string, rf int) (coord.Tenant, error) { return coord.Tenant{}, coord.ErrMetadataUnavailable }}
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Observe: func(c *entry.Call) { observed = c.RequestID() }, Audit: func(a *entry.Admin) { audited = a.RequestID() }})
+	_, err := coordinatorpb.NewCoordinatorServiceClient(conn).CreateTenant(testContext(t), &coordinatorpb.CreateTenantRequest{TenantId: "shop"})
+	if err == nil || observed == "" || observed != audited {
+		t.Errorf("observed as %q, audited as %q, %v", observed, audited, err)
+	}
+}
+
+func TestAudit(t *testing.T) {
+	var got []string
+	engine := &script{
+		drop:    func(string) error { return coord.ErrTenantNotFound },
+		create:  func(id string, rf int) (coord.Tenant, error) { return coord.Tenant{ID: id, ReplicationFactor: rf}, nil },
+		addNode: func(coord.StorageNode) (coord.Migration, error) { panic("out of order") },
+		cancel:  func(string) error { return coord.ErrMigrationNotFound },
+		tenants: func(string, int) ([]coord.Tenant, error) { return nil, nil },
+		imports: func(string, []coord.KeyVersion) (coord.ImportResult, error) { return coord.ImportResult{}, nil },
+	}
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t), Audit: func(a *entry.Admin) {
+		got = append(got, fmt.Sprint(a.Subject, " ", a.KeyID, " ", a.Method.Name, " ", a.Target, " ", a.Outcome()))
+		if a.RequestID() != "mine" || a.Peer == "" {
+			t.Errorf("request id %q from %q", a.RequestID(), a.Peer)
+		}
+	}})
+	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	ctx := metadata.AppendToOutgoingContext(testContext(t), "x-request-id", "mine")
+	admin := withToken(t, ctx, time.Hour, jwt.MapClaims{"sub": "root", "roles": "admin"})
+	user := withToken(t, ctx, time.Hour, jwt.MapClaims{"sub": "joe", "tenant_id": "shop"})
+	client.CreateTenant(admin, &coordinatorpb.CreateTenantRequest{TenantId: "shop"})
+	client.DeleteTenant(admin, &coordinatorpb.DeleteTenantRequest{TenantId: "none"})
+	client.AddStorageNode(admin, &coordinatorpb.AddStorageNodeRequest{NodeId: "n", Host: "h", Port: 1})
+	client.CancelMigration(admin, &coordinatorpb.CancelMigrationRequest{MigrationId: "m"})
+	client.ListTenants(admin, &coordinatorpb.ListTenantsRequest{}) // changes nothing
+	client.ImportVersions(admin, &coordinatorpb.ImportVersionsRequest{TenantId: "plan", AsNew: true, Plan: true})
+	client.CreateTenant(ctx, &coordinatorpb.CreateTenantRequest{TenantId: "shop"}) // a stranger
+	imports := 0
+	for began := time.Now(); time.Since(began) < 500*time.Millisecond && imports < 20; imports++ {
+		if _, err := client.ImportVersions(admin, &coordinatorpb.ImportVersionsRequest{TenantId: "shop"}); err != nil {
+			t.Error(err)
+		}
+	}
+	reported := len(got)
+	got = slices.DeleteFunc(got, func(line string) bool { return line == "root k ImportVersions shop ok" })
+	if n := reported - len(got); n < 1 || n > 2*importsASecond {
+		t.Errorf("%d of %d imports are recorded, want %d a second", n, imports, importsASecond)
+	}
+	const forbidden = 20 * forbiddenASecond
+	for range forbidden {
+		client.DeleteTenant(user, &coordinatorpb.DeleteTenantRequest{TenantId: "shop"})
+	}
+	want := []string{
+		"root k CreateTenant shop ok", "root k DeleteTenant none TENANT_NOT_FOUND", "root k AddStorageNode n INTERNAL",
+		"root k CancelMigration m MIGRATION_NOT_FOUND",
+	}
+	if len(got) < len(want) || !slices.Equal(got[:len(want)], want) {
+		t.Fatalf("recorded\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+	rejections := got[len(want):]
+	for _, line := range rejections {
+		if line != "joe k DeleteTenant shop FORBIDDEN" {
+			t.Errorf("recorded %q", line)
+		}
+	}
+	if n := len(rejections); n < forbiddenASecond || n == forbidden {
+		t.Errorf("%d refusals are recorded, want %d a second", n, forbiddenASecond)
+	}
+}
+
+// RPCs with a stream of responses are reported like others.
+func TestResponseStreamsAreReported(t *testing.T) {
+	var mu sync.Mutex
+	var audited, observed []string
+	engine := &script{
+		repair: func(context.Context, coord.RepairRequest, func(coord.RepairProgress)) error { panic("out of order") },
+		keys:   func(coord.KeysRequest) (coord.KeysPage, error) { return coord.KeysPage{Keys: []string{"k"}}, nil },
+	}
+	var detail error
+	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t),
+		Audit: func(a *entry.Admin) {
+			mu.Lock()
+			defer mu.Unlock()
+			audited = append(audited, fmt.Sprint(a.Subject, " ", a.Method.Name, " ", a.Target, " ", a.Outcome()))
+		},
+		Observe: func(c *entry.Call) {
+			mu.Lock()
+			defer mu.Unlock()
+			observed = append(observed, fmt.Sprint(c.Method.Name, " ", c.Method.Operation, " ", c.Tenant, " ", c.Code, " ", c.Reason))
+			if c.Code == entry.Internal {
+				detail = fmt.Errorf("%s: %w", c.RequestID(), c.Err)
+			}
+		},
+	})
+	client := coordinatorpb.NewCoordinatorServiceClient(conn)
+	ctx := testContext(t)
+	admin := withToken(t, ctx, time.Hour, jwt.MapClaims{"sub": "root", "roles": "admin"})
+	user := withToken(t, ctx, time.Hour, jwt.MapClaims{"sub": "joe", "tenant_id": "shop"})
+	var said string
+	for _, c := range []context.Context{admin, user, ctx} {
+		repair, err := client.RepairReplicas(c, &coordinatorpb.RepairReplicasRequest{TenantId: "shop"})
+		if err == nil {
+			_, err = repair.Recv()
+		}
+		if status.Code(err) == codes.Internal {
+			said = status.Convert(err).Message()
+		}
+	}
+	for _, tenant := range []string{"shop", "bank"} {
+		scan, err := client.ScanKeys(user, &coordinatorpb.ScanKeysRequest{TenantId: tenant})
+		for err == nil {
+			_, err = scan.Recv()
+		}
+	}
+	want := []string{"root RepairReplicas shop INTERNAL", "joe RepairReplicas shop FORBIDDEN"}
+	wantSeen := []string{
+		"RepairReplicas admin shop Internal INTERNAL", "RepairReplicas admin shop PermissionDenied FORBIDDEN",
+		"RepairReplicas admin  Unauthenticated UNAUTHENTICATED",
+		"ScanKeys read shop OK ", "ScanKeys read bank PermissionDenied FORBIDDEN",
+	}
+	eventually(t, "all are reported", func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(observed) >= len(wantSeen) && len(audited) >= len(want)
+	})
+	mu.Lock()
+	defer mu.Unlock()
+	if !slices.Equal(audited, want) || !slices.Equal(observed, wantSeen) {
+		t.Errorf("the audit log got %q, want %q;\nthe observer got %q, want %q", audited, want, observed, wantSeen)
+	}
+	if id, _, ok := strings.Cut(fmt.Sprint(detail), ": panic: out of order"); !ok || !strings.HasSuffix(said, id) {
+		t.Errorf("the client is told %q, the observer %v", said, detail)
+	}
+}
+
+// A stream of responses ends when the caller's token expires.
+func TestScanEndsWithItsToken(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		engine := &script{keys: func(coord.KeysRequest) (coord.KeysPage, error) {
+			time.Sleep(10 * time.Millisecond)
+			return coord.KeysPage{Keys: []string{"k"}, Next: &coord.Cursor{Position: coord.Position{Token: 1, Keyspace: "shop", Key: "k"}}}, nil
+		}}
+		_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t)})
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		scan, err := coordinatorpb.NewCoordinatorServiceClient(conn).ScanKeys(
+			withToken(t, ctx, 2*time.Second, jwt.MapClaims{"tenant_id": "shop"}), &coordinatorpb.ScanKeysRequest{TenantId: "shop"})
+		for err == nil {
+			_, err = scan.Recv()
+		}
+		failureOf(t, err).want(t, codes.Unauthenticated, "UNAUTHENTICATED", "")
+	})
+}
+
+// When its token expires, a Pipeline stream ends gracefully: later operations are not
+// started.
+func TestPipelineEndsWithItsToken(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		var wrote atomic.Int64
+		engine := &script{write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
+			wrote.Add(1)
+			return coord.WriteResult{Level: coord.Quorum}, nil
+		}}
+		_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine), Auth: testVerifier(t)})
+		client := coordinatorpb.NewCoordinatorServiceClient(conn)
+		ctx := testContext(t)
+		stream, err := client.Pipeline(withToken(t, ctx, 2*time.Second, jwt.MapClaims{"tenant_id": "shop"}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		send := func(id uint64, tenant, key string) {
+			t.Helper()
+			if err := stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{
+				{Id: id, Kind: coordinatorpb.PipelineOperation_KIND_WRITE, TenantId: tenant, Key: key},
+			}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		send(1, "shop", "first")
+		if a, err := stream.Recv(); err != nil || a.Answers[0].Status != nil {
+			t.Fatalf("%v, %v", a, err)
+		}
+		send(2, "other", "forbidden")
+		if a, err := stream.Recv(); err != nil || a.Answers[0].Status.GetReason() != "FORBIDDEN" || a.Answers[0].Status.GetOutcome() != "not_applied" {
+			t.Fatalf("another tenant: %v, %v", a, err)
+		}
+		answered := 1
+		for id := uint64(3); ; id++ {
+			// An operation that arrives after the token has expired is neither started nor
+			// answered.
+			if err := stream.Send(&coordinatorpb.PipelineRequest{Operations: []*coordinatorpb.PipelineOperation{
+				{Id: id, Kind: coordinatorpb.PipelineOperation_KIND_WRITE, TenantId: "shop", Key: "k"},
+			}}); err != nil && err != io.EOF {
+				t.Fatal(err)
+			}
+			a, err := stream.Recv()
+			if err == io.EOF {
+				break
+			}
+			if err != nil || a.Answers[0].Status != nil {
+				t.Fatalf("%v, %v", a, err)
+			}
+			answered++
+			time.Sleep(100 * time.Millisecond)
+		}
+		if n := int(wrote.Load()); n != answered {
+			t.Errorf("%d operations were begun and %d answered", n, answered)
+		}
+		_, err = client.ReadKeyValue(ctx, &coordinatorpb.ReadKeyValueRequest{TenantId: "shop", Key: "k"})
+		failureOf(t, err).want(t, codes.Unauthenticated, "UNAUTHENTICATED", "")
+	})
+}

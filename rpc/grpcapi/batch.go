@@ -1,0 +1,76 @@
+package grpcapi
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/internal/batch"
+)
+
+// maxBatchCurrent limits the total size of the current values that the failed conditional writes of a batch return,
+// because the response must not be larger than gRPC clients accept by default.
+const maxBatchCurrent = defaultResponse / 2
+
+var errBatchedValue = tooLarge("max_response_bytes")
+
+// BatchWrite waits for the results of all writes.
+func (s *service) BatchWrite(
+	ctx context.Context, req *coordinatorpb.BatchWriteRequest,
+) (*coordinatorpb.BatchWriteResponse, error) {
+	operations, err := batch.Write(ctx, s.gate, req)
+	if err != nil {
+		return nil, err
+	}
+	resp := &coordinatorpb.BatchWriteResponse{Results: make([]*coordinatorpb.BatchWriteResult, len(req.Items))}
+	current := 0
+	for i, item := range req.Items {
+		o, result := &operations[i], new(coordinatorpb.BatchWriteResult)
+		if result.Status = operationStatus(o.Failure); result.Status == nil {
+			result.Response = writeResponse(item.Key, item.IdempotencyKey, &o.Write)
+		} else if c := result.Status.Current; c != nil {
+			if current += len(c.Value); current > maxBatchCurrent {
+				c.Value, c.ValueOmitted = nil, true
+			}
+		}
+		resp.Results[i] = result
+	}
+	return resp, nil
+}
+
+// BatchRead reads keys concurrently, until the values fill the response.
+func (s *service) BatchRead(
+	ctx context.Context, req *coordinatorpb.BatchReadRequest,
+) (*coordinatorpb.BatchReadResponse, error) {
+	limit := responseLimit(req.MaxResponseBytes)
+	operations, err := batch.Read(ctx, s.gate, req, limit, limit-responseOverhead, errBatchedValue)
+	if err != nil {
+		return nil, err
+	}
+	full := &coordinatorpb.BatchReadResult{Status: operationStatus(entry.Explain(batch.ErrFull, ""))}
+	resp := &coordinatorpb.BatchReadResponse{Results: make([]*coordinatorpb.BatchReadResult, len(req.Keys))}
+	room := limit - len(req.Keys)*sizeInBatch(full)
+	for i, key := range req.Keys {
+		resp.Results[i] = full
+		if i >= len(operations) {
+			continue
+		}
+		o, result := &operations[i], new(coordinatorpb.BatchReadResult)
+		if result.Status = operationStatus(o.Failure); result.Status == nil {
+			result.Response = readResponse(key, &o.Read)
+		}
+		if more := sizeInBatch(result) - sizeInBatch(full); more <= room {
+			resp.Results[i] = result
+			room -= more
+		}
+		o.Release()
+	}
+	return resp, nil
+}
+
+// sizeInBatch returns how many bytes a result takes in the encoded response.
+func sizeInBatch(r *coordinatorpb.BatchReadResult) int {
+	return protowire.SizeTag(1) + protowire.SizeBytes(r.SizeVT())
+}

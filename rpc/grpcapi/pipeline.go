@@ -1,0 +1,430 @@
+package grpcapi
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"google.golang.org/grpc"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+// noRoom replaces a read's response if too many bytes of unsent responses are queued on the stream.
+var noRoom = entry.Explain(fmt.Errorf("%w: too many bytes of unread responses on this stream", coord.ErrOverloaded), "")
+
+// errPipelinedValue fails a read whose value is too large for a response, if the client has not set max_value_bytes.
+var errPipelinedValue = tooLarge("max_value_bytes")
+
+// maxPipelineTraces is how many operations of a stream may be in flight with a
+// trace for the client, because traces may be large.
+const maxPipelineTraces = 64
+
+// pipeline is the serving side of one Pipeline stream. One goroutine receives and starts operations.
+// A second goroutine sends the responses, in the order in which the operations end.
+type pipeline struct {
+	flow      stream.Flow[*pipelined]
+	service   *service
+	stream    grpc.ServerStream
+	caller    *entry.Caller
+	responses responses
+	tenant    string // tenant belongs to the stream's first operation.
+	mixed     bool   // mixed is set once the stream has carried an operation of another tenant.
+
+	// meanValue is the moving average of the value sizes that this stream has read, in bytes.
+	// The average is the memory estimate for each read in flight.
+	meanValue atomic.Int64
+	traces    atomic.Int64  // traces counts the operations in flight that record a trace for the client.
+	closed    atomic.Bool   // closed is set once the client has half-closed the stream.
+	requestID func() string // requestID returns the request id of the whole stream.
+}
+
+// Pipeline serves many requests on one stream.
+func (s *service) Pipeline(
+	stream grpc.BidiStreamingServer[coordinatorpb.PipelineRequest, coordinatorpb.PipelineResponse],
+) error {
+	err := newPipeline(s, stream).run()
+	if ended := (*rejection)(nil); errors.As(err, &ended) {
+		if ended.why.Code != entry.Unavailable { // A shutdown ends every stream, and does not count as a rejection.
+			s.gate.Rejections().Add(rejections.GRPC, rejections.Reason(ended.why.Reason))
+		}
+		return fail(stream.Context(), ended.why)
+	}
+	return err
+}
+
+// rejection is an error that ends a stream. The field why determines the gRPC status.
+type rejection struct{ why *entry.Failure }
+
+func (r *rejection) Error() string { return r.why.Message }
+
+func newPipeline(s *service, stream grpc.ServerStream) *pipeline {
+	p := &pipeline{service: s, stream: stream, requestID: sync.OnceValue(source{stream.Context()}.ID)}
+	p.flow.Init(s.opts.MaxPipelineOperations, s.opts.MaxPipelineBytes)
+	return p
+}
+
+// run serves the stream until the client or the server ends the stream. Unless the connection breaks, every
+// started operation gets a response. So clients may retry any operation that got no response.
+func (p *pipeline) run() (err error) {
+	gate := p.service.gate
+	defer gate.Traffic.CloseStream()
+	if err := gate.Traffic.OpenStream(); err != nil {
+		return p.reject(err)
+	}
+	if p.caller, err = gate.Authenticate(tokenOf(p.stream.Context())); err != nil {
+		gate.Rejections().Add(rejections.GRPC, rejections.Unauthenticated)
+		return p.reject(err)
+	}
+	if err := accept(p.stream); err != nil {
+		return err
+	}
+	age := time.NewTimer(p.service.opts.MaxPipelineAge)
+	defer age.Stop()
+	received := make(chan error, 2)
+	if m := meterOf(p.stream.Context()); m != nil {
+		m.OnRejection(func() { received <- p.reject(limit.ErrNoMemory) })
+	}
+	go func() { received <- p.receive() }()
+	stopped := p.reject(coord.ErrShuttingDown)
+	err = p.flow.Serve(p.stream.Context(), stream.Endings{
+		Received: received, Stopping: gate.Traffic.Draining(), Stopped: stopped, Expired: age.C,
+	}, p.send)
+	if (err == nil || err == stopped) && !p.closed.Load() && expects(p.stream.Context()) {
+		_ = p.stream.SendMsg(new(coordinatorpb.PipelineResponse)) // An empty message announces the stream's end. A failed send is harmless, as the gRPC status follows.
+	}
+	unsent := p.flow.End()
+	for _, o := range unsent {
+		p.release(o)
+	}
+	gate.Traffic.Leave(len(unsent))
+	return err
+}
+
+// reject returns the error that ends the stream because of err.
+func (p *pipeline) reject(err error) error { return &rejection{entry.Explain(err, p.requestID())} }
+
+// receive starts operations until the stream ends. receive may outlive run, because gRPC
+// reports the end of a broken stream late.
+func (p *pipeline) receive() error {
+	message := coordinatorpb.PipelineRequestFromVTPool()
+	defer message.ReturnToVTPool()
+	in := codec.Inbound{Message: message}
+	defer in.Free()
+	request := codec.Tolerant{Message: &in, Check: checkOf(message)}
+	for {
+		if err := p.stream.RecvMsg(&request); err != nil {
+			if errors.Is(err, io.EOF) {
+				p.closed.Store(true)
+				return nil
+			}
+			return err
+		}
+		if request.Fault != nil {
+			return p.reject(fmt.Errorf("%w: %w", entry.ErrMalformed, request.Fault))
+		}
+		// If the caller's bearer token has expired, end the stream gracefully. The client then resends the operations just
+		// received, on a stream with a new token.
+		if p.caller.StillValid() != nil {
+			return nil
+		}
+		now := time.Now()
+		mean, bytes := int(p.meanValue.Load()), 0
+		for _, op := range message.Operations {
+			bytes += expectedBytes(op, mean)
+		}
+		if !p.flow.Admit(len(message.Operations), bytes) {
+			return nil
+		}
+		rejected := p.service.gate.Traffic.Enter(len(message.Operations))
+		for _, op := range message.Operations {
+			o := p.service.pipelined.Get().(*pipelined)
+			o.pipeline, o.id, o.expected = p, op.Id, expectedBytes(op, mean)
+			o.Caller, o.Source, o.Began = p.caller, o, now
+			o.start(op, &in, cmp.Or(rejected, checkOperation(op, message)))
+		}
+		message.ResetVT()
+		in.Free()
+	}
+}
+
+// expectedBytes estimates the memory of an operation. A read is assumed to find a value of mean bytes.
+func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
+	if op.Kind != coordinatorpb.PipelineOperation_KIND_READ {
+		return stream.OperationBytes + len(op.Value)
+	}
+	if op.MaxValueBytes != 0 {
+		mean = min(mean, int(op.MaxValueBytes))
+	}
+	return stream.OperationBytes + mean
+}
+
+// send sends the responses to operations, and releases the operations.
+func (p *pipeline) send(operations []*pipelined) error {
+	p.responses.fill(operations)
+	for _, o := range operations {
+		p.endTrace(o) // Free the trace's slot before sending, because the client may ask for another trace as soon as it has the response.
+	}
+	err := p.stream.SendMsg(&p.responses.message)
+	for i, o := range operations {
+		p.responses.made[i].clear()
+		p.release(o)
+	}
+	p.service.gate.Traffic.Leave(len(operations))
+	return err
+}
+
+// endTrace stops counting the operation against the stream's limit on traced operations (maxPipelineTraces).
+func (p *pipeline) endTrace(o *pipelined) {
+	if o.traced {
+		o.traced = false
+		p.traces.Add(-1)
+	}
+}
+
+// release frees an operation whose response was sent, or never will be.
+func (p *pipeline) release(o *pipelined) {
+	p.endTrace(o)
+	o.Release()
+	*o = pipelined{}
+	p.service.pipelined.Put(o)
+}
+
+// pipelined is one operation of a stream.
+type pipelined struct {
+	entry.Operation
+	pipeline *pipeline
+	id       uint64 // id is the number that the client gave the operation.
+	expected int    // expected is the operation's estimated memory in bytes, which counts against the stream's limit.
+	traced   bool   // traced is set if the operation records a trace for the client.
+}
+
+// start starts the operation that op describes. If rejected is not nil, the operation fails with it.
+func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound, rejected error) {
+	p, gate := o.pipeline, o.pipeline.service.gate
+	r := copyRequest(op, in)
+	if op.Trace {
+		if p.traces.Add(1) <= maxPipelineTraces {
+			o.traced, r.Trace = true, new(coord.Trace)
+		} else {
+			p.traces.Add(-1)
+		}
+	}
+	switch op.Kind {
+	case coordinatorpb.PipelineOperation_KIND_READ:
+		o.Method = entry.ReadKey
+	case coordinatorpb.PipelineOperation_KIND_WRITE, coordinatorpb.PipelineOperation_KIND_DELETE:
+		o.Method = r.WriteMethod()
+	case coordinatorpb.PipelineOperation_KIND_INCREMENT:
+		o.Method = entry.IncrementKey
+	default:
+		o.Method, rejected = entry.WriteKey, check.Invalid("kind is %d, want write, delete, read or increment", op.Kind)
+	}
+	p.tenant = cmp.Or(p.tenant, r.Tenant)
+	switch p.mixed = p.mixed || r.Tenant != p.tenant; {
+	case rejected != nil:
+		gate.Reject(&o.Operation, &r, rejected, o)
+	case p.mixed && gate.Limiter().MayWait(r.Tenant):
+		// One tenant's limits must not delay the stream's other tenants. The message is reused, so its fields are copied.
+		r.Consistency = strings.Clone(r.Consistency)
+		r.Type = strings.Clone(r.Type)
+		r.Condition.Version = strings.Clone(r.Condition.Version)
+		go o.enter(&coordinatorpb.PipelineOperation{
+			Traceparent: strings.Clone(op.Traceparent), MaxValueBytes: op.MaxValueBytes,
+			Delta: op.Delta, Min: op.Min, Max: op.Max, Initial: op.Initial,
+		}, new(r))
+	default:
+		o.enter(op, &r)
+	}
+}
+
+// enter passes the operation to the gate. op supplies the fields that r lacks.
+func (o *pipelined) enter(op *coordinatorpb.PipelineOperation, r *entry.KeyRequest) {
+	switch gate, ctx := o.pipeline.service.gate, o.pipeline.stream.Context(); o.Method {
+	case entry.ReadKey:
+		maxValue := int(op.MaxValueBytes)
+		if maxValue == 0 {
+			maxValue, o.TooLarge = defaultResponse-responseOverhead, errPipelinedValue
+		}
+		gate.StartRead(ctx, &o.Operation, r, maxValue, op.Traceparent, o)
+	case entry.IncrementKey:
+		gate.StartIncrement(ctx, &o.Operation, r, &entry.Increment{
+			Delta: op.Delta, Min: op.Min, Max: op.Max, Initial: op.Initial,
+		}, op.Traceparent, o)
+	default:
+		gate.StartWrite(ctx, &o.Operation, r, op.Traceparent, o)
+	}
+}
+
+// checkOperation rejects a pipelined operation with a field that would be ignored. Such a field belongs to
+// another kind of operation, or is unknown. Reads may have unknown fields.
+func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.PipelineRequest) error {
+	read := op.Kind == coordinatorpb.PipelineOperation_KIND_READ
+	misplaced := ""
+	switch {
+	case op.Kind != coordinatorpb.PipelineOperation_KIND_INCREMENT &&
+		(op.Delta != 0 || op.Min != nil || op.Max != nil || op.Initial != 0):
+		misplaced = "delta, min, max or initial"
+	case op.Kind != coordinatorpb.PipelineOperation_KIND_WRITE && len(op.Value) > 0:
+		misplaced = "value"
+	case op.Kind != coordinatorpb.PipelineOperation_KIND_WRITE && op.Type != "":
+		misplaced = "type"
+	case read && (op.Condition != nil || entry.ExpiryOf(op) != entry.Expiry{}):
+		misplaced = "condition, keep_ttl, ttl_seconds or expires_at_ms"
+	case read:
+		return nil
+	}
+	if misplaced != "" {
+		return check.Invalid("%s is set, which %s does not have", misplaced, op.Kind)
+	}
+	// This is the hot path, so look for unknown fields in just three messages, instead of at any depth as checkKnown does.
+	err := checkOwnFields(op.ProtoReflect())
+	if err == nil && op.Condition != nil {
+		err = checkOwnFields(op.Condition.ProtoReflect())
+	}
+	if err == nil {
+		err = checkOwnFields(within.ProtoReflect())
+	}
+	return err
+}
+
+// copyRequest copies the parts of op that outlive the received message, in one allocation if possible.
+// A large value is not copied, and keeps the message's buffer alive instead.
+func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.KeyRequest {
+	r := entry.KeyRequest{
+		// These fields may share the received message's memory, because they are not used once the operation has started.
+		Consistency: op.Consistency,
+		Condition:   entry.ConditionOf(op.Condition),
+		Type:        op.Type,
+		Raw:         op.Raw,
+		Expiry:      entry.ExpiryOf(op),
+		Timeout:     time.Duration(op.TimeoutMs) * time.Millisecond,
+		Delete:      op.Kind == coordinatorpb.PipelineOperation_KIND_DELETE,
+	}
+	idempotencyKey, value := op.IdempotencyKey, op.Value
+	op.Value = nil
+	if op.Kind == coordinatorpb.PipelineOperation_KIND_READ {
+		idempotencyKey = ""
+	}
+	switch {
+	case op.Kind != coordinatorpb.PipelineOperation_KIND_WRITE:
+		value = nil
+	case len(value) > stream.AliasBytes:
+		in.Detach()
+		r.Value, value = value[:len(value):len(value)], nil
+	case len(value) > detachAbove:
+		r.Value, value = append(make([]byte, 0, len(value)), value...), nil
+	}
+	names := len(op.TenantId) + len(op.Key) + len(idempotencyKey)
+	all := make([]byte, 0, names+len(value))
+	all = append(append(append(append(all, op.TenantId...), op.Key...), idempotencyKey...), value...)
+	if r.Value == nil {
+		r.Value = all[names:len(all):len(all)]
+	}
+	text := unsafe.String(unsafe.SliceData(all), names) // The string may share the buffer, because nobody modifies the copied names or the value.
+	r.Tenant, text = text[:len(op.TenantId)], text[len(op.TenantId):]
+	r.Key, r.IdempotencyKey = text[:len(op.Key)], text[len(op.Key):]
+	return r
+}
+
+// ID returns the stream's request id, a slash, and the operation's number.
+func (o *pipelined) ID() string { return o.pipeline.requestID() + "/" + strconv.FormatUint(o.id, 10) }
+
+// Peer returns the address of the client.
+func (o *pipelined) Peer() string { return source{o.pipeline.stream.Context()}.Peer() }
+
+// Ended queues the finished operation's response for sending on the stream.
+func (o *pipelined) Ended() {
+	p, found := o.pipeline, len(o.Read.Value)
+	if o.Failure != nil && o.Failure.Current != nil {
+		found = len(o.Failure.Current.Value)
+	}
+	if o.Method == entry.ReadKey && o.Failure == nil {
+		// Concurrent reads may overwrite each other's update of the average, which does not matter for an estimate.
+		mean := p.meanValue.Load()
+		p.meanValue.Store(mean + (int64(found)-mean)/8)
+	}
+	if !p.flow.Finish(o, o.expected, stream.OperationBytes+found, (*pipelined).reject) {
+		p.release(o)
+		p.service.gate.Traffic.Leave(1)
+	}
+}
+
+// reject replaces the response by an overload error, because too many response bytes are queued.
+func (o *pipelined) reject() { o.Read, o.Failure = coord.ReadResult{}, noRoom }
+
+// responses is a reusable stream message that carries one batch of responses.
+type responses struct {
+	message coordinatorpb.PipelineResponse
+	made    []*response
+	filled  []*coordinatorpb.PipelineAnswer
+}
+
+// response is one operation's answer, with inline buffers for the clock and the version.
+type response struct {
+	coordinatorpb.PipelineAnswer
+	clock   clock
+	version version
+}
+
+func (m *responses) fill(operations []*pipelined) {
+	for len(m.made) < len(operations) {
+		a := new(response)
+		m.made = append(m.made, a)
+		m.filled = append(m.filled, &a.PipelineAnswer)
+	}
+	for i, o := range operations {
+		m.made[i].fill(o)
+	}
+	m.message.Answers = m.filled[:len(operations)]
+}
+
+func (a *response) fill(o *pipelined) {
+	a.Id = o.id
+	a.Status = operationStatus(o.Failure)
+	if o.traced && o.Trace != nil {
+		a.Trace = limitTrace(TraceMessage(o.Trace))
+	}
+	a.Value, a.VectorClock, a.UpdatedAt, a.ValueOmitted = nil, nil, 0, false
+	a.ReplicaCount, a.Consistency, a.IsDuplicate = 0, "", false
+	a.Version, a.Type, a.ExpiresAtMs = "", "", 0
+	switch {
+	case o.Failure != nil:
+	case o.Method == entry.ReadKey:
+		a.Value, a.Type = o.Read.Value, entry.TypeName(o.Read.Type)
+		a.ValueOmitted = o.Omitted
+		a.VectorClock = a.clock.set(o.Read.Clock)
+		a.UpdatedAt = o.Read.UpdatedAt.UnixMilli()
+		a.Version = a.version.set(o.Read.Change)
+		a.ExpiresAtMs = milliseconds(o.Read.Expires)
+	default:
+		a.VectorClock = a.clock.set(o.Write.Clock)
+		a.ReplicaCount = int32(o.Write.Replicas)
+		a.Consistency = o.Write.Level.String()
+		a.IsDuplicate = o.Write.Duplicate
+		a.Version = a.version.set(o.Write.Change)
+		if o.Method == entry.IncrementKey {
+			a.Value = strconv.AppendInt(nil, o.Number, 10)
+		}
+	}
+}
+
+// clear drops the response's value, status and trace, which the reused buffer would otherwise keep in memory.
+func (a *response) clear() { a.Value, a.Status, a.Trace = nil, nil, nil }
+
+// Protocol implements entry.Source.
+func (*pipelined) Protocol() rejections.Protocol { return rejections.GRPC }

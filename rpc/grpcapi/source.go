@@ -1,0 +1,101 @@
+package grpcapi
+
+import (
+	"context"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
+)
+
+// Clients may send the following metadata keys with an RPC.
+const (
+	requestIDHeader = "x-request-id"
+	tokenHeader     = "authorization"
+)
+
+// source implements entry.Source for the RPC that ctx belongs to.
+type source struct{ ctx context.Context }
+
+// ID returns the request id that the client chose, or a random id.
+func (s source) ID() string {
+	sent := metadata.ValueFromIncomingContext(s.ctx, requestIDHeader)
+	if len(sent) != 1 {
+		return entry.RandomID()
+	}
+	return entry.RequestID(sent[0])
+}
+
+// Peer returns the address of the client.
+func (s source) Peer() string {
+	if p, ok := peer.FromContext(s.ctx); ok {
+		return p.Addr.String()
+	}
+	return ""
+}
+
+// Protocol implements entry.Source.
+func (source) Protocol() rejections.Protocol { return rejections.GRPC }
+
+// tokenOf returns the token that came with an RPC.
+func tokenOf(ctx context.Context) entry.Token {
+	token := entry.Token{Want: "the metadata authorization: Bearer TOKEN"}
+	if sent := metadata.ValueFromIncomingContext(ctx, tokenHeader); len(sent) == 1 {
+		if scheme, rest, _ := strings.Cut(sent[0], " "); strings.EqualFold(scheme, "bearer") {
+			token.Text = rest
+		}
+	}
+	return token
+}
+
+// expects reports whether the client waits for a confirmation that the RPC has arrived (see stream.ExpectHeader).
+func expects(ctx context.Context) bool {
+	return metadata.ValueFromIncomingContext(ctx, stream.ExpectHeader) != nil
+}
+
+// accept tells a client that the RPC has reached a coordinator, and not only a proxy.
+func accept(s grpc.ServerStream) error {
+	if expects(s.Context()) {
+		return s.SendMsg(new(emptypb.Empty))
+	}
+	return s.SendHeader(nil)
+}
+
+// describe copies the tenant, key and administered object (such as a node) from request to c, for access checks and logs.
+func describe(c *entry.Call, request any) {
+	if r, ok := request.(interface{ GetTenantId() string }); ok {
+		c.Tenant = shorten(r.GetTenantId(), coord.MaxTenantBytes)
+	}
+	if r, ok := request.(interface{ GetKey() string }); ok {
+		c.Key = shorten(r.GetKey(), coord.MaxKeyBytes)
+	}
+	if r, ok := request.(interface{ GetName() string }); ok { // Access checks and logs treat the name of a lease as the request's key.
+		c.Key = shorten(r.GetName(), coord.MaxKeyBytes)
+	}
+	if r, ok := request.(*coordinatorpb.ImportVersionsRequest); ok {
+		c.Plan = r.Plan
+	}
+	switch r := request.(type) {
+	case interface{ GetNodeId() string }:
+		c.Target = shorten(r.GetNodeId(), coord.MaxIDBytes)
+	case interface{ GetMigrationId() string }:
+		c.Target = shorten(r.GetMigrationId(), coord.MaxIDBytes)
+	case *coordinatorpb.SwitchIdempotencyStoreRequest:
+		if r.GetDiscardRecords() {
+			c.Target = "discard-records"
+		}
+	default:
+		c.Target = c.Tenant
+	}
+}
+
+// shorten cuts s to at most the given number of bytes.
+func shorten(s string, most int) string { return s[:min(len(s), most)] }

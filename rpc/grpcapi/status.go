@@ -1,0 +1,123 @@
+package grpcapi
+
+import (
+	"context"
+	"strconv"
+
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/protoadapt"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// errorDomain is the domain of every ErrorInfo.
+const errorDomain = "pairdb"
+
+// Reads of absent keys are frequent, so the responses are built once. The shared values must not be modified.
+var (
+	keyNotFoundError  = newStatusError(entry.KeyNotFound)
+	keyNotFoundStatus = newOperationStatus(entry.KeyNotFound)
+)
+
+// The trailers of a failed RPC repeat what clients branch on, because some gRPC
+// libraries return the details of a status only as bytes.
+const (
+	reasonTrailer  = "pairdb-reason"
+	outcomeTrailer = "pairdb-outcome"
+)
+
+// fail returns the gRPC error for a failure, and sets the trailers of the RPC in ctx.
+func fail(ctx context.Context, f *entry.Failure) error {
+	if f.Reason != "" {
+		trailer := metadata.Pairs(reasonTrailer, f.Reason)
+		if f.Outcome != "" {
+			trailer.Set(outcomeTrailer, f.Outcome)
+		}
+		_ = grpc.SetTrailer(ctx, trailer) // SetTrailer fails only if the RPC has ended.
+	}
+	return statusError(f)
+}
+
+func statusError(f *entry.Failure) error {
+	switch {
+	case f == entry.KeyNotFound:
+		return keyNotFoundError
+	case f.Broken != nil:
+		return f.Broken
+	}
+	return newStatusError(f)
+}
+
+func newStatusError(f *entry.Failure) error {
+	info := &errdetails.ErrorInfo{Domain: errorDomain, Reason: f.Reason}
+	step, duplicate := "", ""
+	if f.Duplicate {
+		duplicate = "true"
+	}
+	if f.Step != nil {
+		step = strconv.Itoa(*f.Step)
+	}
+	for name, text := range map[string]string{
+		"outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder, "step": step, "is_duplicate": duplicate,
+	} {
+		if text != "" {
+			if info.Metadata == nil {
+				info.Metadata = make(map[string]string, 2)
+			}
+			info.Metadata[name] = text
+		}
+	}
+	details := []protoadapt.MessageV1{info}
+	if f.RetryAfter != 0 {
+		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(f.RetryAfter)})
+	}
+	if f.Current != nil {
+		details = append(details, currentMessage(f.Current))
+	}
+	plain := status.New(codes.Code(f.Code), f.Message)
+	detailed, err := plain.WithDetails(details...)
+	if err != nil {
+		return plain.Err()
+	}
+	return detailed.Err()
+}
+
+// operationStatus returns the status of one operation of a stream or batch, or nil after a success.
+func operationStatus(f *entry.Failure) *coordinatorpb.OperationStatus {
+	switch f {
+	case nil:
+		return nil
+	case entry.KeyNotFound:
+		return keyNotFoundStatus
+	}
+	return newOperationStatus(f)
+}
+
+func newOperationStatus(f *entry.Failure) *coordinatorpb.OperationStatus {
+	return &coordinatorpb.OperationStatus{
+		Code:         int32(f.Code),
+		Reason:       f.Reason,
+		Message:      f.Message,
+		Outcome:      f.Outcome,
+		RetryDelayMs: f.RetryAfter.Milliseconds(),
+		IsDuplicate:  f.Duplicate,
+		RequestId:    f.RequestID,
+		Current:      currentMessage(f.Current),
+	}
+}
+
+// currentMessage converts c to a message, and nil to nil.
+func currentMessage(c *entry.Current) *coordinatorpb.CurrentValue {
+	if c == nil {
+		return nil
+	}
+	return &coordinatorpb.CurrentValue{
+		Absent: c.Absent, Value: c.Value, Type: c.Type, ValueOmitted: c.Omitted, Version: c.Version,
+	}
+}
