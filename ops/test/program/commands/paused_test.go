@@ -24,7 +24,7 @@ func TestClientLeavesPausedCoordinator(t *testing.T) {
 }
 
 // clientContinues checks that a client of two coordinators regains its rate, and keeps its lease,
-// during a fault of one of them. The log has the time that this took. Package integration
+// during a fault of one of them. The log has the time that this took. Package goclient
 // asserts it, in virtual time.
 func clientContinues(t *testing.T, p *harness.Cluster, fault func(during func())) {
 	// Workers pause between operations, so that the rate depends little on the machine.

@@ -364,13 +364,13 @@ func TestThirtyCoordinators(t *testing.T) {
 	if len(ids) != len(started) {
 		t.Errorf("%d coordinators have %d ids", len(started), len(ids))
 	}
-	// After one is killed, its ID is free immediately.
+	// After one is killed, its successor at the same address gets its ID immediately.
 	victim := ids["coordinator-7"]
 	if victim == nil {
 		t.Fatalf("nobody is coordinator-7")
 	}
 	victim.Kill()
-	next := cluster.AddCoordinator("auto").Start()
+	next := victim.Start()
 	resp, err := next.Dial().GetStatus(t.Context(), &pb.GetStatusRequest{})
 	if err != nil || resp.GetNodeId() != "coordinator-7" {
 		t.Errorf("the next one is %q, %v; want coordinator-7", resp.GetNodeId(), err)

@@ -39,7 +39,7 @@ type server interface {
 }
 
 var protocols = []protocol{
-	{rejections.GRPC, "api", newGRPCServer, connectGRPC},
+	{rejections.GRPC, "grpcapi", newGRPCServer, connectGRPC},
 	{rejections.Redis, "redis", newRedisServer, connectRedis},
 	{rejections.HTTP, "http", newHTTPServer, connectHTTP},
 }
