@@ -13,10 +13,18 @@ type Offer struct {
 	coord.Position
 	Version coord.Version
 	Intent  coord.Intent
-	To      []*Peer // The field To lists the replicas that receive the version. With none, nothing is sent.
+	To      []*Peer // To lists the replicas that receive the version. With none, nothing is sent.
 
 	Accepted bool // Offerer.Send sets Accepted if all replicas in To hold exactly this version now.
 	Stored   bool // Offerer.Send sets Stored if some replica in To has newly stored the version.
+}
+
+// RepairOffer returns the Offer of k's newest version to the peers that lack it. The version must be committed, because
+// a peer takes it even after promising a higher Paxos ballot.
+func (k *FoundKey) RepairOffer(peers []*Peer) Offer {
+	lacking := slices.DeleteFunc(slices.Clone(peers), func(p *Peer) bool { return Contains(k.Holders, p) })
+	version := coord.Version{Head: k.Newest, Value: k.Value}
+	return Offer{Position: k.Position, Version: version, Intent: coord.IntentRepair, To: lacking}
 }
 
 // Offerer writes versions to replicas in one round, without reads, retries, hedges or quorums. Offerer is the fast

@@ -134,4 +134,6 @@ const (
 	BackgroundTimeout = 5 * time.Second
 	// ScanPage is the number of keys in a page of a background scan.
 	ScanPage = 512
+	// ScanValueBytes limits the values in such a page.
+	ScanValueBytes = 1 << 20
 )

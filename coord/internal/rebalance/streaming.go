@@ -118,7 +118,7 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Position) (*coord.Position, error) {
 	req := coord.ScanRequest{
 		Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after,
-		Limit: cluster.ScanPage, ValueBytes: scanValueBytes,
+		Limit: cluster.ScanPage, ValueBytes: cluster.ScanValueBytes,
 	}
 	offerer := cluster.NewOfferer(cp.v, s.new)
 	responses, failure := cluster.ScanAll(ctx, s.asked(cp.m), cp.fences(*s), req)
@@ -151,15 +151,8 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		case !k.Lacking(pending):
 			unused += int64(len(k.Value))
 		case k.Valued && where.IsMajority(k.Holders):
-			// A majority of the old replicas holds the key's newest version, which therefore is committed. So the
-			// version is written straight to the new replicas, even if they have promised a higher Paxos ballot.
-			lacking := slices.DeleteFunc(slices.Clone(pending), func(p *cluster.Peer) bool {
-				return cluster.Contains(k.Holders, p)
-			})
-			offers = append(offers, cluster.Offer{
-				Position: k.Position, Version: coord.Version{Head: k.Newest, Value: k.Value},
-				Intent: coord.IntentRepair, To: lacking,
-			})
+			// A majority of the old replicas holds the key's newest version, which therefore is committed.
+			offers = append(offers, k.RepairOffer(pending))
 			offered = append(offered, key)
 		default:
 			keys = append(keys, key)
@@ -212,9 +205,6 @@ func (cp *streaming) noteOwed(owed map[*cluster.Peer][]*cluster.FoundKey, k *clu
 		}
 	}
 }
-
-// scanValueBytes limits the values in a node's response to one scan.
-const scanValueBytes = 1 << 20
 
 // offersPerRead is how many direct writes (cluster.Offer) count as one quorum read in a batch of concurrent copies.
 // A direct write is cheaper, with a small value and a single round.

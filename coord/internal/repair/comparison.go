@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"golang.org/x/time/rate"
@@ -85,11 +86,18 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 			break
 		}
 	}
+	differing := map[int]int64{} // differing has the number of keys of each part that differs.
 	for i, responded := range p.v.Checksums(ctx, parts, t.Keyspace, p.silent) {
 		if keys, equal := cluster.CompareChecksums(responded, s.Replicas, t.Keyspace); !equal {
-			if err := p.narrow(ctx, parts[i], t, keys); err != nil {
-				return err
-			}
+			differing[i] = keys
+		}
+	}
+	if len(differing) == len(parts) && keys <= splitInto*leafKeys {
+		return p.reconcile(ctx, s, t) // Every key must be listed anyway, and full pages need fewer round trips.
+	}
+	for _, i := range slices.Sorted(maps.Keys(differing)) {
+		if err := p.narrow(ctx, parts[i], t, differing[i]); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -97,10 +105,9 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 
 // reconcile lists a tenant's keys in a span on all replicas, and repairs the keys whose versions differ.
 func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant) error {
-	for after := (*coord.Position)(nil); ; {
-		req := coord.ScanRequest{
-			Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, After: after, Limit: cluster.ScanPage,
-		}
+	req := coord.ScanRequest{Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, Limit: cluster.ScanPage}
+	for {
+		offerer := cluster.NewOfferer(p.v, s.Replicas)
 		responses, failure := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req)
 		for _, replica := range s.Replicas {
 			if !slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == replica }) {
@@ -117,15 +124,45 @@ func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *c
 		}
 		found, next := cluster.MergeScans(responses)
 		stale := slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return len(k.Holders) == len(responses) })
+		if len(stale) > repairWindow && req.ValueBytes == 0 {
+			req.ValueBytes = cluster.ScanValueBytes // Listing the page again with values is cheaper than so many reads.
+			continue
+		}
+		stale, err := p.copyCommitted(ctx, offerer, s.Replicas, t, stale)
+		if err != nil {
+			return err
+		}
 		for window := range slices.Chunk(stale, repairWindow) {
 			if err := p.repairKeys(ctx, s.Replicas, t, window); err != nil {
 				return err
 			}
 		}
-		if after = next; after == nil {
+		if req.After = next; req.After == nil {
 			return nil
 		}
 	}
+}
+
+// copyCommitted writes the listed values that a majority holds to the other replicas, and returns the remaining keys.
+func (p *comparison) copyCommitted(
+	ctx context.Context, offerer cluster.Offerer, replicas []*cluster.Peer, t *coord.Tenant, stale []cluster.FoundKey,
+) (rest []cluster.FoundKey, err error) {
+	offers := make([]cluster.Offer, len(stale))
+	for i, k := range stale {
+		if k.Valued && k.Committed(p.v, t) {
+			offers[i] = k.RepairOffer(replicas)
+		}
+	}
+	offerer.Send(offers, protocol.MaintenanceStragglerWait)
+	var bytes int64
+	for i, k := range stale {
+		if offers[i].Accepted {
+			bytes += int64(len(k.Value))
+		} else {
+			rest = append(rest, k)
+		}
+	}
+	return rest, p.count(ctx, int64(len(stale)-len(rest)), bytes)
 }
 
 // repairKeys writes the newest version of each stale key to the replicas that lack the version.
@@ -156,6 +193,11 @@ func (p *comparison) repairKeys(
 		p.progress.Skipped++
 		p.r.skipped.Add(1)
 	}
+	return p.count(ctx, repaired, bytes)
+}
+
+// count records repairs, and waits as Options.CopyRate requires.
+func (p *comparison) count(ctx context.Context, repaired, bytes int64) error {
 	p.progress.Keys += repaired
 	p.progress.Bytes += bytes
 	p.r.repaired.Add(repaired)

@@ -6,7 +6,7 @@
 // the Repairer splits the range into 16 twice, lists about 400 keys, and repairs one key.
 // Dirty ranges, in which a node has missed writes, come first.
 //
-// The invariant: a repair is a quorum read that writes back to every replica, so a repair
+// The invariant: a repair copies a version that a majority holds, or is a quorum read with write-back. So it
 // never creates a version, and never overrules a Paxos promise with a version that
 // is not committed. Any number of coordinators may repair at once.
 package repair

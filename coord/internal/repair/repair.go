@@ -17,7 +17,7 @@ import (
 // Options configures a Repairer.
 type Options struct {
 	ReplicationFactors func(context.Context) ([]int, error)
-	// Hints stores the ranges whose hints were lost (dirty ranges), and may be nil if Handoff has no store.
+	// Hints stores the dirty ranges, and may be nil if Handoff has no store.
 	Hints   coord.BacklogStore
 	Handoff *handoff.Handoff
 
@@ -82,7 +82,7 @@ func (r *Repairer) Run(ctx context.Context) {
 	}
 }
 
-// rest waits, and meanwhile repairs the ranges whose hints were lost.
+// rest waits, and meanwhile repairs the dirty ranges.
 func (r *Repairer) rest(ctx context.Context, wait time.Duration) {
 	deadline := time.Now().Add(max(wait, 100*time.Millisecond))
 	for time.Now().Before(deadline) {

@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -77,6 +78,35 @@ func TestRepairOnDemand(t *testing.T) {
 		expect(c, "keys on n3", len(c.Node("n3").Contents()), 30)
 		expect(c, "spans that still differ", repair().Differed, 0)
 	}}.run(t)
+}
+
+func TestLargeRepairReadsOnlyLongValues(t *testing.T) {
+	scenario{cluster.Config{VirtualNodes: 1, Options: withoutHealing}, func(c *cluster.Cluster) {
+		n3 := c.Node("n3")
+		n3.SetReach(cluster.Rejected)
+		c.Put("long", strings.Repeat("v", 2*coord.ShortValueBytes))
+		missWrites(c, n3, 1600, "v")
+		c.Heal()
+		counter := &readCounter{Replica: n3.Store()}
+		n3.Intercept(counter)
+		everything := coord.RepairRequest{Span: ring.Everything()}
+		c.Must(c.Engine().Repairs.Repair(c.Context(), everything, func(coord.RepairProgress) {}))
+		expect(c, "keys repaired", keysRepaired(c.Engine()), 1601)
+		expect(c, "most keys were not read", counter.reads.Load() < 100, true)
+		c.Converge()
+	}}.run(t)
+}
+
+type readCounter struct {
+	coord.Replica
+	reads atomic.Int64
+}
+
+func (r *readCounter) Do(call *coord.Call) {
+	if call.Kind != coord.CallApply {
+		r.reads.Add(1)
+	}
+	r.Replica.Do(call)
 }
 
 func TestReadRepairsStaleReplica(t *testing.T) {
