@@ -115,6 +115,8 @@ type Status struct {
 	Maintenance  MaintenanceStats
 	Catalog      CatalogStats
 	Idempotency  IdempotencyStores
+	// NodeIDTaken is set while another process holds the configured node id, and names that process.
+	NodeIDTaken error
 	// IdempotencyRejection is set while this coordinator lacks a store that Idempotency names, or cannot reach its
 	// previous store. Requests with an idempotency key then fail.
 	IdempotencyRejection error

@@ -38,6 +38,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 		Losses:       c.Members.Losses(),
 		MetadataLost: v.MetadataLost() != nil,
 		NodeID:       writer.ID,
+		NodeIDTaken:  c.Cluster.Identity.Taken(),
 		Incarnation:  writer.Incarnation,
 		Epoch:        v.Topology.Epoch,
 		StartedAt:    state.StartedAt,

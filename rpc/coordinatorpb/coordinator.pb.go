@@ -19,11 +19,12 @@
 package coordinatorpb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -7054,7 +7055,7 @@ type NodeStatus struct {
 	Hints             int64                  `protobuf:"varint,5,opt,name=hints,proto3" json:"hints,omitempty"`                                                 // versions that the node missed, and that will be sent to it
 	HintBytes         int64                  `protobuf:"varint,6,opt,name=hint_bytes,json=hintBytes,proto3" json:"hint_bytes,omitempty"`
 	OldestHintAt      int64                  `protobuf:"varint,7,opt,name=oldest_hint_at,json=oldestHintAt,proto3" json:"oldest_hint_at,omitempty"` // when the oldest of those writes began; 0: there are none
-	DirtyRanges       int32                  `protobuf:"varint,8,opt,name=dirty_ranges,json=dirtyRanges,proto3" json:"dirty_ranges,omitempty"`      // token ranges with lost hints, whose replicas must be compared
+	DirtyRanges       int32                  `protobuf:"varint,8,opt,name=dirty_ranges,json=dirtyRanges,proto3" json:"dirty_ranges,omitempty"`      // token ranges with missed writes, whose replicas must be compared
 	// How far the wall clock of the node is ahead of the time that the coordinator uses,
 	// in milliseconds. Absent if it is unknown.
 	ClockOffsetMs *int64  `protobuf:"varint,9,opt,name=clock_offset_ms,json=clockOffsetMs,proto3,oneof" json:"clock_offset_ms,omitempty"`

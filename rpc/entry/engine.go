@@ -44,7 +44,7 @@ type Transactions interface {
 
 // Tenants is the coordinator's cache of tenant records, from which the rate limiter learns each tenant's limits.
 type Tenants interface {
-	// KnownTenant returns a cached tenant, even an outdated copy. KnownTenant never waits.
+	// KnownTenant returns a cached tenant, unless a change may have been missed. KnownTenant never waits.
 	KnownTenant(id string) (t coord.Tenant, known bool)
 	// Cached loads a tenant into the cache, unless the cached copy is fresh.
 	Cached(ctx context.Context, id string, minEpoch uint64) (*coord.Tenant, error)

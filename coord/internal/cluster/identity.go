@@ -32,8 +32,9 @@ type Identity struct {
 	startedAt time.Time
 	nonce     string // nonce is random, and tells apart processes that have the same id.
 
-	mu   sync.Mutex // mu guards held.
-	held coord.Identity
+	mu    sync.Mutex // mu guards the fields below.
+	taken error
+	held  coord.Identity
 }
 
 // versionWriter returns the id with which this coordinator stamps its writes. A metadata store that is restored
@@ -78,6 +79,13 @@ func (k *Identity) Writer() coord.Writer {
 
 // Provisional reports whether the metadata store has not yet granted this process a node id.
 func (k *Identity) Provisional() bool { return k.Writer().Incarnation == 0 }
+
+// Taken returns a coord.ErrNodeIDTaken while this process waits for a configured id that another process holds.
+func (k *Identity) Taken() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.taken
+}
 
 // Name returns a name that no other running process uses. The name is the node id, but is random while the id is
 // provisional, and while the metadata store is down or fenced, because another process may then get the id unnoticed.
@@ -137,7 +145,7 @@ func (k *Identity) renew(ctx context.Context) {
 		identity, err := k.options.Metadata.AcquireIdentity(bounded, id)
 		cancel()
 		if err == nil {
-			k.hold(identity, versionWriter(identity.Writer))
+			k.hold(identity, versionWriter(identity.Writer), nil)
 			// An upgrade must see this coordinator as soon as possible.
 			k.report(ctx, "announce this coordinator", k.record(ctx, announcementTTL))
 			return
@@ -145,9 +153,9 @@ func (k *Identity) renew(ctx context.Context) {
 		if errors.Is(err, coord.ErrNodeIDTaken) {
 			k.report(ctx, "take node id", err)
 			id = k.options.NodeID
-			if id != coord.AutoNodeID && !k.Provisional() {
+			if id != coord.AutoNodeID && k.Taken() == nil {
 				identity = provisionalIdentity(k.options)
-				k.hold(identity, randomWriter(identity.Writer.ID))
+				k.hold(identity, randomWriter(identity.Writer.ID), err)
 			}
 		}
 		select {
@@ -160,10 +168,10 @@ func (k *Identity) renew(ctx context.Context) {
 }
 
 // hold replaces the identity, and the writer of new versions.
-func (k *Identity) hold(identity coord.Identity, writer coord.Writer) {
+func (k *Identity) hold(identity coord.Identity, writer coord.Writer, taken error) {
 	k.mu.Lock()
 	was := k.held.Writer.ID
-	k.held = identity
+	k.held, k.taken = identity, taken
 	k.mu.Unlock()
 	k.hlc.Reincarnate(writer)
 	if f := k.options.Events.Renamed; f != nil && writer.ID != was {

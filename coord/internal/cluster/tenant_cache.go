@@ -38,6 +38,7 @@ type Tenants struct {
 }
 
 type cachedTenant struct {
+	extended    atomic.Bool // extended is set once a reload was slow or has failed.
 	tenant      *coord.Tenant
 	freshUntil  atomic.Int64  // freshUntil is a protocol.Instant.
 	leasedUntil atomic.Int64  // leasedUntil is the end of the lease that the load itself has given.
@@ -45,8 +46,8 @@ type cachedTenant struct {
 }
 
 func (t *Tenants) fresh(c *cachedTenant) bool {
-	until := min(c.freshUntil.Load(), max(c.leasedUntil.Load(), t.leasedUntil.Load()))
-	return int64(t.clock.Now()) < until && c.changes.Load() == t.changes.Load()
+	now := t.clock.Now()
+	return int64(now) < c.freshUntil.Load() && t.leased(c, now) && c.changes.Load() == t.changes.Load()
 }
 
 // invalidateAll marks every tenant as outdated.
@@ -56,6 +57,8 @@ const (
 	tenantLoadTimeout = 2 * time.Second
 	// tenantWait is how long a request waits for the reload of an outdated tenant before using the outdated copy.
 	tenantWait = 100 * time.Millisecond
+	// unleasedWait replaces tenantWait once, if a change may have been missed. It outlasts a silent metadata store.
+	unleasedWait = 500 * time.Millisecond
 	// tenantRetry is how long an outdated tenant stays in use after a slow or failed reload.
 	tenantRetry = time.Second
 )
@@ -108,7 +111,11 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 	t.onLookup(false)
 	var giveUp <-chan time.Time
 	if have {
-		timer := time.NewTimer(tenantWait)
+		wait := tenantWait
+		if !t.leased(cached, t.clock.Now()) && !cached.extended.Load() {
+			wait = unleasedWait
+		}
+		timer := time.NewTimer(wait)
 		defer timer.Stop()
 		giveUp = timer.C
 	}
@@ -150,6 +157,7 @@ func (t *Tenants) applyResizes(id string, to *coord.Topology) {
 // the cache would discard the result of the reload in progress, and slow reloads would never take effect.
 func (t *Tenants) extend(c *cachedTenant) {
 	c.freshUntil.Store(int64(t.clock.Now().Add(tenantRetry)))
+	c.extended.Store(true)
 	c.leasedUntil.Store(c.freshUntil.Load())
 	c.changes.Store(t.changes.Load())
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
 // pollTime is how long a poll of the nodes may take before the lease of the previous poll ends.
@@ -16,6 +17,10 @@ const pollTime = 400 * time.Millisecond
 // A change outwaits the leases of all coordinators, and so needs no message to any (Gray and Cheriton, 1989).
 func (t *Tenants) lease() time.Duration {
 	return catalog.PollInterval(len(t.view.Load().Topology.Nodes)) + pollTime
+}
+
+func (t *Tenants) leased(c *cachedTenant, now protocol.Instant) bool {
+	return int64(now) < max(c.leasedUntil.Load(), t.leasedUntil.Load())
 }
 
 func (t *Tenants) renewLease(pollTook time.Duration) {

@@ -15,7 +15,7 @@ import (
 // Tenant reads a tenant from the metadata store or the nodes, or fails with ErrTenantNotFound. If neither responds,
 // Tenant returns the cached copy.
 func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
-	known, cached := t.KnownTenant(id)
+	known, cached := t.cache.GetIfPresent(id)
 	if !cached {
 		tenant, err := t.catalog.Reader().Tenant(ctx, id)
 		if err != nil {
@@ -27,7 +27,7 @@ func (t *Tenants) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	defer cancel()
 	tenant, err := t.catalog.Reader().Tenant(bounded, id)
 	if errors.Is(err, coord.ErrMetadataUnavailable) || errors.Is(err, coord.ErrNoQuorum) {
-		return known, nil
+		return *known.tenant, nil
 	}
 	return tenant, err
 }
@@ -67,6 +67,9 @@ func (t *Tenants) CreateTenant(ctx context.Context, id string, replicationFactor
 		if err == nil {
 			t.cache.Invalidate(id)
 			t.awaitFounding(ctx)
+			if tenant.Keyspace != id { // Coordinators may still write to the former tenant, whose deletion may be waiting.
+				err = t.publish(ctx, id, nil)
+			}
 		}
 		return tenant, err
 	}
@@ -158,10 +161,10 @@ func (t *Tenants) SetTenantLimits(ctx context.Context, id string, change coord.L
 	return tenant, t.publish(ctx, id, err)
 }
 
-// KnownTenant returns the cached copy of a tenant, even an outdated copy, without I/O.
+// KnownTenant returns the cached copy of a tenant, without I/O. The copy may have outlived its TTL, but not its lease.
 func (t *Tenants) KnownTenant(id string) (tenant coord.Tenant, known bool) {
 	cached, known := t.cache.GetIfPresent(id)
-	if !known {
+	if !known || !t.leased(cached, t.clock.Now()) {
 		return coord.Tenant{}, false
 	}
 	return *cached.tenant, true

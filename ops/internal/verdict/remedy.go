@@ -21,6 +21,7 @@ const (
 	Recover
 	ChooseRing
 	ChooseStore
+	StopTwin
 	SwitchIdempotency
 	CreateTenant
 	StartFounders
@@ -65,6 +66,7 @@ func (r Remedy) Template() string {
 			"recover %s`",
 		ChooseRing:  "The ring must be confirmed: %s",
 		ChooseStore: "Find out which store is right: %s",
+		StopTwin:    "Stop the other process, or give it another node_id: %s",
 		SwitchIdempotency: "%s. Start the store, or correct the configuration. To change the cluster's store, give " +
 			"every coordinator the old one as previous_idempotency, and run: `coordinator idempotency switch`",
 		CreateTenant:  "To use them, or to delete them afterwards: `coordinator tenant create %s`",

@@ -213,6 +213,10 @@ func (j *judgement) judgeCatalog() {
 				"nor runs rebuilds and migrations.",
 			ChooseStore, err)
 	}
+	if err := s.NodeIDTaken; err != nil {
+		j.add(Degraded, "Another process has the id of this coordinator.",
+			"Requests work, but this coordinator is not listed, so an upgrade overlooks it.", StopTwin, err)
+	}
 	if err := s.IdempotencyRejection; err != nil {
 		j.add(Failing, "This coordinator cannot use the cluster's idempotency store.",
 			"Writes with an idempotency key are rejected. All other requests work.",

@@ -33,6 +33,40 @@ func TestEveryCoordinatorObeysAChangedTenant(t *testing.T) {
 	}
 }
 
+func TestRecreatedTenantReplacesTheOldOneEverywhere(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		ctx, there := c.Context(), c.Coordinators[1].Engine().Tenants
+		for range 3 {
+			c.Must(c.Engine().Cluster.Catalog().DeleteTenant(ctx, cluster.Tenant)) // Nobody waits for this deletion.
+			created, err := c.Engine().Tenants.CreateTenant(ctx, cluster.Tenant, 3)
+			c.Must(err)
+			cached, err := there.Cached(ctx, cluster.Tenant, 0)
+			c.Must(err)
+			expect(c, "the keyspace", cached.Keyspace, created.Keyspace)
+		}
+	}}.run(t)
+}
+
+func TestCoordinatorThatMissedItsPollsTrustsNoTenant(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		ctx, co := c.Context(), c.Coordinators[1]
+		_, err := co.Engine().Tenants.Cached(ctx, cluster.Tenant, 0)
+		c.Must(err)
+		co.Metadata.Set(cluster.Silent)
+		for _, n := range c.Nodes() {
+			co.Route(n).Set(cluster.Silent)
+		}
+		c.Must(c.Engine().Tenants.DeleteTenant(ctx, cluster.Tenant))
+		_, known := co.Engine().Tenants.KnownTenant(cluster.Tenant)
+		expect(c, "the limits count as known", known, false)
+		for _, n := range c.Nodes() {
+			co.Route(n).Set(cluster.Up)
+		}
+		_, err = co.Engine().Tenants.Cached(ctx, cluster.Tenant, 0)
+		expectError(c, "the deleted tenant", err, coord.ErrTenantNotFound)
+	}}.run(t)
+}
+
 // A lease cannot rule out two holders. They share their transaction records, which must cost only aborts.
 func TestTwoHoldersOfOneNodeID(t *testing.T) {
 	same := func(o *engine.Options) { o.Identity.Writer = coord.Writer{ID: "c1", Incarnation: 1} }

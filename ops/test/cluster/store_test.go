@@ -124,7 +124,7 @@ func (s slowAssignment) AssignVersion(ctx context.Context, key coord.IdempotentR
 }
 
 // The reservation of c1 ends within a second, and c2 reserves the idempotency key for another
-// value after 2.5 s. The assignment of c1 arrives after 3 s, before that of c2.
+// value after 2.9 s. The assignment of c1 arrives after 3 s, before that of c2.
 var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Options) {
 	delays := map[string]time.Duration{"c1": 3 * time.Second, "c2": time.Second}
 	o.Idempotency = slowAssignment{o.Idempotency, delays[o.Identity.Writer.ID]}
@@ -137,7 +137,7 @@ var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Op
 		_, err := write(slow, "a")
 		failure <- err
 	}()
-	time.Sleep(2500 * time.Millisecond)
+	time.Sleep(2900 * time.Millisecond)
 	result, err := write(c.Coordinators[1].Engine(), "b")
 	expectError(c, "the late write", <-failure, coord.ErrIdempotencyConflict)
 	c.Must(err)

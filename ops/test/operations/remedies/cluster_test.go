@@ -263,6 +263,16 @@ var clusterStories = []story[*site]{
 		s.reads(degraded, "empty")
 		s.obeys("recover")
 	}},
+	{verdict.StopTwin, "a second holder of the id stops", func(s *site) {
+		s.stop()
+		s.co.Shutdown()
+		twin, err := s.Metadata.AcquireIdentity(s.Context(), s.co.ID)
+		s.Must(err)
+		s.Must(s.co.RestartInOutage())
+		s.serve()
+		s.reads(degraded, "Another process")
+		s.Must(twin.Release())
+	}},
 	{verdict.ChooseStore, "the right store returns", func(s *site) {
 		right := s.DumpMetadata()
 		s.RevertMetadata(s.EmptyDump())
