@@ -21,6 +21,8 @@ type summed struct {
 
 func (summed) Unavailable() error { return nil }
 
+func (summed) Heartbeat() coord.Heartbeat { return coord.Heartbeat{} }
+
 func (r summed) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
 	return []coord.SpanChecksums{{{Keyspace: req.Keyspace, Keys: 1, Checksum: r.sum}}}, r.silent
 }

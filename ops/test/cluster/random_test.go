@@ -282,6 +282,11 @@ func (n *nemesis) dropped(id string) bool {
 
 // settle waits until every member has a vote, which a forced removal requires.
 func (n *nemesis) settle() {
+	// A coordinator that has started in an outage uses the store only after its next comparison with the nodes.
+	n.c.Eventually("the metadata store is in use", func() error {
+		_, err := n.c.Engine().Cluster.Catalog().Topology(n.c.Context())
+		return err
+	})
 	n.c.Refresh()
 	n.c.Eventually("all members are available", func() error {
 		nodes, err := n.c.Engine().Nodes(n.c.Context())

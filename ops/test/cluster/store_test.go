@@ -143,6 +143,8 @@ var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Op
 	c.Must(err)
 	expect(c, "the second write has the version of the first", result.Duplicate, false)
 	expect(c, "value", c.Get("k"), "b")
+	c.Converge()
+	expect(c, "the writer", c.Node("n1").Head("k").Writer.ID, "c2")
 }}
 
 func TestLateAssignmentIsIgnored(t *testing.T) { lateAssignmentIsIgnored.run(t) }
