@@ -220,6 +220,11 @@ func (n *nemesis) revertMetadata() {
 // changeTopology starts a change, and returns a function that waits for its end.
 func (n *nemesis) changeTopology() (await func()) {
 	c := n.c
+	// A coordinator that has started in an outage uses the store only after its next comparison with the nodes.
+	c.Eventually("the metadata store is in use", func() error {
+		_, err := c.Engine().Cluster.Catalog().Topology(c.Context())
+		return err
+	})
 	members := c.Members()
 	node := oneOf(n, members...)
 	tenant, err := c.Metadata.Tenant(c.Context(), cluster.Tenant)
@@ -282,11 +287,6 @@ func (n *nemesis) dropped(id string) bool {
 
 // settle waits until every member has a vote, which a forced removal requires.
 func (n *nemesis) settle() {
-	// A coordinator that has started in an outage uses the store only after its next comparison with the nodes.
-	n.c.Eventually("the metadata store is in use", func() error {
-		_, err := n.c.Engine().Cluster.Catalog().Topology(n.c.Context())
-		return err
-	})
 	n.c.Refresh()
 	n.c.Eventually("all members are available", func() error {
 		nodes, err := n.c.Engine().Nodes(n.c.Context())
