@@ -119,7 +119,9 @@ type slowAssignment struct {
 }
 
 func (s slowAssignment) AssignVersion(ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID, version coord.Head, response []byte) (coord.IdempotencyRecord, error) {
-	time.Sleep(s.delay)
+	if key.Key == "k" { // The lookups of the store's name use this method too.
+		time.Sleep(s.delay)
+	}
 	return s.Idempotency.AssignVersion(ctx, key, fp, attempt, version, response)
 }
 
