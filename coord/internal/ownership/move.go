@@ -9,10 +9,16 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/witness"
 )
 
+// ErrOtherDisk means that the process at a member's new address does not have the member's disk.
+var ErrOtherDisk = fmt.Errorf("%w: another disk responds", coord.ErrUnverified)
+
 // MayMove returns nil if the process at the address of to is the only one with the disk that t registers for to.ID.
 // MayMove needs the metadata store for a success, but not for every refusal.
 func (c *Checker) MayMove(ctx context.Context, t *coord.Topology, to coord.StorageNode) error {
 	from, at := t.Node(to.ID), c.visit(ctx, to)
+	if from != nil && at.incarnation != 0 && !at.has(from.UUID) {
+		return fmt.Errorf("%w for storage node %s at %s", ErrOtherDisk, to.ID, to.Address())
+	}
 	if from == nil || !at.has(from.UUID) || at.incarnation == 0 {
 		return fmt.Errorf("%w: storage node %s does not respond at %s", coord.ErrUnverified, to.ID, to.Address())
 	}

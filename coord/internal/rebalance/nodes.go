@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/ownership"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 	"github.com/pairdb/coordinator/ring"
@@ -63,10 +64,21 @@ func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun co
 	return r.addNode(ctx, n, func(*coord.Topology) error { return nil }, cluster.ErrRepeated)
 }
 
-// CheckMove returns nil if the process at n's address is the only one with the disk of the member n.ID. For a copy of
-// that disk, the error wraps coord.ErrWrongCluster. CheckMove changes nothing.
+// CheckMove returns nil if the process at n's address is the only one with the disk of the member n.ID. The error wraps
+// coord.ErrWrongCluster if the member responds, and the process has a copy or another disk. CheckMove changes nothing.
 func (r *Rebalancer) CheckMove(ctx context.Context, n coord.StorageNode) error {
-	return r.cluster.Ownership.MayMove(ctx, &r.cluster.View().Topology, n)
+	t := &r.cluster.View().Topology
+	err := r.cluster.Ownership.MayMove(ctx, t, n)
+	if known := t.Node(n.ID); errors.Is(err, ownership.ErrOtherDisk) && r.cluster.Holds(ctx, known) {
+		return heldBy(known)
+	}
+	return err
+}
+
+// heldBy returns a refusal that is final, because a node that kept trying would get the id when its holder restarts.
+func heldBy(n *coord.StorageNode) error {
+	return fmt.Errorf("%w: %w: node id %q is held by the node at %s, which responds; only a lost node can be replaced",
+		coord.ErrWrongCluster, coord.ErrNodeInUse, n.ID, n.Address())
 }
 
 // AddNodeIf is like AddNode, but fails with the error that check returns for the topology to be changed. The check
@@ -132,9 +144,7 @@ func (r *Rebalancer) addNode(
 				coord.ErrNodeInUse, n.ID, known.UUID, n.Address(), who.UUID)
 		}
 		if r.cluster.Holds(ctx, known) {
-			// The refusal is final, because a node that kept trying would get the id when its holder restarts.
-			return step, fmt.Errorf("%w: %w: node id %q is held by the node at %s, which responds;"+
-				" only a lost node can be replaced", coord.ErrWrongCluster, coord.ErrNodeInUse, n.ID, known.Address())
+			return step, heldBy(known)
 		}
 		if known.Status == coord.NodeInactive {
 			return coord.TopologyStep{Next: topology.WithJoiningDisk(t, n)}, nil

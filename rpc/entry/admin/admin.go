@@ -50,7 +50,7 @@ type Tenants interface {
 // Members changes which storage nodes hold which keys. A returned migration has no id if no data must move.
 type Members interface {
 	AddNode(context.Context, coord.StorageNode) (coord.Migration, error)
-	// CheckMove fails with coord.ErrWrongCluster if the node runs on a copy of a running member's disk.
+	// CheckMove fails with coord.ErrWrongCluster if the node is another process than the running member with its id.
 	CheckMove(context.Context, coord.StorageNode) error
 	RemoveNode(ctx context.Context, id string, how coord.Removal) (coord.Migration, error)
 	// AcceptOlder lets nodes that run on an outdated copy of their disk, such as a restored snapshot, count towards

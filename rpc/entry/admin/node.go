@@ -74,7 +74,7 @@ func (s *Service) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss
 	for _, m := range members {
 		if m.ID == n.ID && m.Address() != n.Address() && m.Unavailable == nil {
 			if err := s.Engine().Members.CheckMove(ctx, n); errors.Is(err, coord.ErrWrongCluster) {
-				return err // A copy must learn that it is one, and stop.
+				return err // The process must stop, or it would get the id when the member restarts.
 			}
 			return fmt.Errorf("%w, which is needed to change the address of node %q while it responds at %s",
 				entry.ErrNoAdmin, n.ID, m.Address())

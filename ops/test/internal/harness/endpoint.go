@@ -100,17 +100,26 @@ func (e Endpoint) Feed(stdin io.Reader, args ...string) (stdout, stderr string, 
 	if flags < 0 {
 		flags = len(args)
 	}
-	return runCommand(e.T, stdin, e.Env(), slices.Insert(slices.Clone(args), flags, "-addr", e.GRPC))
+	return runCommand(context.Background(), e.T, stdin, e.Env(), slices.Insert(slices.Clone(args), flags, "-addr", e.GRPC))
 }
 
 // RunCommand runs the program, and returns what it printed and its exit code.
 func RunCommand(t *testing.T, stdin io.Reader, args ...string) (stdout, stderr string, code int) {
-	return runCommand(t, stdin, nil, args)
+	return runCommand(context.Background(), t, stdin, nil, args)
 }
 
-func runCommand(t *testing.T, stdin io.Reader, env, args []string) (stdout, stderr string, code int) {
+// RunRefused is RunCommand for a server that should refuse to start. A server that keeps running is killed.
+func RunRefused(t *testing.T, args ...string) (stdout, stderr string, code int) {
+	ctx, cancel := context.WithTimeout(t.Context(), 3*StartTimeout)
+	defer cancel()
+	return runCommand(ctx, t, nil, nil, args)
+}
+
+func runCommand(
+	ctx context.Context, t *testing.T, stdin io.Reader, env, args []string,
+) (stdout, stderr string, code int) {
 	var out, errs bytes.Buffer
-	cmd := exec.Command(Program(), args...)
+	cmd := exec.CommandContext(ctx, Program(), args...)
 	cmd.Env = append(os.Environ(), env...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &out, &errs
 	if err := cmd.Run(); err != nil && !errors.As(err, new(*exec.ExitError)) {

@@ -26,7 +26,7 @@ func start(machines ...*harness.Member) {
 
 func wantRefusal(t *testing.T, reason string, m *harness.Member) {
 	t.Helper()
-	if _, said, code := harness.RunCommand(t, nil, m.Args()...); code != 1 || !strings.Contains(said, reason) {
+	if _, said, code := harness.RunRefused(t, m.Args()...); code != 1 || !strings.Contains(said, reason) {
 		t.Fatalf("got exit %d, want 1 and %q: %s", code, reason, said)
 	}
 }

@@ -77,7 +77,7 @@ func TestWorstMistakes(t *testing.T) {
 	node.Dir = copied
 	wantRefusal(t, "has no storage node, but", node)
 	args := []string{"-dev", "-data", copied, "-listen", "127.0.0.1:0", "-ops-listen", "127.0.0.1:0"}
-	if _, said, code := harness.RunCommand(t, nil, args...); code != 1 || !strings.Contains(said, "runs elsewhere") {
+	if _, said, code := harness.RunRefused(t, args...); code != 1 || !strings.Contains(said, "runs elsewhere") {
 		t.Errorf("dev mode: exit %d: %s", code, said)
 	}
 
