@@ -19,12 +19,11 @@
 package coordinatorpb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -433,9 +432,12 @@ type WriteKeyValueRequest struct {
 	KeepTtl bool `protobuf:"varint,8,opt,name=keep_ttl,json=keepTtl,proto3" json:"keep_ttl,omitempty"`
 	// When the value expires, in Unix milliseconds, instead of ttl_seconds and without its
 	// limit. Needs consistency quorum or all, like keep_ttl.
-	ExpiresAtMs   int64  `protobuf:"varint,9,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
-	Raw           bool   `protobuf:"varint,10,opt,name=raw,proto3" json:"raw,omitempty"`  // as in ReadKeyValueRequest
-	Type          string `protobuf:"bytes,11,opt,name=type,proto3" json:"type,omitempty"` // of a collection; needs raw, and consistency quorum or all
+	ExpiresAtMs int64  `protobuf:"varint,9,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
+	Raw         bool   `protobuf:"varint,10,opt,name=raw,proto3" json:"raw,omitempty"`  // as in ReadKeyValueRequest
+	Type        string `protobuf:"bytes,11,opt,name=type,proto3" json:"type,omitempty"` // of a collection; needs raw, and consistency quorum or all
+	// Makes idempotency_key short-lived: the cluster's time (see time_ms) when the call began, the same in every attempt.
+	// From 90 s later, an attempt fails with OUTCOME_UNKNOWN and changes nothing. 0: the key has the configured TTL.
+	StampMs       int64 `protobuf:"varint,12,opt,name=stamp_ms,json=stampMs,proto3" json:"stamp_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -545,6 +547,13 @@ func (x *WriteKeyValueRequest) GetType() string {
 		return x.Type
 	}
 	return ""
+}
+
+func (x *WriteKeyValueRequest) GetStampMs() int64 {
+	if x != nil {
+		return x.StampMs
+	}
+	return 0
 }
 
 type WriteKeyValueResponse struct {
@@ -842,6 +851,7 @@ type DeleteKeyValueRequest struct {
 	Consistency    string                 `protobuf:"bytes,3,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	IdempotencyKey string                 `protobuf:"bytes,4,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	Condition      *Condition             `protobuf:"bytes,5,opt,name=condition,proto3" json:"condition,omitempty"`
+	StampMs        int64                  `protobuf:"varint,6,opt,name=stamp_ms,json=stampMs,proto3" json:"stamp_ms,omitempty"` // as in WriteKeyValueRequest
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -909,6 +919,13 @@ func (x *DeleteKeyValueRequest) GetCondition() *Condition {
 		return x.Condition
 	}
 	return nil
+}
+
+func (x *DeleteKeyValueRequest) GetStampMs() int64 {
+	if x != nil {
+		return x.StampMs
+	}
+	return 0
 }
 
 type DeleteKeyValueResponse struct {
@@ -1031,6 +1048,7 @@ type IncrementKeyValueRequest struct {
 	Initial        int64  `protobuf:"varint,6,opt,name=initial,proto3" json:"initial,omitempty"`                         // what delta is added to if the key is absent
 	TtlSeconds     int64  `protobuf:"varint,7,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"` // from the increment that creates the key; later ones keep its expiry
 	IdempotencyKey string `protobuf:"bytes,8,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	StampMs        int64  `protobuf:"varint,9,opt,name=stamp_ms,json=stampMs,proto3" json:"stamp_ms,omitempty"` // as in WriteKeyValueRequest
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1121,6 +1139,13 @@ func (x *IncrementKeyValueRequest) GetIdempotencyKey() string {
 	return ""
 }
 
+func (x *IncrementKeyValueRequest) GetStampMs() int64 {
+	if x != nil {
+		return x.StampMs
+	}
+	return 0
+}
+
 type IncrementKeyValueResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Success       bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
@@ -1209,6 +1234,7 @@ type TransactRequest struct {
 	// Requests with the same key take effect at most once, and get the same response. It belongs to
 	// the whole tenant. It is ignored if no step changes a key.
 	IdempotencyKey string `protobuf:"bytes,5,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	StampMs        int64  `protobuf:"varint,6,opt,name=stamp_ms,json=stampMs,proto3" json:"stamp_ms,omitempty"` // as in WriteKeyValueRequest
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1276,6 +1302,13 @@ func (x *TransactRequest) GetIdempotencyKey() string {
 		return x.IdempotencyKey
 	}
 	return ""
+}
+
+func (x *TransactRequest) GetStampMs() int64 {
+	if x != nil {
+		return x.StampMs
+	}
+	return 0
 }
 
 // Comparison tests a key as it is before all steps.
@@ -1526,6 +1559,8 @@ type TransactResponse struct {
 	Matched       bool                   `protobuf:"varint,2,opt,name=matched,proto3" json:"matched,omitempty"` // all comparisons held
 	Results       []*StepResult          `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`  // one for each step that has run, in the same order
 	IsDuplicate   bool                   `protobuf:"varint,4,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"`
+	TimeMs        int64                  `protobuf:"varint,5,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"` // as in PipelineResponse
+	Follow        string                 `protobuf:"bytes,6,opt,name=follow,proto3" json:"follow,omitempty"`                // as in PipelineAnswer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1586,6 +1621,20 @@ func (x *TransactResponse) GetIsDuplicate() bool {
 		return x.IsDuplicate
 	}
 	return false
+}
+
+func (x *TransactResponse) GetTimeMs() int64 {
+	if x != nil {
+		return x.TimeMs
+	}
+	return 0
+}
+
+func (x *TransactResponse) GetFollow() string {
+	if x != nil {
+		return x.Follow
+	}
+	return ""
 }
 
 // StepResult is empty for a write or delete.
@@ -2297,6 +2346,7 @@ type OperationStatus struct {
 	RequestId     string                 `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`             // of an internal error; the coordinator's log has the details under this id
 	Current       *CurrentValue          `protobuf:"bytes,7,opt,name=current,proto3" json:"current,omitempty"`                                  // of CONDITION_NOT_MET, OUT_OF_BOUNDS and NOT_A_NUMBER
 	IsDuplicate   bool                   `protobuf:"varint,8,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"`      // The error is the stored response of an earlier request with the same idempotency key.
+	LateStamp     bool                   `protobuf:"varint,9,opt,name=late_stamp,json=lateStamp,proto3" json:"late_stamp,omitempty"`            // of OUTCOME_UNKNOWN: stamp_ms is too far from the time of the cluster
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2387,6 +2437,13 @@ func (x *OperationStatus) GetIsDuplicate() bool {
 	return false
 }
 
+func (x *OperationStatus) GetLateStamp() bool {
+	if x != nil {
+		return x.LateStamp
+	}
+	return false
+}
+
 // PipelineRequest contains operations that are sent together. They are independent of
 // each other.
 type PipelineRequest struct {
@@ -2463,6 +2520,7 @@ type PipelineOperation struct {
 	ExpiresAtMs   int64  `protobuf:"varint,19,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // of a write
 	Raw           bool   `protobuf:"varint,20,opt,name=raw,proto3" json:"raw,omitempty"`                                      // as in ReadKeyValueRequest
 	Type          string `protobuf:"bytes,21,opt,name=type,proto3" json:"type,omitempty"`                                     // of a write, as in WriteKeyValueRequest
+	StampMs       int64  `protobuf:"varint,22,opt,name=stamp_ms,json=stampMs,proto3" json:"stamp_ms,omitempty"`               // as in WriteKeyValueRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2644,10 +2702,18 @@ func (x *PipelineOperation) GetType() string {
 	return ""
 }
 
+func (x *PipelineOperation) GetStampMs() int64 {
+	if x != nil {
+		return x.StampMs
+	}
+	return 0
+}
+
 // PipelineResponse contains the responses that are sent together.
 type PipelineResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Answers       []*PipelineAnswer      `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
+	TimeMs        int64                  `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"` // the cluster's time in Unix milliseconds, for stamp_ms; 0: send no stamps
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2689,23 +2755,33 @@ func (x *PipelineResponse) GetAnswers() []*PipelineAnswer {
 	return nil
 }
 
+func (x *PipelineResponse) GetTimeMs() int64 {
+	if x != nil {
+		return x.TimeMs
+	}
+	return 0
+}
+
 // PipelineAnswer is the response to one operation. It repeats only the id of the
 // request. Its fields have the same meaning as in the responses of the single RPCs.
 type PipelineAnswer struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Status        *OperationStatus       `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"` // the error; absent if the operation succeeded
-	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`   // of a read; of an increment, the number as text
-	VectorClock   *VectorClock           `protobuf:"bytes,4,opt,name=vector_clock,json=vectorClock,proto3" json:"vector_clock,omitempty"`
-	UpdatedAt     int64                  `protobuf:"varint,5,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`          // of a read; Unix milliseconds
-	ValueOmitted  bool                   `protobuf:"varint,6,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"` // of a read: the value is larger than max_value_bytes
-	ReplicaCount  int32                  `protobuf:"varint,7,opt,name=replica_count,json=replicaCount,proto3" json:"replica_count,omitempty"` // not of a read
-	Consistency   string                 `protobuf:"bytes,8,opt,name=consistency,proto3" json:"consistency,omitempty"`                        // not of a read
-	IsDuplicate   bool                   `protobuf:"varint,9,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"`    // not of a read
-	Trace         *Trace                 `protobuf:"bytes,10,opt,name=trace,proto3" json:"trace,omitempty"`                                   // if the request asked for it, also after an error
-	Version       string                 `protobuf:"bytes,11,opt,name=version,proto3" json:"version,omitempty"`
-	ExpiresAtMs   int64                  `protobuf:"varint,12,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // of a read
-	Type          string                 `protobuf:"bytes,13,opt,name=type,proto3" json:"type,omitempty"`                                     // as in ReadKeyValueResponse
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Id           uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Status       *OperationStatus       `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"` // the error; absent if the operation succeeded
+	Value        []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`   // of a read; of an increment, the number as text
+	VectorClock  *VectorClock           `protobuf:"bytes,4,opt,name=vector_clock,json=vectorClock,proto3" json:"vector_clock,omitempty"`
+	UpdatedAt    int64                  `protobuf:"varint,5,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`          // of a read; Unix milliseconds
+	ValueOmitted bool                   `protobuf:"varint,6,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"` // of a read: the value is larger than max_value_bytes
+	ReplicaCount int32                  `protobuf:"varint,7,opt,name=replica_count,json=replicaCount,proto3" json:"replica_count,omitempty"` // not of a read
+	Consistency  string                 `protobuf:"bytes,8,opt,name=consistency,proto3" json:"consistency,omitempty"`                        // not of a read
+	IsDuplicate  bool                   `protobuf:"varint,9,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"`    // not of a read
+	Trace        *Trace                 `protobuf:"bytes,10,opt,name=trace,proto3" json:"trace,omitempty"`                                   // if the request asked for it, also after an error
+	Version      string                 `protobuf:"bytes,11,opt,name=version,proto3" json:"version,omitempty"`
+	ExpiresAtMs  int64                  `protobuf:"varint,12,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // of a read
+	Type         string                 `protobuf:"bytes,13,opt,name=type,proto3" json:"type,omitempty"`                                     // as in ReadKeyValueResponse
+	// Reports contention, and names the contended key by its hash. Calls that received the same text are cheapest
+	// if they all go to one coordinator.
+	Follow        string `protobuf:"bytes,14,opt,name=follow,proto3" json:"follow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2831,6 +2907,13 @@ func (x *PipelineAnswer) GetType() string {
 	return ""
 }
 
+func (x *PipelineAnswer) GetFollow() string {
+	if x != nil {
+		return x.Follow
+	}
+	return ""
+}
+
 type BatchWriteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
@@ -2901,6 +2984,7 @@ type BatchWriteItem struct {
 	Condition      *Condition             `protobuf:"bytes,6,opt,name=condition,proto3" json:"condition,omitempty"`
 	KeepTtl        bool                   `protobuf:"varint,7,opt,name=keep_ttl,json=keepTtl,proto3" json:"keep_ttl,omitempty"`
 	ExpiresAtMs    int64                  `protobuf:"varint,8,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`
+	StampMs        int64                  `protobuf:"varint,9,opt,name=stamp_ms,json=stampMs,proto3" json:"stamp_ms,omitempty"` // as in WriteKeyValueRequest
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2987,6 +3071,13 @@ func (x *BatchWriteItem) GetKeepTtl() bool {
 func (x *BatchWriteItem) GetExpiresAtMs() int64 {
 	if x != nil {
 		return x.ExpiresAtMs
+	}
+	return 0
+}
+
+func (x *BatchWriteItem) GetStampMs() int64 {
+	if x != nil {
+		return x.StampMs
 	}
 	return 0
 }
@@ -9182,7 +9273,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12#\n" +
 	"\rvalue_omitted\x18\x03 \x01(\bR\fvalueOmitted\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x12\n" +
-	"\x04type\x18\x05 \x01(\tR\x04type\"\xec\x02\n" +
+	"\x04type\x18\x05 \x01(\tR\x04type\"\x87\x03\n" +
 	"\x14WriteKeyValueRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -9196,7 +9287,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\rexpires_at_ms\x18\t \x01(\x03R\vexpiresAtMs\x12\x10\n" +
 	"\x03raw\x18\n" +
 	" \x01(\bR\x03raw\x12\x12\n" +
-	"\x04type\x18\v \x01(\tR\x04type\"\xdc\x02\n" +
+	"\x04type\x18\v \x01(\tR\x04type\x12\x19\n" +
+	"\bstamp_ms\x18\f \x01(\x03R\astampMs\"\xdc\x02\n" +
 	"\x15WriteKeyValueResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12'\n" +
@@ -9222,13 +9314,14 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"updated_at\x18\x06 \x01(\x03R\tupdatedAt\x12\x18\n" +
 	"\aversion\x18\a \x01(\tR\aversion\x12\"\n" +
 	"\rexpires_at_ms\x18\b \x01(\x03R\vexpiresAtMs\x12\x12\n" +
-	"\x04type\x18\t \x01(\tR\x04type\"\xd1\x01\n" +
+	"\x04type\x18\t \x01(\tR\x04type\"\xec\x01\n" +
 	"\x15DeleteKeyValueRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12 \n" +
 	"\vconsistency\x18\x03 \x01(\tR\vconsistency\x12'\n" +
 	"\x0fidempotency_key\x18\x04 \x01(\tR\x0eidempotencyKey\x12>\n" +
-	"\tcondition\x18\x05 \x01(\v2 .pairdb.coordinator.v1.ConditionR\tcondition\"\xdd\x02\n" +
+	"\tcondition\x18\x05 \x01(\v2 .pairdb.coordinator.v1.ConditionR\tcondition\x12\x19\n" +
+	"\bstamp_ms\x18\x06 \x01(\x03R\astampMs\"\xdd\x02\n" +
 	"\x16DeleteKeyValueResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12'\n" +
@@ -9238,7 +9331,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\vconsistency\x18\x06 \x01(\tR\vconsistency\x12!\n" +
 	"\fis_duplicate\x18\a \x01(\bR\visDuplicate\x12#\n" +
 	"\rerror_message\x18\b \x01(\tR\ferrorMessage\x12\x18\n" +
-	"\aversion\x18\t \x01(\tR\aversion\"\x81\x02\n" +
+	"\aversion\x18\t \x01(\tR\aversion\"\x9c\x02\n" +
 	"\x18IncrementKeyValueRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -9248,7 +9341,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\ainitial\x18\x06 \x01(\x03R\ainitial\x12\x1f\n" +
 	"\vttl_seconds\x18\a \x01(\x03R\n" +
 	"ttlSeconds\x12'\n" +
-	"\x0fidempotency_key\x18\b \x01(\tR\x0eidempotencyKeyB\x06\n" +
+	"\x0fidempotency_key\x18\b \x01(\tR\x0eidempotencyKey\x12\x19\n" +
+	"\bstamp_ms\x18\t \x01(\x03R\astampMsB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\x9a\x01\n" +
 	"\x19IncrementKeyValueResponse\x12\x18\n" +
@@ -9256,13 +9350,14 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\x03R\x05value\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12!\n" +
-	"\fis_duplicate\x18\x05 \x01(\bR\visDuplicate\"\x80\x02\n" +
+	"\fis_duplicate\x18\x05 \x01(\bR\visDuplicate\"\x9b\x02\n" +
 	"\x0fTransactRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12;\n" +
 	"\acompare\x18\x02 \x03(\v2!.pairdb.coordinator.v1.ComparisonR\acompare\x12/\n" +
 	"\x04then\x18\x03 \x03(\v2\x1b.pairdb.coordinator.v1.StepR\x04then\x129\n" +
 	"\totherwise\x18\x04 \x03(\v2\x1b.pairdb.coordinator.v1.StepR\totherwise\x12'\n" +
-	"\x0fidempotency_key\x18\x05 \x01(\tR\x0eidempotencyKey\"\x90\x01\n" +
+	"\x0fidempotency_key\x18\x05 \x01(\tR\x0eidempotencyKey\x12\x19\n" +
+	"\bstamp_ms\x18\x06 \x01(\x03R\astampMs\"\x90\x01\n" +
 	"\n" +
 	"Comparison\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x18\n" +
@@ -9292,12 +9387,14 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\tKIND_READ\x10\x03\x12\x12\n" +
 	"\x0eKIND_INCREMENT\x10\x04B\x06\n" +
 	"\x04_minB\x06\n" +
-	"\x04_max\"\xa6\x01\n" +
+	"\x04_max\"\xd7\x01\n" +
 	"\x10TransactResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x18\n" +
 	"\amatched\x18\x02 \x01(\bR\amatched\x12;\n" +
 	"\aresults\x18\x03 \x03(\v2!.pairdb.coordinator.v1.StepResultR\aresults\x12!\n" +
-	"\fis_duplicate\x18\x04 \x01(\bR\visDuplicate\"\xb1\x01\n" +
+	"\fis_duplicate\x18\x04 \x01(\bR\visDuplicate\x12\x17\n" +
+	"\atime_ms\x18\x05 \x01(\x03R\x06timeMs\x12\x16\n" +
+	"\x06follow\x18\x06 \x01(\tR\x06follow\"\xb1\x01\n" +
 	"\n" +
 	"StepResult\x12\x16\n" +
 	"\x06absent\x18\x01 \x01(\bR\x06absent\x12\x14\n" +
@@ -9349,7 +9446,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"J\n" +
 	"\x10GetLeaseResponse\x126\n" +
-	"\x05lease\x18\x01 \x01(\v2 .pairdb.coordinator.v1.HeldLeaseR\x05lease\"\x98\x02\n" +
+	"\x05lease\x18\x01 \x01(\v2 .pairdb.coordinator.v1.HeldLeaseR\x05lease\"\xb7\x02\n" +
 	"\x0fOperationStatus\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
@@ -9359,11 +9456,13 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x06 \x01(\tR\trequestId\x12=\n" +
 	"\acurrent\x18\a \x01(\v2#.pairdb.coordinator.v1.CurrentValueR\acurrent\x12!\n" +
-	"\fis_duplicate\x18\b \x01(\bR\visDuplicate\"[\n" +
+	"\fis_duplicate\x18\b \x01(\bR\visDuplicate\x12\x1d\n" +
+	"\n" +
+	"late_stamp\x18\t \x01(\bR\tlateStamp\"[\n" +
 	"\x0fPipelineRequest\x12H\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2(.pairdb.coordinator.v1.PipelineOperationR\n" +
-	"operations\"\x8b\x06\n" +
+	"operations\"\xa6\x06\n" +
 	"\x11PipelineOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12A\n" +
 	"\x04kind\x18\x02 \x01(\x0e2-.pairdb.coordinator.v1.PipelineOperation.KindR\x04kind\x12\x1b\n" +
@@ -9388,7 +9487,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\ainitial\x18\x12 \x01(\x03R\ainitial\x12\"\n" +
 	"\rexpires_at_ms\x18\x13 \x01(\x03R\vexpiresAtMs\x12\x10\n" +
 	"\x03raw\x18\x14 \x01(\bR\x03raw\x12\x12\n" +
-	"\x04type\x18\x15 \x01(\tR\x04type\"`\n" +
+	"\x04type\x18\x15 \x01(\tR\x04type\x12\x19\n" +
+	"\bstamp_ms\x18\x16 \x01(\x03R\astampMs\"`\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -9397,9 +9497,10 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\tKIND_READ\x10\x03\x12\x12\n" +
 	"\x0eKIND_INCREMENT\x10\x04B\x06\n" +
 	"\x04_minB\x06\n" +
-	"\x04_max\"S\n" +
+	"\x04_max\"l\n" +
 	"\x10PipelineResponse\x12?\n" +
-	"\aanswers\x18\x01 \x03(\v2%.pairdb.coordinator.v1.PipelineAnswerR\aanswers\"\xf1\x03\n" +
+	"\aanswers\x18\x01 \x03(\v2%.pairdb.coordinator.v1.PipelineAnswerR\aanswers\x12\x17\n" +
+	"\atime_ms\x18\x02 \x01(\x03R\x06timeMs\"\x89\x04\n" +
 	"\x0ePipelineAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12>\n" +
 	"\x06status\x18\x02 \x01(\v2&.pairdb.coordinator.v1.OperationStatusR\x06status\x12\x14\n" +
@@ -9415,11 +9516,12 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	" \x01(\v2\x1c.pairdb.coordinator.v1.TraceR\x05trace\x12\x18\n" +
 	"\aversion\x18\v \x01(\tR\aversion\x12\"\n" +
 	"\rexpires_at_ms\x18\f \x01(\x03R\vexpiresAtMs\x12\x12\n" +
-	"\x04type\x18\r \x01(\tR\x04type\"\x8f\x01\n" +
+	"\x04type\x18\r \x01(\tR\x04type\x12\x16\n" +
+	"\x06follow\x18\x0e \x01(\tR\x06follow\"\x8f\x01\n" +
 	"\x11BatchWriteRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12 \n" +
 	"\vconsistency\x18\x02 \x01(\tR\vconsistency\x12;\n" +
-	"\x05items\x18\x03 \x03(\v2%.pairdb.coordinator.v1.BatchWriteItemR\x05items\"\x99\x02\n" +
+	"\x05items\x18\x03 \x03(\v2%.pairdb.coordinator.v1.BatchWriteItemR\x05items\"\xb4\x02\n" +
 	"\x0eBatchWriteItem\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x16\n" +
@@ -9429,7 +9531,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"ttlSeconds\x12>\n" +
 	"\tcondition\x18\x06 \x01(\v2 .pairdb.coordinator.v1.ConditionR\tcondition\x12\x19\n" +
 	"\bkeep_ttl\x18\a \x01(\bR\akeepTtl\x12\"\n" +
-	"\rexpires_at_ms\x18\b \x01(\x03R\vexpiresAtMs\"W\n" +
+	"\rexpires_at_ms\x18\b \x01(\x03R\vexpiresAtMs\x12\x19\n" +
+	"\bstamp_ms\x18\t \x01(\x03R\astampMs\"W\n" +
 	"\x12BatchWriteResponse\x12A\n" +
 	"\aresults\x18\x01 \x03(\v2'.pairdb.coordinator.v1.BatchWriteResultR\aresults\"\x9c\x01\n" +
 	"\x10BatchWriteResult\x12>\n" +
