@@ -101,6 +101,15 @@ type WriteError struct {
 	Err     error
 }
 
+// Failed returns the error of an attempt with an outcome. With ErrLateStamp, the outcome is in doubt in any case,
+// because an earlier attempt may have taken effect.
+func Failed(outcome Outcome, err error) *WriteError {
+	if errors.Is(err, ErrLateStamp) {
+		outcome = InDoubt
+	}
+	return &WriteError{Outcome: outcome, Err: err}
+}
+
 func (e *WriteError) Error() string { return e.Err.Error() }
 func (e *WriteError) Unwrap() error { return e.Err }
 

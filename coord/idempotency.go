@@ -14,6 +14,7 @@ type IdempotentRequest struct {
 	Tenant         string
 	Key            string
 	IdempotencyKey string
+	Stamp          Stamp
 }
 
 // Fingerprint is a hash of an operation and the payload, without the consistency level.

@@ -95,11 +95,11 @@ func ReceiptKey(idempotencyKey string) string { return receiptPrefix + idempoten
 // No transaction's idempotency key may begin with RequestMark.
 const RequestMark = "\x01key\x02"
 
-// EndsByAge reports whether a version is a receipt or an idempotency record without an expiry time. Such a version
-// ends when a storage node has held the version for the idempotency TTL, in the node's running time.
+// EndsByAge reports whether a version is a receipt or an idempotency record without an expiry time or a Stamp.
+// It ends when a storage node has held the version for the idempotency TTL, in the node's running time.
 func EndsByAge(key string, h *Head) bool {
 	return strings.HasPrefix(key, receiptPrefix) && len(key) <= len(receiptPrefix)+MaxIDBytes &&
-		h.HasValue() && h.Expires == 0
+		h.HasValue() && h.Expires == 0 && !IsStampedKey(key)
 }
 
 // ScriptsKey returns the key that holds the Lua scripts whose SHA begins with a hexadecimal digit. Only a cluster with

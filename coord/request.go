@@ -52,6 +52,7 @@ type WriteRequest struct {
 	Level Level
 	// A non-empty IdempotencyKey makes the request take effect at most once, even across coordinators.
 	IdempotencyKey string
+	Stamp          Stamp // A nonzero Stamp makes IdempotencyKey short-lived. A late request fails with ErrLateStamp.
 	// A non-nil Rejection fails the write with this error, unless the write is a retry: an earlier request with the same
 	// IdempotencyKey has already chosen its version. Rejection needs an IdempotencyKey, and is not stored.
 	Rejection error

@@ -51,6 +51,7 @@ type TransactionRequest struct {
 	// IdempotencyKey, Fingerprint, Encode and Decode work as in UpdateRequest, and are ignored without Writes.
 	// The idempotency key is scoped to the whole tenant, and a response may have up to MaxReceiptBytes.
 	IdempotencyKey string
+	Stamp          Stamp
 	Fingerprint    Fingerprint
 	Encode         func(response any) []byte
 	Decode         func([]byte) (response any, err error)

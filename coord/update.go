@@ -103,6 +103,9 @@ type UpdateRequest struct {
 	// for which other requests wait. Since is when the request began, or 0 unless the request has waited before.
 	Locking bool
 	Since   Since
+	// A nonzero Fence is the end of the stamped key Key (see Stamp.End). The request fails with ErrLateStamp instead of
+	// using a ballot above Fence, or more than twice StampLife below.
+	Fence int64
 	// Level is Quorum or All. Other levels mean Quorum.
 	Level Level
 	// IdempotencyKey makes the operation take effect at most once, as in WriteRequest. Every repetition gets the
@@ -110,6 +113,7 @@ type UpdateRequest struct {
 	// Fingerprint, a hash of the operation and the arguments, and Encode and Decode, which convert the response.
 	// If the key stays unchanged and Encode returns nil, the response is not stored, and a repetition runs again.
 	IdempotencyKey string
+	Stamp          Stamp
 	Fingerprint    Fingerprint
 	Encode         func(response any) []byte // Encode returns fewer than MaxResponseBytes.
 	Decode         func([]byte) (response any, err error)

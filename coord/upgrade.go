@@ -23,6 +23,9 @@ const (
 // and keep an index of the keys by name, and coordinators share Lua scripts.
 const ClusterVersion2 ClusterVersion = 2
 
+// ClusterVersion3 is the cluster version of release 0.3.0. In that version, idempotency keys may have a Stamp.
+const ClusterVersion3 ClusterVersion = 3
+
 const epochsPerVersion = 1_000_000_000
 
 // ClusterVersionOf returns the cluster version that an epoch belongs to.

@@ -28,6 +28,7 @@ type Failure struct {
 	Step    *int   // Step is the index of the operation that made a transaction fail, or nil.
 	// Duplicate is set if the failure is the stored response of an earlier request with the same idempotency key.
 	Duplicate bool
+	LateStamp bool // LateStamp is set for coord.ErrLateStamp.
 	// Broken is the transport's error if the request could not be received or answered. Code is then the only other
 	// field that is set.
 	Broken error
@@ -137,6 +138,7 @@ func Explain(err error, requestID string) *Failure {
 func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure {
 	f := &Failure{
 		Code: v.code, Reason: v.reason, Message: v.message(err, requestID), Duplicate: errors.Is(err, errDuplicate),
+		LateStamp: errors.Is(err, coord.ErrLateStamp),
 	}
 	if changesKeys || v.code == ResourceExhausted {
 		f.Outcome = v.outcome(err).String()

@@ -1,0 +1,83 @@
+package coord
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Stamp is the cluster's time at which a client began a call, in milliseconds since 1970, or 0 for none. A Stamp makes
+// the call's idempotency key short-lived: the record or receipt is a stamped key, which may be dropped from Stamp.End on.
+type Stamp int64
+
+const (
+	// StampLife covers the largest offset between coordinators' clocks, a client's retries, and the last attempt.
+	StampLife = 90 * time.Second
+	// MaxStamp is the highest Stamp. Its end still fits into a timestamp.
+	MaxStamp Stamp = 1 << 43
+
+	// StampedPrefix begins all stamped keys. The stamp follows, so the order by name is the order by end.
+	StampedPrefix = receiptPrefix + RequestMark + "!"
+	stampDigits   = 11
+)
+
+// ErrLateStamp means that an attempt has changed nothing, but that an earlier attempt may have been forgotten.
+var ErrLateStamp = fmt.Errorf("%w: the stamp of the request is more than %v from the time of the cluster;"+
+	" do not retry, but read the key", ErrOutcomeUnknown, StampLife)
+
+// End returns the highest timestamp of a ballot under which the call may use its stamped key, or 0 without a stamp.
+func (s Stamp) End() int64 {
+	if s == 0 {
+		return 0
+	}
+	return int64(time.Duration(s)*time.Millisecond + StampLife)
+}
+
+// Key returns the stamped key with a name.
+func (s Stamp) Key(name string) string {
+	return fmt.Sprintf("%s%0*x%s", StampedPrefix, stampDigits, int64(s), name)
+}
+
+// IsStampedKey reports whether a key holds the record or the receipt of a call with a Stamp.
+func IsStampedKey(key string) bool { return strings.HasPrefix(key, StampedPrefix) }
+
+// StampOf returns the stamp of a stamped key, and 0 for any other key.
+func StampOf(key string) Stamp {
+	rest, stamped := strings.CutPrefix(key, StampedPrefix)
+	if !stamped || len(rest) < stampDigits {
+		return 0
+	}
+	stamp, _ := strconv.ParseInt(rest[:stampDigits], 16, 64) // Malformed digits give 0.
+	return Stamp(stamp)
+}
+
+// Forgetter is the role of a storage node that drops stamped keys. It needs ClusterVersion3.
+//
+// A node's horizon is a timestamp that never falls. A stamped key whose end the horizon has reached counts as promised
+// up to that end, so no round of Paxos with a ballot up to the end meets a node that has dropped the key.
+type Forgetter interface {
+	// Forget durably raises the horizon to Raise and to Drop, also on a full disk. The node then drops keys in the
+	// background, unless it is still busy with earlier calls.
+	Forget(context.Context, ForgetRequest) (ForgetResponse, error)
+}
+
+// ForgetRequest is the argument of Forgetter.Forget. Without Raise and Drop, the call only reads.
+type ForgetRequest struct {
+	Epoch, Generation uint64 // Both are checked as in ScanRequest.
+	Raise             int64
+	// Drop is the end up to which the stamped keys of Keyspaces are dropped, including locks and tombstones.
+	// A majority of each of their replica sets must have stored that horizon.
+	Drop      int64
+	Keyspaces []string
+}
+
+// ForgetResponse is the state of a node after Forgetter.Forget.
+type ForgetResponse struct {
+	Horizon int64
+	// Highest is the highest of the horizon, the low-water marks and the promises. A new ballot may have to exceed it.
+	Highest int64
+	// Keyspaces may have stamped keys. If there are very many, each response names another selection.
+	Keyspaces []string
+}
