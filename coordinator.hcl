@@ -283,6 +283,7 @@ maintenance {
   # must end within this time after the previous backup began. Minimum: the longer of
   # hint_lifetime and the idempotency ttl, plus consistency.write_timeout and a minute.
   # Default: the minimum plus 1/24 of it, but at most an hour more.
+  # Below 4m plus write_timeout, the clients' automatic idempotency keys last as long as others.
   # tombstone_grace = "25h"
 }
 

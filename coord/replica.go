@@ -133,6 +133,7 @@ type Replica interface {
 	Scanner
 	NodeMaintainer
 	Snapshotter
+	Forgetter
 	// Closer finishes all calls in flight with ErrReplicaUnavailable. No method may be called after Close.
 	io.Closer
 }
@@ -387,7 +388,7 @@ type ChecksumRequest struct {
 const MaxChecksumSpans = 4096
 
 // SpanChecksums contains the checksum of each keyspace in a span, sorted by keyspace.
-// Keyspaces without keys are omitted.
+// Stamped keys do not count, and keyspaces without keys are omitted.
 type SpanChecksums []KeyspaceChecksum
 
 // KeyspaceChecksum is the checksum of a keyspace. Nodes with the same versions of the same keys have the same

@@ -16,7 +16,7 @@ type ClusterVersion uint32
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
 	OldestClusterVersion ClusterVersion = 1 // Release 0.1.0 has cluster version 1.
-	NewestClusterVersion ClusterVersion = ClusterVersion2
+	NewestClusterVersion ClusterVersion = ClusterVersion3
 )
 
 // ClusterVersion2 is the cluster version of release 0.2.0. In that version, storage nodes take snapshots,

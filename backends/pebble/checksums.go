@@ -38,7 +38,9 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 	table, read := hashtree.NewTable(req.Keyspace), 0
 	addRecord := func(at coord.Position, rec *record) (more bool, err error) {
 		read++
-		table.Add(at.Keyspace, 1, coord.VersionChecksum(at.Key, &rec.head))
+		if !coord.IsStampedKey(at.Key) {
+			table.Add(at.Keyspace, 1, coord.VersionChecksum(at.Key, &rec.head))
+		}
 		return true, nil
 	}
 	all, total := make([]coord.SpanChecksums, len(req.Spans)), 0
@@ -82,6 +84,7 @@ func (n *Node) countTree() {
 	err := n.records.walk(n.background, snapshot, "", ring.Everything(), nil,
 		func(at coord.Position, rec *record) (bool, error) {
 			counted.Count(&at, &rec.head, rec.size)
+			n.forgetter.note(&at)
 			n.records.cache.load(load, new(n.records.entryOf(at, rec)))
 			if visits++; visits%checkEvery == 0 {
 				time.Sleep(time.Millisecond) // The pause leaves processor time for reads and writes.

@@ -178,6 +178,9 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 	if err := checkMutation(call); err != nil {
 		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
+	if err := n.forgetter.admit(call); err != nil {
+		return err
+	}
 	key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
 	at, staged := c.byKey[key]
 	lowWater := n.lowWaterMarks.of(call.Token)
@@ -425,6 +428,7 @@ func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 		c.key = layout.AppendIndexKey(c.key[:0], key)
 		if created > 0 {
 			b.Put(c.key, nil)
+			n.forgetter.note(key)
 		} else {
 			b.Remove(c.key)
 		}

@@ -171,6 +171,7 @@ func (n *Node) saveState(b *layout.Batch) {
 	b.PutNumber(layout.DeletedKey, uint64(n.space.Deleted.Load()))
 	b.PutNumber(layout.EpochKey, n.epoch.current.Load())
 	b.PutNumber(layout.PromiseKey, uint64(n.promises.Stored()))
+	b.PutNumber(layout.HorizonKey, uint64(n.forgetter.horizon.Load()))
 	if n.records.unindexed.Load() {
 		b.PutNumber(layout.UnindexedKey, 1)
 	}
@@ -189,13 +190,9 @@ func (n *Node) saveState(b *layout.Batch) {
 // correctCount takes the number of keys from the hash tree, because dropDamaged cannot count the keys of
 // an unreadable range. Only the committer calls correctCount.
 func (s *records) correctCount(tree *hashtree.Tree) error {
-	table := hashtree.NewTable("")
-	if rest := tree.Checksums(ring.Everything(), table); len(rest) > 0 {
+	keys, known := tree.Keys()
+	if !known {
 		return nil // The hash tree, which supplies the number of keys, is still being rebuilt.
-	}
-	var keys int64
-	for _, sum := range table.Take() {
-		keys += sum.Keys
 	}
 	if s.count.Swap(keys) == keys {
 		return nil

@@ -51,6 +51,7 @@ type Node struct {
 	epoch         epochState
 	catalog       catalog
 	lowWaterMarks lowWaterMarks
+	forgetter     forgetter
 	promises      *acceptor.Promises
 	claims        claims.Table
 
@@ -110,6 +111,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 		failed: make(chan error, 1),
 	}
 	n.names.node, n.names.wake = n, make(chan struct{}, 1)
+	n.forgetter = forgetter{node: n, drops: make(chan coord.ForgetRequest, 1), oldest: map[string]string{}}
 	files := newFiles(opts.FS, opts.Dir, opts.Sync)
 	log := &logger{files: files, warn: n.warn}
 	files.full = func(err error) {
@@ -162,6 +164,7 @@ func (n *Node) loadState() error {
 	n.records.count.Store(int64(number(layout.KeyCountKey)))
 	n.records.unindexed.Store(number(layout.UnindexedKey) != 0)
 	n.space.Deleted.Store(int64(number(layout.DeletedKey)))
+	n.forgetter.horizon.Store(int64(number(layout.HorizonKey)))
 	promised := number(layout.PromiseKey)
 	if err != nil {
 		return err
@@ -205,6 +208,7 @@ func (n *Node) start(m memory) {
 	n.running.Go(n.reclaim)
 	n.running.Go(n.scrub)
 	n.running.Go(n.names.build)
+	n.running.Go(n.forgetter.run)
 	n.db.files.running.Store(true)
 }
 

@@ -206,6 +206,8 @@ func deadFor(
 	item *coord.ScanItem, held time.Duration, wall time.Time, req *coord.ScanRequest,
 ) (dead time.Duration, listed bool) {
 	switch h := &item.Head; {
+	case coord.IsStampedKey(item.Position.Key):
+		return 0, false // Only the horizon ends a stamped key.
 	case item.Lease != nil:
 		return max(-item.Lease.Left, 0), item.Lease.Left <= 0
 	case h.Lock != nil:

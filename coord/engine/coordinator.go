@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/gc"
 	"github.com/pairdb/coordinator/coord/internal/handoff"
+	"github.com/pairdb/coordinator/coord/internal/horizon"
 	"github.com/pairdb/coordinator/coord/internal/isolation"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/ownership"
@@ -42,6 +43,7 @@ type Coordinator struct {
 
 	handoff   *handoff.Handoff
 	collector *gc.Collector
+	horizon   *horizon.Collector
 	lease     *maintenanceLease
 	level     coord.Level // level is the default consistency level.
 
@@ -91,12 +93,13 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	// The steps on records have their own Executor, which shares no queue with requests, and charges no tenant.
 	steps, receipts := kv.New(state, hints, keys), receipt.Lifetime{TTL: o.IdempotencyTTL, Version: c.ClusterVersion}
 	c.Records = receipt.NewStore(steps, receipts)
-	c.Idempotency = storename.New(state, o.stores(c.Records))
+	c.horizon = horizon.New(state, o.checkStamps())
+	c.Idempotency = storename.New(state, o.stores(c.Records, c.horizon))
 	keys.Reserve, keys.Nested = c.Idempotency.Reserve, false
 	c.KV = kv.New(state, hints, keys)
 	c.Transactions = txn.New(c.KV, txn.Options{
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, Receipts: receipts,
-		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report,
+		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report, AdmitStamp: c.horizon.Admit,
 	})
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,
@@ -129,7 +132,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.stop = stop
 	for _, run := range []task{
 		state.Run, hints.Run, steps.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run,
-		c.Backups.Run, c.Idempotency.Run, detector.Run, c.lease.run,
+		c.Backups.Run, c.Idempotency.Run, detector.Run, c.lease.run, c.horizon.Run,
 	} {
 		c.background.Go(func() { run(running) })
 	}
@@ -161,4 +164,12 @@ func (c *Coordinator) Close(ctx context.Context) error {
 // Keys lists a page of a tenant's keys.
 func (c *Coordinator) Keys(ctx context.Context, req coord.KeysRequest) (coord.KeysPage, error) {
 	return c.KV.Keys(ctx, req, c.Transactions)
+}
+
+// StampTime returns the time from which clients derive their stamps, or 0 if they should send none. It never waits.
+func (c *Coordinator) StampTime() coord.Stamp {
+	if c.level == coord.One { // A stamped key needs a quorum, which the cluster's clients have chosen to do without.
+		return 0
+	}
+	return c.horizon.Time()
 }

@@ -60,7 +60,10 @@ func (*memory) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResp
 func (*memory) RaiseGeneration(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (*memory) DropExpiredValues(context.Context, int64) (bool, error)          { return false, nil }
 func (*memory) Wipe(context.Context, uint64, string) (bool, error)              { return false, nil }
-func (*memory) DropDamaged(context.Context, uint64, []ring.Span) error          { return nil }
+func (*memory) Forget(context.Context, coord.ForgetRequest) (coord.ForgetResponse, error) {
+	return coord.ForgetResponse{}, nil
+}
+func (*memory) DropDamaged(context.Context, uint64, []ring.Span) error { return nil }
 func (*memory) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/horizon"
 	"github.com/pairdb/coordinator/coord/internal/ownership"
 	"github.com/pairdb/coordinator/coord/internal/storename"
 )
@@ -126,8 +127,18 @@ func (o *Options) LeastTombstoneGrace() time.Duration {
 	return max(o.HintLifetime, o.IdempotencyTTL) + o.WriteTimeout + coord.MessageLifetime
 }
 
+// checkStamps returns an error if tombstones are dropped while a retry with a stamp could bring back the deleted value.
+// Such a configuration is older than stamps, and so still starts, but without them.
+func (o *Options) checkStamps() error {
+	if least := 2*coord.StampLife + o.WriteTimeout + coord.MessageLifetime; o.TombstoneGrace < least {
+		return fmt.Errorf("%w: a stamp needs a tombstone_grace of at least %v, and this coordinator has %v",
+			coord.ErrInvalidRequest, least, o.TombstoneGrace)
+	}
+	return nil
+}
+
 // stores returns the configured idempotency stores, given the store on the storage nodes.
-func (o *Options) stores(onNodes coord.Idempotency) storename.Options {
+func (o *Options) stores(onNodes coord.Idempotency, stamps *horizon.Collector) storename.Options {
 	at := func(store coord.Idempotency, place string) *storename.Store {
 		if store == nil {
 			store, place = onNodes, coord.ClusterStore
@@ -136,6 +147,7 @@ func (o *Options) stores(onNodes coord.Idempotency) storename.Options {
 	}
 	stores := storename.Options{
 		Store: at(o.Idempotency, o.IdempotencyPlace), Overlap: o.IdempotencyTTL + o.WriteTimeout,
+		Stamped: onNodes, AdmitStamp: stamps.Admit,
 	}
 	if o.PreviousPlace != "" {
 		stores.Previous = at(o.PreviousIdempotency, o.PreviousPlace)

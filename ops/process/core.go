@@ -69,6 +69,9 @@ func (c *coordinator) use(k *core) {
 		served = k.faults.Engine(served)
 		k.onClose("faults", func() error { k.faults.Close(); return nil })
 	}
+	if k.faults != nil && disposable(c.configured) {
+		served.StampTime = nil // A test may advance the clocks, which would make the next stamp of every client late.
+	}
 	k.admin = wiring.Admin(k.engine, served)
 	c.core.Store(k)
 	c.attachConsole(k.engine)

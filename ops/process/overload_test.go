@@ -98,7 +98,10 @@ func (*capped) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResp
 func (*capped) RaiseGeneration(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
 func (*capped) DropExpiredValues(context.Context, int64) (bool, error)          { return false, nil }
 func (*capped) Wipe(context.Context, uint64, string) (bool, error)              { return false, nil }
-func (*capped) DropDamaged(context.Context, uint64, []ring.Span) error          { return nil }
+func (*capped) Forget(context.Context, coord.ForgetRequest) (coord.ForgetResponse, error) {
+	return coord.ForgetResponse{}, nil
+}
+func (*capped) DropDamaged(context.Context, uint64, []ring.Span) error { return nil }
 func (c *capped) LowWaterMarks(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
 	return nil, nil
 }

@@ -20,7 +20,7 @@ type Checker struct {
 // write validates a write or delete, and converts it to a coord.WriteRequest. The timeout counts from the time began.
 func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, error) {
 	level, err := c.Address(r)
-	err = cmp.Or(err, check.Text("idempotency_key", r.IdempotencyKey, 0, coord.MaxIDBytes),
+	err = cmp.Or(err, check.IdempotencyKey(r.IdempotencyKey, r.Stamp),
 		check.Value(r.Value, c.opts.MaxValue), r.Expiry.invalid, r.Condition.Invalid)
 	switch {
 	case err != nil || !r.Delete:
@@ -30,7 +30,7 @@ func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, err
 		err = check.Invalid("condition is absent, want present or version for a delete")
 	}
 	write := coord.WriteRequest{
-		Tenant: r.Tenant, Key: r.Key, Delete: r.Delete, Level: level, IdempotencyKey: r.IdempotencyKey,
+		Tenant: r.Tenant, Key: r.Key, Delete: r.Delete, Level: level, IdempotencyKey: r.IdempotencyKey, Stamp: r.Stamp,
 		Deadline: deadline(began, c.opts.WriteTimeout, r.Timeout), TTL: r.Expiry.timeIf(ExpiryAfter),
 	}
 	if !r.Delete {
@@ -100,7 +100,7 @@ func (c *Checker) update(
 	}
 	request := coord.UpdateRequest{
 		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, r.IdempotencyKey, update),
-		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline,
+		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline, Stamp: r.Stamp,
 	}
 	// A TTL counts in the form in which the client has sent it, as seconds or as a duration. The other form is 0.
 	seconds := r.Expiry.seconds

@@ -37,6 +37,14 @@ func (g *Gate) addParts() {
 	}
 }
 
+// TimeMs returns the time that responses offer to clients for their stamps (see coord.Stamp), or 0 for none.
+func (g *Gate) TimeMs() int64 {
+	if e := g.engine(); e != nil && e.StampTime != nil {
+		return int64(e.StampTime())
+	}
+	return 0
+}
+
 func (g *Gate) clusterVersion() coord.ClusterVersion {
 	if version := g.engine().ClusterVersion; version != nil {
 		return version()

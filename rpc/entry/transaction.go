@@ -116,8 +116,7 @@ func (g *Gate) transact(
 
 // checkTransaction validates a transaction, and returns the number of distinct keys.
 func checkTransaction(t *Transaction) (int, error) {
-	if err := cmp.Or(check.Tenant(t.Tenant),
-		check.Text("idempotency_key", t.IdempotencyKey, 0, coord.MaxIDBytes)); err != nil {
+	if err := cmp.Or(check.Tenant(t.Tenant), check.IdempotencyKey(t.IdempotencyKey, t.Stamp)); err != nil {
 		return 0, err
 	}
 	keys := slices.Concat(t.Writes, t.Reads)

@@ -28,7 +28,7 @@ func (s *service) IncrementKeyValue(
 ) (*coordinatorpb.IncrementKeyValueResponse, error) {
 	r := &entry.KeyRequest{
 		Tenant: req.TenantId, Key: req.Key, Expiry: entry.AfterSeconds(req.TtlSeconds),
-		IdempotencyKey: req.IdempotencyKey, Trace: newTrace(ctx),
+		IdempotencyKey: req.IdempotencyKey, Stamp: coord.Stamp(req.StampMs), Trace: newTrace(ctx),
 	}
 	number, result, err := s.gate.Increment(ctx, r, &entry.Increment{
 		Delta: req.Delta, Min: req.Min, Max: req.Max, Initial: req.Initial,
@@ -53,6 +53,9 @@ func (s *service) Transact(
 	program.Trace = newTrace(ctx)
 	response, err := program.Execute(ctx)
 	sendTrace(ctx, program.Trace)
+	if err == nil {
+		response.TimeMs = s.gate.TimeMs()
+	}
 	return response, err
 }
 

@@ -27,7 +27,7 @@ func (s *service) WriteKeyValue(
 	}
 	return s.write(ctx, &entry.KeyRequest{
 		Tenant: req.TenantId, Key: req.Key, Value: req.Value,
-		Consistency: req.Consistency, IdempotencyKey: req.IdempotencyKey,
+		Consistency: req.Consistency, IdempotencyKey: req.IdempotencyKey, Stamp: coord.Stamp(req.StampMs),
 		Condition: entry.ConditionOf(req.Condition), Expiry: entry.ExpiryOf(req), Raw: req.Raw, Type: req.Type,
 	})
 }
@@ -37,8 +37,8 @@ func (s *service) DeleteKeyValue(
 ) (*coordinatorpb.DeleteKeyValueResponse, error) {
 	response, err := s.write(ctx, &entry.KeyRequest{
 		Tenant: req.TenantId, Key: req.Key, Delete: true, Consistency: req.Consistency,
-		IdempotencyKey: req.IdempotencyKey,
-		Condition:      entry.ConditionOf(req.Condition),
+		IdempotencyKey: req.IdempotencyKey, Stamp: coord.Stamp(req.StampMs),
+		Condition: entry.ConditionOf(req.Condition),
 	})
 	return (*coordinatorpb.DeleteKeyValueResponse)(response), err // Both response types have the same fields.
 }

@@ -176,6 +176,7 @@ func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
 // send sends the responses to operations, and releases the operations.
 func (p *pipeline) send(operations []*pipelined) error {
 	p.responses.fill(operations)
+	p.responses.message.TimeMs = p.service.gate.TimeMs()
 	for _, o := range operations {
 		p.endTrace(o) // Free the trace's slot before sending, because the client may ask for another trace as soon as it has the response.
 	}
@@ -311,6 +312,7 @@ func copyRequest(op *coordinatorpb.PipelineOperation, in *codec.Inbound) entry.K
 		Condition:   entry.ConditionOf(op.Condition),
 		Type:        op.Type,
 		Raw:         op.Raw,
+		Stamp:       coord.Stamp(op.StampMs),
 		Expiry:      entry.ExpiryOf(op),
 		Timeout:     time.Duration(op.TimeoutMs) * time.Millisecond,
 		Delete:      op.Kind == coordinatorpb.PipelineOperation_KIND_DELETE,

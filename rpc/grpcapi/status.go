@@ -56,7 +56,10 @@ func statusError(f *entry.Failure) error {
 
 func newStatusError(f *entry.Failure) error {
 	info := &errdetails.ErrorInfo{Domain: errorDomain, Reason: f.Reason}
-	step, duplicate := "", ""
+	var step, duplicate, late string
+	if f.LateStamp {
+		late = "true"
+	}
 	if f.Duplicate {
 		duplicate = "true"
 	}
@@ -65,6 +68,7 @@ func newStatusError(f *entry.Failure) error {
 	}
 	for name, text := range map[string]string{
 		"outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder, "step": step, "is_duplicate": duplicate,
+		"late_stamp": late,
 	} {
 		if text != "" {
 			if info.Metadata == nil {
@@ -107,6 +111,7 @@ func newOperationStatus(f *entry.Failure) *coordinatorpb.OperationStatus {
 		Outcome:      f.Outcome,
 		RetryDelayMs: f.RetryAfter.Milliseconds(),
 		IsDuplicate:  f.Duplicate,
+		LateStamp:    f.LateStamp,
 		RequestId:    f.RequestID,
 		Current:      currentMessage(f.Current),
 	}

@@ -44,7 +44,7 @@ func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	x := &exchange{ResponseWriter: w, arrived: time.Now(), body: r.Body, sender: a.gate.Account(caller)}
-	x.tenant = x.sender
+	x.tenant, x.timeMs = x.sender, a.gate.TimeMs
 	counted := r.WithContext(context.WithValue(r.Context(), exchangeKey{}, x))
 	counted.Body = x
 	defer x.release()
@@ -89,6 +89,7 @@ type exchange struct {
 	body     io.ReadCloser
 	sender   limit.Account // sender is charged for the request body.
 	tenant   limit.Account // tenant is charged for the response.
+	timeMs   func() int64
 	received int
 	status   int
 	gated    bool // gated is set once entry.Gate handles the request, and so counts any rejection.
@@ -126,6 +127,9 @@ func (x *exchange) release() {
 
 func (x *exchange) WriteHeader(status int) {
 	x.status = status
+	if now := x.timeMs(); now != 0 { // The time is read last, because a request may have waited for long.
+		x.Header().Set("Pairdb-Time-Ms", strconv.FormatInt(now, 10))
+	}
 	if !x.full {
 		x.ResponseWriter.WriteHeader(status)
 	}

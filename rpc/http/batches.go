@@ -28,6 +28,7 @@ type batchItem struct {
 	Value          []byte     `json:"value,omitempty"`
 	Delete         bool       `json:"delete,omitempty"`
 	IdempotencyKey string     `json:"idempotency_key,omitempty"`
+	StampMs        int64      `json:"stamp_ms,omitempty" doc:"as the header PairDB-Stamp-Ms"`
 	TTLSeconds     int64      `json:"ttl_seconds,omitempty"`
 	KeepTTL        bool       `json:"keep_ttl,omitempty"`
 	ExpiresAtMs    int64      `json:"expires_at_ms,omitempty"`

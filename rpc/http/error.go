@@ -27,6 +27,7 @@ type failure struct {
 	Step         *int   `json:"step,omitempty" doc:"index of the step that has ended a transaction"`
 	Holder       string `json:"holder,omitempty" doc:"with LEASE_HELD: who has the lease"`
 	IsDuplicate  bool   `json:"is_duplicate,omitempty" doc:"the error is the stored response of an earlier request with the same idempotency key"`
+	LateStamp    bool   `json:"late_stamp,omitempty" doc:"with OUTCOME_UNKNOWN: the stamp is too far from the time of the cluster"`
 
 	status  int
 	headers http.Header
@@ -92,7 +93,7 @@ func rejection(f *entry.Failure, requestID string) *failure {
 		Status: "error", ErrorCode: code, Reason: f.Reason, Message: f.Message,
 		RequestID: requestID, Outcome: f.Outcome, Step: f.Step,
 		RetryAfterMs: (f.RetryAfter + time.Millisecond - 1).Milliseconds(), Holder: f.Holder,
-		IsDuplicate: f.Duplicate, status: status, headers: headers,
+		IsDuplicate: f.Duplicate, LateStamp: f.LateStamp, status: status, headers: headers,
 	}
 }
 

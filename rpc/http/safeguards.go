@@ -50,6 +50,7 @@ var safeguards = []safeguard{
 	{header: "Digest", list: true, harmless: withoutBody},
 	{header: "X-Http-Method-Override"},
 	{header: "Pairdb-Timeout-Ms"},
+	{header: "Pairdb-Stamp-Ms"},
 }
 
 // reads reports whether a request changes nothing.
@@ -148,7 +149,7 @@ func checkQuery(r *http.Request) *failure {
 // and without underscores. No JSON body has such a field, so a client that sends one is mistaken.
 var unsupportedFields = []string{
 	"condition", "version", "ifversion", "ifabsent", "ifmatch", "ifnonematch", "idempotencykey",
-	"ttl", "ttlseconds", "keepttl", "expiresatms", "plan", "dryrun", "acceptdataloss",
+	"ttl", "ttlseconds", "keepttl", "expiresatms", "plan", "dryrun", "acceptdataloss", "stampms",
 }
 
 // unmarshal decodes a JSON body, and rejects invalid UTF-8 and the names in unsupportedFields.

@@ -15,6 +15,7 @@ import (
 type transactInput struct {
 	MessageInput
 	IdempotencyKey string `header:"Idempotency-Key" doc:"makes the request take effect at most once, however often it is sent"`
+	StampMs        int64  `header:"PairDB-Stamp-Ms" doc:"makes Idempotency-Key end 90 s after this time, which comes from the response header PairDB-Time-Ms"`
 }
 
 // transaction only describes the body for OpenAPI; see registerMessage.
@@ -104,7 +105,10 @@ func (in *transactInput) request() (*pb.TransactRequest, error) {
 		return nil, err
 	case req.IdempotencyKey != "" && in.IdempotencyKey != "" && req.IdempotencyKey != in.IdempotencyKey:
 		return nil, check.Invalid("idempotency_key differs from the header Idempotency-Key")
+	case req.StampMs != 0 && in.StampMs != 0 && req.StampMs != in.StampMs:
+		return nil, check.Invalid("stamp_ms differs from the header PairDB-Stamp-Ms")
 	}
+	req.StampMs = cmp.Or(in.StampMs, req.StampMs)
 	req.TenantId, req.IdempotencyKey = in.Tenant, cmp.Or(in.IdempotencyKey, req.IdempotencyKey)
 	return req, nil
 }

@@ -58,6 +58,7 @@ type getOutput struct {
 type ChangeInput struct {
 	Address
 	IdempotencyKey string `header:"Idempotency-Key" doc:"makes the request take effect at most once, however often it is sent"`
+	StampMs        int64  `header:"PairDB-Stamp-Ms" doc:"makes Idempotency-Key end 90 s after this time, which comes from the response header PairDB-Time-Ms"`
 }
 
 type putInput struct {
@@ -191,7 +192,7 @@ func (in *ChangeInput) request() (*entry.KeyRequest, error) {
 	condition, err := in.condition()
 	return &entry.KeyRequest{
 		Tenant: in.Tenant, Key: in.Key, Consistency: in.Consistency,
-		IdempotencyKey: in.IdempotencyKey, Condition: condition,
+		IdempotencyKey: in.IdempotencyKey, Stamp: coord.Stamp(in.StampMs), Condition: condition,
 	}, err
 }
 

@@ -20,6 +20,7 @@ import (
 // memoryReplica is a replica in memory whose responses a test can hold back.
 type memoryReplica struct {
 	coord.Snapshotter
+	coord.Forgetter
 	id, uuid string
 
 	mu          sync.Mutex

@@ -103,6 +103,17 @@ func (p *Placement) IsMajority(peers []*Peer) bool {
 	return count >= coord.Majority(p.rf[0])
 }
 
+// IsNextMajority reports whether peers include a majority of the future replicas, or the key does not move.
+func (p *Placement) IsNextMajority(peers []*Peer) bool {
+	count := 0
+	for _, peer := range p.Pending[:p.PendingCount] {
+		if Contains(peers, peer) {
+			count++
+		}
+	}
+	return p.PendingCount == 0 || count >= coord.Majority(p.rf[1])
+}
+
 // Contains reports whether x is one of the peers.
 func Contains(peers []*Peer, x *Peer) bool {
 	for _, p := range peers {

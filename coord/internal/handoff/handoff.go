@@ -66,7 +66,7 @@ func (h *Handoff) Stats() Stats {
 
 // Add accepts a hint, without waiting.
 func (h *Handoff) Add(hint coord.Hint) {
-	if h.store != nil && h.memory.add(hint) {
+	if h.store != nil && !coord.IsStampedKey(hint.Key) && h.memory.add(hint) {
 		select {
 		case h.wake <- struct{}{}:
 		default:

@@ -322,7 +322,7 @@ func (o *operation) recycle() {
 func (o *operation) takeWrite(req *coord.WriteRequest) {
 	o.traceFrom(req.Trace)
 	o.deletes = req.Delete
-	o.write.Prepare(o.x.env, o.deadline, req, o.newAttempt(req.IdempotencyKey))
+	o.write.Prepare(o.x.env, o.deadline, req, o.newAttempt(req.IdempotencyKey, req.Stamp))
 }
 
 // takeRead fills in a read. The caller holds mu.

@@ -127,11 +127,13 @@ func (o *operation) awaitTurn(place *protocol.UpdateRequest) error {
 
 // newAttempt names the operation's idempotency record, and returns a random id for this attempt. Without an
 // idempotency key, the id is zero.
-func (o *operation) newAttempt(idempotencyKey string) coord.AttemptID {
+func (o *operation) newAttempt(idempotencyKey string, stamp coord.Stamp) coord.AttemptID {
 	if idempotencyKey == "" {
 		return coord.AttemptID{}
 	}
-	o.record = coord.IdempotentRequest{Tenant: o.route.keyspace, Key: o.key, IdempotencyKey: idempotencyKey}
+	o.record = coord.IdempotentRequest{
+		Tenant: o.route.keyspace, Key: o.key, IdempotencyKey: idempotencyKey, Stamp: stamp,
+	}
 	var attempt coord.AttemptID
 	rand.Read(attempt[:])
 	return attempt

@@ -104,7 +104,8 @@ func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protoc
 	o := x.open(opUpdate, v, t, requests[0].Request.Key, level, time.Time{})
 	o.queued, o.meter = requests[0], meter{requests: charged, prepaid: prepaid}
 	o.takeFunctions(requests)
-	o.traceFrom(requests[0].Request.Trace)
-	o.update.Prepare(x.env, o.deadline, requests, o.newAttempt(requests[0].Request.IdempotencyKey))
+	first := &requests[0].Request
+	o.traceFrom(first.Trace)
+	o.update.Prepare(x.env, o.deadline, requests, o.newAttempt(first.IdempotencyKey, first.Stamp))
 	o.start()
 }

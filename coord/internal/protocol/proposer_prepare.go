@@ -18,6 +18,10 @@ func (c *proposer) round(now Instant, fx *Effects) {
 		return
 	}
 	c.ballot, c.intent = c.hlc.issue(c.token, c.keyspace, c.key, c.above+int64(c.lead), nil, false)
+	if c.fenced() {
+		c.fail(coord.ErrLateStamp)
+		return
+	}
 	if c.version.Exists() {
 		c.earlier, c.rejected = c.version, c.proposals.tally.no
 	}
@@ -29,6 +33,13 @@ func (c *proposer) round(now Instant, fx *Effects) {
 	c.transfer.fetches.open(c.Targets, groups{{voters: FirstN(len(c.Targets)), need: 1}})
 	c.resumeAt = now.Add(c.roundTrip)
 	c.prepare(now, fx)
+}
+
+// fenced reports whether a request must not use the ballot for its stamped key. Above the fence, replicas may have
+// dropped the key. Far below, the stamp is from the future, and its key would stay for long.
+func (c *proposer) fenced() bool {
+	left := time.Duration(c.fence - c.ballot.Timestamp)
+	return c.fence != 0 && (left < 0 || left > 2*coord.StampLife)
 }
 
 func (c *proposer) prepare(now Instant, fx *Effects) {

@@ -24,7 +24,8 @@ func (e *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRe
 	env.hedges.earn()
 	e.requests = requests
 	e.proposer.hlc, e.proposer.deadline, e.proposer.roundTrip = env.hlc, deadline, e.hedgeAfter
-	if requests[0].Alone() {
+	e.proposer.fence = requests[0].Request.Fence
+	if requests[0].Request.IdempotencyKey != "" {
 		e.idempotent = &idempotentUpdate{fingerprint: requests[0].Request.Fingerprint, attempt: attempt, retryAt: Never}
 	}
 }
@@ -33,7 +34,7 @@ func (e *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRe
 // *coord.WriteError for all requests.
 func (e *Update) Response() ([]*UpdateRequest, []coord.UpdateResult, error) {
 	if c := &e.proposer; c.err != nil {
-		return e.requests, nil, &coord.WriteError{Outcome: c.outcome, Err: c.err}
+		return e.requests, nil, coord.Failed(c.outcome, c.err)
 	}
 	for i := range e.results {
 		r := &e.results[i]

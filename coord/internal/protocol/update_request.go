@@ -23,8 +23,8 @@ const (
 	requestEnded
 )
 
-// Alone reports whether the request has an idempotency key, and so cannot share an Update with other requests.
-func (t *UpdateRequest) Alone() bool { return t.Request.IdempotencyKey != "" }
+// Alone reports whether the request has an idempotency key or a fence, and so cannot share an Update with others.
+func (t *UpdateRequest) Alone() bool { return t.Request.IdempotencyKey != "" || t.Request.Fence != 0 }
 
 // blockedBy reports whether the request must wait for a transaction.
 func (t *UpdateRequest) blockedBy(found *coord.State) bool {

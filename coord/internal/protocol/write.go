@@ -211,7 +211,7 @@ func (w *Write) succeed(fx *Effects) {
 }
 
 func (w *Write) fail(outcome coord.Outcome, err error, fx *Effects) {
-	w.err = &coord.WriteError{Outcome: outcome, Err: err}
+	w.err = coord.Failed(outcome, err)
 	fx.Store = NoStep
 	if w.idempotent && w.owns && !w.assignSent {
 		fx.Store = StepRelease

@@ -19,17 +19,21 @@ type markTable [1 << coord.RangeBits]int64
 // marks are read at the migration's epoch from enough old replicas to intersect every old quorum, and a quorum of
 // the new replicas stores the highest mark before the migration ends. A tombstone that the marks do not cover yet
 // is still held by the nodes that were asked. No tombstone is dropped during a migration, so the tombstone is copied.
+//
+// The horizon (see coord.Forgetter) moves with the same quorums, but apart, because it concerns only stamped keys.
 
 // markResponse contains a node's low-water marks: the highest timestamp of a collected tombstone in each range.
 type markResponse struct {
-	peer  *cluster.Peer
-	marks []coord.LowWaterMark
+	peer    *cluster.Peer
+	marks   []coord.LowWaterMark
+	horizon int64
 }
 
 // markRaise tells a new replica which timestamp new versions in each range must at least exceed (coord.LowWaterMark).
 type markRaise struct {
-	peer  *cluster.Peer
-	marks []coord.LowWaterMark // marks is sorted by range.
+	peer    *cluster.Peer
+	marks   []coord.LowWaterMark // marks is sorted by range.
+	horizon int64
 }
 
 // movedMarks returns the low-water marks (timestamps that new versions must exceed) that the new replicas of the moving
@@ -37,7 +41,9 @@ type markRaise struct {
 // store the moved mark, because the higher value may have been only a Paxos promise for another key.
 func movedMarks(moves []rangeMove, m *coord.Migration, responses []markResponse) (raises []markRaise) {
 	held := make(map[*cluster.Peer]*markTable, len(responses))
+	var horizon int64
 	for _, a := range responses {
+		horizon = max(horizon, a.horizon)
 		held[a.peer] = tableOf(a.marks)
 	}
 	wanted := make(map[*cluster.Peer]*markTable)
@@ -53,7 +59,7 @@ func movedMarks(moves []rangeMove, m *coord.Migration, responses []markResponse)
 				}
 			}
 			for _, p := range s.new {
-				if highest == 0 {
+				if highest == 0 && horizon == 0 {
 					continue
 				}
 				if wanted[p] == nil {
@@ -68,7 +74,7 @@ func movedMarks(moves []rangeMove, m *coord.Migration, responses []markResponse)
 		}
 	}
 	for _, p := range gaining {
-		raise := markRaise{peer: p}
+		raise := markRaise{peer: p, horizon: horizon}
 		for r, timestamp := range wanted[p] {
 			if timestamp != 0 {
 				raise.marks = append(raise.marks, coord.LowWaterMark{Range: uint16(r), Timestamp: timestamp})
@@ -180,21 +186,29 @@ func raiseMarks(
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	peers := make([]*cluster.Peer, len(raises))
-	raise := make(map[*cluster.Peer][]coord.LowWaterMark, len(raises))
+	raise := make(map[*cluster.Peer]markRaise, len(raises))
 	for i, r := range raises {
-		peers[i], raise[r.peer] = r.peer, r.marks
+		peers[i], raise[r.peer] = r.peer, r
 	}
-	marks, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
-		func(ctx context.Context, p *cluster.Peer) ([]coord.LowWaterMark, error) {
-			return p.Replica.LowWaterMarks(ctx, epoch, p.Disk.Generation(), raise[p])
-		})
+	held, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
+		func(ctx context.Context, p *cluster.Peer) (markResponse, error) { return raise[p].send(ctx, epoch) })
 	for i, r := range raises {
 		if errs[i] == nil {
-			responses = append(responses, markResponse{r.peer, marks[i]})
+			responses = append(responses, held[i])
 		} else {
 			failure = errors.Join(failure,
 				fmt.Errorf("low-water marks of storage node %s: %w", r.peer.Node.ID, errs[i]))
 		}
 	}
 	return responses, failure
+}
+
+func (r markRaise) send(ctx context.Context, epoch uint64) (markResponse, error) {
+	node, generation := r.peer.Replica, r.peer.Disk.Generation()
+	marks, err := node.LowWaterMarks(ctx, epoch, generation, r.marks)
+	var held coord.ForgetResponse
+	if err == nil && coord.ClusterVersionOf(epoch) >= coord.ClusterVersion3 {
+		held, err = node.Forget(ctx, coord.ForgetRequest{Epoch: epoch, Generation: generation, Raise: r.horizon})
+	}
+	return markResponse{r.peer, marks, held.Horizon}, err
 }

@@ -1,6 +1,6 @@
 // Package receipt keeps what a request with an idempotency key has decided, in an internal key of the tenant. Package
 // txn commits the receipt of a transaction together with the changes. Store keeps the record of a request on one key.
-// Both are as durable as the tenant's data, and have the same Lifetime.
+// Both are as durable as the tenant's data, and have the same Lifetime, unless the request has a coord.Stamp.
 //
 // The invariants:
 //

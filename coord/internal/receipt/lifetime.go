@@ -1,6 +1,7 @@
 package receipt
 
 import (
+	"math"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -14,6 +15,14 @@ import (
 type Lifetime struct {
 	TTL     time.Duration
 	Version func() coord.ClusterVersion // Version returns the cluster version, without waiting.
+}
+
+// Of returns the lifetime for a request. No age ends a stamped key, but only package horizon.
+func (l Lifetime) Of(stamp coord.Stamp) Lifetime {
+	if stamp != 0 {
+		l.TTL = math.MaxInt64
+	}
+	return l
 }
 
 // Set returns the change that stores a receipt.

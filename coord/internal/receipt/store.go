@@ -30,11 +30,14 @@ type Store struct {
 // NewStore returns a Store.
 func NewStore(keys Keys, lifetime Lifetime) *Store { return &Store{keys, lifetime} }
 
-// address returns the tenant and the internal key of a request's record.
-func address(request *coord.IdempotentRequest) (tenant, key string) {
+// Key returns the internal key of a request's record. A request without a Key names the stamped receipt of a transaction.
+func Key(request *coord.IdempotentRequest) string {
 	hash := idempotency.Hash(request)
-	return coord.TenantOfKeyspace(request.Tenant), coord.ReceiptKey(coord.RequestMark +
-		base64.RawStdEncoding.EncodeToString(hash[:]))
+	name := base64.RawStdEncoding.EncodeToString(hash[:])
+	if request.Stamp != 0 {
+		return request.Stamp.Key(name)
+	}
+	return coord.ReceiptKey(coord.RequestMark + name)
 }
 
 // Reserve implements coord.Idempotency with a quorum read, and keeps no reservation. The read must find every
@@ -42,25 +45,33 @@ func address(request *coord.IdempotentRequest) (tenant, key string) {
 func (s *Store) Reserve(
 	ctx context.Context, request coord.IdempotentRequest, fp coord.Fingerprint,
 	attempt coord.AttemptID, _ time.Duration,
-) (record coord.IdempotencyRecord, err error) {
-	tenant, key := address(&request)
-	read, err := s.keys.Read(ctx, coord.ReadRequest{
-		Tenant: tenant, Key: key, Level: coord.Quorum,
-	}, protocol.ReadOptions{})
-	switch found := read.State(err == nil); {
-	case errors.Is(err, coord.ErrKeyNotFound):
-		err = nil
-	case err != nil:
-		err = fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, err)
-	case s.lifetime.MayHaveEnded(&found, read.Now):
-		record, err = s.change(ctx, &request, func(*coord.IdempotencyRecord) bool { return false })
-	default:
-		record, err = idempotency.Decode(found.Value)
-	}
+) (coord.IdempotencyRecord, error) {
+	record, err := s.find(ctx, &request)
 	if err == nil && record.State == 0 {
 		record = coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}
 	}
 	return record, err
+}
+
+// find returns a request's record, or the zero record.
+func (s *Store) find(ctx context.Context, request *coord.IdempotentRequest) (coord.IdempotencyRecord, error) {
+	keep := func(*coord.IdempotencyRecord) bool { return false }
+	if request.Stamp != 0 { // A read has no ballot, and so could not tell a dropped record from none.
+		return s.change(ctx, request, keep)
+	}
+	read, err := s.keys.Read(ctx, coord.ReadRequest{
+		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: Key(request), Level: coord.Quorum,
+	}, protocol.ReadOptions{})
+	switch found := read.State(err == nil); {
+	case errors.Is(err, coord.ErrKeyNotFound):
+		return coord.IdempotencyRecord{}, nil
+	case err != nil:
+		return coord.IdempotencyRecord{}, fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, err)
+	case s.lifetime.MayHaveEnded(&found, read.Now):
+		return s.change(ctx, request, keep)
+	default:
+		return idempotency.Decode(found.Value)
+	}
 }
 
 // AssignVersion implements coord.Idempotency with a write if absent.
@@ -128,11 +139,12 @@ func (*Store) Close() error { return nil }
 func (s *Store) change(
 	ctx context.Context, request *coord.IdempotentRequest, step func(*coord.IdempotencyRecord) bool,
 ) (coord.IdempotencyRecord, error) {
-	tenant, key := address(request)
-	result, err := s.keys.Update(ctx, coord.UpdateRequest{Tenant: tenant, Key: key, NeedsValue: true,
+	lifetime := s.lifetime.Of(request.Stamp)
+	result, err := s.keys.Update(ctx, coord.UpdateRequest{
+		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: Key(request), NeedsValue: true, Fence: request.Stamp.End(),
 		Update: func(found coord.State, now time.Time) (coord.Mutation, any) {
 			var record coord.IdempotencyRecord
-			holds := s.lifetime.Holds(&found)
+			holds := lifetime.Holds(&found)
 			if holds {
 				var err error
 				if record, err = idempotency.Decode(found.Value); err != nil {
@@ -145,11 +157,14 @@ func (s *Store) change(
 			case !changed:
 				return coord.Mutation{}, record
 			}
-			set := s.lifetime.Set(idempotency.Append(nil, &record), now)
+			set := lifetime.Set(idempotency.Append(nil, &record), now)
 			set.Auxiliary = holds || record.Version.Tombstone // Full disks must not stop a deletion, or the end of a request.
 			return set, record
 		}})
 	record, ok := result.Response.(coord.IdempotencyRecord)
+	if errors.Is(err, coord.ErrLateStamp) {
+		return record, err
+	}
 	if !ok {
 		corrupt, _ := result.Response.(error)
 		return record, fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, cmp.Or(err, corrupt, coord.ErrContention))

@@ -18,6 +18,9 @@ type Options struct {
 	Store, Previous *Store
 	// Overlap is how long the previous store is consulted after a change: the TTL, and the longest write.
 	Overlap time.Duration
+	// Stamped is the store on the storage nodes. It decides all requests with a stamp that AdmitStamp accepts.
+	Stamped    coord.Idempotency
+	AdmitStamp func(context.Context, coord.Stamp) error
 }
 
 // Selector leads each request to the store that decides the request. A Selector is safe for concurrent use.
@@ -99,6 +102,14 @@ func (s *Selector) Reserve(
 	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,
 	attempt coord.AttemptID, lease time.Duration, blind bool,
 ) (coord.IdempotencyRecord, coord.Idempotency, error) {
+	reserved := coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}
+	if key.Stamp != 0 {
+		err := s.options.AdmitStamp(ctx, key.Stamp)
+		if err == nil && !blind {
+			reserved, err = s.options.Stamped.Reserve(ctx, key, fp, attempt, lease)
+		}
+		return reserved, s.options.Stamped, err
+	}
 	for sealedAt := uint64(0); ; {
 		t := &s.cluster.View().Topology
 		since := t.Idempotency.Since
@@ -107,9 +118,7 @@ func (s *Selector) Reserve(
 			return coord.IdempotencyRecord{}, nil, err
 		}
 		if blind && previous == nil && store.place == coord.ClusterStore {
-			return coord.IdempotencyRecord{
-				State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt,
-			}, &binding{store.records, s.cluster, since}, nil
+			return reserved, &binding{store.records, s.cluster, since}, nil
 		}
 		sealing := previous != nil && sealedAt != since
 		if sealing {

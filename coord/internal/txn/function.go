@@ -125,7 +125,7 @@ func (d *decision) run(o *outcome) {
 	r := o.member
 	o.missing = keySet{}
 	if r.receipt != "" {
-		k, lifetime := d.g.byName[r.receipt], d.g.m.options.Receipts
+		k, lifetime := d.g.byName[r.receipt], d.g.m.options.Receipts.Of(r.Stamp)
 		switch stored := d.get(k); {
 		case !k.writable && lifetime.MayHaveEnded(&stored, d.now):
 			o.missing[r.receipt] = true // Locking the receipt shows the age, which a read does not.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/keyname"
 )
 
@@ -74,7 +75,12 @@ func (r *member) declare() error {
 		return fmt.Errorf("%w: the idempotency key begins with %q, which is reserved",
 			coord.ErrInvalidRequest, coord.RequestMark)
 	}
-	if len(r.Writes) > 0 && r.IdempotencyKey != "" {
+	switch {
+	case len(r.Writes) == 0 || r.IdempotencyKey == "":
+	case r.Stamp != 0:
+		r.receipt = receipt.Key(&coord.IdempotentRequest{IdempotencyKey: r.IdempotencyKey, Stamp: r.Stamp})
+		r.keys[r.receipt] = true // Only a lock has a ballot, which shows that the receipt was not dropped.
+	default:
 		r.receipt = coord.ReceiptKey(r.IdempotencyKey)
 		r.keys[r.receipt] = !r.LockLate
 	}

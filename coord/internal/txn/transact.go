@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -33,7 +34,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 	}
 	q := m.queues.enter(m, r.Tenant)
 	defer m.queues.leave(q)
-	if r.err = r.declare(); r.err == nil {
+	if r.err = cmp.Or(r.declare(), m.options.AdmitStamp(ctx, r.Stamp)); r.err == nil {
 		if err := q.add(r); err != nil {
 			r.err = err
 		} else {
@@ -55,7 +56,7 @@ func (m *Manager) conclude(result coord.TransactionResult, err error) error {
 	case err == nil:
 		m.count(&m.stats.Unchanged, 1)
 		return nil
-	case errors.Is(err, errCommitInDoubt):
+	case errors.Is(err, errCommitInDoubt), errors.Is(err, coord.ErrLateStamp):
 		m.count(&m.stats.InDoubt, 1)
 		return &coord.WriteError{Outcome: coord.InDoubt, Err: err}
 	}

@@ -106,6 +106,10 @@ func (n *node) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 	return n.replica.DropDamaged(ctx, epoch, spans)
 }
 
+func (n *node) Forget(ctx context.Context, req coord.ForgetRequest) (coord.ForgetResponse, error) {
+	return ask(n, func() (coord.ForgetResponse, error) { return n.replica.Forget(ctx, req) })
+}
+
 func (n *node) HoldCommits(ctx context.Context, r coord.HoldRequest) (coord.Moment, error) {
 	return ask(n, func() (coord.Moment, error) { return n.replica.HoldCommits(ctx, r) })
 }

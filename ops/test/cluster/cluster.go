@@ -59,6 +59,8 @@ type Config struct {
 	Latency time.Duration
 	// ClusterStore keeps the idempotency records on the storage nodes, instead of in Badger.
 	ClusterStore bool
+	// Stamps keeps tombstones long enough for stamped idempotency keys, which the workloads then use too.
+	Stamps bool
 	// Combined gives c1 the clock of n1, c2 that of n2, and so on, as in processes that have both roles.
 	Combined bool
 	// Options changes the options of a coordinator before each of its starts.

@@ -39,6 +39,9 @@ func (c *Cluster) diverged() error {
 	copies := map[coord.Position]map[string]coord.Ballot{}
 	for _, n := range c.Members() {
 		for _, item := range n.Contents() {
+			if coord.IsStampedKey(item.Position.Key) {
+				continue // Nothing repairs a stamped key.
+			}
 			if copies[item.Position] == nil {
 				copies[item.Position] = map[string]coord.Ballot{}
 			}

@@ -116,6 +116,9 @@ func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*
 	if c.config.ClusterStore {
 		options.Idempotency = nil
 	}
+	if c.config.Stamps {
+		options.TombstoneGrace = 5 * time.Minute
+	}
 	prepare(&options)
 	if c.config.Options != nil {
 		c.config.Options(&options)

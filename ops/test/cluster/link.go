@@ -238,6 +238,12 @@ func (l *link) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span)
 	return err
 }
 
+func (l *link) Forget(ctx context.Context, req coord.ForgetRequest) (coord.ForgetResponse, error) {
+	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.ForgetResponse, error) {
+		return r.Forget(ctx, req)
+	})
+}
+
 func (l *link) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
 	return exchange(ctx, l, access{}, func(ctx context.Context, r coord.Replica) (coord.Moment, error) {
 		return r.HoldCommits(ctx, req)

@@ -71,7 +71,7 @@ func eachSeed(t *testing.T, workloads ...cluster.Workload) {
 			// The caches hold everything, most heads, or hardly anything.
 			cache := [...]int64{0, 8 << 10, 2 << 10}[seed%3]
 			config := cluster.Config{Seed: seed, Nodes: 4, KeyCacheBytes: cache, ClusterStore: seed%2 == 0}
-			config.Combined = seed%5 < 2
+			config.Combined, config.Stamps = seed%5 < 2, true
 			cluster.Run(t, config, randomFaults(seed, workloads))
 		})
 	}
@@ -115,6 +115,7 @@ func randomFaults(seed uint64, workloads []cluster.Workload) func(*cluster.Clust
 			c.Errorf("invalid run: only %d requests succeeded, and %d failed", succeeded, failed)
 		}
 		c.Verify()
+		c.VerifyLateAttempts(seed%3 > 0)
 	}
 }
 

@@ -65,10 +65,11 @@ func (c *Cluster) readRegister(key string) operation {
 
 func (c *Cluster) writeRegister(key, value string) operation {
 	req := coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(value), Delete: value == "", IdempotencyKey: c.idempotencyKey(c.uniqueID())}
-	a := c.send(req.IdempotencyKey != "", func(ctx context.Context, e *engine.Coordinator) error {
+	req.Stamp = c.stamp(req.IdempotencyKey)
+	a := c.send(req.IdempotencyKey != "", c.recorded(req.Stamp, func(ctx context.Context, e *engine.Coordinator) error {
 		_, err := e.KV.Write(ctx, req)
 		return err
-	})
+	}))
 	return operation{attempt: a, kind: opWrite, written: value}
 }
 

@@ -107,6 +107,7 @@ func burst(c *Cluster, keys []string, send func(coordinator int)) {
 func (c *Cluster) transact(coordinator int, req coord.TransactionRequest) (found Values, a attempt) {
 	if len(req.Writes) > 0 {
 		req.IdempotencyKey = c.idempotencyKey(c.uniqueID())
+		req.Stamp = c.stamp(req.IdempotencyKey)
 	}
 	timeout, patience := transactionTimeout, time.Hour
 	switch short := upTo(c.Rand, 30*time.Millisecond); c.Rand.IntN(32) {
@@ -129,7 +130,7 @@ func (c *Cluster) transact(coordinator int, req coord.TransactionRequest) (found
 	}
 	var mu sync.Mutex
 	send := func() attempt {
-		return c.sendFrom(coordinator, timeout, req.IdempotencyKey != "", func(ctx context.Context, e *engine.Coordinator) error {
+		return c.sendFrom(coordinator, timeout, req.IdempotencyKey != "", c.recorded(req.Stamp, func(ctx context.Context, e *engine.Coordinator) error {
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
 			defer time.AfterFunc(patience, cancel).Stop()
@@ -144,7 +145,7 @@ func (c *Cluster) transact(coordinator int, req coord.TransactionRequest) (found
 			}
 			found = result.Response.(Values)
 			return nil
-		})
+		}))
 	}
 	twin := make(chan attempt, 1)
 	if req.IdempotencyKey != "" && c.Rand.IntN(6) == 0 {

@@ -32,6 +32,7 @@ type clients struct {
 	history   history
 
 	backupChecks []backupCheck
+	stamped      sync.Map // stamped has a request that has succeeded, for each stamp.
 
 	lastID, succeeded, failed atomic.Int64
 }
@@ -198,7 +199,8 @@ func (c *Cluster) update(key, id string, f func(found string) (coord.Mutation, s
 		Decode: func(b []byte) (any, error) { return string(b), nil },
 	}
 	responded := false
-	a = c.send(req.IdempotencyKey != "", func(ctx context.Context, e *engine.Coordinator) error {
+	req.Stamp = c.stamp(req.IdempotencyKey)
+	a = c.send(req.IdempotencyKey != "", c.recorded(req.Stamp, func(ctx context.Context, e *engine.Coordinator) error {
 		result, err := e.Transactions.Update(ctx, req)
 		if err != nil {
 			return err
@@ -208,7 +210,7 @@ func (c *Cluster) update(key, id string, f func(found string) (coord.Mutation, s
 		}
 		response, responded = result.Response.(string), true
 		return nil
-	})
+	}))
 	return response, a
 }
 

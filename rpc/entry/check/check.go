@@ -195,3 +195,14 @@ func Text(field, s string, least, most int) error {
 	}
 	return nil
 }
+
+// IdempotencyKey checks an idempotency key, which may be empty, and its stamp, which may be 0.
+func IdempotencyKey(key string, stamp coord.Stamp) error {
+	switch {
+	case stamp < 0 || stamp > coord.MaxStamp:
+		return Invalid("stamp_ms is %d, want the time of the cluster in milliseconds since 1970", stamp)
+	case stamp != 0 && key == "":
+		return Invalid("stamp_ms is set, want it only with an idempotency key")
+	}
+	return Text("idempotency_key", key, 0, coord.MaxIDBytes)
+}

@@ -51,6 +51,7 @@ func Write(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchWriteR
 		requests[i] = entry.KeyRequest{
 			Tenant: tenant, Key: strings.Clone(item.Key), Value: item.Value, Delete: item.Delete,
 			Consistency: req.Consistency, IdempotencyKey: strings.Clone(item.IdempotencyKey),
+			Stamp:     coord.Stamp(item.StampMs),
 			Condition: entry.ConditionOf(item.Condition), Expiry: entry.ExpiryOf(item),
 		}
 	}

@@ -19,7 +19,8 @@ const (
 
 // makeIdempotent makes a request with an idempotency key take effect at most once.
 func (p *Program) makeIdempotent(req *pb.TransactRequest) error {
-	if p.IdempotencyKey = req.IdempotencyKey; p.IdempotencyKey == "" || len(p.Writes) == 0 {
+	p.IdempotencyKey, p.Stamp = req.IdempotencyKey, coord.Stamp(req.StampMs)
+	if p.IdempotencyKey == "" || len(p.Writes) == 0 {
 		return nil
 	}
 	// MarshalVT always gives the same bytes, unlike proto.Marshal, so a retry of the request gets the same hash.

@@ -10,6 +10,7 @@ package storagepb
 
 import (
 	context "context"
+
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -33,6 +34,7 @@ const (
 	StorageService_Changes_FullMethodName       = "/pairdb.storage.v1.StorageService/Changes"
 	StorageService_Clear_FullMethodName         = "/pairdb.storage.v1.StorageService/Clear"
 	StorageService_Discard_FullMethodName       = "/pairdb.storage.v1.StorageService/Discard"
+	StorageService_Forget_FullMethodName        = "/pairdb.storage.v1.StorageService/Forget"
 	StorageService_Hold_FullMethodName          = "/pairdb.storage.v1.StorageService/Hold"
 	StorageService_Release_FullMethodName       = "/pairdb.storage.v1.StorageService/Release"
 	StorageService_CloseSnapshot_FullMethodName = "/pairdb.storage.v1.StorageService/CloseSnapshot"
@@ -77,6 +79,8 @@ type StorageServiceClient interface {
 	Clear(ctx context.Context, in *ClearRequest, opts ...grpc.CallOption) (*ClearResponse, error)
 	// Discard deletes the keys of damaged spans, so that they can be rebuilt.
 	Discard(ctx context.Context, in *DiscardRequest, opts ...grpc.CallOption) (*DiscardResponse, error)
+	// Forget raises the horizon, and drops stamped keys. Forget needs cluster version 3.
+	Forget(ctx context.Context, in *ForgetRequest, opts ...grpc.CallOption) (*ForgetResponse, error)
 	// Hold takes a snapshot, and stops the node's commits. Hold needs cluster version 2.
 	Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*HoldResponse, error)
 	// Release lets the node commit again. The status NOT_FOUND means, here and elsewhere, that the snapshot is lost.
@@ -216,6 +220,16 @@ func (c *storageServiceClient) Discard(ctx context.Context, in *DiscardRequest, 
 	return out, nil
 }
 
+func (c *storageServiceClient) Forget(ctx context.Context, in *ForgetRequest, opts ...grpc.CallOption) (*ForgetResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ForgetResponse)
+	err := c.cc.Invoke(ctx, StorageService_Forget_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *storageServiceClient) Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*HoldResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(HoldResponse)
@@ -285,6 +299,8 @@ type StorageServiceServer interface {
 	Clear(context.Context, *ClearRequest) (*ClearResponse, error)
 	// Discard deletes the keys of damaged spans, so that they can be rebuilt.
 	Discard(context.Context, *DiscardRequest) (*DiscardResponse, error)
+	// Forget raises the horizon, and drops stamped keys. Forget needs cluster version 3.
+	Forget(context.Context, *ForgetRequest) (*ForgetResponse, error)
 	// Hold takes a snapshot, and stops the node's commits. Hold needs cluster version 2.
 	Hold(context.Context, *HoldRequest) (*HoldResponse, error)
 	// Release lets the node commit again. The status NOT_FOUND means, here and elsewhere, that the snapshot is lost.
@@ -335,6 +351,9 @@ func (UnimplementedStorageServiceServer) Clear(context.Context, *ClearRequest) (
 }
 func (UnimplementedStorageServiceServer) Discard(context.Context, *DiscardRequest) (*DiscardResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Discard not implemented")
+}
+func (UnimplementedStorageServiceServer) Forget(context.Context, *ForgetRequest) (*ForgetResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Forget not implemented")
 }
 func (UnimplementedStorageServiceServer) Hold(context.Context, *HoldRequest) (*HoldResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Hold not implemented")
@@ -570,6 +589,24 @@ func _StorageService_Discard_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _StorageService_Forget_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ForgetRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).Forget(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_Forget_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).Forget(ctx, req.(*ForgetRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _StorageService_Hold_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(HoldRequest)
 	if err := dec(in); err != nil {
@@ -674,6 +711,10 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Discard",
 			Handler:    _StorageService_Discard_Handler,
+		},
+		{
+			MethodName: "Forget",
+			Handler:    _StorageService_Forget_Handler,
 		},
 		{
 			MethodName: "Hold",

@@ -29,6 +29,7 @@ type Tree struct {
 	spare     []leafEntry // spare is preallocated room, from which each empty leaf takes its first entry.
 	entries   int
 	keyspaces map[string]*treeKeyspace
+	keys      int64
 	bytes     int64                   // bytes estimates the disk space of all keys with their values and metadata (see KeyBytes).
 	sizes     map[string]*coord.Usage // sizes holds what each keyspace stores, as counted for quotas. Zero totals have no entry.
 	horizon   expiry.Position         // Values that expire before this position in the expiry index do not count as live bytes.
@@ -65,7 +66,8 @@ func (t *Tree) clear() {
 	t.leaves = make([][]leafEntry, 1<<t.bits)
 	t.keyspaces = make(map[string]*treeKeyspace)
 	t.sizes = make(map[string]*coord.Usage)
-	t.spare, t.entries, t.bytes, t.counted = nil, 0, 0, false
+	t.spare, t.entries, t.counted = nil, 0, false
+	t.keys, t.bytes = 0, 0
 }
 
 // KeyBytes estimates the disk space of a key with its metadata and a value of the given length.
@@ -243,7 +245,10 @@ func (t *Tree) apply(c *Change) {
 		sum ^= coord.VersionChecksum(c.Key.Key, c.After)
 		t.bytes += KeyBytes(c.Key, c.SizeAfter)
 	}
-	t.add(c.Key.Token, c.Key.Keyspace, keys, sum)
+	t.keys += keys
+	if !coord.IsStampedKey(c.Key.Key) { // Replicas drop stamped keys at different times, and need no repair for that.
+		t.add(c.Key.Token, c.Key.Keyspace, keys, sum)
+	}
 	growth := t.usage(c.Key, c.After, c.SizeAfter)
 	growth.Add(t.usage(c.Key, c.Before, c.SizeBefore), -1)
 	t.resize(c.Key.Keyspace, growth)
@@ -289,6 +294,7 @@ func (t *Tree) Complete(counted *Tree) {
 	for name, size := range counted.sizes {
 		t.resize(name, *size)
 	}
+	t.keys += counted.keys
 	t.bytes += counted.bytes
 	t.counted = true
 }
@@ -298,6 +304,13 @@ func (t *Tree) Size() (bytes int64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.bytes, t.counted
+}
+
+// Keys returns the number of all keys, or reports false while the tree is being built.
+func (t *Tree) Keys() (keys int64, known bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.keys, t.counted
 }
 
 // LiveKeyspaces returns the keyspaces that have live keys. Keyspaces may be missing while the tree is being built.

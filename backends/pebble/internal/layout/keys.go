@@ -35,6 +35,7 @@ const (
 	IncarnationKey    = "mincarnation"
 	EpochKey          = "mepoch"
 	CatalogKey        = "mcatalog"
+	HorizonKey        = "mhorizon"
 	PromiseKey        = "mpromise"
 	GenerationKey     = "mgeneration"
 	LostGenerationKey = "mforfeited"

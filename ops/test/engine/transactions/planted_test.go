@@ -30,7 +30,7 @@ func TestPlantedBugs(t *testing.T) {
 			})
 		}
 	}
-	for bug := mutant.LockRenames; bug <= mutant.TrustsUndecided; bug++ {
+	for bug := mutant.LockRenames; bug <= mutant.LateNotApplied; bug++ {
 		if !covered[bug] {
 			t.Errorf("no scenario finds bug %d", bug)
 		}

@@ -26,7 +26,7 @@ type scenario struct {
 func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
 
 func scenarios() (all []scenario) {
-	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios, recordScenarios} {
+	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios, recordScenarios, stampScenarios} {
 		all = append(all, of...)
 	}
 	return all
@@ -66,6 +66,7 @@ func (s *scenario) try(t *testing.T, seed uint64) error {
 		}
 	}}
 	config.ClusterStore = strings.HasPrefix(s.name, withRecords)
+	config.Stamps = strings.HasPrefix(s.name, withStamps)
 	return cluster.Try(t, config, func(c *cluster.Cluster) {
 		w.Cluster, w.a.Coordinator, w.b.Coordinator = c, c.Coordinators[0], c.Coordinators[1]
 		defer w.running.Wait()

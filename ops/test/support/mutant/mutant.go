@@ -184,4 +184,23 @@ const (
 	ReserveAtOne
 	RecordsVisible
 	TrustsUndecided
+	NotCopied
+	ShortLife
+	EntryOnly
+	ClockFence
+	TrustsFound
+	ChecksProposal
+	ReserveReads
+	NoPromise
+	HorizonInMemory
+	HorizonStays
+	DropsAtOnce
+	AnyEpoch
+	OldRingOnly
+	DropsAboveHorizon
+	KeepsLocks
+	AgeEnds
+	SkipsLateUnlock
+	FencesUnlock
+	LateNotApplied
 )
