@@ -138,7 +138,8 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 			return err
 		}
 	}
-	if c.Method.access == accessJoin || c.Method == acquireLease || c.Method == BatchWrite || c.Method == BatchRead {
+	batch := c.Method == BatchWrite || c.Method == BatchRead || c.Method == BatchCalls
+	if c.Method.access == accessJoin || c.Method == acquireLease || batch {
 		ctx = context.WithValue(ctx, callKey{}, c)
 	}
 	if c.Method.long && c.Caller != nil {

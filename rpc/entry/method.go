@@ -43,6 +43,7 @@ var Transact = &Method{Name: "Transact", Operation: OperationWrite, access: acce
 // These methods are the kinds of batches. Each operation of a batch also counts as a request for a single key.
 var (
 	BatchWrite = &Method{Name: "BatchWrite", Operation: OperationWrite, access: accessTenant, deadlines: true}
+	BatchCalls = &Method{Name: "BatchCalls", Operation: OperationWrite, access: accessTenant, deadlines: true}
 	BatchRead  = &Method{
 		Name: "BatchRead", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true,
 	}
@@ -54,7 +55,7 @@ var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: a
 var methods = slices.Concat(
 	[]*Method{
 		WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys, BatchWrite, BatchRead, WatchKeys,
-		acquireLease, importVersions,
+		BatchCalls, acquireLease, importVersions,
 		{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, deadlines: true},
 		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},

@@ -18,6 +18,10 @@ type Transaction struct {
 	Bytes int  // Bytes is the size of all data that the client sent, as charged to the tenant's limits.
 	Raw   bool // Raw permits the keys of any Redis database, not only of database 0.
 	Cost  int  // Cost estimates the CPU work of Run in bytes handled, without the keys' values.
+	// A Timeout above 0 can shorten the timeout in Options.
+	Timeout time.Duration
+	// Traceparent is the W3C trace context of a transaction that shares its request with others.
+	Traceparent string
 	// Budget limits the work of each call of Run. The Gate fills in Budget, and Run must pass &Budget to coord.NewDraft.
 	Budget coord.Budget
 	// Continues marks a further attempt of a request that was already admitted, such as a script. The bytes that the
@@ -26,6 +30,9 @@ type Transaction struct {
 
 	result coord.TransactionResult
 }
+
+// Result returns the result of a transaction that has ended.
+func (t *Transaction) Result() coord.TransactionResult { return t.result }
 
 // StepError is the response of a transaction that had no effect because one of its operations failed.
 type StepError struct {
@@ -52,7 +59,7 @@ func (c *Checker) Step(r *KeyRequest, by *Increment) (coord.UpdateFunc, error) {
 // The response of the transaction's function becomes o.Response. A response that is an error fails the operation.
 func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transaction, w Waiter) {
 	o.Method, o.gate, o.waiter, o.Tenant, o.Trace = Transact, g, w, t.Tenant, t.Trace
-	o.sample(ctx, "", coord.Quorum)
+	o.sample(ctx, t.Traceparent, coord.Quorum)
 	t.Trace = o.Trace
 	run := func() (err error) {
 		defer catch(&err)
@@ -75,7 +82,7 @@ func (g *Gate) transact(
 		return coord.TransactionResult{}, err
 	}
 	req := t.TransactionRequest
-	req.Deadline = limit.Earlier(ctx, began.Add(g.opts.WriteTimeout))
+	req.Deadline = limit.Earlier(ctx, deadline(began, g.opts.WriteTimeout, t.Timeout))
 	demand := limit.Demand{Operations: max(keys, 1), Bytes: t.Bytes}
 	if t.Continues {
 		demand.Debt = limit.MaxRequestDebt

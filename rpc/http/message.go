@@ -24,11 +24,18 @@ type MessageInput struct {
 func registerMessage[Body, I, O any](
 	api huma.API, id, path, summary string, handler func(context.Context, *I) (*O, error),
 ) {
-	operation := route(id, http.MethodPost, path, summary, 0)
+	registerRaw[Body](api, route(id, http.MethodPost, path, summary, 0), handler)
+}
+
+// registerRaw adds a POST route whose handler decodes the JSON that Body describes.
+func registerRaw[Body, I, O any](
+	api huma.API, operation huma.Operation, handler func(context.Context, *I) (*O, error),
+) {
 	operation.SkipValidateBody = true // Huma would validate the raw body as a string.
 	huma.Register(api, operation, handler)
 	described := api.OpenAPI()
-	described.Paths[path].Post.RequestBody.Content["application/json"].Schema = described.Components.Schemas.Schema(reflect.TypeFor[Body](), true, "")
+	body := described.Paths[operation.Path].Post.RequestBody.Content["application/json"]
+	body.Schema = described.Components.Schemas.Schema(reflect.TypeFor[Body](), true, "")
 }
 
 type message interface {

@@ -101,6 +101,7 @@ func New(opts Options) (*Server, error) {
 	s.values(api)
 	s.transactions(api)
 	s.batches(api)
+	s.gather(api)
 	s.watches(api)
 	s.leases(api)
 	s.tenants(api)

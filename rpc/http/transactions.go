@@ -46,13 +46,13 @@ type step struct {
 	Initial     int64  `json:"initial,omitempty"`
 }
 
-type transactOutput struct {
-	Body struct {
-		Success     bool         `json:"success"`
-		Matched     bool         `json:"matched" doc:"all comparisons held"`
-		Results     []stepResult `json:"results" nullable:"false" doc:"one for each step that has run"`
-		IsDuplicate bool         `json:"is_duplicate"`
-	}
+type transactOutput struct{ Body transactOutputBody }
+
+type transactOutputBody struct {
+	Success     bool         `json:"success"`
+	Matched     bool         `json:"matched" doc:"all comparisons held"`
+	Results     []stepResult `json:"results" nullable:"false" doc:"one for each step that has run"`
+	IsDuplicate bool         `json:"is_duplicate"`
 }
 
 type stepResult struct {
@@ -74,11 +74,7 @@ func (s *service) transact(ctx context.Context, in *transactInput) (*transactOut
 	out := new(transactOutput)
 	return out, s.serve(ctx, &in.Request, entry.Transact.Name,
 		about{tenant: in.Tenant}, func(ctx context.Context) error {
-			req, err := in.request()
-			if err != nil {
-				return err
-			}
-			program, err := steps.Compile(s.gate, req)
+			program, err := in.compile(s.gate)
 			if err != nil {
 				return err
 			}
@@ -86,19 +82,20 @@ func (s *service) transact(ctx context.Context, in *transactInput) (*transactOut
 			if err != nil {
 				return err
 			}
-			b := &out.Body
-			b.Success = true
-			b.Matched = response.Matched
-			b.IsDuplicate = response.IsDuplicate
-			b.Results = make([]stepResult, len(response.Results))
-			for i, r := range response.Results {
-				b.Results[i] = stepResult{r.Absent, notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}
-			}
+			out.Body = transactBody(response)
 			return nil
 		})
 }
 
-func (in *transactInput) request() (*pb.TransactRequest, error) {
+func transactBody(m *pb.TransactResponse) transactOutputBody {
+	results := make([]stepResult, len(m.Results))
+	for i, r := range m.Results {
+		results[i] = stepResult{r.Absent, notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}
+	}
+	return transactOutputBody{Success: true, Matched: m.Matched, Results: results, IsDuplicate: m.IsDuplicate}
+}
+
+func (in *transactInput) compile(gate *entry.Gate) (*steps.Program, error) {
 	req := new(pb.TransactRequest)
 	switch err := in.decode(req, steps.MaxElements); {
 	case err != nil:
@@ -110,5 +107,5 @@ func (in *transactInput) request() (*pb.TransactRequest, error) {
 	}
 	req.StampMs = cmp.Or(in.StampMs, req.StampMs)
 	req.TenantId, req.IdempotencyKey = in.Tenant, cmp.Or(in.IdempotencyKey, req.IdempotencyKey)
-	return req, nil
+	return steps.Compile(gate, req)
 }

@@ -41,13 +41,18 @@ func Compile(gate *entry.Gate, req *pb.TransactRequest) (*Program, error) {
 
 // Execute runs the transaction.
 func (p *Program) Execute(ctx context.Context) (*pb.TransactResponse, error) {
-	result, err := p.gate.Transact(ctx, &p.Transaction)
-	if err != nil {
+	if _, err := p.gate.Transact(ctx, &p.Transaction); err != nil {
 		return nil, err
 	}
+	return p.Response(), nil
+}
+
+// Response returns the response of a transaction that has succeeded.
+func (p *Program) Response() *pb.TransactResponse {
+	result := p.Result()
 	response := result.Response.(*pb.TransactResponse)
 	response.IsDuplicate = result.Duplicate
-	return response, nil
+	return response
 }
 
 // Program is a validated request that is ready to run.

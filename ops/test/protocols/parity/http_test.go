@@ -102,6 +102,7 @@ var httpExamples = map[string]struct {
 	"transact":               {ofKeys, "", `{"then":[{"kind":"KIND_WRITE","key":"{key}","value":"{value in base64}"}]}`},
 	"batch-read":             {ofKeys, "", `{"keys":["{key}"]}`},
 	"batch-write":            {ofKeys, "", `{"items":[{"key":"{key}","value":"{value in base64}"}]}`},
+	"batch-calls":            {ofKeys, "", `{"calls":[{"op":"put","key":"{key}","value":"{value in base64}"}]}`},
 	"list-keys":              {ofKeys, "", ""},
 	"acquire-lease":          {ofKeys, "", `{"holder":"holder"}`},
 	"renew-lease":            {ofTenant, "", `{"holder":"holder","fencing_token":"1"}`}, // Renewals have their own allowance.
@@ -144,7 +145,7 @@ func (c *httpClient) requests() (all []request) {
 }
 
 func (c *httpClient) request(name, method, path, body string, scope scope) request {
-	isBatch := strings.HasPrefix(name, "batch-")
+	isBatch := name == "batch-read" || name == "batch-write"
 	return request{
 		name: name, scope: scope, stores: strings.Contains(body, "{value"), several: isBatch,
 		writes: scope == ofKeys && method != "get" && method != "head" && name != "batch-read",
@@ -161,6 +162,9 @@ func (c *httpClient) request(name, method, path, body string, scope scope) reque
 			r, text, _ := c.do(strings.ToUpper(method), fill(path, keys[0]), filled, append(c.headers, "Content-Type", "application/json")...)
 			if isBatch && r.reason == "" {
 				return c.batchResults(text)
+			}
+			if name == "batch-calls" && r.reason == "" {
+				return c.batchResults(`{"results":[` + text + `]}`)
 			}
 			return []result{r}
 		},

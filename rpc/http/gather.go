@@ -1,0 +1,205 @@
+package http
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"reflect"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
+
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/internal/steps"
+	"github.com/pairdb/coordinator/rpc/limit"
+)
+
+const (
+	gatherPath = "/v1/tenants/{tenant}/batch/calls"
+	jsonLines  = "application/x-ndjson"
+	// linger is how long a result waits for the others, because a write to the socket costs as much as a call.
+	linger = 5 * time.Millisecond
+)
+
+// callResult is one line of the response to gathered calls.
+type callResult struct {
+	Index        int      `json:"index" doc:"of the call; the lines are in the order in which the calls end"`
+	Error        *failure `json:"error,omitempty"`
+	Status       int      `json:"status,omitempty" doc:"the HTTP status of error"`
+	Version      string   `json:"version,omitempty" doc:"with CONDITION_NOT_MET: the current version"`
+	Value        []byte   `json:"value,omitzero"`
+	ValueOmitted bool     `json:"value_omitted,omitempty" doc:"the value has more than 64 KiB: get it separately"`
+	ExpiresAtMs  int64    `json:"expires_at_ms,omitempty"`
+	Type         string   `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string"`
+	IsDuplicate  bool     `json:"is_duplicate,omitempty"`
+
+	Transaction *transactOutputBody `json:"transaction,omitempty"`
+}
+
+// gather adds the route on which unrelated calls share a request. The route has its own path, so that a coordinator
+// that does not know it runs none of the calls.
+func (s *service) gather(api huma.API) {
+	operation := route("batch-calls", http.MethodPost, gatherPath, "Run independent calls, and stream the results", 0)
+	operation.MaxBodyBytes = maxGatherBytes
+	line := api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[callResult](), true, "")
+	operation.Responses = map[string]*huma.Response{
+		"200": {Content: map[string]*huma.MediaType{jsonLines: {Schema: line}}},
+	}
+	registerRaw[gatheredCalls](api, operation, func(_ context.Context, in *gatherInput) (*huma.StreamResponse, error) {
+		return &huma.StreamResponse{Body: func(ctx huma.Context) {
+			r, w := humago.Unwrap(ctx)
+			in.RequestID = entry.RequestID(in.RequestID) // All calls share one id.
+			g := &gathering{gate: s.gate, in: in, w: w}
+			err := s.serve(r.Context(), &in.Request, entry.BatchCalls.Name, about{tenant: in.Tenant}, g.run)
+			if failed, ok := errors.AsType[*failure](err); ok {
+				failed.write(w)
+			}
+		}}, nil
+	})
+}
+
+// gathering serves one request of gathered calls. Unlike the operations of package batch, each call is admitted
+// alone, has its own deadline, and waits for no other.
+type gathering struct {
+	gate     *entry.Gate
+	in       *gatherInput
+	w        http.ResponseWriter
+	exchange *exchange
+	ended    chan *gathered // ended has room for all calls.
+}
+
+// run starts all calls, and returns when all have ended, even if the client has left. After an error, none has run.
+func (g *gathering) run(ctx context.Context) error {
+	calls, err := g.in.calls()
+	if err != nil {
+		return err
+	}
+	g.exchange = exchangeOf(ctx)
+	g.ended = make(chan *gathered, len(calls))
+	request, now := entry.CallOf(ctx), time.Now()
+	for i, c := range calls {
+		o := &gathered{gathering: g, index: i}
+		o.Source, o.Caller, o.Began = request.Source, request.Caller, now
+		start := func() {
+			if err := o.start(ctx, c); err != nil {
+				g.gate.Reject(&o.Operation, &entry.KeyRequest{Tenant: g.in.Tenant, Key: c.Key}, err, o)
+			}
+		}
+		// A transaction never waits in start, and is decoded here so that a request decodes one at a time.
+		if c.Transaction == nil && g.gate.Limiter().MayWait(g.in.Tenant) {
+			go start()
+		} else {
+			start()
+		}
+	}
+	g.respond(len(calls))
+	return nil
+}
+
+// respond sends the results as the calls end. Writes fail only if the client is gone, so their errors are ignored.
+func (g *gathering) respond(calls int) {
+	g.w.Header().Set("Content-Type", jsonLines)
+	g.w.Header().Set("X-Accel-Buffering", "no") // This header stops nginx from buffering results.
+	g.w.WriteHeader(http.StatusOK)
+	var lines bytes.Buffer
+	encoder := json.NewEncoder(&lines)
+	var due <-chan time.Time
+	for calls > 0 {
+		select {
+		case o := <-g.ended:
+			calls--
+			_ = encoder.Encode(o.result()) // Encoding a result into a buffer cannot fail.
+			g.exchange.tenant.Hold(-o.held)
+			o.Release()
+			if calls == 0 || lines.Len() > limit.Large {
+				_, _ = lines.WriteTo(g.w)
+			}
+			if due == nil {
+				due = time.After(linger)
+			}
+		case <-due:
+			due = nil
+			_, _ = lines.WriteTo(g.w)
+			_ = http.NewResponseController(g.w).Flush()
+		}
+	}
+}
+
+// gathered is the operation of one call.
+type gathered struct {
+	entry.Operation
+	gathering *gathering
+	index     int
+	program   *steps.Program // program is nil except in a transaction.
+	held      int            // held is the size of a transaction's response, which counts as the tenant's memory.
+}
+
+// start starts the operation, or returns why the call is invalid.
+func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
+	g := o.gathering
+	if o.Method, err = c.method(); err != nil {
+		return err
+	}
+	if o.Method == entry.Transact {
+		single := transactInput{IdempotencyKey: string(c.IdempotencyKey), StampMs: c.StampMs}
+		single.Tenant, single.RawBody = g.in.Tenant, c.Transaction
+		if o.program, err = single.compile(g.gate); err != nil {
+			return err
+		}
+		o.program.Timeout, o.program.Traceparent = o.timeout(ctx, c), c.Traceparent
+		g.gate.StartTransaction(ctx, &o.Operation, &o.program.Transaction, o)
+		return nil
+	}
+	r, err := c.keyRequest(g.in.Tenant)
+	if err != nil {
+		return err
+	}
+	r.Timeout = o.timeout(ctx, c)
+	if o.Method == entry.ReadKey {
+		g.gate.StartRead(ctx, &o.Operation, r, limit.Large, c.Traceparent, o)
+	} else {
+		g.gate.StartWrite(ctx, &o.Operation, r, c.Traceparent, o)
+	}
+	return nil
+}
+
+// timeout returns what is left of the call's timeout and of the request's. The result is never 0, which means none.
+func (o *gathered) timeout(ctx context.Context, c *gatheredCall) time.Duration {
+	timeout := responseTimeout
+	if c.TimeoutMs > 0 {
+		timeout = time.Duration(c.TimeoutMs) * time.Millisecond
+	}
+	deadline := limit.Earlier(ctx, o.gathering.exchange.arrived.Add(timeout))
+	return max(deadline.Sub(o.Began), 1)
+}
+
+// Ended implements entry.Waiter.
+func (o *gathered) Ended() {
+	if o.program != nil && o.Failure == nil {
+		o.held = o.program.Response().SizeVT()
+		o.gathering.exchange.tenant.Hold(o.held)
+	}
+	o.gathering.ended <- o
+}
+
+func (o *gathered) result() *callResult {
+	r := &callResult{Index: o.index}
+	switch {
+	case o.Failure != nil:
+		r.Error = rejection(o.Failure, o.RequestID())
+		r.Status, r.Version = r.Error.status, r.Error.headers.Get(versionHeader)
+	case o.program != nil:
+		r.Transaction = new(transactBody(o.program.Response()))
+	case o.Omitted:
+		r.ValueOmitted = true
+	case o.Method == entry.ReadKey:
+		r.Value, r.Type = notNull(o.Read.Value), entry.TypeName(o.Read.Type)
+		r.Version, r.ExpiresAtMs = o.Read.Change.String(), o.Read.Expires/int64(time.Millisecond)
+	default:
+		r.Version, r.IsDuplicate = o.Write.Change.String(), o.Write.Duplicate
+	}
+	return r
+}

@@ -1,0 +1,122 @@
+package http
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+)
+
+// maxCalls and maxGatherBytes limit a request of gathered calls.
+const (
+	maxCalls       = 256
+	maxGatherBytes = 1 << 20
+)
+
+type gatherInput struct {
+	MessageInput
+	Digests
+}
+
+// gatheredCalls only describes the body for OpenAPI.
+type gatheredCalls struct {
+	Calls []gatheredCall `json:"calls" nullable:"false" minItems:"1" maxItems:"256" doc:"less than 1 MiB in total"`
+}
+
+// gatheredCall is the request of a single route, as JSON. Both forms must have the same idempotency fingerprint,
+// because the attempts of one call may take different routes.
+type gatheredCall struct {
+	Op          string `json:"op" enum:"get,put,delete,transact"`
+	TimeoutMs   uint32 `json:"timeout_ms,omitempty" doc:"as the header PairDB-Timeout-Ms"`
+	Traceparent string `json:"traceparent,omitempty"`
+
+	Key         string `json:"key,omitempty"`
+	Consistency string `json:"consistency,omitempty" doc:"one, quorum or all"`
+
+	IdempotencyKey nonEmpty `json:"idempotency_key,omitempty"`
+	StampMs        int64    `json:"stamp_ms,omitempty" doc:"as the header PairDB-Stamp-Ms"`
+	IfMatch        nonEmpty `json:"if_match,omitempty" doc:"of a put or delete: as the header If-Match"`
+	IfNoneMatch    nonEmpty `json:"if_none_match,omitempty" doc:"of a put or delete: as the header If-None-Match"`
+
+	Value       []byte `json:"value,omitempty" doc:"required in a put"`
+	TTLMs       *int64 `json:"ttl_ms,omitempty"`
+	KeepTTL     bool   `json:"keep_ttl,omitempty"`
+	ExpiresAtMs int64  `json:"expires_at_ms,omitempty"`
+
+	Transaction json.RawMessage `json:"transaction,omitempty" doc:"the body of a request to /transactions"`
+}
+
+// nonEmpty is a safeguard that is either left out or has a value, so that a failed read cannot drop a condition.
+type nonEmpty string
+
+func (s *nonEmpty) UnmarshalJSON(data []byte) error {
+	if err := json.Unmarshal(data, (*string)(s)); err != nil || *s != "" {
+		return err
+	}
+	return errors.New("a condition or an idempotency key is empty; give it a value, or leave it out")
+}
+
+// calls decodes the body. An unknown field fails the whole request.
+func (in *gatherInput) calls() ([]*gatheredCall, error) {
+	if err := in.verify(in.RawBody); err != nil {
+		return nil, err
+	}
+	var body struct{ Calls [maxCalls + 1]*gatheredCall } // The decoder skips what does not fit into an array.
+	decoder := json.NewDecoder(bytes.NewReader(in.RawBody))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&body); err != nil {
+		return nil, check.Invalid("the body is not what /openapi.json describes: %.200s", err)
+	}
+	if decoder.More() || !utf8.Valid(in.RawBody) {
+		return nil, check.Invalid("the body is not one JSON object in UTF-8")
+	}
+	n := slices.Index(body.Calls[:], nil)
+	if n < 1 || slices.ContainsFunc(body.Calls[n:], func(c *gatheredCall) bool { return c != nil }) {
+		return nil, check.Invalid("calls is not a list of 1 to %d objects", maxCalls)
+	}
+	return body.Calls[:n], nil
+}
+
+// method returns the kind of the call, also with an error. A field that the call would ignore is an error.
+func (c *gatheredCall) method() (*entry.Method, error) {
+	stores := c.Value != nil || c.TTLMs != nil || c.KeepTTL || c.ExpiresAtMs != 0
+	changes := stores || c.IfMatch != "" || c.IfNoneMatch != ""
+	method, valid := entry.WriteKey, false
+	switch c.Op {
+	case "get":
+		method, valid = entry.ReadKey, !changes
+	case "put":
+		valid = c.Value != nil
+	case "delete":
+		method, valid = entry.DeleteKey, !stores
+	case "transact":
+		method, valid = entry.Transact, !changes && c.Key == "" && c.Consistency == ""
+	}
+	if !valid || (c.Transaction != nil) != (method == entry.Transact) {
+		return method, check.Invalid("op %.20q is unknown, lacks a field, or has a field of another op", c.Op)
+	}
+	return method, nil
+}
+
+// keyRequest converts a get, a put or a delete.
+func (c *gatheredCall) keyRequest(tenant string) (*entry.KeyRequest, error) {
+	single := ChangeInput{IdempotencyKey: string(c.IdempotencyKey), StampMs: c.StampMs, Address: Address{
+		Tenant: tenant, Key: c.Key, Consistency: c.Consistency,
+		IfMatch: string(c.IfMatch), IfNoneMatch: string(c.IfNoneMatch),
+	}}
+	r, err := single.request()
+	if c.TTLMs != nil {
+		if *c.TTLMs <= 0 || *c.TTLMs > check.MaxTTL.Milliseconds() {
+			return nil, check.Invalid("ttl_ms is %d, want a positive time of at most ten years", *c.TTLMs)
+		}
+		r.Expiry = entry.Expiry{Kind: entry.ExpiryAfter, Time: time.Duration(*c.TTLMs) * time.Millisecond}
+	}
+	r.Expiry = r.Expiry.Or(c.KeepTTL, c.ExpiresAtMs)
+	r.Value, r.Delete = c.Value, c.Op == "delete"
+	return r, err
+}
