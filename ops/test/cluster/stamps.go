@@ -50,6 +50,7 @@ func (n *Node) StampedKeys() (count int) {
 func (c *Cluster) VerifyLateAttempts(stepBack bool) {
 	const attempts = 20
 	c.clients.stopObservers()
+	c.Heal()
 	time.Sleep(2 * time.Minute)
 	c.Eventually("the stamped keys are dropped", func() error {
 		for _, n := range c.Members() {
