@@ -18,6 +18,7 @@ type Counters struct {
 	Catalog        CatalogStats
 	WatchResyncs   uint64 // WatchResyncs counts how often a watch sent all keys again after possibly missing changes.
 	WatchExpiries  uint64 // WatchExpiries counts the expired keys that watches have sent.
+	StampsOffered  bool   // StampsOffered is set while responses carry the time for a Stamp.
 	Transactions   TransactionStats
 	BackupPause    time.Duration // BackupPause is how long the last snapshot of this coordinator has made writes wait.
 	LostSnapshots  uint64        // LostSnapshots counts the exports that have failed with ErrSnapshotLost.

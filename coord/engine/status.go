@@ -16,7 +16,7 @@ func (c *Coordinator) Counters() coord.Counters {
 		HintsReplayed: hints.Replayed, HintsGivenUp: hints.Dropped, HintsInMemory: hints.MemoryBytes,
 		CachedTenants: state.CachedTenants, EvictedTenants: state.EvictedTenants,
 		Catalog: c.Cluster.Catalog().Stats(), Watches: watches.Open,
-		WatchResyncs: watches.Resyncs, WatchExpiries: watches.Expiries,
+		WatchResyncs: watches.Resyncs, WatchExpiries: watches.Expiries, StampsOffered: c.StampTime() != 0,
 		Transactions: c.Transactions.Stats(), LastBackup: c.Backups.Last(), BackupPause: pause, LostSnapshots: lost,
 	}
 }

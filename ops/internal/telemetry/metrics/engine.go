@@ -27,6 +27,9 @@ func (p *Page) Engine(read func() coord.Counters) {
 			catalog := read().Catalog
 			return oneIf(catalog.Diverged != nil || catalog.Fenced != nil)
 		})
+	p.Gauge("coordinator_stamps_offered",
+		"1 while the automatic idempotency keys of clients are short-lived.",
+		func() float64 { return oneIf(read().StampsOffered) })
 	p.Gauge("coordinator_unrecorded_keyspaces",
 		"Keyspaces on storage nodes that have neither a tenant nor a recorded deletion.",
 		func() float64 { return float64(len(read().Catalog.Unrecorded)) })

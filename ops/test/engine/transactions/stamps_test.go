@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/mutant"
 )
@@ -186,6 +188,31 @@ var stampScenarios = []scenario{
 		w.expectValues(values{"x": "9", "y": "11"})
 		w.expectNoStampedKeys(w.Nodes()...)
 	}},
+	{withStamps + "a counter stays exact through kills, a migration, and clocks a minute apart", nil, func(w *world) {
+		w.Node("n1").SetSkew(30 * time.Second)
+		w.Node("n2").SetSkew(-30 * time.Second)
+		stamp, began := w.stamp(), time.Now()
+		var calls atomic.Int64
+		for range 4 {
+			w.Client(time.Second, func() {
+				req := keyed(transfer(), fmt.Sprint(calls.Add(1)))
+				req.Stamp = stamp + coord.Stamp(time.Since(began).Milliseconds())
+				for _, s := range []*side{w.a, w.b} { // The first response counts as lost.
+					s.insist(req)
+				}
+			})
+		}
+		m := w.Add(w.NewNode())
+		for i := range 12 {
+			w.Coordinators[i%2].Crash()
+			w.Nodes()[i%4].Restart()
+			w.Coordinators[i%2].Start()
+			time.Sleep(10 * time.Second)
+		}
+		w.Await(m)
+		w.Stop()
+		w.expectValues(values{"y": fmt.Sprint(10 + calls.Load())})
+	}},
 	{"a short tombstone grace rules out stamps", nil, func(w *world) {
 		expect(w, "the time", w.a.Engine().StampTime(), 0)
 		for kind, send := range stampedRequests {
@@ -193,6 +220,20 @@ var stampScenarios = []scenario{
 			expect(w, "the "+kind+" is invalid", errors.Is(err, coord.ErrInvalidRequest), true)
 		}
 	}},
+}
+
+// insist repeats a transaction as a client library does, and fails the scenario without a success.
+func (s *side) insist(req coord.TransactionRequest) {
+	for giveUp := time.Now().Add(10 * time.Second); ; time.Sleep(moment) {
+		err := s.Call(s.w.Context(), func(ctx context.Context, e *engine.Coordinator) error {
+			_, err := e.Transactions.Transact(ctx, req)
+			return err
+		})
+		if err == nil || errors.Is(err, coord.ErrOutcomeUnknown) || time.Now().After(giveUp) {
+			expect(s.w, "the error of call "+req.IdempotencyKey, err, nil)
+			return
+		}
+	}
 }
 
 func stampedTransfer(stamp coord.Stamp) coord.TransactionRequest {

@@ -134,6 +134,13 @@ func (l *Load) Increments(c *client.Client) Step {
 	})
 }
 
+// AutomaticIncrements is like Increments, but leaves the idempotency key to c, and so tolerates no failure.
+func (l *Load) AutomaticIncrements(c *client.Client) Step {
+	return l.counting("automatic/", func(counter, _ string) (int64, error) {
+		return c.Increment(l.t.Context(), client.IncrementRequest{Key: counter, Delta: 1})
+	})
+}
+
 // Account begins the keys of Transfers, which end with a number from 0.
 const Account = "account/"
 

@@ -63,7 +63,7 @@ func TestUpgrade(t *testing.T) {
 	// Every retry must take effect once, whichever build has recorded the first attempt.
 	l, all := harness.NewLoad(t), c.All().Client(client.Options{IdempotentWrites: true})
 	registers := slices.Repeat([]harness.Step{l.Registers(all, 500)}, 8)
-	l.Run(workers, 0, append(registers, l.Increments(all), l.Transfers(all, 200))...)
+	l.Run(workers, 0, append(registers, l.Increments(all), l.AutomaticIncrements(all), l.Transfers(all, 200))...)
 	listed := &listing{t: t, client: all}
 	listed.add()
 	share := *operations/(4*processes*workers) + 1

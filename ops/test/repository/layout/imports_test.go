@@ -29,6 +29,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/handoff", knowledge},
 		{"coord/internal/receipt", decisions},
 		{"coord/internal/gc", knowledge + " coord/internal/receipt"},
+		{"coord/internal/horizon", knowledge},
 		{"coord/internal/kv", knowledge + " coord/internal/handoff"},
 		{"coord/internal/txn", knowledge + " coord/internal/receipt"},
 		{"coord/internal", knowledge + " coord/internal/handoff coord/internal/kv"},

@@ -1,0 +1,106 @@
+package parity
+
+import (
+	"fmt"
+	"net/http"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// stampedCalls returns every way to send a stamp.
+func stampedCalls(s *site) map[string]func(id string, stamp int64) result {
+	const tenant, root = cluster.Tenant, "/v1/tenants/" + cluster.Tenant
+	ctx, rpc, web := s.Context(), pb.NewCoordinatorServiceClient(dialGRPC(s)), connectHTTP(s, "").(*httpClient)
+	of := func(_ any, err error) result { return grpcResult(err) }
+	route := func(method, path, body string) func(string, int64) result {
+		return func(id string, stamp int64) result {
+			r, _, _ := web.do(method, root+path, body,
+				"Content-Type", "application/json", "Idempotency-Key", id, "PairDB-Stamp-Ms", fmt.Sprint(stamp))
+			return r
+		}
+	}
+	return map[string]func(string, int64) result{
+		"write": func(id string, stamp int64) result {
+			return of(rpc.WriteKeyValue(ctx,
+				&pb.WriteKeyValueRequest{TenantId: tenant, Key: "k", IdempotencyKey: id, StampMs: stamp}))
+		},
+		"delete": func(id string, stamp int64) result {
+			return of(rpc.DeleteKeyValue(ctx,
+				&pb.DeleteKeyValueRequest{TenantId: tenant, Key: "k", IdempotencyKey: id, StampMs: stamp}))
+		},
+		"increment": func(id string, stamp int64) result {
+			return of(rpc.IncrementKeyValue(ctx,
+				&pb.IncrementKeyValueRequest{TenantId: tenant, Key: "n", Delta: 1, IdempotencyKey: id, StampMs: stamp}))
+		},
+		"transaction": func(id string, stamp int64) result {
+			then := []*pb.Step{{Kind: pb.Step_KIND_DELETE, Key: "k"}}
+			return of(rpc.Transact(ctx, &pb.TransactRequest{TenantId: tenant, Then: then, IdempotencyKey: id, StampMs: stamp}))
+		},
+		"batch": func(id string, stamp int64) result {
+			items := []*pb.BatchWriteItem{{Key: "k", IdempotencyKey: id, StampMs: stamp}}
+			response, err := rpc.BatchWrite(ctx, &pb.BatchWriteRequest{TenantId: tenant, Items: items})
+			must(s.t, err)
+			return statusResult(response.Results[0].Status)
+		},
+		"PUT":    route(http.MethodPut, "/keys/k", "v"),
+		"DELETE": route(http.MethodDelete, "/keys/k", ""),
+		"POST":   route(http.MethodPost, "/transactions", `{"then": [{"kind": "KIND_DELETE", "key": "k"}]}`),
+	}
+}
+
+// offeredTime returns the time in a response, or 0.
+func offeredTime(s *site) int64 {
+	response, err := connectHTTP(s, "").(*httpClient).open(http.MethodGet, "/v1/tenants/"+cluster.Tenant+"/keys", "")
+	must(s.t, err)
+	response.Body.Close()
+	now, _ := strconv.ParseInt(response.Header.Get("PairDB-Time-Ms"), 10, 64)
+	return now
+}
+
+func TestStamps(t *testing.T) {
+	for name, tc := range map[string]struct {
+		newest  coord.ClusterVersion
+		level   coord.Level
+		offered bool
+		reason  string
+	}{
+		"usual":              {coord.ClusterVersion3, coord.Quorum, true, ""},
+		"default level one":  {coord.ClusterVersion3, coord.One, false, ""},
+		"before the upgrade": {coord.ClusterVersion2, coord.Quorum, false, "UPGRADE_UNFINISHED"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cluster.InVirtualTime(t, func(t *testing.T) {
+				supports := coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: tc.newest}
+				options := func(o *engine.Options) { o.Supports, o.DefaultLevel = supports, tc.level }
+				c := newCluster(t, cluster.Config{Stamps: true, Supports: supports, Options: options}, 1)
+				s := newSite(t, c, c.Engine(), settings{})
+				time.Sleep(time.Second)
+				if now := offeredTime(s); (now != 0) != tc.offered {
+					t.Errorf("the offered time is %d", now)
+				}
+				for id, send := range stampedCalls(s) {
+					now := time.Now().UnixMilli()
+					if r := send(id, now); r.reason != tc.reason {
+						t.Errorf("%s: %+v", id, r)
+					}
+					for _, r := range []result{send(id, -1), send(id, 1000*now), send("", now)} {
+						if r.reason != "INVALID_REQUEST" {
+							t.Errorf("%s with a malformed stamp: %+v", id, r)
+						}
+					}
+					r := send(id, now-91_000)
+					if tc.reason == "" && (r.reason != "OUTCOME_UNKNOWN" || r.outcome != "in_doubt") {
+						t.Errorf("%s with a late stamp: %+v", id, r)
+					}
+				}
+			})
+		})
+	}
+}
