@@ -20,6 +20,7 @@ type Counters struct {
 	WatchExpiries  uint64 // WatchExpiries counts the expired keys that watches have sent.
 	StampsOffered  bool   // StampsOffered is set while responses carry the time for a Stamp.
 	Transactions   TransactionStats
+	HotKeyRequests uint64        // HotKeyRequests counts the requests that were told which contended key to follow.
 	BackupPause    time.Duration // BackupPause is how long the last snapshot of this coordinator has made writes wait.
 	LostSnapshots  uint64        // LostSnapshots counts the exports that have failed with ErrSnapshotLost.
 	LastBackup     int64         // LastBackup is when the last verified backup of all tenants began, in Unix seconds, or 0.

@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/gc"
 	"github.com/pairdb/coordinator/coord/internal/handoff"
 	"github.com/pairdb/coordinator/coord/internal/horizon"
+	"github.com/pairdb/coordinator/coord/internal/hotkey"
 	"github.com/pairdb/coordinator/coord/internal/isolation"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/ownership"
@@ -36,6 +37,7 @@ type Coordinator struct {
 	Transactions *txn.Manager          // Transactions runs transactions, and the reads and conditional writes that wait for their locks.
 	Members      *rebalance.Rebalancer // Members adds and removes storage nodes, and moves the data between them.
 	Repairs      *repair.Repairer
+	HotKeys      *hotkey.Tracker
 	Watches      *watch.Hub
 	Backups      *backup.Service
 	Idempotency  *storename.Selector // Idempotency checks and changes the cluster's idempotency store.
@@ -85,10 +87,11 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		HintLifetime: o.HintLifetime, ReplayInterval: o.ReplayInterval,
 	})
 	c := &Coordinator{Cluster: state, Tenants: state.Tenants, handoff: hints, level: o.DefaultLevel}
+	c.HotKeys = hotkey.New()
 	keys := kv.Options{
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout,
 		ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
-		TombstoneGrace: o.TombstoneGrace, Events: o.Events, Nested: true,
+		TombstoneGrace: o.TombstoneGrace, Events: o.Events, Nested: true, Conflict: c.HotKeys.Conflict,
 	}
 	// The steps on records have their own Executor, which shares no queue with requests, and charges no tenant.
 	steps, receipts := kv.New(state, hints, keys), receipt.Lifetime{TTL: o.IdempotencyTTL, Version: c.ClusterVersion}
@@ -100,6 +103,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.Transactions = txn.New(c.KV, txn.Options{
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, Receipts: receipts,
 		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report, AdmitStamp: c.horizon.Admit,
+		Conflict: c.HotKeys.Conflict,
 	})
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,

@@ -13,6 +13,7 @@ func (g *Gate) Write(ctx context.Context, r *KeyRequest) (coord.WriteResult, err
 	defer b.release()
 	g.StartWrite(ctx, &b.Operation, r, "", b)
 	err := b.wait()
+	r.Follow = b.Follow
 	return b.Write, err
 }
 
@@ -40,6 +41,9 @@ func (g *Gate) Transact(ctx context.Context, t *Transaction) (coord.TransactionR
 	defer b.release()
 	g.StartTransaction(ctx, &b.Operation, t, b)
 	err := b.wait()
+	if err != nil && t.Follow != "" {
+		err = &contendedError{err, t.Follow}
+	}
 	return t.result, err
 }
 

@@ -21,6 +21,9 @@ type Engine struct {
 	Keys func(context.Context, coord.KeysRequest) (coord.KeysPage, error)
 	// Watch passes changed keys to send until ctx ends.
 	Watch func(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
+	// Follow returns a token if one of a request's keys is contended, and otherwise "". Requests with the same token
+	// are cheapest at one coordinator. Follow never waits.
+	Follow func(tenant string, keys ...string) string
 	// StoredSizes asks the storage nodes how much tenants store.
 	StoredSizes func(context.Context, []coord.Tenant) (coord.StoredSizes, error)
 	// ChargeTo registers a function that counts bytes against a tenant's rate limit. The engine reports the values that

@@ -28,7 +28,8 @@ type Failure struct {
 	Step    *int   // Step is the index of the operation that made a transaction fail, or nil.
 	// Duplicate is set if the failure is the stored response of an earlier request with the same idempotency key.
 	Duplicate bool
-	LateStamp bool // LateStamp is set for coord.ErrLateStamp.
+	LateStamp bool   // LateStamp is set for coord.ErrLateStamp.
+	Follow    string // Follow is Transaction.Follow after Gate.Transact.
 	// Broken is the transport's error if the request could not be received or answered. Code is then the only other
 	// field that is set.
 	Broken error
@@ -139,6 +140,9 @@ func (v verdict) failure(err error, changesKeys bool, requestID string) *Failure
 	f := &Failure{
 		Code: v.code, Reason: v.reason, Message: v.message(err, requestID), Duplicate: errors.Is(err, errDuplicate),
 		LateStamp: errors.Is(err, coord.ErrLateStamp),
+	}
+	if contended, ok := errors.AsType[*contendedError](err); ok {
+		f.Follow = contended.follow
 	}
 	if changesKeys || v.code == ResourceExhausted {
 		f.Outcome = v.outcome(err).String()

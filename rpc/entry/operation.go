@@ -28,6 +28,7 @@ type Operation struct {
 	Read     coord.ReadResult
 	Number   int64        // Number is the result of an increment.
 	Response any          // Response is what the function of an update or transaction returned.
+	Follow   string       // Follow is the result of Engine.Follow for an update or transaction, even a failed one.
 	Omitted  bool         // Omitted means that the value is larger than the client accepts.
 	Trace    *coord.Trace // Trace is nil if nothing was recorded.
 

@@ -27,6 +27,8 @@ type Transaction struct {
 	// Continues marks a further attempt of a request that was already admitted, such as a script. The bytes that the
 	// earlier attempts have used must not make the rate limit reject this attempt.
 	Continues bool
+	// The Gate sets Follow as in Operation.
+	Follow string
 
 	result coord.TransactionResult
 }
@@ -42,6 +44,14 @@ type StepError struct {
 
 func (e *StepError) Error() string { return fmt.Sprintf("step %d: %v", e.Index, e.Err) }
 func (e *StepError) Unwrap() error { return e.Err }
+
+// contendedError carries Transaction.Follow to the Failure.
+type contendedError struct {
+	error
+	follow string
+}
+
+func (e *contendedError) Unwrap() error { return e.error }
 
 // Step validates a write, a delete or an increment in a transaction, and returns the function that applies it.
 // The argument by is nil except for an increment. The function responds with an error, the new number, or nil.
@@ -67,7 +77,7 @@ func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transactio
 			return err
 		}
 		t.result, err = g.transact(o.context(), t, o.Began, o.Group)
-		o.Response = t.result.Response
+		o.Response, o.Follow = t.result.Response, t.Follow
 		return err
 	}
 	go func() { o.end(run()) }()
@@ -83,7 +93,7 @@ func (g *Gate) transact(
 	}
 	req := t.TransactionRequest
 	req.Deadline = limit.Earlier(ctx, deadline(began, g.opts.WriteTimeout, t.Timeout))
-	demand := limit.Demand{Operations: max(keys, 1), Bytes: t.Bytes}
+	demand := limit.Demand{Operations: max(len(keys), 1), Bytes: t.Bytes}
 	if t.Continues {
 		demand.Debt = limit.MaxRequestDebt
 	}
@@ -112,6 +122,7 @@ func (g *Gate) transact(
 	result, err := g.engine().Transactions.Transact(ctx, req)
 	memory.Release()
 	failure = err
+	t.Follow = g.engine().Follow(t.Tenant, keys...)
 	if err == nil && len(t.Writes) == 0 && !g.limiter.AccountOf(pass).MayKeep(meter.found) {
 		return coord.TransactionResult{}, limit.ErrNoMemory
 	}
@@ -121,23 +132,23 @@ func (g *Gate) transact(
 	return result, err
 }
 
-// checkTransaction validates a transaction, and returns the number of distinct keys.
-func checkTransaction(t *Transaction) (int, error) {
+// checkTransaction validates a transaction, and returns its distinct keys.
+func checkTransaction(t *Transaction) ([]string, error) {
 	if err := cmp.Or(check.Tenant(t.Tenant), check.IdempotencyKey(t.IdempotencyKey, t.Stamp)); err != nil {
-		return 0, err
+		return nil, err
 	}
 	keys := slices.Concat(t.Writes, t.Reads)
 	slices.Sort(keys)
 	if keys = slices.Compact(keys); len(keys) > coord.MaxTransactionKeys {
-		return 0, fmt.Errorf("%w: it has %d keys, want at most %d",
+		return nil, fmt.Errorf("%w: it has %d keys, want at most %d",
 			coord.ErrTransactionLimit, len(keys), coord.MaxTransactionKeys)
 	}
 	for _, key := range keys {
 		if err := check.Key(key, t.Raw); err != nil {
-			return 0, err
+			return nil, err
 		}
 	}
-	return len(keys), nil
+	return keys, nil
 }
 
 // meter applies the value size limit and the tenant's quota to the changes that a transaction computes. A transaction

@@ -90,6 +90,7 @@ func (o *Operation) updated(r coord.UpdateResult, err error) {
 		err = responseError(r.Response, r.Duplicate)
 	}
 	o.Response = r.Response
+	o.Follow = o.gate.engine().Follow(o.Tenant, o.Key)
 	o.Number, _ = r.Response.(int64)
 	o.Written(coord.WriteResult{
 		Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Change: r.Change, Duplicate: r.Duplicate,

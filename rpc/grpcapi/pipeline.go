@@ -396,7 +396,7 @@ func (m *responses) fill(operations []*pipelined) {
 }
 
 func (a *response) fill(o *pipelined) {
-	a.Id = o.id
+	a.Id, a.Follow = o.id, o.Follow
 	a.Status = operationStatus(o.Failure)
 	if o.traced && o.Trace != nil {
 		a.Trace = limitTrace(TraceMessage(o.Trace))

@@ -67,6 +67,7 @@ func newStatusError(f *entry.Failure) error {
 		step = strconv.Itoa(*f.Step)
 	}
 	for name, text := range map[string]string{
+		"follow":  f.Follow,
 		"outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder, "step": step, "is_duplicate": duplicate,
 		"late_stamp": late,
 	} {

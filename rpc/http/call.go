@@ -83,6 +83,13 @@ func (s *service) serveCall(
 	return nil
 }
 
+// reportContention adds entry.Operation.Follow to the response, whether or not the request fails.
+func reportContention(ctx context.Context, follow string) {
+	if w := exchangeOf(ctx).ResponseWriter; w != nil && follow != "" {
+		w.Header().Set("PairDB-Follow", follow)
+	}
+}
+
 // shorten cuts s to at most the given number of bytes.
 func shorten(s string, most int) string { return s[:min(len(s), most)] }
 

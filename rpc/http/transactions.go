@@ -79,6 +79,7 @@ func (s *service) transact(ctx context.Context, in *transactInput) (*transactOut
 				return err
 			}
 			response, err := program.Execute(ctx)
+			reportContention(ctx, program.Follow)
 			if err != nil {
 				return err
 			}

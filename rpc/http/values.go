@@ -167,6 +167,7 @@ func (s *service) put(ctx context.Context, in *putInput) (*putOutput, error) {
 			// Copy the value, because huma reuses the body's buffer after the response, when a slow replica may still need it.
 			r.Value = bytes.Clone(in.RawBody)
 			result, err := s.gate.Write(ctx, r)
+			reportContention(ctx, r.Follow)
 			out.set(result.Change.String())
 			out.Duplicate = optional(result.Duplicate)
 			return err
@@ -183,6 +184,7 @@ func (s *service) delete(ctx context.Context, in *ChangeInput) (*ChangeOutput, e
 			}
 			r.Delete = true
 			result, err := s.gate.Write(ctx, r)
+			reportContention(ctx, r.Follow)
 			out.Duplicate = optional(result.Duplicate)
 			return err
 		})

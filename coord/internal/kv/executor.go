@@ -26,6 +26,8 @@ type Options struct {
 	AwaitRepair    bool
 	TombstoneGrace time.Duration
 	Events         coord.Events
+	// Conflict is hotkey.Tracker.Conflict.
+	Conflict func(tenant, key string, remote bool)
 	// Nested is set if the operations are steps of another Executor's operations, and so must run during a shutdown too.
 	Nested bool
 }

@@ -49,6 +49,9 @@ func (o *operation) leaveRead(ctx context.Context) (coord.ReadResult, error) {
 func (o *operation) leaveUpdate() {
 	x := o.x
 	requests, results, err := o.update.Response()
+	if o.update.Preempted() {
+		x.options.Conflict(o.tenantID, o.key, true)
+	}
 	queued := o.queued
 	o.queued = nil
 	o.leave()

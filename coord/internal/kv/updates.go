@@ -57,6 +57,8 @@ func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 		t.Leave(err)
 	case first:
 		x.startBatch([]*protocol.UpdateRequest{t})
+	case !req.Locking: // A lock often queues behind the unlock of a transaction that has already responded.
+		x.options.Conflict(req.Tenant, req.Key, false)
 	}
 }
 

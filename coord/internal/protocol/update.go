@@ -51,6 +51,9 @@ func (e *Update) Decided() (version, winner, loser coord.Head) {
 	return e.proposer.result().Head, coord.Head{}, coord.Head{}
 }
 
+// Preempted reports whether a competing write has cost the update a round.
+func (e *Update) Preempted() bool { return e.proposer.lost > 0 }
+
 // Start implements Machine.
 func (e *Update) Start(now Instant, fx *Effects) {
 	e.proposer.ReplicaPlan, e.proposer.chooser = &e.ReplicaPlan, e

@@ -42,6 +42,11 @@ func (g *group) wait() error {
 		g.m.count(&g.m.stats.Waits, len(g.members))
 	}
 	blocked := func(k *key) bool { return k.obstacle != 0 }
+	for _, k := range g.keys {
+		if blocked(k) && !g.contested[k.name] {
+			g.m.options.Conflict(g.tenant, k.name, true)
+		}
+	}
 	stuck := g.using(blocked)
 	// A few blocked members make way for the others, but only once: the next group waits for them.
 	if first && !g.wary && 2*len(stuck) <= len(g.members) && !slices.ContainsFunc(g.members, func(r *member) bool {

@@ -39,6 +39,8 @@ type Options struct {
 
 	NodeID func() string    // NodeID returns this coordinator's id, which names its transaction records.
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.
+	// Conflict is hotkey.Tracker.Conflict.
+	Conflict func(tenant, key string, remote bool)
 	// Report receives the result of background work. err is nil after a success.
 	Report func(ctx context.Context, what string, err error)
 }

@@ -102,11 +102,33 @@ func (q *queue) busy(r *member, except *group) bool {
 	return false
 }
 
+// blocks reports whether the set conflicts with a read or a write of a key.
+func (s keySet) blocks(name string, write bool) bool {
+	written, used := s[name]
+	return written || used && write
+}
+
+// reportConflicts reports the keys for which a new member must wait. The caller holds q.mu.
+func (q *queue) reportConflicts(r *member) {
+	for name, write := range r.keys {
+		blocked := q.wanted.blocks(name, write)
+		for _, keys := range q.running {
+			blocked = blocked || keys.blocks(name, write)
+		}
+		if blocked {
+			q.m.options.Conflict(q.tenant, name, false)
+		}
+	}
+}
+
 // add starts a member or makes the member wait, or fails if the member could not end in time.
 func (q *queue) add(r *member) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	conflicts := q.wanted.conflicts(r) || q.busy(r, nil)
+	if conflicts {
+		q.reportConflicts(r)
+	}
 	switch ahead := time.Duration(len(q.waiting)/maxMembers+1) * q.took; {
 	case !conflicts && len(r.Writes) == 0:
 		q.start([]*member{r}, nil) // A reader needs no record, and so gains nothing from a group.

@@ -39,6 +39,7 @@ func (m *Manager) updateLater(
 	ctx context.Context, req coord.UpdateRequest, result coord.UpdateResult,
 ) (_ coord.UpdateResult, err error) {
 	m.count(&m.stats.Waits, 1)
+	m.options.Conflict(req.Tenant, req.Key, false)
 	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
 	defer cancel()
 	req.Since = coord.NewSince(m.options.Wall())

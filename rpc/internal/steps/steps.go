@@ -52,6 +52,7 @@ func (p *Program) Response() *pb.TransactResponse {
 	result := p.Result()
 	response := result.Response.(*pb.TransactResponse)
 	response.IsDuplicate = result.Duplicate
+	response.Follow = p.Follow
 	return response
 }
 

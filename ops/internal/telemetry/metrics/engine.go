@@ -48,6 +48,8 @@ func (p *Page) Engine(read func() coord.Counters) {
 	p.add(family{"coordinator_cache_evictions_total", "counter", "Entries evicted from a full cache.", func(w *writer) {
 		w.count("coordinator_cache_evictions_total", `cache="tenant"`, read().EvictedTenants)
 	}})
+	p.Counter("coordinator_hot_key_requests_total", "Conditional operations and transactions on contended keys.",
+		func() uint64 { return read().HotKeyRequests })
 	p.transactions(func() coord.TransactionStats { return read().Transactions })
 }
 

@@ -1,0 +1,151 @@
+// Package hotkey finds the keys for which requests compete, and tells clients which key to follow.
+//
+// Requests at one coordinator share rounds and commits, while those of several coordinators cancel each other. So
+// a client maps the token of the key to follow to one coordinator. Only speed depends on this package.
+//
+// Hot keys that occur in one transaction form a connected component, which follows its key of the lowest rank.
+// Coordinators find that key without messages, by label propagation (Kang et al., "PEGASUS", 2009). A label expires
+// unless the key that it names renews it, so a component falls apart when transactions stop linking its keys.
+package hotkey
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+const (
+	// A key is hot for hotTime after it has had hotConflicts within one window.
+	hotConflicts = 3
+	window       = time.Second
+	hotTime      = 3 * window
+	// A key with remote conflicts in disputedWindows consecutive windows ranks before all others. Its users evidently
+	// follow different keys, and this key may be the only one that all their coordinators see.
+	disputedWindows = 3
+	undisputed      = 1 << 63
+	maxKeys         = 8192
+)
+
+// Tracker counts the conflicts of a bounded number of keys. A Tracker is safe for concurrent use.
+type Tracker struct {
+	began    time.Time    // All other times count from began.
+	hotUntil atomic.Int64 // hotUntil is the latest of all keys, and spares a quiet coordinator the lock.
+	reports  atomic.Uint64
+
+	mu   sync.Mutex
+	keys map[uint64]*state
+}
+
+type state struct {
+	windowEnd time.Duration
+	conflicts int  // conflicts counts those of the current window.
+	remote    bool // remote is set if the current window has had a conflict with another coordinator.
+	disputes  int  // disputes counts the consecutive windows that have had one.
+	own, lead label
+}
+
+// label names a hot key until a time.
+type label struct {
+	rank  uint64 // rank is the key's hash, and the bit undisputed.
+	until time.Duration
+}
+
+// New returns a Tracker without hot keys.
+func New() *Tracker { return &Tracker{began: time.Now(), keys: map[uint64]*state{}} }
+
+func hash(tenant, key string) uint64 {
+	sum := sha256.Sum256([]byte(tenant + "\x00" + key))
+	return binary.BigEndian.Uint64(sum[:]) &^ undisputed
+}
+
+// Conflict records that a request had to wait for a key, or to begin again. With remote, the cause was probably a
+// request of another coordinator. Internal keys are ignored.
+func (t *Tracker) Conflict(tenant, key string, remote bool) {
+	if coord.IsInternalKey(key) {
+		return
+	}
+	id := hash(tenant, key)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s, now := t.keys[id], time.Since(t.began)
+	if s == nil || now > s.windowEnd+hotTime {
+		s = t.add(id)
+	}
+	if now >= s.windowEnd {
+		if !s.remote {
+			s.disputes = 0
+		}
+		s.windowEnd, s.conflicts, s.remote = now+window, 0, false
+	}
+	s.conflicts++
+	if remote && !s.remote {
+		s.remote = true
+		s.disputes++
+	}
+	if s.disputes >= disputedWindows {
+		s.own.rank = id
+	}
+	if s.conflicts >= hotConflicts {
+		s.own.until = now + hotTime
+		t.hotUntil.Store(int64(s.own.until))
+	}
+}
+
+// add gives a key a new state. A full Tracker drops an arbitrary key, which is soon back if it is hot.
+func (t *Tracker) add(id uint64) *state {
+	for other := range t.keys {
+		if len(t.keys) < maxKeys {
+			break
+		}
+		delete(t.keys, other)
+	}
+	t.keys[id] = &state{own: label{rank: id | undisputed}}
+	return t.keys[id]
+}
+
+// Follow links the hot keys of one request, and returns the token of the key to follow, or "" if none is hot.
+func (t *Tracker) Follow(tenant string, keys ...string) string {
+	now := time.Since(t.began)
+	if int64(now) >= t.hotUntil.Load() {
+		return ""
+	}
+	ids := make([]uint64, len(keys))
+	for i, key := range keys {
+		ids[i] = hash(tenant, key)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var hot []*state
+	lead := label{rank: math.MaxUint64}
+	for _, id := range ids {
+		if s := t.keys[id]; s != nil && now < s.own.until {
+			hot = append(hot, s)
+			lead = lead.or(s.own, now).or(s.lead, now)
+		}
+	}
+	if hot == nil {
+		return ""
+	}
+	for _, s := range hot {
+		s.lead = lead
+	}
+	t.reports.Add(1)
+	return fmt.Sprintf("%016x", lead.rank&^undisputed)
+}
+
+// or returns other if it is still valid, and has a lower rank or renews l.
+func (l label) or(other label, now time.Duration) label {
+	if now < other.until && (other.rank < l.rank || other.rank == l.rank && other.until > l.until) {
+		return other
+	}
+	return l
+}
+
+// Reports returns how often Follow has returned a token.
+func (t *Tracker) Reports() uint64 { return t.reports.Load() }

@@ -1,0 +1,38 @@
+package goclient
+
+import (
+	"net/http"
+	"testing"
+	"time"
+)
+
+func TestHTTPReportsContention(t *testing.T) {
+	t.Parallel()
+	s, tracker := serveHTTP(t), coordinators[0].HotKeys
+	const key, transactions = " /v1/tenants/TENANT/keys/hot", "POST /v1/tenants/TENANT/transactions"
+	const isJSON = "Content-Type: application/json"
+	defer repeat(func(int) {
+		tracker.Conflict(s.tenant, "hot", false)
+		time.Sleep(time.Millisecond)
+	})()
+	token := ""
+	for ctx := testContext(t); token == "" && ctx.Err() == nil; time.Sleep(time.Millisecond) {
+		token = tracker.Follow(s.tenant, "hot")
+	}
+	for _, r := range []struct {
+		line, body, header string
+		status             int
+		follow             string
+	}{
+		{"PUT" + key, "1", "If-None-Match: *", http.StatusNoContent, token},
+		{"PUT" + key, "1", "If-None-Match: *", http.StatusPreconditionFailed, token},
+		{"PUT" + key + "el", "1", "If-None-Match: *", http.StatusNoContent, ""},
+		{"PUT" + key, "1", isJSON, http.StatusNoContent, ""},
+		{"DELETE" + key, "", "If-Match: *", http.StatusNoContent, token},
+		{transactions, `{"then":[{"kind":"KIND_DELETE","key":"hot"}]}`, isJSON, http.StatusOK, token},
+	} {
+		if got := s.expect(r.status, "", r.line, r.body, r.header).Get("PairDB-Follow"); got != r.follow {
+			t.Errorf("%s with %s: PairDB-Follow is %q, want %q", r.line, r.header, got, r.follow)
+		}
+	}
+}
