@@ -28,10 +28,18 @@ func startDrivers(t *testing.T) []*driver {
 	}
 	// Each subtest reports its own missing tools, and the drivers outlive the subtests.
 	t.Run("tools for python", func(tools *testing.T) {
-		for _, mode := range []string{"blocking", "asyncio"} {
-			cmd := exec.Command(python(tools, "httpx", "httpx_sse"), "-B", "testdata/driver.py", mode)
+		start := func(name, program, mode string) {
+			cmd := exec.Command(program, "-B", "testdata/driver.py", mode)
 			cmd.Env = append(os.Environ(), "PYTHONPATH="+packagePath(tools, "python/src"))
-			drivers = append(drivers, startDriver(t, language{name: "python " + mode}, cmd))
+			drivers = append(drivers, startDriver(t, language{name: name}, cmd))
+		}
+		oldest := python(tools, "PAIRDB_TEST_PYTHON", "aiohttp", "gunicorn")
+		start("python blocking", oldest, "gunicorn")
+		start("python asyncio", oldest, "asyncio")
+		if withNewestPython {
+			newest := python(tools, "PAIRDB_TEST_NEWEST_PYTHON", "aiohttp")
+			start("newest python blocking", newest, "blocking")
+			start("newest python asyncio", newest, "asyncio")
 		}
 	})
 	// The package's own checks rewrite its directory dist, so the driver gets a copy of its own.
@@ -53,7 +61,8 @@ func startDrivers(t *testing.T) []*driver {
 // The linters, the type check and the tests of the Python package pass.
 func TestPythonPackage(t *testing.T) {
 	t.Parallel()
-	tools := filepath.Dir(python(t, "httpx", "httpx_sse", "pytest", "mypy", "ruff"))
+	tools := filepath.Dir(python(t, "PAIRDB_TEST_PYTHON",
+		"aiohttp", "anyio", "gevent", "mypy", "opentelemetry.sdk", "pydantic", "pytest", "ruff", "sentry_sdk"))
 	check(t, packagePath(t, "python"), "PATH="+tools+string(os.PathListSeparator)+os.Getenv("PATH"))
 }
 
@@ -71,13 +80,13 @@ func check(t *testing.T, dir string, environment ...string) {
 	must(t, run(cmd))
 }
 
-// python returns the path of a Python that has the modules.
-func python(t *testing.T, modules ...string) string {
-	path, err := exec.LookPath(cmp.Or(os.Getenv("PAIRDB_TEST_PYTHON"), "python3"))
+// python returns the path of a Python that has the modules: the one in the environment variable, or else python3.
+func python(t *testing.T, variable string, modules ...string) string {
+	path, err := exec.LookPath(cmp.Or(os.Getenv(variable), "python3"))
 	if err == nil {
 		err = run(exec.Command(path, "-c", "import sys, importlib.util as u; sys.exit(not all(map(u.find_spec, sys.argv[1].split())))", strings.Join(modules, " ")))
 	}
-	need(t, fmt.Sprint("a Python with ", modules, ", as python3 or in PAIRDB_TEST_PYTHON"), err)
+	need(t, fmt.Sprint("a Python with ", modules, ", as python3 or in ", variable), err)
 	return path
 }
 

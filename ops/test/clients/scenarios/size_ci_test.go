@@ -2,4 +2,6 @@
 
 package scenarios
 
+const withNewestPython = false
+
 const defaultIncrements = 200

@@ -2,4 +2,6 @@
 
 package scenarios
 
+const withNewestPython = true
+
 const defaultIncrements = 10_000

@@ -1,13 +1,19 @@
 """Runs each test with both clients, and offers a network that fails."""
 
 import inspect
+import os
+import re
 import socket
 import socketserver
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, suppress
 from functools import partial
+from pathlib import Path
+from textwrap import dedent
 from typing import Any, cast
 
 import pytest
@@ -15,6 +21,8 @@ from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 from pairdb import AsyncClient, AsyncLease, Client
 from pairdb.testing import Cluster
+
+TESTDATA = Path(__file__).parents[4] / "testdata"
 
 Connect = Callable[..., Client]
 Handler = Callable[[socket.socket], object]
@@ -120,8 +128,14 @@ class Relay:
         self.requests: Callable[[bytes], bytes] = lambda data: data
         self.responses: Callable[[bytes], bytes] = lambda data: data
         self.connections: set[socket.socket] = set()
+        self.sent = bytearray()
         self._port = int(cluster.addresses["http"].rpartition(":")[2])
         self.address = serve(self._forward)
+
+    def take(self, pattern: bytes) -> list[bytes]:
+        """Return the matches in what clients have sent since the last call."""
+        sent, self.sent = self.sent, bytearray()
+        return re.findall(pattern, bytes(sent))
 
     def cut(self) -> None:
         for connection in self.connections.copy():
@@ -132,6 +146,8 @@ class Relay:
         def pump(source: socket.socket, sink: socket.socket, direction: str) -> None:
             with suppress(OSError):
                 while data := source.recv(65536):
+                    if source is client:
+                        self.sent.extend(data)
                     sink.sendall(getattr(self, direction)(data))
             self.connections.discard(client)
             with suppress(OSError):
@@ -154,3 +170,9 @@ def eventually(condition: Callable[[], object]) -> None:
             return
         time.sleep(0.005)
     pytest.fail("the condition never held")
+
+
+def run_python(code: str, **settings: object) -> str:
+    """Run a program with variables COORDINATOR_*, and return its output."""
+    environment = os.environ | {f"COORDINATOR_{name.upper()}": str(value) for name, value in settings.items()}
+    return subprocess.check_output([sys.executable, "-c", dedent(code)], env=environment, text=True, timeout=120)

@@ -4,7 +4,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import Connect, Relay, Serve, silent
+from conftest import Connect, Relay, Serve, eventually, silent
 
 import pairdb
 from pairdb import Client
@@ -69,17 +69,53 @@ def test_deadline_is_total(connect: Connect, serve: Serve) -> None:
 
 
 @pytest.mark.parametrize(
-    ("status", "reason"), [(502, "UNAVAILABLE"), (307, "UNEXPECTED_RESPONSE"), (200, "UNEXPECTED_RESPONSE")]
+    ("status", "reason", "outcome"),
+    [
+        (200, "UNEXPECTED_RESPONSE", "in_doubt"),
+        (307, "UNEXPECTED_RESPONSE", "in_doubt"),
+        (401, "UNAUTHENTICATED", "not_applied"),
+        (413, "INVALID_REQUEST", "not_applied"),
+        (429, "RATE_LIMIT_EXCEEDED", "not_applied"),
+        (502, "UNAVAILABLE", "in_doubt"),
+    ],
 )
-def test_foreign_response(connect: Connect, serve: Serve, status: int, reason: str) -> None:
+def test_foreign_response(connect: Connect, serve: Serve, status: int, reason: str, outcome: str) -> None:
     def page(connection: socket.socket) -> None:
         connection.recv(65536)
-        connection.sendall(b"HTTP/1.1 %d X\r\nLocation: /\r\nConnection: close\r\nContent-Length: 1\r\n\r\n?" % status)
+        connection.sendall(b"HTTP/1.1 %d X\r\nLocation: /\r\nRetry-After: 60\r\nContent-Length: 1\r\n\r\n?" % status)
         silent(connection)
 
     with pytest.raises(pairdb.PairDBError) as raised:
-        connect(serve(page)).delete("k", timeout=0.3)
-    assert (raised.value.reason, raised.value.outcome) == (reason, "in_doubt")
+        connect(serve(page)).delete("k")
+    assert (raised.value.reason, raised.value.outcome) == (reason, outcome)
+
+
+def test_damaged_value_is_sent_again(connect: Connect, relay: Relay) -> None:
+    relay.requests = lambda data: data.replace(b"intact", b"broken") if relay.sent.count(b"intact") == 1 else data
+    db = connect(relay.address)
+    db.put("k", "intact")
+    assert [entry.text for entry in db.range()] == ["intact"]
+
+
+def test_batches_fit_a_proxy(connect: Connect, relay: Relay) -> None:
+    connect(relay.address).get_many([f"{i}" + "\x01" * 1000 for i in range(200)])
+    assert max(map(int, relay.take(rb"Content-Length: (\d+)"))) < 1 << 20
+
+
+def test_idle_connection(relay: Relay, tenant: str) -> None:
+    with Client(relay.address, tenant=tenant, idempotent=False) as db:
+        db.get("k")
+        first = relay.connections.copy()
+        db.get("k")
+        assert relay.connections == first
+        relay.cut()
+        eventually(lambda: not relay.connections)
+        db.put("k", "v")
+
+
+def test_grpc_port(connect: Connect, cluster: Cluster) -> None:
+    with pytest.raises(pairdb.Unavailable, match="gRPC port"):
+        connect(cluster.addresses["grpc"]).delete("k", idempotent=False)
 
 
 def test_retry_advice(connect: Connect, serve: Serve) -> None:

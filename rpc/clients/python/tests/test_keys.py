@@ -1,9 +1,12 @@
 import pickle
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from datetime import timedelta
+from typing import Any
 
 import pytest
+from conftest import Connect
 
 import pairdb
 from pairdb import Client, Entry, Get, IfAbsent, IfValue, Increment, Put
@@ -61,7 +64,17 @@ def test_conditions(db: Client) -> None:
 
 
 def test_bad_arguments_have_no_effect(db: Client) -> None:
+    untyped: Any = db
     calls: list[Callable[[], object]] = [
+        lambda: untyped.put(None, "v"),
+        lambda: untyped.put(b"k", "v"),
+        lambda: untyped.put("k", "v", if_absent="no"),
+        lambda: untyped.put("k", "v", ttl="1h"),
+        lambda: untyped.get_many([1]),
+        lambda: untyped.commit(then=[IfAbsent("k")]),
+        lambda: list(untyped.keys(None)),
+        lambda: db.commit(compare=[pairdb.IfVersion("k", "")], then=[Put("k", "v")]),
+        lambda: db.put("k", object()),
         lambda: db.put("", "v"),
         lambda: db.put("\ud800", "v"),
         lambda: db.put("k", "v", ttl=0),
@@ -161,3 +174,49 @@ def test_transact_hides_inconsistent_reads(blocking: Client) -> None:
     with pytest.raises(KeyError):
         db.transact(fail)
     assert list(db.keys()) == ["b"]
+
+
+@pytest.mark.parametrize("use", [lambda tx, key: tx.get(key), lambda tx, key: tx.put(key, "")], ids=["get", "put"])
+def test_transact_hides_a_key_from_mixed_reads(blocking: Client, use: Callable[..., object]) -> None:
+    blocking.put("head", "old")
+
+    def follow(tx: pairdb.Transaction) -> str:
+        head = found(tx.get("head")).text
+        if head == "old":
+            blocking.put_many({"head": "new", "new": "k"})
+        target = tx.get(head)
+        use(tx, target.text if target else "")
+        return head
+
+    assert blocking.transact(follow) == "new"
+    with pytest.raises(pairdb.InvalidRequest):
+        blocking.transact(lambda tx: use(tx, ""))
+
+
+@dataclass
+class Part:
+    name: str
+    parts: "list[Part] | None" = None
+
+
+def test_dataclasses(db: Client) -> None:
+    db.put("k", Part("car", [Part("wheel")]))
+    assert found(db.get("k")).decode(Part) == Part("car", [Part("wheel")])
+
+
+def test_codec(connect: Connect) -> None:
+    class Pickle(pairdb.Codec):
+        def encode(self, value: object) -> bytes:
+            return pickle.dumps(value)
+
+        def decode(self, data: bytes, kind: object) -> Any:
+            return pickle.loads(data)
+
+    db = connect(codec=Pickle())
+    db.put("a", {1})
+    db.put_many({"b": {1}})
+    db.commit(compare=[IfValue("a", {1})], then=[Put("c", {1})])
+    db.update("a", lambda old: found(old).decode(set))
+    with db.mirror() as mirror:
+        for entries in [db.range(), db.get_many(["a", "b", "c"]).values(), mirror.values()]:
+            assert [entry.decode(set) for entry in entries] == [{1}] * 3

@@ -14,7 +14,7 @@ README = (Path(__file__).parent.parent / "README.md").read_text()
 BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README)
 
 
-@pytest.mark.parametrize("code", BLOCKS, ids=["tour", "asyncio", "service", "tests"])
+@pytest.mark.parametrize("code", BLOCKS, ids=["tour", "asyncio", "service", "codec", "tests"])
 def test_readme(code: str, pairdb_cluster: Cluster, pairdb_client: Client, capsys: pytest.CaptureFixture[str]) -> None:
     """Each block prints what the comments of its print calls say."""
     assert len(code.splitlines()) <= 25
@@ -33,7 +33,7 @@ def test_both_clients_have_the_same_documented_methods() -> None:
 
 
 def test_plugin_imports_cheaply() -> None:
-    code = "import sys, pytest_pairdb; assert not {'pairdb', 'httpx'} & sys.modules.keys()"
+    code = "import sys, pytest_pairdb; assert not {'pairdb', 'aiohttp'} & sys.modules.keys()"
     subprocess.run([sys.executable, "-c", code], check=True)
 
 

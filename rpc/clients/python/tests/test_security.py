@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from conftest import Connect
+from conftest import Connect, run_python
 
 import pairdb
 
@@ -63,7 +63,7 @@ def test_token_is_refreshed_once(connect: Connect, secure: dict[str, Any]) -> No
 
 
 def test_unknown_authority(connect: Connect, secure: dict[str, Any]) -> None:
-    with pytest.raises(pairdb.Unavailable, match="CERTIFICATE_VERIFY_FAILED") as raised:
+    with pytest.raises(pairdb.Unavailable, match=r"CERTIFICATE_VERIFY_FAILED.*ca must be") as raised:
         connect(**{**secure, "ca": None}).get("k")
     assert raised.value.attempts == 1
 
@@ -76,3 +76,36 @@ def test_no_plain_text_with_an_authority(secure: dict[str, Any]) -> None:
 def test_empty_authority() -> None:
     with pytest.raises(pairdb.InvalidRequest):
         pairdb.Client(ca="")
+
+
+def test_authority_as_text(connect: Connect, secure: dict[str, Any]) -> None:
+    connect(**{**secure, "ca": secure["ca"].read_text()}).get("k")
+
+
+def test_missing_authority(connect: Connect, secure: dict[str, Any]) -> None:
+    with pytest.raises(pairdb.Unavailable, match="requires TLS: pass ca"):
+        connect(secure["addresses"]).get("k")
+
+
+def test_missing_tenant(connect: Connect, secure: dict[str, Any]) -> None:
+    token = run("token", "-dev", secure["ca"].parent, "-tenant", "shop")
+    with pytest.raises(pairdb.Forbidden, match="given no tenant"):
+        connect(**{**secure, "tenant": None, "token": token}).get("k")
+
+
+def test_gevent_patches_after_the_first_call(secure: dict[str, Any]) -> None:
+    code = f"""
+        import gevent.monkey, pairdb
+
+        db = pairdb.Client(cert="{secure["cert"]}", key="{secure["key"]}")
+        db.get("k")
+        gevent.monkey.patch_all()
+
+        def work():
+            with db.lease("l"):
+                db.increment("n")
+
+        gevent.joinall([gevent.spawn(work) for _ in range(3)], raise_error=True)
+        assert db.increment("n") == 4
+    """
+    run_python(code, http_addr=secure["addresses"], token=secure["token"], ca=secure["ca"])

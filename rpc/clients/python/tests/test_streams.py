@@ -1,13 +1,15 @@
 import asyncio
 import gc
 import re
+import socket
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, closing
 from functools import partial
 from itertools import islice
 
 import pytest
-from conftest import Connect, Relay, eventually
+from conftest import Connect, Relay, Serve, eventually
 
 import pairdb
 from pairdb import AsyncClient, Client, _watch
@@ -31,7 +33,7 @@ def test_silent_watch_reconnects(connect: Connect, db: Client, relay: Relay, mon
     def swallow(data: bytes) -> bytes:
         return b"" if old <= relay.connections else data
 
-    monkeypatch.setattr("pairdb._session._SILENCE_SECONDS", 0.2)
+    monkeypatch.setattr("pairdb._events._SILENCE_SECONDS", 0.2)
     with closing(connect(relay.address).watch(from_now=True)) as updates:
         next(updates)
         old, relay.responses = relay.connections.copy(), swallow
@@ -114,6 +116,51 @@ def test_cancellation_releases_the_lease(blocking: Client, tenant: str, relay: R
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("cause", ["timeout", "close"])
+def test_waiter_who_gives_up_releases(
+    connect: Connect, blocking: Client, relay: Relay, cause: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pairdb._lease._CLEANUP_SECONDS", 30)
+    relay.responses = lambda data: b"" if b"waited_ms" in data else data
+    db = connect(relay.address)
+    with ThreadPoolExecutor() as pool:
+        waiter = pool.submit(db.lease("l", ttl=600, timeout=1 if cause == "timeout" else None).__enter__)
+        if cause == "close":
+            eventually(lambda: blocking.lease_holder("l"))
+            db.close()
+        assert "in_doubt" in str(waiter.exception())
+    eventually(lambda: not blocking.lease_holder("l"))
+
+
+def test_waiter_keeps_its_place(connect: Connect, db: Client, relay: Relay, monkeypatch: pytest.MonkeyPatch) -> None:
+    def wait() -> None:
+        with connect(relay.address).lease("l"):
+            pass
+
+    monkeypatch.setattr("pairdb._lease._MAX_WAIT_SECONDS", 0.1)
+    with ThreadPoolExecutor() as pool, db.lease("l"):
+        waiter = pool.submit(wait)
+        eventually(lambda: relay.sent.count(b"PairDB-Waits-Again: true") >= 3)
+    waiter.result()
+    assert int(relay.take(rb"PairDB-Waited-Ms: (\d+)")[-1]) >= 100
+
+
+def test_free_lease_needs_no_room_for_a_waiter(connect: Connect, serve: Serve) -> None:
+    def grant_without_waiting(connection: socket.socket) -> None:
+        while data := connection.recv(65536):
+            status, body = 429, b'{"reason":"OVERLOADED","message":"","outcome":"not_applied"}'
+            if data.startswith(b"DELETE"):
+                status, body = 204, b""
+            elif b'"wait_ms":0' in data:
+                status, body = 200, b'{"fencing_token":"7","waited_ms":0}'
+            elif b"wait_ms" not in data:
+                continue
+            connection.sendall(b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%b" % (status, len(body), body))
+
+    with connect(serve(grant_without_waiting)).lease("l", timeout=10) as lease:
+        assert lease.token == 7
+
+
 def test_cancellation_releases_connections(relay: Relay, tenant: str) -> None:
     async def watch(db: AsyncClient) -> None:
         async with aclosing(db.watch()) as updates:
@@ -128,7 +175,7 @@ def test_cancellation_releases_connections(relay: Relay, tenant: str) -> None:
         async with AsyncClient(relay.address, tenant=tenant) as db:
             relay.responses = lambda _: b""
             tasks = [asyncio.create_task(call) for call in [watch(db), *(db.get("k") for _ in range(40))]]
-            await asyncio.to_thread(eventually, lambda: len(relay.connections) == 33)
+            await asyncio.to_thread(eventually, lambda: len(relay.connections) == 2)
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
@@ -158,23 +205,23 @@ def test_fetched_value_is_not_followed_by_an_older_one(connect: Connect, db: Cli
         assert [entry and entry.text for entry in islice(entries, 3)] == ["newer"] * 3
 
 
-def test_watch_remembers_a_bounded_number_of_deleted_keys(
-    cluster: Cluster, tenant: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_watch_forgets_oversized_keys(cluster: Cluster, tenant: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_watch, "_MAX_AHEAD", 2)
-    ahead: dict[str, None] = {}
+    ahead: dict[str, str] = {}
 
     async def main() -> None:
         async with cluster.async_client(tenant=tenant) as db:
             for key in "abac":
-                event = {"key": key, "deleted": True, "expired": False, "value_omitted": True}
+                event = {"key": key, "deleted": False, "expired": False, "value_omitted": True}
                 await _watch._change(db._session, event, ahead)
+            assert list(ahead) == ["a", "c"]
+            await _watch._change(db._session, event | {"deleted": True, "value_omitted": False}, ahead)
 
     asyncio.run(main())
-    assert list(ahead) == ["a", "c"]
+    assert list(ahead) == ["a"]
 
 
-@pytest.mark.filterwarnings("ignore::ResourceWarning")  # anyio leaves such a socket to the garbage collector.
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # asyncio may leave such a socket to the garbage collector.
 def test_cancellation_is_not_lost_while_connecting(cluster: Cluster, tenant: str) -> None:
     async def main() -> None:
         for steps in range(25):

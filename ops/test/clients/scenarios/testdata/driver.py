@@ -1,11 +1,14 @@
-"""Drives Client, or AsyncClient with the argument "asyncio". driver_test.go describes the requests and replies."""
+"""Drives a client in the mode "blocking", "asyncio" or "gunicorn". driver_test.go describes the protocol."""
 
 import asyncio
 import json
+import os
+import signal
 import sys
 import threading
 from contextlib import contextmanager
 from pathlib import Path
+from wsgiref.simple_server import demo_app
 
 import pairdb
 
@@ -89,12 +92,44 @@ async def run_async(r):
         send(r, **result)
 
 
-loop = asyncio.new_event_loop()
-threading.Thread(target=loop.run_forever, daemon=True).start()
-running = set()  # The loop has only weak references to its tasks.
-for line in sys.stdin:
-    if sys.argv[1:] == ["asyncio"]:
+def drive_async():
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    running = set()  # The loop has only weak references to its tasks.
+    for line in sys.stdin:
         running.add(future := asyncio.run_coroutine_threadsafe(run_async(json.loads(line)), loop))
         future.add_done_callback(running.discard)
-    else:
+
+
+def drive_blocking():
+    for line in sys.stdin:
         threading.Thread(target=run_blocking, args=[json.loads(line)], daemon=True).start()
+
+
+def drive_in_gunicorn():
+    """Drive the blocking client in a worker, which gunicorn forks after the import of the package."""
+    from gunicorn.app.base import BaseApplication
+
+    def work(master):
+        drive_blocking()
+        os.kill(master, signal.SIGTERM)
+
+    def begin(worker):
+        threading.Thread(target=work, args=[worker.ppid], daemon=True).start()
+
+    class Application(BaseApplication):
+        def load_config(self):
+            settings = {"preload_app": True, "threads": 2, "bind": "127.0.0.1:0", "loglevel": "error", "timeout": 0}
+            for name, value in settings.items():
+                self.cfg.set(name, value)
+            self.cfg.set("post_worker_init", begin)
+            if "control_socket_disable" in self.cfg.settings:
+                self.cfg.set("control_socket_disable", True)
+
+        def load(self):
+            return demo_app
+
+    Application().run()
+
+
+{"asyncio": drive_async, "blocking": drive_blocking, "gunicorn": drive_in_gunicorn}[sys.argv[1]]()

@@ -7,6 +7,7 @@ Operations retry and fail over until their timeout, and never apply a write twic
 """
 
 from ._client import AsyncClient, Client, Lease, Transaction
+from ._codec import Codec
 from ._commit import (
     CommitResult,
     Comparison,
@@ -56,6 +57,7 @@ __all__ = [
     "Change",
     "Client",
     "ClientClosed",
+    "Codec",
     "CommitResult",
     "Comparison",
     "ConditionNotMet",

@@ -2,12 +2,12 @@
 
 import random
 import ssl
-import threading
 from collections.abc import Sequence
+from functools import lru_cache
+from hashlib import sha256
 from os import PathLike
 from time import monotonic
-
-import httpx
+from urllib.parse import quote, urlsplit
 
 from ._errors import InvalidRequest
 
@@ -16,55 +16,82 @@ File = str | PathLike[str]
 _AVOID_SECONDS = 10
 
 
-class Addresses:
-    """Spreads requests over the coordinators, and avoids those that have failed. Safe for threads."""
+class Address:
+    """A coordinator, or a proxy in front of some, with its health."""
 
-    def __init__(self, addresses: str | Sequence[str], secure: bool) -> None:
-        listed = addresses.split(",") if isinstance(addresses, str) else addresses
-        self._urls = [_base_url(address.strip(), secure) for address in listed]
-        if not self._urls:
-            raise InvalidRequest("addresses is empty, want at least one HOST:PORT or URL")
-        self.secure = any(url.startswith("https:") for url in self._urls)
-        self.count = len(set(self._urls))
-        self._lock = threading.Lock()
-        self._avoided_until: dict[str, float] = {}
+    def __init__(self, text: str, secure: bool) -> None:
+        schemes = ["https"] if secure else ["http", "https"]
+        try:
+            url = urlsplit(text if "://" in text else f"{schemes[0]}://{text}")
+            self.secure = url.scheme == "https"
+            self.host = (url.hostname or "").encode("idna").decode()
+            self.authority = url.netloc.lower().replace(url.hostname or "", self.host).encode()
+            self.port = url.port or (443 if self.secure else 80)
+        except ValueError as error:
+            raise InvalidRequest(f"the address {text!r} is invalid: {error}") from None
+        if url.scheme not in schemes or not self.host or " " in text or url.query or url.fragment or url.username:
+            raise InvalidRequest(f"the address is {text!r}, want HOST:PORT or a URL with {' or '.join(schemes)}")
+        self.path = quote(url.path.rstrip("/"), safe="/%")
+        self.url = f"{url.scheme}://{url.netloc}{self.path}"
+        self.avoided_until = 0.0
+        self.has_responded = False
 
-    def pick(self) -> str:
-        with self._lock:
-            now = monotonic()
-            usable = [url for url in self._urls if self._avoided_until.get(url, now) <= now]
-            url = random.choice(usable) if usable else min(self._urls, key=self._avoided_until.__getitem__)
-            if url in self._avoided_until:  # Only one request finds out whether the coordinator is back.
-                self._avoided_until[url] = now + _AVOID_SECONDS
-            return url
+    def use(self) -> None:
+        """Note that a request begins. Only one request finds out whether an avoided coordinator is back."""
+        if self.avoided_until:
+            self.report(healthy=False)
 
-    def report(self, url: str, healthy: bool) -> None:
-        with self._lock:
-            if healthy:
-                self._avoided_until.pop(url, None)
+    def report(self, healthy: bool) -> None:
+        self.avoided_until = 0 if healthy else monotonic() + _AVOID_SECONDS
+
+
+def parse_addresses(addresses: str | Sequence[str], secure: bool) -> list[Address]:
+    listed = addresses.split(",") if isinstance(addresses, str) else addresses
+    if not listed:
+        raise InvalidRequest("addresses is empty, want at least one HOST:PORT or URL")
+    return [Address(text.strip(), secure) for text in listed]
+
+
+def pick(addresses: list[Address], follow: str | None, preferred: Address | None) -> Address:
+    """Return the coordinator of a contention token, or else the preferred one, or else any. Health comes first."""
+    now = monotonic()
+    usable = [address for address in addresses if address.avoided_until <= now]
+    if not usable:
+        return min(addresses, key=lambda address: address.avoided_until)
+    if follow:
+        return max(usable, key=lambda address: _weight(follow, address.host, address.port))
+    return preferred if preferred and preferred in usable else random.choice(usable)
+
+
+@lru_cache(4096)
+def _weight(follow: str, host: str, port: int) -> bytes:
+    """Return the rendezvous hash. The host comes first, so that clients of gRPC and HTTP meet."""
+    return sha256(f"{follow}\n{host}".encode()).digest() + sha256(f"{follow}\n{host}:{port}".encode()).digest()
+
+
+class TLS:
+    """The certificates of a client."""
+
+    def __init__(self, ca: File | None, cert: File | None, key: File | None) -> None:
+        if key is not None and cert is None:
+            raise InvalidRequest("key is set without cert")
+        self._ca, self._cert, self._key = ca, cert, key
+        self.given = ca is not None or cert is not None
+        self._context = self._load() if self.given else None  # Loading the system's authorities is slow.
+
+    def context(self) -> ssl.SSLContext:
+        if not isinstance(self._context, ssl.SSLContext):  # gevent may have replaced the class.
+            self._context = self._load()
+        return self._context
+
+    def _load(self) -> ssl.SSLContext:
+        try:
+            if isinstance(self._ca, str) and "-----BEGIN" in self._ca:
+                context = ssl.create_default_context(cadata=self._ca)
             else:
-                self._avoided_until[url] = monotonic() + _AVOID_SECONDS
-
-
-def _base_url(address: str, secure: bool) -> str:
-    schemes = ["https"] if secure else ["http", "https"]
-    try:
-        url = httpx.URL(address if "://" in address else f"{schemes[0]}://{address}")
-    except httpx.InvalidURL as error:
-        raise InvalidRequest(f"the address {address!r} is invalid: {error}") from None
-    if url.scheme not in schemes or not url.host or url.query or url.fragment:
-        raise InvalidRequest(f"the address is {address!r}, want HOST:PORT or a URL with {' or '.join(schemes)}")
-    return str(url).rstrip("/")
-
-
-def tls_context(needed: bool, ca: File | None, cert: File | None, key: File | None) -> ssl.SSLContext:
-    if ca == "":  # The module ssl would trust the system's authorities instead.
-        raise InvalidRequest("ca is empty, want a file or None")
-    if key is not None and cert is None:
-        raise InvalidRequest("key is set without cert")
-    if not needed:
-        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # Loading the system's authorities is slow.
-    context = ssl.create_default_context(cafile=ca)
-    if cert is not None:
-        context.load_cert_chain(cert, key)
-    return context
+                context = ssl.create_default_context(cafile=self._ca)
+            if self._cert is not None:
+                context.load_cert_chain(self._cert, self._key)
+        except OSError as error:
+            raise InvalidRequest(f"cannot load ca ({self._ca!s:.80}), cert or key: {error}", "not_applied") from error
+        return context

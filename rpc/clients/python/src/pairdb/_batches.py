@@ -2,20 +2,23 @@
 
 import copy
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from itertools import islice
 from time import monotonic
 from typing import Any
 
-import httpx
-
+from ._arguments import check
+from ._codec import base64, to_json
+from ._commit import identity_fields
 from ._driver import T
-from ._entry import Duration, Entry, base64, decode_entry, name_or_random, whole_seconds
-from ._errors import InvalidRequest, ManyError, PairDBError, decode_error, final_outcome
+from ._entry import Duration, Entry, decode_entry, whole_seconds
+from ._errors import ManyError, PairDBError, decode_error, final_outcome
+from ._http import Request, Response
 from ._keys import WriteResult
-from ._session import Request, Session, backoff, reserve
+from ._session import Session, backoff, reserve
 
 _MAX_ITEMS = 1000
-_MAX_BYTES = 4 << 20
+_MAX_BYTES = 1_000_000  # nginx refuses a body above 1 MiB by default.
 
 
 async def get_many(session: Session, keys: Iterable[str], *, timeout: Duration | None = None) -> dict[str, Entry]:
@@ -23,9 +26,8 @@ async def get_many(session: Session, keys: Iterable[str], *, timeout: Duration |
 
     Raises ManyError if some keys fail.
     """
-    if isinstance(keys, str):
-        raise InvalidRequest("keys is one string, want a collection of strings")
-    return await _run(session, {key: key for key in keys}, decode_entry, session.due(timeout), writes=False)
+    items = {key: key for key in keys}
+    return await _run(session, items, partial(decode_entry, session.codec), session.due(timeout), writes=False)
 
 
 async def put_many(
@@ -34,16 +36,19 @@ async def put_many(
     *,
     ttl: Duration | None = None,
     idempotency_key: str | None = None,
+    idempotent: bool | None = None,
     timeout: Duration | None = None,
 ) -> dict[str, WriteResult]:
     """Write many values as `put` does, each at most once. `ttl` is rounded up to seconds.
 
     The writes are not a transaction: if some fail, the others take effect, and ManyError tells which.
     """
+    due = session.due(timeout)
     # An idempotency key belongs to one data key, so all items can have the same.
-    common = {"ttl_seconds": whole_seconds(ttl), "idempotency_key": name_or_random("idempotency_key", idempotency_key)}
-    items = {key: {"key": key, "value": base64(value), **common} for key, value in values.items()}
-    return await _run(session, items, _decode_write, session.due(timeout), writes=True)
+    identity = identity_fields(*session.identify(idempotency_key, idempotent, session.consistency, due))
+    common = {"ttl_seconds": whole_seconds(ttl), **identity}
+    items = {key: {"key": key, "value": base64(session.codec, value), **common} for key, value in values.items()}
+    return await _run(session, items, _decode_write, due, writes=True, repeatable=bool(identity))
 
 
 def _decode_write(_: str, result: Mapping[str, Any]) -> WriteResult:
@@ -51,23 +56,29 @@ def _decode_write(_: str, result: Mapping[str, Any]) -> WriteResult:
 
 
 async def _run(
-    session: Session, pending: dict[str, Any], decode: Callable[[str, Mapping[str, Any]], T], due: float, writes: bool
+    session: Session,
+    pending: dict[str, Any],
+    decode: Callable[[str, Mapping[str, Any]], T],
+    due: float,
+    writes: bool,
+    repeatable: bool = True,
 ) -> dict[str, T]:
     """Send the pending items in batches, and repeat those that fail temporarily."""
 
-    def parse(response: httpx.Response) -> dict[str, T | PairDBError]:
+    def parse(response: Response) -> dict[str, T | PairDBError]:
         pairs = zip(batch, response.json()["results"], strict=True)
         return {key: decode_error(r["error"]) if r.get("error") else decode(key, r) for key, r in pairs}
 
+    check(("key", key) for key in pending)
     results: dict[str, T] = {}
     failed: dict[str, PairDBError] = {}
     doubted: set[str] = set()
     path, field = ("batch/write", "items") if writes else ("batch/read", "keys")
     last_start, fruitless = due - reserve(due), 0
     while pending:
-        batch = _next_batch(pending, writes)
+        batch = _next_batch(pending)
         body = {field: [pending[key] for key in batch], "consistency": session.consistency or ""}
-        request = Request("POST", path, body=body, writes=writes)
+        request = Request("POST", path, body=body, writes=writes, repeatable=repeatable)
         try:
             answers = await session.call(request, due, parse)
         except PairDBError as error:
@@ -82,7 +93,10 @@ async def _run(
             elif answer.reason != "KEY_NOT_FOUND":
                 if answer.outcome != "not_applied":
                     doubted.add(key)
-                if answer.temporary and monotonic() + answer.retry_after < last_start:
+                if answer._late_stamp:
+                    session.clock.suspend()
+                safe = repeatable or key not in doubted
+                if safe and answer.temporary and monotonic() + answer.retry_after < last_start:
                     pause = max(pause, answer.retry_after)
                     continue
                 failed[key] = answer
@@ -94,11 +108,11 @@ async def _run(
     return results
 
 
-def _next_batch(pending: Mapping[str, Any], writes: bool) -> list[str]:
+def _next_batch(pending: Mapping[str, Any]) -> list[str]:
     batch: list[str] = []
     size = 0
     for key, item in islice(pending.items(), _MAX_ITEMS):
-        size += len(key) + (len(item["value"]) if writes else 0)
+        size += len(to_json(item).encode())
         if batch and size > _MAX_BYTES:
             break
         batch.append(key)

@@ -1,19 +1,27 @@
 """The Driver of Client. Its coroutines block, and never suspend."""
 
 import inspect
-import ssl
+import os
+import socket
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from contextlib import suppress
+from contextvars import ContextVar
+from http.client import HTTPException
 from time import monotonic
 from typing import Any, cast
 
-import httpcore
+from ._addresses import TLS, Address
+from ._connection import Connection
+from ._driver import Job, T
+from ._errors import ClientClosed
+from ._http import Message, Response, Stream, exchange_error
 
-from ._driver import IDLE_SECONDS, Job, T, Transport
+_MAX_IDLE = 48
 
-_POLL_SECONDS = 0.25  # A thread that waits for a response notices its cancellation within this time.
-_WRITE_BYTES = 16 * 1024
+# Unlike a thread-local value, a context variable belongs to one greenlet, however late gevent patches the process.
+_cancelled: ContextVar[threading.Event | None] = ContextVar("cancelled", default=None)
 
 
 def run(coroutine: Coroutine[Any, None, T]) -> T:
@@ -30,79 +38,6 @@ class _Cancelled(BaseException):
     """Ends a background thread, as CancelledError ends a task."""
 
 
-class _ThisThread(threading.local):
-    def __init__(self) -> None:
-        self.due = 0.0
-        self.cancelled = threading.Event()
-
-    def time_left(self, timeout: type[httpcore.TimeoutException]) -> float:
-        if self.cancelled.is_set():
-            raise _Cancelled
-        if (left := self.due - monotonic()) <= 0:
-            raise timeout
-        return left
-
-
-class _Socket(httpcore.NetworkStream):
-    """A connection that obeys the deadline of the calling thread. The timeouts of httpcore restart with each byte."""
-
-    def __init__(self, stream: httpcore.NetworkStream, thread: _ThisThread) -> None:
-        self._stream, self._thread = stream, thread
-
-    def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
-        while True:
-            left = self._thread.time_left(httpcore.ReadTimeout)
-            with suppress(httpcore.ReadTimeout):
-                return self._stream.read(max_bytes, min(left, _POLL_SECONDS))
-
-    def write(self, buffer: bytes, timeout: float | None = None) -> None:
-        for at in range(0, len(buffer), _WRITE_BYTES):
-            self._stream.write(buffer[at : at + _WRITE_BYTES], self._thread.time_left(httpcore.WriteTimeout))
-
-    def start_tls(
-        self, ssl_context: ssl.SSLContext, server_hostname: str | None = None, timeout: float | None = None
-    ) -> "_Socket":
-        left = max(self._thread.due - monotonic(), 0.001)  # A failed handshake closes the socket.
-        return _Socket(self._stream.start_tls(ssl_context, server_hostname, left), self._thread)
-
-    def close(self) -> None:
-        self._stream.close()
-
-    def get_extra_info(self, info: str) -> Any:
-        return self._stream.get_extra_info(info)
-
-
-class _Network(httpcore.SyncBackend):
-    def __init__(self, thread: _ThisThread) -> None:
-        self._thread = thread
-
-    def connect_tcp(self, *args: Any, **kwargs: Any) -> _Socket:
-        return _Socket(super().connect_tcp(*args, **kwargs), self._thread)
-
-
-class _Transport(httpcore.ConnectionPool):
-    """A blocking transport behind the asynchronous interface that the logic uses."""
-
-    async def handle_async_request(self, request: httpcore.Request) -> httpcore.Response:
-        response = self.handle_request(request)
-        return httpcore.Response(response.status, headers=response.headers, content=_Body(response))
-
-    async def aclose(self) -> None:
-        self.close()
-
-
-class _Body:
-    def __init__(self, response: httpcore.Response) -> None:
-        self._response = response
-
-    async def __aiter__(self) -> AsyncIterator[bytes]:
-        for chunk in self._response.iter_stream():
-            yield chunk
-
-    async def aclose(self) -> None:
-        self._response.close()
-
-
 class _Semaphore:
     def __init__(self, permits: int) -> None:
         self._semaphore = threading.Semaphore(permits)
@@ -115,25 +50,67 @@ class _Semaphore:
 
 
 class BlockingDriver:
-    def __init__(self, tls: ssl.SSLContext) -> None:
-        self._tls, self._thread = tls, _ThisThread()
+    gathers = False
+
+    def __init__(self, tls: TLS) -> None:
+        self._tls, self._pid = tls, os.getpid()
+        self._idle: defaultdict[Address, list[Connection]] = defaultdict(list)
         self._spawned: set[threading.Event] = set()
+        self._closed = False
 
-    def transport(self) -> Transport:
-        return _Transport(self._tls, keepalive_expiry=IDLE_SECONDS, network_backend=_Network(self._thread))
+    @staticmethod
+    def scheduler() -> Hashable:
+        return socket.socket  # gevent replaces this class.
 
-    async def within(self, due: float, work: Awaitable[T]) -> T:
-        self._thread.due = due
-        return await work
+    def obsolete(self) -> bool:
+        return os.getpid() != self._pid
+
+    async def send(self, message: Message) -> Response:
+        idle = self._idle[message.address]
+        connection = _reuse(idle) or Connection(message, self._tls, self._check)
+
+        async def read(due: float) -> bytes:
+            connection.due = due
+            try:
+                return response.read1()
+            except (OSError, HTTPException) as error:
+                raise exchange_error(message.address, error) from error
+
+        try:
+            response = connection.exchange(message)
+            headers = {name.lower(): value for name, value in response.headers.raw_items()}
+            if message.streams and response.status == 200:
+                return Response(200, headers, stream=Stream(read, connection.disconnect))
+            content = response.read()
+        except BaseException as error:
+            connection.disconnect()
+            if isinstance(error, OSError | HTTPException):
+                raise exchange_error(message.address, error) from error
+            raise
+        if self._closed or response.will_close or len(idle) >= _MAX_IDLE:
+            connection.disconnect()
+        else:
+            idle.append(connection)
+        return Response(response.status, headers, content)
+
+    def _check(self) -> None:
+        """Raise an exception if the caller must stop waiting."""
+        cancelled = _cancelled.get()
+        if cancelled and (cancelled.is_set() or self.obsolete()):  # Greenlets survive a fork.
+            raise _Cancelled
+        if self._closed or self.obsolete():
+            raise ClientClosed("the client is closed" if self._closed else "the call began before a fork")
 
     async def sleep(self, seconds: float) -> None:
-        if self._thread.cancelled.wait(max(seconds, 0)):
-            raise _Cancelled
+        cancelled = _cancelled.get()
+        (cancelled or threading.Event()).wait(max(seconds, 0))
+        if cancelled:
+            self._check()
 
     def semaphore(self, permits: int) -> _Semaphore:
         return _Semaphore(permits)
 
-    async def resolve(self, result: T | Awaitable[T]) -> T:
+    async def resolve(self, result: T | Awaitable[T], due: float) -> T:
         if inspect.isawaitable(result):
             raise TypeError("Client cannot await the result of the function: use AsyncClient")
         return result
@@ -142,8 +119,8 @@ class BlockingDriver:
         cancelled = threading.Event()
 
         def main() -> None:
-            self._thread.cancelled = cancelled
-            with suppress(_Cancelled):
+            _cancelled.set(cancelled)
+            with suppress(_Cancelled, ClientClosed):
                 run(job)
             self._spawned.discard(cancelled)
 
@@ -157,3 +134,18 @@ class BlockingDriver:
     async def close(self) -> None:
         for cancelled in self._spawned.copy():
             cancelled.set()
+        self._closed = True
+        for idle in self._idle.copy().values():
+            while connection := _reuse(idle):
+                connection.disconnect()
+
+
+def _reuse(idle: list[Connection]) -> Connection | None:
+    while True:
+        try:
+            connection = idle.pop()
+        except IndexError:
+            return None
+        if connection.reusable():
+            return connection
+        connection.disconnect()

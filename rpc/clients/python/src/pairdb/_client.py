@@ -1,16 +1,19 @@
 """The two clients. Each binds the same operations to its driver, with their signatures and docstrings."""
 
+import inspect
+import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from functools import wraps
-from typing import Any, ClassVar, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from . import _batches, _commit, _keys, _lease, _transact, _watch
-from ._addresses import Addresses, File, tls_context
-from ._asyncio_driver import AsyncioDriver
+from ._addresses import TLS, File, parse_addresses
+from ._arguments import check
 from ._blocking_driver import BlockingDriver, run
-from ._driver import T
-from ._entry import Duration, Entry
+from ._codec import Codec
+from ._driver import Driver, T
+from ._entry import Duration, Entry, seconds
 from ._lease import AsyncLease
 from ._session import Consistency, Session, Token
 from ._transact import AsyncTransaction
@@ -21,41 +24,60 @@ Self = TypeVar("Self", bound="_Base")
 
 
 class _Base:
-    _driver: ClassVar[type[AsyncioDriver | BlockingDriver]]
+    def _driver(self) -> type[Driver]:
+        return BlockingDriver
 
     def __init__(
         self,
-        addresses: str | Sequence[str] = "127.0.0.1:50080",
+        addresses: str | Sequence[str] | None = None,
         *,
-        tenant: str = "default",
+        tenant: str | None = None,
         token: Token | None = None,
         ca: File | None = None,
         cert: File | None = None,
         key: File | None = None,
         timeout: Duration = 10,
         consistency: Consistency | None = None,
+        idempotent: bool = True,
+        codec: Codec | None = None,
     ) -> None:
         """Create a client. Connections are opened when they are needed.
 
         Args:
             addresses: The HTTP addresses of the coordinators, as HOST:PORT or URLs, in a list or separated by commas.
-            tenant: The owner of the keys and leases.
+                Without them, the client reads COORDINATOR_HTTP_ADDR (by default 127.0.0.1:50080), and takes its
+                defaults from COORDINATOR_TENANT, COORDINATOR_TOKEN and COORDINATOR_CA.
+            tenant: The owner of the keys and leases. The default is "default".
             token: A bearer token, or a function that returns one. The function is called again when a coordinator
                 rejects the token. AsyncClient also takes a coroutine function.
-            ca: A PEM file with the authorities to trust instead of the system's. `ca` and `cert` imply TLS.
+            ca: A PEM file or text with the authorities to trust instead of the system's. `ca` and `cert` imply TLS.
             cert: A PEM file with the client's certificate.
             key: A PEM file with the key of `cert`, unless that file includes the key.
             timeout: The default for the total time of an operation, with all its retries.
             consistency: The level of plain reads and writes. The default is the coordinator's.
+            idempotent: Whether writes get automatic idempotency keys. Without a key, a write in doubt is not retried.
+            codec: Encodes all values but bytes, and serves `Entry.decode`.
         """
-        coordinators = Addresses(addresses, secure=ca is not None or cert is not None)
-        driver = self._driver(tls_context(coordinators.secure, ca, cert, key))
-        self._session = Session(driver, coordinators, tenant, token, timeout, consistency)
+        if addresses is None:
+            addresses = os.environ.get("COORDINATOR_HTTP_ADDR", "127.0.0.1:50080")
+            tenant = os.environ.get("COORDINATOR_TENANT") if tenant is None else tenant
+            token = os.environ.get("COORDINATOR_TOKEN") if token is None else token
+            ca = os.environ.get("COORDINATOR_CA") if ca is None else ca
+        check({"tenant": tenant, "ca": ca, "cert": cert, "consistency": consistency, "idempotent": idempotent}.items())
+        tls, timeout = TLS(ca, cert, key), seconds("timeout", timeout)
+        coordinators, codec = parse_addresses(addresses, tls.given), codec or Codec()
+        self._session = Session(
+            self._driver(), coordinators, tls, tenant, token, timeout, consistency, idempotent is not False, codec
+        )
 
 
 def _method(operation: Callable[Concatenate[Session, P], T]) -> Callable[Concatenate[_Base, P], T]:
+    """Turn an operation into a method that checks its arguments."""
+    names = list(inspect.signature(operation).parameters)[1:]
+
     @wraps(operation)
     def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        check([*zip(names, args, strict=False), *kwargs.items()])
         return operation(self._session, *args, **kwargs)
 
     return method
@@ -65,22 +87,26 @@ def _awaiting(
     operation: Callable[Concatenate[Session, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[_Base, P], Coroutine[Any, Any, T]]:
     """Like _method, but a coroutine function, which frameworks and mocks recognise."""
+    checked = _method(operation)
 
     @wraps(operation)
     async def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return await operation(self._session, *args, **kwargs)
+        return await checked(self, *args, **kwargs)
 
     return method
 
 
 class AsyncClient(_Base):
-    """A client for one asyncio event loop. Use it with `async with`, or call `close`.
+    """A client for asyncio, whose concurrent calls share requests. Use it with `async with`, or call `close`.
 
     Cancellation propagates, and releases the connection. A cancelled write is in doubt: to learn its outcome,
     repeat the write with the `idempotency_key` that you gave it.
     """
 
-    _driver = AsyncioDriver
+    def _driver(self) -> type[Driver]:
+        from ._asyncio_driver import AsyncioDriver  # Importing aiohttp is slow.
+
+        return AsyncioDriver
 
     get = _awaiting(_keys.get)
     put = _awaiting(_keys.put)
@@ -110,9 +136,11 @@ class AsyncClient(_Base):
 def _blocking(
     operation: Callable[Concatenate[Session, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[_Base, P], T]:
+    checked = _method(operation)
+
     @wraps(operation)
     def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return run(operation(self._session, *args, **kwargs))
+        return run(checked(self, *args, **kwargs))
 
     return method
 
@@ -120,9 +148,11 @@ def _blocking(
 def _iterating(
     operation: Callable[Concatenate[Session, P], AsyncGenerator[T, None]],
 ) -> Callable[Concatenate[_Base, P], Generator[T, None, None]]:
+    checked = _method(operation)
+
     @wraps(operation)
     def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
-        items = operation(self._session, *args, **kwargs)
+        items = checked(self, *args, **kwargs)
         try:
             while True:
                 yield run(items.__anext__())
@@ -137,10 +167,12 @@ def _iterating(
 def _entering(
     operation: Callable[Concatenate[Session, P], AbstractAsyncContextManager[T]], convert: Callable[[T], U]
 ) -> Callable[Concatenate[_Base, P], AbstractContextManager[U]]:
+    checked = _method(operation)
+
     @contextmanager
     @wraps(operation)
     def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[U]:
-        manager = operation(self._session, *args, **kwargs)
+        manager = checked(self, *args, **kwargs)
         entered = run(manager.__aenter__())
         try:
             yield convert(entered)
@@ -184,8 +216,6 @@ class Lease:
 class Client(_Base):
     """A blocking client, safe for threads. Use it with `with`, or call `close`."""
 
-    _driver = BlockingDriver
-
     get = _blocking(_keys.get)
     put = _blocking(_keys.put)
     delete = _blocking(_keys.delete)
@@ -203,11 +233,14 @@ class Client(_Base):
     follow_lease = _iterating(_lease.follow_lease)
     close = _blocking(Session.close)
 
-    def transact(self, function: Callable[[Transaction], T], *, timeout: Duration | None = None) -> T:
+    def transact(
+        self, function: Callable[[Transaction], T], *, idempotent: bool | None = None, timeout: Duration | None = None
+    ) -> T:
         async def call(tx: AsyncTransaction) -> T:
-            return await self._session.driver.resolve(function(Transaction(tx)))
+            return await self._session.driver.resolve(function(Transaction(tx)), tx._due)
 
-        return run(_transact.transact(self._session, call, timeout=timeout))
+        check([("function", function), ("idempotent", idempotent)])
+        return run(_transact.transact(self._session, call, idempotent=idempotent, timeout=timeout))
 
     transact.__doc__ = _transact.transact.__doc__
 

@@ -1,12 +1,15 @@
 """Declared transactions: comparisons and steps that the coordinator runs at one moment."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import KW_ONLY, dataclass
+from typing import Any
 
-import httpx
-
-from ._entry import Duration, Entry, base64, decode_entry, name_or_random, whole_seconds
-from ._session import Request, Session
+from ._arguments import check
+from ._codec import Codec, base64
+from ._entry import Duration, Entry, decode_entry, whole_seconds
+from ._errors import InvalidRequest
+from ._http import Request, Response
+from ._session import Session
 
 
 @dataclass(frozen=True)
@@ -15,7 +18,7 @@ class IfAbsent:
 
     key: str
 
-    def _wire(self) -> dict[str, object]:
+    def _wire(self, codec: Codec) -> dict[str, object]:
         return {"key": self.key, "absent": True}
 
 
@@ -25,7 +28,7 @@ class IfPresent:
 
     key: str
 
-    def _wire(self) -> dict[str, object]:
+    def _wire(self, codec: Codec) -> dict[str, object]:
         return {"key": self.key, "present": True}
 
 
@@ -36,7 +39,7 @@ class IfVersion:
     key: str
     version: str
 
-    def _wire(self) -> dict[str, object]:
+    def _wire(self, codec: Codec) -> dict[str, object]:
         return {"key": self.key, "version": self.version}
 
 
@@ -47,8 +50,8 @@ class IfValue:
     key: str
     value: object
 
-    def _wire(self) -> dict[str, object]:
-        return {"key": self.key, "value": base64(self.value)}
+    def _wire(self, codec: Codec) -> dict[str, object]:
+        return {"key": self.key, "value": base64(codec, self.value)}
 
 
 @dataclass(frozen=True)
@@ -57,7 +60,7 @@ class Get:
 
     key: str
 
-    def _wire(self) -> dict[str, object]:
+    def _wire(self, codec: Codec) -> dict[str, object]:
         return {"kind": "KIND_READ", "key": self.key}
 
 
@@ -71,9 +74,9 @@ class Put:
     ttl: Duration | None = None
     keep_ttl: bool = False
 
-    def _wire(self) -> dict[str, object]:
+    def _wire(self, codec: Codec) -> dict[str, object]:
         expiry = {"ttl_seconds": whole_seconds(self.ttl), "keep_ttl": self.keep_ttl}
-        return {"kind": "KIND_WRITE", "key": self.key, "value": base64(self.value), **expiry}
+        return {"kind": "KIND_WRITE", "key": self.key, "value": base64(codec, self.value), **expiry}
 
 
 @dataclass(frozen=True)
@@ -82,7 +85,7 @@ class Delete:
 
     key: str
 
-    def _wire(self) -> dict[str, object]:
+    def _wire(self, codec: Codec) -> dict[str, object]:
         return {"kind": "KIND_DELETE", "key": self.key}
 
 
@@ -98,7 +101,7 @@ class Increment:
     max: int | None = None
     ttl: Duration | None = None
 
-    def _wire(self) -> dict[str, object]:
+    def _wire(self, codec: Codec) -> dict[str, object]:
         bounds = {name: str(bound) for name, bound in [("min", self.min), ("max", self.max)] if bound is not None}
         numbers = {"delta": str(self.delta), "initial": str(self.initial), **bounds}
         return {"kind": "KIND_INCREMENT", "key": self.key, "ttl_seconds": whole_seconds(self.ttl), **numbers}
@@ -127,13 +130,15 @@ async def commit(
     then: Iterable[Step] = (),
     otherwise: Iterable[Step] = (),
     idempotency_key: str | None = None,
+    idempotent: bool | None = None,
     timeout: Duration | None = None,
 ) -> CommitResult:
     """Run the steps of `then` if all comparisons hold, and else those of `otherwise`: at one moment, at most once.
 
     Raises OutOfBounds or NotANumber, with the index in `step`, if an increment fails. No step has an effect then.
     """
-    return await send(session, list(compare), list(then), list(otherwise), idempotency_key, session.due(timeout))
+    due = session.due(timeout)
+    return await send(session, list(compare), list(then), list(otherwise), idempotency_key, idempotent, due)
 
 
 async def increment(
@@ -146,6 +151,7 @@ async def increment(
     max: int | None = None,
     ttl: Duration | None = None,
     idempotency_key: str | None = None,
+    idempotent: bool | None = None,
     timeout: Duration | None = None,
 ) -> int:
     """Add to a 64-bit number, at most once, and return the new number.
@@ -154,27 +160,51 @@ async def increment(
     `min` and `max`, and NotANumber if the value is not a decimal number.
     """
     step = Increment(key, delta, initial=initial, min=min, max=max, ttl=ttl)
-    (number,) = (await send(session, [], [step], [], idempotency_key, session.due(timeout))).results
+    (number,) = (await send(session, [], [step], [], idempotency_key, idempotent, session.due(timeout))).results
     assert number is not None
     return int(number.value)
 
 
 async def send(
-    session: Session, compare: list[Comparison], then: list[Step], otherwise: list[Step], key: str | None, due: float
+    session: Session,
+    compare: list[Comparison],
+    then: list[Step],
+    otherwise: list[Step],
+    key: str | None,
+    idempotent: bool | None,
+    due: float,
 ) -> CommitResult:
-    def parse(response: httpx.Response) -> CommitResult:
+    def parse(response: Response) -> CommitResult:
         body = response.json()
         results = [
-            None if isinstance(step, Put | Delete) or result["absent"] else decode_entry(step.key, result)
+            None
+            if isinstance(step, Put | Delete) or result["absent"]
+            else decode_entry(session.codec, step.key, result)
             for step, result in zip(then if body["matched"] else otherwise, body["results"], strict=True)
         ]
         return CommitResult(body["matched"], results, body["is_duplicate"])
 
-    body = {
-        "compare": [comparison._wire() for comparison in compare],
-        "then": [step._wire() for step in then],
-        "otherwise": [step._wire() for step in otherwise],
-        "idempotency_key": name_or_random("idempotency_key", key),
+    body: dict[str, object] = {
+        "compare": _encode(session.codec, compare, Comparison),
+        "then": _encode(session.codec, then, Step),
+        "otherwise": _encode(session.codec, otherwise, Step),
     }
     writes = not all(isinstance(step, Get) for step in then + otherwise)
-    return await session.call(Request("POST", "transactions", body=body, writes=writes), due, parse)
+    key, stamp = session.identify(key, idempotent if writes else False, None, due)
+    body |= identity_fields(key, stamp)
+    keys = list(dict.fromkeys(part.key for part in compare + then + otherwise))
+    repeatable = key is not None or not writes
+    request = Request("POST", "transactions", body=body, writes=writes, repeatable=repeatable, contends=keys)
+    return await session.call(request, due, parse)
+
+
+def identity_fields(key: str | None, stamp: int | None) -> dict[str, object]:
+    return {name: value for name, value in [("idempotency_key", key), ("stamp_ms", stamp)] if value}
+
+
+def _encode(codec: Codec, parts: Sequence[Comparison | Step], allowed: Any) -> list[dict[str, object]]:
+    for part in parts:
+        if not isinstance(part, allowed):
+            raise InvalidRequest(f"the transaction has {part!r:.80}, want {allowed}", "not_applied")
+        check(vars(part).items())
+    return [part._wire(codec) for part in parts]

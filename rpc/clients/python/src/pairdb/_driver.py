@@ -4,16 +4,17 @@ The logic is written once, as coroutines that await nothing but a Driver. The dr
 The blocking driver blocks instead, so that a coroutine runs to its end in one step, without an event loop.
 """
 
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from typing import Protocol, TypeVar
 
-import httpcore
+from ._addresses import TLS
+from ._http import Message, Response
 
 T = TypeVar("T")
-Job = Coroutine[object, None, None]
+Job = Coroutine[object, None, object]
 
-IDLE_SECONDS = 30
-"""How long an unused connection stays open."""
+IDLE_SECONDS = 55
+"""How long an unused connection stays open. Common proxies close it after 60 s."""
 
 
 class Semaphore(Protocol):
@@ -23,26 +24,29 @@ class Semaphore(Protocol):
     def release(self) -> None: ...
 
 
-class Transport(Protocol):
-    """The part of httpcore.AsyncConnectionPool that is needed."""
-
-    async def handle_async_request(self, request: httpcore.Request) -> httpcore.Response: ...
-
-    async def aclose(self) -> None: ...
-
-
 class Driver(Protocol):
-    def transport(self) -> Transport:
-        """Return a new transport, for one request at a time."""
+    """The connections and background jobs of a client in one process and event loop."""
 
-    async def within(self, due: float, work: Awaitable[T]) -> T:
-        """Await work, whose network operations raise TimeoutError or httpcore.TimeoutException at the time due."""
+    gathers: bool
+    """Whether concurrent calls can share a request."""
+
+    def __init__(self, tls: TLS) -> None: ...
+
+    @staticmethod
+    def scheduler() -> Hashable:
+        """Identify what runs the caller. A driver works only under the scheduler of its creation."""
+
+    def obsolete(self) -> bool:
+        """Report whether the driver's scheduler has ended."""
+
+    async def send(self, message: Message) -> Response:
+        """Send a message once. Every failure is a PairDBError, which is "not_applied" only if that is certain."""
 
     async def sleep(self, seconds: float) -> None: ...
 
     def semaphore(self, permits: int) -> Semaphore: ...
 
-    async def resolve(self, result: T | Awaitable[T]) -> T:
+    async def resolve(self, result: T | Awaitable[T], due: float) -> T:
         """Return the result of a function of the application, which may be a coroutine function under asyncio."""
 
     def spawn(self, job: Job) -> Callable[[], object]:
@@ -52,4 +56,4 @@ class Driver(Protocol):
         """Run a job to its end, even if the caller is cancelled."""
 
     async def close(self) -> None:
-        """Cancel the background jobs."""
+        """Cancel the background jobs, and close the connections."""

@@ -1,14 +1,15 @@
 """Values and times, and their forms in the HTTP API."""
 
+import builtins
 import json
 import math
-import uuid
-from base64 import b64decode, b64encode
+from base64 import b64decode
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
+from ._codec import Codec, T
 from ._errors import InvalidRequest
 
 Duration = float | timedelta
@@ -30,6 +31,7 @@ class Entry:
     """When the value expires. None means never, except in a range, which does not report the time."""
     type: str = "string"
     """Either "string", or a collection of the Redis protocol, shown as JSON: "hash", "set", "zset" or "list"."""
+    _codec: Codec = field(default_factory=Codec, compare=False)
 
     @property
     def value(self) -> bytes:
@@ -47,13 +49,18 @@ class Entry:
         """Return the value, parsed as JSON. Integers of any size stay exact."""
         return json.loads(self.value)
 
+    def decode(self, kind: builtins.type[T]) -> T:
+        """Return the value as an instance of a class, such as a dataclass, by the client's codec."""
+        return self._codec.decode(self.value, kind)
+
     def __repr__(self) -> str:
         return f"Entry({self.key!r}, {self._value!r:.80}, version={self.version!r})"
 
 
-def decode_entry(key: str, body: Mapping[str, Any]) -> Entry:
+def decode_entry(codec: Codec, key: str, body: Mapping[str, Any]) -> Entry:
     value = None if body.get("value_omitted") else b64decode(body.get("value") or "")
-    return Entry(key, value, body.get("version", ""), expiry(body.get("expires_at_ms")), body.get("type") or "string")
+    expires_at, kind = expiry(body.get("expires_at_ms")), body.get("type") or "string"
+    return Entry(key, value, body.get("version", ""), expires_at, kind, codec)
 
 
 def expiry(unix_ms: int | str | None) -> datetime | None:
@@ -61,35 +68,13 @@ def expiry(unix_ms: int | str | None) -> datetime | None:
     return _EPOCH + timedelta(milliseconds=min(ms, _LAST_MS)) if ms else None
 
 
-def encode(value: object) -> bytes:
-    """Return bytes as they are, a string as UTF-8, and anything else as JSON."""
-    if isinstance(value, bytes | bytearray | memoryview):
-        return bytes(value)
-    if isinstance(value, str):
-        return value.encode()
-    return json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode()
-
-
-def base64(value: object) -> str:
-    return b64encode(encode(value)).decode()
-
-
 def seconds(name: str, duration: Duration) -> float:
     """Return a positive duration in seconds. The API would take 0 for "never" or for its default."""
     number = duration.total_seconds() if isinstance(duration, timedelta) else duration
-    if isinstance(number, bool) or not 0 < number < math.inf:
+    if isinstance(number, bool) or not isinstance(number, int | float) or not 0 < number < math.inf:
         raise InvalidRequest(f"{name} is {duration!r}, want a positive, finite time", "not_applied")
     return number
 
 
 def whole_seconds(ttl: Duration | None) -> int:
     return 0 if ttl is None else math.ceil(seconds("ttl", ttl))
-
-
-def name_or_random(what: str, name: str | None) -> str:
-    """Return an idempotency key or a holder. An empty one would silently make retries unsafe."""
-    if name is None:
-        return uuid.uuid4().hex
-    if not isinstance(name, str) or not name:
-        raise InvalidRequest(f"{what} is {name!r}, want a string that is not empty, or None", "not_applied")
-    return name

@@ -25,6 +25,7 @@ class PairDBError(Exception):
     """Whether the error is the stored response of an earlier request with the same idempotency key."""
     temporary: ClassVar[bool] = False
     """Whether the same request may succeed later."""
+    _late_stamp = False
 
     def __init__(self, message: str, outcome: Outcome | None = None) -> None:
         super().__init__(message)
@@ -68,7 +69,7 @@ class IdempotencyKeyConflict(PairDBError):
 
 
 class OutcomeUnknown(PairDBError):
-    """A conditional write has taken effect once or not at all, and no retry can tell which. Read the key."""
+    """A write has taken effect once or not at all, and no retry can tell which. Read the key."""
 
     reason = "OUTCOME_UNKNOWN"
 
@@ -128,6 +129,10 @@ class Unavailable(PairDBError):
     reason, temporary = "UNAVAILABLE", True
 
 
+class Misconfigured(Unavailable):
+    """The client's TLS settings do not suit a coordinator. Only another coordinator is worth a retry."""
+
+
 class DeadlineExceeded(PairDBError, TimeoutError):
     """The timeout has passed."""
 
@@ -135,7 +140,7 @@ class DeadlineExceeded(PairDBError, TimeoutError):
 
 
 class ClientClosed(PairDBError):
-    """The client was closed."""
+    """The client was closed, or a mirror or watch has ended or belongs to the parent process."""
 
     reason = "CLIENT_CLOSED"
 
@@ -169,6 +174,7 @@ def decode_error(body: Mapping[str, Any], version: str | None = None) -> PairDBE
     error = error_for(body["reason"], body["message"])
     error.outcome, error.request_id, error.step = body.get("outcome"), body.get("request_id"), body.get("step")
     error.retry_after, error.duplicate = body.get("retry_after_ms", 0) / 1000, body.get("is_duplicate", False)
+    error._late_stamp = body.get("late_stamp", False)
     if isinstance(error, ConditionNotMet):
         error.version = version
     if isinstance(error, LeaseHeld):

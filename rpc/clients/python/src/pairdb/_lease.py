@@ -1,23 +1,27 @@
 """Leases: acquisition, renewal, loss and release."""
 
+import json
 import math
+import os
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing, asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
-from time import monotonic
+from time import monotonic, time
 from typing import Any
 
-import httpx
-
-from ._entry import Duration, name_or_random, seconds
+from ._entry import Duration, seconds
 from ._errors import ConditionNotMet, DeadlineExceeded, InvalidRequest, LeaseHeld, LeaseLost, PairDBError
+from ._events import events
+from ._http import Request, Response
 from ._keys import no_content
-from ._session import Request, Session, backoff, log
+from ._session import Session, backoff, log
 
 # A request waits at the coordinator for the TTL, within these bounds. A silent coordinator is noticed only afterwards.
 _MIN_WAIT_SECONDS, _MAX_WAIT_SECONDS = 5, 45
 _CLEANUP_SECONDS = 1
+_LAST_REQUEST_SECONDS = 0.25
+_CLOCK_SECONDS = 1  # Timers stand still while the machine sleeps, so none is longer than this.
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +44,8 @@ class AsyncLease:
         self.token = 0
         """The fencing token. Send it with all that the lease protects, and let the receiver reject lower tokens."""
         self._session, self._ttl, self._usable = session, ttl, ttl - margin
-        self._end = 0.0
+        self._pid = os.getpid()
+        self._end = self._wall_end = 0.0
         self._loss: str | None = None
         self._failure: PairDBError | None = None
         self._ended = session.driver.semaphore(0)
@@ -48,7 +53,11 @@ class AsyncLease:
     @property
     def lost(self) -> bool:
         """Whether the lease has ended. This reads the clock, so it is right even just after a pause of the process."""
-        if monotonic() >= self._end:
+        if os.getpid() != self._pid:
+            self._loss = "belongs to the parent process"
+        elif self._session.closed:
+            self._lose("ended with its client")
+        elif self._left() <= 0:
             self._lose("was not renewed in time")
         return self._loss is not None
 
@@ -62,59 +71,53 @@ class AsyncLease:
         limit = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
         due = math.inf if limit is None else monotonic() + limit
         while not self.lost and monotonic() < due:
-            if await self._ended.acquire(min(due, self._end)):
+            if await self._ended.acquire(min(due, monotonic() + min(self._left(), _CLOCK_SECONDS))):
                 self._ended.release()  # Wake the next waiter.
         return self.lost
+
+    def _left(self) -> float:
+        """Return the remaining seconds. The monotonic clock misses a sleep, and the wall clock may step back."""
+        return min(self._end - monotonic(), self._wall_end - time())
 
     def _lose(self, why: str) -> None:
         if self._loss is None:
             self._loss = why
             self._ended.release()
 
-    async def _request(self, method: str, due: float, terms: Mapping[str, object], wait: float = 0) -> None:
+    def _terms(self, **more: object) -> dict[str, object]:
+        return {"holder": self.holder, "ttl_ms": math.ceil(self._ttl * 1000), **more}
+
+    def _request(self, method: str, **terms: object) -> Request:
+        return Request(method, "leases/", {"name": self.name}, body=self._terms(**terms), writes=True, urgent=True)
+
+    async def _obtain(self, request: Request, due: float) -> None:
         """Acquire or renew. The time counts from before the request, so the lease ends here before anywhere else."""
 
-        def parse(response: httpx.Response) -> tuple[int, float]:
+        def parse(response: Response) -> tuple[int, float]:
             granted = response.json()
             return int(granted["fencing_token"]), granted["waited_ms"] / 1000
 
-        body = {"holder": self.holder, "ttl_ms": math.ceil(self._ttl * 1000), **terms}
-        request = Request(method, "leases/", {"name": self.name}, body=body, writes=True, urgent=True, wait=wait)
+        wall_offset = time() - monotonic()
         token, waited = await self._session.call(request, due, parse)
-        if method == "PUT" and (self.lost or token != self.token):
+        if request.method == "PUT" and (self.lost or token != self.token):
             self._lose("had ended before its renewal")
         else:
             self.token, self._end = token, request.sent + waited + self._usable
-
-    async def _acquire(self, value: str, wait: bool, due: float) -> None:
-        while True:
-            began = monotonic()
-            hold = min(max(self._ttl, _MIN_WAIT_SECONDS), _MAX_WAIT_SECONDS, (due - began) * 0.75) if wait else 0
-            limit = min(due, self._session.due() + hold) if wait else due
-            try:
-                await self._request("POST", limit, {"value": value, "wait_ms": max(int(hold * 1000), 0)}, hold)
-                if monotonic() < self._end:
-                    return
-                raise DeadlineExceeded("the lease was granted, but the response came too late", "in_doubt")
-            except PairDBError as error:
-                held = isinstance(error, LeaseHeld)
-                pause = 0 if held and monotonic() - began >= hold / 2 else backoff(1, 0.5)
-                if not held:  # The advice with LEASE_HELD is the holder's remaining time, which a release cuts short.
-                    pause = max(pause, error.retry_after)
-                if not wait or not (held or error.temporary) or monotonic() + pause + 0.25 >= due:
-                    raise
-            await self._session.driver.sleep(pause)
+            self._wall_end = self._end + wall_offset
 
     async def _keep(self) -> None:
         """Renew the lease after each third of its time."""
         driver, third = self._session.driver, self._usable / 3
         try:
             while True:
-                await driver.sleep(self._usable / 20 if self._failure else self._end - 2 * third - monotonic())
+                pause = self._usable / 20 if self._failure else self._left() - 2 * third
+                await driver.sleep(min(pause, _CLOCK_SECONDS))
                 if self.lost:
                     return
+                if self._left() > 2 * third:
+                    continue
                 try:
-                    await self._request("PUT", monotonic() + third, {"fencing_token": str(self.token)})
+                    await self._obtain(self._request("PUT", fencing_token=str(self.token)), monotonic() + third)
                     self._failure = None
                 except PairDBError as error:
                     self._failure = error
@@ -123,21 +126,80 @@ class AsyncLease:
         finally:
             self._lose("ended with its client")
 
-    async def _release(self, token: int, due: float) -> None:
-        query = {"name": self.name, "fencing_token": token}
-        try:
-            await self._session.call(Request("DELETE", "leases/", query, writes=True, urgent=True), due, no_content)
-        except PairDBError as error:
-            if not isinstance(error, LeaseHeld):
-                log.warning("the lease %r was not released, and ends with its TTL: %s", self.name, error)
 
-    async def _abandon(self) -> None:
-        """Release the lease if an interrupted request has acquired it."""
-        due = monotonic() + _CLEANUP_SECONDS
+class _Waiter:
+    """One wait for a lease, which keeps its place in the line across its requests."""
+
+    def __init__(self, session: Session, lease: AsyncLease, value: str, wait: bool, due: float) -> None:
+        self._session, self._lease, self._value, self._wait, self._due = session, lease, value, wait, due
+        self._began = monotonic()
+        self._request = lease._request("POST")
+        self._request.amend = self._amend
+
+    def _amend(self, last: PairDBError | None) -> None:
+        request, left = self._request, self._due - monotonic()
+        # A coordinator that has no room for another waiter can still grant a free lease.
+        waits = self._wait and left > 0 and not (last and last.reason == "OVERLOADED")
+        request.wait = min(max(self._lease._ttl, _MIN_WAIT_SECONDS), _MAX_WAIT_SECONDS, left * 0.75) if waits else 0
+        request.body = self._lease._terms(value=self._value, wait_ms=int(request.wait * 1000))
+        request.headers["PairDB-Waited-Ms"] = str(int((monotonic() - self._began) * 1000))
+        request.headers.pop("PairDB-Waits-Again", None)
+        if waits and left - request.wait > _LAST_REQUEST_SECONDS:
+            request.headers["PairDB-Waits-Again"] = "true"
+
+    async def acquire(self) -> None:
+        request, due = self._request, self._due
+        while True:
+            self._amend(None)
+            try:
+                await self._lease._obtain(request, min(due, self._session.due() + request.wait) if self._wait else due)
+                if self._lease._left() > 0:
+                    return
+                request.doubt = True
+                raise DeadlineExceeded("the lease was granted, but the response came too late", "in_doubt")
+            except PairDBError as error:
+                held = isinstance(error, LeaseHeld)
+                pause = 0 if held and 0 < request.wait / 2 <= monotonic() - request.sent else backoff(1, 0.5)
+                if not held:  # The advice with LEASE_HELD is the holder's remaining time, which a release cuts short.
+                    pause = max(pause, error.retry_after)
+                if not (self._wait and (held or error.temporary)) or monotonic() + pause + _LAST_REQUEST_SECONDS >= due:
+                    raise
+            await self._session.driver.sleep(pause)
+
+    async def abandon(self) -> None:
+        """Release the lease if an unanswered request has acquired it, or still does."""
+        if self._session.closed:
+            self._session = replace(self._session)
+            try:
+                await self._look(_CLEANUP_SECONDS)
+            finally:
+                await self._session.close()
+        elif not await self._look(_CLEANUP_SECONDS):
+            self._session.driver.spawn(self._look_later())
+
+    async def _look_later(self) -> None:
+        for moment in sorted([monotonic() + 1, monotonic() + 3, self._request.sent + self._request.wait + 1]):
+            await self._session.driver.sleep(moment - monotonic())
+            if await self._look(self._session.timeout):
+                return
+
+    async def _look(self, timeout: float) -> bool:
         with suppress(PairDBError):
-            current = await lease_holder(self._session, self.name, timeout=_CLEANUP_SECONDS)
-            if current and current.holder == self.holder:
-                await self._release(current.token, due)
+            current = await lease_holder(self._session, self._lease.name, timeout=timeout)
+            if current and current.holder == self._lease.holder:
+                return await _release(self._session, self._lease.name, current.token, timeout)
+        return False
+
+
+async def _release(session: Session, name: str, token: int, timeout: float) -> bool:
+    request = Request("DELETE", "leases/", {"name": name, "fencing_token": token}, writes=True, urgent=True)
+    try:
+        with suppress(LeaseHeld):
+            await session.call(request, session.due(timeout), no_content)
+    except PairDBError as error:
+        log.warning("the lease %r was not released, and ends with its TTL: %s", name, error)
+        return False
+    return True
 
 
 @asynccontextmanager
@@ -157,28 +219,31 @@ async def lease(
     The call waits for its turn, forever or for `timeout`. With `wait=False`, a taken lease raises LeaseHeld at once.
     `ttl` is how long the lease stays taken after its holder dies. A lease that cannot be renewed counts as lost
     `margin` earlier. `holder` must differ between processes, and is random by default. `value` is what readers of
-    the lease see, such as an address.
+    the lease see, such as an address. A call that gives up takes up to 2 s more to release a grant that it has missed.
 
     A loss does not interrupt the block: use `lost`, `check` or `wait_lost`. The end of the block then raises LeaseLost.
     """
     ttl, margin = seconds("ttl", ttl), seconds("margin", margin) if margin else 0
     if margin >= ttl:
         raise InvalidRequest(f"margin is {margin} s, want less than the ttl, {ttl} s", "not_applied")
-    held = AsyncLease(session, name, name_or_random("holder", holder), ttl, margin)
+    held = AsyncLease(session, name, holder or os.urandom(16).hex(), ttl, margin)
+    waiter = _Waiter(session, held, value, wait, math.inf if wait and timeout is None else session.due(timeout))
     try:
-        await held._acquire(value, wait, math.inf if wait and timeout is None else session.due(timeout))
+        await waiter.acquire()
     except BaseException as error:
-        if holder is None and not isinstance(error, Exception):  # A chosen name may have held the lease before.
-            await session.driver.shield(held._abandon())
+        certain = isinstance(error, PairDBError) and error.outcome == "not_applied"
+        if holder is None and not certain and os.getpid() == held._pid:  # Another process may use a chosen name.
+            await session.driver.shield(waiter.abandon())
         raise
     stop = session.driver.spawn(held._keep())
     try:
         yield held
         held.check()
     finally:
-        held._lose("was released")
-        stop()
-        await session.driver.shield(held._release(held.token, session.due(min(ttl, session.timeout))))
+        if os.getpid() == held._pid:
+            held._lose("was released")
+            stop()
+            await session.driver.shield(_release(session, name, held.token, min(ttl, session.timeout)))
 
 
 async def lease_holder(session: Session, name: str, *, timeout: Duration | None = None) -> LeaseHolder | None:
@@ -192,11 +257,11 @@ async def follow_lease(session: Session, name: str) -> AsyncGenerator[LeaseHolde
 
     A short tenure may be skipped. The iteration reconnects and fails as `watch` does.
     """
-    request = Request("GET", "leases/", {"name": name, "follow": True}, {"Accept": "text/event-stream"})
+    request = Request("GET", "leases/", {"name": name, "follow": True})
     last: object = ...
-    async with aclosing(session.events(lambda: request)) as events:
-        async for event, _ in events:
-            if (current := _decode_holder(event.json())) != last:
+    async with aclosing(events(session, lambda: request)) as stream:
+        async for event, _ in stream:
+            if (current := _decode_holder(json.loads(event["data"]))) != last:
                 last = current
                 yield current
 

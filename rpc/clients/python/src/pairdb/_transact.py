@@ -4,10 +4,12 @@ from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from time import monotonic
 
+from ._arguments import check
+from ._codec import encode
 from ._commit import Comparison, Delete, IfAbsent, IfVersion, Put, Step, send
 from ._driver import T
-from ._entry import Duration, Entry, encode
-from ._errors import Contention, InvalidRequest, PairDBError
+from ._entry import Duration, Entry
+from ._errors import Contention, Forbidden, InvalidRequest, PairDBError
 from ._keys import read
 from ._session import Session, backoff, reserve
 
@@ -15,8 +17,8 @@ from ._session import Session, backoff, reserve
 class AsyncTransaction:
     """One run of the function of `transact`. Do not use it after the function has returned."""
 
-    def __init__(self, session: Session, due: float) -> None:
-        self._session, self._due = session, due
+    def __init__(self, session: Session, due: float, idempotent: bool | None) -> None:
+        self._session, self._due, self._idempotent = session, due, idempotent
         self._read: dict[str, Entry | None] = {}
         self._changed: dict[str, Entry | None] = {}
         self._steps: list[Step] = []
@@ -24,6 +26,7 @@ class AsyncTransaction:
 
     async def get(self, key: str) -> Entry | None:
         """Return the entry of a key, or None. The result includes the changes of this transaction."""
+        check([("key", key)])
         if key in self._changed:
             return self._changed[key]
         if key not in self._read:
@@ -38,9 +41,9 @@ class AsyncTransaction:
         """Write a value at the commit. Without `ttl`, a key that the transaction has used keeps its expiry time."""
         if (old := self._changed.get(key, self._read.get(key))) and old.type != "string":
             raise InvalidRequest(f"{key!r} is a {old.type}, which the write would replace with a string", "not_applied")
-        data, used = encode(value), key in self._read or key in self._changed
+        data, used = encode(self._session.codec, value), key in self._read or key in self._changed
         self._steps.append(Put(key, data, ttl=ttl, keep_ttl=used and ttl is None))
-        self._changed[key] = Entry(key, data)
+        self._changed[key] = Entry(key, data, _codec=self._session.codec)
 
     def delete(self, key: str) -> None:
         """Delete a key at the commit."""
@@ -49,16 +52,28 @@ class AsyncTransaction:
 
     async def _commit(self, steps: list[Step]) -> bool:
         """Run the steps if everything that was read is still current, and report whether it was."""
-        if self._failure is not None:
-            raise self._failure
+        try:
+            if self._failure is not None:
+                raise self._failure
+            return await self._send(steps)
+        except (InvalidRequest, Forbidden) as error:  # The function may have computed a key from mixed reads.
+            if error.outcome == "in_doubt" or await self._send([]):
+                raise
+            return False
+
+    async def _send(self, steps: list[Step]) -> bool:
         compare: list[Comparison] = [IfVersion(k, e.version) if e else IfAbsent(k) for k, e in self._read.items()]
         if not steps and len(compare) <= 1:
             return True
-        return (await send(self._session, compare, steps, [], None, self._due)).matched
+        return (await send(self._session, compare, steps, [], None, self._idempotent, self._due)).matched
 
 
 async def transact(
-    session: Session, function: Callable[[AsyncTransaction], Awaitable[T]], *, timeout: Duration | None = None
+    session: Session,
+    function: Callable[[AsyncTransaction], Awaitable[T]],
+    *,
+    idempotent: bool | None = None,
+    timeout: Duration | None = None,
 ) -> T:
     """Run a function as a transaction, and return its result.
 
@@ -70,21 +85,21 @@ async def transact(
     last_start, conflicts, queued = due - 2 * reserve(due), 0, False
     with ExitStack() as turn:
         while True:
-            tx = AsyncTransaction(session, due)
+            tx = AsyncTransaction(session, due, idempotent)
             try:
                 result = await function(tx)
             except Exception:
                 if await tx._commit([]):
                     raise
             else:
-                must_queue = not queued and _contended_key(tx) in session.turns
+                must_queue = not queued and _contended_key(tx) in session.local.turns
                 if not must_queue and await tx._commit(tx._steps):
                     return result
             conflicts += 1
             if not queued and (key := _contended_key(tx)):
                 # Only one of the calls that read a version can commit, so the calls of this client take turns.
                 # A turn only saves work, and a call that has waited for half of its time goes on without one.
-                queued, semaphore = True, session.turns.setdefault(key, session.driver.semaphore(1))
+                queued, semaphore = True, session.local.turns.setdefault(key, session.driver.semaphore(1))
                 if await semaphore.acquire((monotonic() + last_start) / 2):
                     turn.callback(semaphore.release)
             else:
@@ -103,6 +118,7 @@ async def update(
     function: Callable[[Entry | None], T],
     *,
     ttl: Duration | None = None,
+    idempotent: bool | None = None,
     timeout: Duration | None = None,
 ) -> T:
     """Replace the value of a key with `function(entry)`, at most once, and return the new value.
@@ -116,4 +132,4 @@ async def update(
         tx.put(key, value, ttl=ttl)
         return value
 
-    return await transact(session, change, timeout=timeout)
+    return await transact(session, change, idempotent=idempotent, timeout=timeout)

@@ -1,18 +1,23 @@
 """Watches, and the map that follows a prefix."""
 
+import json
+import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
 from time import monotonic
 from typing import Any
 
+from ._arguments import header
 from ._entry import Duration, Entry, decode_entry
-from ._errors import DeadlineExceeded, PairDBError
+from ._errors import ClientClosed, DeadlineExceeded, PairDBError
+from ._events import events
+from ._http import Request
 from ._keys import read
-from ._session import Request, Session, backoff, log
+from ._session import Session, backoff, log
 
 _MAX_AHEAD = 10_000
-"""The most keys that a watch remembers as `ahead`. No event catches up with a deleted key, so the oldest is dropped."""
+"""The most keys that a watch remembers as `ahead`. Events may never catch up, so the oldest is dropped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,27 +57,29 @@ async def watch(
 
     def request() -> Request:
         query = {"prefix": prefix, "include_values": True, "from_now": from_now}
-        return Request("GET", "watch", query, {"Accept": "text/event-stream", "Last-Event-ID": resume_token or None})
+        headers = {"Last-Event-ID": header("resume_token", resume_token)} if resume_token else {}
+        return Request("GET", "watch", query, headers)
 
     resync = False
-    ahead: dict[str, None] = {}
-    async with aclosing(session.events(request)) as events:
-        async for event, first in events:
-            body: Any = event.json() if event.data else {"changes": [], "resync": False}
+    ahead: dict[str, str] = {}
+    async with aclosing(events(session, request)) as stream:
+        async for event, first in stream:
+            body: Any = json.loads(event["data"]) if event.get("data") else {"changes": [], "resync": False}
             reset = (first and not resume_token and not from_now) or (body["resync"] and (first or not resync))
             resync, from_now = body["resync"], False
-            resume_token = None if resync else event.id  # An interrupted listing begins again.
+            resume_token = None if resync else event.get("id", resume_token)  # An interrupted listing begins again.
             changes = [await _change(session, change, ahead) for change in body["changes"]]
             yield WatchUpdate(changes, reset, resync, resume_token)
 
 
-async def _change(session: Session, body: Mapping[str, Any], ahead: dict[str, None]) -> Change:
+async def _change(session: Session, body: Mapping[str, Any], ahead: dict[str, str]) -> Change:
     """Decode a change, and read its value if that is too large for an event.
 
     Such a read may overtake the events. The key is then `ahead`, and is read for each event until one has caught up.
+    `ahead` has the version that the caller has seen early, or "" if only the deletion is outstanding.
     """
     key = body["key"]
-    entry = None if body["deleted"] else decode_entry(key, body)
+    entry = None if body["deleted"] else decode_entry(session.codec, key, body)
     while body["value_omitted"] or key in ahead:
         try:
             entry = await read(session, key, "quorum", session.due())
@@ -81,9 +88,12 @@ async def _change(session: Session, body: Mapping[str, Any], ahead: dict[str, No
                 raise
             await session.driver.sleep(max(error.retry_after, backoff(1, 0.2)))
         else:
-            ahead.pop(key, None)
-            if not entry or entry.version != body["version"]:
-                ahead[key] = None
+            earlier = ahead.pop(key, "")
+            seen = entry.version if entry else earlier
+            if seen and seen != body.get("version"):
+                ahead[key] = seen
+            elif not entry and not body["deleted"]:
+                ahead[key] = ""
             if len(ahead) > _MAX_AHEAD:
                 del ahead[next(iter(ahead))]
             break
@@ -93,10 +103,12 @@ async def _change(session: Session, body: Mapping[str, Any], ahead: dict[str, No
 class Mirror(Mapping[str, Entry]):
     """A read-only map of the keys with a prefix, which follows their changes. Reading is safe from any thread.
 
-    While no coordinator is reachable, the map keeps its last state, and `age` grows.
+    While no coordinator is reachable, the map keeps its last state, and `age` grows. Reading raises ClientClosed
+    once the map cannot follow any more: after its block, its client or its event loop, and in a child process.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, session: Session) -> None:
+        self._session, self._pid, self._ended = session, os.getpid(), False
         self._entries: dict[str, Entry] = {}
         self._heard = monotonic()
         self.error: PairDBError | None = None
@@ -107,22 +119,29 @@ class Mirror(Mapping[str, Entry]):
         """The seconds since the last update or heartbeat: at most about 15 while the watch works."""
         return monotonic() - self._heard
 
+    def _current(self) -> dict[str, Entry]:
+        if os.getpid() != self._pid:
+            raise ClientClosed("the mirror belongs to the parent process: open it after the fork")
+        if self._ended or self._session.closed:
+            raise ClientClosed("the mirror has ended")
+        return self._entries
+
     def __getitem__(self, key: str) -> Entry:
-        return self._entries[key]
+        return self._current()[key]
 
     def __len__(self) -> int:
-        return len(self._entries)
+        return len(self._current())
 
     # Iteration uses copies, because the watch may change the map meanwhile.
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._entries.copy())
+        return iter(self._current().copy())
 
     def items(self) -> ItemsView[str, Entry]:
-        return self._entries.copy().items()
+        return self._current().copy().items()
 
     def values(self) -> ValuesView[Entry]:
-        return self._entries.copy().values()
+        return self._current().copy().values()
 
     async def _follow(self, updates: AsyncGenerator[WatchUpdate, None], complete: Callable[[], None]) -> None:
         """Apply the updates, and report whenever the map is complete. A listing fills a new map out of sight."""
@@ -147,17 +166,20 @@ async def mirror(session: Session, prefix: str = "", *, timeout: Duration | None
 
     The block begins when the existing keys have arrived, which must happen within `timeout`.
     """
-    mirrored, settled = Mirror(), session.driver.semaphore(0)
+    mirrored, settled = Mirror(session), session.driver.semaphore(0)
 
     async def follow() -> None:
-        while True:
-            try:
-                await mirrored._follow(watch(session, prefix), settled.release)
-            except PairDBError as error:
-                log.warning("the mirror of %r has failed: %s", prefix, error)
-                mirrored.error = error
-                settled.release()
-            await session.driver.sleep(backoff(1, 1))
+        try:
+            while not isinstance(mirrored.error, ClientClosed):
+                try:
+                    await mirrored._follow(watch(session, prefix), settled.release)
+                except PairDBError as error:
+                    log.warning("the mirror of %r has failed: %s", prefix, error)
+                    mirrored.error = error
+                    settled.release()
+                await session.driver.sleep(backoff(1, 1))
+        finally:
+            mirrored._ended = True
 
     due = session.due(timeout)
     stop = session.driver.spawn(follow())
@@ -168,4 +190,5 @@ async def mirror(session: Session, prefix: str = "", *, timeout: Duration | None
             raise error
         yield mirrored
     finally:
+        mirrored._ended = True
         stop()

@@ -4,9 +4,9 @@ import json
 import os
 import subprocess
 import uuid
+from contextlib import closing
+from http.client import HTTPConnection
 from typing import Any
-
-import httpx
 
 from ._client import AsyncClient, Client
 from ._entry import Duration, seconds
@@ -42,7 +42,7 @@ class Cluster:
     def new_tenant(self) -> str:
         """Create a tenant, and return its name."""
         name = f"test-{uuid.uuid4().hex}"
-        self._post("http", "v1/tenants", json={"tenant_id": name})
+        self._post("http", "v1/tenants", json.dumps({"tenant_id": name}))
         return name
 
     def stop_node(self, node: str) -> None:
@@ -76,8 +76,10 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _post(self, listener: str, path: str, json: object = None) -> None:
-        url = f"http://{self.addresses[listener]}/{path}"
-        response = httpx.post(url, json=json, timeout=30, trust_env=False, verify=False)  # There is no TLS to set up.
-        if not response.is_success:
-            raise RuntimeError(f"POST /{path}: {response.status_code} {response.text.strip()}")
+    def _post(self, listener: str, path: str, body: str = "") -> None:
+        with closing(HTTPConnection(self.addresses[listener], timeout=30)) as connection:
+            connection.request("POST", f"/{path}", body, {"Content-Type": "application/json"})
+            response = connection.getresponse()
+            text = response.read().decode().strip()
+        if response.status >= 300:
+            raise RuntimeError(f"POST /{path}: {response.status} {text}")

@@ -1,0 +1,51 @@
+"""What the arguments may be. A name means the same in all operations, so one table covers them."""
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
+from os import PathLike
+from typing import Any
+
+from ._errors import InvalidRequest
+
+
+def _text(value: object) -> bool:
+    return isinstance(value, str) and (value.isascii() or not re.search("[\ud800-\udfff]", value))
+
+
+def _integer(value: object) -> bool:
+    return isinstance(value, int) and not isinstance(value, bool)
+
+
+# A question mark allows None. Durations and values are checked when they are converted.
+_RULES: list[tuple[str, str, Callable[[Any], object]]] = [
+    ("key prefix start end name resume_token?", "a string of valid Unicode", _text),
+    ("tenant? holder? idempotency_key?", "a string that is not empty", lambda v: _text(v) and v),
+    ("version if_version", "the version of an entry", lambda v: _text(v) and re.fullmatch("[!#-~]+", v)),
+    ("if_absent if_present keep_ttl reverse from_now wait idempotent?", "a bool", lambda v: isinstance(v, bool)),
+    ("delta initial min? max?", "an int", _integer),
+    ("limit?", "an int of at least 0", lambda v: _integer(v) and v >= 0),
+    ("consistency?", '"one", "quorum" or "all"', lambda v: v in ("one", "quorum", "all")),
+    ("expires_at?", "a datetime after 1970", lambda v: isinstance(v, datetime) and v.year > 1970),
+    ("keys compare then otherwise", "a collection", lambda v: isinstance(v, Iterable) and not isinstance(v, str)),
+    ("values", "a mapping", lambda v: isinstance(v, Mapping)),
+    ("function", "a function", callable),
+    ("ca? cert?", "a file", lambda v: isinstance(v, str | PathLike) and v),
+]
+_BY_NAME = {name.rstrip("?"): ("?" in name, want, test) for names, want, test in _RULES for name in names.split()}
+
+
+def check(arguments: Iterable[tuple[str, object]]) -> None:
+    """Raise InvalidRequest unless each value is allowed for its name."""
+    for name, value in arguments:
+        if name in _BY_NAME:
+            optional, want, allows = _BY_NAME[name]
+            if not (optional if value is None else allows(value)):
+                raise InvalidRequest(f"{name} is {value!r:.80}, want {want}", "not_applied")
+
+
+def header(name: str, value: str) -> str:
+    """Return a value that a header carries unchanged. The error omits the value, which may be a secret."""
+    if not value.isprintable() or value != value.strip():
+        raise InvalidRequest(f"{name} has control characters or surrounding space", "not_applied")
+    return value

@@ -1,0 +1,143 @@
+"""Requests and responses, independent of the HTTP library."""
+
+import json
+import ssl
+from base64 import b64encode
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from hashlib import sha256
+from typing import Any
+from urllib.parse import quote
+
+from ._addresses import Address
+from ._errors import DeadlineExceeded, Misconfigured, PairDBError, Unavailable, decode_error, error_for
+
+MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
+"""What reading a response raises if the response is not a coordinator's."""
+
+_REFUSALS = {401: "UNAUTHENTICATED", 403: "FORBIDDEN", 429: "RATE_LIMIT_EXCEEDED"}
+_REFUSALS |= dict.fromkeys([400, 413, 414, 431], "INVALID_REQUEST")
+
+
+@dataclass(slots=True)
+class Request:
+    method: str
+    path: str
+    """The path below the tenant."""
+    query: Mapping[str, Any] = field(default_factory=dict)
+    """The parameters. Those that are None or False are left out."""
+    headers: dict[str, str] = field(default_factory=dict)
+    body: bytes | Mapping[str, object] | None = None
+    writes: bool = False
+    repeatable: bool = True
+    """Whether the request may be retried while it is in doubt."""
+    contends: Sequence[str] = ()
+    """The keys for which the request follows reports of contention."""
+    urgent: bool = False
+    """Whether the request is exempt from the limit of concurrent requests."""
+    streams: bool = False
+    wait: float = 0
+    """How many seconds the coordinator may hold the request on purpose."""
+    amend: Callable[[PairDBError], None] | None = None
+    """Adapts the request before a retry."""
+    address: Address | None = None
+    """Where the first attempt should go, and then where the last one went."""
+    sent: float = 0
+    """When the last attempt began."""
+    doubt: bool = False
+    """Whether a failed attempt may have taken effect."""
+
+    def target(self) -> str:
+        given = [
+            f"{name}={'true' if value is True else quote(str(value), safe=':/')}"
+            for name, value in self.query.items()
+            if value is not None and value is not False
+        ]
+        return f"{self.path}?{'&'.join(given)}" if given else self.path
+
+
+@dataclass(slots=True)
+class Message:
+    """One attempt of a request. Times are those of time.monotonic."""
+
+    address: Address
+    method: str
+    target: str
+    headers: dict[str, str]
+    body: bytes | None
+    connect_by: float
+    due: float
+    streams: bool
+
+
+class Stream:
+    """The body of a response that arrives line by line. Its owner must close it."""
+
+    def __init__(self, read: Callable[[float], Awaitable[bytes]], close: Callable[[], object]) -> None:
+        self._read, self.close = read, close
+        self._buffer = bytearray()
+
+    async def line(self, due: float) -> bytearray | None:
+        """Return the next complete line, or None at the end."""
+        end = self._buffer.find(b"\n")
+        while end < 0:
+            chunk = await self._read(due)
+            if not chunk:
+                return None
+            self._buffer += chunk
+            end = self._buffer.find(b"\n", -len(chunk))
+        line = self._buffer[:end]
+        del self._buffer[: end + 1]
+        return line
+
+
+@dataclass(slots=True)
+class Response:
+    status: int
+    headers: Mapping[str, str]
+    """The headers, by their names in lower case."""
+    content: bytes = b""
+    stream: Stream | None = None
+    """Replaces the content if the message streams and the status is 200."""
+    parsed: object = None
+
+    def json(self) -> Any:
+        return self.parsed or json.loads(self.content)
+
+
+def digest(body: bytes) -> str:
+    return f"sha-256=:{b64encode(sha256(body).digest()).decode()}:"
+
+
+def response_error(address: Address, response: Response) -> PairDBError:
+    """Return the error that a coordinator or a proxy reports."""
+    with suppress(*MALFORMED):
+        error = decode_error(response.json(), response.headers.get("pairdb-version"))
+        if response.status == 400 and "Content-Digest does not match" in error.args[0]:
+            return Unavailable(f"a request to {address.url} was damaged or repeated on its way")
+        return error
+    status = response.status
+    if status == 400 and b"HTTPS" in response.content:
+        return Misconfigured(f"{address.url} requires TLS: pass ca, or an address with https://", "not_applied")
+    reason = _REFUSALS.get(status, "UNAVAILABLE" if status >= 500 or status == 408 else "UNEXPECTED_RESPONSE")
+    error = error_for(reason, f"a proxy or another server at {address.url} says {status}: {response.content[:100]!r}")
+    error.outcome = "not_applied" if status in _REFUSALS else None
+    advice = response.headers.get("retry-after", "")
+    error.retry_after = int(advice) if advice.isdecimal() else 0
+    return error
+
+
+def connect_error(address: Address, cause: BaseException) -> PairDBError:
+    text = f"cannot connect to {address.url}: {cause!r}"
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        return Misconfigured(f"{text}; ca must be the authority of a certificate for this host", "not_applied")
+    return Unavailable(text, "not_applied")
+
+
+def exchange_error(address: Address, cause: Exception) -> PairDBError:
+    """Return the error for a request that may have been sent."""
+    if isinstance(cause, TimeoutError):
+        return DeadlineExceeded(f"{address.url} did not respond in time")
+    hint = "" if address.has_responded else "; is this the gRPC port instead of the HTTP port, or is cert missing?"
+    return Unavailable(f"the connection to {address.url} broke: {type(cause).__name__} {str(cause)!r:.100}{hint}")
