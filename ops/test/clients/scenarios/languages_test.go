@@ -42,15 +42,20 @@ func startDrivers(t *testing.T) []*driver {
 			start("newest python asyncio", newest, "asyncio")
 		}
 	})
-	// The package's own checks rewrite its directory dist, so the driver gets a copy of its own.
-	out := t.TempDir()
+	bundle := filepath.Join(t.TempDir(), "driver.mjs")
 	t.Run("tools for typescript", func(tools *testing.T) {
 		dir := typeScriptPackage(tools)
-		for _, name := range []string{"node_modules", "package.json"} {
-			must(tools, os.Symlink(filepath.Join(dir, name), filepath.Join(out, name)))
+		must(tools, run(exec.Command(filepath.Join(dir, "node_modules/.bin/esbuild"), "testdata/driver.mjs",
+			"--bundle", "--platform=node", "--format=esm", "--target=node20", "--outfile="+bundle,
+			"--alias:pairdb="+filepath.Join(dir, "src/index.ts"))))
+		drivers = append(drivers, startDriver(t, language{name: "typescript"}, exec.Command("node", bundle)))
+		for _, command := range newestJavaScriptRuntimes() {
+			variable := "PAIRDB_TEST_" + strings.ToUpper(command[0])
+			path, err := exec.LookPath(cmp.Or(os.Getenv(variable), command[0]))
+			need(tools, command[0]+", in the PATH or in "+variable, err)
+			cmd := exec.Command(path, append(command[1:], bundle)...)
+			drivers = append(drivers, startDriver(t, language{name: "newest " + command[0]}, cmd))
 		}
-		must(tools, run(exec.Command(filepath.Join(dir, "node_modules/.bin/tsc"), "-p", dir, "--noCheck", "--declaration", "false", "--outDir", out)))
-		drivers = append(drivers, startDriver(t, language{name: "typescript"}, exec.Command("node", "testdata/driver.mjs", filepath.Join(out, "src/index.js"))))
 	})
 	if t.Failed() {
 		t.FailNow()

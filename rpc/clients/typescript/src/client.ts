@@ -1,19 +1,13 @@
-import { getMany, putMany } from "./batch.js";
+import { checked, expect, FUNCTION, isPlain } from "./arguments.js";
+import { getMany, putMany, type PutManyOptions } from "./batch.js";
 import { commit, type Committed, type IncrementOptions, type Program } from "./commit.js";
-import {
-  type DeleteOptions,
-  get,
-  list,
-  put,
-  type PutOptions,
-  type RangeOptions,
-  remove,
-  type Written,
-} from "./keys.js";
+import { withEnvironment } from "./environment.js";
+import { get, list, put, remove } from "./keys.js";
+import type { DeleteOptions, PutOptions, RangeOptions, Written } from "./keys.js";
 import { followLease, type Lease, leaseHolder, type LeaseHolder, type LeaseOptions, withLease } from "./lease.js";
 import { Mirror, type MirrorOptions } from "./mirror.js";
-import type { CallOptions, ClientOptions, Expiry, KeyOptions, WriteOptions } from "./options.js";
-import { type Transaction, Transactor } from "./transact.js";
+import type { CallOptions, ClientOptions, KeyOptions, WriteOptions } from "./options.js";
+import { type Transaction, type TransactOptions, Transactor } from "./transact.js";
 import { Transport } from "./transport.js";
 import type { Entry, Item, Value } from "./value.js";
 import { watch, type WatchOptions, type WatchUpdate } from "./watch.js";
@@ -34,29 +28,30 @@ export class Client implements Disposable {
   readonly #transactor: Transactor;
 
   /** Checks the options. The first call connects. */
-  constructor(options: ClientOptions) {
-    this.#transport = new Transport(options);
+  constructor(options: ClientOptions = {}) {
+    this.#transport = new Transport(withEnvironment(checked("client", options, arguments[1])));
     this.#transactor = new Transactor(this.#transport);
   }
 
   /** Returns the entry of a key, or undefined if the key is absent. */
-  get(key: string, options: KeyOptions = {}): Promise<Entry | undefined> {
-    return get(this.#transport, key, options);
+  async get(key: string, options: KeyOptions = {}): Promise<Entry | undefined> {
+    return get(this.#transport, key, checked("get", options));
   }
 
-  /** Writes a value: bytes as they are, a string as UTF-8, and anything else as JSON. */
-  put(key: string, value: Value, options: PutOptions = {}): Promise<Written> {
-    return put(this.#transport, key, value, options);
+  /** Writes a value: bytes as they are, a string as UTF-8, and plain data as JSON. */
+  async put(key: string, value: Value, options: PutOptions = {}): Promise<Written> {
+    return put(this.#transport, key, value, checked("put", options, arguments[3]));
   }
 
   /** Deletes a key. Without a condition, an absent key is no error. */
-  delete(key: string, options: DeleteOptions = {}): Promise<void> {
-    return remove(this.#transport, key, options);
+  async delete(key: string, options: DeleteOptions = {}): Promise<void> {
+    return remove(this.#transport, key, checked("delete", options, arguments[2]));
   }
 
   /** Adds to a counter, and returns the sum. Fails with `NOT_A_NUMBER` if the key has another kind of value. */
   async increment(key: string, options: IncrementOptions & WriteOptions = {}): Promise<bigint> {
-    const { results } = await this.commit({ then: [{ ...options, increment: key }] }, options);
+    const { by, initial, min, max, ttl, ...rest } = checked("increment", options, arguments[2]);
+    const { results } = await commit(this.#transport, { then: [{ increment: key, by, initial, min, max, ttl }] }, rest);
     return results[0]!.entry!.bigint();
   }
 
@@ -64,11 +59,12 @@ export class Client implements Disposable {
    * Replaces a value with the result of `fn`, keeps its expiry, and returns the new value.
    * If the key changes meanwhile, `fn` runs again, as with `transact`.
    */
-  update<T extends Value>(
+  async update<T extends Value>(
     key: string,
     fn: (current: Item | undefined) => T | Promise<T>,
-    options: CallOptions = {},
+    options: TransactOptions = {},
   ): Promise<T> {
+    expect("fn", fn, FUNCTION);
     return this.transact(async (tx) => {
       const value = await fn(await tx.get(key));
       tx.put(key, value);
@@ -76,19 +72,17 @@ export class Client implements Disposable {
     }, options);
   }
 
-  /** Reads any number of keys in batches, not at one moment. The result has no absent keys. */
-  getMany(keys: Iterable<string> & object, options: KeyOptions = {}): Promise<Map<string, Entry>> {
-    return getMany(this.#transport, keys, options);
+  /** Reads any number of keys, not at one moment. The result has no absent keys. */
+  async getMany(keys: Iterable<string> & object, options: KeyOptions = {}): Promise<Map<string, Entry>> {
+    return getMany(this.#transport, keys, checked("get", options));
   }
 
-  /** Writes any number of values in batches, not atomically. Fails with a `BatchError` if some keys have failed. */
-  putMany(values: Iterable<readonly [string, Value]>, options?: KeyOptions & Expiry): Promise<void>;
-  putMany(values: Readonly<Record<string, Value>>, options?: KeyOptions & Expiry): Promise<void>;
-  putMany(
-    values: Iterable<readonly [string, Value]> | Readonly<Record<string, Value>>,
-    options: KeyOptions & Expiry = {},
-  ): Promise<void> {
-    return putMany(this.#transport, Symbol.iterator in values ? values : Object.entries(values), options);
+  /** Writes any number of values, not atomically. Fails with a `BatchError` if some keys have failed. */
+  putMany(values: Iterable<readonly [string, Value]>, options?: PutManyOptions): Promise<void>;
+  putMany(values: Readonly<Record<string, Value>>, options?: PutManyOptions): Promise<void>;
+  async putMany(values: object, options: PutManyOptions = {}): Promise<void> {
+    const pairs = isPlain(values) && !(Symbol.iterator in values) ? Object.entries(values) : values;
+    return putMany(this.#transport, pairs as Iterable<[string, Value]>, checked("putMany", options, arguments[2]));
   }
 
   /**
@@ -100,8 +94,8 @@ export class Client implements Disposable {
    *   then: [{ put: "order/17", value: order }, { increment: "stock/pear", by: -1, min: 0 }],
    * });
    */
-  commit(program: Program, options: WriteOptions = {}): Promise<Committed> {
-    return commit(this.#transport, program, options);
+  async commit(program: Program, options: WriteOptions = {}): Promise<Committed> {
+    return commit(this.#transport, checked("program", program), checked("commit", options, arguments[2]));
   }
 
   /**
@@ -110,18 +104,18 @@ export class Client implements Disposable {
    * changes. A run may see keys at different moments, but then neither its result nor its exception counts.
    * Conflicts that last until the timeout fail the call with `CONTENTION`.
    */
-  transact<T>(fn: (tx: Transaction) => T | Promise<T>, options: CallOptions = {}): Promise<T> {
-    return this.#transactor.transact(fn, options);
+  async transact<T>(fn: (tx: Transaction) => T | Promise<T>, options: TransactOptions = {}): Promise<T> {
+    return this.#transactor.transact(expect("fn", fn, FUNCTION), checked("transact", options));
   }
 
   /** Yields keys with their values in the order of the keys, and fetches pages as needed. A range is no snapshot. */
-  range(options: RangeOptions = {}): AsyncGenerator<Item, void> {
-    return list(this.#transport, options, true);
+  async *range(options: RangeOptions = {}): AsyncGenerator<Item, void> {
+    yield* list(this.#transport, checked("range", options, arguments[1]), true);
   }
 
   /** Is like `range`, without the values. */
   async *keys(options: RangeOptions = {}): AsyncGenerator<string, void> {
-    for await (const { key } of list(this.#transport, options, false)) yield key;
+    for await (const { key } of list(this.#transport, checked("range", options, arguments[1]), false)) yield key;
   }
 
   /**
@@ -129,31 +123,31 @@ export class Client implements Disposable {
    * Intermediate states may be skipped. After its first update, the watch outlasts any outage without missing a change.
    * Leaving the loop ends the watch.
    */
-  watch(prefix: string, options: WatchOptions = {}): AsyncGenerator<WatchUpdate, void> {
-    return watch(this.#transport, prefix, options);
+  async *watch(prefix: string, options: WatchOptions = {}): AsyncGenerator<WatchUpdate, void> {
+    yield* watch(this.#transport, prefix, checked("watch", options));
   }
 
   /** Returns a map that follows the keys with a prefix, once it has them all. They must fit in memory. */
-  mirror(prefix: string, options: MirrorOptions = {}): Promise<Mirror> {
-    return Mirror.open(this.#transport, prefix, options);
+  async mirror(prefix: string, options: MirrorOptions = {}): Promise<Mirror> {
+    return Mirror.open(this.#transport, prefix, checked("mirror", options));
   }
 
   /**
    * Waits for a lease, renews it while `fn` runs, releases it, and returns the result of `fn`. The function must stop
    * when `lease.signal` aborts. If the lease was lost before `fn` returned, the call fails with `LEASE_LOST`.
    */
-  lease<T>(name: string, fn: (lease: Lease) => T | Promise<T>, options: LeaseOptions = {}): Promise<T> {
-    return withLease(this.#transport, name, fn, options);
+  async lease<T>(name: string, fn: (lease: Lease) => T | Promise<T>, options: LeaseOptions = {}): Promise<T> {
+    return withLease(this.#transport, expect("the name", name), expect("fn", fn, FUNCTION), checked("lease", options));
   }
 
   /** Returns who holds a lease, or undefined if nobody does. */
-  leaseHolder(name: string, options: CallOptions = {}): Promise<LeaseHolder | undefined> {
-    return leaseHolder(this.#transport, name, options);
+  async leaseHolder(name: string, options: CallOptions = {}): Promise<LeaseHolder | undefined> {
+    return leaseHolder(this.#transport, expect("the name", name), checked("call", options));
   }
 
   /** Yields what `leaseHolder` returns: at once, and after each change. A short tenure may be skipped. */
-  followLease(name: string, options: CallOptions = {}): AsyncGenerator<LeaseHolder | undefined, void> {
-    return followLease(this.#transport, name, options);
+  async *followLease(name: string, options: CallOptions = {}): AsyncGenerator<LeaseHolder | undefined, void> {
+    yield* followLease(this.#transport, expect("the name", name), checked("call", options));
   }
 
   /**

@@ -1,18 +1,9 @@
-import { randomUUID } from "node:crypto";
+import { checked } from "./arguments.js";
 import { invalid } from "./errors.js";
-import { readJson } from "./http.js";
+import { readJson, type Reply } from "./http.js";
 import type { Expiry, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
-import {
-  encode,
-  type Entry,
-  type EntryBody,
-  entryOf,
-  expiryFields,
-  toBase64,
-  type Value,
-  wellFormed,
-} from "./value.js";
+import { type Entry, type EntryBody, expiryFields, type Value, type Values } from "./value.js";
 
 /** A declared transaction. If all comparisons hold, `then` runs, and if not, `otherwise`. */
 export interface Program {
@@ -66,57 +57,49 @@ interface CommittedBody {
 }
 
 export async function commit(transport: Transport, program: Program, options: WriteOptions): Promise<Committed> {
-  const compare = (program.compare ?? []).map(encodeComparison);
-  const then = (program.then ?? []).map(encodeStep);
-  const otherwise = (program.otherwise ?? []).map(encodeStep);
+  const { values } = transport;
+  const compare = Array.from(program.compare ?? [], (comparison) => encodeComparison(values, comparison));
+  const then = Array.from(program.then ?? [], (step) => encodeStep(values, step));
+  const otherwise = Array.from(program.otherwise ?? [], (step) => encodeStep(values, step));
   const write = [...then, ...otherwise].some((step) => step.kind !== "KIND_READ");
-  const headers = { "Idempotency-Key": options.idempotencyKey ?? randomUUID() };
+  const guard = write ? transport.guard(options) : undefined;
+  const contends = [...new Set([...then, ...otherwise, ...compare].map(({ key }) => key))];
 
-  async function read(response: Response): Promise<Committed> {
-    const { matched, results, is_duplicate: duplicate } = await readJson<CommittedBody>(response);
+  function read(response: Reply): Committed {
+    const { matched, results, is_duplicate: duplicate } = readJson<CommittedBody>(response);
     const decode = ({ kind, key }: EncodedStep, i: number): StepResult => {
       const { absent, value_omitted: omitted, ...body } = results[i]!;
       const hasValue = (kind === "KIND_READ" || kind === "KIND_INCREMENT") && !absent && !omitted;
-      return { entry: hasValue ? entryOf(key, body) : undefined, omitted };
+      return { entry: hasValue ? values.entry(key, body) : undefined, omitted };
     };
     return { matched, results: (matched ? then : otherwise).map(decode), duplicate };
   }
-  const body = JSON.stringify({ compare, then, otherwise });
-  return transport.send({ method: "POST", path: "transactions", headers, body, write, read }, options);
+  const transaction = { compare, then, otherwise };
+  const body = JSON.stringify(transaction);
+  const call = () => ({ op: "transact", transaction });
+  return transport.send({ method: "POST", path: "transactions", guard, contends, body, call, write, read }, options);
 }
 
-function encodeComparison(comparison: Comparison): object {
-  const encoded = { ...comparison, key: wellFormed("a key", comparison.key) };
-  return "value" in comparison ? { ...encoded, value: toBase64(encode(comparison.value)) } : encoded;
+function encodeComparison(values: Values, given: Comparison) {
+  const { key, ...test } = checked("comparison", given);
+  if (Object.keys(test).length !== 1) throw invalid("a comparison needs one of absent, present, version and value");
+  return "value" in test ? { key, value: values.encode(key, test.value).toString("base64") } : { key, ...test };
 }
 
-interface EncodedStep {
-  kind: `KIND_${"READ" | "WRITE" | "DELETE" | "INCREMENT"}`;
-  key: string;
-}
+type EncodedStep = { kind: `KIND_${"READ" | "WRITE" | "DELETE" | "INCREMENT"}`; key: string };
 
-function encodeStep(step: Step): EncodedStep {
-  const of = (kind: EncodedStep["kind"], key: string, fields?: object) => ({
-    kind,
-    key: wellFormed("a key", key),
-    ...fields,
-  });
-  if ("get" in step) return of("KIND_READ", step.get);
-  if ("delete" in step) return of("KIND_DELETE", step.delete);
-  if ("put" in step) return of("KIND_WRITE", step.put, { value: toBase64(encode(step.value)), ...expiryFields(step) });
-  if (!("increment" in step)) throw invalid("a step has none of get, put, delete and increment");
-  return of("KIND_INCREMENT", step.increment, {
-    delta: int64("by", step.by ?? 1),
-    initial: int64("initial", step.initial),
-    min: int64("min", step.min),
-    max: int64("max", step.max),
-    ...expiryFields({ ttl: step.ttl }),
-  });
-}
-
-/** Returns an integer as text, which JSON does not round. */
-function int64(name: string, n: bigint | number | undefined): string | undefined {
-  if (n === undefined) return undefined;
-  if (typeof n === "bigint" ? BigInt.asIntN(64, n) === n : Number.isSafeInteger(n)) return String(n);
-  throw invalid(`${name} is ${n}, want a safe integer or a bigint of 64 bits`);
+function encodeStep(values: Values, given: Step): EncodedStep {
+  const verb = (["get", "put", "delete", "increment"] as const).find((each) => each in Object(given));
+  if (!verb) throw invalid("a step has none of get, put, delete and increment");
+  const step = checked(`${verb} step`, given);
+  if ("get" in step) return { kind: "KIND_READ", key: step.get };
+  if ("delete" in step) return { kind: "KIND_DELETE", key: step.delete };
+  if ("put" in step) {
+    const fields = { value: values.encode(step.put, step.value).toString("base64"), ...expiryFields(step) };
+    return { kind: "KIND_WRITE", key: step.put, ...fields };
+  }
+  // JSON does not round text.
+  const [delta, initial, min, max] = [step.by ?? 1, step.initial, step.min, step.max].map((n) => n?.toString());
+  const fields = { delta, initial, min, max, ...expiryFields(step) };
+  return { kind: "KIND_INCREMENT", key: step.increment, ...fields };
 }

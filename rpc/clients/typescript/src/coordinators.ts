@@ -1,3 +1,5 @@
+import { expect } from "./arguments.js";
+import { Contention } from "./contention.js";
 import { invalid } from "./errors.js";
 import type { ClientOptions } from "./options.js";
 
@@ -8,6 +10,9 @@ export class Coordinator {
   readonly url: string;
   /** The time of the next trial by the monotonic clock, or 0 while the coordinator is healthy. */
   avoidedUntil = 0;
+  /** The monotonic time until which calls do not share requests. */
+  singleUntil = 0;
+  hasResponded = false;
 
   constructor(address: string, scheme: string) {
     const text = address.includes("://") ? address : `${scheme}://${address}`;
@@ -30,11 +35,14 @@ export class Coordinator {
 
 /** Spreads requests over the coordinators that work. */
 export class Coordinators {
+  readonly contention: Contention<Coordinator>;
   readonly #all: Coordinator[];
   #turn: number;
 
   constructor({ addresses, ca, cert }: ClientOptions) {
-    this.#all = [addresses ?? []].flat().map((address) => new Coordinator(address, ca || cert ? "https" : "http"));
+    const list = [addresses ?? []].flat().flatMap((text) => expect("an address", text).split(","));
+    this.#all = list.map((address) => new Coordinator(address.trim(), ca || cert ? "https" : "http"));
+    this.contention = new Contention(this.#all);
     if (this.#all.length === 0) throw invalid("addresses is empty, want at least one");
     this.#turn = Math.floor(Math.random() * this.#all.length);
   }
@@ -43,12 +51,17 @@ export class Coordinators {
     return this.#all.length;
   }
 
-  pick(): Coordinator {
+  /** Returns the coordinator at which updates of some keys meet, if one of the keys is contended. */
+  favorite(keys: readonly string[]): Coordinator | undefined {
+    return this.contention.order(keys).find((each) => each.avoidedUntil <= performance.now());
+  }
+
+  pick(favorite?: Coordinator): Coordinator {
     const now = performance.now();
     const usable = this.#all.filter((each) => each.avoidedUntil <= now);
-    const picked =
-      usable[this.#turn++ % usable.length] ?? this.#all.reduce((a, b) => (a.avoidedUntil <= b.avoidedUntil ? a : b));
-    if (picked.avoidedUntil > 0) picked.avoid(); // One request tries a suspect, so that a silent one delays only that request.
+    if (usable.length === 0) usable.push(this.#all.reduce((a, b) => (a.avoidedUntil <= b.avoidedUntil ? a : b)));
+    const picked = favorite && usable.includes(favorite) ? favorite : usable[this.#turn++ % usable.length]!;
+    if (picked.avoidedUntil > 0) picked.avoid(); // Only one request tries a suspect, which may be silent.
     return picked;
   }
 }

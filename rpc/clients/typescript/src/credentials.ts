@@ -4,22 +4,19 @@ import type { Scope } from "./scope.js";
 
 /** Keeps the bearer token, so that concurrent requests share one call of the token function. */
 export class Tokens {
-  readonly #source: ClientOptions["token"];
   #pending: Promise<string> | undefined;
   #current: string | undefined;
 
-  constructor(source: ClientOptions["token"]) {
-    this.#source = source;
-  }
+  constructor(private readonly source: ClientOptions["token"]) {}
 
   get refreshable(): boolean {
-    return typeof this.#source === "function";
+    return typeof this.source === "function";
   }
 
   async get(scope: Scope): Promise<string | undefined> {
-    if (typeof this.#source !== "function") return this.#source?.trim();
+    if (typeof this.source !== "function") return this.source?.trim();
     if (this.#current !== undefined) return this.#current;
-    const pending = (this.#pending ??= ask(this.#source));
+    const pending = (this.#pending ??= ask(this.source));
     try {
       return (this.#current = await scope.race(pending));
     } finally {
@@ -39,15 +36,4 @@ async function ask(source: () => string | Promise<string>): Promise<string> {
   } catch (cause) {
     throw new PairDBError("TOKEN_UNAVAILABLE", `the token function has failed: ${cause}`, { cause });
   }
-}
-
-export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
-
-/** Returns the platform's fetch. That one takes no certificates, so these need the library that it is made from. */
-export async function fetcher({ ca, cert, key }: ClientOptions): Promise<Fetch> {
-  if (!ca && !cert) return fetch;
-  const undici = await import("undici");
-  const pem = (data?: string | Uint8Array) => data && Buffer.from(data);
-  const dispatcher = new undici.Agent({ connect: { ca: pem(ca), cert: pem(cert), key: pem(key) } });
-  return (url, init) => (undici.fetch as Fetch)(url, { ...init, dispatcher });
 }

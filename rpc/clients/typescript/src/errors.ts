@@ -101,19 +101,13 @@ export interface ErrorBody {
   holder?: string;
   step?: number;
   is_duplicate?: boolean;
+  late_stamp?: boolean;
 }
 
 export function fromBody(body: ErrorBody, version?: string): PairDBError {
   const { outcome, holder, step, retry_after_ms: retryAfter, request_id: requestId, is_duplicate: duplicate } = body;
-  return new PairDBError(body.reason, body.message, {
-    outcome,
-    holder,
-    step,
-    retryAfter,
-    requestId,
-    duplicate,
-    version,
-  });
+  const details = { outcome, holder, step, retryAfter, requestId, duplicate, version };
+  return new PairDBError(body.reason, body.message, details);
 }
 
 /** Returns a copy of an error with other details. Concurrent calls may share the original. */
@@ -129,11 +123,6 @@ export function outcomeOf(last: PairDBError, inDoubt: boolean): Outcome {
 
 export function invalid(message: string, cause?: unknown): PairDBError {
   return new PairDBError("INVALID_REQUEST", message, { outcome: "not_applied", cause });
-}
-
-/** Rejects an idempotency key for a call that cannot honor one. Ignoring the key would let a repetition apply twice. */
-export function rejectIdempotencyKey(options: object): void {
-  if ("idempotencyKey" in options) throw invalid("only put, delete, increment and commit take an idempotencyKey");
 }
 
 export function hasReason(error: unknown, ...reasons: Reason[]): error is PairDBError {

@@ -1,6 +1,6 @@
 import { createParser, type EventSourceMessage } from "eventsource-parser";
 import { hasReason, isTemporary, PairDBError } from "./errors.js";
-import { type Attempt, breakageOf, type Request } from "./http.js";
+import { type Attempt, breakageOf, type Reply, type Request, streamOf } from "./http.js";
 import type { CallOptions } from "./options.js";
 import { backoff, Scope } from "./scope.js";
 import type { Transport } from "./transport.js";
@@ -16,14 +16,10 @@ export async function* events(
   request: Pick<Request<unknown>, "path" | "query" | "headers">,
   options: CallOptions,
 ): AsyncGenerator<EventSourceMessage, never> {
-  const { reader, coordinator } = await transport.send(
-    { ...request, method: "GET", urgent: true, read: open },
-    options,
-  );
+  const opening = { ...request, method: "GET", urgent: true, stream: "events", read: open } as const;
+  const { reader, coordinator, hangUp } = await transport.send(opening, options);
   using scope = transport.scope(options.signal);
-  const hangUp = () => void reader.cancel().catch(() => {});
-  if (scope.signal.aborted) hangUp();
-  scope.signal.addEventListener("abort", hangUp); // The consumer may be busy, and never ask for another event.
+  scope.onAbort(hangUp); // The consumer may be busy, and never ask for another event.
 
   const parsed: EventSourceMessage[] = [];
   const parser = createParser({ onEvent: (event) => parsed.push(event), maxBufferSize: MAX_EVENT });
@@ -31,34 +27,29 @@ export async function* events(
   try {
     for (;;) {
       try {
-        using wait = new Scope(scope.signal).expireIn(
-          SILENCE,
-          () => new PairDBError("UNAVAILABLE", "the stream is silent"),
-        );
-        const { done, value } = await wait.race(reader.read());
+        using wait = new Scope(scope).expireIn(SILENCE, () => new PairDBError("UNAVAILABLE", "the stream is silent"));
+        const { done, value } = await wait.race(reader.next());
         if (done) break;
         parser.feed(decoder.decode(value, { stream: true }));
       } catch (error) {
-        scope.signal.throwIfAborted();
+        scope.throwIfAborted();
         coordinator.avoid();
         throw breakageOf(error, coordinator);
       }
       for (const event of parsed.splice(0)) {
-        scope.signal.throwIfAborted();
+        scope.throwIfAborted();
         yield event;
       }
     }
-    scope.signal.throwIfAborted();
+    scope.throwIfAborted();
     throw new PairDBError("UNAVAILABLE", `${coordinator.url} has ended the stream`);
   } finally {
     hangUp();
   }
 }
 
-function open({ headers, body }: Response, { coordinator }: Attempt) {
-  if (!body || !headers.get("Content-Type")?.startsWith("text/event-stream"))
-    throw new Error("the response is no stream");
-  return { reader: (body as ReadableStream<Uint8Array>).getReader(), coordinator };
+function open(reply: Reply, attempt: Attempt) {
+  return { reader: streamOf(reply, "text/event-stream")[Symbol.asyncIterator](), ...attempt };
 }
 
 /** Yields from one connection after another. Once something has arrived, only a permanent error ends the stream. */

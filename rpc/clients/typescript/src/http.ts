@@ -1,8 +1,14 @@
+import { createHash } from "node:crypto";
+import { fitsHeader } from "./arguments.js";
 import type { Coordinator } from "./coordinators.js";
 import { type ErrorBody, fromBody, invalid, PairDBError } from "./errors.js";
-import { wellFormed } from "./value.js";
+import type { Instant } from "./instant.js";
+import type { EntryBody } from "./value.js";
 
-/** A request to a tenant's routes, and how to read the response. Every attempt sends the same request. */
+/** What makes a write safe to repeat. A write whose guard has no key is not repeated once it is in doubt. */
+export type Guard = { idempotency_key?: string; stamp_ms?: number };
+
+/** A request to a tenant's routes, and how to read the response. */
 export interface Request<T> {
   method: "GET" | "PUT" | "POST" | "DELETE";
   path: string;
@@ -10,83 +16,143 @@ export interface Request<T> {
   headers?: Record<string, string | undefined>;
   /** A string is JSON. */
   body?: Uint8Array | string;
-  /** The request changes something, and is safe to repeat. Its errors have an outcome. */
+  /** The request changes something. Its errors have an outcome. */
   write?: boolean;
+  guard?: Guard;
+  /** The same request as a call of `batch/calls`, without the guard. */
+  call?: () => { op: string };
+  /** The coordinator to use while it works. */
+  favorite?: Coordinator;
+  /** Is called after each attempt that has failed, and may change the request. */
+  onFailure?(error: PairDBError, coordinator: Coordinator): void;
+  /** The keys of a conditional write or a transaction, for which callers can contend. */
+  contends?: readonly string[];
+  /** `read` consumes the chunks of the response. */
+  stream?: "events" | "lines";
   /** Milliseconds for which the coordinator may hold the request on purpose. */
   wait?: number;
   /** The request does not queue behind others, as a lease or a watch must not. */
   urgent?: boolean;
   /** The request is sent even after the client was closed. */
   detached?: boolean;
-  /** Reads a successful response. A PairDBError fails the attempt, and any other error counts as a broken connection. */
-  read(response: Response, attempt: Attempt): T | Promise<T>;
+  /** Reads a successful response. A PairDBError fails the attempt, and any other error means a broken connection. */
+  read(response: Reply, attempt: Attempt): T;
+}
+
+export type Message = Omit<Request<unknown>, "read">;
+
+export interface Incoming {
+  status: number;
+  header(lowerCaseName: string): string | undefined;
+  chunks: AsyncIterable<Uint8Array>;
+}
+
+/** A result of `batch/calls`, or the response to a single request in the same form. */
+export interface Reply extends EntryBody, Partial<Incoming> {
+  is_duplicate?: boolean;
+  transaction?: unknown;
+  follow?: string;
+  error?: ErrorBody;
 }
 
 export interface Attempt {
   coordinator: Coordinator;
-  /** The monotonic time before the request was sent. */
-  sentAt: number;
-  /** An earlier attempt may have taken effect. */
-  afterDoubt: boolean;
+  /** A moment before the request was sent. */
+  sent: Instant;
+  /** Ends the response. */
+  hangUp(): void;
 }
 
-export function targetOf({ path, query = {} }: Request<unknown>): string {
+export function targetOf({ path, query = {} }: Message): string {
   const pairs = Object.entries(query)
     .filter(([, value]) => value !== undefined)
-    .map(([name, value]) => `${name}=${encodeURIComponent(wellFormed(name, String(value)))}`);
+    .map(([name, value]) => `${name}=${encodeURIComponent(value!)}`);
   return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
 }
 
-export function headersOf({ body, headers }: Request<unknown>, token: string | undefined): Record<string, string> {
+export function headersOf(
+  { body, headers, guard, stream }: Message,
+  token: string | undefined,
+): Record<string, string> {
+  // Some agents repeat a request without its body. The other routes refuse a digest, and also empty JSON.
+  const digest = typeof body === "object" || stream === "lines" ? createHash("sha256").update(body!) : undefined;
   const all = {
     ...headers,
+    "Idempotency-Key": guard?.idempotency_key,
+    "PairDB-Stamp-Ms": guard?.stamp_ms?.toString(),
+    "Content-Digest": digest && `sha-256=:${digest.digest("base64")}:`,
     Authorization: token && `Bearer ${token}`,
     "Content-Type": body && (typeof body === "string" ? "application/json" : "application/octet-stream"),
   };
   const encoded: Record<string, string> = {};
   for (const [name, value] of Object.entries(all)) {
     if (value === undefined) continue;
-    // HTTP drops outer spaces, which would make two idempotency keys the same.
-    if (/^ | $|[\0-\x1f\x7f]/.test(value)) throw invalid(`${name} has outer spaces or control characters`);
-    encoded[name] = Buffer.from(wellFormed(name, value)).toString("latin1"); // Fetch sends a byte for each character.
+    if (!fitsHeader(value)) throw invalid(`${name} has outer spaces or control characters`);
+    encoded[name] = Buffer.from(value).toString("latin1"); // Each character is sent as one byte.
   }
   return encoded;
 }
 
-export async function readJson<T>(response: Response): Promise<T> {
-  return (await response.json()) as T;
+export function replyOf(response: Incoming, body: Buffer): Reply {
+  const { status, header } = response;
+  const ours = status >= 300 && body.includes('"error_code"') && header("content-type")?.includes("json");
+  const error = ours ? JSON.parse(body.toString()) : undefined;
+  if (error?.message?.includes("Content-Digest does not match")) throw new Error("the request has arrived damaged");
+  return {
+    ...response,
+    value: body,
+    error: error?.reason && error,
+    version: header("pairdb-version"),
+    expires_at_ms: Number(header("pairdb-expires-at-ms")),
+    type: header("pairdb-type") as Reply["type"],
+    is_duplicate: header("pairdb-duplicate") === "true",
+    follow: header("pairdb-follow"),
+  };
 }
 
-/** Throws unless a response has a header that every coordinator sends. A proxy's page may have the status 200, too. */
-export function requireHeader(response: Response, name: string): string {
-  const value = response.headers.get(name);
-  if (value === null) throw new Error(`the response has no header ${name}`);
-  return value;
+export function readJson<T>({ transaction, value }: Reply): T {
+  return (transaction ?? JSON.parse(String(value))) as T;
 }
 
-export function requireNoContent(response: Response): void {
-  if (response.status !== 204) throw new Error(`the response has the status ${response.status}, want 204`);
+/** Throws unless a reply has a version. A proxy's page may have the status 200, too. */
+export function versioned(reply: Reply): Reply {
+  if (reply.version === undefined) throw new Error("the response has no version");
+  return reply;
+}
+
+export function requireNoContent({ status = 204 }: Reply): void {
+  if (status !== 204) throw new Error(`the response has the status ${status}, want 204`);
+}
+
+export function streamOf({ header, chunks }: Reply, type: string): AsyncIterable<Uint8Array> {
+  if (!header?.("content-type")?.startsWith(type)) throw new Error(`the response is not ${type}`);
+  return chunks!;
 }
 
 /** Returns the error of a response whose status is not a success. */
-export async function rejectionOf(response: Response, coordinator: Coordinator): Promise<PairDBError> {
-  const { status, headers } = response;
-  if (headers.get("Content-Type")?.includes("json")) {
-    const body = await readJson<(ErrorBody & { status?: string }) | null>(response);
-    if (body?.status === "error" && body.reason) return fromBody(body, headers.get("PairDB-Version") ?? undefined);
+export function rejectionOf({ error, version, status = 0, header, value }: Reply, { url }: Coordinator): PairDBError {
+  if (error) return fromBody(error, version);
+  if (status === 400 && /HTTP request .*HTTPS/.test(String(value))) {
+    return new PairDBError("BAD_CERTIFICATE", `${url} expects TLS: set ca`, { outcome: "not_applied" });
   }
-  const reason = status >= 500 || status === 408 || status === 429 ? "UNAVAILABLE" : "UNEXPECTED_RESPONSE";
-  return new PairDBError(reason, `${coordinator.url} sent the status ${status}, but not as PairDB 0.2.0 or newer does`);
+  if ([400, 413, 414, 431].includes(status)) return invalid(`${url}: a proxy finds the request bad or too large`);
+  const refusal = ({ 401: "UNAUTHENTICATED", 403: "FORBIDDEN", 429: "RATE_LIMIT_EXCEEDED" } as const)[status];
+  const reason = refusal ?? (status >= 500 || status === 408 ? "UNAVAILABLE" : "UNEXPECTED_RESPONSE");
+  return new PairDBError(reason, `${url} sent the status ${status}, but as a proxy or another service does`, {
+    outcome: refusal && "not_applied",
+    retryAfter: Number(header?.("retry-after")) * 1000 || undefined,
+  });
 }
 
 /** Returns the error of a connection that has failed. */
-export function breakageOf(error: unknown, coordinator: Coordinator): PairDBError {
-  const cause = (error instanceof Error && error.cause) || error; // The message of fetch itself is only "fetch failed".
-  const causes: NodeJS.ErrnoException[] = cause instanceof AggregateError ? cause.errors : [cause];
-  return new PairDBError("UNAVAILABLE", `${coordinator.url}: ${causes.map((each) => each.message).join(", ")}`, {
-    outcome: causes.every(neverConnected) ? "not_applied" : "in_doubt",
-    cause,
-  });
+export function breakageOf(error: unknown, { url, hasResponded }: Coordinator): PairDBError {
+  const cause: any = (error as Error | undefined)?.cause ?? error ?? {}; // Fetch itself says only "fetch failed".
+  const causes: NodeJS.ErrnoException[] = cause.errors ?? [cause];
+  const unsent = causes.every(neverConnected);
+  let message = `${url}: ${causes.map((each) => each.message).join(", ")}`;
+  if (isUntrusted(cause)) message += "; set ca to the authority that has issued a certificate for this host";
+  else if (!unsent && !hasResponded) message += "; is this the gRPC or Redis port instead of the HTTP port?";
+  return new PairDBError("UNAVAILABLE", message, { outcome: unsent ? "not_applied" : "in_doubt", cause });
 }
 
 /** Reports whether a connection has failed because the client does not accept the server's certificate. */
@@ -95,11 +161,6 @@ export function isUntrusted(cause: unknown): boolean {
 }
 
 function neverConnected(cause: NodeJS.ErrnoException): boolean {
-  const { syscall, code = "" } = cause;
-  return (
-    syscall === "connect" ||
-    syscall === "getaddrinfo" ||
-    /CONNECT_TIMEOUT|SSL_WRONG_VERSION/.test(code) ||
-    isUntrusted(cause)
-  );
+  if (cause.syscall === "connect" || cause.syscall === "getaddrinfo" || isUntrusted(cause)) return true;
+  return /ECONNREFUSED|CONNECT_TIMEOUT|wrong.version.number/i.test(`${cause.code} ${cause.message}`);
 }

@@ -1,12 +1,13 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
+export type { PutManyOptions } from "./batch.js";
 export { Client } from "./client.js";
 export type { Comparison, Committed, IncrementOptions, Program, Step, StepResult } from "./commit.js";
 export { BatchError, PairDBError, type Outcome, type Reason } from "./errors.js";
 export type { DeleteOptions, PutOptions, RangeOptions, Written } from "./keys.js";
 export type { Lease, LeaseHolder, LeaseOptions } from "./lease.js";
 export type { Mirror, MirrorOptions } from "./mirror.js";
-export type { CallOptions, ClientOptions, Consistency, Expiry, KeyOptions, WriteOptions } from "./options.js";
-export type { Transaction } from "./transact.js";
-export type { Entry, Item, Value } from "./value.js";
+export type * from "./options.js";
+export type { Transaction, TransactOptions } from "./transact.js";
+export type { Codec, Entry, Item, Value } from "./value.js";
 export type { Change, WatchOptions, WatchUpdate } from "./watch.js";

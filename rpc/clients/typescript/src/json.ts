@@ -1,7 +1,8 @@
-// JSON with exact 64-bit integers. Node 20 has neither JSON.rawJSON nor the source text in revivers,
+// JSON with exact integers. Node 20 has neither JSON.rawJSON nor the source text in revivers,
 // so an integer passes through the built-in functions as a string with a random mark.
 
 import { randomUUID } from "node:crypto";
+import { isPlain, tagOf } from "./arguments.js";
 import { invalid, PairDBError } from "./errors.js";
 
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
@@ -10,11 +11,11 @@ export function stringify(value: unknown): string {
   let mark: string | undefined;
   let text: string | undefined;
   try {
-    text = JSON.stringify(value, (_, part: unknown) => {
+    text = JSON.stringify(value, function (this: Record<string, unknown>, name, part: unknown) {
       if (typeof part === "bigint") return (mark ??= randomUUID()) + part;
-      if (wouldBeLost(part)) throw invalid(`the value contains ${part}, which JSON would lose`);
-      if (ArrayBuffer.isView(part)) throw invalid("the value contains bytes; to store an entry, pass its bytes");
-      return part;
+      if (survives(part, this[name]) || (part === undefined && !Array.isArray(this))) return part;
+      const type = this[name]?.constructor?.name;
+      throw invalid(`JSON would lose a value of the type ${type}; pass bytes or plain data, or use toJSON or a codec`);
     });
   } catch (cause) {
     throw cause instanceof PairDBError ? cause : invalid(`the value has no JSON form: ${cause}`, cause);
@@ -32,11 +33,12 @@ export function parse(text: string): unknown {
   );
 }
 
-function wouldBeLost(part: unknown): boolean {
-  if (typeof part === "number") return !Number.isFinite(part);
-  return part instanceof Promise || part instanceof Map || part instanceof Set;
+/** Reports whether JSON keeps a part of a value. The original is the part before its `toJSON`. */
+function survives(part: unknown, original: unknown): boolean {
+  if (part === null) return tagOf(original) !== "Date";
+  return ["string", "boolean"].includes(typeof part) || Number.isFinite(part) || Array.isArray(part) || isPlain(part);
 }
 
 function needsBigint(token: string): boolean {
-  return /^-?[1-9]\d{15,19}$/.test(token) && !Number.isSafeInteger(Number(token));
+  return /^-?[1-9]\d{15,}$/.test(token) && !Number.isSafeInteger(Number(token));
 }

@@ -1,9 +1,9 @@
-import { randomUUID } from "node:crypto";
+import { expect } from "./arguments.js";
 import { hasReason, invalid } from "./errors.js";
-import { readJson, type Request, requireHeader, requireNoContent } from "./http.js";
+import { readJson, type Reply, requireNoContent, versioned } from "./http.js";
 import type { CallOptions, Expiry, KeyOptions, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
-import { checkExpiry, encode, Entry, fromBase64, Item, type Value, wellFormed } from "./value.js";
+import type { Entry, Item, Value } from "./value.js";
 
 /** A condition that does not hold fails the call with `CONDITION_NOT_MET`. */
 export interface DeleteOptions extends KeyOptions, WriteOptions {
@@ -35,18 +35,15 @@ export interface RangeOptions extends CallOptions {
 }
 
 const PAGE_SIZE = 1000;
+/** The key goes into the query, because libraries and proxies rewrite the paths of keys such as `..`. */
+const PATH = "keys/";
 
 export async function get(transport: Transport, key: string, options: KeyOptions): Promise<Entry | undefined> {
-  const read = async (response: Response) => {
-    const details = {
-      version: requireHeader(response, "PairDB-Version"),
-      expires_at_ms: Number(response.headers.get("PairDB-Expires-At-Ms")),
-      type: (response.headers.get("PairDB-Type") ?? undefined) as Item["type"] | undefined,
-    };
-    return new Entry(key, new Uint8Array(await response.arrayBuffer()), details);
-  };
+  const query = { key: expect("the key", key), consistency: options.consistency ?? transport.consistency };
+  const call = () => ({ op: "get", ...query });
+  const read = (reply: Reply) => transport.values.entry(key, versioned(reply));
   try {
-    return await transport.send({ method: "GET", ...locate(transport, key, options), read }, options);
+    return await transport.send({ method: "GET", path: PATH, query, call, read }, options);
   } catch (error) {
     if (hasReason(error, "KEY_NOT_FOUND")) return undefined;
     throw error;
@@ -54,67 +51,49 @@ export async function get(transport: Transport, key: string, options: KeyOptions
 }
 
 export async function put(transport: Transport, key: string, value: Value, options: PutOptions): Promise<Written> {
-  checkExpiry(options);
-  const { ttl, expiresAt, keepTtl } = options;
-  const { path, query } = locate(transport, key, options);
-  const expiry = {
-    ttl: ttl && `${Math.ceil(ttl)}ms`,
-    expires_at_ms: expiresAt?.getTime(),
-    keep_ttl: keepTtl || undefined,
-  };
-  const request: Request<Written> = {
-    method: "PUT",
-    path,
-    query: { ...query, ...expiry },
-    headers: safeguards(options),
-    body: encode(value),
-    write: true,
-    read: (response) => ({
-      version: requireHeader(response, "PairDB-Version"),
-      duplicate: response.headers.get("PairDB-Duplicate") === "true",
-    }),
-  };
-  return transport.send(request, options);
+  const { request, fields } = change(transport, key, options);
+  const body = transport.values.encode(key, value);
+  const ttl_ms = options.ttl && Math.ceil(options.ttl);
+  const expiry = { expires_at_ms: options.expiresAt?.getTime(), keep_ttl: options.keepTtl || undefined };
+  const query = { ...request.query, ...expiry, ttl: ttl_ms && `${ttl_ms}ms` };
+  const call = () => ({ op: "put", ...fields, ...expiry, ttl_ms, value: body.toString("base64") });
+  const read = (reply: Reply) => ({ version: versioned(reply).version!, duplicate: reply.is_duplicate ?? false });
+  return transport.send({ method: "PUT", ...request, query, body, call, read }, options);
 }
 
 export async function remove(transport: Transport, key: string, options: DeleteOptions): Promise<void> {
-  const request = { ...locate(transport, key, options), headers: safeguards(options), write: true };
-  return transport.send({ method: "DELETE", ...request, read: requireNoContent }, options);
+  const { request, fields } = change(transport, key, options);
+  const call = () => ({ op: "delete", ...fields });
+  return transport.send({ method: "DELETE", ...request, call, read: requireNoContent }, options);
 }
 
 /** Lists a range page by page. Without `values`, the items are empty. */
 export async function* list(transport: Transport, options: RangeOptions, values: boolean): AsyncGenerator<Item, void> {
   type Page = { keys: string[]; values?: string[]; types?: Item["type"][]; next_page_token?: string };
   const { prefix, start, end, reverse, limit = Infinity } = options;
-  if (limit < 0 || Math.floor(limit) !== limit) throw invalid(`limit is ${limit}, want a whole number`);
   let page_token: string | undefined;
   for (let left = limit; left > 0;) {
     const page_size = Math.min(left, PAGE_SIZE);
     const query = { prefix, start, end, reverse, include_values: values, page_size, page_token };
     const page = await transport.send({ method: "GET", path: "keys", query, read: readJson<Page> }, options);
     for (const [i, key] of page.keys.entries())
-      yield new Item(key, fromBase64(page.values?.[i] ?? ""), page.types?.[i]);
+      yield transport.values.item(key, { value: page.values?.[i], type: page.types?.[i] });
     left -= page.keys.length;
     if (!(page_token = page.next_page_token)) return;
   }
 }
 
-/** Puts the key in the query, because fetch and proxies rewrite the paths of keys such as `..`. */
-function locate(transport: Transport, key: string, { consistency = transport.consistency }: KeyOptions) {
-  return { path: "keys/", query: { key: wellFormed("the key", key), consistency } };
-}
-
-function safeguards(options: PutOptions): Record<string, string | undefined> {
-  const { ifAbsent, ifPresent, ifVersion, idempotencyKey = randomUUID() } = options;
-  if ("ifVersion" in options && !/^[^"]+$/.test(ifVersion ?? "")) {
-    throw invalid(`ifVersion is ${JSON.stringify(ifVersion)}, want the version of an entry`);
-  }
-  if ([ifAbsent, ifPresent, ifVersion].filter(Boolean).length > 1) {
-    throw invalid("more than one of ifAbsent, ifPresent and ifVersion is set");
-  }
-  return {
-    "Idempotency-Key": idempotencyKey,
-    "If-None-Match": ifAbsent ? "*" : undefined,
-    "If-Match": ifPresent ? "*" : ifVersion && `"${ifVersion}"`,
-  };
+/** Returns what a put and a delete have in common, as a single request and as the fields of a gathered call. */
+function change(transport: Transport, key: string, options: PutOptions) {
+  const { ifAbsent, ifPresent, ifVersion, keepTtl } = options;
+  const conditions = [ifAbsent, ifPresent, ifVersion].filter(Boolean).length;
+  if (conditions > 1) throw invalid("more than one of ifAbsent, ifPresent and ifVersion is set");
+  const level = transport.consistency === "one" && (conditions || keepTtl) ? "quorum" : transport.consistency;
+  const query = { key: expect("the key", key), consistency: options.consistency ?? level };
+  const if_none_match = ifAbsent ? "*" : undefined;
+  const if_match = ifPresent ? "*" : ifVersion && `"${ifVersion}"`;
+  const headers = { "If-None-Match": if_none_match, "If-Match": if_match };
+  const guard = transport.guard(options, query.consistency);
+  const request = { path: PATH, query, headers, write: true, guard, contends: conditions ? [key] : [] };
+  return { request, fields: { if_none_match, if_match, ...query } };
 }

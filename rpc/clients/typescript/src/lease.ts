@@ -1,16 +1,18 @@
 import { randomUUID } from "node:crypto";
-import { hasReason, invalid, isTemporary, PairDBError } from "./errors.js";
+import { setTimeout as sleep } from "node:timers/promises";
+import { amend, hasReason, invalid, PairDBError } from "./errors.js";
 import { events, reconnecting } from "./events.js";
-import { type Attempt, readJson, requireNoContent } from "./http.js";
+import { type Attempt, readJson, type Reply, type Request, requireNoContent } from "./http.js";
 import type { CallOptions } from "./options.js";
 import { backoff, Scope } from "./scope.js";
 import type { Transport } from "./transport.js";
-import { wellFormed } from "./value.js";
 
 /** Milliseconds for which one request waits at a coordinator. A silent coordinator is noticed only afterwards. */
 const WAIT = 10_000;
 /** Milliseconds for a release. A lease that is not released expires. */
 const RELEASE_TIMEOUT = 2000;
+/** Milliseconds between looks at the clock. Timers do not count the time for which the machine sleeps. */
+const TICK = 250;
 
 export interface LeaseOptions extends CallOptions {
   /** Milliseconds for which the lease stays taken after its holder dies. The default is 15,000. */
@@ -48,8 +50,8 @@ export interface LeaseHolder {
 
 interface Grant {
   token: bigint;
-  /** The monotonic time from which the TTL counts. It is earlier than the coordinator's. */
-  since: number;
+  /** Returns the milliseconds of the TTL that have passed. The coordinator counts fewer. */
+  age(): number;
 }
 
 /** The requests of one holder for one lease. The holder's name makes each of them safe to repeat. */
@@ -58,37 +60,63 @@ class Claim {
   readonly usable: number;
   readonly #transport: Transport;
   readonly #name: string;
-  readonly #terms: object;
+  readonly #terms: { holder: string; ttl_ms: number; value?: string };
 
   constructor(transport: Transport, name: string, { ttl = 15_000, margin = 0, holder, value }: LeaseOptions) {
-    if (!(margin >= 0 && margin < ttl && ttl < Infinity)) {
-      throw invalid(`ttl is ${ttl} and margin is ${margin}, want 0 <= margin < ttl < Infinity`);
-    }
+    if (margin < 0 || margin >= ttl) throw invalid(`margin is ${margin}, want 0 <= margin < ttl, which is ${ttl}`);
     this.usable = ttl - margin;
     this.#transport = transport;
-    this.#name = wellFormed("the name", name);
-    this.#terms = { holder: wellFormed("holder", holder || randomUUID()), ttl_ms: Math.ceil(ttl), value };
+    this.#name = name;
+    this.#terms = { holder: holder ?? randomUUID(), ttl_ms: Math.ceil(ttl), value };
   }
 
   async acquire(options: LeaseOptions): Promise<Grant> {
     using scope = this.#transport.scope(options.signal);
     const wait = options.wait === false ? 0 : WAIT;
+    const request = this.#acquisition(wait);
+    let inDoubt = false;
     for (let failures = 1; ; failures++) {
       const began = performance.now();
       try {
-        const body = JSON.stringify({ ...this.#terms, wait_ms: wait });
-        const grant = await this.#transport.send(
-          { method: "POST", ...this.#route(), body, wait, read: grantOf },
-          options,
-        );
-        if (performance.now() < grant.since + this.usable) return grant;
-        throw new PairDBError("DEADLINE_EXCEEDED", "the lease was granted too late to be of use", {
-          outcome: "in_doubt",
-        });
+        const grant = await this.#transport.send(request, options);
+        if (grant.age() < this.usable) return grant;
+        throw new PairDBError("DEADLINE_EXCEEDED", "the lease was granted too late to be of use");
       } catch (error) {
-        if (wait === 0 || !(isTemporary(error) || hasReason(error, "LEASE_HELD"))) throw error;
+        if (!(error instanceof PairDBError)) throw error;
+        inDoubt ||= error.outcome !== "not_applied";
+        if (wait === 0 || !(error.temporary || error.reason === "LEASE_HELD")) {
+          if (inDoubt && !options.holder) void this.#withdraw(); // A chosen name may belong to a live holder, too.
+          throw amend(error, { outcome: inDoubt ? "in_doubt" : "not_applied" });
+        }
         await scope.sleep(began + backoff(failures) - performance.now());
       }
+    }
+  }
+
+  /** Returns a request that keeps its place in the line, however often it is sent. */
+  #acquisition(wait: number): Request<Grant> {
+    const began = performance.now();
+    const body = (wait_ms: number) => JSON.stringify({ ...this.#terms, wait_ms });
+    const request: Request<Grant> = { method: "POST", ...this.#route(), body: body(wait), wait, read: grantOf };
+    request.headers = {
+      "PairDB-Waits-Again": wait > 0 ? "true" : undefined,
+      get "PairDB-Waited-Ms"() {
+        return String(Math.floor(performance.now() - began));
+      },
+    };
+    request.onFailure = (error, coordinator) => {
+      request.favorite = error.reason === "LEASE_HELD" ? coordinator : undefined;
+      request.body = body(error.reason === "OVERLOADED" ? 0 : wait); // A free lease needs no room for a waiter.
+    };
+    return request;
+  }
+
+  /** Releases a grant that has not reached the caller. Behind a proxy, an abandoned request can go on waiting. */
+  async #withdraw(): Promise<void> {
+    for (const pause of [0, 1000, 2000, WAIT - 2000]) {
+      await sleep(pause, undefined, { ref: pause === 0 });
+      const seen = await leaseHolder(this.#transport, this.#name, { timeout: RELEASE_TIMEOUT }, true).catch(() => {});
+      if (seen?.holder === this.#terms.holder) return this.release(seen.token);
     }
   }
 
@@ -99,11 +127,8 @@ class Claim {
   }
 
   release(token: bigint): Promise<void> {
-    const route = this.#route({ fencing_token: String(token) });
-    return this.#transport.send(
-      { method: "DELETE", ...route, detached: true, read: requireNoContent },
-      { timeout: RELEASE_TIMEOUT },
-    );
+    const request = { ...this.#route({ fencing_token: String(token) }), detached: true, read: requireNoContent };
+    return this.#transport.send({ method: "DELETE", ...request }, { timeout: RELEASE_TIMEOUT }).catch(() => {});
   }
 
   #route(query?: object) {
@@ -111,46 +136,51 @@ class Claim {
   }
 }
 
-async function grantOf(response: Response, { sentAt }: Attempt): Promise<Grant> {
-  const { fencing_token, waited_ms } = await readJson<{ fencing_token: string; waited_ms: number }>(response);
-  return { token: BigInt(fencing_token), since: sentAt + waited_ms };
+function grantOf(response: Reply, { sent }: Attempt): Grant {
+  const { fencing_token, waited_ms } = readJson<{ fencing_token: string; waited_ms: number }>(response);
+  return { token: BigInt(fencing_token), age: () => sent.age - waited_ms };
 }
 
 /** Renews a grant until it is lost or disposed of. A timer reports the loss, however long a renewal hangs. */
 class Tenure implements Disposable {
   readonly #scope = new Scope();
   /** Aborts with the reason `LEASE_LOST`. */
-  readonly signal: AbortSignal = this.#scope.signal;
-  readonly #claim: Claim;
+  readonly signal: AbortSignal = this.#scope.newSignal();
   #lastFailure: unknown;
 
-  constructor(claim: Claim, grant: Grant) {
-    this.#claim = claim;
-    void this.#keep(grant);
+  constructor(
+    private readonly claim: Claim,
+    private grant: Grant,
+  ) {
+    void this.#awaitAge(claim.usable).then(() => this.#scope.abort(this.#expired()));
+    void this.#keep(grant.token);
   }
 
   /** Reports the loss by the clock, even if the timer has not fired yet. */
   check(): void {
-    if (this.#scope.left <= 0) this.#scope.abort(this.#expired());
+    if (this.grant.age() >= this.claim.usable) this.#scope.abort(this.#expired());
     this.signal.throwIfAborted();
   }
 
   [Symbol.dispose](): void {
     this.#scope.abort(lost("it was released"));
-    this.#scope[Symbol.dispose]();
   }
 
-  async #keep({ token, since }: Grant): Promise<void> {
-    const { usable } = this.#claim;
+  async #awaitAge(age: number): Promise<void> {
+    const left = () => age - this.grant.age();
+    while (!this.signal.aborted && left() > 0) await this.#scope.sleep(Math.min(left(), TICK));
+  }
+
+  async #keep(token: bigint): Promise<void> {
+    const { usable } = this.claim;
     while (!this.signal.aborted) {
-      this.#scope.expireIn(since + usable - performance.now(), () => this.#expired());
-      await this.#scope.sleep(Math.max(since + usable / 3 - performance.now(), usable / 20));
+      await this.#awaitAge(Math.max(usable / 3, this.grant.age() + usable / 20));
       try {
         this.check();
-        const renewed = await this.#claim.renew(token, this.signal);
+        const renewed = await this.claim.renew(token, this.signal);
         this.check();
         if (renewed.token !== token) this.#scope.abort(lost("it had ended before its renewal"));
-        since = renewed.since;
+        this.grant = renewed;
         this.#lastFailure = undefined;
       } catch (error) {
         if (hasReason(error, "LEASE_HELD", "CONDITION_NOT_MET")) this.#scope.abort(lost(error.message, error));
@@ -160,7 +190,7 @@ class Tenure implements Disposable {
   }
 
   #expired(): PairDBError {
-    return lost(`it was not renewed within ${this.#claim.usable} ms`, this.#lastFailure);
+    return lost(`it was not renewed within ${this.claim.usable} ms`, this.#lastFailure);
   }
 }
 
@@ -180,24 +210,24 @@ export async function withLease<T>(
     // The caller's signal only asks the function to stop. The renewals protect the function until it has.
     using tenure = new Tenure(claim, grant);
     using caller = transport.scope(options.signal);
-    using work = new Scope(tenure.signal, caller.signal);
+    using work = new Scope(tenure.signal, caller);
     const check = () => {
       tenure.check();
-      work.signal.throwIfAborted();
+      work.throwIfAborted();
     };
     try {
       check();
-      const result = await fn({ token: grant.token, signal: work.signal, check });
+      const result = await fn({ token: grant.token, signal: work.newSignal(), check });
       tenure.check();
       return result;
     } catch (error) {
       // Node's own functions wrap the reason of a signal in an AbortError.
-      throw work.signal.aborted && error instanceof Error && error.cause === work.signal.reason ? error.cause : error;
+      throw work.reason && error instanceof Error && error.cause === work.reason ? error.cause : error;
     } finally {
       work.abort(lost("it was released"));
     }
   } finally {
-    await claim.release(grant.token).catch(() => {});
+    await claim.release(grant.token);
   }
 }
 
@@ -209,10 +239,9 @@ function holderOf(body: HolderBody): LeaseHolder | undefined {
   return { holder: body.holder, value: body.value ?? "", token: BigInt(body.fencing_token), left: body.left_ms };
 }
 
-export async function leaseHolder(transport: Transport, name: string, options: CallOptions) {
-  return holderOf(
-    await transport.send({ method: "GET", path: "leases/", query: { name }, read: readJson<HolderBody> }, options),
-  );
+export async function leaseHolder(transport: Transport, name: string, options: CallOptions, detached = false) {
+  const request = { path: "leases/", query: { name }, detached, urgent: detached, read: readJson<HolderBody> };
+  return holderOf(await transport.send({ method: "GET", ...request }, options));
 }
 
 export async function* followLease(transport: Transport, name: string, options: CallOptions) {

@@ -1,4 +1,5 @@
 import { PairDBError } from "./errors.js";
+import { Instant } from "./instant.js";
 import type { CallOptions } from "./options.js";
 import type { Scope } from "./scope.js";
 import type { Transport } from "./transport.js";
@@ -21,7 +22,7 @@ export class Mirror implements Iterable<[string, Entry]>, Disposable {
   #entries = new Map<string, Entry>();
   /** Collects the keys of a resync, so that readers never see half of them. */
   #listing: Map<string, Entry> | undefined;
-  #confirmedAt = -Infinity;
+  #confirmed: Instant | undefined;
   #failure: { error: unknown } | undefined;
 
   private constructor(scope: Scope) {
@@ -34,13 +35,13 @@ export class Mirror implements Iterable<[string, Entry]>, Disposable {
     const stalled = () => new PairDBError("DEADLINE_EXCEEDED", "the listing of the keys has stalled");
     return new Promise((resolve, reject) => {
       function fail(error: unknown) {
-        mirror.#failure ??= { error: mirror.#scope.signal.reason ?? error };
+        mirror.#failure ??= { error: mirror.#scope.reason ?? error };
         mirror.close();
         reject(mirror.#failure.error);
       }
       async function follow() {
         using scope = mirror.#scope;
-        for await (const update of watch(transport, prefix, { signal: scope.signal, timeout })) {
+        for await (const update of watch(transport, prefix, { signal: scope.newSignal(), timeout })) {
           const changed = mirror.#apply(update);
           // A watch that has begun outwaits any outage, but the caller must not wait for the first listing forever.
           scope.expireIn(mirror.age === Infinity ? transport.timeout({ timeout }) : Infinity, stalled);
@@ -55,7 +56,7 @@ export class Mirror implements Iterable<[string, Entry]>, Disposable {
 
   /** Milliseconds since a coordinator last confirmed the contents. A healthy mirror is confirmed every 15 s. */
   get age(): number {
-    return performance.now() - this.#confirmedAt;
+    return this.#confirmed?.age ?? Infinity;
   }
 
   get size(): number {
@@ -94,7 +95,7 @@ export class Mirror implements Iterable<[string, Entry]>, Disposable {
 
   get #current(): Map<string, Entry> {
     if (this.#failure) throw this.#failure.error;
-    this.#scope.signal.throwIfAborted();
+    this.#scope.throwIfAborted();
     return this.#entries;
   }
 
@@ -107,10 +108,10 @@ export class Mirror implements Iterable<[string, Entry]>, Disposable {
       else target.delete(key);
     }
     if (resync) return false;
-    const changed = changes.length > 0 || target !== this.#entries || this.#confirmedAt === -Infinity;
+    const changed = changes.length > 0 || target !== this.#entries || !this.#confirmed;
     this.#entries = target;
     this.#listing = undefined;
-    this.#confirmedAt = performance.now();
+    this.#confirmed = new Instant();
     return changed;
   }
 }

@@ -7,7 +7,7 @@ const MAX_DELAY = 2 ** 31 - 1;
 const subscriptions = new WeakMap<AbortSignal, { callbacks: Set<() => void>; listener: () => void }>();
 
 /** Calls back when a signal aborts, or at once if it has. Returns the function that unsubscribes. */
-export function onAbort(signal: AbortSignal, callback: () => void): () => void {
+function onAbort(signal: AbortSignal, callback: () => void): () => void {
   if (signal.aborted) {
     callback();
     return () => {};
@@ -22,20 +22,39 @@ export function onAbort(signal: AbortSignal, callback: () => void): () => void {
 }
 
 /**
- * The lifetime of some work, which ends with a parent signal or a timer. The signal's reason is always a PairDBError.
- * Unlike `AbortSignal.any` and `AbortSignal.timeout`, a scope leaves nothing behind once it is disposed of.
+ * The lifetime of some work, which ends with a parent or a timer.
+ * Unlike `AbortSignal.any` and `AbortSignal.timeout`, a scope is cheap, and leaves nothing behind once disposed of.
  */
 export class Scope implements Disposable {
-  readonly #controller = new AbortController();
-  readonly signal: AbortSignal = this.#controller.signal;
-  readonly #unsubscribe: (() => void)[];
+  /** Why the scope was aborted, if it was. */
+  reason: PairDBError | undefined;
+  readonly #callbacks = new Set<() => void>();
+  readonly #unsubscribe: (() => void)[] = [];
   #timer: NodeJS.Timeout | undefined;
   #due = Infinity;
 
-  constructor(...parents: (AbortSignal | undefined)[]) {
-    this.#unsubscribe = parents
-      .filter((parent) => parent !== undefined)
-      .map((parent) => onAbort(parent, () => this.abort(interruption(parent.reason))));
+  constructor(...parents: (Scope | AbortSignal | undefined)[]) {
+    for (const parent of parents) {
+      if (!parent) continue;
+      const follow = () => this.abort(interruption(parent.reason));
+      this.#unsubscribe.push(parent instanceof Scope ? parent.onAbort(follow) : onAbort(parent, follow));
+    }
+  }
+
+  newSignal(): AbortSignal {
+    const controller = new AbortController();
+    this.onAbort(() => controller.abort(this.reason));
+    return controller.signal;
+  }
+
+  onAbort(callback: () => void): () => void {
+    if (this.reason) callback();
+    else this.#callbacks.add(callback);
+    return () => this.#callbacks.delete(callback);
+  }
+
+  throwIfAborted(): void {
+    if (this.reason) throw this.reason;
   }
 
   /** Milliseconds until the timer fires, by the monotonic clock. */
@@ -53,21 +72,24 @@ export class Scope implements Disposable {
   }
 
   abort(reason: PairDBError): void {
-    this.#controller.abort(reason);
+    if (this.reason) return;
+    this.reason = reason;
+    for (const callback of this.#callbacks) callback();
   }
 
   /** Waits for a promise, but throws as soon as the scope ends. */
   race<T>(promise: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
-      const unsubscribe = onAbort(this.signal, () => reject(this.signal.reason));
-      promise.then(resolve, reject).finally(unsubscribe);
+      const unsubscribe = this.onAbort(() => reject(this.reason));
+      promise.then(resolve, reject).then(unsubscribe);
     });
   }
 
   /** Waits for some milliseconds, or until the scope ends. */
   async sleep(delay: number): Promise<void> {
     let timer: NodeJS.Timeout | undefined;
-    await this.race(new Promise((resolve) => (timer = setTimeout(resolve, delay)))).catch(() => clearTimeout(timer));
+    const elapsed = new Promise((resolve) => (timer = setTimeout(resolve, Math.max(delay, 0))));
+    await this.race(elapsed).catch(() => clearTimeout(timer));
   }
 
   /** Detaches the scope from its parents and its timer, without aborting. */

@@ -1,46 +1,36 @@
-import { onAbort } from "./scope.js";
+import type { Scope } from "./scope.js";
 
 /** Admits a limited number of holders, in the order of their arrival. */
 export class Semaphore {
+  holders = 0;
   readonly #waiters = new Set<() => void>();
-  readonly #limit: number;
-  #holders = 0;
 
-  constructor(limit: number) {
-    this.#limit = limit;
-  }
+  constructor(private readonly limit: number) {}
 
-  get idle(): boolean {
-    return this.#holders === 0;
-  }
-
-  /** Waits for a place, which the caller must release. Throws the signal's reason if the signal aborts first. */
-  async acquire(signal: AbortSignal): Promise<void> {
-    signal.throwIfAborted();
-    if (this.#holders < this.#limit) {
-      this.#holders++;
+  /** Waits for a place, which the caller must release. Throws the scope's reason if the scope aborts first. */
+  async acquire(scope: Scope): Promise<void> {
+    scope.throwIfAborted();
+    if (this.holders < this.limit) {
+      this.holders++;
       return;
     }
     await new Promise<void>((resolve, reject) => {
       const admit = () => {
+        this.#waiters.delete(admit);
         unsubscribe();
         resolve();
       };
       this.#waiters.add(admit);
-      const unsubscribe = onAbort(signal, () => {
+      const unsubscribe = scope.onAbort(() => {
         this.#waiters.delete(admit);
-        reject(signal.reason);
+        reject(scope.reason);
       });
     });
   }
 
   release(): void {
     const [next] = this.#waiters;
-    if (next) {
-      this.#waiters.delete(next);
-      next();
-    } else {
-      this.#holders--;
-    }
+    if (next) next();
+    else this.holders--;
   }
 }

@@ -17,7 +17,7 @@ export interface Cluster extends AsyncDisposable {
   /** A client of the tenant `default`. */
   readonly client: Client;
   /** Returns another client, which is closed with the cluster. */
-  connect(options?: Partial<ClientOptions>): Client;
+  connect(options?: ClientOptions): Client;
   /** Creates a tenant and returns its client, so that tests without faults can share a cluster. */
   newTenant(tenant?: string): Promise<Client>;
   /** Makes a storage node unreachable. With two stopped, there is no quorum. */
@@ -52,7 +52,7 @@ export async function startCluster(options: ClusterOptions = {}): Promise<Cluste
   for (const handle of [server, server.stdin, server.stdout, server.stderr]) handle.unref();
 
   const clients: Client[] = [];
-  const connect = (options?: Partial<ClientOptions>) => {
+  const connect = (options?: ClientOptions) => {
     const client = new Client({ addresses: addresses.http, ...options });
     clients.push(client);
     return client;
@@ -94,11 +94,8 @@ async function addressesOf(server: ChildProcessByStdio<Socket, Socket, Socket>):
 }
 
 async function post(url: string, body?: string): Promise<void> {
-  const response = await fetch(url, {
-    method: "POST",
-    body,
-    headers: body ? { "Content-Type": "application/json" } : {},
-  });
+  const headers = body ? { "Content-Type": "application/json" } : undefined;
+  const response = await fetch(url, { method: "POST", body, headers });
   const text = await response.text();
   if (!response.ok) throw new Error(`POST ${url}: ${response.status} ${text}`);
 }

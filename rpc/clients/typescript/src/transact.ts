@@ -1,11 +1,14 @@
+import { checked, expect } from "./arguments.js";
 import { commit, type Comparison, type Step } from "./commit.js";
-import { amend, invalid, PairDBError, rejectIdempotencyKey } from "./errors.js";
+import { amend, hasReason, invalid, PairDBError } from "./errors.js";
 import { get } from "./keys.js";
-import type { CallOptions, Expiry } from "./options.js";
+import type { CallOptions, Expiry, Idempotence } from "./options.js";
 import { backoff, type Scope } from "./scope.js";
 import { Semaphore } from "./semaphore.js";
 import { reserveOf, type Transport } from "./transport.js";
-import { encode, type Entry, Item, type Value } from "./value.js";
+import type { Entry, Item, Value, Values } from "./value.js";
+
+export type TransactOptions = CallOptions & Idempotence;
 
 /** Milliseconds for which a transaction may keep others waiting, because its function may be stuck. */
 const MAX_TURN = 1000;
@@ -22,37 +25,36 @@ export interface Transaction {
 
 class Run implements Transaction {
   readonly steps: Step[] = [];
-  readonly #fetch: (key: string) => Promise<Entry | undefined>;
+  /** An error that ends the transaction, unless the run has seen keys at different moments. */
+  refusal: PairDBError | undefined;
   readonly #reads = new Map<string, Promise<Entry | undefined>>();
   readonly #changes = new Map<string, Item | undefined>();
   #ended = false;
 
-  constructor(fetch: (key: string) => Promise<Entry | undefined>) {
-    this.#fetch = fetch;
-  }
+  constructor(
+    private readonly values: Values,
+    private readonly fetch: (key: string) => Promise<Entry | undefined>,
+  ) {}
 
-  get(key: string): Promise<Item | undefined> {
-    this.#checkOpen();
+  get(key: string, ...surplus: unknown[]): Promise<Item | undefined> {
+    this.#check(surplus);
     if (this.#changes.has(key)) return Promise.resolve(this.#changes.get(key));
-    const read = this.#reads.get(key) ?? this.#fetch(key);
+    const read = this.#reads.get(key) ?? this.fetch(key);
     read.catch(() => {}); // The function need not await the read, because end reports the error.
     this.#reads.set(key, read);
     return read;
   }
 
-  put(key: string, value: Value, expiry?: Expiry): void {
-    this.#checkOpen();
-    const bytes = encode(value);
-    this.steps.push({
-      put: key,
-      value: bytes,
-      ...(expiry ?? { keepTtl: this.#reads.has(key) || this.#changes.has(key) }),
-    });
-    this.#changes.set(key, new Item(key, bytes));
+  put(key: string, value: Value, expiry?: Expiry, ...surplus: unknown[]): void {
+    this.#check(surplus);
+    const bytes = this.values.encode(expect("the key", key), value);
+    const keepTtl = this.#reads.has(key) || this.#changes.has(key);
+    this.steps.push({ put: key, value: bytes, ...(expiry === undefined ? { keepTtl } : checked("expiry", expiry)) });
+    this.#changes.set(key, this.values.item(key, { value: bytes }));
   }
 
-  delete(key: string): void {
-    this.#checkOpen();
+  delete(key: string, ...surplus: unknown[]): void {
+    this.#check(surplus);
     this.steps.push({ delete: key });
     this.#changes.set(key, undefined);
   }
@@ -68,19 +70,26 @@ class Run implements Transaction {
     this.#ended = true;
     const compare: Comparison[] = [];
     for (const [key, read] of this.#reads) {
-      const entry = await read;
+      const entry = await read.catch((error) => this.refuse(error));
+      if (entry === null) continue;
       const deleted = () => this.steps.some((step) => "delete" in step && step.delete === key);
       if (entry && entry.type !== "string" && this.#changes.get(key) && !deleted()) {
-        throw invalid(
-          `${JSON.stringify(key)} is a ${entry.type}, which a put would turn into a string; delete it first`,
-        );
+        this.refusal ??= invalid(`${JSON.stringify(key)} is a ${entry.type}, so delete it before a put`);
       }
       compare.push(entry ? { key, version: entry.version } : { key, absent: true });
     }
     return compare;
   }
 
-  #checkOpen(): void {
+  /** Notes an error that a key or value computed from mixed reads can cause, and throws any other. */
+  refuse(error: unknown): null {
+    if (!hasReason(error, "INVALID_REQUEST", "FORBIDDEN") || error.outcome !== "not_applied") throw error;
+    this.refusal ??= error;
+    return null;
+  }
+
+  #check(surplus: unknown[]): void {
+    if (surplus.length > 0) throw invalid("a method of a transaction got more arguments than it takes");
     if (this.#ended) throw invalid("the transaction's function has already returned; is an await missing?");
   }
 }
@@ -90,41 +99,40 @@ class Run implements Transaction {
  * conflict, the transactions of a client take turns on that key. Only progress depends on the turns, not safety.
  */
 export class Transactor {
-  readonly #transport: Transport;
   readonly #turns = new Map<string, Semaphore>();
 
-  constructor(transport: Transport) {
-    this.#transport = transport;
-  }
+  constructor(private readonly transport: Transport) {}
 
-  async transact<T>(fn: (tx: Transaction) => T | Promise<T>, options: CallOptions): Promise<T> {
-    rejectIdempotencyKey(options);
-    const timeout = this.#transport.timeout(options);
-    using scope = this.#transport.scope(options.signal);
+  async transact<T>(fn: (tx: Transaction) => T | Promise<T>, options: TransactOptions): Promise<T> {
+    const timeout = this.transport.timeout(options);
+    using scope = this.transport.scope(options.signal);
     let conflicts = 0;
     const late = () =>
       conflicts > 0
         ? new PairDBError("CONTENTION", `other transactions kept changing the keys for ${timeout} ms`)
         : new PairDBError("DEADLINE_EXCEEDED", `the transaction did not commit within ${timeout} ms`);
     scope.expireIn(timeout, late);
-    const rest = () => ({ signal: options.signal, timeout: Math.max(scope.left, 1) });
+    const rest = () => ({ ...options, timeout: Math.max(scope.left, 1) });
 
     let endTurn: (() => void) | undefined;
     try {
       for (;;) {
-        const run = new Run((key) => get(this.#transport, key, { ...rest(), consistency: "quorum" }).catch(notApplied));
+        const read = (key: string) => get(this.transport, key, { ...rest(), consistency: "quorum" }).catch(notApplied);
+        const run = new Run(this.transport.values, read);
         const [result] = await scope.race(Promise.allSettled([(async () => fn(run))()])).catch(notApplied);
         const compare = await run.end();
         // The function may have failed because it saw keys at different moments, so its reads are verified even then.
-        const then = result.status === "fulfilled" ? run.steps : [];
+        const then = result.status === "fulfilled" && !run.refusal ? run.steps : [];
         const key = run.contendedKey ?? "";
 
         let valid = then.length === 0 && compare.length <= 1;
         if (!valid && (endTurn || compare.length === 0 || !this.#turns.has(key))) {
           if (scope.left < reserveOf(timeout)) notApplied(late());
-          const committed = commit(this.#transport, { compare, then }, rest());
-          valid = (await (then.length > 0 ? committed : committed.catch(notApplied))).matched;
+          const send = (then: Step[]) => commit(this.transport, { compare, then }, rest());
+          const committed = then.length > 0 ? await send(then).catch((error) => run.refuse(error)) : null;
+          valid = committed?.matched ?? (compare.length <= 1 || (await send([]).catch(notApplied)).matched);
         }
+        if (valid && run.refusal) throw run.refusal;
         if (valid && result.status === "rejected") throw result.reason;
         if (valid && result.status === "fulfilled") return result.value;
 
@@ -132,7 +140,7 @@ export class Transactor {
         if (endTurn)
           await scope.sleep(backoff(conflicts, 2, 100)); // The conflict was with another client.
         else endTurn = await this.#takeTurn(key, scope).catch(notApplied);
-        if (scope.signal.aborted) notApplied(scope.signal.reason);
+        if (scope.reason) notApplied(scope.reason);
       }
     } finally {
       endTurn?.();
@@ -141,17 +149,17 @@ export class Transactor {
 
   /** Waits for the turn on a key, and returns the function that passes it on. */
   async #takeTurn(key: string, scope: Scope): Promise<() => void> {
-    scope.signal.throwIfAborted();
+    scope.throwIfAborted();
     const turn = this.#turns.get(key) ?? new Semaphore(1);
     this.#turns.set(key, turn);
-    await turn.acquire(scope.signal);
+    await turn.acquire(scope);
     let held = true;
     const end = () => {
       if (!held) return;
       held = false;
       clearTimeout(timer);
       turn.release();
-      if (turn.idle) this.#turns.delete(key);
+      if (turn.holders === 0) this.#turns.delete(key);
     };
     const timer = setTimeout(end, MAX_TURN);
     return end;

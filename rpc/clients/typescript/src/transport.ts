@@ -1,23 +1,30 @@
+import { randomUUID } from "node:crypto";
+import { Connections } from "./connections.js";
 import { type Coordinator, Coordinators } from "./coordinators.js";
-import { type Fetch, fetcher, Tokens } from "./credentials.js";
-import { amend, hasReason, invalid, outcomeOf, PairDBError } from "./errors.js";
-import { breakageOf, headersOf, isUntrusted, rejectionOf, type Request, targetOf } from "./http.js";
-import type { CallOptions, ClientOptions, Consistency } from "./options.js";
+import { Tokens } from "./credentials.js";
+import { amend, hasReason, outcomeOf, PairDBError } from "./errors.js";
+import { Gatherer, MAX_GATHERED } from "./gather.js";
+import { breakageOf, type Guard, headersOf, isUntrusted, rejectionOf, type Request } from "./http.js";
+import { Instant } from "./instant.js";
+import type { CallOptions, ClientOptions, Consistency, WriteOptions } from "./options.js";
 import { backoff, Scope } from "./scope.js";
 import { Semaphore } from "./semaphore.js";
-import { wellFormed } from "./value.js";
+import { Stamps } from "./stamps.js";
+import { Values } from "./value.js";
 
-/** Each request in flight needs a connection of its own. Further requests queue. */
+/** Each single request in flight needs a connection of its own. Further requests queue. */
 const MAX_IN_FLIGHT = 64;
+/** A call with a longer body does not share a request. */
+const MAX_SHARED_BODY = 64 << 10;
 /** Milliseconds after which a coordinator counts as silent, if there is another. */
 const SILENCE = 3000;
 /** The slowest transfer that does not count as silence. */
 const BYTES_PER_MILLISECOND = 1000;
+const NO_TENANT = "; the client has no tenant, so it uses the tenant default";
 
 /** What the attempts of one call have in common. */
 interface Call<T> {
   readonly request: Request<T>;
-  readonly target: string;
   readonly scope: Scope;
   /** The last milliseconds of the scope, in which no attempt begins. */
   readonly reserve: number;
@@ -26,41 +33,54 @@ interface Call<T> {
   /** The limit for silence. It doubles whenever it is reached, in case the request is just slow. */
   patience: number;
   inDoubt: boolean;
+  /** The coordinator of the current attempt, once it is chosen. */
+  to?: Coordinator;
 }
 
 /** Sends requests with retries and failover, and keeps track of whether a write may have taken effect. */
 export class Transport {
   readonly consistency: Consistency | undefined;
+  readonly values: Values;
+  readonly #stamps = new Stamps();
   readonly #options: ClientOptions;
-  readonly #root: string;
+  readonly #connections: Connections;
   readonly #coordinators: Coordinators;
   readonly #tokens: Tokens;
   readonly #inFlight = new Semaphore(MAX_IN_FLIGHT);
+  readonly #gathered = new Semaphore(MAX_GATHERED);
+  readonly #gatherer: Gatherer;
   readonly #open = new Scope();
-  #fetch: Promise<Fetch> | undefined;
 
   constructor(options: ClientOptions) {
-    if (!options.cert !== !options.key) throw invalid("only one of cert and key is set, want both or neither");
-    if (options.ca === "" || options.cert === "") throw invalid("ca or cert is empty, want PEM");
     this.consistency = options.consistency;
-    this.#options = { ...options };
-    this.#root = `/v1/tenants/${encodeURIComponent(wellFormed("tenant", options.tenant ?? "default"))}/`;
+    this.values = new Values(options.codec);
+    this.#options = options;
+    this.#connections = new Connections(options, this.#stamps);
     this.#coordinators = new Coordinators(options);
+    this.#gatherer = new Gatherer(this.#coordinators, this.#connections);
     this.#tokens = new Tokens(options.token);
   }
 
   close(): void {
     this.#open.abort(new PairDBError("CLOSED", "the client is closed"));
+    this.#connections.close();
   }
 
   /** Returns a scope that ends with a signal or with the client. */
   scope(signal: AbortSignal | undefined): Scope {
-    return new Scope(signal, this.#open.signal);
+    return new Scope(signal, this.#open);
   }
 
-  timeout({ timeout = this.#options.timeout ?? 10_000 }: CallOptions): number {
-    if (!(timeout > 0)) throw invalid(`timeout is ${timeout}, want a positive number of milliseconds`);
-    return timeout;
+  timeout(options: CallOptions): number {
+    return options.timeout ?? this.#options.timeout ?? 10_000;
+  }
+
+  /** Returns the guard for all attempts of a new write. */
+  guard(options: WriteOptions, consistency?: Consistency): Guard {
+    if (options.idempotencyKey) return { idempotency_key: options.idempotencyKey };
+    if ((options.idempotent ?? this.#options.idempotent) === false) return {};
+    const stamp_ms = consistency === "one" ? undefined : this.#stamps.next(this.timeout(options));
+    return { idempotency_key: randomUUID(), stamp_ms };
   }
 
   /** Tries a request until it succeeds, fails for good, or has no time left for another attempt. */
@@ -71,19 +91,24 @@ export class Transport {
     scope.expireIn(timeout + (request.wait ?? 0), () => {
       return new PairDBError("DEADLINE_EXCEEDED", `no response within ${Math.round(timeout)} ms`, { cause: last });
     });
-    const [target, reserve] = [targetOf(request), reserveOf(timeout)];
-    const call: Call<T> = { request, target, scope, reserve, untrusted: new Set(), patience: SILENCE, inDoubt: false };
+    const reserve = reserveOf(timeout);
+    const call: Call<T> = { request, scope, reserve, untrusted: new Set(), patience: SILENCE, inDoubt: false };
+    const shareable = request.call && (request.body?.length ?? 0) <= MAX_SHARED_BODY;
 
     for (let attempts = 1; ; attempts++) {
       try {
-        return await this.#attempt(call);
+        call.to = undefined;
+        const shared = shareable ? await this.#attempt(call, true) : undefined;
+        return (shared ?? (await this.#attempt(call, false)))!.result;
       } catch (error) {
         if (!(error instanceof PairDBError)) throw error;
         const refresh = error.reason === "UNAUTHENTICATED" && this.#tokens.refreshable && last?.reason !== error.reason;
         const pause = Math.max(error.retryAfter ?? 0, Math.min(backoff(attempts), scope.left / 2));
         // A hasty last attempt would only turn a certain outcome into doubt.
-        const hasTime = !scope.signal.aborted && scope.left - pause > reserve;
-        if (!(error.temporary || refresh) || !hasTime) {
+        const hasTime = !scope.reason && scope.left - pause > reserve;
+        const unsafe = call.inDoubt && request.guard && !request.guard.idempotency_key;
+        if (!(error.temporary || refresh) || !hasTime || unsafe) {
+          if (!this.#options.tenant && hasReason(error, "TENANT_NOT_FOUND", "FORBIDDEN")) error.message += NO_TENANT;
           throw amend(error, { attempts, outcome: request.write ? outcomeOf(error, call.inDoubt) : undefined });
         }
         last = error;
@@ -92,32 +117,41 @@ export class Transport {
     }
   }
 
-  async #attempt<T>(call: Call<T>): Promise<T> {
+  /** A shared attempt returns undefined if it has had no effect, and must continue as a single request. */
+  async #attempt<T>(call: Call<T>, shared: boolean): Promise<{ result: T } | undefined> {
     const { request, scope } = call;
-    const fetch = await (this.#fetch ??= fetcher(this.#options));
-    if (!request.urgent) await this.#inFlight.acquire(scope.signal);
+    const places = shared ? this.#gathered : this.#inFlight;
+    if (!request.urgent) await places.acquire(scope);
     let token: string | undefined;
     try {
       token = await this.#tokens.get(scope);
-      scope.signal.throwIfAborted();
+      scope.throwIfAborted();
       if (request.write && scope.left < call.reserve) {
         throw new PairDBError("DEADLINE_EXCEEDED", "the write has waited too long to be sent, as behind other calls");
       }
-      return await this.#exchange(call, fetch, headersOf(request, token));
+      return await this.#exchange(call, shared, token);
     } catch (error) {
       if (hasReason(error, "UNAUTHENTICATED")) this.#tokens.reject(token);
       throw error;
     } finally {
-      if (!request.urgent) this.#inFlight.release();
+      if (!request.urgent) places.release();
     }
   }
 
   /** Sends the request to one coordinator. From here on, a failure is in doubt unless it says otherwise. */
-  async #exchange<T>(call: Call<T>, fetch: Fetch, headers: Record<string, string>): Promise<T> {
+  async #exchange<T>(call: Call<T>, shared: boolean, token: string | undefined) {
     const { request, scope } = call;
-    const { method, body, wait = 0 } = request;
-    const coordinator = this.#coordinators.pick();
-    using exchange = new Scope(scope.signal);
+    const { body, wait = 0, contends = [] } = request;
+    // The coordinator gives up a little before the client does, and can then often report a certain outcome.
+    const left = Math.min(scope.left, 3_600_000);
+    const timeout_ms = Math.max(1, Math.floor(left - reserveOf(left) / 2));
+    const headers = shared ? undefined : { "PairDB-Timeout-Ms": String(timeout_ms), ...headersOf(request, token) };
+    const favorite = request.favorite ?? this.#coordinators.favorite(contends);
+    using exchange = new Scope(scope);
+    const joining = { favorite, token, timeout_ms, inFlight: this.#gathered.holders + this.#inFlight.holders };
+    const joined = shared ? this.#gatherer.join(request, exchange, joining) : undefined;
+    const coordinator = joined?.to ?? call.to ?? this.#coordinators.pick(favorite);
+    call.to = coordinator;
     const allow = (delay: number) =>
       exchange.expireIn(this.#coordinators.count > 1 ? call.patience + delay : Infinity, () => {
         call.patience *= 2;
@@ -125,25 +159,26 @@ export class Transport {
       });
 
     allow(wait + (body?.length ?? 0) / BYTES_PER_MILLISECOND);
-    // The coordinator gives up a little before the client does, and can then often report a certain outcome.
-    const left = Math.min(scope.left, 3_600_000);
-    headers["PairDB-Timeout-Ms"] = String(Math.max(1, Math.floor(left - reserveOf(left) / 2)));
-    const attempt = { coordinator, sentAt: performance.now(), afterDoubt: call.inDoubt };
+    const hangUp = () => exchange.abort(new PairDBError("CANCELED", "the response is no longer needed"));
+    const attempt = { coordinator, sent: new Instant(), hangUp };
     try {
-      const url = coordinator.url + this.#root + call.target;
-      const response = await fetch(url, { method, headers, body, redirect: "manual", signal: exchange.signal });
-      allow(Number(response.headers.get("Content-Length")) / BYTES_PER_MILLISECOND || 0);
-      if (!response.ok) throw await rejectionOf(response, coordinator);
-      const result = await request.read(response, attempt);
+      const single = headers && this.#connections.send(coordinator, request, headers, exchange, () => allow(0));
+      const reply = await exchange.race(single ?? joined!.reply);
+      if (!reply) return undefined;
+      if (reply.follow) this.#coordinators.contention.report(contends, reply.follow);
+      if (reply.error?.late_stamp) this.#stamps.pause();
+      if (reply.error || reply.status! >= 300) throw rejectionOf(reply, coordinator);
+      const result = request.read(reply, attempt);
       coordinator.trust();
-      return result;
+      return { result };
     } catch (cause) {
       let error = cause instanceof PairDBError ? cause : breakageOf(cause, coordinator);
-      if (exchange.signal.aborted) error = scope.signal.reason ?? exchange.signal.reason;
+      if (exchange.reason) error = scope.reason ?? exchange.reason;
       exchange.abort(error); // An unread body would keep its connection.
       call.inDoubt ||= error.outcome !== "not_applied";
+      request.onFailure?.(error, coordinator);
       if (blamesCoordinator(error)) coordinator.avoid();
-      else if (!scope.signal.aborted) coordinator.trust();
+      else if (!scope.reason) coordinator.trust();
       if (isUntrusted(error.cause) && call.untrusted.add(coordinator).size === this.#coordinators.count) {
         throw new PairDBError("BAD_CERTIFICATE", error.message, { cause: error.cause });
       }
@@ -160,13 +195,6 @@ export function reserveOf(timeout: number): number {
 /** Reports whether another coordinator may do better. */
 function blamesCoordinator(error: PairDBError): boolean {
   if (error.reason === "CANCELED") return error.cause instanceof Error && error.cause.name === "TimeoutError";
-  return hasReason(
-    error,
-    "UNAVAILABLE",
-    "UNEXPECTED_RESPONSE",
-    "DEADLINE_EXCEEDED",
-    "QUORUM_NOT_REACHED",
-    "SHUTTING_DOWN",
-    "STARTING",
-  );
+  const unfit = hasReason(error, "QUORUM_NOT_REACHED", "SHUTTING_DOWN", "STARTING");
+  return unfit || hasReason(error, "UNAVAILABLE", "UNEXPECTED_RESPONSE", "DEADLINE_EXCEEDED");
 }

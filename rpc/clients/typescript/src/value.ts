@@ -1,27 +1,45 @@
-import { invalid } from "./errors.js";
+import { expect, tagOf } from "./arguments.js";
 import { parse, stringify } from "./json.js";
 import type { Expiry } from "./options.js";
 
-/** What can be stored: bytes as they are, a string as UTF-8, and anything else as JSON. */
+/** What can be stored: bytes as they are, a string as UTF-8, and plain data as JSON. */
 export type Value = Uint8Array | string | number | bigint | boolean | object | null;
+
+/** Converts between an application's objects and stored values. Its exceptions reach the caller unchanged. */
+export interface Codec {
+  /** Is called for each value that is written or compared, except for bytes. */
+  encode(value: Value, key: string): Value;
+  /** Is called by `Item.decode`. */
+  decode(item: Item): unknown;
+}
 
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** A key with its value. */
 export class Item {
+  readonly #codec: Codec | undefined;
+
   constructor(
     readonly key: string,
     readonly bytes: Uint8Array,
     /** The type of a collection of the Redis protocol, whose value is its members as JSON. Otherwise `string`. */
     readonly type: "string" | "hash" | "set" | "zset" | "list" = "string",
-  ) {}
+    codec?: Codec,
+  ) {
+    this.#codec = codec;
+  }
+
+  /** Returns what the client's codec makes of the value, without checking `T`. The default is `json`. */
+  decode<T = unknown>(): T {
+    return this.#codec ? (this.#codec.decode(this) as T) : this.json();
+  }
 
   /** Returns the value as text. Throws a TypeError if the value is not UTF-8. */
   text(): string {
     return utf8.decode(this.bytes);
   }
 
-  /** Parses the value as JSON, without checking `T`. A 64-bit integer that a number would round becomes a bigint. */
+  /** Parses the value as JSON, without checking `T`. An integer that a number would round becomes a bigint. */
   json<T = unknown>(): T {
     return parse(this.text()) as T;
   }
@@ -40,8 +58,8 @@ export class Entry extends Item {
   readonly version: string;
   readonly expiresAt: Date | undefined;
 
-  constructor(key: string, bytes: Uint8Array, { version = "", expires_at_ms, type }: EntryBody) {
-    super(key, bytes, type);
+  constructor(key: string, bytes: Uint8Array, { version = "", expires_at_ms, type }: EntryBody, codec?: Codec) {
+    super(key, bytes, type, codec);
     this.version = version;
     this.expiresAt = expires_at_ms ? new Date(expires_at_ms) : undefined;
   }
@@ -49,48 +67,43 @@ export class Entry extends Item {
 
 /** An entry as the coordinator sends it in JSON. */
 export interface EntryBody {
-  value?: string;
+  /** Text is base64. */
+  value?: string | Uint8Array;
   version?: string;
   expires_at_ms?: number;
   type?: Item["type"];
 }
 
-export function entryOf(key: string, body: EntryBody): Entry {
-  return new Entry(key, fromBase64(body.value ?? ""), body);
+/** Converts the values of one client. */
+export class Values {
+  constructor(private readonly codec: Codec | undefined) {}
+
+  /** Returns the bytes of a value. They are a copy, so that every attempt of a write sends the same. */
+  encode(key: string, given: Value): Buffer {
+    const value = this.codec && !viewOf(given) ? this.codec.encode(given, key) : given;
+    return Buffer.from(viewOf(value) ?? (typeof value === "string" ? expect("the value", value) : stringify(value)));
+  }
+
+  item(key: string, { value, type }: EntryBody): Item {
+    return new Item(key, bytesOf(value), type, this.codec);
+  }
+
+  entry(key: string, body: EntryBody): Entry {
+    return new Entry(key, bytesOf(body.value), body, this.codec);
+  }
 }
 
-/** Returns the bytes of a value. They are a copy, so that every attempt of a write sends the same. */
-export function encode(value: Value): Uint8Array {
-  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
-  if (value instanceof ArrayBuffer) return new Uint8Array(value.slice(0));
-  return new TextEncoder().encode(typeof value === "string" ? wellFormed("the value", value) : stringify(value));
+function viewOf(value: Value): Uint8Array | undefined {
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  return tagOf(value) === "ArrayBuffer" ? new Uint8Array(value as ArrayBuffer) : undefined;
 }
 
-export function toBase64(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("base64");
+/** Returns a copy, which frees small values from Node's shared pool. */
+function bytesOf(value: EntryBody["value"] = ""): Uint8Array {
+  return new Uint8Array(typeof value === "string" ? Buffer.from(value, "base64") : value);
 }
 
-export function fromBase64(text: string): Uint8Array {
-  return new Uint8Array(Buffer.from(text, "base64")); // The copy frees small values from Node's shared pool.
-}
-
-/** Rejects text that has no UTF-8 form. Replacing the lone surrogates would make different keys the same. */
-export function wellFormed(what: string, text: string): string {
-  if (typeof text !== "string") throw invalid(`${what} has the type ${typeof text}, want a string`);
-  if (!text.isWellFormed()) throw invalid(`${what} has a lone surrogate, want well-formed Unicode`);
-  return text;
-}
-
-/** Rejects an expiry that the coordinator would read as "never". */
-export function checkExpiry({ ttl, expiresAt }: Expiry): void {
-  if (ttl !== undefined && !(ttl > 0 && ttl < Infinity)) throw invalid(`ttl is ${ttl}, want positive milliseconds`);
-  if (expiresAt !== undefined && !(expiresAt.getTime() > 0))
-    throw invalid(`expiresAt is ${expiresAt}, want after 1970`);
-}
-
-/** Returns an expiry as the fields of a transaction's step or a batch's item. */
-export function expiryFields(expiry: Expiry): object {
-  checkExpiry(expiry);
-  const { ttl, expiresAt, keepTtl } = expiry;
+/** Returns an expiry as the fields of a transaction's step. */
+export function expiryFields({ ttl, expiresAt, keepTtl }: Expiry): object {
   return { ttl_seconds: ttl && Math.ceil(ttl / 1000), expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl };
 }

@@ -1,8 +1,9 @@
+import { expect } from "./arguments.js";
 import { events, reconnecting } from "./events.js";
 import { get } from "./keys.js";
 import type { CallOptions } from "./options.js";
 import type { Transport } from "./transport.js";
-import { type Entry, type EntryBody, entryOf, wellFormed } from "./value.js";
+import type { Entry, EntryBody } from "./value.js";
 
 export interface WatchOptions extends CallOptions {
   /** Leaves out the keys that already exist. */
@@ -38,37 +39,38 @@ interface UpdateBody {
   resync?: boolean;
 }
 
-/** The most keys that a watch remembers as `ahead`. No event catches up with a deleted key, so the oldest is dropped. */
+/** The most keys that a watch remembers as `ahead`. The oldest is dropped. */
 export const MAX_AHEAD = 10_000;
 
-/** Adds a key to `ahead`, within the bound. */
-export function remember(ahead: Set<string>, key: string): void {
-  ahead.add(key);
-  if (ahead.size > MAX_AHEAD) ahead.delete(ahead.values().next().value!);
+/**
+ * Notes the versions of a key's event and of its fetch, which are undefined for a deleted key. A deletion catches up
+ * with a key unless the watch has shown a later value, which the map tells, because the fetch may see a later deletion.
+ */
+export function track(ahead: Map<string, boolean>, key: string, event?: string, fetched?: string): void {
+  const shownLater = fetched ? fetched !== event : ahead.get(key) === true;
+  ahead.delete(key);
+  if (shownLater || fetched !== event) ahead.set(key, shownLater);
+  if (ahead.size > MAX_AHEAD) ahead.delete(ahead.keys().next().value!);
 }
 
 export function watch(transport: Transport, prefix: string, options: WatchOptions): AsyncGenerator<WatchUpdate, void> {
   let { fromNow, resumeToken } = options;
   // A value that is too large for an event is fetched, and may be newer than the next events. Such a key is fetched
   // for each of its events, until the stream has caught up.
-  const ahead = new Set<string>();
+  const ahead = new Map<string, boolean>();
 
   return reconnecting(transport, options, async function* () {
-    const query = { prefix: wellFormed("the prefix", prefix), include_values: true, from_now: fromNow };
+    const query = { prefix: expect("the prefix", prefix), include_values: true, from_now: fromNow };
     let listing = false;
-    for await (const event of events(
-      transport,
-      { path: "watch", query, headers: { "Last-Event-ID": resumeToken } },
-      options,
-    )) {
+    const request = { path: "watch", query, headers: { "Last-Event-ID": resumeToken } };
+    for await (const event of events(transport, request, options)) {
       const { changes: bodies = [], resync = false }: UpdateBody = JSON.parse(event.data || "{}");
       const changes: Change[] = [];
       for (const { key, deleted, expired, value_omitted, ...body } of bodies) {
-        let entry = deleted ? undefined : entryOf(key, body);
+        let entry = deleted ? undefined : transport.values.entry(key, body);
         if (value_omitted || ahead.has(key)) {
           entry = await get(transport, key, { ...options, consistency: "quorum" });
-          ahead.delete(key);
-          if (!entry || entry.version !== body.version) remember(ahead, key);
+          track(ahead, key, deleted ? undefined : body.version, entry?.version);
         }
         changes.push({ key, entry, expired: expired && !entry });
       }

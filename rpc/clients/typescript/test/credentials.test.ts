@@ -80,3 +80,24 @@ test("a missing program is explained", async () => {
   await assert.rejects(startCluster({ program: join(dir, "absent") }), /PAIRDB_COORDINATOR.*ENOENT/);
   await assert.rejects(startCluster({ args: ["-unknown"] }), /unknown/);
 });
+
+test("errors name a missing ca and a missing tenant", async () => {
+  await assert.rejects(connect({ ca: undefined }).get("k"), /set ca/);
+  await assert.rejects(cluster.connect().get("k"), /set ca/);
+  await assert.rejects(connect({ token: coordinator("token", "-dev", dir, "-tenant", "shop") }).get("k"), /no tenant/);
+});
+
+test("a client without addresses reads the environment", async (t) => {
+  const original = process.env;
+  t.after(() => (process.env = original));
+  process.env = {
+    COORDINATOR_HTTP_ADDR: `${DEAD}, ${cluster.addresses.http}`,
+    COORDINATOR_TOKEN: token,
+    COORDINATOR_CA: join(dir, "ca.pem"),
+  };
+  const unset = { addresses: undefined, ca: undefined, token: undefined };
+  await connect(unset).put("k", 1);
+  await assert.rejects(connect({ token: undefined }).get("k"), { reason: "UNAUTHENTICATED" });
+  process.env.COORDINATOR_TENANT = "shop";
+  await assert.rejects(connect(unset).get("k"), { reason: "FORBIDDEN" });
+});

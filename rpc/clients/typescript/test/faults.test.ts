@@ -1,8 +1,10 @@
 import assert from "node:assert/strict";
 import { getEventListeners } from "node:events";
 import { createServer } from "node:http";
+import { Socket } from "node:net";
 import test from "node:test";
-import { cluster, DEAD, Link, listen, until } from "./support.js";
+import { MAX_GATHERED } from "../src/gather.js";
+import { clocks, cluster, DEAD, Link, listen, proxied, until } from "./support.js";
 
 const db = cluster.client;
 const { http } = cluster.addresses;
@@ -47,7 +49,9 @@ test("canceling or closing leaves a write on its way in doubt", async (t) => {
   link.state = "silent";
   const client = cluster.connect({ addresses: link.address });
   const controller = new AbortController();
-  const [canceled, closed] = [client.put("k", 1, { signal: controller.signal }), client.put("k", 1)];
+  const canceled = client.put("k", 1, { signal: controller.signal });
+  await until(() => link.connections === 1);
+  const closed = client.put("k", 1);
   await until(() => link.connections === 2);
   controller.abort("enough");
   await assert.rejects(canceled, { reason: "CANCELED", outcome: "in_doubt", cause: "enough" });
@@ -61,10 +65,10 @@ test("a proxy's page is no result, and its redirect is not followed", async (t) 
     const proxy = createServer((request, response) => {
       response.writeHead(status, { Location: `http://${http}${request.url}` }).end("<html>");
     });
-    const client = cluster.connect({ addresses: await listen(t, proxy), timeout: 300 });
+    const client = cluster.connect({ addresses: await listen(t, proxy), idempotent: false });
     const writes = [client.put("k", 1), client.delete("k"), client.increment("k"), client.putMany({ k: 1 })];
     await Promise.all([
-      assert.rejects(client.get("k")),
+      assert.rejects(client.get("k", { timeout: 300 })),
       ...writes.map((w) => assert.rejects(w, { outcome: "in_doubt" })),
     ]);
   }
@@ -76,7 +80,7 @@ test("calls avoid a dead and a silent coordinator", async (t) => {
   silent.state = "silent";
   const client = cluster.connect({ addresses: [DEAD, silent.address, http] });
   for (let n = 1n; n <= 20n; n++) assert.equal(await client.increment("n"), n);
-  assert.ok(silent.connections <= 2); // Fetch replaces a connection that it has aborted.
+  assert.ok(silent.connections <= 2);
 });
 
 test("many calls share few connections and one listener", async (t) => {
@@ -99,7 +103,60 @@ test("many calls share few connections and one listener", async (t) => {
 test("writes that queue until their deadline are not sent", async (t) => {
   const link = await Link.to(t, http);
   link.state = "silent";
-  const client = cluster.connect({ addresses: link.address, timeout: 1000 });
-  const errors = await Promise.all(Array.from({ length: 100 }, () => client.put("k", 1).catch((error) => error)));
-  assert.ok(errors.slice(64).every((error) => error.outcome === "not_applied"));
+  const client = cluster.connect({ addresses: link.address, timeout: 100_000 });
+  const controller = new AbortController();
+  for (let i = 0; i < MAX_GATHERED; i++) client.get("k", { signal: controller.signal }).catch(() => {});
+  const queued = client.put("k", 1);
+  await until(() => link.connections > 0);
+  clocks(t)(99_900);
+  controller.abort();
+  await assert.rejects(queued, { reason: "DEADLINE_EXCEEDED", outcome: "not_applied" });
+});
+
+test("a proxy's refusals are understood", async () => {
+  const reasons = { 401: "UNAUTHENTICATED", 403: "FORBIDDEN", 413: "INVALID_REQUEST", 429: "RATE_LIMIT_EXCEEDED" };
+  for (const [status, reason] of Object.entries(reasons)) {
+    const { client } = proxied(() => new Response("<html>", { status: +status, headers: { "Retry-After": "60" } }));
+    const refused = () => assert.rejects(client.put("k", 1), { reason, outcome: "not_applied", attempts: 1 });
+    await refused();
+    await Promise.all([refused(), refused()]);
+  }
+});
+
+test("a put that loses its body on the way is sent again", async () => {
+  const { client, seen } = proxied((pass, request) => {
+    if (seen.length === 1) request.body = undefined;
+    return pass();
+  });
+  await client.put("k", "v");
+  assert.equal((await db.get("k"))?.text(), "v");
+});
+
+test("an idle connection lasts until the client is closed", async (t) => {
+  const timeouts = t.mock.method(Socket.prototype, "setTimeout");
+  const link = await Link.to(t, http);
+  const client = cluster.connect({ addresses: link.address });
+  for (const key of ["a", "b"]) {
+    await client.get(key);
+    await client.put(key, 1);
+  }
+  assert.equal(link.connections, 1);
+  assert.ok(timeouts.mock.calls.at(-1)!.arguments[0] > 100_000);
+  client.close();
+  await until(() => link.sockets.size === 0);
+});
+
+test("the error names the gRPC port", async () => {
+  const client = cluster.connect({ addresses: cluster.addresses.grpc, idempotent: false });
+  await assert.rejects(client.put("k", 1), /gRPC/);
+});
+
+test("a putMany that makes no progress leaves the other keys unsent", async () => {
+  const { client, seen } = proxied(() => new Response("", { status: 502 }), { idempotent: false });
+  const { failed } = await client.putMany(Array.from({ length: 500 }, (_, i) => [`k${i}`, i])).catch((error) => error);
+  assert.deepEqual(
+    [failed.size, failed.get("k0").outcome, failed.get("k499").outcome],
+    [500, "in_doubt", "not_applied"],
+  );
+  assert.equal(seen.length, 1);
 });

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import { BatchError, Client, type Value } from "../src/index.js";
+import { runInNewContext } from "node:vm";
+import { BatchError, Client, type Codec, type Value } from "../src/index.js";
 import { cluster, collect } from "./support.js";
 
 const db = cluster.client;
@@ -132,4 +133,68 @@ test("putMany names the keys that have failed", async () => {
     ["in_doubt", [""], "not_applied"],
   );
   assert.ok(await db.get("good"));
+});
+
+test("arguments that the types forbid are rejected at run time", async () => {
+  const js: any = db;
+  const calls = [
+    js.keys("tmp/").next(),
+    js.range({ limit: "1" }).next(),
+    js.increment("k", -5),
+    js.get("k", AbortSignal.abort()),
+    js.put("k", 1, { ifAbsent: "false" }),
+    js.put("k", 1, { if_version: undefined }),
+    js.put("k", 1, {}, { ifAbsent: true }),
+    js.delete("k", { ifAbsent: true }),
+    js.update("k", () => 1, { ttl: 1000 }),
+    js.getMany("ab"),
+    js.putMany(["ab"]),
+    js.putMany([["k", 1, { ttl: 1000 }]]),
+    js.commit({ else: [] }),
+    js.commit({ then: [{ put: "k", value: 1, ifAbsent: true }] }),
+    js.commit({ then: [{ get: "k", delete: "k" }] }),
+    js.commit({ compare: [{ key: "k", absent: false }] }),
+    js.transact((tx: any) => tx.put("k", 1, 1000)),
+    js.transact((tx: any) => tx.delete("k", { ifPresent: true })),
+    js.watch("", () => {}).next(),
+    js.mirror("", { fromNow: true }),
+    js.lease("l", { ttl: 1000 }),
+    js.lease("l", () => {}, { wait: 1000 }),
+    js.leaseHolder(),
+  ];
+  await Promise.all(calls.map((call, i) => assert.rejects(call, INVALID, `call ${i}`)));
+  for (const options of ["a:1", { address: "a:1" }, { ca: "absent.pem" }, { fetch, ca: "-----BEGIN" }]) {
+    assert.throws(() => new Client(options as never), INVALID);
+  }
+});
+
+test("a value survives, or is rejected", async () => {
+  const lost = [
+    new Blob(["a"]),
+    new ReadableStream(),
+    new Error("a"),
+    /a/,
+    new (class {})(),
+    new Date(NaN),
+    [undefined],
+  ];
+  for (const value of [...lost, Symbol() as never, () => {}]) {
+    await assert.rejects(db.put("k", value), INVALID);
+    await assert.rejects(db.put("k", { value }), INVALID);
+  }
+  await db.put("k", { wei: 10n ** 30n + 1n, at: new Date(0), unset: undefined, foreign: runInNewContext("({})") });
+  assert.deepEqual((await db.get("k"))?.json(), { wei: 10n ** 30n + 1n, at: new Date(0).toJSON(), foreign: {} });
+});
+
+test("a codec converts each value once, on every path", async () => {
+  const codec: Codec = { encode: (set) => [...(set as Set<number>)], decode: (item) => new Set(item.json<number[]>()) };
+  const client = cluster.connect({ codec });
+  const value = new Set([1]);
+  await client.put("a", value);
+  await client.putMany({ b: value });
+  await client.commit({ compare: [{ key: "b", value }], then: [{ put: "c", value }] });
+  await client.update("c", (old) => old!.decode<Set<number>>());
+  using mirror = await client.mirror("");
+  const decoded = [...mirror.values(), ...(await collect(client.range()))].map((item) => item.decode());
+  assert.deepEqual(decoded, Array(6).fill(value));
 });

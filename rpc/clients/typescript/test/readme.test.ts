@@ -38,6 +38,10 @@ test("the service works, in at most 25 lines", async () => {
   assert.equal(await run(2, use), "3,2,1 2,1 3\nthe shop is closed\nbigint\nCLOSED\n");
 });
 
+test("the codec validates and converts", async () => {
+  assert.equal(await run(3), "1815\n");
+});
+
 test("the test passes", async () => {
-  assert.match(await run(3), /pass 1/);
+  assert.match(await run(4), /pass 1/);
 });

@@ -4,8 +4,8 @@ import { createServer } from "node:http";
 import test from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Lease, WatchUpdate } from "../src/index.js";
-import { MAX_AHEAD, remember } from "../src/watch.js";
-import { cluster, DEAD, Link, listen, until } from "./support.js";
+import { MAX_AHEAD, track } from "../src/watch.js";
+import { clocks, cluster, DEAD, Link, listen, proxied, until } from "./support.js";
 
 const db = cluster.client;
 const { http } = cluster.addresses;
@@ -50,9 +50,17 @@ test("a key does not go back in time after a value that was too large for its ev
 });
 
 test("a watch remembers a bounded number of keys that were deleted during their fetch", () => {
-  const ahead = new Set<string>();
-  for (let i = 0; i <= MAX_AHEAD; i++) remember(ahead, `k${i}`);
+  const ahead = new Map<string, boolean>();
+  for (let i = 0; i <= MAX_AHEAD; i++) track(ahead, `k${i}`, "1");
   assert.deepEqual([ahead.size, ahead.has("k0"), ahead.has("k1")], [MAX_AHEAD, false, true]);
+});
+
+test("a watch forgets an oversized key at its deletion, unless it has shown a later value", () => {
+  const ahead = new Map<string, boolean>();
+  track(ahead, "gone", "1", undefined);
+  track(ahead, "rewritten", "1", "4");
+  for (const key of ["gone", "rewritten"]) track(ahead, key, undefined, undefined);
+  assert.deepEqual([...ahead.keys()], ["rewritten"]);
 });
 
 test("a mirror whose first listing breaks off fails with the timeout", async (t) => {
@@ -146,4 +154,60 @@ test("closing the client stops the holder, and releases the lease afterwards", a
     assert.ok(await db.leaseHolder("l"));
   });
   assert.equal(await db.leaseHolder("l"), undefined);
+});
+
+test("a lease and a mirror notice that the machine has slept", async (t) => {
+  const move = clocks(t);
+  const ttl = 3_600_000;
+  using mirror = await db.mirror("");
+  const checking = ({ check }: Lease) => {
+    move(ttl, 0);
+    assert.throws(check, { reason: "LEASE_LOST" });
+    assert.ok(mirror.age >= ttl);
+  };
+  const waiting = ({ signal }: Lease) => {
+    move(ttl, 0);
+    return once(signal, "abort");
+  };
+  for (const work of [checking, waiting]) await assert.rejects(db.lease("l", work, { ttl }), { reason: "LEASE_LOST" });
+});
+
+test("a waiter who gives up does not keep the lease", async () => {
+  const { client } = proxied(async (pass) => {
+    const response = await pass();
+    client.close();
+    return response;
+  });
+  const waiting = client.lease("l", () => assert.fail(), { ttl: 3_600_000 });
+  await assert.rejects(waiting, { reason: "CLOSED", outcome: "in_doubt" });
+  await until(async () => !(await db.leaseHolder("l")));
+});
+
+test("a waiter asks the same coordinator again, and says how long it has waited", async (t) => {
+  const move = clocks(t);
+  const { client, seen } = proxied(
+    (pass, request) => {
+      request.body &&= Buffer.from(String(request.body).replace(/"wait_ms":\d+/, '"wait_ms":1'));
+      if (seen.length === 1) move(1000);
+      return pass();
+    },
+    { addresses: "a:1,b:1" },
+  );
+  let waiter;
+  await db.lease("l", async () => {
+    waiter = client.lease("l", () => {});
+    await until(() => seen.length > 1);
+  });
+  await waiter;
+  assert.equal(seen[1]!.url, seen[0]!.url);
+  assert.equal(seen[0]!.headers["PairDB-Waits-Again"], "true");
+  assert.ok(Number(seen[1]!.headers["PairDB-Waited-Ms"]) >= 1000);
+});
+
+test("a free lease is granted although there is no room for waiters", async () => {
+  const full = { error_code: "OVERLOADED", reason: "OVERLOADED", outcome: "not_applied" };
+  const { client } = proxied((pass, { body }) =>
+    /"wait_ms":[1-9]/.test(String(body)) ? Response.json(full, { status: 503 }) : pass(),
+  );
+  await client.lease("l", () => {});
 });

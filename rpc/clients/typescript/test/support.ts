@@ -1,7 +1,9 @@
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { type AddressInfo, connect, createServer, type Server, type Socket } from "node:net";
 import { after, beforeEach, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { ClientOptions } from "../src/index.js";
 import { startCluster } from "../src/testing.js";
 
 /** The cluster of all tests, which is reset before each. */
@@ -40,6 +42,8 @@ export class Link {
   /** With `silent`, requests vanish. With `lossy`, requests arrive, and the connection breaks instead of the response. */
   state: "up" | "silent" | "lossy" = "up";
   connections = 0;
+  /** All that the client has sent. */
+  sent = "";
   readonly sockets = new Set<Socket>();
 
   static async to(t: TestContext, target: string): Promise<Link> {
@@ -59,9 +63,54 @@ export class Link {
     const far = connect({ host: "127.0.0.1", port: Number(target.split(":")[1]), noDelay: true });
     this.connections++;
     this.sockets.add(near);
+    near.on("data", (data) => (this.sent += data));
     near.on("data", (data) => this.state === "silent" || far.write(data));
     far.on("data", (data) => (this.state === "lossy" ? near.destroy() : this.state === "up" && near.write(data)));
     near.on("error", () => {}).on("close", () => this.sockets.delete(near) && far.destroy());
     far.on("error", () => {}).on("close", () => near.end());
   }
+}
+
+/** A request on its way. A proxy may change it before it passes the request on. */
+export interface Seen {
+  url: string;
+  headers: Record<string, string>;
+  body: Buffer | undefined;
+}
+
+type Proxy = (pass: () => Promise<Response>, request: Seen) => Response | Promise<Response>;
+
+/** Returns a client whose requests pass through a function. All its addresses lead to the cluster. */
+export function proxied(proxy: Proxy = (pass) => pass(), options: ClientOptions = {}) {
+  const seen: Seen[] = [];
+  async function send(url: string, init: RequestInit): Promise<Response> {
+    const request = { url, ...init } as Seen;
+    seen.push(request);
+    return proxy(() => fetch(request.url.replace(/\/\/[^/]+/, `//${cluster.addresses.http}`), request), request);
+  }
+  return { client: cluster.connect({ ...options, fetch: send }), seen };
+}
+
+export function withHeader({ body, status, headers }: Response, name: string, value: unknown): Response {
+  return new Response(body, { status, headers: [...headers, [name, String(value)]] });
+}
+
+/** Returns a function that moves this process's clocks until the test ends. */
+export function clocks(t: TestContext): (wall: number, monotonic?: number) => void {
+  const offsets = [Date, performance].map((clock) => {
+    const now = clock.now.bind(clock);
+    const offset = { by: 0 };
+    clock.now = () => now() + offset.by;
+    t.after(() => (clock.now = now));
+    return offset;
+  });
+  return (wall, monotonic = wall) => {
+    offsets[0]!.by += wall;
+    offsets[1]!.by += monotonic;
+  };
+}
+
+/** Reads a file that the tests of all clients share. */
+export function testdata<T>(name: string): T {
+  return JSON.parse(readFileSync(new URL(`../../../../../testdata/${name}`, import.meta.url), "utf8"));
 }

@@ -80,3 +80,21 @@ test("endless conflicts end with a certain outcome", async () => {
   const doomed = db.update("n", () => db.increment("n"), { timeout: 1500 });
   await assert.rejects(doomed, { reason: "CONTENTION", outcome: "not_applied" });
 });
+
+test("an invalid key from inconsistent reads is not reported", async () => {
+  for (const use of [(tx: Transaction, key: string) => tx.get(key), (tx: Transaction, key: string) => tx.put(key, 1)]) {
+    await db.putMany({ head: "a", a: "k" });
+    let runs = 0;
+    await db.transact(async (tx) => {
+      const head = await tx.get("head");
+      if (runs++ === 0) await db.putMany({ head: "b", a: "", b: "k" });
+      await use(tx, (await tx.get(head!.text()))!.text());
+    });
+    assert.equal(runs, 2);
+    const wrong = db.transact(async (tx) => {
+      await Promise.all([tx.get("a"), tx.get("b")]);
+      await use(tx, "");
+    });
+    await assert.rejects(wrong, { reason: "INVALID_REQUEST", outcome: "not_applied" });
+  }
+});

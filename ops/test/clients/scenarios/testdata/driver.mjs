@@ -1,9 +1,9 @@
-// Drives the client whose compiled module the argument names. driver_test.go describes the requests and replies.
+// Drives the client with which it is bundled. driver_test.go describes the requests and replies.
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
+import { Client } from "pairdb";
 
-const { Client } = await import(process.argv[2]);
 const clients = new Map();
 const leases = new Map();
 

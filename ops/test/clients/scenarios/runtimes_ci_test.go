@@ -1,0 +1,5 @@
+//go:build ci && !soak
+
+package scenarios
+
+func newestJavaScriptRuntimes() [][]string { return nil }

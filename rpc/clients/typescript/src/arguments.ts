@@ -1,0 +1,88 @@
+// JavaScript checks no types. An argument that the client would ignore or misread must fail its call instead.
+
+import { invalid } from "./errors.js";
+
+/** Returns the built-in type of a value. Unlike `instanceof`, that also works across realms, as under Jest. */
+export const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
+export const isPlain = (value: unknown) =>
+  tagOf(value) === "Object" && Object.getPrototypeOf(Object.getPrototypeOf(value) ?? Object.prototype) === null;
+export const fitsHeader = (text: string) => !/^ | $|[\0-\x1f\x7f]/.test(text);
+
+type Rule = readonly [want: string, holds: (value: any) => unknown];
+
+export const TEXT: Rule = ["well-formed text", (v) => typeof v === "string" && v.isWellFormed()];
+export const FUNCTION: Rule = ["a function", (v) => typeof v === "function"];
+export const ITERABLE: Rule = ["an iterable other than text", (v) => typeof v === "object" && v?.[Symbol.iterator]];
+export const PAIR: Rule = ["[key, value]", (v) => Array.isArray(v) && v.length === 2];
+const optional = ([want, holds]: Rule): Rule => [want, (v) => v === undefined || holds(v)];
+const either = (a: Rule, b: Rule): Rule => [`${a[0]}, or ${b[0]}`, (v) => a[1](v) || b[1](v)];
+const text = optional(TEXT);
+const name = optional(["text that is not empty", (v) => TEXT[1](v) && v]);
+const callback = optional(FUNCTION);
+const flag = optional(["true or false", (v) => typeof v === "boolean"]);
+const list = optional(["an array", Array.isArray]);
+const ttl = optional(["positive, finite milliseconds", (v) => Number.isFinite(v) && v > 0]);
+const timeout = optional(["positive milliseconds", (v) => typeof v === "number" && v > 0]);
+const consistency = optional(["one, quorum or all", (v) => ["one", "quorum", "all"].includes(v)]);
+const expiresAt = optional(["a Date after 1970", (v) => tagOf(v) === "Date" && v > 0]);
+const limit = optional(["a whole number", (v) => typeof v === "number" && v >= 0 && Math.floor(v) === v]);
+const margin = optional(["milliseconds", Number.isFinite]);
+const isInt64 = (v: unknown) => (typeof v === "bigint" ? BigInt.asIntN(64, v) === v : Number.isSafeInteger(v));
+const int64 = optional(["a safe integer or a bigint of 64 bits", isInt64]);
+const pem = either(name, ["bytes", (v) => tagOf(v) === "Uint8Array"]);
+const codec = optional(["encode and decode", (v) => FUNCTION[1](v?.encode) && FUNCTION[1](v.decode)]);
+const version: Rule = ["the version of an entry", (v) => TEXT[1](v) && /^[^"]+$/.test(v)];
+const value: Rule = ["a value", (v) => v !== undefined];
+// HTTP drops outer spaces, which would make two keys the same.
+const idempotencyKey = optional(["printable text without outer spaces", (v) => name[1](v) && fitsHeader(v)]);
+const yes: Rule = ["true", (v) => v === true];
+
+const call = { signal: optional(["an AbortSignal", (v) => typeof v?.aborted === "boolean"]), timeout };
+const transact = { ...call, idempotent: flag };
+const commit = { ...transact, idempotencyKey };
+const remove = { ...commit, consistency, ifPresent: flag, ifVersion: version };
+const expiry = { ttl, expiresAt, keepTtl: flag };
+const counter = { by: int64, initial: int64, min: int64, max: int64, ttl };
+const access = { tenant: name, token: either(text, FUNCTION), ca: pem, cert: pem, key: pem };
+
+const FIELDS = {
+  client: { addresses: either(text, list), ...access, timeout, consistency, idempotent: flag, codec, fetch: callback },
+  call,
+  get: { ...call, consistency },
+  put: { ...remove, ...expiry, ifAbsent: flag },
+  putMany: { ...transact, ...expiry, consistency },
+  delete: remove,
+  increment: { ...commit, ...counter },
+  commit,
+  transact,
+  expiry,
+  range: { ...call, prefix: text, start: text, end: text, reverse: flag, limit },
+  watch: { ...call, fromNow: flag, resumeToken: name },
+  mirror: { ...call, onChange: callback },
+  lease: { ...call, ttl, margin, holder: name, value: text, wait: flag },
+  program: { compare: list, then: list, otherwise: list },
+  comparison: { key: TEXT, absent: yes, present: yes, version, value },
+  "get step": { get: TEXT },
+  "put step": { put: TEXT, value, ...expiry },
+  "delete step": { delete: TEXT },
+  "increment step": { increment: TEXT, ...counter },
+};
+
+/** Returns an argument, or throws if it breaks a rule. The error shows no text, which may be a secret. */
+export function expect<T>(what: string, given: T, [want, holds]: Rule = TEXT): T {
+  if (holds(given)) return given;
+  throw invalid(`${what} is ${typeof given === "number" ? given : `an invalid ${tagOf(given)}`}, want ${want}`);
+}
+
+/** Returns a copy of an object, or throws unless all its fields are allowed and valid. */
+export function checked<T extends object>(kind: keyof typeof FIELDS, given: T, surplus?: unknown): T {
+  const rules: Record<string, Rule> = FIELDS[kind];
+  const refuse = (what: string) => invalid(`${kind} got ${what}, want { ${Object.keys(rules).join(", ")} }`);
+  if (surplus !== undefined) throw refuse("one argument too many");
+  if (!isPlain(given)) throw refuse(`a value of the type ${tagOf(given)}`);
+  for (const field in given) {
+    if (!Object.hasOwn(rules, field)) throw refuse(`the field ${field}`);
+    expect(field, given[field], rules[field]);
+  }
+  return { ...given };
+}

@@ -1,0 +1,76 @@
+import http from "node:http";
+import https from "node:https";
+import type { Coordinator } from "./coordinators.js";
+import { pemOf } from "./environment.js";
+import { invalid } from "./errors.js";
+import { type Incoming, type Message, replyOf, targetOf } from "./http.js";
+import { Instant } from "./instant.js";
+import type { ClientOptions } from "./options.js";
+import type { Scope } from "./scope.js";
+import type { Stamps } from "./stamps.js";
+
+/** An idle connection lasts almost until the coordinator closes it, after 2 minutes. TCP probes it meanwhile. */
+const POOL = { keepAlive: true, keepAliveMsecs: 15_000, timeout: 110_000 };
+
+type Outgoing = { method: string; headers: Record<string, string>; body: Uint8Array | undefined };
+
+/**
+ * Sends single requests to a tenant's routes, and reads the cluster's time from the responses.
+ * `node:http` is cheaper than `fetch`. The package undici is cheaper still, but fails in an ES module bundle.
+ */
+export class Connections {
+  readonly #root: string;
+  readonly #fetch: ClientOptions["fetch"];
+  readonly #agents: { plain: http.Agent; secure: https.Agent } | undefined;
+  readonly #stamps: Stamps;
+
+  constructor({ tenant = "default", ca, cert, key, fetch }: ClientOptions, stamps: Stamps) {
+    if (!cert !== !key) throw invalid("only one of cert and key is set, want both or neither");
+    if (fetch && (ca || cert)) throw invalid("fetch is set, which would ignore ca and cert");
+    this.#root = `/v1/tenants/${encodeURIComponent(tenant)}/`;
+    this.#fetch = fetch;
+    this.#stamps = stamps;
+    const tls = { ...POOL, ca: pemOf("ca", ca), cert: pemOf("cert", cert), key: pemOf("key", key) };
+    if (!fetch) this.#agents = { plain: new http.Agent(POOL), secure: new https.Agent(tls) };
+  }
+
+  close(): void {
+    for (const agent of Object.values(this.#agents ?? {})) agent.destroy();
+  }
+
+  /** Returns a response of any status. Aborting the scope ends the request and the response. */
+  async send(to: Coordinator, message: Message, headers: Outgoing["headers"], scope: Scope, onChunk?: () => void) {
+    const url = to.url + this.#root + targetOf(message);
+    const body = typeof message.body === "string" ? Buffer.from(message.body) : message.body;
+    const outgoing = { method: message.method, headers, body };
+    const sent = new Instant();
+    const response = await (this.#fetch ? this.#byFetch(url, outgoing, scope) : this.#byAgent(url, outgoing, scope));
+    const success = response.status < 300;
+    to.hasResponded = true;
+    if (message.stream !== "events") this.#stamps.observe(Number(response.header("pairdb-time-ms")), success, sent);
+    const chunks = [];
+    for await (const chunk of success && message.stream ? [] : response.chunks) {
+      chunks.push(chunk);
+      onChunk?.();
+    }
+    return replyOf(response, Buffer.concat(chunks));
+  }
+
+  #byAgent(url: string, { method, headers, body }: Outgoing, scope: Scope): Promise<Incoming> {
+    const [library, agent] = url.startsWith("https:") ? [https, this.#agents!.secure] : [http, this.#agents!.plain];
+    return new Promise((resolve, reject) => {
+      const request = library.request(url, { method, headers, agent }, (chunks) => {
+        resolve({ status: chunks.statusCode!, header: (name) => chunks.headers[name]?.toString(), chunks });
+        chunks.on("end", unsubscribe); // The connection then serves other requests.
+      });
+      request.on("error", reject).end(body);
+      const unsubscribe = scope.onAbort(() => request.destroy());
+    });
+  }
+
+  async #byFetch(url: string, outgoing: Outgoing, scope: Scope): Promise<Incoming> {
+    const fetch = this.#fetch!;
+    const { status, headers, body } = await fetch(url, { ...outgoing, redirect: "manual", signal: scope.newSignal() });
+    return { status, header: (name) => headers.get(name) ?? undefined, chunks: body ?? new Blob([]).stream() };
+  }
+}

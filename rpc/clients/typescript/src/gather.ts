@@ -1,0 +1,108 @@
+import { setImmediate, setTimeout } from "node:timers";
+import { type Context, context, propagation, SpanKind, trace } from "@opentelemetry/api";
+import type { Connections } from "./connections.js";
+import type { Coordinator, Coordinators } from "./coordinators.js";
+import { PairDBError } from "./errors.js";
+import { headersOf, type Message, type Reply, streamOf } from "./http.js";
+import { Scope } from "./scope.js";
+
+/** The most calls in all shared requests together. The route takes as many in one request. */
+export const MAX_GATHERED = 256;
+/** A group closes at this size of its bodies. With keys and base64, it stays below the default limit of nginx. */
+const MAX_BYTES = 256 << 10;
+/** A busy client waits up to `LINGER` milliseconds until a group has this share of the calls in flight. */
+const SHARE = 1 / 3;
+const LINGER = 4;
+/** Milliseconds for which an address without the route gets single requests. */
+const PAUSE = 60_000;
+
+interface Member {
+  readonly fields: { op: string };
+  readonly scope: Scope;
+  readonly traced: Context;
+  resolve(reply?: Reply): void;
+  reject(error: unknown): void;
+}
+
+type Joining = { favorite?: Coordinator; token?: string; timeout_ms: number; inFlight: number };
+type Group = { to: Coordinator; members: Member[]; bytes: number };
+
+/** Lets concurrent attempts share a request. Deadlines, retries and outcomes remain the business of each call. */
+export class Gatherer {
+  /** The open groups, by the coordinator that their calls favor. */
+  readonly #groups = new Map<Coordinator | undefined, Group>();
+
+  constructor(
+    private readonly coordinators: Coordinators,
+    private readonly connections: Connections,
+  ) {}
+
+  /** Adds an attempt to a group. A reply of undefined means that the attempt needs a request of its own. */
+  join(request: Message, scope: Scope, { favorite, token, timeout_ms, inFlight }: Joining) {
+    const group = this.#groups.get(favorite) ?? { to: this.coordinators.pick(favorite), members: [], bytes: 0 };
+    if (group.to.singleUntil > performance.now()) return { to: group.to, reply: Promise.resolve(undefined) };
+    this.#groups.set(favorite, group);
+    const fields = Object.assign(request.call!(), request.guard, { timeout_ms });
+    const reply = new Promise<Reply | undefined>((resolve, reject) => {
+      group.members.push({ fields, scope, traced: context.active(), resolve, reject });
+    });
+    const flush = () => {
+      if (this.#groups.get(favorite) !== group) return;
+      this.#groups.delete(favorite);
+      const members = group.members.filter(({ scope }) => !scope.reason);
+      if (members.length > 1) void this.#send(group.to, members, token);
+      else members[0]?.resolve();
+    };
+    group.bytes += request.body?.length ?? 0;
+    if (group.bytes > MAX_BYTES) flush();
+    else if (group.members.length >= inFlight * SHARE) setImmediate(flush);
+    else if (group.members.length === 1) setTimeout(flush, LINGER);
+    return { to: group.to, reply };
+  }
+
+  async #send(to: Coordinator, members: Member[], token: string | undefined): Promise<void> {
+    using scope = new Scope();
+    const unwanted = () => new PairDBError("CANCELED", "no call waits for the response");
+    const tracer = trace.getTracer("pairdb");
+    const spans = members.map(({ fields, traced }) => tracer.startSpan(fields.op, { kind: SpanKind.CLIENT }, traced));
+    const waiting = new Map(members.entries());
+    function leave(index: number, grace = 0): void {
+      if (!waiting.delete(index)) return;
+      spans[index]!.end();
+      if (waiting.size === 0) scope.expireIn(grace, unwanted);
+    }
+    try {
+      const calls = members.map((member, index) => {
+        member.scope.onAbort(() => leave(index));
+        const carrier: { traceparent?: string } = {};
+        propagation.inject(trace.setSpan(member.traced, spans[index]!), carrier);
+        return Object.assign(member.fields, { traceparent: carrier.traceparent });
+      });
+      const body = JSON.stringify({ calls });
+      const request: Message = { method: "POST", path: "batch/calls", body, stream: "lines" };
+      const response = await this.connections.send(to, request, headersOf(request, token), scope);
+      if (response.status !== 200) {
+        const noRoute = [404, 405, 501].includes(response.status!) || (response.status === 403 && !response.error);
+        if (noRoute) to.singleUntil = performance.now() + PAUSE;
+        const fallBack = noRoute || [400, 413].includes(response.status!);
+        return waiting.forEach((member) => member.resolve(fallBack ? undefined : response));
+      }
+      const decoder = new TextDecoder();
+      let rest = "";
+      for await (const chunk of streamOf(response, "application/x-ndjson")) {
+        const lines = (rest + decoder.decode(chunk, { stream: true })).split("\n");
+        rest = lines.pop()!;
+        for (const line of lines) {
+          const { index = 0, value_omitted, ...reply } = JSON.parse(line);
+          waiting.get(index)?.resolve(value_omitted ? undefined : reply);
+          leave(index, 1000); // A response that can end keeps its connection.
+        }
+      }
+      if (waiting.size > 0) throw new Error("the response has ended before the call's result");
+    } catch (error) {
+      waiting.forEach((member) => member.reject(error));
+    } finally {
+      waiting.forEach((_, index) => leave(index));
+    }
+  }
+}

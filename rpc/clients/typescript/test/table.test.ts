@@ -1,0 +1,50 @@
+import assert from "node:assert/strict";
+import test from "node:test";
+import type { Client, Consistency } from "../src/index.js";
+import { cluster, collect, testdata } from "./support.js";
+
+type Row = { name: string; consistency?: Consistency; calls: Record<string, any>[] };
+const { rows } = testdata<{ rows: Row[] }>("calls.json");
+
+async function run(db: Client, row: Row): Promise<void> {
+  const own = `${row.name}/`;
+  const saved = new Map<string, unknown>();
+  const resolve = (value: any) => saved.get(value) ?? value ?? undefined;
+  function option([field, value]: [string, any]) {
+    const name = field.replace(/_ms$/, "").replace(/_(.)/g, (_, letter) => letter.toUpperCase());
+    if (["prefix", "start", "end", "idempotencyKey"].includes(name)) return [name, own + value];
+    if (["by", "initial", "min", "max"].includes(name)) return [name, BigInt(value)];
+    return [name, name === "expiresAt" ? new Date(value) : resolve(value)];
+  }
+  for (const [i, { call, key, value, save, want = {}, error, outcome, ...fields }] of row.calls.entries()) {
+    const options = Object.fromEntries(Object.entries(fields).map(option));
+    const calls: Record<string, () => Promise<any>> = {
+      async get() {
+        const entry = await db.get(own + key, options);
+        return { value: entry?.text(), version: entry?.version, expires: entry?.expiresAt !== undefined };
+      },
+      put: () => db.put(own + key, value, options),
+      delete: () => db.delete(own + key, options),
+      increment: async () => ({ value: String(await db.increment(own + key, options)) }),
+      keys: async () => ({ keys: (await collect(db.keys(options))).map((key) => key.slice(own.length)) }),
+    };
+    const where = `${row.name}, call ${i}`;
+    if (error) {
+      await assert.rejects(calls[call]!(), { reason: error, ...(outcome && { outcome }) }, where);
+      continue;
+    }
+    const got = await calls[call]!();
+    for (const field in want) assert.deepEqual(got[field], resolve(want[field]), `${where}: ${field} is ${got[field]}`);
+    if (save) saved.set(`$${save}`, got.version);
+  }
+}
+
+const clientOf = ({ consistency }: Row) => (consistency ? cluster.connect({ consistency }) : cluster.client);
+
+test("the table of all clients holds for single requests", async () => {
+  for (const row of rows) await run(clientOf(row), row);
+});
+
+test("the table of all clients holds for gathered calls", async () => {
+  await Promise.all(rows.map((row) => run(clientOf(row), row)));
+});
