@@ -38,7 +38,6 @@ type proposer struct {
 	ballot coord.Head   // ballot is the Paxos round's ballot, with this coordinator's next vector clock counter.
 	intent coord.Intent // intent tells replicas whether to check the ballot against their clocks.
 	above  int64        // The next Paxos ballot must exceed this timestamp.
-	fence  int64        // fence is coord.UpdateRequest.Fence.
 	lead   time.Duration
 	lost   int // lost counts the Paxos rounds that competing proposers have won.
 

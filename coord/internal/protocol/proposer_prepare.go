@@ -38,8 +38,12 @@ func (c *proposer) round(now Instant, fx *Effects) {
 // fenced reports whether a request must not use the ballot for its stamped key. Above the fence, replicas may have
 // dropped the key. Far below, the stamp is from the future, and its key would stay for long.
 func (c *proposer) fenced() bool {
-	left := time.Duration(c.fence - c.ballot.Timestamp)
-	return c.fence != 0 && (left < 0 || left > 2*coord.StampLife)
+	var fence int64
+	if e, ok := c.chooser.(*Update); ok {
+		fence = e.requests[0].Request.Fence
+	}
+	left := time.Duration(fence - c.ballot.Timestamp)
+	return fence != 0 && (left < 0 || left > 2*coord.StampLife)
 }
 
 func (c *proposer) prepare(now Instant, fx *Effects) {

@@ -24,7 +24,6 @@ func (e *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRe
 	env.hedges.earn()
 	e.requests = requests
 	e.proposer.hlc, e.proposer.deadline, e.proposer.roundTrip = env.hlc, deadline, e.hedgeAfter
-	e.proposer.fence = requests[0].Request.Fence
 	if requests[0].Request.IdempotencyKey != "" {
 		e.idempotent = &idempotentUpdate{fingerprint: requests[0].Request.Fingerprint, attempt: attempt, retryAt: Never}
 	}
