@@ -60,11 +60,15 @@ func (c *coordinator) serveOthers(o others, connections int) (stop func(context.
 		stops = append(stops, server.Stop)
 	}
 	if o.http != nil {
-		server, err := http.New(http.Options{
+		options := http.Options{
 			Gate: c.gate, Admin: c.admin, Version: Version(), Secure: c.guard.HTTP, MaxConnections: connections,
 			Live: c.health.ServeLive, Ready: c.health.ServeReady,
 			Hosts: c.cfg.AllowedHosts, Exposed: !config.IsLoopback(c.cfg.HTTP.Listen),
-		})
+		}
+		if c.traces != nil {
+			options.Tracing = c.traces
+		}
+		server, err := http.New(options)
 		if err != nil {
 			return nil, err
 		}

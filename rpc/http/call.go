@@ -17,6 +17,7 @@ import (
 type Request struct {
 	Authorization string `header:"Authorization" doc:"Bearer TOKEN, if the coordinator requires tokens"`
 	RequestID     string `header:"X-Request-ID" doc:"an id for logs; the coordinator makes one if there is none"`
+	Traceparent   string `header:"Traceparent" doc:"the W3C trace context that the coordinator continues"`
 	TimeoutMs     int64  `header:"PairDB-Timeout-Ms" minimum:"1" doc:"shortens the coordinator's deadline, counted from the arrival of the headers; streams of events ignore it"`
 }
 
@@ -65,6 +66,11 @@ func (s *service) serveCall(
 		Method: entry.MethodNamed(rpc), Source: source{ctx, r.RequestID},
 		Tenant: shorten(a.tenant, coord.MaxTenantBytes), Key: shorten(a.key, coord.MaxKeyBytes),
 		Target: shorten(a.target, coord.MaxIDBytes),
+	}
+	if s.tracing != nil {
+		var end func(entry.Code, string)
+		ctx, end = s.tracing.Serve(ctx, r.Traceparent, rpc)
+		defer func() { end(call.Code, call.Reason) }()
 	}
 	x := exchangeOf(ctx)
 	x.gated = true

@@ -41,6 +41,13 @@ type Options struct {
 	MaxConnections int
 	// EventTimeout is how long a client may take to receive a watch event before being disconnected (default 1 minute).
 	EventTimeout time.Duration
+	Tracing      Tracing // Tracing may be nil.
+}
+
+// Tracing records requests as spans.
+type Tracing interface {
+	// Serve starts the span of a request below the W3C traceparent in parent, which may be empty.
+	Serve(ctx context.Context, parent, method string) (_ context.Context, end func(code entry.Code, reason string))
 }
 
 const (
@@ -64,6 +71,7 @@ type service struct {
 	gate         *entry.Gate
 	admin        *admin.Service
 	eventTimeout time.Duration
+	tracing      Tracing
 }
 
 // init sets the error format through huma's global variables, the only way that huma offers. New must not
@@ -94,7 +102,7 @@ func New(opts Options) (*Server, error) {
 	config.Formats = map[string]huma.Format{
 		"application/json": format, "json": format, "application/x-www-form-urlencoded": format, "text/plain": format,
 	}
-	s := &service{opts.Gate, opts.Admin, opts.EventTimeout}
+	s := &service{opts.Gate, opts.Admin, opts.EventTimeout, opts.Tracing}
 	api := humago.New(mux, config)
 	api.UseMiddleware(checkSafeguards)
 	s.keyValue(api)

@@ -75,7 +75,20 @@ func (t *Tracing) Operation(
 	}
 	_, span := t.tracer.Start(trace.ContextWithSpanContext(context.Background(), outer), method,
 		trace.WithSpanKind(kind), trace.WithAttributes(t.about(tenant, key, level)...))
-	end := func(code entry.Code, reason string) {
+	return t.follow(span.SpanContext(), tenant), ender(span)
+}
+
+// Serve starts the span of an HTTP request, as Handler does for an RPC. parent is the W3C traceparent, or empty.
+// The caller ends the span with the request's result.
+func (t *Tracing) Serve(ctx context.Context, parent, method string) (context.Context, func(entry.Code, string)) {
+	ctx = propagation.TraceContext{}.Extract(ctx, traceparent(parent))
+	ctx, span := t.rpcs.Tracer(scope).Start(ctx, method, trace.WithSpanKind(trace.SpanKindServer))
+	return ctx, ender(span)
+}
+
+// ender returns the function that ends a span with a result.
+func ender(span trace.Span) func(entry.Code, string) {
+	return func(code entry.Code, reason string) {
 		if code != entry.OK {
 			span.SetAttributes(semconv.ErrorTypeKey.String(reason), reasonKey.String(reason))
 			if isFault(code) {
@@ -84,7 +97,6 @@ func (t *Tracing) Operation(
 		}
 		span.End()
 	}
-	return t.follow(span.SpanContext(), tenant), end
 }
 
 // isFault reports whether the server caused a failure, as defined by the

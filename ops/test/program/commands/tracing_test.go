@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -138,7 +139,7 @@ const service = "pairdb.coordinator.v1.CoordinatorService/"
 func TestTracesGoThroughProcesses(t *testing.T) {
 	t.Parallel()
 	collector := startCollector(t)
-	c := harness.StartCluster(t, separate(1, fmt.Sprintf(`
+	shape := separate(1, fmt.Sprintf(`
 consistency {
   write_timeout = "1s"
   read_timeout  = "2s"
@@ -147,7 +148,9 @@ tracing {
   endpoint     = %q
   insecure     = true
   sample_ratio = 0
-}`, collector.address), "-trace-endpoint", "http://"+collector.address))
+}`, collector.address), "-trace-endpoint", "http://"+collector.address)
+	shape.HTTP = true
+	c := harness.StartCluster(t, shape)
 	client := c.Dial()
 	traces := 0
 	sampled := func() (ctx context.Context, trace string) {
@@ -157,6 +160,27 @@ tracing {
 		t.Cleanup(cancel)
 		return metadata.AppendToOutgoingContext(ctx, "traceparent", "00-"+trace+"-"+clientSpan+"-01"), trace
 	}
+
+	t.Run("HTTP", func(t *testing.T) {
+		ctx, trace := sampled()
+		url := "http://" + c.Coordinators[0].HTTP + "/v1/tenants/default/keys/k"
+		request, err := http.NewRequestWithContext(ctx, http.MethodDelete, url, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		request.Header.Set("Traceparent", "00-"+trace+"-"+clientSpan+"-01")
+		response, err := http.DefaultClient.Do(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+		collector.tree(t, trace, "DeleteKeyValue", func(spans []*span, rpc *span) error {
+			if len(children(spans, rpc.SpanId, named("replica send"))) == 0 {
+				return fmt.Errorf("%s has no call of a replica", rpc.Name)
+			}
+			return nil
+		})
+	})
 
 	t.Run("write", func(t *testing.T) {
 		ctx, trace := sampled()
