@@ -92,3 +92,20 @@ func DecodeResponse(b []byte) (any, error) {
 	}
 	return rejected, nil
 }
+
+// doubtCopies returns the error of a request with an idempotency key that the cluster has failed to serve. The engine
+// states the outcome of this copy of the request. A proxy may have sent another copy, whose record could not be read.
+// Refusals keep their outcome, which then covers only this copy.
+func doubtCopies(err error) error {
+	failed, ok := errors.AsType[*coord.WriteError](err)
+	if !ok {
+		return err
+	}
+	switch v := judge(err); {
+	case v.reason == "SHUTTING_DOWN":
+	case v.code == Unavailable, v.code == DeadlineExceeded, v.code == Canceled, v.code == Internal,
+		v.code == Aborted && errors.Is(err, coord.ErrIdempotencyUnavailable):
+		return &coord.WriteError{Outcome: coord.InDoubt, Err: failed.Err}
+	}
+	return err
+}

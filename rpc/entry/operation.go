@@ -40,6 +40,7 @@ type Operation struct {
 	deadline time.Time
 	maxValue int
 	raw      bool // raw is set if a collection is returned as stored, not as JSON.
+	keyed    bool // keyed is set if the request has an idempotency key.
 	held     int  // held is how many bytes of the read value count against the tenant's memory.
 	endSpan  func(Code, string)
 	waiter   Waiter
@@ -102,6 +103,7 @@ func (g *Gate) start(
 		return false
 	}
 	o.gate, o.waiter, o.Tenant, o.Key, o.Trace = g, w, r.Tenant, r.Key, r.Trace
+	o.keyed = r.IdempotencyKey != ""
 	o.sample(ctx, parent, level)
 	if o.blocking != nil {
 		r.Trace, *deadline = o.Trace, limit.Earlier(ctx, *deadline)
@@ -172,6 +174,9 @@ var _ coord.Waiter = (*Operation)(nil)
 func (o *Operation) Written(r coord.WriteResult, err error) {
 	o.leave(err)
 	o.Write = r
+	if o.keyed {
+		err = doubtCopies(err)
+	}
 	o.end(err)
 }
 

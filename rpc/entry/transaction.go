@@ -128,6 +128,8 @@ func (g *Gate) transact(
 	}
 	if err == nil {
 		err = responseError(result.Response, result.Duplicate)
+	} else if t.Encode != nil && !meter.ran {
+		err = doubtCopies(err)
 	}
 	return result, err
 }
@@ -157,13 +159,14 @@ type meter struct {
 	*Transaction
 	gate     *Gate
 	grant    *limit.Grant
-	found    int // found is the total size of the values that the function has read.
+	found    int  // found is the total size of the values that the function has read.
+	ran      bool // ran is set once the function has run, which shows that the transaction had no receipt.
 	hasQuota bool
 	quota    payment
 }
 
 func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-	m.found = 0
+	m.found, m.ran = 0, true
 	keys := map[string]struct{}{}
 	var invalid error // The transaction's function may use further keys, which were not validated with the request.
 	checked := func(key string) (coord.State, bool) {

@@ -192,7 +192,11 @@ func TestErrorsAndRetries(t *testing.T) {
 			check("get", err, c.read, readOutcome)
 			check("put", plain.Put(ctx, "k", nil), c.write, c.outcome.String())
 			check("delete", plain.Delete(ctx, "k"), c.write, c.outcome.String())
-			check("put with a key", keyed.Put(ctx, "k", nil), c.made, c.outcome.String())
+			if errors.Is(c.err, coord.ErrNoQuorum) || errors.Is(c.err, coord.ErrMetadataUnavailable) {
+				check("put with an unread record", keyed.Put(ctx, "k", nil), c.made, "in_doubt")
+			} else {
+				check("put with a key", keyed.Put(ctx, "k", nil), c.made, c.outcome.String())
+			}
 		})
 	}
 }

@@ -242,7 +242,7 @@ func TestDegradation(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := keyed("during")
-		if reason, outcome := harness.InfoOf(err); reason != "IDEMPOTENCY_UNAVAILABLE" || status.Code(err) != codes.Unavailable || outcome != "not_applied" {
+		if reason, outcome := harness.InfoOf(err); reason != "IDEMPOTENCY_UNAVAILABLE" || status.Code(err) != codes.Unavailable || outcome != "in_doubt" {
 			t.Errorf("a keyed write without Redis: %v, outcome %q", err, outcome)
 		}
 		for range 20 {

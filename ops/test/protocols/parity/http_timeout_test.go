@@ -84,3 +84,32 @@ func TestHTTPStreamsIgnoreTheTimeout(t *testing.T) {
 		}
 	})
 }
+
+// A proxy repeats a write that was stored, and the coordinator cannot read what the first copy has left.
+func TestRepeatedWriteWithoutItsRecordIsInDoubt(t *testing.T) {
+	cluster.InVirtualTime(t, func(t *testing.T) {
+		nodes := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond, ClusterStore: true}, 1)
+		s := newSite(t, nodes, nodes.Engine(), settings{})
+		c := connectHTTP(s, "").(*httpClient)
+		calls := []string{
+			`{"idempotency_key":"a","op":"put","key":"a","value":""}`,
+			`{"idempotency_key":"b","op":"put","key":"b","value":"","if_none_match":"*"}`,
+			`{"idempotency_key":"c","op":"delete","key":"c","timeout_ms":500}`,
+			`{"idempotency_key":"d","op":"transact","transaction":` + addOne + `}`,
+		}
+		expect := func(outcome string) {
+			for _, r := range c.gather(calls...) {
+				if r.Error.Outcome != outcome {
+					s.t.Errorf("%+v, want the outcome %q", r, outcome)
+				}
+			}
+		}
+		expect("")
+		for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
+			s.Node("n1").SetReach(reach)
+			s.Node("n2").SetReach(reach)
+			expect("in_doubt")
+		}
+		s.Heal()
+	})
+}
