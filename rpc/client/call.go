@@ -36,6 +36,8 @@ type call struct {
 	increment      *IncrementRequest // increment is nil for other kinds of operations.
 	unary          request           // A non-nil unary is sent as an RPC instead of a stream operation.
 	traceparent    string            // traceparent is the caller's W3C trace context, or empty.
+	home           uint32            // A home other than 0 selects the connection of the first attempt.
+	overflows      bool              // overflows is set for a watch that uses conn.overflow.
 	sentOn         *pipeline         // sentOn is the stream of the current attempt, or nil while queued.
 
 	written WriteResult

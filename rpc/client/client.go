@@ -32,7 +32,9 @@ type Client struct {
 	budget budget
 	calls  sync.Pool
 	queues queues
-	waits  atomic.Int64 // waits counts the requests that wait for a lease.
+
+	acquisitions *acquisitions
+	watches      atomic.Int64 // watches counts the streams of Watch and FollowLease.
 
 	monitor monitor
 
@@ -47,6 +49,7 @@ type Client struct {
 }
 
 // New returns a client that uses existing connections. The caller closes the connections after the client.
+// Each watch takes one of a connection's streams, so a program with hundreds of watches should use Dial.
 func New(conns []*grpc.ClientConn, opts Options) (*Client, error) {
 	opts, err := opts.complete()
 	if err != nil {
@@ -65,6 +68,7 @@ func New(conns []*grpc.ClientConn, opts Options) (*Client, error) {
 func newClient(opts Options) *Client {
 	c := &Client{opts: opts, calls: sync.Pool{New: newCall}, queues: queues{byKey: map[probe]*queue{}}}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.acquisitions = newAcquisitions()
 	c.conns.Store(new([]*conn))
 	c.caches.Store(new([]*Cache))
 	c.budget.credit.Store(maxCredit)
@@ -85,6 +89,7 @@ func (c *Client) replace(old, added []*conn) {
 
 // Close closes the client. Operations in flight fail with ErrClosed.
 func (c *Client) Close() error {
+	c.acquisitions.close()
 	c.cancel()
 	c.background.Wait()
 	var errs []error
@@ -263,7 +268,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 		call.full = call.full || len(caches) > 0 // The client's Caches need the version that the write returns.
 	}
 	var doubt *Error // doubt is the error of the first attempt whose outcome is unknown.
-	first := c.next.Add(1)
+	first := cmp.Or(call.home, c.next.Add(1))
 	for attempt := 1; ; attempt++ {
 		err := c.attempt(ctx, call, first+uint32(attempt-1)) // Each retry prefers the next connection.
 		if err == nil {

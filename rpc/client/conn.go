@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -39,7 +40,8 @@ var errOmitted = &Error{Message: "value omitted"}
 type conn struct {
 	inFlight
 	cc       *grpc.ClientConn
-	owned    bool // owned is set if closing the conn also closes cc.
+	owned    bool             // owned is set if closing the conn also closes cc.
+	overflow *grpc.ClientConn // overflow carries the watches beyond sharedWatches. It is nil unless cc is owned.
 	stub     coordinatorpb.CoordinatorServiceClient
 	capacity *semaphore.Weighted
 	size     int64 // size is the capacity of the semaphore that limits the bytes in flight.
@@ -196,7 +198,7 @@ func (cn *conn) close() error {
 	cn.cancel()
 	<-cn.ended
 	if cn.owned {
-		return cn.cc.Close()
+		return errors.Join(cn.cc.Close(), cn.overflow.Close())
 	}
 	return nil
 }

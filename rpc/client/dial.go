@@ -70,8 +70,12 @@ func (c *Client) connect(target string, settings []grpc.DialOption, onEnd func()
 		if err != nil {
 			return nil, err
 		}
+		overflow, err := grpc.NewClient(target, settings...) // Only its first use makes a connection.
+		if err != nil {
+			return nil, errors.Join(err, cc.Close())
+		}
 		cn := newConn(c.ctx, cc, c.opts.MaxBytes, &c.monitor, onEnd)
-		cn.owned = true
+		cn.owned, cn.overflow = true, overflow
 		conns = append(conns, cn)
 	}
 	return conns, nil

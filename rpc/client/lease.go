@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -20,17 +22,6 @@ import (
 // ErrLeaseLost matches context.Cause(lease.Context()), with errors.Is, if the lease could not be renewed.
 // The cause says why, and wraps the *Error of a failed renewal.
 var ErrLeaseLost = errors.New("lease lost")
-
-const (
-	// A request waits at the coordinator for the lease's TTL, within these bounds. A silent coordinator is noticed only
-	// after the wait, and the next request goes to the end of the coordinator's line.
-	minLeaseWait, maxLeaseWait = 5 * time.Second, 45 * time.Second
-	// firstLeaseWait is how long the first request waits if LeaseRequest.OnWait must learn why the lease is not available.
-	firstLeaseWait = 100 * time.Millisecond
-	// maxLeaseWaits limits a client's requests that wait at coordinators, so that a connection has streams left for
-	// renewals. Further requests poll.
-	maxLeaseWaits = 512
-)
 
 // LeaseRequest is a request for a lease.
 type LeaseRequest struct {
@@ -41,6 +32,7 @@ type LeaseRequest struct {
 	// time to stop (default 0). Margin must be less than TTL.
 	Margin time.Duration
 	// Holder identifies the holder (default: a random name). Two clients that use the same name have the lease together.
+	// A lease that was granted to a call that has failed is given back only under a random name, which nobody shares.
 	Holder string
 	// Value is what readers of the lease see, such as the holder's address. Value is text of at most 1 KiB.
 	Value string
@@ -67,10 +59,12 @@ type Lease struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	ended  chan struct{} // ended is closed when the renewal goroutine has returned.
+	// doubted is set if a request to acquire the lease has ended in doubt.
+	doubted bool
 
 	mu      sync.Mutex
-	end     time.Time // end is when the lease counts as lost unless renewed.
-	failure *Error    // failure is the error of the last renewal, or nil.
+	end     moment // end is when the lease counts as lost unless renewed.
+	failure *Error // failure is the error of the last renewal, or nil.
 }
 
 // Lease acquires a lease, which the caller must release. Without Wait, a lease that is taken causes ErrLeaseHeld.
@@ -91,56 +85,10 @@ func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
 	if req.UntilRelease {
 		ctx = context.WithoutCancel(ctx)
 	}
-	l.call.token, l.end = acquired.token, acquired.sent.Add(l.usable)
+	l.call.token, l.end = acquired.token, momentOf(acquired.sent.Add(l.usable))
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
 	go l.keep(acquired.sent)
 	return l, nil
-}
-
-// acquire requests the lease. With req.Wait, acquire repeats the request after errors that may pass.
-func (l *Lease) acquire(ctx context.Context, req *LeaseRequest) (leaseCall, *Error) {
-	for first, polls := true, !req.Wait; ; first = false {
-		request, began := l.call, time.Now()
-		request.value = req.Value
-		if l.client.waits.Add(1) <= maxLeaseWaits && !polls {
-			request.wait = min(max(l.call.ttl, minLeaseWait), maxLeaseWait)
-			if first && req.OnWait != nil {
-				request.wait = firstLeaseWait
-			}
-		}
-		acquired, err := l.send(ctx, request)
-		l.client.waits.Add(-1)
-		if err != nil && err.Code == codes.InvalidArgument && request.wait > 0 {
-			polls = true // A coordinator of release 0.1.0 rejects the field wait_ms.
-			continue
-		}
-		if err == nil && req.Wait && time.Since(acquired.sent) >= l.usable {
-			err = timedOut(true, true, nil) // The response came so late that another holder may have the lease by now.
-		}
-		if err == nil || !req.Wait || ctx.Err() != nil || !worthWaiting(err) {
-			return acquired, err
-		}
-		if req.OnWait != nil {
-			req.OnWait(err)
-		}
-		if errors.Is(err, ErrLeaseHeld) && request.wait > 0 && time.Since(began) >= request.wait/2 {
-			continue
-		}
-		// Poll at least every maxBackoff, because the current holder may release the lease before it expires.
-		if !backoff.Sleep(ctx, backoff.Jitter(min(cmp.Or(err.RetryDelay, maxBackoff), maxBackoff))) {
-			return leaseCall{}, timedOut(true, false, ctx.Err())
-		}
-	}
-}
-
-// worthWaiting reports whether an error may be temporary. Unknown errors count as temporary, because
-// proxies report outages in many ways.
-func worthWaiting(e *Error) bool {
-	switch e.Code {
-	case codes.InvalidArgument, codes.NotFound, codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
-		return false
-	}
-	return !errors.Is(e, ErrClosed) && e.Reason != "UPGRADE_UNFINISHED"
 }
 
 // Token returns the fencing token. Send the token with every request that the lease protects, and let the
@@ -158,7 +106,7 @@ func (l *Lease) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case time.Now().Before(l.end):
+	case l.end.left() > 0:
 	case l.failure != nil:
 		l.cancel(fmt.Errorf("%w: it was not renewed within %v: %w", ErrLeaseLost, l.usable, l.failure))
 	default:
@@ -185,8 +133,7 @@ func (l *Lease) Release() error {
 // is sent, so that the lease expires on the holder earlier than on the coordinator.
 func (l *Lease) keep(began time.Time) {
 	defer close(l.ended)
-	expiry := time.AfterFunc(time.Until(began.Add(l.usable)), func() { _ = l.Err() }) // Err cancels the context of an expired lease.
-	defer expiry.Stop()
+	go l.expire()
 	next := time.NewTimer(time.Until(began.Add(l.usable / 3)))
 	defer next.Stop()
 	for {
@@ -207,9 +154,8 @@ func (l *Lease) keep(began time.Time) {
 			l.cancel(fmt.Errorf("%w: it had ended before its renewal", ErrLeaseLost))
 		case err == nil:
 			l.mu.Lock()
-			l.end, l.failure = renewed.sent.Add(l.usable), nil
+			l.end, l.failure = momentOf(renewed.sent.Add(l.usable)), nil
 			l.mu.Unlock()
-			expiry.Reset(time.Until(renewed.sent.Add(l.usable)))
 			next.Reset(time.Until(renewed.sent.Add(l.usable / 3)))
 		case errors.Is(err, ErrLeaseHeld), errors.Is(err, ErrConditionNotMet):
 			l.cancel(fmt.Errorf("%w: %w", ErrLeaseLost, err))
@@ -224,10 +170,29 @@ func (l *Lease) keep(began time.Time) {
 	}
 }
 
+// expire ends the context when the lease runs out. Timers stand still while the machine sleeps, so none is long.
+func (l *Lease) expire() {
+	for l.Err() == nil {
+		l.mu.Lock()
+		left := l.end.left()
+		l.mu.Unlock()
+		backoff.Sleep(l.ctx, min(left, time.Second))
+	}
+}
+
+// moment is a time on both clocks: the monotonic clock may stop while the machine sleeps, and the wall clock may be
+// set back.
+type moment struct{ monotonic, wall time.Time }
+
+func momentOf(t time.Time) moment { return moment{t, t.Round(0)} }
+
+// left returns how long it takes until one of the clocks reaches m.
+func (m moment) left() time.Duration { return min(time.Until(m.monotonic), time.Until(m.wall)) }
+
 // send sends a request for the lease, with retries.
 func (l *Lease) send(ctx context.Context, request leaseCall) (leaseCall, *Error) {
 	call := l.client.take(coordinatorpb.PipelineOperation_KIND_UNSPECIFIED, l.tenant, l.name, "")
-	call.unary, call.wait = &request, request.wait
+	call.unary, call.wait, call.home = &request, request.wait, request.home
 	err := l.client.do(ctx, call)
 	l.client.release(call)
 	return request, err
@@ -239,6 +204,8 @@ type leaseCall struct {
 	holder  string
 	value   string
 	wait    time.Duration
+	since   time.Time // since is when the caller began to wait.
+	home    uint32    // home is as in call.
 	ttl     time.Duration
 	token   int64     // token is the fencing token to renew or release. The response replaces the token.
 	sent    time.Time // sent is when the last attempt began, plus the time that the attempt waited at the coordinator.
@@ -254,6 +221,10 @@ func (r *leaseCall) send(
 		return err
 	}
 	r.sent = time.Now()
+	if c.wait > 0 {
+		waited := strconv.FormatInt(r.sent.Sub(r.since).Milliseconds(), 10)
+		ctx = metadata.AppendToOutgoingContext(ctx, "pairdb-waited-ms", waited, "pairdb-waits-again", "true")
+	}
 	a, err := stub.AcquireLease(ctx, &coordinatorpb.AcquireLeaseRequest{
 		TenantId: c.tenant, Name: c.key, Holder: r.holder, TtlMs: r.ttl.Milliseconds(), FencingToken: r.token,
 		Value: r.value, WaitMs: c.wait.Milliseconds(),

@@ -46,6 +46,9 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 	if c.traceparent != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, "traceparent", c.traceparent)
 	}
+	if c.overflows && cn.owned {
+		return c.unary.send(ctx, coordinatorpb.NewCoordinatorServiceClient(cn.overflow), c, options)
+	}
 	if c.unary != nil {
 		return c.unary.send(ctx, cn.stub, c, options)
 	}

@@ -18,6 +18,10 @@ import (
 // watchSilence is how long a watch waits for an update before reconnecting. Coordinators send an update every 15 s.
 const watchSilence = 45 * time.Second
 
+// sharedWatches is how many watches of a client share the connections of its other calls. Servers and proxies allow
+// as few as 100 streams on a connection, and leases must always find one.
+const sharedWatches = 32
+
 // WatchRequest is a request for the changes of all keys that begin with Prefix.
 type WatchRequest struct {
 	Prefix  string
@@ -116,10 +120,12 @@ func (w *watchCall[R, M]) run(
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
+	overflows := c.watches.Add(1) > sharedWatches
+	defer c.watches.Add(-1)
 	redial := stream.NewRedial(reopenMin, reopenMax)
 	for begun := false; ; {
 		call := c.take(coordinatorpb.PipelineOperation_KIND_READ, tenant, "", "")
-		call.unary = w
+		call.unary, call.overflows = w, overflows
 		err := c.do(ctx, call)
 		c.release(call)
 		opened := time.Now()

@@ -1,7 +1,11 @@
 package grpcapi
 
 import (
+	"cmp"
 	"context"
+	"strconv"
+
+	"google.golang.org/grpc/metadata"
 	"strings"
 	"unsafe"
 
@@ -62,9 +66,13 @@ func (s *service) Transact(
 func (s *service) AcquireLease(
 	ctx context.Context, req *coordinatorpb.AcquireLeaseRequest,
 ) (*coordinatorpb.AcquireLeaseResponse, error) {
+	// The place in the line travels as metadata, because earlier releases reject unknown fields.
+	header := func(name string) string { return cmp.Or(metadata.ValueFromIncomingContext(ctx, name)...) }
+	waited, _ := strconv.ParseUint(header("pairdb-waited-ms"), 10, 64) // Without a number, the wait begins now.
 	held, err := s.gate.Leases.Acquire(ctx, &lease.Request{
 		Tenant: req.TenantId, Name: req.Name, Holder: req.Holder, TTLms: req.TtlMs,
 		Token: req.FencingToken, Value: req.Value, WaitMs: req.WaitMs,
+		WaitedMs: waited, WaitsAgain: header("pairdb-waits-again") == "true",
 	})
 	if err != nil {
 		return nil, err

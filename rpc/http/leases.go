@@ -37,9 +37,15 @@ type LeaseTerms struct {
 	Value  string `json:"value,omitempty" doc:"up to 1 KiB that readers of the lease see, such as an address; a renewal without a value keeps the value"`
 }
 
+func (t *LeaseTerms) request(in *LeaseInput) *lease.Request {
+	return &lease.Request{Tenant: in.Tenant, Name: in.Name, Holder: t.Holder, TTLms: t.TTLms, Value: t.Value}
+}
+
 type acquireLeaseInput struct {
 	LeaseInput
-	Body *acquisition // Body is nil if the request has none.
+	WaitedMs   uint64       `header:"PairDB-Waited-Ms" doc:"how long the caller has waited before; this orders the waiters"`
+	WaitsAgain bool         `header:"PairDB-Waits-Again" doc:"keep the place for 500 ms after wait_ms, for the same holder"`
+	Body       *acquisition // Body is nil if the request has none.
 }
 
 type acquisition struct {
@@ -113,11 +119,13 @@ func (s *service) leases(api huma.API) {
 	huma.Register(api, route("acquire-lease", http.MethodPost, leasePath, "Acquire a lease", 0),
 		func(ctx context.Context, in *acquireLeaseInput) (*acquireLeaseOutput, error) {
 			body := cmp.Or(in.Body, &acquisition{})
-			return s.acquireLease(ctx, &in.LeaseInput, body.LeaseTerms, body.WaitMs, nil)
+			r := body.request(&in.LeaseInput)
+			r.WaitMs, r.WaitedMs, r.WaitsAgain = body.WaitMs, in.WaitedMs, in.WaitsAgain
+			return s.acquireLease(ctx, &in.LeaseInput, r, nil)
 		})
 	huma.Register(api, route("renew-lease", http.MethodPut, leasePath, "Renew a lease", 0),
 		func(ctx context.Context, in *renewLeaseInput) (*acquireLeaseOutput, error) {
-			return s.acquireLease(ctx, &in.LeaseInput, in.Body.LeaseTerms, 0, &in.Body.FencingToken)
+			return s.acquireLease(ctx, &in.LeaseInput, in.Body.request(&in.LeaseInput), &in.Body.FencingToken)
 		})
 	huma.Register(api, route("release-lease", http.MethodDelete, leasePath, "Release a lease", http.StatusNoContent),
 		s.releaseLease)
@@ -141,24 +149,19 @@ func parseFencingToken(text string) (int64, error) {
 
 // acquireLease acquires a lease, or renews it if token is not nil.
 func (s *service) acquireLease(
-	ctx context.Context, in *LeaseInput, terms LeaseTerms, waitMs int64, token *string,
+	ctx context.Context, in *LeaseInput, r *lease.Request, token *string,
 ) (*acquireLeaseOutput, error) {
 	out := new(acquireLeaseOutput)
 	return out, s.serve(ctx, &in.Request, "AcquireLease", in.about(), func(ctx context.Context) (err error) {
-		r := &lease.Request{
-			Tenant: in.Tenant, Name: in.Name, Holder: terms.Holder, TTLms: terms.TTLms,
-			Value: terms.Value, WaitMs: waitMs,
-		}
 		if token != nil {
 			if r.Token, err = parseFencingToken(*token); err != nil {
 				return err
 			}
 		}
-		if conn := admission.From(ctx); waitMs > 0 { // Waiters must leave connections for the holder's renewals.
-			if err := conn.BeginStream(); err != nil {
-				return err
+		if conn := admission.From(ctx); r.WaitMs > 0 { // Waiters must leave connections for the holder's renewals.
+			if r.NoRoom = conn.BeginStream(); r.NoRoom == nil {
+				defer conn.EndStream()
 			}
-			defer conn.EndStream()
 		}
 		held, err := s.gate.Leases.Acquire(ctx, r)
 		out.Body = acquiredLease{

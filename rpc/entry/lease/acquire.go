@@ -3,6 +3,7 @@ package lease
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -30,6 +31,13 @@ type Request struct {
 	Token  int64  // Token is the fencing token of the lease to release or renew.
 	Value  string // Value is published with the lease. A renewal without a Value keeps the lease's value.
 	WaitMs int64  // WaitMs is how many milliseconds the request may wait for another holder's lease to end.
+
+	// WaitedMs is how many milliseconds the caller has waited before this request, and decides its place in the line.
+	WaitedMs uint64
+	// WaitsAgain announces another request after WaitMs, for which the place is kept briefly.
+	WaitsAgain bool
+	// NoRoom, if not nil, is why the protocol cannot let the request wait. The request still gets a free lease.
+	NoRoom error
 }
 
 // Lease describes an acquired lease, which lasts for TTL from the request's arrival plus Waited.
@@ -93,7 +101,19 @@ func (s *Service) Acquire(ctx context.Context, r *Request) (Lease, error) {
 	if r.WaitMs == 0 {
 		return attempt(ctx)
 	}
-	return s.await(ctx, r, holder, attempt)
+	free, noRoom := s.reserve(r.Tenant)
+	if noRoom == nil {
+		defer free()
+		noRoom = r.NoRoom
+	}
+	if noRoom == nil {
+		return s.await(ctx, r, holder, attempt)
+	}
+	lease, err := attempt(ctx)
+	if errors.Is(err, ErrHeld) {
+		err = noRoom
+	}
+	return lease, err
 }
 
 // Release ends the lease with r.Token. Releasing an ended lease succeeds, unless another holder has acquired the lease.

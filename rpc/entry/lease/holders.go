@@ -67,15 +67,17 @@ func (s *Service) reserve(tenant string) (free func(), err error) {
 // await calls attempt whenever it is the request's turn, until the holder has the lease or r.WaitMs have passed.
 func (s *Service) await(
 	ctx context.Context, r *Request, holder string, attempt func(context.Context) (Lease, error),
-) (Lease, error) {
-	free, err := s.reserve(r.Tenant)
-	if err != nil {
-		return Lease{}, err
-	}
-	defer free()
+) (_ Lease, failure error) {
 	arrived := time.Now()
-	place, behind := s.hub.Join(leasewait.ID{Tenant: r.Tenant, Name: r.Name}, holder)
-	defer place.Leave()
+	since := arrived.Add(-time.Duration(r.WaitedMs) * time.Millisecond)
+	place, behind := s.hub.Join(leasewait.ID{Tenant: r.Tenant, Name: r.Name}, holder, since)
+	defer func() {
+		if r.WaitsAgain && errors.Is(failure, ErrHeld) {
+			place.Keep()
+		} else {
+			place.Leave()
+		}
+	}()
 	if behind { // A request that makes no attempt must count against the tenant's rate too.
 		pass, err := s.opts.Limiter.Enter(r.Tenant, 0, arrived.Add(s.opts.WriteTimeout))
 		if err != nil {
@@ -96,6 +98,8 @@ func (s *Service) await(
 			return Lease{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
 		case other.Left > 0:
 			return Lease{}, heldBy(other.Holder, other.Left)
+		case !place.First() && r.WaitsAgain && !time.Now().Before(end):
+			return Lease{}, heldBy("", 0) // The lease is on its way to an earlier waiter.
 		case !place.First() && time.Now().Before(end):
 			// A holder that has just released the lease must not pass the line. After a failed read, it waits too.
 			if seen, _ := s.Read(ctx, r.Tenant, r.Name); seen.Holder != holder {

@@ -91,7 +91,8 @@ type room struct {
 	sightings int           // sightings counts the observer's results.
 	changed   chan struct{} // changed is closed and replaced with each sighting.
 
-	line list.List // line has a *Place for each waiter, in the order of arrival.
+	line list.List         // line has a *Place for each waiter, in the order in which they began to wait.
+	kept map[string]*Place // kept has the places whose holders are between two requests.
 	// The waiters assume that holder has the lease until the time taken. Attempts update these fields too.
 	holder string
 	taken  time.Time
@@ -101,7 +102,7 @@ type room struct {
 func (h *Hub) enter(id ID) *room {
 	r := h.rooms[id]
 	if r == nil || r.ctx.Err() != nil {
-		r = &room{hub: h, id: id, changed: make(chan struct{})}
+		r = &room{hub: h, id: id, changed: make(chan struct{}), kept: map[string]*Place{}}
 		r.ctx, r.end = context.WithCancelCause(context.Background())
 		h.rooms[id] = r
 	}

@@ -13,18 +13,39 @@ type Place struct {
 	room      *room
 	element   *list.Element
 	holder    string
+	since     time.Time
+	expiry    *time.Timer // expiry ends a place that is kept.
 	wake      chan struct{}
 	sightings int // sightings is room.sightings as of the waiter's last turn.
 }
 
-// Join puts a holder at the end of the line for a lease, and reports whether the holder has to wait for a turn.
-// The caller must call Leave.
-func (h *Hub) Join(id ID, holder string) (p *Place, behind bool) {
+// Join puts a holder in the line for a lease, behind all who began to wait no later than since, and reports whether
+// the holder has to wait for a turn. A holder gets back a place that was kept. The caller must call Leave or Keep.
+func (h *Hub) Join(id ID, holder string, since time.Time) (p *Place, behind bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	p = &Place{room: h.enter(id), holder: holder, wake: make(chan struct{}, 1)}
+	if r := h.rooms[id]; r != nil && r.ctx.Err() == nil && r.kept[holder] != nil && r.kept[holder].expiry.Stop() {
+		p = r.kept[holder]
+		delete(r.kept, holder)
+		return p, !p.hasTurn()
+	}
+	p = &Place{room: h.enter(id), holder: holder, since: since, wake: make(chan struct{}, 1)}
 	p.element = p.room.line.PushBack(p)
+	for e := p.element.Prev(); e != nil && e.Value.(*Place).since.After(since); e = p.element.Prev() {
+		p.room.line.MoveBefore(p.element, e)
+	}
 	return p, !p.hasTurn()
+}
+
+// keepTime is how long a place stays between two requests of a waiter. A free lease waits for the waiter meanwhile.
+const keepTime = 500 * time.Millisecond
+
+// Keep is like Leave, for a waiter who is about to Join again.
+func (p *Place) Keep() {
+	p.room.hub.mu.Lock()
+	defer p.room.hub.mu.Unlock()
+	p.room.kept[p.holder] = p
+	p.expiry = time.AfterFunc(keepTime, p.Leave)
 }
 
 // hasTurn reports whether an attempt is likely to succeed. The lease's own holder need not wait. The caller holds mu.
@@ -91,6 +112,9 @@ func (p *Place) Leave() {
 	r := p.room
 	r.hub.mu.Lock()
 	r.line.Remove(p.element)
+	if r.kept[p.holder] == p {
+		delete(r.kept, p.holder)
+	}
 	r.assume(r.holder, r.taken)
 	r.hub.mu.Unlock()
 	r.leave()
