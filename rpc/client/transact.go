@@ -15,8 +15,9 @@ import (
 // Shortly before ctx or Options.Timeout ends, a call stops trying, and fails with ErrContention and NotApplied.
 // That error also matches ErrConditionNotMet.
 //
-// A run of f may see keys at different moments. So Transact returns an error from f only after
-// verifying that the run's reads were consistent. The run's changes are then discarded.
+// A run of f may see keys at different moments. So an error or a panic of f reaches the caller only after
+// verifying that the run's reads were consistent. The run's changes are then discarded. For the same reason, f must
+// not loop until an invariant holds.
 //
 // If the outcome is in doubt, Transact returns that error. With Options.IdempotentWrites, Transact retries instead.
 func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
@@ -29,8 +30,12 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 	defer func() { call.leave() }()
 	for {
 		tx := &Tx{client: c, ctx: ctx, values: map[string][]byte{}, types: map[string]string{}}
-		rejection := f(tx)
+		mixed, rejection := tx.run(f)
 		switch {
+		case mixed && call.await(ctx, tx.readKeys(call.rounds > 0)):
+			continue
+		case mixed:
+			return call.giveUp(ctx)
 		case tx.failure != nil:
 			return tx.failure
 		case rejection != nil:
@@ -45,6 +50,9 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 			var result TransactResult
 			if err := call.commit(ctx, func() (err error) {
 				result, err = c.Commit(ctx, tx.request)
+				if errors.Is(err, ErrInvalidRequest) && tx.outdated() {
+					return nil // The invalid step may stem from mixed reads, so the run counts as a conflict.
+				}
 				return err
 			}); err != nil {
 				return err
@@ -56,6 +64,29 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 			return call.giveUp(ctx)
 		}
 	}
+}
+
+// run calls f, and reports whether a panic or an invalid request may stem from reads at different moments.
+// Any other panic continues with its own stack.
+func (tx *Tx) run(f func(*Tx) error) (mixed bool, rejection error) {
+	suspect := true
+	defer func() {
+		if mixed = suspect && tx.outdated(); mixed {
+			_ = recover()
+		}
+	}()
+	rejection = f(tx)
+	suspect = errors.Is(asError(tx.failure), ErrInvalidRequest)
+	return false, rejection
+}
+
+// outdated reports whether the run has read several keys of which one is known to have changed.
+func (tx *Tx) outdated() bool {
+	if len(tx.request.Compare) <= 1 {
+		return false
+	}
+	result, err := tx.client.Commit(tx.ctx, TransactRequest{Compare: tx.request.Compare})
+	return err == nil && !result.Matched
 }
 
 // readKeys returns the keys that the run has read: all of these keys, or only those that the run changes.

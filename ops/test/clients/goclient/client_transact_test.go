@@ -310,3 +310,35 @@ func TestReplayedRefusalIsADuplicate(t *testing.T) {
 		}
 	})
 }
+
+func TestTransactRunsAgainAfterAFailureOnMixedReads(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		for name, use := range map[string]func(*client.Tx, []byte){
+			"panic":         func(_ *client.Tx, v []byte) { _ = v[0] },
+			"invalid read":  func(tx *client.Tx, v []byte) { _, _ = tx.Get(string(v)) },
+			"invalid write": func(tx *client.Tx, v []byte) { tx.Put(string(v), nil) },
+		} {
+			for _, mixed := range []bool{true, false} {
+				e.put(t, "head", "absent")
+				e.put(t, "next", "other")
+				runs, failed := 0, true
+				func() {
+					defer func() { _ = recover() }()
+					failed = nil != c.Transact(t.Context(), func(tx *client.Tx) error {
+						runs++
+						head, _ := tx.Get("head")
+						if mixed && runs == 1 {
+							e.put(t, "head", "next")
+						}
+						value, _ := tx.Get(string(head))
+						use(tx, value)
+						return nil
+					})
+				}()
+				if failed == mixed || (runs == 2) != mixed {
+					t.Errorf("%s, mixed %t: %d runs, failed %t", name, mixed, runs, failed)
+				}
+			}
+		}
+	})
+}
