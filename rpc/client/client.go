@@ -193,6 +193,9 @@ func (c *Client) Write(ctx context.Context, req WriteRequest) (WriteResult, erro
 		kind = coordinatorpb.PipelineOperation_KIND_DELETE
 	}
 	call := c.take(kind, cmp.Or(req.Tenant, c.opts.Tenant), req.Key, cmp.Or(req.Level, c.opts.Level))
+	if req.Level == "" && call.level == One && (condition != nil || req.KeepTTL || !req.ExpiresAt.IsZero()) {
+		call.level = Quorum // A write that depends on the current value has no lower level.
+	}
 	if !req.Delete {
 		call.value = req.Value
 	}

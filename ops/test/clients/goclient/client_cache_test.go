@@ -242,3 +242,18 @@ func TestCacheChangedDuringRead(t *testing.T) {
 		c.sees("a", "", false)
 	})
 }
+
+func TestCacheForgetsADeletedKeyThatWasTooLargeForTheWatch(t *testing.T) {
+	testCache(t, func(c *cacheTest) {
+		c.cache = c.reader.Cache(client.CacheOptions{})
+		defer c.cache.Close()
+		large := strings.Repeat("v", 3<<20)
+		c.put("k", large)
+		c.sees("k", large, true)
+		if err := c.writer.Delete(c.Context(), "k"); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		c.sees("k", "", false)
+	})
+}
