@@ -35,6 +35,7 @@ type callResult struct {
 	ExpiresAtMs  int64    `json:"expires_at_ms,omitempty"`
 	Type         string   `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string"`
 	IsDuplicate  bool     `json:"is_duplicate,omitempty"`
+	Follow       string   `json:"follow,omitempty" doc:"as the header PairDB-Follow"`
 
 	Transaction *transactOutputBody `json:"transaction,omitempty"`
 }
@@ -186,7 +187,7 @@ func (o *gathered) Ended() {
 }
 
 func (o *gathered) result() *callResult {
-	r := &callResult{Index: o.index}
+	r := &callResult{Index: o.index, Follow: o.Follow}
 	switch {
 	case o.Failure != nil:
 		r.Error = rejection(o.Failure, o.RequestID())

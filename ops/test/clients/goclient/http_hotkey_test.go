@@ -35,4 +35,10 @@ func TestHTTPReportsContention(t *testing.T) {
 			t.Errorf("%s with %s: PairDB-Follow is %q, want %q", r.line, r.header, got, r.follow)
 		}
 	}
+	for _, call := range []string{
+		`{"op":"delete","key":"hot","if_match":"*"}`,
+		`{"op":"transact","transaction":{"then":[{"kind":"KIND_DELETE","key":"hot"}]}}`,
+	} {
+		s.expect(http.StatusOK, `"follow":"`+token, "POST /v1/tenants/TENANT/batch/calls", `{"calls":[`+call+`]}`)
+	}
 }

@@ -24,14 +24,14 @@ const (
 
 // callResult is a line of the response to gathered calls.
 type callResult struct {
-	Index, Status   int
-	Error           httpFailure
-	Version, Follow string
-	Value           []byte
-	Omitted         bool  `json:"value_omitted"`
-	ExpiresAtMs     int64 `json:"expires_at_ms"`
-	Duplicate       bool  `json:"is_duplicate"`
-	Transaction     struct {
+	Index, Status int
+	Error         httpFailure
+	Version       string
+	Value         []byte
+	Omitted       bool  `json:"value_omitted"`
+	ExpiresAtMs   int64 `json:"expires_at_ms"`
+	Duplicate     bool  `json:"is_duplicate"`
+	Transaction   struct {
 		Results   []struct{ Value []byte }
 		Duplicate bool `json:"is_duplicate"`
 	}
