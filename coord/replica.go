@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/ring"
@@ -310,10 +312,11 @@ type ScanRequest struct {
 	Prefix     string    // Prefix limits the scan to keys with this prefix.
 	After      *Position // A nil After starts at the beginning of Span.
 	// An Order other than ByToken needs a Keyspace, excludes Snapshot, Since and DeadFor, and ignores Span. The scan then
-	// costs only as much as its result, or fails with ErrIndexIncomplete. The next three fields apply only to such a scan.
+	// costs only as much as its result, or fails with ErrIndexIncomplete. Start and End apply only to such a scan.
 	Order      Order
-	Start, End string   // Start is the lowest key to list, and End the key above the highest. An empty End means no limit.
-	Skip       []string // Skip has the prefixes of keys that are not listed.
+	Start, End string // Start is the lowest key to list, and End the key above the highest. An empty End means no limit.
+	// Skip has the prefixes of keys that are not listed. Nodes before release 0.3.0 ignore Skip in a scan by token.
+	Skip []string
 	// A nonzero DeadFor limits the scan to the candidates for garbage collection:
 	//   - tombstones and expired versions that the node has held for at least DeadFor by Heartbeat.Clock, and whose
 	//     timestamps are before the node's wall clock,
@@ -334,6 +337,11 @@ type ScanRequest struct {
 	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes, except for unchanged versions.
 	// The page ends once the included values add up to ValueBytes.
 	ValueBytes int
+}
+
+// Skips reports whether a key begins with a prefix in r.Skip.
+func (r *ScanRequest) Skips(key string) bool {
+	return slices.ContainsFunc(r.Skip, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }
 
 // Moment is a reading of a storage node's Heartbeat.Clock in one incarnation of the node.

@@ -51,7 +51,7 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		for _, part := range n.tree.Checksums(span, table) {
 			if err = ctx.Err(); err == nil {
 				first, end := recordsOf(part, nil)
-				err = n.records.visitKeyspace(ctx, it, req.Keyspace, first, end, addRecord)
+				err = n.records.visitKeyspace(ctx, it, &coord.ScanRequest{Keyspace: req.Keyspace}, first, end, addRecord)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("%w: checksums: %w", coord.ErrReplicaUnavailable, err)
@@ -81,7 +81,7 @@ func (n *Node) countTree() {
 	}
 	defer snapshot.Close()
 	visits := 0
-	err := n.records.walk(n.background, snapshot, "", ring.Everything(), nil,
+	err := n.records.walk(n.background, snapshot, coord.ScanRequest{Span: ring.Everything()},
 		func(at coord.Position, rec *record) (bool, error) {
 			counted.Count(&at, &rec.head, rec.size)
 			n.forgetter.note(&at)

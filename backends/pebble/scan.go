@@ -30,18 +30,16 @@ const checkEvery = 256
 // visitor is called for each key that a scan reads. The key's record is valid only during the call.
 type visitor func(coord.Position, *record) (more bool, err error)
 
-// walk passes the records of a token range to a visitor, in order, until the visitor returns false or fails. The walk
-// starts after the given position, if any. If a keyspace is given, the walk skips most records of other keyspaces.
-func (s *records) walk(
-	ctx context.Context, r pebble.Reader, keyspace string, span ring.Span, after *coord.Position, each visitor,
-) error {
-	first, end := recordsOf(span, after)
+// walk passes the records in req.Span after req.After to a visitor, in order, until the visitor returns false or fails.
+// If req has a keyspace, the walk leaves out most records of other keyspaces, and most of those that req skips.
+func (s *records) walk(ctx context.Context, r pebble.Reader, req coord.ScanRequest, each visitor) error {
+	first, end := recordsOf(req.Span, req.After)
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: first, UpperBound: end})
 	if err != nil {
 		return layout.Explain(err)
 	}
 	defer it.Close()
-	return s.visitKeyspace(ctx, it, keyspace, first, end, each)
+	return s.visitKeyspace(ctx, it, &req, first, end, each)
 }
 
 // recordsOf returns the Pebble keys at which the records of a token range begin and end.
@@ -149,9 +147,9 @@ func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (page coord.Scan
 func (n *Node) scan(
 	ctx context.Context, r pebble.Reader, indexed bool, req *coord.ScanRequest,
 ) (page coord.ScanPage, err error) {
-	now, wall, keyspace := n.clock.now(), n.opts.Wall(), req.Keyspace
+	now, wall, walked := n.clock.now(), n.opts.Wall(), *req
 	if !indexed {
-		keyspace = ""
+		walked.Keyspace = ""
 	}
 	page.At = coord.Moment{Incarnation: n.clock.incarnation, Clock: time.Duration(n.records.committed.Load())}
 	visits, size, values := 0, 0, 0
@@ -162,7 +160,7 @@ func (n *Node) scan(
 		}
 		unchanged := !rec.stored.exported().After(req.Since) && rec.head.Lock == nil
 		if rec.head.Exists() && (req.Keyspace == "" || at.Keyspace == req.Keyspace) &&
-			strings.HasPrefix(at.Key, req.Prefix) && (!unchanged || req.Unchanged) {
+			strings.HasPrefix(at.Key, req.Prefix) && !req.Skips(at.Key) && (!unchanged || req.Unchanged) {
 			item, listed := coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged}, true
 			held := max(now-n.clock.heldSince(rec.stored), 0)
 			if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
@@ -193,7 +191,7 @@ func (n *Node) scan(
 		return true, nil
 	}
 	if req.Order == coord.ByToken {
-		err = n.records.walk(ctx, r, keyspace, req.Span, req.After, add)
+		err = n.records.walk(ctx, r, walked, add)
 	} else {
 		err = n.names.walk(ctx, req, add)
 	}
@@ -225,14 +223,19 @@ func deadFor(
 	return dead, dead >= req.DeadFor && item.Head.Timestamp <= wall.UnixNano()
 }
 
-// maxSequentialSkip is how many consecutive records of other keyspaces a walk reads before using the index.
-const maxSequentialSkip = 8
+const (
+	// maxSequentialSkip is how many consecutive unwanted records a walk reads before using the index.
+	maxSequentialSkip = 8
+	// maxIndexSkip is how many index entries a walk passes before it visits a record again, so that a page can end.
+	maxIndexSkip = 256
+)
 
-// visitKeyspace is like visit, but uses the index to skip long runs of records of other keyspaces.
+// visitKeyspace is like visit, but uses the index to skip long runs of records of other keyspaces, or in req.Skip.
 // The work is proportional to the size of the keyspace. The keyspace "" means all keyspaces.
 func (s *records) visitKeyspace(
-	ctx context.Context, records *pebble.Iterator, keyspace string, first, end []byte, each visitor,
+	ctx context.Context, records *pebble.Iterator, req *coord.ScanRequest, first, end []byte, each visitor,
 ) error {
+	keyspace := req.Keyspace
 	if keyspace == "" || s.unindexed.Load() {
 		return s.visit(ctx, records, first, end, each)
 	}
@@ -254,7 +257,7 @@ func (s *records) visitKeyspace(
 				return false, err
 			}
 			last, skipped = at, skipped+1
-			if at.Keyspace == keyspace {
+			if at.Keyspace == keyspace && !req.Skips(at.Key) {
 				skipped = 0
 			}
 			return skipped < maxSequentialSkip, nil
@@ -262,16 +265,17 @@ func (s *records) visitKeyspace(
 		if err != nil || skipped < maxSequentialSkip {
 			return err
 		}
-		if first, err = nextRecord(index, keyspace, last); first == nil || bytes.Compare(first, end) >= 0 {
+		if first, err = nextRecord(index, req, last); first == nil || bytes.Compare(first, end) >= 0 {
 			return err
 		}
 	}
 	return ctx.Err()
 }
 
-// nextRecord returns the Pebble key of a keyspace's first record after a position, or nil. The iterator is
-// bounded by the index entries of the keyspace.
-func nextRecord(index *pebble.Iterator, keyspace string, after coord.Position) ([]byte, error) {
+// nextRecord returns the Pebble key of the record after a position at which a walk continues, or nil.
+// The iterator is bounded by the index entries of the keyspace.
+func nextRecord(index *pebble.Iterator, req *coord.ScanRequest, after coord.Position) ([]byte, error) {
+	keyspace, skipped := req.Keyspace, 0
 	start := layout.AppendIndexKey(nil, &coord.Position{Token: after.Token, Keyspace: keyspace})
 	for valid := index.SeekGE(start); valid; valid = index.Next() {
 		entry := index.Key()
@@ -279,6 +283,10 @@ func nextRecord(index *pebble.Iterator, keyspace string, after coord.Position) (
 			return nil, fmt.Errorf("decode index entry: %w: %d bytes", coord.ErrCorrupt, len(entry))
 		}
 		token, key := binary.BigEndian.Uint64(entry[len(start)-8:]), entry[len(start):]
+		if skipped < maxIndexSkip && req.Skips(string(key)) {
+			skipped++
+			continue
+		}
 		if p := (coord.Position{Token: ring.Token(token), Keyspace: keyspace, Key: string(key)}); p.Compare(after) > 0 {
 			return layout.AppendKey(nil, layout.Record, p.Token, p.Keyspace, p.Key), nil
 		}

@@ -41,10 +41,10 @@ func (c *replicaCase) fill(tenant, prefix string, n int) []coord.Position {
 }
 
 // scan returns all items of a scan, read in pages of limit.
-func (c *replicaCase) scan(tenant, prefix string, limit int) []coord.Position {
+func (c *replicaCase) scan(tenant, prefix string, limit int, skip ...string) []coord.Position {
 	c.t.Helper()
 	var positions []coord.Position
-	req := coord.ScanRequest{Span: ring.Everything(), Keyspace: tenant, Prefix: prefix, Limit: limit}
+	req := coord.ScanRequest{Span: ring.Everything(), Keyspace: tenant, Prefix: prefix, Limit: limit, Skip: skip}
 	for {
 		page, err := c.r.Scan(context.Background(), req)
 		if err != nil {
@@ -91,6 +91,9 @@ func scanTenantAndPrefix(c *replicaCase) {
 	c.wantPositions(c.scan("t", "blue", 7), blue)
 	c.wantPositions(c.scan("tt", "", 1000), other)
 	c.wantPositions(c.scan("t", "redder", 1000), nil)
+	c.fill("t", "green", 600)
+	c.wantPositions(c.scan("t", "", 7, "green", "b"), red)
+	c.wantPositions(c.scan("t", "", 7, "green", "b", "r"), nil)
 }
 
 func scanPages(c *replicaCase) {

@@ -183,7 +183,8 @@ func (r *memoryReplica) Scan(_ context.Context, req coord.ScanRequest) (coord.Sc
 	defer r.mu.Unlock()
 	var page coord.ScanPage
 	for at, v := range r.held {
-		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && req.Span.Contains(at.Token) && strings.HasPrefix(at.Key, req.Prefix) && (req.After == nil || at.Compare(*req.After) > 0) {
+		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && req.Span.Contains(at.Token) && strings.HasPrefix(at.Key, req.Prefix) &&
+			!req.Skips(at.Key) && (req.After == nil || at.Compare(*req.After) > 0) {
 			page.Items = append(page.Items, coord.ScanItem{Position: at, Head: v.Head})
 		}
 	}

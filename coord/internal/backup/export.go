@@ -141,8 +141,10 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 		var page coord.ExportPage
 		found, next, err := x.reader.list(ctx, v, tenant, coord.ScanRequest{
 			Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit,
+			Skip: coord.InternalPrefixes(), // The record that decides a lock is read by its name.
 		})
 		if err == nil {
+			// Nodes of older releases list internal keys all the same.
 			found = slices.DeleteFunc(found, func(k cluster.FoundKey) bool { return coord.IsInternalKey(k.Key) })
 			page, err = x.read(ctx, v, tenant, found, next)
 		}
