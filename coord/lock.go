@@ -91,6 +91,9 @@ func IsRecordKey(key string) bool { return strings.HasPrefix(key, recordPrefix) 
 // ReceiptKey returns the key that holds the response of a transaction with an idempotency key.
 func ReceiptKey(idempotencyKey string) string { return receiptPrefix + idempotencyKey }
 
+// IsReceiptKey reports whether a key is a result of ReceiptKey. Stamped keys are among these.
+func IsReceiptKey(key string) bool { return strings.HasPrefix(key, receiptPrefix) }
+
 // RequestMark begins the argument of ReceiptKey for the record of a request on one key (see ClusterStore).
 // No transaction's idempotency key may begin with RequestMark.
 const RequestMark = "\x01key\x02"

@@ -2,14 +2,19 @@ package pebble
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
+	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // held is the version that a node stores for a key.
@@ -41,6 +46,19 @@ type scratch [128]byte
 
 func (s *scratch) key(p *coord.Position) []byte {
 	return layout.AppendKey(s[:0], layout.Record, p.Token, p.Keyspace, p.Key)[1:]
+}
+
+// rank makes receipts and idempotency records guests of the cache, given a result of scratch.key. A new stamped key
+// ranks above the evicted ones, so the first attempt of its call needs no lookup on disk even if the cache is full.
+func rank(key []byte) resident.Rank {
+	const tokenBytes = 8
+	_, name, _ := bytes.Cut(key[tokenBytes:], []byte{0})
+	const markBytes = 32 // The prefix and the stamp end within this length.
+	mark := string(name[:min(len(name), markBytes)])
+	if !coord.IsReceiptKey(mark) {
+		return 0
+	}
+	return 1 + resident.Rank(max(coord.StampOf(mark), 0))
 }
 
 func (s *scratch) record(e *entry) resident.Record {
@@ -94,4 +112,62 @@ func (c *cache) commit(e *entry) { c.Commit(new(scratch).key(&e.key), new(scratc
 
 func (c *cache) load(l resident.Load, e *entry) {
 	l.Add(new(scratch).key(&e.key), new(scratch).record(e))
+}
+
+const (
+	reloadEvery = 5 * time.Second
+	// After a reload of the cache, the node rests reloadRest times as long as the reload took.
+	reloadRest = 20
+)
+
+// keepCacheComplete reloads a cache that has evicted keys whenever all keys fit again, until the node is closed.
+func keepCacheComplete(n *Node) {
+	for rest := time.Duration(0); ; {
+		select {
+		case <-n.background.Done():
+			return
+		case <-time.After(reloadEvery + rest):
+		}
+		began := time.Now()
+		receipts, counted := n.tree.Receipts() // Counting the tree loads the cache too.
+		if counted && n.records.cache.HasRoom(n.records.count.Load()-receipts, receipts) {
+			n.records.cache.DropAbsent()
+			err := loadCache(n, func() {}, func(coord.Position, *record) {})
+			if err != nil && n.Unavailable() == nil {
+				n.warn(fmt.Errorf("reload the key cache: %w", err))
+			}
+		}
+		rest = reloadRest * time.Since(began)
+	}
+}
+
+// loadCache fills the cache from a snapshot of the database, and passes every record to each. The function begin runs
+// on the committer, at the moment of the snapshot.
+func loadCache(n *Node, begin func(), each func(coord.Position, *record)) error {
+	var snapshot *pebble.Snapshot
+	var load resident.Load
+	err := n.calls.run(context.Background(), 0, func() error {
+		snapshot = n.db.NewSnapshot()
+		load = n.records.cache.BeginLoad()
+		begin()
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	defer snapshot.Close()
+	visits := 0
+	err = n.records.walk(n.background, snapshot, coord.ScanRequest{Span: ring.Everything()},
+		func(at coord.Position, rec *record) (bool, error) {
+			each(at, rec)
+			n.records.cache.load(load, new(n.records.entryOf(at, rec)))
+			if visits++; visits%checkEvery == 0 {
+				time.Sleep(time.Millisecond) // The pause leaves processor time for reads and writes.
+			}
+			return true, nil
+		})
+	if err == nil {
+		load.Finish()
+	}
+	return err
 }

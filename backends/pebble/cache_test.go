@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -120,5 +121,95 @@ func TestLongValueIsOmitted(t *testing.T) {
 				t.Errorf("at most %d bytes: got %d, omitted %t, error %v", most, len(call.Held.Value), call.Omitted, call.Err)
 			}
 		}
+	}
+}
+
+func userKey(i int) string    { return fmt.Sprint("key", i) }
+func receiptKey(i int) string { return coord.ReceiptKey(fmt.Sprint(i)) }
+func stampedKey(i int) string { return coord.Stamp(1 + i).Key("call") }
+
+// callEach makes a call for each key with a number in [from, to), and returns how many have missed the cache.
+func callEach(t *testing.T, n *Node, kind coord.CallKind, key func(int) string, from, to int) uint64 {
+	t.Helper()
+	before := n.records.cache.misses.Load()
+	for i := from; i < to; i++ {
+		call := do(n, &coord.Call{
+			Kind: kind, Intent: coord.IntentWrite, Keyspace: "t", Key: key(i), Version: testVersion(1, make([]byte, 80)),
+		})
+		if call.Err != nil {
+			t.Fatal(call.Err)
+		}
+	}
+	return n.records.cache.misses.Load() - before
+}
+
+func withSmallCache(t *testing.T, test func(*testing.T, *Node)) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := openTestNode(t, NodeOptions{KeyCacheBytes: 64 << 10})
+		time.Sleep(time.Second)
+		test(t, n)
+	})
+}
+
+func TestRecordsDoNotEvictTheKeysOfUsers(t *testing.T) {
+	withSmallCache(t, func(t *testing.T, n *Node) {
+		callEach(t, n, coord.CallApply, userKey, 0, 300)
+		callEach(t, n, coord.CallApply, receiptKey, 0, 2000)
+		if misses := callEach(t, n, coord.CallApply, stampedKey, 0, 2000); misses != 0 {
+			t.Errorf("%d new stamped keys were looked up on disk", misses)
+		}
+		for _, when := range []string{"before", "after"} {
+			if misses := callEach(t, n, coord.CallRead, userKey, 0, 400); misses != 0 {
+				t.Errorf("%d reads of present and absent keys went to disk %s a restart", misses, when)
+			}
+			if !read(n, receiptKey(0)).Held.Exists() || !read(n, stampedKey(0)).Held.Exists() {
+				t.Errorf("an evicted record seems absent %s a restart", when)
+			}
+			n = reopen(t, n)
+			time.Sleep(time.Second)
+		}
+	})
+}
+
+func TestCacheBecomesCompleteAgain(t *testing.T) {
+	for _, key := range []func(int) string{userKey, receiptKey} {
+		withSmallCache(t, func(t *testing.T, n *Node) {
+			callEach(t, n, coord.CallApply, key, 0, 2000)
+			receipts, _ := n.tree.Receipts()
+			if n.records.cache.HasRoom(2000-receipts, receipts) || callEach(t, n, coord.CallHead, key, -1, 0) == 0 {
+				t.Fatalf("the cache claims room for all keys like %q", key(0))
+			}
+			callEach(t, n, coord.CallDrop, key, 500, 2000)
+			time.Sleep(2 * reloadEvery)
+			if misses := callEach(t, n, coord.CallHead, key, 0, 3000); misses != 0 {
+				t.Errorf("%d lookups of keys like %q went to disk", misses, key(0))
+			}
+		})
+	}
+}
+
+func TestDroppedRecordsLeaveTheCache(t *testing.T) {
+	withSmallCache(t, func(t *testing.T, n *Node) {
+		for i := 0; i < 2000; i += 20 {
+			callEach(t, n, coord.CallApply, stampedKey, i, i+20)
+			callEach(t, n, coord.CallDrop, stampedKey, i, i+20)
+		}
+		if got := n.Stats().KeyCache; got.Bytes > 8<<10 || got.Misses != 0 {
+			t.Errorf("the cache has %+v, want little more than the memory of 20 keys, and no misses", got)
+		}
+	})
+}
+
+func TestScanReadsFewSkippedRecords(t *testing.T) {
+	n := openTestNode(t, NodeOptions{})
+	callEach(t, n, coord.CallApply, receiptKey, 0, 2000)
+	req := coord.ScanRequest{Keyspace: "t", Span: ring.Everything(), Skip: coord.InternalPrefixes()}
+	visits := 0
+	err := n.records.walk(t.Context(), n.db, req, func(coord.Position, *record) (bool, error) {
+		visits++
+		return true, nil
+	})
+	if err != nil || visits <= maxSequentialSkip || visits > 100 {
+		t.Errorf("%d of 2000 records were read, error %v; want a few, at which a page can end", visits, err)
 	}
 }

@@ -5,13 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
-	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // maxChecksumWork limits the records read plus the checksums returned. At the limit, further token ranges are omitted.
@@ -43,6 +39,7 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		}
 		return true, nil
 	}
+	wanted := &coord.ScanRequest{Keyspace: req.Keyspace}
 	all, total := make([]coord.SpanChecksums, len(req.Spans)), 0
 	for i, span := range req.Spans {
 		if span.First > span.Last {
@@ -51,7 +48,7 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 		for _, part := range n.tree.Checksums(span, table) {
 			if err = ctx.Err(); err == nil {
 				first, end := recordsOf(part, nil)
-				err = n.records.visitKeyspace(ctx, it, &coord.ScanRequest{Keyspace: req.Keyspace}, first, end, addRecord)
+				err = n.records.visitKeyspace(ctx, it, wanted, first, end, addRecord)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("%w: checksums: %w", coord.ErrReplicaUnavailable, err)
@@ -68,34 +65,16 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 
 // countTree builds the hash tree and fills the cache from a snapshot of the database, in the background.
 func (n *Node) countTree() {
-	var snapshot *pebble.Snapshot
 	var counted *hashtree.Tree
-	var load resident.Load
-	if n.calls.run(context.Background(), 0, func() error {
-		snapshot = n.db.NewSnapshot()
-		counted = n.tree.Begin(time.Duration(n.records.committed.Load()))
-		load = n.records.cache.BeginLoad()
-		return nil
-	}) != nil {
-		return // The node was closed.
-	}
-	defer snapshot.Close()
-	visits := 0
-	err := n.records.walk(n.background, snapshot, coord.ScanRequest{Span: ring.Everything()},
-		func(at coord.Position, rec *record) (bool, error) {
-			counted.Count(&at, &rec.head, rec.size)
-			n.forgetter.note(&at)
-			n.records.cache.load(load, new(n.records.entryOf(at, rec)))
-			if visits++; visits%checkEvery == 0 {
-				time.Sleep(time.Millisecond) // The pause leaves processor time for reads and writes.
-			}
-			return true, nil
-		})
+	begin := func() { counted = n.tree.Begin(time.Duration(n.records.committed.Load())) }
+	err := loadCache(n, begin, func(at coord.Position, rec *record) {
+		counted.Count(&at, &rec.head, rec.size)
+		n.forgetter.note(&at)
+	})
 	if err == nil {
-		load.Finish()
 		n.tree.Complete(counted)
 		n.calls.post(func() error { return n.records.correctCount(n.tree) })
-	} else if n.background.Err() == nil {
+	} else if n.Unavailable() == nil {
 		n.warn(fmt.Errorf("count the hash tree: %w", err))
 	}
 }

@@ -131,7 +131,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 	ids := newInternTable()
 	n.records = records{
 		db: n.db, clock: &n.clock, ids: ids,
-		cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache)), intern: ids.bytes},
+		cache: &cache{Cache: resident.New(cmp.Or(opts.KeyCacheBytes, m.keyCache), rank), intern: ids.bytes},
 	}
 	if err = n.loadState(); err == nil {
 		err = n.space.Measure()
@@ -205,6 +205,7 @@ func (n *Node) start(m memory) {
 	n.running.Go(n.keepTime)
 	n.running.Go(n.maintain)
 	n.running.Go(n.countTree)
+	n.running.Go(func() { keepCacheComplete(n) })
 	n.running.Go(n.reclaim)
 	n.running.Go(n.scrub)
 	n.running.Go(n.names.build)

@@ -34,6 +34,8 @@ type Tree struct {
 	sizes     map[string]*coord.Usage // sizes holds what each keyspace stores, as counted for quotas. Zero totals have no entry.
 	horizon   expiry.Position         // Values that expire before this position in the expiry index do not count as live bytes.
 
+	receipts int64 // receipts counts the keys for which coord.IsReceiptKey holds.
+
 	since    time.Duration // since is the node's uptime at the last commit in the snapshot that the tree is built from.
 	snapshot *Tree         // snapshot is a second tree, which adds up a database snapshot during a rebuild.
 	counted  bool          // counted is set once the tree covers all keys of the database.
@@ -63,6 +65,7 @@ func New(bits uint8, maxEntries int) *Tree {
 
 // clear removes all entries and makes the tree incomplete. The caller holds t.mu.
 func (t *Tree) clear() {
+	t.receipts = 0
 	t.leaves = make([][]leafEntry, 1<<t.bits)
 	t.keyspaces = make(map[string]*treeKeyspace)
 	t.sizes = make(map[string]*coord.Usage)
@@ -252,6 +255,9 @@ func (t *Tree) apply(c *Change) {
 	growth := t.usage(c.Key, c.After, c.SizeAfter)
 	growth.Add(t.usage(c.Key, c.Before, c.SizeBefore), -1)
 	t.resize(c.Key.Keyspace, growth)
+	if coord.IsReceiptKey(c.Key.Key) {
+		t.receipts += keys
+	}
 }
 
 // Begin starts to rebuild the tree from a database snapshot, given the node's running time at the snapshot's last commit.
@@ -282,6 +288,7 @@ func (t *Tree) Complete(counted *Tree) {
 		return
 	}
 	t.snapshot = nil
+	t.receipts += counted.receipts
 	for t.bits > counted.bits {
 		t.widen()
 	}
@@ -320,6 +327,13 @@ func (t *Tree) LiveKeyspaces() []string {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(t.sizes)), func(name string) bool {
 		return t.sizes[name].Live == 0
 	})
+}
+
+// Receipts returns the number of receipts and idempotency records, or reports false while the tree is being built.
+func (t *Tree) Receipts() (keys int64, known bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.receipts, t.counted
 }
 
 // Sizes returns what each keyspace holds, or false while the tree is being built.

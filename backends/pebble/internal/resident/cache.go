@@ -4,6 +4,9 @@
 // absent, so a write needs no lookup in the database. If memory is short, a shard therefore evicts values before heads.
 // Eviction spares recently used records, like the CLOCK algorithm (Corbató, 1968).
 //
+// Guests are records that only use the memory which the others leave free. A shard evicts all guests before anything
+// else, and remembers the highest Rank among them. It so still knows that a guest of a higher rank is absent.
+//
 // The invariant: what the cache says about a key is the result of the key's last Commit. A record from the database
 // may be outdated on arrival, so Fill and Load accept a record only if no commit can have come in between.
 //
@@ -21,6 +24,9 @@ type Record struct {
 	Value []byte // Value is empty if the value is empty or not in memory.
 }
 
+// Rank is 0 for an ordinary key, and positive for a guest. New guests should have higher ranks than old ones.
+type Rank int64
+
 // Cache is a set of shards. Cache is safe for concurrent use, and copies all arguments.
 type Cache struct {
 	seed   maphash.Seed
@@ -32,10 +38,12 @@ type Cache struct {
 const shardBytes = 256 << 10
 
 // New returns an empty cache that grows up to the given size. Every lookup misses at first.
-func New(bytes int64) *Cache {
+// The function rank must always give the same result for a key.
+func New(bytes int64, rank func(key []byte) Rank) *Cache {
 	c := &Cache{seed: maphash.MakeSeed(), shards: make([]shard, bytes/shardBytes+1)}
 	for i := range c.shards {
 		c.shards[i].seed, c.shards[i].limit = c.seed, int(bytes/int64(len(c.shards)))
+		c.shards[i].ranker, c.shards[i].lacks = rank, everything()
 	}
 	return c
 }
@@ -59,7 +67,7 @@ func (c *Cache) Get(key []byte, read func(Record)) Stamp {
 	if _, found := s.find(key, hash); found != nil {
 		found.mark(flagUsed)
 		read(Record{found.head(), found.value()})
-	} else if s.complete {
+	} else if !s.lacks.includes(s.rank(key)) {
 		read(Record{})
 	}
 	return s.stamp
@@ -97,14 +105,18 @@ func (c *Cache) each(f func(*shard)) {
 func (c *Cache) Reset(empty bool) {
 	c.each(func(s *shard) {
 		s.stamp++
-		s.cells, s.slots, s.keys, s.load, s.complete = nil, nil, 0, 0, empty
+		s.cells, s.slots, s.keys = nil, nil, 0
+		s.load, s.lacks = 0, everything()
+		if empty {
+			s.lacks = gap{}
+		}
 	})
 }
 
 // Stats describes a cache.
 type Stats struct {
 	Bytes    int64   // Bytes is the allocated memory.
-	Complete float64 // Complete is the share of the shards that hold the metadata of all their keys, from 0 to 1.
+	Complete float64 // Complete is the share of the shards that hold the heads of all ordinary keys, from 0 to 1.
 }
 
 // Stats returns the current figures.
@@ -112,7 +124,7 @@ func (c *Cache) Stats() (stats Stats) {
 	complete := 0
 	c.each(func(s *shard) {
 		stats.Bytes += int64(cap(s.cells) + slotBytes*len(s.slots))
-		if s.complete {
+		if !s.lacks.ordinary {
 			complete++
 		}
 	})

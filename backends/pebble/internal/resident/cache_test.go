@@ -14,11 +14,15 @@ func get(c *Cache, key string) (r Record, known bool, stamp Stamp) {
 	return r, known, stamp
 }
 
+func noGuests([]byte) Rank { return 0 }
+
+func byLastDigit(key []byte) Rank { return max(Rank(key[len(key)-1])-'4', 0) }
+
 // exercise compares a cache with a map, through commits, late fills, and loads of outdated snapshots.
 func exercise(seed uint64) error {
 	random := rand.New(rand.NewPCG(seed, 0))
 	limit, keys := int64(1)<<(9+random.IntN(11)), 1<<random.IntN(12)
-	c, database := New(limit), map[string]Record{}
+	c, database := New(limit, byLastDigit), map[string]Record{}
 	var load Load
 	var snapshot []func()
 	var fills []func()
@@ -45,6 +49,8 @@ func exercise(seed uint64) error {
 				snapshot = append(snapshot, func() { load.Add([]byte(key), r) })
 			}
 			snapshot = append(snapshot, load.Finish)
+		case n < 452:
+			c.DropAbsent()
 		case n < 600 && len(snapshot) > 0:
 			part := min(1+keys/50, len(snapshot))
 			for _, add := range snapshot[:part] {
@@ -87,7 +93,7 @@ func TestDegradesGradually(t *testing.T) {
 		keys          int
 		heads, values float64 // shares that are held at least
 	}{{4000, 1, 1}, {7000, 1, 0.4}, {10_000, 1, 0.05}, {20_000, 0.5, 0}} {
-		c := New(limit)
+		c := New(limit, noGuests)
 		c.Reset(true)
 		for i := range tc.keys {
 			c.Commit(fmt.Append(nil, "key", i), record)
@@ -104,7 +110,7 @@ func TestDegradesGradually(t *testing.T) {
 }
 
 func TestKeepsWhatIsUsed(t *testing.T) {
-	c, record := New(1<<20), Record{Head: make([]byte, 50), Value: make([]byte, 100)}
+	c, record := New(1<<20, noGuests), Record{Head: make([]byte, 50), Value: make([]byte, 100)}
 	c.Commit([]byte("hot"), record)
 	for i := range 50_000 {
 		c.Commit(fmt.Append(nil, "key", i), record)

@@ -15,6 +15,7 @@ const (
 
 	flagUsed     = 1 // The cached record was read since the shard's memory was last compacted.
 	flagReplaced = 2 // The key's record has moved to a larger cell, so this cell is garbage.
+	flagGuest    = 4 // The key has a positive Rank.
 )
 
 func cellSize(key, head, value int) int {

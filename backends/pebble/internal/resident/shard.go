@@ -4,21 +4,51 @@ import (
 	"bytes"
 	"hash/maphash"
 	"iter"
+	"math"
 	"sync"
 )
 
 // shard is one part of the cache: a hash table with linear probing. Only the compaction in repack removes keys.
 type shard struct {
-	seed  maphash.Seed
-	limit int // limit is the maximum size of the records and the hash table together, in bytes.
+	seed   maphash.Seed
+	limit  int // limit is the maximum size of the records and the hash table together, in bytes.
+	ranker func(key []byte) Rank
 
-	mu       sync.Mutex
-	cells    []byte // cells holds the encoded records back to back, oldest first.
-	slots    []slot
-	keys     int // keys is the number of used slots.
-	stamp    Stamp
-	load     uint64 // load identifies the Load that is filling the shard, or is 0.
-	complete bool   // complete is set if every key that the shard lacks is absent from the database.
+	mu      sync.Mutex
+	cells   []byte // cells holds the encoded records back to back, oldest first.
+	key     []byte // key is a reusable buffer.
+	slots   []slot
+	keys    int // keys is the number of used slots.
+	stamp   Stamp
+	load    uint64 // load identifies the Load that is filling the shard, or is 0.
+	lacks   gap    // Outside lacks, a key that the shard does not hold is absent from the database.
+	evicted gap    // evicted covers the keys that the shard has lost since the last Load began.
+}
+
+// rank returns the Rank of a key. The key is copied, so that the caller's buffer can stay on the stack.
+func (s *shard) rank(key []byte) Rank {
+	s.key = append(s.key[:0], key...)
+	return s.ranker(s.key)
+}
+
+// gap is a set of keys that may be missing from a shard. The zero gap is empty.
+type gap struct {
+	ordinary bool // ordinary includes all keys except guests.
+	guests   Rank // The guests up to this rank are included.
+}
+
+func everything() gap { return gap{true, math.MaxInt64} }
+
+func (g *gap) includes(r Rank) bool {
+	if r == 0 {
+		return g.ordinary
+	}
+	return r <= g.guests
+}
+
+func (g *gap) add(r Rank) {
+	g.ordinary = g.ordinary || r == 0
+	g.guests = max(g.guests, r)
 }
 
 // slot is an entry of the hash table, and 0 if free. A used slot has the position of a record in the upper half, and
@@ -69,7 +99,7 @@ func (s *shard) put(key []byte, hash uint32, r Record) {
 		old.mark(flagReplaced)
 	}
 	if size > largest {
-		s.loseKey()
+		s.loseKey(key)
 		return
 	}
 	if len(s.cells)+size > cap(s.cells) || old == nil && s.keys >= len(s.slots)*7/8 {
@@ -82,21 +112,27 @@ func (s *shard) put(key []byte, hash uint32, r Record) {
 	offset := len(s.cells)
 	s.cells, *at = s.cells[:offset+size], newSlot(offset, hash)
 	s.cells[offset] = 0
+	if s.rank(key) > 0 {
+		s.cells[offset] = flagGuest
+	}
 	cell(s.cells[offset:]).write(size, key, r)
 }
 
-func (s *shard) loseKey() {
-	s.load, s.complete = 0, false
+func (s *shard) loseKey(key []byte) {
+	rank := s.rank(key)
+	s.lacks.add(rank)
+	s.evicted.add(rank)
 }
 
 // needed iterates over the encoded records that are not garbage. The loop body may overwrite the current record.
 func (s *shard) needed() iter.Seq[cell] {
-	cells, complete := s.cells, s.complete
+	cells, lacks := s.cells, s.lacks
 	return func(yield func(cell) bool) {
 		for len(cells) > 0 {
 			c := cell(cells)
 			cells = cells[c.size():]
-			if !c.has(flagReplaced) && !(complete && len(c.head()) == 0) && !yield(c) {
+			garbage := c.has(flagReplaced) || len(c.head()) == 0 && !lacks.includes(s.rank(c.key()))
+			if !garbage && !yield(c) {
 				return
 			}
 		}
@@ -106,26 +142,38 @@ func (s *shard) needed() iter.Seq[cell] {
 // slotsFor returns the number of slots for a number of keys, with room for a third more keys.
 func slotsFor(keys int) int { return keys*3/2 + 8 }
 
-// usage holds the bytes of a shard's metadata (heads) and values, indexed by cold or hot (recently used).
-type usage struct{ heads, values [2]int }
+// usage holds the bytes of a shard's metadata (heads) and values, indexed by cold, hot (recently used) or guest.
+type usage struct{ heads, values [3]int }
 
-const cold, hot = 0, 1
+const cold, hot, guest = 0, 1, 2
+
+func (u usage) total() (bytes int) {
+	for t := range u.heads {
+		bytes += u.heads[t] + u.values[t]
+	}
+	return bytes
+}
 
 func temperature(c cell) int {
+	if c.has(flagGuest) {
+		return guest
+	}
 	if c.has(flagUsed) {
 		return hot
 	}
 	return cold
 }
 
-// surplus returns how many bytes of metadata and values, cold and hot, must be evicted to get down to the given size.
+// surplus returns how many bytes of metadata and values of each kind must be evicted to get down to the given size.
 func (u usage) surplus(most int, allHeads bool) (drop usage) {
-	excess := u.heads[cold] + u.heads[hot] + u.values[cold] + u.values[hot] - most
+	excess := u.total() - most
 	take := func(bytes int) int {
 		bytes = max(min(bytes, excess), 0)
 		excess -= bytes
 		return bytes
 	}
+	drop.values[guest] = take(u.values[guest])
+	drop.heads[guest] = take(u.heads[guest])
 	drop.values[cold] = take(u.values[cold])
 	if allHeads && excess <= u.values[hot] {
 		drop.values[hot] = take(u.values[hot])
@@ -153,9 +201,9 @@ func (s *shard) repack(more int) {
 	}
 	clear(s.slots)
 	limit := s.limit - slotBytes*len(s.slots)
-	drop := held.surplus(limit-s.limit/8, s.complete || s.load != 0)
+	drop := held.surplus(limit-s.limit/8, !s.lacks.ordinary || s.load != 0 && !s.evicted.ordinary)
 
-	all := held.heads[cold] + held.heads[hot] + held.values[cold] + held.values[hot]
+	all := held.total()
 	cells, packed := s.needed(), s.cells[:0]
 	if want := min(all+all/2+4*more, limit); want > cap(packed) ||
 		want < cap(packed)/2 || limit < cap(packed)-s.limit/64 {
@@ -170,13 +218,13 @@ func (s *shard) repack(more int) {
 		}
 		if drop.heads[t] > 0 {
 			drop.heads[t] -= head
-			s.loseKey()
+			s.loseKey(key)
 			continue
 		}
 		hash, offset := uint32(maphash.Bytes(s.seed, key)), len(s.cells)
 		at, _ := s.find(key, hash)
 		s.cells, *at = s.cells[:offset+head+value], newSlot(offset, hash)
-		s.cells[offset] = 0
+		s.cells[offset] = c[0] & flagGuest
 		cell(s.cells[offset:]).write(head+value, key, r)
 		s.keys++
 	}
