@@ -50,8 +50,13 @@ type Usage struct {
 	LeasesAndReceipts int64
 	Tombstones        int64 // Tombstones counts the names of deleted and expired keys, and of absent keys that were locked.
 	// Transient counts expired values that have not been dropped yet, transaction records, and the transaction responses
-	// that release 0.1.0 has stored (see ReceiptType). No limit applies to Transient.
+	// that release 0.1.0 has stored (see ReceiptType). Only its part Stamped has a limit.
 	Transient int64
+
+	// The following sizes are parts of those above. Nodes before release 0.3.0 report them as 0.
+	Leases      int64 // Leases is a part of LeasesAndReceipts.
+	EndedLeases int64 // EndedLeases is the part of Tombstones that leases have left.
+	Stamped     int64 // Stamped is the part of Transient that stamped keys take, with their locks and tombstones.
 }
 
 // Add adds n times v to u.
@@ -60,6 +65,9 @@ func (u *Usage) Add(v Usage, n int64) {
 	u.LeasesAndReceipts += n * v.LeasesAndReceipts
 	u.Tombstones += n * v.Tombstones
 	u.Transient += n * v.Transient
+	u.Leases += n * v.Leases
+	u.EndedLeases += n * v.EndedLeases
+	u.Stamped += n * v.Stamped
 }
 
 // StoredSizes is how much tenants store.

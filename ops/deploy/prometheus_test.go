@@ -47,6 +47,7 @@ func pages() string {
 	large, list := new(collection.Census), collection.Encode(coord.TypeList, make([]collection.Member, collection.LargeMembers))
 	large.Observe("shop", "queue", new(coord.State), &coord.Mutation{Kind: coord.MutationSet, Type: coord.TypeList, Value: list})
 	s.LargeCollections(large)
+	s.Quotas(func(int) []metrics.Quota { return []metrics.Quota{{Allowances: []metrics.Allowance{{}}}} })
 	for _, name := range processMetrics {
 		s.Gauge(name, "Shown.", func() float64 { return 0 })
 	}

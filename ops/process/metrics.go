@@ -57,10 +57,23 @@ func measureLimits(page *metrics.Set, l *limit.Limiter) {
 	page.Quotas(func(n int) []metrics.Quota {
 		var all []metrics.Quota
 		for _, q := range l.Quotas(n) {
-			all = append(all, metrics.Quota(q))
+			all = append(all, quotaMetrics(q))
 		}
 		return all
 	})
+}
+
+func quotaMetrics(q limit.QuotaUse) metrics.Quota {
+	of := func(name string, part int) metrics.Allowance {
+		return metrics.Allowance{Name: name, Stored: q.Stored[part], Limit: q.Limit[part]}
+	}
+	return metrics.Quota{
+		Tenant: q.Tenant, Stored: q.Stored[limit.Data], Limit: q.Limit[limit.Data],
+		Allowances: []metrics.Allowance{
+			of("records", limit.Records), of("stamped", limit.Stamped), of("tombstones", limit.Names),
+			of("leases", limit.Leases), of("lease_tombstones", limit.LeaseNames),
+		},
+	}
 }
 
 // measureMessages adds the batching between coordinators and storage nodes to

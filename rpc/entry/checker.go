@@ -98,8 +98,9 @@ func (c *Checker) update(
 		return coord.UpdateRequest{}, check.Invalid(
 			"consistency is one, want quorum or all for an operation that depends on the current value")
 	}
+	record := c.recordOf(r.IdempotencyKey, r.Stamp)
 	request := coord.UpdateRequest{
-		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, r.IdempotencyKey, update),
+		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, record, update),
 		Level: max(write.Level, coord.Quorum), Deadline: write.Deadline, Stamp: r.Stamp,
 	}
 	// A TTL counts in the form in which the client has sent it, as seconds or as a duration. The other form is 0.

@@ -45,8 +45,7 @@ func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	if err == nil && !readOnly && !r.Delete {
 		err = check.Value(r.Value, p.gate.opts.MaxValue)
 		p.demand.Bytes += len(r.Value)
-		for resource, bytes := range p.gate.Checker.withRecord(mostGrowth(r.Key, len(r.Value), false),
-			r.IdempotencyKey, false) {
+		for resource, bytes := range p.gate.Checker.mostNeed(r, len(r.Value)) {
 			p.growth[resource] += bytes
 		}
 	}

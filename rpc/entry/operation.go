@@ -66,8 +66,7 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 	if g.start(ctx, o, r, write.Level, &write.Deadline, parent, w, err) {
 		write.Trace = o.Trace
 		if !g.limiter.HasQuota(&o.pass, r.Tenant) || o.Group != nil && o.Group.reserved ||
-			g.limiter.Reserve(r.Tenant,
-				g.Checker.withRecord(mostGrowth(r.Key, len(r.Value), r.Delete), r.IdempotencyKey, r.Delete)) {
+			g.limiter.Reserve(r.Tenant, g.Checker.mostNeed(r, len(r.Value))) {
 			g.engine().StartWrite(o.context(), write, o)
 		} else if o.awaitSlot(r) {
 			(&replacement{o, write}).start()

@@ -81,7 +81,7 @@ func (g *Gate) updateInternal(ctx context.Context, u coord.UpdateRequest, renewa
 	if u.Lease {
 		r.Key, key = u.Key, coord.LeaseKey(u.Key)
 	}
-	u.Update = g.Checker.withinLimits(u.Tenant, key, "", u.Update)
+	u.Update = g.Checker.withinLimits(u.Tenant, key, recordCharge{}, u.Update)
 	u.NeedsValue, u.Level, u.Deadline = true, coord.Quorum, b.Began.Add(g.opts.WriteTimeout)
 	b.Method = WriteKey
 	g.startUpdate(ctx, &b.Operation, r, u, "", b, check.Tenant(u.Tenant))

@@ -20,10 +20,14 @@ func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Ne
 	if coord.IsInternalKey(key) {
 		size, name = limit.Records, coord.HeadBytes+len(key)
 	}
+	names := limit.Names
+	if lease {
+		size, names = limit.Leases, limit.LeaseNames
+	}
 	if found.Exists {
 		need[size] -= int64(name + len(found.Value))
 	} else {
-		need[limit.Names] = int64(coord.HeadBytes + len(key))
+		need[names] = int64(coord.HeadBytes + len(key))
 	}
 	if next.Kind == coord.MutationSet {
 		need[size] += int64(name + len(next.Value))
@@ -51,12 +55,40 @@ func mostGrowth(key string, bytes int, deletes bool) limit.Need {
 // recordBytes is about what the idempotency record of a request on one key adds to a tenant's storage.
 const recordBytes = 192
 
-// withRecord adds a request's idempotency record to need. A deletion needs no room, so that a tenant can free space.
-func (c *Checker) withRecord(need limit.Need, idempotencyKey string, deletes bool) limit.Need {
-	if c.opts.RecordsCount && idempotencyKey != "" && !deletes {
-		need[limit.Records] += recordBytes
+// recordCharge is what the idempotency record of a request on one key adds to a part of the quota, such as limit.Records.
+// The zero value adds nothing.
+type recordCharge struct {
+	part  int
+	bytes int64
+}
+
+// recordOf returns the charge for a request's record. The storage nodes keep stamped keys whatever the configured store.
+func (c *Checker) recordOf(idempotencyKey string, stamp coord.Stamp) recordCharge {
+	if idempotencyKey == "" || stamp == 0 && !c.opts.RecordsCount {
+		return recordCharge{}
+	}
+	return recordCharge{recordPart(stamp), recordBytes}
+}
+
+// recordPart returns the part of the quota in which a request's record or receipt counts.
+func recordPart(stamp coord.Stamp) int {
+	if stamp != 0 {
+		return limit.Stamped
+	}
+	return limit.Records
+}
+
+// addTo adds the record to need. A deletion needs no room, so that a tenant can free space.
+func (r recordCharge) addTo(need limit.Need, deletes bool) limit.Need {
+	if !deletes {
+		need[r.part] += r.bytes
 	}
 	return need
+}
+
+// mostNeed returns the most that a request and its record add to a tenant's storage. bytes is the value's size.
+func (c *Checker) mostNeed(r *KeyRequest, bytes int) limit.Need {
+	return c.recordOf(r.IdempotencyKey, r.Stamp).addTo(mostGrowth(r.Key, bytes, r.Delete), r.Delete)
 }
 
 // payment is how much of the storage quota one request has been charged. The request's function may run several times.
@@ -80,7 +112,7 @@ func (p *payment) raise(l *limit.Limiter, tenant string, need limit.Need) error 
 
 // withinLimits wraps update, so that the value size limit and the tenant's quota apply to the computed value.
 // A violation leaves the key unchanged and becomes the response. A change that needs no more space always passes.
-func (c *Checker) withinLimits(tenant, key, idempotencyKey string, update coord.UpdateFunc) coord.UpdateFunc {
+func (c *Checker) withinLimits(tenant, key string, record recordCharge, update coord.UpdateFunc) coord.UpdateFunc {
 	var quota payment
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		next, response := update(found, now)
@@ -92,9 +124,10 @@ func (c *Checker) withinLimits(tenant, key, idempotencyKey string, update coord.
 			text := fmt.Sprintf("the value would have %d bytes, want at most %d", len(next.Value), c.opts.MaxValue)
 			return coord.Mutation{}, &rejectedError{kind: coord.ErrInvalidRequest, text: text}
 		}
-		need := c.withRecord(growth(key, &found, &next), idempotencyKey, next.Kind == coord.MutationDelete)
-		if _, rejected := response.(*rejectedError); rejected && need[limit.Records] > 0 {
-			need[limit.Records] += int64(len(EncodeResponse(response))) // The record of a failed condition contains the current value.
+		need := record.addTo(growth(key, &found, &next), next.Kind == coord.MutationDelete)
+		if _, rejected := response.(*rejectedError); rejected && record.bytes > 0 {
+			// The record of a failed condition contains the current value.
+			need[record.part] += int64(len(EncodeResponse(response)))
 		}
 		if found.Exists && found.Value == nil && len(next.Value) <= coord.ShortValueBytes {
 			need[limit.Data] = min(need[limit.Data], 0) // Only values above ShortValueBytes go unfetched, so the new value is shorter and adds no data.
@@ -111,8 +144,7 @@ func (c *Checker) withinLimits(tenant, key, idempotencyKey string, update coord.
 func (g *Gate) prepareQuota(r *KeyRequest, update *coord.UpdateRequest) {
 	update.NeedsValue = update.NeedsValue || len(r.Value) > coord.ShortValueBytes
 	if !r.SkipQuota && !r.Delete {
-		g.limiter.Prepare(r.Tenant,
-			g.Checker.withRecord(mostGrowth(r.Key, len(r.Value)+r.OtherBytes, false), r.IdempotencyKey, false))
+		g.limiter.Prepare(r.Tenant, g.Checker.mostNeed(r, len(r.Value)+r.OtherBytes))
 	}
 }
 
@@ -141,8 +173,8 @@ func (r *replacement) Found(current coord.ReadResult, err error) {
 			next.Kind = coord.MutationDelete
 		}
 		need := growth(r.write.Key, &coord.State{Exists: err == nil, Value: current.Value}, &next)
-		err = r.gate.limiter.Store(r.write.Tenant,
-			r.gate.Checker.withRecord(need, r.write.IdempotencyKey, r.write.Delete))
+		record := r.gate.Checker.recordOf(r.write.IdempotencyKey, r.write.Stamp)
+		err = r.gate.limiter.Store(r.write.Tenant, record.addTo(need, r.write.Delete))
 	}
 	if err != nil && r.write.IdempotencyKey == "" {
 		r.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
@@ -162,9 +194,9 @@ func (m *meter) reserveLocks() bool {
 	for _, key := range m.Writes {
 		names += int64(coord.HeadBytes + len(key))
 	}
-	m.gate.limiter.Prepare(m.Tenant, limit.Need{
-		limit.Data: names + int64(m.Bytes), limit.Records: names, limit.Names: names,
-	})
+	need := limit.Need{limit.Data: names + int64(m.Bytes), limit.Names: names}
+	need[recordPart(m.Stamp)] = names
+	m.gate.limiter.Prepare(m.Tenant, need)
 	return m.gate.limiter.Reserve(m.Tenant, limit.Need{limit.Locks: names})
 }
 
@@ -173,7 +205,7 @@ const freeResponseBytes = 256
 
 // chargeQuota charges the quota for a transaction's changes and idempotency record, and returns the changes that the
 // engine must make. A transaction that deletes keys and adds no data needs no room for its record, unless the response
-// outweighs the deleted keys. The excess then counts against the larger bound, limit.Names.
+// outweighs the deleted keys. The excess then counts against a larger bound, limit.Names or limit.Stamped.
 func (m *meter) chargeQuota(
 	get func(string) (coord.State, bool), changes map[string]coord.Mutation, response any,
 ) (map[string]coord.Mutation, error) {
@@ -195,10 +227,14 @@ func (m *meter) chargeQuota(
 	switch {
 	case m.IdempotencyKey == "" || len(m.Writes) == 0:
 	case deletes == 0 || need[limit.Data] > 0:
-		need[limit.Records] = int64(coord.HeadBytes + len(coord.ReceiptKey(m.IdempotencyKey)) +
+		need[recordPart(m.Stamp)] = int64(coord.HeadBytes + len(coord.ReceiptKey(m.IdempotencyKey)) +
 			len(m.Fingerprint) + len(m.Encode(response)))
 	default:
-		need[limit.Names] += max(int64(len(m.Encode(response))-deletes*freeResponseBytes)+need[limit.Data], 0)
+		part := limit.Names
+		if m.Stamp != 0 {
+			part = limit.Stamped
+		}
+		need[part] += max(int64(len(m.Encode(response))-deletes*freeResponseBytes)+need[limit.Data], 0)
 	}
 	return needed, m.quota.raise(m.gate.limiter, m.Tenant, need)
 }

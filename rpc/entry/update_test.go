@@ -253,7 +253,7 @@ func TestBucketOfScriptsIsNeitherAValueNorACollection(t *testing.T) {
 		t.Fatal(err)
 	}
 	update := writeIf(&KeyRequest{Value: binary.AppendUvarint([]byte{10}, 1<<20)}, coord.ReceiptType)
-	if _, _, err := run(g.Checker.withinLimits("t", coord.ScriptsKey('a'), "", update), deleted); err != nil {
+	if _, _, err := run(g.Checker.withinLimits("t", coord.ScriptsKey('a'), recordCharge{}, update), deleted); err != nil {
 		t.Error(err)
 	}
 }

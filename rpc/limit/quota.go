@@ -23,11 +23,11 @@ const (
 // counts every written byte as growth, so without slack a tenant that often replaces values could not use the whole quota.
 const quotaSlack = 10
 
-// A storage quota bounds four kinds of data (resources) separately. These constants are the indexes of a Need.
+// A storage quota bounds several kinds of data (resources) separately. These constants are the indexes of a Need.
 const (
 	// Data is the size of the live keys and values, and may reach the quota.
 	Data = iota
-	// Records is the size of leases, receipts and idempotency records, and may reach max(quota, minAllowance).
+	// Records is the size of receipts, idempotency records and scripts, and may reach max(quota, minAllowance).
 	Records
 	// Names is the size of tombstones, leases, receipts and idempotency records, and may reach namesFactor times
 	// max(quota, minAllowance). A new key is charged for its tombstone at once, because the later deletion must not fail.
@@ -35,19 +35,36 @@ const (
 	// Locks is the size of tombstones, which locking an absent key leaves. A transaction may lock keys that may be
 	// absent while this size is below max(quota, minAllowance).
 	Locks
+	// Leases is the size of leases, and may reach max(quota, minAllowance).
+	Leases
+	// LeaseNames is like Names, but counts only leases and their tombstones, so that nothing else can keep out a lease.
+	LeaseNames
+	// Stamped is the size of stamped keys (see coord.Stamp), and may reach max(quota, minStamped).
+	Stamped
 	resources
 )
 
-// Besides live data, a tenant may store max(quota, minAllowance) bytes of leases and stored responses of transactions.
+// Besides live data, a tenant may store max(quota, minAllowance) bytes of leases, and as many of records.
 // Together with tombstones, the limit is namesFactor times as high, because a cache or a queue leaves many tombstones,
 // which stay for about a day.
 const (
 	minAllowance = 128 << 10
 	namesFactor  = 32
+	minStamped   = 1 << 30
 )
 
 // Need is how many bytes a request adds to each part of a quota, such as Data. A negative size means freed space.
 type Need [resources]int64
+
+// covers reports whether n adds at least as much as other does, apart from tombstones.
+func (n Need) covers(other Need) bool {
+	for _, r := range []int{Data, Records, Leases, Stamped} {
+		if other[r] > max(n[r], 0) {
+			return false
+		}
+	}
+	return n[Data] > 0 || n[Leases] > 0
+}
 
 // quota tracks how many bytes a tenant stores.
 type quota struct {
@@ -67,7 +84,10 @@ type quota struct {
 func bounds(quota int64) Need {
 	quota = min(quota, math.MaxInt64/2/namesFactor)
 	allowance := max(quota, minAllowance)
-	return Need{Data: quota, Records: allowance, Names: namesFactor * allowance, Locks: allowance}
+	return Need{
+		Data: quota, Records: allowance, Names: namesFactor * allowance, Locks: allowance,
+		Leases: allowance, LeaseNames: namesFactor * allowance, Stamped: max(quota, minStamped),
+	}
 }
 
 // estimate returns the stored size of one kind of data: the last measurement, plus what has been admitted since.
@@ -87,12 +107,18 @@ func (q *quota) lacks(quota int64, need Need) int {
 
 // rejection returns the error that tells a client which part of the quota is full.
 func (q *quota) rejection(quota int64, resource int) error {
-	what, advice := "leases and receipts for idempotency keys", "release leases, wait for receipts to expire,"
+	what, advice := "scripts and receipts for idempotency keys", "wait for receipts to expire"
 	switch resource {
 	case Data:
 		what, advice = "keys and values", "delete keys"
 	case Names:
 		what, advice = "tombstones, leases and receipts", "wait for tombstones to be collected"
+	case Leases:
+		what, advice = "leases", "release leases"
+	case LeaseNames:
+		what, advice = "leases and their tombstones", "wait for tombstones to be collected"
+	case Stamped:
+		what, advice = "records for automatic idempotency keys", "wait two minutes"
 	}
 	return &Rejection{Kind: ErrQuota,
 		Text: fmt.Sprintf("%v: the tenant may store %d bytes of %s and stores about %d; %s or raise the limit",
@@ -101,8 +127,10 @@ func (q *quota) rejection(quota int64, resource int) error {
 
 // parts returns how much of each part of a quota is in use.
 func parts(u coord.Usage) Need {
-	records := u.LeasesAndReceipts
-	return Need{Data: u.Live, Records: records, Names: u.Tombstones + records, Locks: u.Tombstones}
+	return Need{
+		Data: u.Live, Records: u.LeasesAndReceipts - u.Leases, Names: u.Tombstones + u.LeasesAndReceipts,
+		Locks: u.Tombstones, Leases: u.Leases, LeaseNames: u.Leases + u.EndedLeases, Stamped: u.Stamped,
+	}
 }
 
 // record stores the sizes that the nodes have reported. The argument before is q.admitted from before they were asked.
@@ -171,7 +199,7 @@ func (l *Limiter) charge(t *tenant, id string, need Need, now int64) int {
 	if full := t.quota.lacks(t.limits.StoredBytes, need); full >= 0 {
 		return full
 	}
-	if need[Data] > 0 && need[Data] >= t.quota.refused[Data] && need[Records] >= t.quota.refused[Records] {
+	if need.covers(t.quota.refused) {
 		t.quota.refused = Need{}
 	}
 	if slices.Min(need[:]) < 0 {
@@ -274,10 +302,15 @@ func (l *Limiter) measure(ctx context.Context, ids []string, tenants []*tenant) 
 // QuotaUse compares a tenant's stored size with the quota.
 type QuotaUse struct {
 	Tenant        string
-	Stored, Limit int64 // Both sizes are in bytes.
+	Stored, Limit Need
+	fullest       float64 // fullest is the highest share in use of a part that can reject requests.
 }
 
+// rejecting lists the parts of a quota that reject requests when they are full.
+func rejecting() []int { return []int{Data, Records, Names, Leases, LeaseNames, Stamped} }
+
 // Quotas returns the n fullest of the tenants with a quota that have written lately, fullest first.
+// Quotas also starts a measurement if one is due, because records end while nobody writes.
 func (l *Limiter) Quotas(n int) []QuotaUse {
 	var all []QuotaUse
 	l.tenants.Range(func(id, value any) bool {
@@ -285,13 +318,17 @@ func (l *Limiter) Quotas(n int) []QuotaUse {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		if t.quota.known && t.limits.StoredBytes != coord.NoLimit {
-			all = append(all, QuotaUse{id.(string), t.quota.stored[Data], t.limits.StoredBytes})
+			l.measureSoon(t, l.now())
+			use := QuotaUse{Tenant: id.(string), Stored: t.quota.stored, Limit: bounds(t.limits.StoredBytes)}
+			for _, r := range rejecting() {
+				use.fullest = max(use.fullest, float64(use.Stored[r])/float64(use.Limit[r]))
+			}
+			all = append(all, use)
 		}
 		return true
 	})
 	slices.SortFunc(all, func(a, b QuotaUse) int {
-		return cmp.Or(cmp.Compare(float64(b.Stored)/float64(b.Limit), float64(a.Stored)/float64(a.Limit)),
-			cmp.Compare(a.Tenant, b.Tenant))
+		return cmp.Or(cmp.Compare(b.fullest, a.fullest), cmp.Compare(a.Tenant, b.Tenant))
 	})
 	return all[:min(n, len(all))]
 }
@@ -315,7 +352,7 @@ func (l *Limiter) FullPart(of *coord.Tenant, u coord.Usage) int {
 		t.mu.Unlock()
 	}
 	stored, most := parts(u), bounds(l.InForce(of.Limits).StoredBytes)
-	for _, r := range []int{Data, Records, Names} {
+	for _, r := range rejecting() {
 		if free := most[r] - stored[r]; free <= most[r]/fullWithin || free < refused[r] {
 			return r
 		}

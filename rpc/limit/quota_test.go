@@ -70,7 +70,7 @@ func TestQuota(t *testing.T) {
 		if !writes(t, l, 10) || writes(t, l, 11) {
 			t.Error("of 1000 bytes 990 are stored: 10 more must fit, and 11 must not")
 		}
-		if q := l.Quotas(5); len(q) != 1 || q[0] != (QuotaUse{"t", 990, 1000}) {
+		if q := l.Quotas(5); len(q) != 1 || q[0].Tenant != "t" || q[0].Stored[Data] != 990 || q[0].Limit[Data] != 1000 {
 			t.Errorf("quotas: %+v", q)
 		}
 		// Reads and deletes store nothing.
@@ -152,4 +152,40 @@ func TestRejectionsReloadATenantRarely(t *testing.T) {
 			t.Errorf("%d reloads in a second of rejections, want 4", reloads)
 		}
 	})
+}
+
+func TestAllowancesAreSeparateAndShown(t *testing.T) {
+	const much = 1 << 30
+	for full, usage := range map[int]coord.Usage{
+		Records:    {LeasesAndReceipts: much},
+		Leases:     {LeasesAndReceipts: minAllowance, Leases: minAllowance},
+		LeaseNames: {Tombstones: much, EndedLeases: much},
+		Stamped:    {Transient: much, Stamped: much},
+	} {
+		virtualtime.Test(t, func(t *testing.T) {
+			measure := func(context.Context, []string) (coord.StoredSizes, error) {
+				return coord.StoredSizes{Usage: []coord.Usage{usage}}, nil
+			}
+			l := New(Options{Tenant: coord.TenantLimits{StoredBytes: 1000}, Stored: measure})
+			writes(t, l, 1)
+			synctest.Wait()
+			for _, part := range []int{Data, Records, Leases, LeaseNames, Stamped} {
+				var need Need
+				need[part] = 100
+				if err := l.Store("t", need); errors.Is(err, ErrQuota) != (part == full) {
+					t.Errorf("with %+v, part %d has the error %v", usage, part, err)
+				}
+			}
+			if q := l.Quotas(1)[0]; q.Stored[full] < q.Limit[full] || l.FullPart(&coord.Tenant{ID: "t"}, usage) < 0 {
+				t.Errorf("with %+v, nothing is shown as full: %+v", usage, q)
+			}
+			usage = coord.Usage{}
+			time.Sleep(quotaInterval)
+			l.Quotas(1)
+			synctest.Wait()
+			if q := l.Quotas(1)[0]; q.Stored != (Need{}) {
+				t.Errorf("an idle tenant still shows %+v", q)
+			}
+		})
+	}
 }

@@ -260,6 +260,7 @@ func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, 
 			o := resp.Overheads[i]
 			sizes[i] = coord.Usage{
 				LeasesAndReceipts: o.LeasesAndReceipts, Tombstones: o.Tombstones, Transient: o.Transient,
+				Leases: o.Leases, EndedLeases: o.EndedLeases, Stamped: o.Stamped,
 			}
 		}
 		sizes[i].Live = resp.Bytes[i]

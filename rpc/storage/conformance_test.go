@@ -121,3 +121,28 @@ func TestUnaryCallsReachOnlyTheExpectedDisk(t *testing.T) {
 		t.Errorf("the disk has generation %d: %v", who.Generation, err)
 	}
 }
+
+func TestSizesTellLeasesAndStampedKeysApart(t *testing.T) {
+	t.Parallel()
+	s := servePebble(t, pebble.NodeOptions{ID: "storage-1", Dir: t.TempDir(), MinFreeBytes: 1}, Options{})
+	store := func(key string, tombstone bool) int64 {
+		done := make(ended, 1)
+		call := applyCall(key, version(1, nil), done)
+		call.Keyspace, call.Version.Tombstone = "t", tombstone
+		s.Do(call)
+		if err := done.wait(t).Err; err != nil {
+			t.Fatal(err)
+		}
+		return int64(coord.HeadBytes + len(key))
+	}
+	held, released := store(coord.LeaseKey("held"), false), store(coord.LeaseKey("released"), true)
+	stamped := store(coord.Stamp(1).Key("a"), false) + store(coord.Stamp(1).Key("b"), true)
+	want := coord.Usage{
+		LeasesAndReceipts: held, Leases: held, Tombstones: released, EndedLeases: released,
+		Transient: stamped, Stamped: stamped,
+	}
+	eventually(t, fmt.Sprintf("the sizes are %+v", want), func() bool {
+		sizes, err := s.Sizes(t.Context(), []string{"t"})
+		return err == nil && sizes[0] == want
+	})
+}

@@ -223,6 +223,7 @@ func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*stor
 		resp.Bytes = append(resp.Bytes, u.Live)
 		resp.Overheads = append(resp.Overheads, &storagepb.Overhead{
 			LeasesAndReceipts: u.LeasesAndReceipts, Tombstones: u.Tombstones, Transient: u.Transient,
+			Leases: u.Leases, EndedLeases: u.EndedLeases, Stamped: u.Stamped,
 		})
 	}
 	return resp, nil

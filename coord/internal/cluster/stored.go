@@ -44,7 +44,9 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 	for i := range tenants {
 		copies := float64(tenants[i].ReplicationFactor) * float64(failed.Have) / float64(len(v.Members))
 		u := &sizes.Usage[i]
-		for _, size := range []*int64{&u.Live, &u.LeasesAndReceipts, &u.Tombstones, &u.Transient} {
+		for _, size := range []*int64{
+			&u.Live, &u.LeasesAndReceipts, &u.Tombstones, &u.Transient, &u.Leases, &u.EndedLeases, &u.Stamped,
+		} {
 			*size = int64(math.Round(float64(*size) / copies))
 		}
 	}

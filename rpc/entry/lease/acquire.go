@@ -91,7 +91,7 @@ func (s *Service) Acquire(ctx context.Context, r *Request) (Lease, error) {
 		if r.Token == 0 {
 			update = coord.AcquireLease(holder, r.Value, ttl)
 			s.opts.Limiter.Prepare(r.Tenant, limit.Need{
-				limit.Records: int64(2*coord.HeadBytes + len(r.Name) + len(holder) + len(r.Value)),
+				limit.Leases: int64(2*coord.HeadBytes + len(r.Name) + len(holder) + len(r.Value)),
 			})
 		}
 		lease, err := s.update(ctx, r, update, r.Token > 0)

@@ -11,7 +11,7 @@ const (
 	bucketScripts = 256
 	bucketBytes   = 2 << 20
 	// bucketEvalBytes limits the scripts of EVAL, apart from a single large one, so that generated scripts leave room
-	// for leases within the smallest quota.
+	// for receipts within the smallest quota.
 	bucketEvalBytes = 6 << 10
 )
 

@@ -9,12 +9,11 @@
 package storagepb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1302,6 +1301,9 @@ type Overhead struct {
 	LeasesAndReceipts int64                  `protobuf:"varint,1,opt,name=leases_and_receipts,json=leasesAndReceipts,proto3" json:"leases_and_receipts,omitempty"`
 	Tombstones        int64                  `protobuf:"varint,2,opt,name=tombstones,proto3" json:"tombstones,omitempty"`
 	Transient         int64                  `protobuf:"varint,3,opt,name=transient,proto3" json:"transient,omitempty"`
+	Leases            int64                  `protobuf:"varint,4,opt,name=leases,proto3" json:"leases,omitempty"`
+	EndedLeases       int64                  `protobuf:"varint,5,opt,name=ended_leases,json=endedLeases,proto3" json:"ended_leases,omitempty"`
+	Stamped           int64                  `protobuf:"varint,6,opt,name=stamped,proto3" json:"stamped,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1353,6 +1355,27 @@ func (x *Overhead) GetTombstones() int64 {
 func (x *Overhead) GetTransient() int64 {
 	if x != nil {
 		return x.Transient
+	}
+	return 0
+}
+
+func (x *Overhead) GetLeases() int64 {
+	if x != nil {
+		return x.Leases
+	}
+	return 0
+}
+
+func (x *Overhead) GetEndedLeases() int64 {
+	if x != nil {
+		return x.EndedLeases
+	}
+	return 0
+}
+
+func (x *Overhead) GetStamped() int64 {
+	if x != nil {
+		return x.Stamped
 	}
 	return 0
 }
@@ -3872,13 +3895,16 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\"`\n" +
 	"\rSizesResponse\x12\x14\n" +
 	"\x05bytes\x18\x01 \x03(\x03R\x05bytes\x129\n" +
-	"\toverheads\x18\x02 \x03(\v2\x1b.pairdb.storage.v1.OverheadR\toverheads\"x\n" +
+	"\toverheads\x18\x02 \x03(\v2\x1b.pairdb.storage.v1.OverheadR\toverheads\"\xcd\x01\n" +
 	"\bOverhead\x12.\n" +
 	"\x13leases_and_receipts\x18\x01 \x01(\x03R\x11leasesAndReceipts\x12\x1e\n" +
 	"\n" +
 	"tombstones\x18\x02 \x01(\x03R\n" +
 	"tombstones\x12\x1c\n" +
-	"\ttransient\x18\x03 \x01(\x03R\ttransient\"&\n" +
+	"\ttransient\x18\x03 \x01(\x03R\ttransient\x12\x16\n" +
+	"\x06leases\x18\x04 \x01(\x03R\x06leases\x12!\n" +
+	"\fended_leases\x18\x05 \x01(\x03R\vendedLeases\x12\x18\n" +
+	"\astamped\x18\x06 \x01(\x03R\astamped\"&\n" +
 	"\fStripRequest\x12\x16\n" +
 	"\x06before\x18\x01 \x01(\x10R\x06before\"#\n" +
 	"\rStripResponse\x12\x12\n" +

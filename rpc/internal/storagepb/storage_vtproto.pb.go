@@ -7,13 +7,12 @@ package storagepb
 import (
 	binary "encoding/binary"
 	fmt "fmt"
+	protohelpers "github.com/planetscale/vtprotobuf/protohelpers"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	io "io"
 	math "math"
 	sync "sync"
 	unsafe "unsafe"
-
-	protohelpers "github.com/planetscale/vtprotobuf/protohelpers"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1040,6 +1039,21 @@ func (m *Overhead) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.Stamped != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Stamped))
+		i--
+		dAtA[i] = 0x30
+	}
+	if m.EndedLeases != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.EndedLeases))
+		i--
+		dAtA[i] = 0x28
+	}
+	if m.Leases != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Leases))
+		i--
+		dAtA[i] = 0x20
 	}
 	if m.Transient != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Transient))
@@ -3797,6 +3811,15 @@ func (m *Overhead) SizeVT() (n int) {
 	}
 	if m.Transient != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Transient))
+	}
+	if m.Leases != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Leases))
+	}
+	if m.EndedLeases != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.EndedLeases))
+	}
+	if m.Stamped != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Stamped))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -7186,6 +7209,63 @@ func (m *Overhead) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.Transient |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 4:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Leases", wireType)
+			}
+			m.Leases = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Leases |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field EndedLeases", wireType)
+			}
+			m.EndedLeases = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.EndedLeases |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 6:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Stamped", wireType)
+			}
+			m.Stamped = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Stamped |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -83,17 +83,24 @@ func LiveBytes(key string, h *coord.Head, value int) int64 {
 // says whether the node already counts the value as expired, and is ignored for internal keys such as leases.
 func Usage(key string, h *coord.Head, value int, expired bool) coord.Usage {
 	head := int64(coord.HeadBytes + len(key))
+	whole := head + int64(value)
 	switch live := LiveBytes(key, h, value); {
 	case live > 0:
 		return valueUsage(key, live, expired)
 	case !h.Exists():
 		return coord.Usage{}
+	case coord.IsStampedKey(key):
+		return coord.Usage{Transient: whole, Stamped: whole}
+	case coord.IsLeaseKey(key) && !h.HasValue():
+		return coord.Usage{Tombstones: head, EndedLeases: head}
 	case h.Tombstone || h.Stripped:
 		return coord.Usage{Tombstones: head}
-	case coord.IsLeaseKey(key) || h.Type == coord.ReceiptType:
-		return coord.Usage{LeasesAndReceipts: head + int64(value)}
+	case coord.IsLeaseKey(key):
+		return coord.Usage{LeasesAndReceipts: whole, Leases: whole}
+	case h.Type == coord.ReceiptType:
+		return coord.Usage{LeasesAndReceipts: whole}
 	}
-	return coord.Usage{Transient: head + int64(value)}
+	return coord.Usage{Transient: whole}
 }
 
 // valueUsage returns what a client's value adds to the size of its keyspace, given the result of LiveBytes (live).

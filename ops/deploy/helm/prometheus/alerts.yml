@@ -469,3 +469,23 @@ groups:
           summary: "Compaction falls behind on {{ $labels.instance }}"
           description: "Reads have to search up to {{ $value }} sorted runs, and become slower."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagecompactionbehind
+  - name: pairdb-tenants
+    rules:
+      - alert: TenantQuotaFilling
+        expr: max by (tenant) (coordinator_tenant_stored_bytes / coordinator_tenant_stored_bytes_limit) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its storage quota"
+          description: "At the limit, requests fail with QUOTA_EXCEEDED."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#tenantquotafilling
+      - alert: TenantAllowanceFilling
+        expr: max by (tenant, allowance) (coordinator_tenant_allowance_bytes / coordinator_tenant_allowance_bytes_limit) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of the allowance {{ $labels.allowance }}"
+          description: "At the limit, requests fail with QUOTA_EXCEEDED."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#tenantallowancefilling

@@ -967,3 +967,47 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="StorageCompactionBehind", alertstate="firing"}))
         eval_time: 15m
         exp_samples: []
+  - name: TenantQuotaFilling fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_tenant_stored_bytes{instance="c1:9090", tenant="shop"}'
+        values: '90x10'
+      - series: 'coordinator_tenant_stored_bytes_limit{instance="c1:9090", tenant="shop"}'
+        values: '100x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="TenantQuotaFilling", alertstate="firing"}))
+        eval_time: 7m
+        exp_samples: [{value: 1}]
+  - name: TenantQuotaFilling is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_tenant_stored_bytes{instance="c1:9090", tenant="shop"}'
+        values: '70x10'
+      - series: 'coordinator_tenant_stored_bytes_limit{instance="c1:9090", tenant="shop"}'
+        values: '100x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="TenantQuotaFilling", alertstate="firing"}))
+        eval_time: 7m
+        exp_samples: []
+  - name: TenantAllowanceFilling fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_tenant_allowance_bytes{instance="c1:9090", tenant="shop", allowance="records"}'
+        values: '90x10'
+      - series: 'coordinator_tenant_allowance_bytes_limit{instance="c1:9090", tenant="shop", allowance="records"}'
+        values: '100x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="TenantAllowanceFilling", alertstate="firing"}))
+        eval_time: 7m
+        exp_samples: [{value: 1}]
+  - name: TenantAllowanceFilling is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_tenant_allowance_bytes{instance="c1:9090", tenant="shop", allowance="records"}'
+        values: '70x10'
+      - series: 'coordinator_tenant_allowance_bytes_limit{instance="c1:9090", tenant="shop", allowance="records"}'
+        values: '100x10'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="TenantAllowanceFilling", alertstate="firing"}))
+        eval_time: 7m
+        exp_samples: []

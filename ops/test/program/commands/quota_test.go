@@ -47,7 +47,14 @@ func TestStorageQuota(t *testing.T) {
 		}
 	}
 	harness.Eventually(t, 10*time.Second, func() error { return put(0) })
-	if _, page := harness.HTTPGet(t, "http://"+p.Ops+"/metrics"); !strings.Contains(page, `coordinator_tenant_stored_bytes_limit{tenant="default"} 100000`) {
-		t.Error("the metrics do not show the quota")
+	_, page := harness.HTTPGet(t, "http://"+p.Ops+"/metrics")
+	for _, want := range []string{
+		`coordinator_tenant_stored_bytes_limit{tenant="default"} 100000`,
+		`coordinator_tenant_allowance_bytes_limit{allowance="records",tenant="default"} 131072`,
+		`coordinator_tenant_allowance_bytes{allowance="leases",tenant="default"} 0`,
+	} {
+		if !strings.Contains(page, want) {
+			t.Errorf("the metrics lack %s", want)
+		}
 	}
 }

@@ -21,7 +21,9 @@ import (
 func withRedis(t *testing.T, set settings, test func(*site, *redisClient)) {
 	t.Parallel()
 	cluster.InVirtualTime(t, func(t *testing.T) {
-		c := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond, ClusterStore: set.RecordsCount}, 1)
+		c := newCluster(t, cluster.Config{
+			Latency: 100 * time.Microsecond, ClusterStore: set.RecordsCount, Stamps: set.stamps,
+		}, 1)
 		s := newSite(t, c, c.Engine(), set)
 		test(s, connectRedis(s, "").(*redisClient))
 	})

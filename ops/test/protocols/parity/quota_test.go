@@ -1,9 +1,11 @@
 package parity
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -152,10 +155,10 @@ func TestLeasesAndReceiptsAreBounded(t *testing.T) {
 		steps := []*pb.Step{deletion("absent"), {Kind: pb.Step_KIND_READ, Key: "k"}}
 		r.fill(4, func(i int) error { return r.transact(fmt.Sprint(i), steps...) })
 		for _, name := range []func(int) string{longName, func(i int) string { return fmt.Sprint(i) }} {
-			r.fill(30, func(i int) error { _, err := r.acquire(name(i), 0); return err })
+			r.fill(150, func(i int) error { _, err := r.acquire(name(i), 0); return err })
 		}
-		if got := r.usage().LeaseAndReceiptBytes; got < allowance || got > allowance*11/10 {
-			t.Errorf("leases and receipts have %d bytes, want a little more than %d", got, allowance)
+		if got := r.usage().LeaseAndReceiptBytes; got < allowance*18/10 || got > allowance*22/10 {
+			t.Errorf("leases and receipts have %d bytes, want about %d each", got, allowance)
 		}
 		r.want("a retry", r.transact("0", steps...), "")
 		r.want("a write", r.write("other", 10, ""), "")
@@ -183,6 +186,8 @@ func TestRecordsOnTheNodesCountLikeReceipts(t *testing.T) {
 			t.Errorf("the records have %d bytes, want about %d", got, allowance)
 		}
 		r.fill(100, func(i int) error { return increment(fmt.Sprint(i)) })
+		_, refusal := r.acquire(longName(0), 0)
+		r.want("a new lease", refusal, "")
 		r.want("a retry of a write", r.write("k", 1, "0"), "")
 		r.want("a retry of an increment", increment("first"), "")
 		r.want("a write without an idempotency key", r.write("k", 1, ""), "")
@@ -192,6 +197,68 @@ func TestRecordsOnTheNodesCountLikeReceipts(t *testing.T) {
 		time.Sleep(cluster.IdempotencyTTL + 10*time.Second)
 		r.want("a write after the TTL", r.write("k", 1, "later"), "")
 	})
+}
+
+// wantStamped sends a write, an increment and a transaction with stamped keys.
+func (r renter) wantStamped(id, reason string) {
+	r.t.Helper()
+	stamp := r.gate.TimeMs()
+	_, err := r.api.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
+		TenantId: cluster.Tenant, Key: "k", IdempotencyKey: id, StampMs: stamp,
+	})
+	r.want("a stamped write", err, reason)
+	_, err = r.api.IncrementKeyValue(r.Context(), &pb.IncrementKeyValueRequest{
+		TenantId: cluster.Tenant, Key: "n", Delta: 1, IdempotencyKey: id, StampMs: stamp,
+	})
+	r.want("a stamped increment", err, reason)
+	_, err = r.api.Transact(r.Context(), &pb.TransactRequest{
+		TenantId: cluster.Tenant, IdempotencyKey: id, StampMs: stamp,
+		Then: []*pb.Step{{Kind: pb.Step_KIND_WRITE, Key: "k"}},
+	})
+	r.want("a stamped transaction", err, reason)
+}
+
+func TestStampedKeysHaveTheirOwnAllowance(t *testing.T) {
+	for _, clusterStore := range []bool{false, true} {
+		t.Run(fmt.Sprint("cluster store: ", clusterStore), func(t *testing.T) {
+			set := settings{stamps: true}
+			set.RecordsCount = clusterStore
+			withQuotaAnd(t, set, testStampedAllowance)
+		})
+	}
+}
+
+func testStampedAllowance(r renter) {
+	var more atomic.Int64 // A gigabyte is too much to write, so it is added to what the nodes report.
+	parts := wiring.Gate(r.Engine())
+	parts.StoredSizes = func(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error) {
+		sizes, err := r.Engine().Cluster.StoredSizes(ctx, tenants)
+		for i := range sizes.Usage {
+			sizes.Usage[i].Stamped += more.Load()
+		}
+		return sizes, err
+	}
+	r.gate.Open(parts)
+	time.Sleep(15 * time.Second)
+	for _, size := range []int{10_000, 0} {
+		r.want("a write", r.write("k", size, ""), "")
+		r.fill(300, func(i int) error {
+			return r.transact(fmt.Sprint(size, i), deletion("absent"), &pb.Step{Kind: pb.Step_KIND_READ, Key: "k"})
+		})
+	}
+	before := r.usage().LeaseAndReceiptBytes
+	r.wantStamped("beside full receipts", "")
+	if after := r.usage().LeaseAndReceiptBytes; after != before {
+		r.t.Errorf("stamped keys have changed the receipts from %d to %d bytes", before, after)
+	}
+	more.Store(1 << 30)
+	time.Sleep(6 * time.Second)
+	r.want("a write that starts a measurement", r.write("k", 1, ""), "")
+	time.Sleep(time.Second)
+	r.wantStamped("beyond the allowance", full)
+	r.want("a write without a key", r.write("k", 2, ""), "")
+	_, err := r.acquire("leader", 0)
+	r.want("a new lease", err, "")
 }
 
 // Garbage collection frees the allowance while the metadata store or a storage node is down.
@@ -289,6 +356,8 @@ func TestTombstonesAreBounded(t *testing.T) {
 		}
 		r.redis.expect("SET "+longName(-1)+" v PX 1 -> ERR "+full, "SET a longer -> OK", "MULTI -> OK", "DEL b "+longName(-1)+" -> QUEUED", "EXEC -> [1]")
 		r.want("a delete of an existing key", r.delete("c"), "")
+		_, err := r.acquire(longName(0), 0)
+		r.want("a new lease", err, "")
 	})
 }
 

@@ -123,7 +123,7 @@ type site struct {
 // settings describe a site.
 type settings struct {
 	entry.Options
-	tokens         bool
+	tokens, stamps bool
 	maxConnections int
 }
 
