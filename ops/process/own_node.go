@@ -62,8 +62,6 @@ func (c *coordinator) admit(ctx context.Context, k *core, store coord.Metadata) 
 
 // serveOwnNode starts the process's storage node, if there is one. The node must serve before the engine is opened,
 // because processes that start at once need each other's nodes.
-//
-// The engine reaches the node through the network like any other, because the transport rejects a replaced disk.
 func (c *coordinator) serveOwnNode() error {
 	if c.node == nil {
 		return nil

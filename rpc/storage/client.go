@@ -34,6 +34,9 @@ type Options struct {
 	Synced uint64
 	// TLS secures the connections; nil means plaintext.
 	TLS credentials.TransportCredentials
+	// Local is the server in this process, or nil. If Local responds at Address, operations on keys use no socket.
+	// Unary calls always use one, and so keep showing whether the address works.
+	Local *Server
 
 	// MaxCalls (default 16,384) and MaxBytes (default 64 MiB) bound the calls that wait for a response, and the bytes
 	// of the calls' keys and values. Further calls are rejected at once.
@@ -178,6 +181,9 @@ func (c *Client) Do(call *coord.Call) {
 
 // Unavailable returns why the node cannot take calls now, or nil. The separate stream for large values is not considered.
 func (c *Client) Unavailable() error { return c.small.unavailable() }
+
+// InProcess reports whether the node has turned out to be Options.Local.
+func (c *Client) InProcess() bool { return c.small.local.Load() }
 
 // Heartbeat returns what the node reported last, such as the id of its current run and its clocks. The node sends
 // a report with each response, and at least every 5 s.

@@ -136,29 +136,31 @@ func TestReturnedNodeIsUsedSoon(t *testing.T) {
 }
 
 func TestFullQueueRejectsAtOnce(t *testing.T) {
-	replica := newMemoryReplica()
-	client := startNode(t, replica).connect(Options{MaxCalls: 8, MaxBytes: 100_000})
-	done := make(ended, 100)
-	replica.hold()
-	for range 8 {
+	onBothStreams(t, func(t *testing.T, start starter) {
+		replica := newMemoryReplica()
+		client := start(t, replica).connect(Options{MaxCalls: 8, MaxBytes: 100_000})
+		done := make(ended, 100)
+		replica.hold()
+		for range 8 {
+			client.Do(readCall("k", 10*time.Second, done))
+		}
 		client.Do(readCall("k", 10*time.Second, done))
-	}
-	client.Do(readCall("k", 10*time.Second, done))
-	wantKind(t, done.wait(t).Err, true, true)
-	replica.release()
-	for range 8 {
+		wantKind(t, done.wait(t).Err, true, true)
+		replica.release()
+		for range 8 {
+			if err := done.wait(t).Err; err != nil {
+				t.Error(err)
+			}
+		}
+		replica.hold()
+		client.Do(applyCall("k", version(1, make([]byte, 90_000)), done))
+		client.Do(applyCall("k", version(1, make([]byte, 20_000)), done))
+		wantKind(t, done.wait(t).Err, true, true)
+		replica.release()
 		if err := done.wait(t).Err; err != nil {
 			t.Error(err)
 		}
-	}
-	replica.hold()
-	client.Do(applyCall("k", version(1, make([]byte, 90_000)), done))
-	client.Do(applyCall("k", version(1, make([]byte, 20_000)), done))
-	wantKind(t, done.wait(t).Err, true, true)
-	replica.release()
-	if err := done.wait(t).Err; err != nil {
-		t.Error(err)
-	}
+	})
 }
 
 func TestFewLargeValuesAreInFlight(t *testing.T) {
@@ -206,55 +208,59 @@ func TestOneKeyspaceLeavesRoomForLargeValues(t *testing.T) {
 }
 
 func TestDeadlinesAreSwept(t *testing.T) {
-	replica := newMemoryReplica()
-	client := startNode(t, replica).connect(Options{HungAfter: time.Hour})
-	done := make(ended, 100)
-	replica.hold()
-	began := time.Now()
-	client.Do(readCall("k", 50*time.Millisecond, done))
-	wantKind(t, done.wait(t).Err, false, true)
-	if took := time.Since(began); took < 50*time.Millisecond {
-		t.Errorf("the call ended after %v, before its deadline", took)
-	}
-	// Its late response must not meet the call that now has its place.
-	next := applyCall("other", version(7, []byte("v")), done)
-	client.Do(next)
-	eventually(t, "the next call waits too", func() bool { return replica.waits() == 2 })
-	replica.release()
-	if c := done.wait(t); c != next || c.Err != nil || c.Held.Timestamp != 7 {
-		t.Errorf("got %+v, want the answer to the apply", c)
-	}
-	client.Do(readCall("k", -time.Second, done))
-	wantKind(t, done.wait(t).Err, true, true)
-	select {
-	case c := <-done:
-		t.Errorf("a call ended twice: %+v", c)
-	default:
-	}
+	onBothStreams(t, func(t *testing.T, start starter) {
+		replica := newMemoryReplica()
+		client := start(t, replica).connect(Options{HungAfter: time.Hour})
+		done := make(ended, 100)
+		replica.hold()
+		began := time.Now()
+		client.Do(readCall("k", 50*time.Millisecond, done))
+		wantKind(t, done.wait(t).Err, false, true)
+		if took := time.Since(began); took < 50*time.Millisecond {
+			t.Errorf("the call ended after %v, before its deadline", took)
+		}
+		// Its late response must not meet the call that now has its place.
+		next := applyCall("other", version(7, []byte("v")), done)
+		client.Do(next)
+		eventually(t, "the next call waits too", func() bool { return replica.waits() == 2 })
+		replica.release()
+		if c := done.wait(t); c != next || c.Err != nil || c.Held.Timestamp != 7 {
+			t.Errorf("got %+v, want the answer to the apply", c)
+		}
+		client.Do(readCall("k", -time.Second, done))
+		wantKind(t, done.wait(t).Err, true, true)
+		select {
+		case c := <-done:
+			t.Errorf("a call ended twice: %+v", c)
+		default:
+		}
+	})
 }
 
 func TestCallsOnASilentNodeAreRejectedUntilItResponds(t *testing.T) {
-	t.Parallel()
-	replica := newMemoryReplica()
-	client := startNode(t, replica).connect(Options{HungAfter: 50 * time.Millisecond})
-	done := make(ended, 100)
-	for _, wakes := range []func(){replica.release, replica.forget} {
-		replica.hold()
-		client.Do(readCall("k", 20*time.Millisecond, done))
-		wantKind(t, done.wait(t).Err, false, true)
-		eventually(t, "the node counts as hung", func() bool {
-			err := client.Unavailable()
-			return err != nil && strings.Contains(err.Error(), "silent")
-		})
-		client.Do(readCall("k", time.Minute, done))
-		wantKind(t, done.wait(t).Err, true, true)
-		wakes()
-		eventually(t, "the node is used again", func() bool { return client.Unavailable() == nil })
-		client.Do(readCall("k", 10*time.Second, done))
-		if err := done.wait(t).Err; err != nil {
-			t.Error(err)
+	onBothStreams(t, func(t *testing.T, start starter) {
+		t.Parallel()
+		replica := newMemoryReplica()
+		client := start(t, replica).connect(Options{HungAfter: 50 * time.Millisecond})
+		done := make(ended, 100)
+		for _, wakes := range []func(){replica.release, replica.forget} {
+			replica.hold()
+			client.Do(readCall("k", 20*time.Millisecond, done))
+			wantKind(t, done.wait(t).Err, false, true)
+			eventually(t, "the node counts as hung", func() bool {
+				err := client.Unavailable()
+				return err != nil && strings.Contains(err.Error(), "silent")
+			})
+			client.Do(readCall("k", time.Minute, done))
+			wantKind(t, done.wait(t).Err, true, true)
+			wakes()
+			eventually(t, "the node is used again", func() bool { return client.Unavailable() == nil })
+			client.Do(readCall("k", 10*time.Second, done))
+			if err := done.wait(t).Err; err != nil {
+				t.Error(err)
+			}
 		}
-	}
+	})
 }
 
 func TestIdleNodeIsNotHung(t *testing.T) {
@@ -306,7 +312,7 @@ func TestLargeValuesHaveTheirOwnStream(t *testing.T) {
 }
 
 // greet opens a stream of operations without a Client.
-func greet(t *testing.T, address string) operations {
+func greet(t *testing.T, address string) storagepb.StorageService_ExchangeClient {
 	t.Helper()
 	s, err := storagepb.NewStorageServiceClient(dial(t, address)).Exchange(testContext(t))
 	if err != nil {
@@ -439,71 +445,77 @@ func TestScanPagesAreCut(t *testing.T) {
 }
 
 func TestCloseFinishesCallsInFlight(t *testing.T) {
-	replica := newMemoryReplica()
-	client := startNode(t, replica).connect(Options{})
-	done := make(ended, 10)
-	replica.hold()
-	client.Do(readCall("k", time.Hour, done))
-	eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
-	if err := client.Close(); err != nil {
-		t.Error(err)
-	}
-	if err := done.wait(t).Err; !errors.Is(err, coord.ErrReplicaUnavailable) {
-		t.Errorf("got %v", err)
-	}
-	replica.release()
+	onBothStreams(t, func(t *testing.T, start starter) {
+		replica := newMemoryReplica()
+		client := start(t, replica).connect(Options{})
+		done := make(ended, 10)
+		replica.hold()
+		client.Do(readCall("k", time.Hour, done))
+		eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
+		if err := client.Close(); err != nil {
+			t.Error(err)
+		}
+		if err := done.wait(t).Err; !errors.Is(err, coord.ErrReplicaUnavailable) {
+			t.Errorf("got %v", err)
+		}
+		replica.release()
+	})
 }
 
 func TestStopFinishesCallsInFlight(t *testing.T) {
-	replica := newMemoryReplica()
-	node := startNode(t, replica)
-	client := node.connect(Options{})
-	health := grpc_health_v1.NewHealthClient(dial(t, node.address))
-	if s, err := health.Check(testContext(t), &grpc_health_v1.HealthCheckRequest{}); err != nil || s.Status != grpc_health_v1.HealthCheckResponse_SERVING {
-		t.Errorf("health: %v, %v", s, err)
-	}
-	done := make(ended, 10)
-	replica.hold()
-	client.Do(applyCall("k", version(1, nil), done))
-	eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
-	stopped := make(chan struct{})
-	go func() {
-		node.server.Stop(testContext(t))
-		close(stopped)
-	}()
-	eventually(t, "the server stops", node.server.isStopping)
-	client.Do(readCall("k", 10*time.Second, done))
-	wantKind(t, done.wait(t).Err, true, true)
-	replica.release()
-	if err := done.wait(t).Err; err != nil {
-		t.Error(err)
-	}
-	<-stopped
+	onBothStreams(t, func(t *testing.T, start starter) {
+		replica := newMemoryReplica()
+		node := start(t, replica)
+		client := node.connect(Options{})
+		health := grpc_health_v1.NewHealthClient(dial(t, node.address))
+		if s, err := health.Check(testContext(t), &grpc_health_v1.HealthCheckRequest{}); err != nil || s.Status != grpc_health_v1.HealthCheckResponse_SERVING {
+			t.Errorf("health: %v, %v", s, err)
+		}
+		done := make(ended, 10)
+		replica.hold()
+		client.Do(applyCall("k", version(1, nil), done))
+		eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
+		stopped := make(chan struct{})
+		go func() {
+			node.server.Stop(testContext(t))
+			close(stopped)
+		}()
+		eventually(t, "the server stops", node.server.isStopping)
+		client.Do(readCall("k", 10*time.Second, done))
+		wantKind(t, done.wait(t).Err, true, true)
+		replica.release()
+		if err := done.wait(t).Err; err != nil {
+			t.Error(err)
+		}
+		<-stopped
+	})
 }
 
 // A node that shuts down leaves no write in doubt: it has either answered it, or never
 // started it.
 func TestStopLeavesNothingInDoubt(t *testing.T) {
-	node := startNode(t, newMemoryReplica())
-	client := node.connect(Options{})
-	var writers sync.WaitGroup
-	var answered atomic.Int64
-	for w := range 64 {
-		writers.Go(func() {
-			done := make(ended, 1)
-			for i := int64(1); ; i++ {
-				client.Do(applyCall(fmt.Sprint(w), version(i, nil), done))
-				if err := done.wait(t).Err; err != nil {
-					wantKind(t, err, true, true)
-					return
+	onBothStreams(t, func(t *testing.T, start starter) {
+		node := start(t, newMemoryReplica())
+		client := node.connect(Options{})
+		var writers sync.WaitGroup
+		var answered atomic.Int64
+		for w := range 64 {
+			writers.Go(func() {
+				done := make(ended, 1)
+				for i := int64(1); ; i++ {
+					client.Do(applyCall(fmt.Sprint(w), version(i, nil), done))
+					if err := done.wait(t).Err; err != nil {
+						wantKind(t, err, true, true)
+						return
+					}
+					answered.Add(1)
 				}
-				answered.Add(1)
-			}
-		})
-	}
-	eventually(t, "writes are answered", func() bool { return answered.Load() > 1000 })
-	node.server.Stop(testContext(t))
-	writers.Wait()
+			})
+		}
+		eventually(t, "writes are answered", func() bool { return answered.Load() > 1000 })
+		node.server.Stop(testContext(t))
+		writers.Wait()
+	})
 }
 
 func TestConnectionsAreLimited(t *testing.T) {

@@ -32,7 +32,7 @@ var errRejectedStopping = notSent("the storage node is shutting down")
 type exchange struct {
 	stream.Flow[*task]
 	server  *Server
-	stream  grpc.ServerStream
+	stream  messageStream
 	replies replies
 }
 
@@ -40,21 +40,26 @@ type exchange struct {
 func (s *service) Exchange(
 	coordinator grpc.BidiStreamingServer[storagepb.ExchangeRequest, storagepb.ExchangeResponse],
 ) error {
-	if s.server.isStopping() {
+	return s.server.exchange(coordinator)
+}
+
+// exchange greets a coordinator, and serves its stream.
+func (s *Server) exchange(coordinator messageStream) error {
+	if s.isStopping() {
 		return errStopping
 	}
-	first, err := coordinator.Recv()
+	first := new(storagepb.ExchangeRequest)
+	if err := coordinator.RecvMsg(first); err != nil {
+		return err
+	}
+	hello, err := s.respondToHello(coordinator.Context(), first.Hello)
 	if err != nil {
 		return err
 	}
-	hello, err := s.server.respondToHello(coordinator.Context(), first.Hello)
-	if err != nil {
+	if err := coordinator.SendMsg(hello); err != nil {
 		return err
 	}
-	if err := coordinator.Send(hello); err != nil {
-		return err
-	}
-	return newExchange(s.server, coordinator).run()
+	return newExchange(s, coordinator).run()
 }
 
 // respondToHello returns the first message to a coordinator, which identifies the node.
@@ -81,7 +86,7 @@ func (s *Server) respondToHello(
 	}, nil
 }
 
-func newExchange(server *Server, coordinator grpc.ServerStream) *exchange {
+func newExchange(server *Server, coordinator messageStream) *exchange {
 	x := &exchange{server: server, stream: coordinator}
 	x.Init(server.opts.MaxOperations, server.opts.MaxBytes)
 	return x

@@ -41,6 +41,8 @@ type link struct {
 	full error                  // full is the error for a call that is rejected because too many calls or bytes are waiting.
 	down atomic.Pointer[reason] // down is why calls are rejected, or nil while calls are accepted.
 
+	local atomic.Bool // local is set if the latest stream is a pipe.
+
 	mu          sync.Mutex
 	table       stream.Table[coord.Call]
 	sending     bool // sending is set while the goroutine link.send is busy, and so needs no wake-up for new calls.

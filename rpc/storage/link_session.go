@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
@@ -29,9 +28,6 @@ func (l *link) run(ctx context.Context) {
 		l.redial.Pause(ctx, lasted)
 	}
 }
-
-// operations is the coordinator's end of the stream of operations.
-type operations = grpc.BidiStreamingClient[storagepb.ExchangeRequest, storagepb.ExchangeResponse]
 
 // session connects to the node and serves the stream until the stream breaks. The results are how long the stream
 // lasted, and why the stream ended.
@@ -52,9 +48,10 @@ func (l *link) session(ctx context.Context) (lasted time.Duration, err error) {
 		return 0, err
 	}
 	defer conn.Close()
-	s, err := storagepb.NewStorageServiceClient(conn).Exchange(ctx)
+	var s messageStream
+	s, err = storagepb.NewStorageServiceClient(conn).Exchange(ctx)
 	if err == nil {
-		err = l.greet(s)
+		s, err = l.choose(ctx, s, conn)
 	}
 	if err != nil {
 		return 0, cmp.Or(context.Cause(ctx), err)
@@ -86,27 +83,42 @@ func useOnce(conn net.Conn) func(context.Context, string) (net.Conn, error) {
 	}
 }
 
+// choose greets the node on a connection, and returns the stream for the operations: a pipe if the node turns out to
+// be in this process. The address so decides for every coordinator alike, even for one beside a copy of the node's disk.
+func (l *link) choose(ctx context.Context, remote messageStream, conn io.Closer) (messageStream, error) {
+	greeting, err := l.greet(remote)
+	local := err == nil && l.opts.Local != nil && l.opts.Local.hasSent(ctx, greeting)
+	l.local.Store(local)
+	if !local {
+		return remote, err
+	}
+	_ = conn.Close() // The connection has carried no operation.
+	p := l.opts.Local.openPipe(ctx)
+	_, err = l.greet(p)
+	return p, err
+}
+
 // greet exchanges the first messages of a stream, and checks that the expected node responds.
-func (l *link) greet(s operations) error {
+func (l *link) greet(s messageStream) (*storagepb.ExchangeResponse, error) {
 	// The error of Send is ignored, because gRPC reports why a stream has failed through the following Recv.
-	_ = s.Send(&storagepb.ExchangeRequest{
+	_ = s.SendMsg(&storagepb.ExchangeRequest{
 		Hello: &storagepb.CoordinatorHello{Uuid: l.opts.UUID, Synced: l.clock.synced.Load()},
 	})
-	m, err := s.Recv()
-	if err != nil {
-		return errors.New(status.Convert(err).Message())
+	m := new(storagepb.ExchangeResponse)
+	if err := s.RecvMsg(m); err != nil {
+		return nil, errors.New(status.Convert(err).Message())
 	}
 	hello := m.Hello
 	switch {
 	case hello == nil:
-		return errors.New("the node did not say hello")
+		return nil, errors.New("the node did not say hello")
 	case l.opts.NodeID != "" && hello.Id != l.opts.NodeID:
-		return fmt.Errorf("the address belongs to node %q, want %q", hello.Id, l.opts.NodeID)
+		return nil, fmt.Errorf("the address belongs to node %q, want %q", hello.Id, l.opts.NodeID)
 	case l.opts.UUID != "" && hello.Uuid != l.opts.UUID:
-		return fmt.Errorf("the data directory there is %s, want %s", hello.Uuid, l.opts.UUID)
+		return nil, fmt.Errorf("the data directory there is %s, want %s", hello.Uuid, l.opts.UUID)
 	}
 	l.clock.report(m, time.Now())
-	return nil
+	return m, nil
 }
 
 func (l *link) connected() {
@@ -154,7 +166,7 @@ func (l *link) disconnected(cause error) {
 
 // send sends the queued calls, in batches that form while the previous batch is being sent. send also asks an idle
 // node for the node's clock.
-func (l *link) send(s operations) error {
+func (l *link) send(s messageStream) error {
 	b := new(batch)
 	ping := time.NewTicker(pingInterval)
 	defer ping.Stop()
@@ -205,7 +217,7 @@ func (l *link) gather(b *batch) bool {
 }
 
 // receive finishes calls as the replies arrive, until the stream ends.
-func (l *link) receive(s operations) error {
+func (l *link) receive(s messageStream) error {
 	message := storagepb.ExchangeResponseFromVTPool()
 	defer message.ReturnToVTPool()
 	in := codec.Inbound{Message: message}

@@ -2,8 +2,8 @@
 // coord.Replica for a node in another process, and Server serves a coord.Replica.
 //
 // Operations on single keys travel in batches over a long-lived gRPC stream
-// (link.go and exchange.go). All other calls are unary. storagepb/storage.proto
-// describes the protocol.
+// (link.go and exchange.go), or over a pipe within one process (pipe.go). All other
+// calls are unary. storagepb/storage.proto describes the protocol.
 package storage
 
 import (

@@ -260,6 +260,7 @@ type storageNode struct {
 	address string
 	server  *Server
 	served  chan error
+	local   bool // local makes clients use a pipe.
 }
 
 func startNode(t testing.TB, replica coord.Replica) *storageNode {
@@ -303,6 +304,9 @@ func (n *storageNode) kill() {
 func (n *storageNode) connect(opts Options) *Client {
 	n.t.Helper()
 	opts.Address = n.address
+	if n.local {
+		opts.Local = n.server
+	}
 	c, err := Dial(opts)
 	if err != nil {
 		n.t.Fatal(err)

@@ -93,6 +93,10 @@ type Server struct {
 
 	life context.Context // life ends when Stop begins, and new operations are then rejected.
 	end  context.CancelFunc
+
+	pipes    sync.RWMutex    // Each pipe holds a read lock while it is served, so that Stop can wait for all.
+	grace    context.Context // grace ends when Stop has run out of time, which breaks the pipes.
+	endGrace context.CancelFunc
 }
 
 // NewServer returns a server that accepts no connections before Serve.
@@ -109,6 +113,7 @@ func NewServer(opts ServerOptions) (*Server, error) {
 		scans:       make(chan struct{}, opts.MaxScans),
 	}
 	s.life, s.end = context.WithCancel(context.Background())
+	s.grace, s.endGrace = context.WithCancel(context.Background())
 	settings := append(stream.ServerOptions(s.connections.Secure(opts.TLS)),
 		grpc.MaxConcurrentStreams(4096),
 		grpc.UnaryInterceptor(s.interceptUnary),
@@ -152,7 +157,11 @@ func (s *Server) ComparedBytes() int64 { return s.compared.Load() }
 func (s *Server) Stop(ctx context.Context) {
 	s.health.Shutdown()
 	s.end()
+	release := context.AfterFunc(ctx, s.endGrace)
+	defer release()
 	<-stream.Stop(ctx, s.grpc, s.connections.CloseAll)
+	s.pipes.Lock()
+	defer s.pipes.Unlock()
 }
 
 func (s *Server) isStopping() bool { return s.life.Err() != nil }

@@ -138,8 +138,9 @@ func (p *Peer) frozen(now protocol.Instant) error {
 }
 
 // Rank sorts a key's peers, most preferred first: healthy peers in the coordinator's zone, healthy peers elsewhere,
-// slow peers, peers with a hint backlog (only at level coord.One), unresponsive peers, and unavailable peers. Equal
-// peers keep the ring's order, so that reads are spread like the keys. down[i] receives peers[i].Unavailable().
+// slow peers, peers with a hint backlog (only at level coord.One), unresponsive peers, and unavailable peers. Among
+// equal peers, a node in this process comes first. The others keep the ring's order, so that reads are spread like
+// the keys. down[i] receives peers[i].Unavailable().
 func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) {
 	var class [protocol.MaxTargets]coord.Standing
 	best := BestMeans(peers)
@@ -149,12 +150,18 @@ func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) 
 	}
 	// The peers are sorted by insertion, which is stable, and fast for so few.
 	for i := 1; i < len(peers); i++ {
-		for j := i; j > 0 && class[j] < class[j-1]; j-- {
+		for j := i; j > 0 && (class[j] < class[j-1] || class[j] == class[j-1] && peers[j].inProcess()); j-- {
 			class[j], class[j-1] = class[j-1], class[j]
 			peers[j], peers[j-1] = peers[j-1], peers[j]
 			down[j], down[j-1] = down[j-1], down[j]
 		}
 	}
+}
+
+// inProcess reports whether calls reach the node without the network.
+func (p *Peer) inProcess() bool {
+	local, ok := p.Replica.(interface{ InProcess() bool })
+	return ok && local.InProcess()
 }
 
 // Revisit refreshes, for each peer of an operation, the availability (in targets) and the uptime (in clocks).
@@ -173,7 +180,7 @@ func BestMeans(peers []*Peer) Means {
 	best := Means{-1, -1}
 	for _, p := range peers {
 		mean := p.Mean.Load()
-		if mean == 0 {
+		if mean == 0 || p.inProcess() { // Beside a node in this process, all others would look slow.
 			continue
 		}
 		if best.all < 0 || mean < best.all {

@@ -133,3 +133,29 @@ func TestFirstResponseIsSoonForgotten(t *testing.T) {
 		t.Errorf("after five fast responses it is %v", s)
 	}
 }
+
+type ownReplica struct{ idleReplica }
+
+func (ownReplica) InProcess() bool { return true }
+
+func TestRankPrefersTheOwnNodeWhileItIsHealthy(t *testing.T) {
+	own, other := &Peer{Replica: ownReplica{}}, &Peer{Replica: idleReplica{}}
+	now := protocol.Instant(time.Hour)
+	other.Mean.Store(int64(5 * time.Millisecond))
+	first := func(mean time.Duration) bool {
+		own.Mean.Store(int64(mean))
+		peers := []*Peer{other, own}
+		Rank(peers, now, coord.Quorum, make([]error, 2))
+		if got := other.Standing(now, coord.Quorum, BestMeans(peers), nil); got != coord.Preferred {
+			t.Errorf("beside an own node that takes %v, the other node is %v", mean, got)
+		}
+		return peers[0] == own
+	}
+	if !first(time.Microsecond) || !first(6*time.Millisecond) || first(time.Second) {
+		t.Error("want the own node first, unless it is slow")
+	}
+	own.Sending(now.Add(-time.Second))
+	if first(time.Microsecond) {
+		t.Error("a silent own node comes first")
+	}
+}

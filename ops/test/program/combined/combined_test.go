@@ -50,6 +50,14 @@ func TestLifeOfACluster(t *testing.T) {
 	}
 	expectCart(b)
 	checkMetrics(b)
+	// Each coordinator has a connection for unary calls. Only the other two have connections for their two streams.
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		_, page := harness.HTTPGet(t, "http://"+b.Ops+"/metrics")
+		if !strings.Contains(page, "\nstorage_connections 7\n") {
+			return fmt.Errorf("want 7 in %q", regexp.MustCompile(`\nstorage_connections .*`).FindString(page))
+		}
+		return nil
+	})
 
 	t.Log("A machine that has lost its disk is not ready until the disk is rebuilt, which needs both other nodes.")
 	for _, p := range []*harness.Member{b, c} {

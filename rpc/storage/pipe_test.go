@@ -1,0 +1,78 @@
+package storage
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+type starter func(testing.TB, coord.Replica) *storageNode
+
+func startOwnNode(t testing.TB, replica coord.Replica) *storageNode {
+	n := startNode(t, replica)
+	n.local = true
+	return n
+}
+
+func onBothStreams(t *testing.T, test func(*testing.T, starter)) {
+	t.Run("socket", func(t *testing.T) { test(t, startNode) })
+	t.Run("pipe", func(t *testing.T) { test(t, startOwnNode) })
+}
+
+func TestOwnNodeNeedsNoSocket(t *testing.T) {
+	node := startOwnNode(t, newMemoryReplica())
+	client, done := node.connect(Options{}), make(ended, 1)
+	eventually(t, "the connections are closed", func() bool { return node.server.Connections() == 0 })
+	for _, size := range []int{1, 10_000, 2 << 20} {
+		value := bytes.Repeat([]byte{'v'}, size)
+		client.Do(applyCall("k", version(int64(size), value), done))
+		done.wait(t)
+		client.Do(readCall("k", time.Minute, done))
+		if c := done.wait(t); c.Err != nil || !bytes.Equal(c.Held.Value, value) {
+			t.Errorf("read %d of %d bytes, error %v", len(c.Held.Value), size, c.Err)
+		}
+	}
+	_, sent := client.opts.Messages.Count()
+	_, received := node.server.Messages().Count()
+	if !client.InProcess() || min(sent, received) < 6 {
+		t.Errorf("in process: %t; %d operations were sent and %d received", client.InProcess(), sent, received)
+	}
+}
+
+func TestOwnNodeIsUsedOnlyAtItsAddressAndWithItsDisk(t *testing.T) {
+	own := startNode(t, newMemoryReplica())
+	clone, stranger := newMemoryReplica(), newMemoryReplica()
+	clone.incarnation++
+	stranger.uuid = "another-disk"
+	for _, other := range []*memoryReplica{clone, stranger} {
+		if startNode(t, other).connect(Options{Local: own.server}).InProcess() {
+			t.Errorf("the own node stands in for another process with the disk %s", other.uuid)
+		}
+	}
+	client, err := Dial(Options{Address: own.address, Local: own.server, UUID: "lost-disk"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	eventually(t, "a replaced disk is refused", func() bool {
+		return strings.Contains(fmt.Sprint(client.Unavailable()), "want lost-disk")
+	})
+}
+
+func TestStopWithoutTimeLeavesWritesInDoubt(t *testing.T) {
+	onBothStreams(t, func(t *testing.T, start starter) {
+		replica := newMemoryReplica()
+		node := start(t, replica)
+		client, done := node.connect(Options{}), make(ended, 1)
+		replica.hold()
+		defer replica.release()
+		client.Do(applyCall("k", version(1, nil), done))
+		eventually(t, "the call has arrived", func() bool { return replica.waits() == 1 })
+		node.kill()
+		wantKind(t, done.wait(t).Err, false, true)
+	})
+}
