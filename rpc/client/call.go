@@ -23,6 +23,7 @@ type call struct {
 	level          Level
 	value          []byte
 	idempotencyKey string
+	stampMs        int64     // stampMs is the same in all attempts, and 0 for an ordinary idempotency key.
 	began          time.Time // began is when the current attempt started.
 	due            time.Time
 	wait           time.Duration // wait is how long the coordinator may hold the response back on request, on top of the timeout.
@@ -40,6 +41,7 @@ type call struct {
 	overflows      bool              // overflows is set for a watch that uses conn.overflow.
 	sentOn         *pipeline         // sentOn is the stream of the current attempt, or nil while queued.
 
+	advice  advice
 	written WriteResult
 	found   ReadResult
 	number  int64 // number is the result of an increment.

@@ -3,8 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"slices"
 	"sync"
@@ -36,7 +34,9 @@ type Client struct {
 	acquisitions *acquisitions
 	watches      atomic.Int64 // watches counts the streams of Watch and FollowLease.
 
-	monitor monitor
+	monitor  monitor
+	affinity affinity
+	clock    clusterClock
 
 	ctx        context.Context // ctx ends when the client is closed.
 	cancel     context.CancelFunc
@@ -262,8 +262,9 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(call.due) {
 		call.due = deadline
 	}
-	if c.opts.IdempotentWrites && call.mutates() && call.unary == nil && call.idempotencyKey == "" {
-		call.idempotencyKey = newIdempotencyKey()
+	_, transaction := call.unary.(*commitCall)
+	if call.mutates() && (call.unary == nil || transaction) && c.opts.addsKey(ctx, call.idempotencyKey) {
+		call.idempotencyKey, call.stampMs = newIdempotencyKey(), c.clock.stamp(call)
 	}
 	var caches []*Cache
 	if call.mutates() && call.unary == nil {
@@ -273,7 +274,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	var doubt *Error // doubt is the error of the first attempt whose outcome is unknown.
 	first := cmp.Or(call.home, c.next.Add(1))
 	for attempt := 1; ; attempt++ {
-		err := c.attempt(ctx, call, first+uint32(attempt-1)) // Each retry prefers the next connection.
+		err := c.attempt(ctx, call, first, attempt-1)
 		if err == nil {
 			c.budget.earn()
 			for _, cache := range caches {
@@ -297,18 +298,30 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	}
 }
 
-// attempt tries an operation once, preferably on the connection at index.
-func (c *Client) attempt(ctx context.Context, call *call, index uint32) *Error {
-	cn, err := c.pick(ctx, call, index)
+// attempt tries an operation once. Without contention, it prefers the connection at index first. Each retry prefers
+// the next connection.
+func (c *Client) attempt(ctx context.Context, call *call, first uint32, retries int) *Error {
+	cn, err := c.pick(ctx, call, first+uint32(retries))
 	if err != nil {
 		return err
 	}
+	var keys []string
+	if c.monitor.enabled.Load() {
+		keys = call.contendedKeys()
+		cn = cmp.Or(firstWorking(c.affinity.route(call.tenant, keys, c.conns.Load()), retries), cn)
+	}
+	call.advice = advice{}
 	if len(call.value) > inlineBytes || call.unary != nil {
 		err = cn.invoke(ctx, call)
 	} else if err = cn.do(ctx, call); err == errOmitted {
 		err = cn.invoke(ctx, call)
 	}
 	cn.avoidance.observe(call.probe(), err)
+	c.affinity.remember(call.tenant, keys, call.advice.follow)
+	if c.opts.IdempotentWrites && c.clock.observe(call, err) {
+		// The response to any read has the time. The read ends when the client is closed.
+		go c.Read(c.ctx, ReadRequest{Tenant: call.tenant, Key: probeKey, Level: One})
+	}
 	return err
 }
 
@@ -340,10 +353,4 @@ func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Er
 		n.redial.Need()
 	}
 	return conns[first%n], nil
-}
-
-func newIdempotencyKey() string {
-	var id [16]byte
-	rand.Read(id[:])
-	return hex.EncodeToString(id[:])
 }

@@ -103,14 +103,12 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 	kind := coordinatorpb.PipelineOperation_KIND_READ
 	if slices.ContainsFunc(slices.Concat(req.Then, req.Otherwise), func(s Step) bool { return s.Kind != StepRead }) {
 		kind = coordinatorpb.PipelineOperation_KIND_UNSPECIFIED
-		if c.opts.IdempotentWrites && req.IdempotencyKey == "" {
-			rpc.request.IdempotencyKey = newIdempotencyKey()
-		}
 	}
 	key, failed := req.fill(rpc.request)
 	if failed != nil {
 		return TransactResult{}, failed
 	}
+	rpc.keys = req.firstKeys()
 	call := c.take(kind, rpc.request.TenantId, key, "")
 	call.unary, call.idempotencyKey = &rpc, rpc.request.IdempotencyKey
 	failed = c.do(ctx, call)
@@ -172,15 +170,36 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 	return key, failed
 }
 
+// firstKeys returns up to maxFollowedOfCall distinct keys of a valid transaction.
+func (r *TransactRequest) firstKeys() (keys []string) {
+	add := func(key string) {
+		if len(keys) < maxFollowedOfCall && !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
+	}
+	for _, c := range r.Compare {
+		add(c.message.Key)
+	}
+	for _, steps := range [...][]Step{r.Then, r.Otherwise} {
+		for i := range steps {
+			add(steps[i].Key)
+		}
+	}
+	return keys
+}
+
 // commitCall is the RPC of a transaction.
 type commitCall struct {
 	request  *coordinatorpb.TransactRequest
 	response *coordinatorpb.TransactResponse
+	keys     []string
 }
 
 func (r *commitCall) send(
-	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, _ *call, options []grpc.CallOption,
+	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption,
 ) (err error) {
+	r.request.IdempotencyKey, r.request.StampMs = c.idempotencyKey, c.stampMs
 	r.response, err = stub.Transact(ctx, r.request, options...)
+	c.advice = advice{r.response.GetFollow(), err == nil, r.response.GetTimeMs()}
 	return err
 }

@@ -6,6 +6,8 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -144,11 +146,31 @@ type IncrementRequest struct {
 
 // Increment adds to a number and returns the result. If the outcome is in doubt,
 // Increment tries again only with an idempotency key.
+// With an automatic key, the increment runs as a transaction, whose outcome is certain even on a busy key.
 func (c *Client) Increment(ctx context.Context, req IncrementRequest) (int64, error) {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_INCREMENT, cmp.Or(req.Tenant, c.opts.Tenant), req.Key, "")
 	call.increment, call.ttl, call.idempotencyKey = &req, req.TTL, req.IdempotencyKey
+	defer c.release(call)
+	if c.opts.addsKey(ctx, req.IdempotencyKey) && call.check() == nil {
+		return c.commitIncrement(ctx, &req)
+	}
 	err := c.do(ctx, call)
-	number := call.number
-	c.release(call)
-	return number, asError(err)
+	return call.number, asError(err)
+}
+
+// commitIncrement runs an increment as a transaction. Its errors name no step.
+func (c *Client) commitIncrement(ctx context.Context, req *IncrementRequest) (int64, error) {
+	result, err := c.Commit(ctx, TransactRequest{Tenant: req.Tenant, Then: []Step{{
+		Kind: StepIncrement, Key: req.Key, TTL: req.TTL,
+		Delta: req.Delta, Min: req.Min, Max: req.Max, Initial: req.Initial,
+	}}})
+	if failed, ok := errors.AsType[*Error](err); ok {
+		failed.Step = nil
+		failed.Message = strings.TrimPrefix(strings.TrimPrefix(failed.Message, "step 0: "), "then[0]: ")
+		return 0, failed
+	}
+	if len(result.Results) != 1 {
+		return 0, lost(true, true, fmt.Sprintf("the response has %d results, want 1", len(result.Results)))
+	}
+	return strconv.ParseInt(string(result.Results[0].Value), 10, 64)
 }

@@ -31,6 +31,12 @@
 // requests. A retry budget limits the retries after overload to a fraction of the successful
 // operations, so that retries do not keep a coordinator overloaded.
 //
+// # Contended keys
+//
+// The client spreads operations over all coordinators. Once a coordinator reports contention, the conditional writes,
+// increments and transactions on those keys go to one working coordinator, until 10 s after the last report. Clients
+// choose the same one if they use the same host names, in any order. A dns:/// target counts as its IP addresses.
+//
 // # Proxies
 //
 // The client works behind reverse proxies with default limits. The client replaces a stream after

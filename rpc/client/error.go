@@ -41,8 +41,9 @@ var (
 	ErrDeadlineExceeded       = errors.New("deadline exceeded")
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
-	// ErrOutcomeUnknown means that a conditional write or an increment has taken effect at most once, and that no
-	// retry can tell whether it has.
+	// ErrOutcomeUnknown means that a write has taken effect at most once, and that no retry can tell whether it has.
+	// On a busy key, that can happen to a conditional write, and to an increment without an automatic idempotency key.
+	// It also ends any call with an automatic key that arrives 90 s late by the cluster's clocks.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 	// ErrUpgradeUnfinished means that a request needs release 0.2.0 on all processes, and "coordinator upgrade finish".
 	ErrUpgradeUnfinished = errors.New("upgrade not finished")
@@ -114,6 +115,9 @@ type Error struct {
 	kind   error // kind is the target of errors.Is for an error that has no Reason.
 	cause  error // cause is the error of the context that ended the operation.
 	unsent bool  // unsent is set if the coordinator has certainly not started the operation.
+
+	lateStamp bool
+	follow    string // follow is as in advice.
 }
 
 // Current is the value of a key that did not permit a conditional operation.
@@ -223,6 +227,7 @@ func operationError(s *coordinatorpb.OperationStatus) *Error {
 		RequestID:  strings.Clone(s.RequestId),
 		Current:    currentOf(s.Current),
 		Duplicate:  s.IsDuplicate,
+		lateStamp:  s.LateStamp,
 	}
 }
 
@@ -236,6 +241,7 @@ func callError(err error, mutation bool) *Error {
 			if d.Domain == errorDomain {
 				e.Reason, e.Outcome, e.RequestID = d.Reason, outcomeOf(d.Metadata["outcome"]), d.Metadata["request_id"]
 				e.Holder, e.Duplicate = d.Metadata["holder"], d.Metadata["is_duplicate"] == "true"
+				e.lateStamp, e.follow = d.Metadata["late_stamp"] == "true", d.Metadata["follow"]
 				if step, err := strconv.Atoi(d.Metadata["step"]); err == nil {
 					e.Step = &step
 				}

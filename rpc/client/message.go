@@ -31,7 +31,7 @@ func (m *outgoing) add(id uint64, c *call, left time.Duration) {
 	op.Key = c.key
 	op.Value = c.value
 	op.Consistency = string(c.level)
-	op.IdempotencyKey = c.idempotencyKey
+	op.IdempotencyKey, op.StampMs = c.idempotencyKey, c.stampMs
 	op.Traceparent = c.traceparent
 	op.TimeoutMs = uint32(min(max(left.Milliseconds(), 1), math.MaxUint32))
 	op.MaxValueBytes = inlineBytes
@@ -45,7 +45,7 @@ func (m *outgoing) add(id uint64, c *call, left time.Duration) {
 }
 
 // operationOverhead bounds the bytes of an encoded operation apart from strings: numbers, tags, lengths and framing.
-const operationOverhead = 160
+const operationOverhead = 172
 
 // encodedBytes returns an upper bound for the bytes that the call adds to a stream.
 func (c *call) encodedBytes() int {

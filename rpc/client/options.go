@@ -20,8 +20,10 @@ type Options struct {
 	Timeout time.Duration
 	// MaxAttempts limits how often an operation is tried (default: no limit). The value 1 disables retries.
 	MaxAttempts int
-	// IdempotentWrites creates a missing idempotency key for each write, delete and increment, so that a retry
-	// is safe when the outcome is unknown. Each such operation then also writes to the idempotency store.
+	// IdempotentWrites creates a missing idempotency key for each write, delete, increment and transaction, so that a
+	// retry is safe when the outcome is unknown. The storage nodes keep such a key for about 100 s. It lasts as long as
+	// an explicit key before the client's first response, at level One, with more than 20 s until the deadline, and
+	// while the coordinators do not offer their time. WithoutIdempotency exempts single calls.
 	IdempotentWrites bool
 	// MaxBytes limits the memory of the operations in flight on one connection (default 8 MiB). Each operation
 	// counts as its key, its value and 4 KiB. Further operations wait.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"runtime"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -148,6 +149,7 @@ func (cn *conn) receive(p *pipeline) error {
 		calls = cn.takeCalls(response, calls[:0])
 		for i, call := range calls {
 			if call != nil {
+				call.advice = advice{strings.Clone(response.Answers[i].Follow), true, response.TimeMs}
 				call.finish(call.decode(response.Answers[i], &in, known))
 			}
 			response.Answers[i].Value = nil

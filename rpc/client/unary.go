@@ -31,6 +31,7 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 		return closed(c.mutates(), true)
 	}
 	failed := callError(err, c.mutates())
+	c.advice.follow = failed.follow
 	if failed.Code == codes.Canceled && context.Cause(ctx) == errAvoided {
 		return avoidedError(c.mutates(), to.Addr != nil && failed.Outcome != NotApplied)
 	}
@@ -73,8 +74,8 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 	default: // The call is a write, because deletes and increments always use the shared Pipeline stream.
 		r, err := cn.stub.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
 			TenantId: c.tenant, Key: c.key, Value: c.value, Consistency: string(c.level),
-			IdempotencyKey: c.idempotencyKey,
-			TtlSeconds:     seconds(c.ttl), Condition: c.condition, KeepTtl: c.keepTTL,
+			IdempotencyKey: c.idempotencyKey, StampMs: c.stampMs,
+			TtlSeconds: seconds(c.ttl), Condition: c.condition, KeepTtl: c.keepTTL,
 			ExpiresAtMs: c.expiresAt, Raw: c.raw, Type: c.valueType,
 		}, options...)
 		if err != nil {

@@ -60,7 +60,8 @@ func (e counted) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Wai
 
 func withPair(t *testing.T, test func(*testing.T, *pair)) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
-		p := &pair{Cluster: cluster.New(t, cluster.Config{Latency: 5 * time.Millisecond}), t: t, listeners: map[string]*bufconn.Listener{}}
+		config := cluster.Config{Latency: 5 * time.Millisecond, Stamps: true}
+		p := &pair{Cluster: cluster.New(t, config), t: t, listeners: map[string]*bufconn.Listener{}}
 		first := p.AddCoordinator(nil).Engine()
 		p.serve("c1", counted{first.Transactions, first, p})
 		p.serve("c2", plain{p.AddCoordinator(nil).Engine()})

@@ -1,0 +1,96 @@
+package client
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"sync"
+	"time"
+)
+
+const (
+	// maxStampedTimeout keeps all attempts of a stamped call well within coord.StampLife.
+	maxStampedTimeout = 20 * time.Second
+	// A reading of the cluster's time lasts for readingLife, while the wall clock and the monotonic clock agree within
+	// maxDrift. They disagree after the machine has slept.
+	readingLife = time.Hour
+	maxDrift    = time.Second
+	// maxReadingDelay limits the attempt that brings a reading, because the response may have waited for that long.
+	maxReadingDelay = 2 * time.Second
+	// latePause is how long calls get no stamp after a coordinator has rejected one.
+	latePause = 10 * time.Minute
+	// refreshInterval is how often a client asks for the time if the responses to its writes cannot carry it.
+	refreshInterval = 10 * time.Second
+)
+
+type withoutIdempotency struct{}
+
+// WithoutIdempotency returns a context whose calls ignore Options.IdempotentWrites. A request's own IdempotencyKey
+// still applies.
+func WithoutIdempotency(ctx context.Context) context.Context {
+	return context.WithValue(ctx, withoutIdempotency{}, true)
+}
+
+// addsKey reports whether a write with this idempotency key gets an automatic one.
+func (o *Options) addsKey(ctx context.Context, idempotencyKey string) bool {
+	return o.IdempotentWrites && idempotencyKey == "" && ctx.Value(withoutIdempotency{}) == nil
+}
+
+func newIdempotencyKey() string {
+	var id [16]byte
+	rand.Read(id[:])
+	return hex.EncodeToString(id[:])
+}
+
+// advice is what a response says beside the result of its call.
+type advice struct {
+	follow string // follow is the token of a report of contention, or empty.
+	timed  bool   // timed is set if the response has a field for the time.
+	timeMs int64  // timeMs is the cluster's time, or 0 if the coordinator wants no stamps.
+}
+
+// clusterClock estimates the cluster's time, for the stamps that make automatic idempotency keys short-lived.
+// A wrong stamp can lose a call's outcome, but never repeats a write. The zero value is ready for concurrent use.
+type clusterClock struct {
+	mu          sync.Mutex
+	readingMs   int64     // readingMs is 0 without a reading.
+	readAt      time.Time // readAt is when the reading arrived.
+	readAtWall  time.Time // readAtWall is readAt without the monotonic clock.
+	refreshAt   time.Time
+	pausedUntil time.Time
+}
+
+// stamp returns the stamp of a call that has just begun, or 0 if the call needs an ordinary key.
+func (k *clusterClock) stamp(c *call) int64 {
+	if c.level == One || c.due.Sub(c.began) > maxStampedTimeout {
+		return 0
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	elapsed := c.began.Sub(k.readAt)
+	drift := c.began.Sub(k.readAtWall) - elapsed
+	if k.readingMs == 0 || elapsed > readingLife || drift.Abs() > maxDrift || c.began.Before(k.pausedUntil) {
+		return 0
+	}
+	return k.readingMs + elapsed.Milliseconds()
+}
+
+// observe learns from an attempt that has just ended. It reports whether the caller should ask for the time.
+func (k *clusterClock) observe(c *call, err *Error) (refresh bool) {
+	now := time.Now()
+	wall := now.Round(0)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch {
+	case err != nil && err.lateStamp:
+		k.pausedUntil = now.Add(latePause)
+	case !c.advice.timed:
+		refresh = c.idempotencyKey != "" && (err == nil || err.Current != nil) && now.After(k.refreshAt)
+	case c.advice.timeMs == 0 || max(now.Sub(c.began), wall.Sub(c.began)) <= maxReadingDelay:
+		k.readingMs, k.readAt, k.readAtWall = c.advice.timeMs, now, wall
+	}
+	if refresh || c.advice.timed {
+		k.refreshAt = now.Add(refreshInterval)
+	}
+	return refresh
+}
