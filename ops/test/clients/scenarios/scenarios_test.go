@@ -19,9 +19,18 @@ func TestScenarios(t *testing.T) {
 	t.Parallel()
 	drivers := startDrivers(t)
 	c := harness.StartCluster(t, harness.Shape{Coordinators: 2, Nodes: 3, HTTP: true})
+	_ = t.Run("direct", func(t *testing.T) { playAll(t, c, drivers, false) }) &&
+		t.Run("results stream through nginx", func(t *testing.T) { resultsStream(t, c) }) &&
+		t.Run("behind nginx", func(t *testing.T) { playAll(t, c, overHTTP(drivers), true) })
+}
+
+func playAll(t *testing.T, c *harness.Cluster, drivers []*driver, proxied bool) {
 	play := func(name string, scenario func(*testing.T, *group)) bool {
 		return t.Run(name, func(t *testing.T) {
-			g := newGroup(t, c, drivers, name)
+			g := newGroup(t, c, drivers, fmt.Sprint(name, " ", proxied))
+			if proxied {
+				g.useNginx(t)
+			}
 			scenario(t, g)
 			for _, s := range g.sessions {
 				t.Run(s.driver.name, func(t *testing.T) { s.checkCounters(t) })
@@ -33,6 +42,7 @@ func TestScenarios(t *testing.T) {
 	var all sync.WaitGroup
 	for name, scenario := range map[string]func(*testing.T, *session){
 		"lost response": lostResponse,
+		"stamped keys":  stampedKeys,
 		"expired token": expiredToken,
 		"rate limit":    rateLimit,
 		"full quota":    fullQuota,
@@ -47,6 +57,7 @@ func TestScenarios(t *testing.T) {
 		play("dead coordinator", deadCoordinator) &&
 		play("silent coordinator", silentCoordinator) &&
 		play("watch across a restart", watchAcrossRestart) &&
+		(!proxied || incrementsBehindNginx) &&
 		play("increments", incrementsUnderFaults)
 }
 
@@ -73,6 +84,14 @@ func lostResponse(t *testing.T, s *session) {
 	s.checkCounters(t)
 	// A second execution would find the key, and fail.
 	lose("order", func() reply { return next(s.start(request{Op: "create", Key: "order", Value: "apples"}, 1)) })
+}
+
+// Only a client with a short timeout stamps its keys, and only after a response has told it the time.
+func stampedKeys(t *testing.T, s *session) {
+	s.patience = 20 * time.Second
+	s.reconnect(t)
+	s.incrementAtOnce(t)
+	lostResponse(t, s)
 }
 
 // A client and its watch outlive their token if a new token is available. Otherwise the caller learns why not.
@@ -207,15 +226,19 @@ func stoppedNode(t *testing.T, g *group) {
 	startNode(g.cluster, 1)
 }
 
-// useBothCoordinators increments until the client has connections to both coordinators.
+// useBothCoordinators writes until the client has connections to both coordinators. Each key is new, because the
+// calls for a contended key go to one coordinator.
 func useBothCoordinators(t *testing.T, s *session) {
 	var used [2]atomic.Bool
+	var writes int
 	for i, link := range s.links {
 		link.BeforeResponses(func() { used[i].Store(true) })
 	}
 	harness.Eventually(t, timeout, func() error {
-		if s.incrementAtOnce(t); !used[0].Load() || !used[1].Load() {
-			return fmt.Errorf("%d increments went to one coordinator", len(s.numbers))
+		writes++
+		s.do(t, request{Op: "create", Key: fmt.Sprint("new/", writes)})
+		if !used[0].Load() || !used[1].Load() {
+			return fmt.Errorf("%d writes went to one coordinator", writes)
 		}
 		return nil
 	})

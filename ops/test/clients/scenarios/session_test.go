@@ -40,7 +40,9 @@ type session struct {
 	tenant    string
 	tokenFile string
 	links     [2]*harness.Link
-	counters  []string // counters has the keys from which an increment picks one.
+	addresses []string      // addresses lead to the links, possibly through a proxy.
+	patience  time.Duration // patience is the timeout of the client's calls.
+	counters  []string      // counters has the keys from which an increment picks one.
 
 	mu      sync.Mutex
 	numbers map[int64]bool // numbers holds the results of the increments that succeeded.
@@ -60,7 +62,7 @@ func newGroup(t *testing.T, c *harness.Cluster, drivers []*driver, scenario stri
 	g.admin = pb.NewCoordinatorServiceClient(g.observer.Conn())
 	for _, d := range drivers {
 		s := &session{
-			group: g, driver: d, numbers: map[int64]bool{},
+			group: g, driver: d, numbers: map[int64]bool{}, patience: timeout,
 			tenant: strings.ReplaceAll(scenario+" "+d.name, " ", "-"), tokenFile: filepath.Join(t.TempDir(), "token"),
 		}
 		for i, p := range c.Coordinators {
@@ -69,6 +71,7 @@ func newGroup(t *testing.T, c *harness.Cluster, drivers []*driver, scenario stri
 				s.links[i].LeadTo(p.GRPC)
 			}
 		}
+		s.addresses = []string{s.links[0].Address, s.links[1].Address}
 		harness.Eventually(t, timeout, func() error {
 			if _, err := g.admin.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: s.tenant}); status.Code(err) != codes.OK && status.Code(err) != codes.AlreadyExists {
 				return err
@@ -97,7 +100,10 @@ func (g *group) each(t *testing.T, step func(*testing.T, *session)) {
 
 func (s *session) connect(t *testing.T) {
 	t.Helper()
-	s.do(t, request{Op: "connect", Addresses: []string{s.links[0].Address, s.links[1].Address}, CA: s.cluster.CA, TokenFile: s.tokenFile, Millis: timeout.Milliseconds()})
+	s.do(t, request{
+		Op: "connect", Addresses: s.addresses, CA: s.cluster.CA, TokenFile: s.tokenFile,
+		Millis: s.patience.Milliseconds(),
+	})
 }
 
 // reconnect replaces the client, so that no earlier token is in use.

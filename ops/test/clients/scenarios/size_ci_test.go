@@ -5,3 +5,5 @@ package scenarios
 const withNewestPython = false
 
 const defaultIncrements = 200
+
+const incrementsBehindNginx = false

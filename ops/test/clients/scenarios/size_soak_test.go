@@ -5,3 +5,5 @@ package scenarios
 const withNewestPython = true
 
 const defaultIncrements = 10_000
+
+const incrementsBehindNginx = true
