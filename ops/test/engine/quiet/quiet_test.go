@@ -62,6 +62,7 @@ func (n countedNode) Checksums(ctx context.Context, req coord.ChecksumRequest) (
 }
 
 // quietCluster has a watch, a held lease, one write and one expiry a minute, and a backup at the end of each day.
+// It also runs the recipe for service discovery.
 type quietCluster struct {
 	*cluster.Cluster
 	calls, keys, watched atomic.Int64
@@ -105,6 +106,7 @@ func (q *quietCluster) liveDay() {
 		}
 		time.Sleep(time.Until(next))
 	}
+	q.checkStampedKeys()
 	var err error
 	q.backup, err = cluster.TakeBackup(q.Context(), q.Engine(), q.backup)
 	q.Must(err)
@@ -183,11 +185,14 @@ func TestQuietMonth(t *testing.T) {
 		for _, n := range c.Nodes() {
 			n.Intercept(countedNode{n.Store(), &q.calls, &q.keys})
 		}
+		db, disconnect := q.connect()
+		defer disconnect()
 		ctx, stop := context.WithCancel(c.Context())
 		var watching sync.WaitGroup
 		defer watching.Wait()
 		defer stop()
 		watching.Go(func() { q.watch(ctx, c.Engine()) })
+		watching.Go(func() { q.discover(ctx, db) })
 
 		q.liveWeek(t)
 		early := q.liveWeek(t)
@@ -198,8 +203,8 @@ func TestQuietMonth(t *testing.T) {
 				c.Errorf("%s: %d in the last week, %d in the second", name, last[name], early[name])
 			}
 		}
-		if seen := q.watched.Load(); seen < int64(q.minutes) {
-			c.Errorf("the watch saw %d of %d writes", seen, q.minutes)
+		if seen := q.watched.Load(); seen < int64(2*q.minutes) {
+			c.Errorf("the watch saw %d of %d writes", seen, 2*q.minutes)
 		}
 		if !q.backup.Incremental {
 			c.Errorf("the last backup is not incremental")
