@@ -27,7 +27,8 @@ func TestTreeIsCompletedDuringWrites(t *testing.T) {
 		t.Fatalf("%x are left of everything", left)
 	}
 	got := table.Take()
-	if err := n.records.walk(t.Context(), n.db, coord.ScanRequest{Span: ring.Everything()}, func(at coord.Position, rec *record) (bool, error) {
+	whole := coord.ScanRequest{Span: ring.Everything()}
+	if err := n.records.walk(t.Context(), n.db, whole, func(at coord.Position, rec *record) (bool, error) {
 		table.Add(at.Keyspace, 1, coord.VersionChecksum(at.Key, &rec.head))
 		return true, nil
 	}); err != nil {

@@ -55,14 +55,14 @@ func mostGrowth(key string, bytes int, deletes bool) limit.Need {
 // recordBytes is about what the idempotency record of a request on one key adds to a tenant's storage.
 const recordBytes = 192
 
-// recordCharge is what the idempotency record of a request on one key adds to a part of the quota, such as limit.Records.
+// recordCharge is what the idempotency record of a request on one key adds to a part of the quota.
 // The zero value adds nothing.
 type recordCharge struct {
 	part  int
 	bytes int64
 }
 
-// recordOf returns the charge for a request's record. The storage nodes keep stamped keys whatever the configured store.
+// recordOf returns the charge for a request's record. The nodes keep stamped keys whatever the configured store.
 func (c *Checker) recordOf(idempotencyKey string, stamp coord.Stamp) recordCharge {
 	if idempotencyKey == "" || stamp == 0 && !c.opts.RecordsCount {
 		return recordCharge{}

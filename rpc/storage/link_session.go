@@ -84,7 +84,7 @@ func useOnce(conn net.Conn) func(context.Context, string) (net.Conn, error) {
 }
 
 // choose greets the node on a connection, and returns the stream for the operations: a pipe if the node turns out to
-// be in this process. The address so decides for every coordinator alike, even for one beside a copy of the node's disk.
+// be in this process. The address so decides for every coordinator alike, even beside a copy of the node's disk.
 func (l *link) choose(ctx context.Context, remote messageStream, conn io.Closer) (messageStream, error) {
 	greeting, err := l.greet(remote)
 	local := err == nil && l.opts.Local != nil && l.opts.Local.hasSent(ctx, greeting)

@@ -83,7 +83,7 @@ func (s *shard) measure(guests bool) (meanHead, values int64) {
 	return heads / count, values
 }
 
-// DropAbsent frees the records of absent keys, which would take the room of the next Load, and cancels any current Load.
+// DropAbsent frees the records of absent keys, which would take the room of the next Load, and cancels any Load.
 func (c *Cache) DropAbsent() {
 	c.each(func(s *shard) {
 		s.load = 0
