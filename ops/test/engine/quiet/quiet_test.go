@@ -174,6 +174,7 @@ func TestQuietMonth(t *testing.T) {
 	}
 	if time.Duration(*quietDays)**quietDay < 8*24*time.Hour {
 		slack["heap objects"] = 30_000 // The bounded caches of a watch need a day and a half to fill.
+		slack["blocks read"] = 150_000 // A node reads no blocks before its first flush, which takes hours.
 	}
 	cluster.Run(t, cluster.Config{Coordinators: 1, Latency: time.Millisecond, ScrubPeriod: 7 * *quietDay, Options: func(o *engine.Options) {
 		o.HintLifetime, o.TombstoneGrace = *quietDay, 0 // The default grace period follows the lifetime of hints.
