@@ -4,8 +4,6 @@ package scenarios
 
 import (
 	"bufio"
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"net/http"
 	"os"
@@ -71,20 +69,14 @@ func (g *group) useNginx(t *testing.T) {
 // The result of a gathered call passes nginx while another call of the request is blocked.
 func resultsStream(t *testing.T, c *harness.Cluster) {
 	front, _ := startNginx(t, c, "server "+c.Coordinators[0].HTTP+";")
-	authority, err := os.ReadFile(c.CA)
-	must(t, err)
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(authority)
-	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
 	const calls = `{"calls":[{"op":"get","key":"warm","consistency":"all"},{"op":"unknown"}]}`
 	// The blocked call succeeds only if the other result arrives before its deadline, which a busy machine may miss.
 	harness.Eventually(t, timeout, func() error {
 		url := "https://" + front[0] + "/v1/tenants/default/batch/calls"
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader(calls))
 		must(t, err)
-		request.Header.Set("Authorization", "Bearer "+c.Sign("default", timeout))
 		c.Nodes[0].Pause()
-		response, err := transport.RoundTrip(request)
+		response, err := c.HTTPS(request)
 		must(t, err)
 		defer response.Body.Close()
 		lines := bufio.NewScanner(response.Body)

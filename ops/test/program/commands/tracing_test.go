@@ -163,13 +163,13 @@ tracing {
 
 	t.Run("HTTP", func(t *testing.T) {
 		ctx, trace := sampled()
-		url := "http://" + c.Coordinators[0].HTTP + "/v1/tenants/default/keys/k"
+		url := "https://" + c.Coordinators[0].HTTP + "/v1/tenants/default/keys/k"
 		request, err := http.NewRequestWithContext(ctx, http.MethodDelete, url, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		request.Header.Set("Traceparent", "00-"+trace+"-"+clientSpan+"-01")
-		response, err := http.DefaultClient.Do(request)
+		response, err := c.HTTPS(request)
 		if err != nil {
 			t.Fatal(err)
 		}
