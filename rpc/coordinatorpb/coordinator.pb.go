@@ -1735,7 +1735,8 @@ type AcquireLeaseRequest struct {
 	// beside the limits of the tenant.
 	FencingToken int64 `protobuf:"varint,5,opt,name=fencing_token,json=fencingToken,proto3" json:"fencing_token,omitempty"`
 	// Up to 60,000: wait this long for the lease before failing with LEASE_HELD. The requests that wait
-	// at one coordinator get the lease in the order of their arrival. A renewal cannot wait.
+	// at one coordinator get the lease in the order of their arrival. A renewal cannot wait. To keep a place across
+	// requests, send the metadata pairdb-waited-ms (the time waited so far) and pairdb-waits-again ("true").
 	WaitMs int64 `protobuf:"varint,6,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
 	// Up to 1 KiB, no NUL: what readers of the lease see, such as the holder's address. A renewal without
 	// a value keeps the value. A value fails with UPGRADE_UNFINISHED until the upgrade from 0.1.0 is finished.
@@ -10076,7 +10077,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\tEndBackup\x12'.pairdb.coordinator.v1.EndBackupRequest\x1a(.pairdb.coordinator.v1.EndBackupResponse\x12g\n" +
 	"\fRecordBackup\x12*.pairdb.coordinator.v1.RecordBackupRequest\x1a+.pairdb.coordinator.v1.RecordBackupResponse\x12o\n" +
 	"\x0eExportVersions\x12,.pairdb.coordinator.v1.ExportVersionsRequest\x1a-.pairdb.coordinator.v1.ExportVersionsResponse0\x01\x12m\n" +
-	"\x0eImportVersions\x12,.pairdb.coordinator.v1.ImportVersionsRequest\x1a-.pairdb.coordinator.v1.ImportVersionsResponseB1Z/github.com/pairdb/coordinator/rpc/coordinatorpbb\x06proto3"
+	"\x0eImportVersions\x12,.pairdb.coordinator.v1.ImportVersionsRequest\x1a-.pairdb.coordinator.v1.ImportVersionsResponseBg\n" +
+	" com.github.pairdb.coordinator.v1B\x10CoordinatorProtoP\x01Z/github.com/pairdb/coordinator/rpc/coordinatorpbb\x06proto3"
 
 var (
 	file_coordinatorpb_coordinator_proto_rawDescOnce sync.Once
