@@ -9,6 +9,7 @@
 package hotkey
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
@@ -24,10 +25,10 @@ const (
 	// A key is hot for hotTime after it has had hotConflicts within one window.
 	hotConflicts = 3
 	window       = time.Second
-	hotTime      = 3 * window
+	hotTime      = 5 * window
 	// A key with remote conflicts in disputedWindows consecutive windows ranks before all others. Its users evidently
 	// follow different keys, and this key may be the only one that all their coordinators see.
-	disputedWindows = 3
+	disputedWindows = 5
 	undisputed      = 1 << 63
 	maxKeys         = 8192
 )
@@ -78,7 +79,7 @@ func (t *Tracker) Conflict(tenant, key string, remote bool) {
 		s = t.add(id)
 	}
 	if now >= s.windowEnd {
-		if !s.remote {
+		if !s.remote || now >= s.windowEnd+window {
 			s.disputes = 0
 		}
 		s.windowEnd, s.conflicts, s.remote = now+window, 0, false
@@ -125,18 +126,32 @@ func (t *Tracker) Follow(tenant string, keys ...string) string {
 	lead := label{rank: math.MaxUint64}
 	for _, id := range ids {
 		if s := t.keys[id]; s != nil && now < s.own.until {
-			hot = append(hot, s)
-			lead = lead.or(s.own, now).or(s.lead, now)
+			root, found := t.find(s, now)
+			hot = append(hot, s, root)
+			lead = lead.or(found, now)
 		}
 	}
 	if hot == nil {
 		return ""
 	}
 	for _, s := range hot {
-		s.lead = lead
+		s.lead = lead.or(s.lead, now)
 	}
 	t.reports.Add(1)
 	return fmt.Sprintf("%016x", lead.rank&^undisputed)
+}
+
+// find follows the labels from a hot key to the last one, as in union-find, so that one transaction joins two whole
+// components. The result expires with the first label on the way.
+func (t *Tracker) find(s *state, now time.Duration) (root *state, found label) {
+	found = s.own.or(s.lead, now)
+	for {
+		s = cmp.Or(t.keys[found.rank&^undisputed], s)
+		if s.lead.rank >= found.rank || now >= s.lead.until {
+			return s, found
+		}
+		found = label{s.lead.rank, min(s.lead.until, found.until)}
+	}
 }
 
 // or returns other if it is still valid, and has a lower rank or renews l.

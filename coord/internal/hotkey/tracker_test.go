@@ -85,6 +85,21 @@ func TestCoordinatorsThatShareOnlyOneKeyAgreeOnIt(t *testing.T) {
 	})
 }
 
+func TestOneLinkJoinsWholeComponents(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		tr, keys := New(), strings.Split("0123456789", "")
+		tr.heat(keys...)
+		tr.Follow("t", keys[:5]...)
+		tr.Follow("t", keys[5:]...)
+		want := tr.Follow("t", "0", "9")
+		for _, key := range keys {
+			if got := tr.Follow("t", key); got != want {
+				t.Errorf("%s has the token %s, want %s", key, got, want)
+			}
+		}
+	})
+}
+
 func TestMemoryIsBounded(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		tr := New()
