@@ -58,7 +58,8 @@ def test_each_call_ends_alone(serve: Serve) -> None:
     def answer_the_first(connection: socket.socket) -> None:
         connection.recv(65536)
         connections.append(connection)
-        connection.sendall(b'HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{"index":0,"version":"a"}\n')
+        connection.sendall(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Type: application/x-ndjson\r\n\r\n")
+        connection.sendall(b'{"index":0,"version":"a"}\n')
         silent(connection)
 
     async def main() -> None:

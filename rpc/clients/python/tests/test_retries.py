@@ -9,7 +9,7 @@ import pytest
 from conftest import TESTDATA, Connect, Relay, Serve
 
 import pairdb
-from pairdb._addresses import parse_addresses, pick
+from pairdb._addresses import Address, pick
 from pairdb._contention import ContendedKeys
 from pairdb._stamps import ClusterClock
 from pairdb.testing import Cluster
@@ -97,7 +97,7 @@ def test_library_does_not_repeat_a_write(connect: Connect, relay: Relay) -> None
 
 def test_rendezvous() -> None:
     for vector in json.loads((TESTDATA / "rendezvous.json").read_text()):
-        addresses = parse_addresses(sorted(vector["best_first"]), secure=False)
+        addresses = [Address(text, secure=False, tenant="t") for text in sorted(vector["best_first"])]
         for want in vector["best_first"]:
             best = pick(addresses, vector["follow"], None)
             assert best.url == f"http://{want}"

@@ -2,7 +2,6 @@
 
 import random
 import ssl
-from collections.abc import Sequence
 from functools import lru_cache
 from hashlib import sha256
 from os import PathLike
@@ -19,7 +18,7 @@ _AVOID_SECONDS = 10
 class Address:
     """A coordinator, or a proxy in front of some, with its health."""
 
-    def __init__(self, text: str, secure: bool) -> None:
+    def __init__(self, text: str, secure: bool, tenant: str) -> None:
         schemes = ["https"] if secure else ["http", "https"]
         try:
             url = urlsplit(text if "://" in text else f"{schemes[0]}://{text}")
@@ -31,8 +30,9 @@ class Address:
             raise InvalidRequest(f"the address {text!r} is invalid: {error}") from None
         if url.scheme not in schemes or not self.host or " " in text or url.query or url.fragment or url.username:
             raise InvalidRequest(f"the address is {text!r}, want HOST:PORT or a URL with {' or '.join(schemes)}")
-        self.path = quote(url.path.rstrip("/"), safe="/%")
-        self.url = f"{url.scheme}://{url.netloc}{self.path}"
+        self.url = f"{url.scheme}://{url.netloc}"
+        segment = quote(tenant, safe="").replace(".", "%2E")
+        self.root = f"{quote(url.path.rstrip('/'), safe='/%')}/v1/tenants/{segment}/"
         self.avoided_until = 0.0
         self.has_responded = False
 
@@ -43,13 +43,6 @@ class Address:
 
     def report(self, healthy: bool) -> None:
         self.avoided_until = 0 if healthy else monotonic() + _AVOID_SECONDS
-
-
-def parse_addresses(addresses: str | Sequence[str], secure: bool) -> list[Address]:
-    listed = addresses.split(",") if isinstance(addresses, str) else addresses
-    if not listed:
-        raise InvalidRequest("addresses is empty, want at least one HOST:PORT or URL")
-    return [Address(text.strip(), secure) for text in listed]
 
 
 def pick(addresses: list[Address], follow: str | None, preferred: Address | None) -> Address:
@@ -93,5 +86,5 @@ class TLS:
             if self._cert is not None:
                 context.load_cert_chain(self._cert, self._key)
         except OSError as error:
-            raise InvalidRequest(f"cannot load ca ({self._ca!s:.80}), cert or key: {error}", "not_applied") from error
+            raise InvalidRequest(f"cannot load ca ({self._ca!s:.80}), cert or key: {error}") from error
         return context

@@ -1,7 +1,7 @@
 """What the arguments may be. A name means the same in all operations, so one table covers them."""
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime
 from os import PathLike
 from typing import Any
@@ -19,7 +19,7 @@ def _integer(value: object) -> bool:
 
 # A question mark allows None. Durations and values are checked when they are converted.
 _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
-    ("key prefix start end name resume_token?", "a string of valid Unicode", _text),
+    ("key prefix start end name lease_value resume_token?", "a string of valid Unicode", _text),
     ("tenant? holder? idempotency_key?", "a string that is not empty", lambda v: _text(v) and v),
     ("version if_version", "the version of an entry", lambda v: _text(v) and re.fullmatch("[!#-~]+", v)),
     ("if_absent if_present keep_ttl reverse from_now wait idempotent?", "a bool", lambda v: isinstance(v, bool)),
@@ -28,6 +28,7 @@ _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
     ("consistency?", '"one", "quorum" or "all"', lambda v: v in ("one", "quorum", "all")),
     ("expires_at?", "a datetime after 1970", lambda v: isinstance(v, datetime) and v.year > 1970),
     ("keys compare then otherwise", "a collection", lambda v: isinstance(v, Iterable) and not isinstance(v, str)),
+    ("addresses", "at least one HOST:PORT or URL", lambda v: isinstance(v, Collection) and v and all(map(_text, v))),
     ("values", "a mapping", lambda v: isinstance(v, Mapping)),
     ("function", "a function", callable),
     ("ca? cert?", "a file", lambda v: isinstance(v, str | PathLike) and v),
@@ -41,11 +42,11 @@ def check(arguments: Iterable[tuple[str, object]]) -> None:
         if name in _BY_NAME:
             optional, want, allows = _BY_NAME[name]
             if not (optional if value is None else allows(value)):
-                raise InvalidRequest(f"{name} is {value!r:.80}, want {want}", "not_applied")
+                raise InvalidRequest(f"{name} is {value!r:.80}, want {want}")
 
 
 def header(name: str, value: str) -> str:
     """Return a value that a header carries unchanged. The error omits the value, which may be a secret."""
     if not value.isprintable() or value != value.strip():
-        raise InvalidRequest(f"{name} has control characters or surrounding space", "not_applied")
+        raise InvalidRequest(f"{name} has control characters or surrounding space")
     return value

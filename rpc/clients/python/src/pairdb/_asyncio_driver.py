@@ -11,54 +11,36 @@ from time import monotonic
 import aiohttp
 from yarl import URL
 
-from ._addresses import TLS
-from ._driver import IDLE_SECONDS, Job, T
+from ._addresses import TLS, Address
+from ._driver import IDLE_SECONDS, Job, Semaphore, T
 from ._errors import ClientClosed
-from ._http import Message, Response, Stream, connect_error, exchange_error
+from ._http import Request, Response, Stream, connect_error, exchange_error
 
 _LARGE_BYTES = 1 << 20  # aiohttp warns of a larger body unless it is a file.
 _BROKEN = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
 
 
-class _Semaphore:
-    def __init__(self, permits: int) -> None:
-        self._semaphore = asyncio.Semaphore(permits)
-
-    async def acquire(self, due: float) -> bool:
-        if not self._semaphore.locked():
-            return await self._semaphore.acquire()
-        waiter = asyncio.create_task(self._semaphore.acquire())  # For the reason, see _within.
+class _Semaphore(asyncio.Semaphore):
+    async def take(self, due: float) -> bool:
         try:
-            await asyncio.wait([waiter], timeout=due - monotonic())
-        except asyncio.CancelledError:
-            if not waiter.cancel():
-                self.release()
-            raise
-        return not waiter.cancel()  # Only a waiter that has its permit cannot be cancelled.
-
-    def release(self) -> None:
-        self._semaphore.release()
+            return await (_within(due, self.acquire(), lambda _: self.release()) if self.locked() else self.acquire())
+        except TimeoutError:
+            return False
 
 
-async def _within(due: float, work: Awaitable[T]) -> T:
+async def _within(due: float, work: Awaitable[T], discard: Callable[[T], object] = lambda _: None) -> T:
     """Await work in a task of its own. In Python 3.10, a timeout swallows a cancellation that coincides with it."""
     task = asyncio.ensure_future(work)
     try:
-        done, _ = await asyncio.wait([task], timeout=due - monotonic())
-    except asyncio.CancelledError:
-        await _stop(task)
+        await asyncio.wait([task], timeout=due - monotonic())
+        if not task.done():
+            raise TimeoutError
+    except (asyncio.CancelledError, TimeoutError):
+        task.add_done_callback(lambda _: task.cancelled() or task.exception() or discard(task.result()))
+        task.cancel()
+        await asyncio.wait([task])
         raise
-    if not done:
-        await _stop(task)
-        raise TimeoutError
     return task.result()
-
-
-async def _stop(task: asyncio.Future[T]) -> None:
-    task.cancel()
-    (result,) = await asyncio.gather(task, return_exceptions=True)
-    if isinstance(result, Response) and result.stream:
-        result.stream.close()
 
 
 async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
@@ -72,6 +54,7 @@ async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandler
 
 
 class AsyncioDriver:
+    semaphore: Callable[[int], Semaphore] = _Semaphore
     gathers = True
 
     def __init__(self, tls: TLS) -> None:
@@ -88,26 +71,27 @@ class AsyncioDriver:
     def obsolete(self) -> bool:
         return self._loop.is_closed()
 
-    async def send(self, message: Message) -> Response:
+    async def send(self, address: Address, request: Request) -> Response:
         try:
-            return await _within(message.due, self._exchange(message))
+            return await _within(request.due, self._exchange(address, request), lambda r: r.stream and r.stream.close())
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-            raise connect_error(message.address, error.__cause__ or error) from error
+            raise connect_error(address, error.__cause__ or error) from error
         except _BROKEN as error:
-            raise exchange_error(message.address, error) from error
+            raise exchange_error(address, error) from error
 
-    async def _exchange(self, message: Message) -> Response:
+    async def _exchange(self, address: Address, request: Request) -> Response:
         self._http = self._http or await anext(self._lifetime, None)
         if not self._http or self._http.closed:
             raise ClientClosed("the client or its event loop is closed", "not_applied")
+        target, headers, body = request.encode()
         response = await self._http.request(
-            message.method,
-            URL(message.address.url + message.target, encoded=True),
-            headers=message.headers,
-            data=BytesIO(message.body) if message.body and len(message.body) > _LARGE_BYTES else message.body,
-            ssl=self._tls.context() if message.address.secure else True,
+            request.method,
+            URL(address.url + address.root + target, encoded=True),
+            headers=headers,
+            data=BytesIO(body) if body and len(body) > _LARGE_BYTES else body,
+            ssl=self._tls.context() if address.secure else True,
             allow_redirects=False,
-            timeout=aiohttp.ClientTimeout(connect=max(message.connect_by - monotonic(), 1e-3), ceil_threshold=math.inf),
+            timeout=aiohttp.ClientTimeout(connect=max(request.connect_by - monotonic(), 1e-3), ceil_threshold=math.inf),
         )
 
         async def read(due: float) -> bytes:
@@ -118,17 +102,14 @@ class AsyncioDriver:
                     return response.content.read_nowait()
                 return await _within(due, response.content.readany())
             except (*_BROKEN, RuntimeError) as error:  # aiohttp raises the latter once its pool is closed.
-                raise exchange_error(message.address, error) from error
+                raise exchange_error(address, error) from error
 
-        if message.streams and response.status == 200:
-            return Response(200, response.headers, stream=Stream(read, response.close))
+        if request.streams and response.content_type == request.streams:
+            return Response(response.status, response.headers, stream=Stream(read, response.close))
         return Response(response.status, response.headers, await response.read())
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
-
-    def semaphore(self, permits: int) -> _Semaphore:
-        return _Semaphore(permits)
 
     async def resolve(self, result: T | Awaitable[T], due: float) -> T:
         return await _within(due, result) if inspect.isawaitable(result) else result

@@ -2,18 +2,17 @@
 
 import copy
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
-from itertools import islice
 from time import monotonic
 from typing import Any
 
 from ._arguments import check
 from ._codec import base64, to_json
-from ._commit import identity_fields
 from ._driver import T
 from ._entry import Duration, Entry, decode_entry, whole_seconds
 from ._errors import ManyError, PairDBError, decode_error, final_outcome
-from ._http import Request, Response
+from ._http import Request, Response, split
 from ._keys import WriteResult
 from ._session import Session, backoff, reserve
 
@@ -26,8 +25,8 @@ async def get_many(session: Session, keys: Iterable[str], *, timeout: Duration |
 
     Raises ManyError if some keys fail.
     """
-    items = {key: key for key in keys}
-    return await _run(session, items, partial(decode_entry, session.codec), session.due(timeout), writes=False)
+    request, items = Request("POST", "batch/read"), {key: key for key in keys}
+    return await _run(session, request, items, partial(decode_entry, session.codec), session.due(timeout))
 
 
 async def put_many(
@@ -45,27 +44,19 @@ async def put_many(
     """
     due = session.due(timeout)
     # An idempotency key belongs to one data key, so all items can have the same.
-    identity = identity_fields(*session.identify(idempotency_key, idempotent, session.consistency, due))
+    identity = session.identify(idempotency_key, idempotent, session.consistency, due)
     common = {"ttl_seconds": whole_seconds(ttl), **identity}
     items = {key: {"key": key, "value": base64(session.codec, value), **common} for key, value in values.items()}
-    return await _run(session, items, _decode_write, due, writes=True, repeatable=bool(identity))
-
-
-def _decode_write(_: str, result: Mapping[str, Any]) -> WriteResult:
-    return WriteResult(result["version"], result.get("is_duplicate", False))
+    request = Request("POST", "batch/write", writes=True, repeatable=bool(identity))
+    return await _run(session, request, items, lambda _, r: WriteResult(r["version"], bool(r.get("is_duplicate"))), due)
 
 
 async def _run(
-    session: Session,
-    pending: dict[str, Any],
-    decode: Callable[[str, Mapping[str, Any]], T],
-    due: float,
-    writes: bool,
-    repeatable: bool = True,
+    session: Session, request: Request, pending: dict[str, Any], decode: Callable[[str, Any], T], due: float
 ) -> dict[str, T]:
     """Send the pending items in batches, and repeat those that fail temporarily."""
 
-    def parse(response: Response) -> dict[str, T | PairDBError]:
+    async def parse(response: Response) -> dict[str, T | PairDBError]:
         pairs = zip(batch, response.json()["results"], strict=True)
         return {key: decode_error(r["error"]) if r.get("error") else decode(key, r) for key, r in pairs}
 
@@ -73,12 +64,12 @@ async def _run(
     results: dict[str, T] = {}
     failed: dict[str, PairDBError] = {}
     doubted: set[str] = set()
-    path, field = ("batch/write", "items") if writes else ("batch/read", "keys")
+    field = "items" if request.writes else "keys"
     last_start, fruitless = due - reserve(due), 0
     while pending:
-        batch = _next_batch(pending)
+        batch = next(split(((key, to_json(item)) for key, item in pending.items()), _MAX_ITEMS, _MAX_BYTES))
         body = {field: [pending[key] for key in batch], "consistency": session.consistency or ""}
-        request = Request("POST", path, body=body, writes=writes, repeatable=repeatable)
+        request = replace(request, body=to_json(body), address=None, doubt=False)
         try:
             answers = await session.call(request, due, parse)
         except PairDBError as error:
@@ -95,7 +86,7 @@ async def _run(
                     doubted.add(key)
                 if answer._late_stamp:
                     session.clock.suspend()
-                safe = repeatable or key not in doubted
+                safe = request.repeatable or key not in doubted
                 if safe and answer.temporary and monotonic() + answer.retry_after < last_start:
                     pause = max(pause, answer.retry_after)
                     continue
@@ -104,19 +95,8 @@ async def _run(
         fruitless = fruitless + 1 if len(pending) == before else 0
         await session.driver.sleep(max(pause, min(backoff(fruitless), last_start - monotonic()) if fruitless else 0))
     if failed:
-        raise _many_error(failed, results, doubted if writes else None)
+        raise _many_error(failed, results, doubted if request.writes else None)
     return results
-
-
-def _next_batch(pending: Mapping[str, Any]) -> list[str]:
-    batch: list[str] = []
-    size = 0
-    for key, item in islice(pending.items(), _MAX_ITEMS):
-        size += len(to_json(item).encode())
-        if batch and size > _MAX_BYTES:
-            break
-        batch.append(key)
-    return batch
 
 
 def _many_error(failed: dict[str, PairDBError], results: Mapping[str, Any], doubted: set[str] | None) -> ManyError:

@@ -14,9 +14,9 @@ from typing import Any, cast
 
 from ._addresses import TLS, Address
 from ._connection import Connection
-from ._driver import Job, T
+from ._driver import Job, Semaphore, T
 from ._errors import ClientClosed
-from ._http import Message, Response, Stream, exchange_error
+from ._http import Request, Response, Stream, exchange_error
 
 _MAX_IDLE = 48
 
@@ -38,18 +38,13 @@ class _Cancelled(BaseException):
     """Ends a background thread, as CancelledError ends a task."""
 
 
-class _Semaphore:
-    def __init__(self, permits: int) -> None:
-        self._semaphore = threading.Semaphore(permits)
-
-    async def acquire(self, due: float) -> bool:
-        return self._semaphore.acquire(timeout=max(due - monotonic(), 0))
-
-    def release(self) -> None:
-        self._semaphore.release()
+class _Semaphore(threading.Semaphore):
+    async def take(self, due: float) -> bool:
+        return self.acquire(timeout=max(due - monotonic(), 0))
 
 
 class BlockingDriver:
+    semaphore: Callable[[int], Semaphore] = _Semaphore
     gathers = False
 
     def __init__(self, tls: TLS) -> None:
@@ -65,27 +60,27 @@ class BlockingDriver:
     def obsolete(self) -> bool:
         return os.getpid() != self._pid
 
-    async def send(self, message: Message) -> Response:
-        idle = self._idle[message.address]
-        connection = _reuse(idle) or Connection(message, self._tls, self._check)
+    async def send(self, address: Address, request: Request) -> Response:
+        idle = self._idle[address]
+        connection = _reuse(idle) or Connection(address, request.connect_by, self._tls, self._check)
 
         async def read(due: float) -> bytes:
             connection.due = due
             try:
                 return response.read1()
             except (OSError, HTTPException) as error:
-                raise exchange_error(message.address, error) from error
+                raise exchange_error(address, error) from error
 
         try:
-            response = connection.exchange(message)
+            response = connection.exchange(request)
             headers = {name.lower(): value for name, value in response.headers.raw_items()}
-            if message.streams and response.status == 200:
-                return Response(200, headers, stream=Stream(read, connection.disconnect))
+            if request.streams and response.headers.get_content_type() == request.streams:
+                return Response(response.status, headers, stream=Stream(read, connection.disconnect))
             content = response.read()
         except BaseException as error:
             connection.disconnect()
             if isinstance(error, OSError | HTTPException):
-                raise exchange_error(message.address, error) from error
+                raise exchange_error(address, error) from error
             raise
         if self._closed or response.will_close or len(idle) >= _MAX_IDLE:
             connection.disconnect()
@@ -106,9 +101,6 @@ class BlockingDriver:
         (cancelled or threading.Event()).wait(max(seconds, 0))
         if cancelled:
             self._check()
-
-    def semaphore(self, permits: int) -> _Semaphore:
-        return _Semaphore(permits)
 
     async def resolve(self, result: T | Awaitable[T], due: float) -> T:
         if inspect.isawaitable(result):

@@ -1,5 +1,7 @@
 """The two clients. Each binds the same operations to its driver, with their signatures and docstrings."""
 
+from __future__ import annotations
+
 import inspect
 import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
@@ -8,7 +10,7 @@ from functools import wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from . import _batches, _commit, _keys, _lease, _transact, _watch
-from ._addresses import TLS, File, parse_addresses
+from ._addresses import TLS, Address, File
 from ._arguments import check
 from ._blocking_driver import BlockingDriver, run
 from ._codec import Codec
@@ -63,29 +65,37 @@ class _Base:
             tenant = os.environ.get("COORDINATOR_TENANT") if tenant is None else tenant
             token = os.environ.get("COORDINATOR_TOKEN") if token is None else token
             ca = os.environ.get("COORDINATOR_CA") if ca is None else ca
-        check({"tenant": tenant, "ca": ca, "cert": cert, "consistency": consistency, "idempotent": idempotent}.items())
-        tls, timeout = TLS(ca, cert, key), seconds("timeout", timeout)
-        coordinators, codec = parse_addresses(addresses, tls.given), codec or Codec()
+        check({"addresses": addresses, "tenant": tenant, "ca": ca, "cert": cert}.items())
+        check({"consistency": consistency, "idempotent": idempotent}.items())
+        tls, timeout, codec = TLS(ca, cert, key), seconds("timeout", timeout), codec or Codec()
+        listed = addresses.split(",") if isinstance(addresses, str) else addresses
+        coordinators = [Address(text.strip(), tls.given, tenant or "default") for text in listed]
         self._session = Session(
             self._driver(), coordinators, tls, tenant, token, timeout, consistency, idempotent is not False, codec
         )
 
 
-def _method(operation: Callable[Concatenate[Session, P], T]) -> Callable[Concatenate[_Base, P], T]:
-    """Turn an operation into a method that checks its arguments."""
+_Operation = Callable[Concatenate[Session, P], T]
+_Method = Callable[Concatenate[_Base, P], T]
+
+
+def _method(operation: _Operation[P, T]) -> _Method[P, T]:
+    return _adapted(operation, lambda result: result)
+
+
+def _adapted(operation: _Operation[P, T], adapt: Callable[[T], U]) -> _Method[P, U]:
+    """Turn an operation into a method that checks its arguments, and adapts its result."""
     names = list(inspect.signature(operation).parameters)[1:]
 
     @wraps(operation)
-    def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> U:
         check([*zip(names, args, strict=False), *kwargs.items()])
-        return operation(self._session, *args, **kwargs)
+        return adapt(operation(self._session, *args, **kwargs))
 
     return method
 
 
-def _awaiting(
-    operation: Callable[Concatenate[Session, P], Coroutine[Any, Any, T]],
-) -> Callable[Concatenate[_Base, P], Coroutine[Any, Any, T]]:
+def _awaiting(operation: _Operation[P, Coroutine[Any, Any, T]]) -> _Method[P, Coroutine[Any, Any, T]]:
     """Like _method, but a coroutine function, which frameworks and mocks recognise."""
     checked = _method(operation)
 
@@ -133,40 +143,23 @@ class AsyncClient(_Base):
         await self.close()
 
 
-def _blocking(
-    operation: Callable[Concatenate[Session, P], Coroutine[Any, Any, T]],
-) -> Callable[Concatenate[_Base, P], T]:
-    checked = _method(operation)
-
-    @wraps(operation)
-    def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return run(checked(self, *args, **kwargs))
-
-    return method
+def _blocking(operation: _Operation[P, Coroutine[Any, Any, T]]) -> _Method[P, T]:
+    return _adapted(operation, run)
 
 
-def _iterating(
-    operation: Callable[Concatenate[Session, P], AsyncGenerator[T, None]],
-) -> Callable[Concatenate[_Base, P], Generator[T, None, None]]:
-    checked = _method(operation)
-
-    @wraps(operation)
-    def method(self: _Base, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
-        items = checked(self, *args, **kwargs)
-        try:
-            while True:
-                yield run(items.__anext__())
-        except StopAsyncIteration:
-            return
-        finally:
-            run(items.aclose())
-
-    return method
+def _iterate(items: AsyncGenerator[T, None]) -> Generator[T, None, None]:
+    try:
+        while True:
+            yield run(items.__anext__())
+    except StopAsyncIteration:
+        return
+    finally:
+        run(items.aclose())
 
 
 def _entering(
-    operation: Callable[Concatenate[Session, P], AbstractAsyncContextManager[T]], convert: Callable[[T], U]
-) -> Callable[Concatenate[_Base, P], AbstractContextManager[U]]:
+    operation: _Operation[P, AbstractAsyncContextManager[T]], convert: Callable[[T], U]
+) -> _Method[P, AbstractContextManager[U]]:
     checked = _method(operation)
 
     @contextmanager
@@ -224,13 +217,13 @@ class Client(_Base):
     get_many = _blocking(_batches.get_many)
     put_many = _blocking(_batches.put_many)
     commit = _blocking(_commit.commit)
-    range = _iterating(_keys.range_)
-    keys = _iterating(_keys.keys)
-    watch = _iterating(_watch.watch)
+    range = _adapted(_keys.range_, _iterate)
+    keys = _adapted(_keys.keys, _iterate)
+    watch = _adapted(_watch.watch, _iterate)
     mirror = _entering(_watch.mirror, lambda mirror: mirror)
     lease = _entering(_lease.lease, Lease)
     lease_holder = _blocking(_lease.lease_holder)
-    follow_lease = _iterating(_lease.follow_lease)
+    follow_lease = _adapted(_lease.follow_lease, _iterate)
     close = _blocking(Session.close)
 
     def transact(

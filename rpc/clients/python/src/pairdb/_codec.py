@@ -3,6 +3,7 @@
 import json
 from base64 import b64encode
 from dataclasses import asdict, is_dataclass
+from itertools import cycle
 from typing import Any, TypeVar, cast, get_args, get_origin, get_type_hints
 
 from ._errors import InvalidRequest
@@ -16,7 +17,11 @@ def _fields(value: Any) -> object:
     return asdict(value)
 
 
-to_json = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_fields).encode
+_JSON = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_fields)
+
+
+def to_json(value: object) -> bytes:
+    return _JSON.encode(value).encode()
 
 
 class Codec:
@@ -24,7 +29,7 @@ class Codec:
 
     def encode(self, value: Any) -> bytes:
         """Return the bytes to store. A value that is bytes already does not pass through the codec."""
-        return (value if isinstance(value, str) else to_json(value)).encode()
+        return value.encode() if isinstance(value, str) else to_json(value)
 
     def decode(self, data: bytes, kind: type[T]) -> T:
         """Return the result of `Entry.decode`. This codec rebuilds dataclasses, but validates nothing."""
@@ -38,8 +43,8 @@ def _build(kind: Any, value: Any) -> object:
     if isinstance(kind, type) and is_dataclass(kind):
         hints = get_type_hints(kind)
         return kind(**{name: _build(hints.get(name), item) for name, item in value.items()})
-    if origin is list and inner:
-        return [_build(inner[0], item) for item in value]
+    if origin in (list, tuple) and inner:
+        return origin(map(_build, cycle(part for part in inner if part is not ...), value))
     if origin is dict and inner:
         return {name: _build(inner[1], item) for name, item in value.items()}
     return _build(inner[0], value) if inner[1:] == (type(None),) else value
@@ -49,7 +54,7 @@ def encode(codec: Codec, value: object) -> bytes:
     try:
         return bytes(value if isinstance(value, (bytes, bytearray, memoryview)) else memoryview(codec.encode(value)))
     except (TypeError, ValueError) as error:
-        raise InvalidRequest(f"cannot encode the value: {error}", "not_applied") from error
+        raise InvalidRequest(f"cannot encode the value: {error}") from error
 
 
 def base64(codec: Codec, value: object) -> str:

@@ -1,11 +1,11 @@
 """Declared transactions: comparisons and steps that the coordinator runs at one moment."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import KW_ONLY, dataclass
 from typing import Any
 
 from ._arguments import check
-from ._codec import Codec, base64
+from ._codec import Codec, base64, to_json
 from ._entry import Duration, Entry, decode_entry, whole_seconds
 from ._errors import InvalidRequest
 from ._http import Request, Response
@@ -16,20 +16,16 @@ from ._session import Session
 class IfAbsent:
     """Holds if the key has no value."""
 
+    _tag = "absent", True
     key: str
-
-    def _wire(self, codec: Codec) -> dict[str, object]:
-        return {"key": self.key, "absent": True}
 
 
 @dataclass(frozen=True)
 class IfPresent:
     """Holds if the key has a value."""
 
+    _tag = "present", True
     key: str
-
-    def _wire(self, codec: Codec) -> dict[str, object]:
-        return {"key": self.key, "present": True}
 
 
 @dataclass(frozen=True)
@@ -39,9 +35,6 @@ class IfVersion:
     key: str
     version: str
 
-    def _wire(self, codec: Codec) -> dict[str, object]:
-        return {"key": self.key, "version": self.version}
-
 
 @dataclass(frozen=True)
 class IfValue:
@@ -50,49 +43,40 @@ class IfValue:
     key: str
     value: object
 
-    def _wire(self, codec: Codec) -> dict[str, object]:
-        return {"key": self.key, "value": base64(codec, self.value)}
-
 
 @dataclass(frozen=True)
 class Get:
     """Reads a key. The result is its Entry, or None."""
 
+    _tag = "kind", "KIND_READ"
     key: str
-
-    def _wire(self, codec: Codec) -> dict[str, object]:
-        return {"kind": "KIND_READ", "key": self.key}
 
 
 @dataclass(frozen=True)
 class Put:
     """Writes a value as `put` does, but `ttl` is rounded up to seconds. The result is None."""
 
+    _tag = "kind", "KIND_WRITE"
     key: str
     value: object
     _: KW_ONLY
     ttl: Duration | None = None
     keep_ttl: bool = False
 
-    def _wire(self, codec: Codec) -> dict[str, object]:
-        expiry = {"ttl_seconds": whole_seconds(self.ttl), "keep_ttl": self.keep_ttl}
-        return {"kind": "KIND_WRITE", "key": self.key, "value": base64(codec, self.value), **expiry}
-
 
 @dataclass(frozen=True)
 class Delete:
     """Deletes a key. The result is None."""
 
+    _tag = "kind", "KIND_DELETE"
     key: str
-
-    def _wire(self, codec: Codec) -> dict[str, object]:
-        return {"kind": "KIND_DELETE", "key": self.key}
 
 
 @dataclass(frozen=True)
 class Increment:
     """Adds to a number as `increment` does. The result is an Entry with the new number."""
 
+    _tag = "kind", "KIND_INCREMENT"
     key: str
     delta: int = 1
     _: KW_ONLY
@@ -100,11 +84,6 @@ class Increment:
     min: int | None = None
     max: int | None = None
     ttl: Duration | None = None
-
-    def _wire(self, codec: Codec) -> dict[str, object]:
-        bounds = {name: str(bound) for name, bound in [("min", self.min), ("max", self.max)] if bound is not None}
-        numbers = {"delta": str(self.delta), "initial": str(self.initial), **bounds}
-        return {"kind": "KIND_INCREMENT", "key": self.key, "ttl_seconds": whole_seconds(self.ttl), **numbers}
 
 
 Comparison = IfAbsent | IfPresent | IfVersion | IfValue
@@ -137,8 +116,44 @@ async def commit(
 
     Raises OutOfBounds or NotANumber, with the index in `step`, if an increment fails. No step has an effect then.
     """
-    due = session.due(timeout)
-    return await send(session, list(compare), list(then), list(otherwise), idempotency_key, idempotent, due)
+    due, compare, then, otherwise = session.due(timeout), list(compare), list(then), list(otherwise)
+
+    async def parse(response: Response) -> CommitResult:
+        body = response.json()
+        results = [
+            None
+            if isinstance(step, Put | Delete) or result["absent"]
+            else decode_entry(session.codec, step.key, result)
+            for step, result in zip(then if body["matched"] else otherwise, body["results"], strict=True)
+        ]
+        return CommitResult(body["matched"], results, body["is_duplicate"])
+
+    parts = {
+        "compare": [_encode(session.codec, part, Comparison) for part in compare],
+        "then": [_encode(session.codec, part, Step) for part in then],
+        "otherwise": [_encode(session.codec, part, Step) for part in otherwise],
+    }
+    writes = not all(isinstance(step, Get) for step in then + otherwise)
+    identity = session.identify(idempotency_key, idempotent if writes else False, None, due)
+    request = Request("POST", "transactions", body=to_json(parts | identity), writes=writes)
+    request.contends = list(dict.fromkeys(part.key for part in compare + then + otherwise))
+    request.repeatable = bool(identity) or not writes
+    return await session.call(request, due, parse)
+
+
+def _encode(codec: Codec, part: Comparison | Step, allowed: Any) -> dict[str, object]:
+    if not isinstance(part, allowed):
+        raise InvalidRequest(f"the transaction has {part!r:.80}, want {allowed}")
+    check(vars(part).items())
+    wire: dict[str, object] = dict([part._tag]) if hasattr(part, "_tag") else {}
+    for name, value in vars(part).items():
+        if name == "value":
+            wire[name] = base64(codec, value)
+        elif name == "ttl":
+            wire["ttl_seconds"] = whole_seconds(value)
+        elif value is not None:
+            wire[name] = f"{value:d}" if name in ("delta", "initial", "min", "max") else value
+    return wire
 
 
 async def increment(
@@ -160,51 +175,7 @@ async def increment(
     `min` and `max`, and NotANumber if the value is not a decimal number.
     """
     step = Increment(key, delta, initial=initial, min=min, max=max, ttl=ttl)
-    (number,) = (await send(session, [], [step], [], idempotency_key, idempotent, session.due(timeout))).results
+    done = await commit(session, then=[step], idempotency_key=idempotency_key, idempotent=idempotent, timeout=timeout)
+    (number,) = done.results
     assert number is not None
     return int(number.value)
-
-
-async def send(
-    session: Session,
-    compare: list[Comparison],
-    then: list[Step],
-    otherwise: list[Step],
-    key: str | None,
-    idempotent: bool | None,
-    due: float,
-) -> CommitResult:
-    def parse(response: Response) -> CommitResult:
-        body = response.json()
-        results = [
-            None
-            if isinstance(step, Put | Delete) or result["absent"]
-            else decode_entry(session.codec, step.key, result)
-            for step, result in zip(then if body["matched"] else otherwise, body["results"], strict=True)
-        ]
-        return CommitResult(body["matched"], results, body["is_duplicate"])
-
-    body: dict[str, object] = {
-        "compare": _encode(session.codec, compare, Comparison),
-        "then": _encode(session.codec, then, Step),
-        "otherwise": _encode(session.codec, otherwise, Step),
-    }
-    writes = not all(isinstance(step, Get) for step in then + otherwise)
-    key, stamp = session.identify(key, idempotent if writes else False, None, due)
-    body |= identity_fields(key, stamp)
-    keys = list(dict.fromkeys(part.key for part in compare + then + otherwise))
-    repeatable = key is not None or not writes
-    request = Request("POST", "transactions", body=body, writes=writes, repeatable=repeatable, contends=keys)
-    return await session.call(request, due, parse)
-
-
-def identity_fields(key: str | None, stamp: int | None) -> dict[str, object]:
-    return {name: value for name, value in [("idempotency_key", key), ("stamp_ms", stamp)] if value}
-
-
-def _encode(codec: Codec, parts: Sequence[Comparison | Step], allowed: Any) -> list[dict[str, object]]:
-    for part in parts:
-        if not isinstance(part, allowed):
-            raise InvalidRequest(f"the transaction has {part!r:.80}, want {allowed}", "not_applied")
-        check(vars(part).items())
-    return [part._wire(codec) for part in parts]

@@ -8,9 +8,9 @@ from http.client import HTTPConnection, HTTPResponse
 from time import monotonic
 from typing import Any
 
-from ._addresses import TLS
+from ._addresses import TLS, Address
 from ._driver import IDLE_SECONDS
-from ._http import Message, connect_error
+from ._http import Request, connect_error
 
 _POLL_SECONDS = 0.25  # A thread that waits for a response notices its cancellation within this time.
 
@@ -18,13 +18,13 @@ _POLL_SECONDS = 0.25  # A thread that waits for a response notices its cancellat
 class Connection(io.RawIOBase):
     """Stands between http.client and the socket. `check` runs before each wait, and may raise an exception."""
 
-    def __init__(self, first: Message, tls: TLS, check: Callable[[], None]) -> None:
-        address, self._check = first.address, check
+    def __init__(self, address: Address, due: float, tls: TLS, check: Callable[[], None]) -> None:
+        self._address, self._check = address, check
         try:
-            self._socket = socket.create_connection((address.host, address.port), _left(first.connect_by))
+            self._socket = socket.create_connection((address.host, address.port), _left(due))
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if address.secure:
-                self._socket.settimeout(_left(first.connect_by))
+                self._socket.settimeout(_left(due))
                 self._socket = tls.context().wrap_socket(self._socket, server_hostname=address.host)
         except OSError as error:
             raise connect_error(address, error) from error
@@ -35,16 +35,16 @@ class Connection(io.RawIOBase):
         self._http.default_port = 443 if address.secure else 80
         self._http.sock = self
 
-    def exchange(self, message: Message) -> HTTPResponse:
-        self.due, self._used = message.due, monotonic()
-        target = message.address.path + message.target
-        self._http.putrequest(message.method, target, skip_host=True, skip_accept_encoding=True)
-        self._http.putheader("Host", message.address.authority)
-        for name, value in message.headers.items():
+    def exchange(self, request: Request) -> HTTPResponse:
+        self.due, self._used = request.due, monotonic()
+        target, headers, body = request.encode()
+        self._http.putrequest(request.method, self._address.root + target, skip_host=True, skip_accept_encoding=True)
+        self._http.putheader("Host", self._address.authority)
+        for name, value in headers.items():
             self._http.putheader(name, value.encode())
-        if message.body is not None:
-            self._http.putheader("Content-Length", b"%d" % len(message.body))
-        self._http.endheaders(message.body)
+        if body is not None:
+            self._http.putheader("Content-Length", b"%d" % len(body))
+        self._http.endheaders(body)
         data = memoryview(b"".join(self._unsent))
         self._unsent.clear()
         try:

@@ -7,8 +7,8 @@ The blocking driver blocks instead, so that a coroutine runs to its end in one s
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from typing import Protocol, TypeVar
 
-from ._addresses import TLS
-from ._http import Message, Response
+from ._addresses import TLS, Address
+from ._http import Request, Response
 
 T = TypeVar("T")
 Job = Coroutine[object, None, object]
@@ -18,7 +18,7 @@ IDLE_SECONDS = 55
 
 
 class Semaphore(Protocol):
-    async def acquire(self, due: float) -> bool:
+    async def take(self, due: float) -> bool:
         """Take a permit, or return False at the time due. All such times are those of time.monotonic."""
 
     def release(self) -> None: ...
@@ -27,6 +27,7 @@ class Semaphore(Protocol):
 class Driver(Protocol):
     """The connections and background jobs of a client in one process and event loop."""
 
+    semaphore: Callable[[int], Semaphore]
     gathers: bool
     """Whether concurrent calls can share a request."""
 
@@ -39,12 +40,10 @@ class Driver(Protocol):
     def obsolete(self) -> bool:
         """Report whether the driver's scheduler has ended."""
 
-    async def send(self, message: Message) -> Response:
-        """Send a message once. Every failure is a PairDBError, which is "not_applied" only if that is certain."""
+    async def send(self, address: Address, request: Request) -> Response:
+        """Send a request once. Every failure is a PairDBError, which is "not_applied" only if that is certain."""
 
     async def sleep(self, seconds: float) -> None: ...
-
-    def semaphore(self, permits: int) -> Semaphore: ...
 
     async def resolve(self, result: T | Awaitable[T], due: float) -> T:
         """Return the result of a function of the application, which may be a coroutine function under asyncio."""

@@ -72,7 +72,7 @@ def seconds(name: str, duration: Duration) -> float:
     """Return a positive duration in seconds. The API would take 0 for "never" or for its default."""
     number = duration.total_seconds() if isinstance(duration, timedelta) else duration
     if isinstance(number, bool) or not isinstance(number, int | float) or not 0 < number < math.inf:
-        raise InvalidRequest(f"{name} is {duration!r}, want a positive, finite time", "not_applied")
+        raise InvalidRequest(f"{name} is {duration!r}, want a positive, finite time")
     return number
 
 

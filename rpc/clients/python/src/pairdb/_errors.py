@@ -29,7 +29,7 @@ class PairDBError(Exception):
 
     def __init__(self, message: str, outcome: Outcome | None = None) -> None:
         super().__init__(message)
-        self.outcome = outcome
+        self.outcome = outcome or self.outcome
 
     def __str__(self) -> str:
         details = [self.reason, self.outcome, f"after {self.attempts} attempts" if self.attempts > 1 else None]
@@ -39,7 +39,7 @@ class PairDBError(Exception):
 class InvalidRequest(PairDBError, ValueError):
     """An argument is wrong. The text says which, and what is allowed."""
 
-    reason = "INVALID_REQUEST"
+    reason, outcome = "INVALID_REQUEST", "not_applied"
 
 
 class ConditionNotMet(PairDBError):

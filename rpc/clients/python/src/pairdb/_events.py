@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncGenerator, Callable
 from contextlib import closing
+from functools import partial
 from time import monotonic
 
 from ._errors import DeadlineExceeded, PairDBError, Unavailable
@@ -21,10 +22,10 @@ async def events(session: Session, new_request: Callable[[], Request]) -> AsyncG
     begun = False
     while True:
         request = new_request()
-        request.headers["Accept"] = "text/event-stream"
-        request.streams = request.urgent = True
+        request.headers["Accept"] = request.streams = "text/event-stream"
+        request.urgent = True
         try:
-            stream, event = await session.retry(request, session.due(), _first_event)
+            stream, event = await session.call(request, session.due(), partial(_first_event, request))
         except PairDBError as error:
             if not (begun and error.temporary):
                 raise
@@ -43,12 +44,16 @@ async def events(session: Session, new_request: Callable[[], Request]) -> AsyncG
         await session.driver.sleep(backoff(1, 0.2))
 
 
-async def _first_event(response: Response, due: float) -> tuple[Stream, Event]:
-    if not response.stream or not response.headers["content-type"].startswith("text/event-stream"):
+async def _first_event(request: Request, response: Response) -> tuple[Stream, Event]:
+    if not response.stream:
         raise ValueError("want a stream of events")
-    event = await _next_event(response.stream, due)
-    if event is None or "retry" in event:  # The coordinator hides temporary errors from browsers.
-        raise Unavailable("the coordinator cannot continue the stream now")
+    try:
+        event = await _next_event(response.stream, request.due)
+        if event is None or "retry" in event:  # The coordinator hides temporary errors from browsers.
+            raise Unavailable("the coordinator cannot continue the stream now")
+    except BaseException:
+        response.stream.close()
+        raise
     return response.stream, event
 
 

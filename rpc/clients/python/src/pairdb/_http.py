@@ -3,7 +3,7 @@
 import json
 import ssl
 from base64 import b64encode
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -11,6 +11,7 @@ from typing import Any
 from urllib.parse import quote
 
 from ._addresses import Address
+from ._codec import T
 from ._errors import DeadlineExceeded, Misconfigured, PairDBError, Unavailable, decode_error, error_for
 
 MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
@@ -18,6 +19,13 @@ MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
 
 _REFUSALS = {401: "UNAUTHENTICATED", 403: "FORBIDDEN", 429: "RATE_LIMIT_EXCEEDED"}
 _REFUSALS |= dict.fromkeys([400, 413, 414, 431], "INVALID_REQUEST")
+_HEADERS = {
+    "if_match": "If-Match",
+    "if_none_match": "If-None-Match",
+    "idempotency_key": "Idempotency-Key",
+    "stamp_ms": "PairDB-Stamp-Ms",
+    "timeout_ms": "PairDB-Timeout-Ms",
+}
 
 
 @dataclass(slots=True)
@@ -25,10 +33,10 @@ class Request:
     method: str
     path: str
     """The path below the tenant."""
-    query: Mapping[str, Any] = field(default_factory=dict)
-    """The parameters. Those that are None or False are left out."""
+    fields: dict[str, Any] = field(default_factory=dict)
+    """The parameters, by their names in a shared request. Those that are empty, 0 or False are left out."""
     headers: dict[str, str] = field(default_factory=dict)
-    body: bytes | Mapping[str, object] | None = None
+    body: bytes | None = None
     writes: bool = False
     repeatable: bool = True
     """Whether the request may be retried while it is in doubt."""
@@ -36,7 +44,8 @@ class Request:
     """The keys for which the request follows reports of contention."""
     urgent: bool = False
     """Whether the request is exempt from the limit of concurrent requests."""
-    streams: bool = False
+    streams: str = ""
+    """The content type of a response that is read as a Stream."""
     wait: float = 0
     """How many seconds the coordinator may hold the request on purpose."""
     amend: Callable[[PairDBError], None] | None = None
@@ -44,31 +53,28 @@ class Request:
     address: Address | None = None
     """Where the first attempt should go, and then where the last one went."""
     sent: float = 0
-    """When the last attempt began."""
+    connect_by: float = 0
+    due: float = 0
+    """The start and the deadlines of the last attempt, by time.monotonic."""
     doubt: bool = False
     """Whether a failed attempt may have taken effect."""
 
-    def target(self) -> str:
-        given = [
-            f"{name}={'true' if value is True else quote(str(value), safe=':/')}"
-            for name, value in self.query.items()
-            if value is not None and value is not False
-        ]
-        return f"{self.path}?{'&'.join(given)}" if given else self.path
-
-
-@dataclass(slots=True)
-class Message:
-    """One attempt of a request. Times are those of time.monotonic."""
-
-    address: Address
-    method: str
-    target: str
-    headers: dict[str, str]
-    body: bytes | None
-    connect_by: float
-    due: float
-    streams: bool
+    def encode(self) -> tuple[str, dict[str, str], bytes | None]:
+        """Return the target below the tenant, the headers and the body."""
+        query, headers, body = [], self.headers.copy(), self.body
+        for name, value in self.fields.items():
+            if not value:
+                continue
+            text = value if isinstance(value, str) else str(value).lower()  # str() of an enum would be its name.
+            if name in _HEADERS:
+                headers[_HEADERS[name]] = text
+            else:
+                query.append(f"ttl={text}ms" if name == "ttl_ms" else f"{name}={quote(text, safe=':/')}")
+        if body is not None and self.path in ("keys/", "batch/calls"):  # Other routes refuse a digest.
+            headers["Content-Digest"] = f"sha-256=:{b64encode(sha256(body).digest()).decode()}:"
+        if body and self.path != "keys/":
+            headers["Content-Type"] = "application/json"
+        return f"{self.path}?{'&'.join(query)}" if query else self.path, headers, body
 
 
 class Stream:
@@ -99,15 +105,34 @@ class Response:
     """The headers, by their names in lower case."""
     content: bytes = b""
     stream: Stream | None = None
-    """Replaces the content if the message streams and the status is 200."""
+    """Replaces the content if it has the type that the request streams."""
     parsed: object = None
 
     def json(self) -> Any:
         return self.parsed or json.loads(self.content)
 
+    async def read(self, address: Address, receive: Callable[["Response"], Awaitable[T]]) -> T:
+        if self.status >= 300:
+            raise response_error(address, self)
+        try:
+            return await receive(self)
+        except MALFORMED as error:
+            text = f"{address.url} responded with {self.status}, but not like a coordinator"
+            raise error_for("UNEXPECTED_RESPONSE", text) from error
 
-def digest(body: bytes) -> str:
-    return f"sha-256=:{b64encode(sha256(body).digest()).decode()}:"
+
+def split(items: Iterable[tuple[T, bytes]], max_items: int, max_bytes: int) -> Iterator[dict[T, bytes]]:
+    """Divide items and their encodings into batches. An item above max_bytes is a batch of its own."""
+    batch: dict[T, bytes] = {}
+    size = 0
+    for item, data in items:
+        if batch and (len(batch) == max_items or size + len(data) > max_bytes):
+            yield batch
+            batch, size = {}, 0
+        batch[item] = data
+        size += len(data)
+    if batch:
+        yield batch
 
 
 def response_error(address: Address, response: Response) -> PairDBError:

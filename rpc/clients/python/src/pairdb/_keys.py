@@ -2,19 +2,21 @@
 
 import math
 from base64 import b64decode
-from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
+from typing import Any
 
 from ._arguments import header
-from ._codec import encode
+from ._codec import Codec, T, encode
 from ._entry import Duration, Entry, expiry, seconds
 from ._errors import InvalidRequest, PairDBError, error_for
 from ._http import Request, Response
-from ._session import Consistency, Session
+from ._session import Consistency, Receive, Session
 
 _PAGE_SIZE = 1000
+_Items = Callable[[Any], Iterable[T]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +37,7 @@ async def get(
 
 
 async def read(session: Session, key: str, consistency: Consistency | None, due: float) -> Entry | None:
-    def parse(response: Response) -> Entry:
+    async def parse(response: Response) -> Entry:
         headers = response.headers
         expires_at, kind = expiry(headers.get("pairdb-expires-at-ms")), headers.get("pairdb-type") or "string"
         return Entry(key, response.content, headers["pairdb-version"], expires_at, kind, session.codec)
@@ -73,20 +75,19 @@ async def put(
     Raises ConditionNotMet if `if_absent`, `if_present` or `if_version` does not hold. Passing None or "" as
     `if_version` is an error, so that a missing version cannot drop the condition.
     """
-    query = {
+    fields = {
         "key": key,
-        "consistency": consistency or _level(session, any([if_absent, if_present, if_version, keep_ttl, expires_at])),
-        "ttl": None if ttl is None else f"{math.ceil(seconds('ttl', ttl) * 1000)}ms",
+        "consistency": consistency,
+        "ttl_ms": None if ttl is None else math.ceil(seconds("ttl", ttl) * 1000),
         "keep_ttl": keep_ttl,
         "expires_at_ms": None if expires_at is None else round(expires_at.timestamp() * 1000),
+        **_conditions(if_absent, if_present, if_version),
     }
-    conditions, due = _conditions(if_absent, if_present, if_version), session.due(timeout)
-    request = Request("PUT", "keys/", query, conditions, encode(session.codec, value), writes=True)
-    _safeguard(request, *session.identify(idempotency_key, idempotent, request.query["consistency"], due))
-    return await session.call(request, due, _written)
+    request = Request("PUT", "keys/", fields, body=encode(session.codec, value), writes=True)
+    return await _write(session, request, idempotency_key, idempotent, session.due(timeout), _written)
 
 
-def _written(response: Response) -> WriteResult:
+async def _written(response: Response) -> WriteResult:
     return WriteResult(response.headers["pairdb-version"], "pairdb-duplicate" in response.headers)
 
 
@@ -102,41 +103,39 @@ async def delete(
     timeout: Duration | None = None,
 ) -> None:
     """Delete a key. An absent key is no error. Raises ConditionNotMet if `if_present` or `if_version` does not hold."""
-    query = {"key": key, "consistency": consistency or _level(session, any([if_present, if_version]))}
-    conditions, due = _conditions(False, if_present, if_version), session.due(timeout)
-    request = Request("DELETE", "keys/", query, conditions, writes=True)
-    _safeguard(request, *session.identify(idempotency_key, idempotent, request.query["consistency"], due))
-    await session.call(request, due, no_content)
+    fields = {"key": key, "consistency": consistency, **_conditions(False, if_present, if_version)}
+    request = Request("DELETE", "keys/", fields, writes=True)
+    await _write(session, request, idempotency_key, idempotent, session.due(timeout), no_content)
 
 
-def no_content(response: Response) -> None:
+async def no_content(response: Response) -> None:
     if response.status != 204:
         raise ValueError("want the status 204")
 
 
-def _level(session: Session, conditional: bool) -> Consistency | None:
-    return "quorum" if conditional and session.consistency != "all" else session.consistency
-
-
 def _conditions(absent: bool, present: bool, version: str) -> dict[str, str]:
     if absent + present + bool(version) > 1:
-        raise InvalidRequest("want at most one of if_absent, if_present and if_version", "not_applied")
+        raise InvalidRequest("want at most one of if_absent, if_present and if_version")
     if present or version:
-        return {"If-Match": "*" if present else f'"{version}"'}
-    return {"If-None-Match": "*"} if absent else {}
+        return {"if_match": "*" if present else f'"{version}"'}
+    return {"if_none_match": "*"} if absent else {}
 
 
-def _safeguard(request: Request, idempotency_key: str | None, stamp: int | None) -> None:
-    if request.headers or request.query.get("keep_ttl"):  # The write depends on the old value.
-        request.contends = [request.query["key"]]
-    request.repeatable = idempotency_key is not None
-    if idempotency_key:
-        request.headers["Idempotency-Key"] = header("idempotency_key", idempotency_key)
-    if stamp:
-        request.headers["PairDB-Stamp-Ms"] = str(stamp)
+def _write(
+    session: Session, request: Request, chosen: str | None, idempotent: bool | None, due: float, receive: Receive[T]
+) -> Awaitable[T]:
+    fields, level = request.fields, session.consistency
+    if "if_match" in fields or "if_none_match" in fields or fields.get("keep_ttl"):  # The old value matters.
+        request.contends = [fields["key"]]
+    if (request.contends or fields.get("expires_at_ms")) and level != "all":
+        level = "quorum"
+    fields["consistency"] = fields["consistency"] or level
+    fields |= session.identify(chosen and header("idempotency_key", chosen), idempotent, fields["consistency"], due)
+    request.repeatable = "idempotency_key" in fields
+    return session.call(request, due, receive)
 
 
-async def range_(
+def range_(
     session: Session,
     prefix: str = "",
     *,
@@ -151,12 +150,11 @@ async def range_(
     `reverse` lists the same range from its end. Pages are fetched as needed, each within `timeout`, so a range is
     not a snapshot. The entries have no version and no expiry time.
     """
-    async with aclosing(_list(session, prefix, start, end, reverse, limit, timeout, values=True)) as entries:
-        async for entry in entries:
-            yield entry
+    query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse, "include_values": True}
+    return _list(session, query, limit, timeout, partial(_entries, session.codec))
 
 
-async def keys(
+def keys(
     session: Session,
     prefix: str = "",
     *,
@@ -167,33 +165,25 @@ async def keys(
     timeout: Duration | None = None,
 ) -> AsyncGenerator[str, None]:
     """Iterate like `range`, but over the keys alone."""
-    async with aclosing(_list(session, prefix, start, end, reverse, limit, timeout, values=False)) as entries:
-        async for entry in entries:
-            yield entry.key
+    query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse}
+    return _list(session, query, limit, timeout, lambda page: page["keys"])
+
+
+def _entries(codec: Codec, page: Any) -> Iterator[Entry]:
+    for i, key in enumerate(page["keys"]):
+        kind = page["types"][i] if page.get("types") else "string"
+        yield Entry(key, b64decode(page["values"][i]), type=kind, _codec=codec)
 
 
 async def _list(
-    session: Session,
-    prefix: str,
-    start: str,
-    end: str,
-    reverse: bool,
-    limit: int | None,
-    timeout: Duration | None,
-    values: bool,
-) -> AsyncGenerator[Entry, None]:
-    def parse(response: Response) -> tuple[list[Entry], str | None]:
+    session: Session, query: dict[str, object], limit: int | None, timeout: Duration | None, items: _Items[T]
+) -> AsyncGenerator[T, None]:
+    async def parse(response: Response) -> tuple[list[T], str | None]:
         page = response.json()
-        if not page["ordered"] and (start or end or reverse or limit):
+        if not page["ordered"] and (query["start"] or query["end"] or query["reverse"] or limit):
             raise error_for("UPGRADE_UNFINISHED", "listings have no order until `coordinator upgrade finish`")
-        types = page.get("types") or ["string"] * len(page["keys"])
-        entries = [
-            Entry(key, b64decode(page["values"][i]) if values else None, type=types[i], _codec=session.codec)
-            for i, key in enumerate(page["keys"])
-        ]
-        return entries, page.get("next_page_token")
+        return list(items(page)), page.get("next_page_token")
 
-    query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse, "include_values": values}
     left, token = math.inf if limit is None else limit, None
     while left > 0:
         page = {**query, "page_size": int(min(left, _PAGE_SIZE)), "page_token": token}

@@ -10,6 +10,8 @@ from datetime import timedelta
 from time import monotonic, time
 from typing import Any
 
+from ._arguments import check
+from ._codec import to_json
 from ._entry import Duration, seconds
 from ._errors import ConditionNotMet, DeadlineExceeded, InvalidRequest, LeaseHeld, LeaseLost, PairDBError
 from ._events import events
@@ -71,7 +73,7 @@ class AsyncLease:
         limit = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
         due = math.inf if limit is None else monotonic() + limit
         while not self.lost and monotonic() < due:
-            if await self._ended.acquire(min(due, monotonic() + min(self._left(), _CLOCK_SECONDS))):
+            if await self._ended.take(min(due, monotonic() + min(self._left(), _CLOCK_SECONDS))):
                 self._ended.release()  # Wake the next waiter.
         return self.lost
 
@@ -84,8 +86,8 @@ class AsyncLease:
             self._loss = why
             self._ended.release()
 
-    def _terms(self, **more: object) -> dict[str, object]:
-        return {"holder": self.holder, "ttl_ms": math.ceil(self._ttl * 1000), **more}
+    def _terms(self, **more: object) -> bytes:
+        return to_json({"holder": self.holder, "ttl_ms": math.ceil(self._ttl * 1000), **more})
 
     def _request(self, method: str, **terms: object) -> Request:
         return Request(method, "leases/", {"name": self.name}, body=self._terms(**terms), writes=True, urgent=True)
@@ -93,7 +95,7 @@ class AsyncLease:
     async def _obtain(self, request: Request, due: float) -> None:
         """Acquire or renew. The time counts from before the request, so the lease ends here before anywhere else."""
 
-        def parse(response: Response) -> tuple[int, float]:
+        async def parse(response: Response) -> tuple[int, float]:
             granted = response.json()
             return int(granted["fencing_token"]), granted["waited_ms"] / 1000
 
@@ -223,9 +225,10 @@ async def lease(
 
     A loss does not interrupt the block: use `lost`, `check` or `wait_lost`. The end of the block then raises LeaseLost.
     """
+    check([("lease_value", value)])
     ttl, margin = seconds("ttl", ttl), seconds("margin", margin) if margin else 0
     if margin >= ttl:
-        raise InvalidRequest(f"margin is {margin} s, want less than the ttl, {ttl} s", "not_applied")
+        raise InvalidRequest(f"margin is {margin} s, want less than the ttl, {ttl} s")
     held = AsyncLease(session, name, holder or os.urandom(16).hex(), ttl, margin)
     waiter = _Waiter(session, held, value, wait, math.inf if wait and timeout is None else session.due(timeout))
     try:
@@ -248,8 +251,11 @@ async def lease(
 
 async def lease_holder(session: Session, name: str, *, timeout: Duration | None = None) -> LeaseHolder | None:
     """Return who holds a lease, or None."""
-    request = Request("GET", "leases/", {"name": name})
-    return await session.call(request, session.due(timeout), lambda response: _decode_holder(response.json()))
+
+    async def parse(response: Response) -> LeaseHolder | None:
+        return _decode_holder(response.json())
+
+    return await session.call(Request("GET", "leases/", {"name": name}), session.due(timeout), parse)
 
 
 async def follow_lease(session: Session, name: str) -> AsyncGenerator[LeaseHolder | None, None]:
@@ -257,9 +263,8 @@ async def follow_lease(session: Session, name: str) -> AsyncGenerator[LeaseHolde
 
     A short tenure may be skipped. The iteration reconnects and fails as `watch` does.
     """
-    request = Request("GET", "leases/", {"name": name, "follow": True})
     last: object = ...
-    async with aclosing(events(session, lambda: request)) as stream:
+    async with aclosing(events(session, lambda: Request("GET", "leases/", {"name": name, "follow": True}))) as stream:
         async for event, _ in stream:
             if (current := _decode_holder(json.loads(event["data"]))) != last:
                 last = current

@@ -1,19 +1,17 @@
-"""Requests with deadlines, retries and failover. Every operation goes through Session.retry."""
+"""Requests with deadlines, retries and failover. Every operation goes through Session.call."""
 
 import logging
 import os
 import random
-import sys
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
 from time import monotonic
 from typing import Literal
-from urllib.parse import quote
 from weakref import WeakValueDictionary
 
 from ._addresses import TLS, Address, pick
 from ._arguments import header
-from ._codec import Codec, to_json
+from ._codec import Codec
 from ._contention import ContendedKeys
 from ._driver import Driver, Semaphore, T
 from ._entry import Duration, seconds
@@ -21,19 +19,18 @@ from ._errors import (
     ClientClosed,
     Contention,
     DeadlineExceeded,
-    InvalidRequest,
     Misconfigured,
     PairDBError,
     Unauthenticated,
     Unavailable,
-    error_for,
     final_outcome,
 )
 from ._gather import Alone, Gatherer
-from ._http import MALFORMED, Message, Request, Response, digest, response_error
+from ._http import Request, Response
 from ._stamps import ClusterClock
+from ._tracing import traced
 
-Receive = Callable[[Response, float], Awaitable[T]]
+Receive = Callable[[Response], Awaitable[T]]
 Consistency = Literal["one", "quorum", "all"]
 Token = str | Callable[[], str | Awaitable[str]]
 
@@ -57,8 +54,8 @@ def reserve(due: float) -> float:
 class Local:
     """The state of a client that neither a child process nor another event loop can share."""
 
-    def __init__(self, driver: Driver, root: str) -> None:
-        self.driver, self.gatherer = driver, Gatherer(driver, root)
+    def __init__(self, driver: Driver) -> None:
+        self.driver, self.gatherer = driver, Gatherer(driver)
         self.requests, self.gathered_calls = driver.semaphore(_MAX_REQUESTS), driver.semaphore(_MAX_GATHERED_CALLS)
         self.turns: WeakValueDictionary[str, Semaphore] = WeakValueDictionary()
         """The keys on which transactions take turns, because of a conflict."""
@@ -81,7 +78,6 @@ class Session:
     def __post_init__(self) -> None:
         self.clock, self._contended = ClusterClock(), ContendedKeys()
         self.closed = False
-        self._root = f"/v1/tenants/{quote(self.tenant or 'default', safe='').replace('.', '%2E')}/"
         self._locals: dict[tuple[int, Hashable], Local] = {}
         self._authorization: str | None = None
 
@@ -92,7 +88,7 @@ class Session:
             for old, local in self._locals.copy().items():
                 if local.driver.obsolete():
                     self._locals.pop(old, None)
-            self._locals.setdefault(place, Local(self.driver_type(self.tls), self._root))
+            self._locals.setdefault(place, Local(self.driver_type(self.tls)))
         return self._locals[place]
 
     @property
@@ -103,13 +99,12 @@ class Session:
         """Return the deadline of an operation that begins now."""
         return monotonic() + (self.timeout if timeout is None else seconds("timeout", timeout))
 
-    def identify(
-        self, chosen: str | None, idempotent: bool | None, level: Consistency | None, due: float
-    ) -> tuple[str | None, int | None]:
-        """Return the idempotency key and the stamp for all attempts of a write."""
-        if chosen or not (self.idempotent if idempotent is None else idempotent):
-            return chosen, None
-        return os.urandom(16).hex(), None if level == "one" else self.clock.stamp(due)
+    def identify(self, chosen: str | None, idempotent: bool | None, level: str | None, due: float) -> dict[str, object]:
+        """Return the fields that identify all attempts of a write: none, an idempotency key, or a key and a stamp."""
+        if not (chosen or (self.idempotent if idempotent is None else idempotent)):
+            return {}
+        stamp = None if chosen or level == "one" else self.clock.stamp(due)
+        return {"idempotency_key": chosen or os.urandom(16).hex(), **({"stamp_ms": stamp} if stamp else {})}
 
     async def close(self) -> None:
         """Close the connections, and end all watches and mirrors. Leases that are still held count as lost."""
@@ -118,20 +113,11 @@ class Session:
         finally:
             self.closed = True
 
-    def call(self, request: Request, due: float, parse: Callable[[Response], T]) -> Awaitable[T]:
-        """Return the parsed response. A response that parse cannot read counts as not from a coordinator."""
+    def call(self, request: Request, due: float, receive: Receive[T]) -> Awaitable[T]:
+        """Make attempts until one succeeds. A response that `receive` cannot read is not from a coordinator."""
+        return traced(request, self._retry(request, due, receive))
 
-        async def receive(response: Response, _: float) -> T:
-            return parse(response)
-
-        if "opentelemetry.trace" in sys.modules:
-            from ._tracing import traced
-
-            return traced(request, self.retry(request, due, receive))
-        return self.retry(request, due, receive)
-
-    async def retry(self, request: Request, due: float, receive: Receive[T]) -> T:
-        """Make attempts until one succeeds. `receive` gets the response, and the deadline of its attempt."""
+    async def _retry(self, request: Request, due: float, receive: Receive[T]) -> T:
         local, last_start = self.local, due - reserve(due)
         # The time after which a coordinator counts as silent doubles, so that a large response arrives in the end.
         patience = min(max((due - monotonic() - request.wait) / 3, 1), 3)
@@ -142,14 +128,14 @@ class Session:
         misconfigured: set[Address | None] = set()
         while True:
             slots = None if request.urgent else local.gathered_calls if gather else local.requests
-            if slots and not await slots.acquire(last_start):
+            if slots and not await slots.take(last_start):
                 error: PairDBError = DeadlineExceeded("the client had too many other calls in flight")
                 break
             try:
                 await self._authorize(request, due)
                 request.address = pick(self.addresses, follow, request.address or local.gatherer.address)
-                message = self._message(request, request.address, patience, due)
-                return await self._attempt(local, gather, request, message, receive)
+                self._schedule(request, patience, due)
+                return await self._attempt(local, gather, request.address, request, receive)
             except Alone:
                 gather = False
                 continue
@@ -203,44 +189,34 @@ class Session:
         if authorization:
             request.headers["Authorization"] = authorization
 
-    def _message(self, request: Request, address: Address, patience: float, due: float) -> Message:
+    def _schedule(self, request: Request, patience: float, due: float) -> None:
+        """Set the deadlines of the next attempt."""
         if self.closed:
             raise ClientClosed("the client is closed", "not_applied")
-        body, headers = request.body, request.headers
-        if isinstance(body, bytes):
-            headers["Content-Digest"] = digest(body)
-        elif body is not None:
-            headers["Content-Type"] = "application/json"
-            try:
-                body = to_json(body).encode()
-            except (TypeError, ValueError) as error:
-                raise InvalidRequest(f"cannot encode the request: {error}", "not_applied") from None
         now = request.sent = monotonic()
         silent = now + patience if len(self.addresses) > 1 else due
         if request.repeatable:
-            due = min(due, silent + request.wait + len(body or b"") / _SLOWEST_BYTES_PER_SECOND)
+            due = min(due, silent + request.wait + len(request.body or b"") / _SLOWEST_BYTES_PER_SECOND)
         # The coordinator and the dialer give up a little earlier, because both can report a certain outcome.
         early = due - reserve(due)
         if early <= now:
             raise DeadlineExceeded("no time was left for the request", "not_applied")
         if not request.streams:
-            headers["PairDB-Timeout-Ms"] = str(max(int((early - now) * 1000), 1))
-        target = self._root + request.target()
-        return Message(address, request.method, target, headers, body, min(early, silent), due, request.streams)
+            request.fields["timeout_ms"] = max(int((early - now) * 1000), 1)
+        request.connect_by, request.due = min(early, silent), due
 
-    async def _attempt(self, local: Local, gather: bool, request: Request, message: Message, receive: Receive[T]) -> T:
-        """Send a message, and learn from the result about the coordinator, the time and contention."""
-        address = message.address
+    async def _attempt(self, local: Local, gather: bool, address: Address, request: Request, receive: Receive[T]) -> T:
+        """Send a request, and learn from the result about the coordinator, the time and contention."""
         if not gather:
             address.use()
         try:
-            response = await (local.gatherer.send(request, message) if gather else local.driver.send(message))
+            response = await (local.gatherer if gather else local.driver).send(address, request)
             address.has_responded = True
             if not request.streams:
                 self.clock.observe(response.headers.get("pairdb-time-ms", ""), response.status < 300, request.sent)
             if "pairdb-follow" in response.headers:
                 self._contended.report(request.contends, response.headers["pairdb-follow"])
-            result = await _receive(message, response, receive)
+            result = await response.read(address, receive)
         except PairDBError as error:
             address.report(healthy=not isinstance(error, Unavailable | DeadlineExceeded))
             if error._late_stamp:
@@ -250,17 +226,3 @@ class Session:
             raise
         address.report(healthy=True)
         return result
-
-
-async def _receive(message: Message, response: Response, receive: Receive[T]) -> T:
-    if response.status >= 300:
-        raise response_error(message.address, response)
-    try:
-        return await receive(response, message.due)
-    except BaseException as error:
-        if response.stream:
-            response.stream.close()
-        if isinstance(error, MALFORMED):
-            text = f"{message.address.url} responded with {response.status}, but not like a coordinator"
-            raise error_for("UNEXPECTED_RESPONSE", text) from error
-        raise

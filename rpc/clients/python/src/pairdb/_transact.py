@@ -6,7 +6,7 @@ from time import monotonic
 
 from ._arguments import check
 from ._codec import encode
-from ._commit import Comparison, Delete, IfAbsent, IfVersion, Put, Step, send
+from ._commit import Comparison, Delete, IfAbsent, IfVersion, Put, Step, commit
 from ._driver import T
 from ._entry import Duration, Entry
 from ._errors import Contention, Forbidden, InvalidRequest, PairDBError
@@ -40,7 +40,7 @@ class AsyncTransaction:
     def put(self, key: str, value: object, *, ttl: Duration | None = None) -> None:
         """Write a value at the commit. Without `ttl`, a key that the transaction has used keeps its expiry time."""
         if (old := self._changed.get(key, self._read.get(key))) and old.type != "string":
-            raise InvalidRequest(f"{key!r} is a {old.type}, which the write would replace with a string", "not_applied")
+            raise InvalidRequest(f"{key!r} is a {old.type}, which the write would replace with a string")
         data, used = encode(self._session.codec, value), key in self._read or key in self._changed
         self._steps.append(Put(key, data, ttl=ttl, keep_ttl=used and ttl is None))
         self._changed[key] = Entry(key, data, _codec=self._session.codec)
@@ -65,7 +65,9 @@ class AsyncTransaction:
         compare: list[Comparison] = [IfVersion(k, e.version) if e else IfAbsent(k) for k, e in self._read.items()]
         if not steps and len(compare) <= 1:
             return True
-        return (await send(self._session, compare, steps, [], None, self._idempotent, self._due)).matched
+        left = max(self._due - monotonic(), 1e-9)  # A late commit fails as a timeout, not as a wrong argument.
+        done = await commit(self._session, compare=compare, then=steps, idempotent=self._idempotent, timeout=left)
+        return done.matched
 
 
 async def transact(
@@ -100,7 +102,7 @@ async def transact(
                 # Only one of the calls that read a version can commit, so the calls of this client take turns.
                 # A turn only saves work, and a call that has waited for half of its time goes on without one.
                 queued, semaphore = True, session.local.turns.setdefault(key, session.driver.semaphore(1))
-                if await semaphore.acquire((monotonic() + last_start) / 2):
+                if await semaphore.take((monotonic() + last_start) / 2):
                     turn.callback(semaphore.release)
             else:
                 await session.driver.sleep(backoff(conflicts, 0.001, 0.1))

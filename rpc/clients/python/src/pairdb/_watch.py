@@ -108,7 +108,7 @@ class Mirror(Mapping[str, Entry]):
     """
 
     def __init__(self, session: Session) -> None:
-        self._session, self._pid, self._ended = session, os.getpid(), False
+        self._session, self._driver, self._pid, self._ended = session, session.driver, os.getpid(), False
         self._entries: dict[str, Entry] = {}
         self._heard = monotonic()
         self.error: PairDBError | None = None
@@ -122,7 +122,7 @@ class Mirror(Mapping[str, Entry]):
     def _current(self) -> dict[str, Entry]:
         if os.getpid() != self._pid:
             raise ClientClosed("the mirror belongs to the parent process: open it after the fork")
-        if self._ended or self._session.closed:
+        if self._ended or self._session.closed or self._driver.obsolete():
             raise ClientClosed("the mirror has ended")
         return self._entries
 
@@ -184,7 +184,7 @@ async def mirror(session: Session, prefix: str = "", *, timeout: Duration | None
     due = session.due(timeout)
     stop = session.driver.spawn(follow())
     try:
-        if not await settled.acquire(due):
+        if not await settled.take(due):
             raise DeadlineExceeded(f"the keys with the prefix {prefix!r} did not arrive in time")
         if error := mirrored.error:
             raise error
