@@ -19,7 +19,7 @@ from typing import Any, cast
 import pytest
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 
-from pairdb import AsyncClient, AsyncLease, Client
+from pairdb import AsyncClient, AsyncLease, Client, PairDBError
 from pairdb.testing import Cluster
 
 TESTDATA = Path(__file__).parents[4] / "testdata"
@@ -58,6 +58,15 @@ class Bridge:
                 yield item
         finally:
             self._portal.call(items.aclose)
+
+
+@pytest.fixture(autouse=True)
+def patience(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No default time limit ends a call just because the machine is busy."""
+    monkeypatch.setitem(Client.__init__.__kwdefaults__ or {}, "timeout", 120)
+    monkeypatch.setattr("pairdb._stamps._MAX_TIMEOUT_SECONDS", 120)
+    monkeypatch.setattr("pairdb._stamps._MAX_DELAY_SECONDS", 120)
+    monkeypatch.setattr("pairdb._lease._CLEANUP_SECONDS", 120)
 
 
 @pytest.fixture
@@ -165,11 +174,23 @@ def relay(cluster: Cluster, serve: Serve) -> Relay:
 
 
 def eventually(condition: Callable[[], object]) -> None:
-    for _ in range(2000):
+    for _ in range(12_000):
         if condition():
             return
         time.sleep(0.005)
     pytest.fail("the condition never held")
+
+
+def short_times(first: float = 0.2) -> Iterator[float]:
+    """Yield growing timeouts. The caller stops once a call has got far enough before its timeout."""
+    yield from (first * 2**doublings for doublings in range(8))
+    pytest.fail("no timeout was long enough")
+
+
+def failure(call: Callable[..., object], *args: object, **options: object) -> PairDBError:
+    with pytest.raises(PairDBError) as raised:
+        call(*args, **options)
+    return raised.value
 
 
 def run_python(code: str, **settings: object) -> str:

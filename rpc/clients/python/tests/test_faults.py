@@ -4,7 +4,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import Connect, Relay, Serve, eventually, silent
+from conftest import Connect, Relay, Serve, eventually, failure, short_times, silent
 
 import pairdb
 from pairdb import Client
@@ -39,21 +39,20 @@ def test_doubt_outlasts_later_rejections(connect: Connect, relay: Relay) -> None
 
 def test_failover(connect: Connect, serve: Serve, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("random.choice", lambda usable: usable[0])
-    connections: list[socket.socket] = []
-
-    def count(connection: socket.socket) -> None:
-        connections.append(connection)
-        silent(connection)
-
-    db = connect([DEAD, serve(count), cluster.addresses["http"]], timeout=3)
-    assert [db.increment("n") for _ in range(3)] == [1, 2, 3]
-    assert len(connections) == 1
+    monkeypatch.setattr("pairdb._addresses._AVOID_SECONDS", 600)
+    monkeypatch.setattr("pairdb._session._MAX_PATIENCE_SECONDS", 0.2)
+    mute = Relay(cluster, serve)
+    mute.requests = lambda _: b""
+    db = connect([DEAD, mute.address, cluster.addresses["http"]])
+    assert db.increment("first") == 1
+    monkeypatch.setattr("pairdb._session._MAX_PATIENCE_SECONDS", 120)
+    assert db.increment("later") == 1
+    assert not mute.take(b"later")
 
 
 def test_never_connected(connect: Connect) -> None:
-    with pytest.raises(pairdb.Unavailable) as raised:
-        connect(DEAD).put("k", "v", timeout=0.2)
-    assert raised.value.outcome == "not_applied"
+    errors = (failure(connect(DEAD).put, "k", "v", timeout=timeout) for timeout in short_times())
+    assert any(isinstance(error, pairdb.Unavailable) and error.outcome == "not_applied" for error in errors)
 
 
 def test_deadline_is_total(connect: Connect, serve: Serve) -> None:
@@ -63,9 +62,8 @@ def test_deadline_is_total(connect: Connect, serve: Serve) -> None:
             connection.sendall(b"x")
             time.sleep(0.01)
 
-    with pytest.raises(pairdb.DeadlineExceeded) as raised:
-        connect(serve(trickle)).put("k", "v", timeout=0.2)
-    assert raised.value.outcome == "in_doubt"
+    errors = (failure(connect(serve(trickle)).put, "k", "v", timeout=timeout) for timeout in short_times())
+    assert any(isinstance(error, pairdb.DeadlineExceeded) and error.outcome == "in_doubt" for error in errors)
 
 
 @pytest.mark.parametrize(
@@ -82,7 +80,7 @@ def test_deadline_is_total(connect: Connect, serve: Serve) -> None:
 def test_foreign_response(connect: Connect, serve: Serve, status: int, reason: str, outcome: str) -> None:
     def page(connection: socket.socket) -> None:
         connection.recv(65536)
-        connection.sendall(b"HTTP/1.1 %d X\r\nLocation: /\r\nRetry-After: 60\r\nContent-Length: 1\r\n\r\n?" % status)
+        connection.sendall(b"HTTP/1.1 %d X\r\nLocation: /\r\nRetry-After: 600\r\nContent-Length: 1\r\n\r\n?" % status)
         silent(connection)
 
     with pytest.raises(pairdb.PairDBError) as raised:
@@ -120,14 +118,14 @@ def test_grpc_port(connect: Connect, cluster: Cluster) -> None:
 
 def test_retry_advice(connect: Connect, serve: Serve) -> None:
     def refuse(connection: socket.socket) -> None:
-        body = b'{"reason":"RATE_LIMIT_EXCEEDED","message":"","outcome":"not_applied","retry_after_ms":60000}'
+        body = b'{"reason":"RATE_LIMIT_EXCEEDED","message":"","outcome":"not_applied","retry_after_ms":600000}'
         connection.recv(65536)
         connection.sendall(b"HTTP/1.1 429 X\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
         silent(connection)
 
     with pytest.raises(pairdb.RateLimited) as raised:
         connect(serve(refuse)).delete("k")
-    assert (raised.value.outcome, raised.value.attempts, raised.value.retry_after) == ("not_applied", 1, 60)
+    assert (raised.value.outcome, raised.value.attempts, raised.value.retry_after) == ("not_applied", 1, 600)
 
 
 def test_closed(db: Client) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import time
 
 import pytest
 from conftest import Relay, Serve, silent
@@ -52,7 +53,7 @@ def test_safeguards_hold_on_any_route(
     asyncio.run(main())
 
 
-def test_each_call_ends_alone(serve: Serve) -> None:
+def test_each_call_ends_alone(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
     connections: list[socket.socket] = []
 
     def answer_the_first(connection: socket.socket) -> None:
@@ -64,10 +65,11 @@ def test_each_call_ends_alone(serve: Serve) -> None:
 
     async def main() -> None:
         async with AsyncClient(serve(answer_the_first), idempotent=False) as db:
-            calls = [asyncio.create_task(db.put("k", "v", timeout=timeout)) for timeout in [60, 0.5, 60, 60, 60]]
+            calls = [asyncio.create_task(db.put("k", "v", timeout=timeout)) for timeout in [600, 60, 600, 600, 600]]
             first, hasty, cancelled, slow, unanswered = calls
             assert (await first).version == "a"
             cancelled.cancel()
+            monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() + 60)
             with pytest.raises(pairdb.DeadlineExceeded, match="in_doubt"):
                 await hasty
             connections[0].sendall(b'{"index":3,"version":"b"}\n')
@@ -75,5 +77,19 @@ def test_each_call_ends_alone(serve: Serve) -> None:
             connections[0].shutdown(socket.SHUT_RDWR)
             with pytest.raises(pairdb.Unavailable, match="in_doubt"):
                 await unanswered
+
+    asyncio.run(main())
+
+
+def test_foreign_json_is_no_result(serve: Serve) -> None:
+    def page(connection: socket.socket) -> None:
+        connection.recv(65536)
+        connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 3\r\n\r\n{}\n")
+        silent(connection)
+
+    async def main() -> None:
+        async with AsyncClient(serve(page), idempotent=False) as db:
+            for result in await asyncio.gather(*map(db.delete, "ab"), return_exceptions=True):
+                assert "in_doubt" in str(result)
 
     asyncio.run(main())

@@ -3,6 +3,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import timedelta
+from enum import Enum, IntEnum
 from typing import Any
 
 import pytest
@@ -72,6 +73,7 @@ def test_bad_arguments_have_no_effect(db: Client) -> None:
         lambda: untyped.put("k", "v", ttl="1h"),
         lambda: untyped.get_many([1]),
         lambda: untyped.commit(then=[IfAbsent("k")]),
+        lambda: untyped.lease("l", value=b"").__enter__(),
         lambda: list(untyped.keys(None)),
         lambda: db.commit(compare=[pairdb.IfVersion("k", "")], then=[Put("k", "v")]),
         lambda: db.put("k", object()),
@@ -94,14 +96,14 @@ def test_bad_arguments_have_no_effect(db: Client) -> None:
 
 
 def test_expiry(db: Client, cluster: Cluster) -> None:
-    db.put("ttl", "", ttl=timedelta(minutes=1))
+    db.put("ttl", "", ttl=timedelta(hours=1))
     at = found(db.get("ttl")).expires_at
     db.put("at", "1", expires_at=at)
     db.put("at", "2", keep_ttl=True)
     assert db.update("at", lambda old: found(old).json() + 1) == 3
     assert found(db.get("at")).expires_at == at
-    db.put_many({"many": ""}, ttl=60)
-    cluster.advance(61)
+    db.put_many({"many": ""}, ttl=3600)
+    cluster.advance(3601)
     assert db.get_many(["at", "ttl", "many"]) == {}
 
 
@@ -114,7 +116,7 @@ def test_idempotency_key(db: Client) -> None:
 
 def test_batches_and_pages(db: Client) -> None:
     values = {f"k/{i:04}": i for i in range(1100)}
-    assert db.put_many(values, timeout=60).keys() == values.keys()
+    assert db.put_many(values).keys() == values.keys()
     assert {key: e.json() for key, e in db.get_many([*values, "absent"]).items()} == values
     assert {e.key: e.json() for e in db.range("k/")} == values
     assert list(db.keys(limit=1001)) == list(values)[:1001]
@@ -124,9 +126,9 @@ def test_batches_and_pages(db: Client) -> None:
 
 def test_large_values(db: Client) -> None:
     values = {key: key.encode() * (4 << 20) for key in "abc"}
-    db.put_many(values, timeout=60)
-    assert {key: e.value for key, e in db.get_many(values, timeout=60).items()} == values
-    with db.mirror("a", timeout=60) as mirror:
+    db.put_many(values)
+    assert {key: e.value for key, e in db.get_many(values).items()} == values
+    with db.mirror("a") as mirror:
         assert mirror["a"].value == values["a"]
 
 
@@ -149,7 +151,7 @@ def test_commit(db: Client) -> None:
 
 def test_concurrent_updates(db: Client) -> None:
     with ThreadPoolExecutor(20) as pool:
-        counts = pool.map(lambda _: db.update("n", lambda e: e.json() + 1 if e else 1, timeout=60), range(40))
+        counts = pool.map(lambda _: db.update("n", lambda e: e.json() + 1 if e else 1), range(40))
         assert sorted(counts) == list(range(1, 41))
 
 
@@ -197,11 +199,12 @@ def test_transact_hides_a_key_from_mixed_reads(blocking: Client, use: Callable[.
 class Part:
     name: str
     parts: "list[Part] | None" = None
+    spares: "tuple[Part, ...]" = ()
 
 
 def test_dataclasses(db: Client) -> None:
-    db.put("k", Part("car", [Part("wheel")]))
-    assert found(db.get("k")).decode(Part) == Part("car", [Part("wheel")])
+    db.put("k", Part("car", [Part("wheel")], (Part("bulb"),)))
+    assert found(db.get("k")).decode(Part) == Part("car", [Part("wheel")], (Part("bulb"),))
 
 
 def test_codec(connect: Connect) -> None:
@@ -220,3 +223,20 @@ def test_codec(connect: Connect) -> None:
     with db.mirror() as mirror:
         for entries in [db.range(), db.get_many(["a", "b", "c"]).values(), mirror.values()]:
             assert [entry.decode(set) for entry in entries] == [{1}] * 3
+
+
+def test_enums_count_by_their_values(db: Client) -> None:
+    class Key(str, Enum):
+        STOCK = "stock"
+
+    class Amount(IntEnum):
+        DOZEN = 12
+
+    db.put(Key.STOCK, 1)
+    assert db.increment(Key.STOCK, Amount.DOZEN) == 13
+    assert list(db.keys(Key.STOCK)) == ["stock"]
+
+
+def test_ended_transaction_refuses_changes(blocking: Client) -> None:
+    with pytest.raises(pairdb.InvalidRequest, match="has returned"):
+        blocking.transact(lambda tx: tx).put("k", "v")

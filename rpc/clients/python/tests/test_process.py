@@ -24,10 +24,10 @@ def test_child_never_acts_for_its_parent(cluster: Cluster, tenant: str, setup: s
             except (pairdb.ClientClosed, pairdb.LeaseLost):
                 return True
 
-        db = pairdb.Client()
+        db = pairdb.Client(timeout=120)
         updates = db.watch(from_now=True)
         next(updates)
-        with db.mirror() as mirror, db.lease("l") as lease:
+        with db.mirror() as mirror, db.lease("l", ttl=600) as lease:
             if os.fork() == 0:
                 assert fails(mirror.items) and fails(lease.check) and fails(lambda: list(updates))
                 db.put("k", "v")
@@ -64,7 +64,7 @@ def test_lease_notices_sleep(db: Client, monkeypatch: pytest.MonkeyPatch) -> Non
 
 def test_tracing(relay: Relay, tenant: str) -> None:
     code = """
-        import asyncio, pairdb, sentry_sdk
+        import asyncio, pairdb
         from opentelemetry import trace
         from opentelemetry.sdk.trace import TracerProvider, export
         from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -72,18 +72,51 @@ def test_tracing(relay: Relay, tenant: str) -> None:
         provider, exporter = TracerProvider(), InMemorySpanExporter()
         provider.add_span_processor(export.SimpleSpanProcessor(exporter))
         trace.set_tracer_provider(provider)
-        sentry_sdk.init(traces_sample_rate=1)
 
         async def main(db):
             await asyncio.gather(db.get("a"), db.increment("b"))
 
-        with trace.get_tracer("test").start_as_current_span("parent") as parent, sentry_sdk.start_transaction():
-            pairdb.Client().put("k", "v")
-            asyncio.run(main(pairdb.AsyncClient()))
+        with trace.get_tracer("test").start_as_current_span("parent") as parent:
+            pairdb.Client(timeout=120).put("k", "v")
+            asyncio.run(main(pairdb.AsyncClient(timeout=120)))
             for span in exporter.get_finished_spans():
                 assert span.parent == parent.context and span.status.is_ok
                 print(f"{span.context.trace_id:032x}-{span.context.span_id:016x}")
     """
     spans = run_python(code, http_addr=relay.address, tenant=tenant).encode().split()
-    assert (len(spans), relay.sent.count(b"sentry-trace: ")) == (3, 2)
+    assert len(spans) == 3
     assert sorted(relay.take(rb"traceparent\W+00-(\w+-\w+)")) == sorted(spans)
+
+
+def test_trace_of_sentry_continues(relay: Relay, tenant: str) -> None:
+    code = """
+        import asyncio, pairdb, sentry_sdk
+
+        async def main(db):
+            await asyncio.gather(db.get("a"), db.increment("b"))
+
+        events = []
+        sentry_sdk.init(traces_sample_rate=1, before_send_transaction=lambda event, _: events.append(event))
+        with sentry_sdk.start_transaction() as parent:
+            pairdb.Client(timeout=120).put("k", "v")
+            asyncio.run(main(pairdb.AsyncClient(timeout=120)))
+        assert [span["op"] for span in events[0]["spans"]].count("http.client") == 2, events
+        print(f"00-{parent.trace_id}-{parent.span_id}-01")
+    """
+    parent = run_python(code, http_addr=relay.address, tenant=tenant).encode().strip()
+    assert relay.take(rb"traceparent\W+([\w-]+)") == [parent] * 3
+
+
+def test_mirror_ends_with_its_loop(cluster: Cluster, tenant: str) -> None:
+    code = """
+        import asyncio, pairdb
+
+        loop, block = asyncio.new_event_loop(), pairdb.AsyncClient(timeout=120).mirror()
+        mirror = loop.run_until_complete(block.__aenter__())
+        loop.close()
+        try:
+            mirror.get("k")
+        except pairdb.ClientClosed as error:
+            print(error)
+    """
+    assert "has ended" in run_python(code, http_addr=cluster.addresses["http"], tenant=tenant)

@@ -9,8 +9,7 @@ import pytest
 from conftest import TESTDATA, Connect, Relay, Serve
 
 import pairdb
-from pairdb._addresses import Address, pick
-from pairdb._contention import ContendedKeys
+from pairdb._addresses import Address, ContendedKeys, pick
 from pairdb._stamps import ClusterClock
 from pairdb.testing import Cluster
 
@@ -39,7 +38,7 @@ def test_stamps(pairdb_cluster: Cluster, connect: Connect, relay: Relay) -> None
     db.put("k", "no reading yet")
     db.put("k", "v", idempotency_key="chosen")
     db.put("k", "v", consistency="one")
-    db.put("k", "v", timeout=60)
+    db.put("k", "v", timeout=600)
     assert not relay.take(STAMP)
     for write in WRITES:
         pairdb_cluster.lose_responses(1)
@@ -63,7 +62,7 @@ def test_late_stamp(connect: Connect, relay: Relay) -> None:
 
 
 @pytest.mark.parametrize(
-    ("delay", "elapsed", "wall", "stamp"), [(0, 2, 2, 2007), (0, 2, 4, None), (0, 3601, 3601, None), (6, 2, 2, None)]
+    ("delay", "elapsed", "wall", "stamp"), [(0, 2, 2, 2007), (0, 2, 4, None), (0, 3601, 3601, None), (121, 2, 2, None)]
 )
 def test_reading(monkeypatch: pytest.MonkeyPatch, delay: int, elapsed: int, wall: int, stamp: int | None) -> None:
     clock, now = ClusterClock(), (0, 0)
@@ -104,7 +103,11 @@ def test_rendezvous() -> None:
             best.report(healthy=False)
 
 
-def test_contended_key_is_followed(connect: Connect, cluster: Cluster, serve: Serve) -> None:
+def test_contended_key_is_followed(
+    connect: Connect, cluster: Cluster, serve: Serve, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pairdb._session._MAX_PATIENCE_SECONDS", 120)
+    monkeypatch.setattr("pairdb._addresses.monotonic", lambda: 0)
     relays = [Relay(cluster, serve) for _ in range(2)]
     db = connect([relay.address for relay in relays])
     for relay in relays:
@@ -122,5 +125,5 @@ def test_contention_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     for key in map(str, range(1025)):
         contended.report([key], key)
     assert contended.follow(["2", "0", "1"]) == "1"
-    monkeypatch.setattr("pairdb._contention.monotonic", lambda: time.monotonic() + 10)
+    monkeypatch.setattr("pairdb._addresses.monotonic", lambda: time.monotonic() + 10)
     assert contended.follow(["1"]) is None

@@ -97,12 +97,12 @@ def test_gevent_patches_after_the_first_call(secure: dict[str, Any]) -> None:
     code = f"""
         import gevent.monkey, pairdb
 
-        db = pairdb.Client(cert="{secure["cert"]}", key="{secure["key"]}")
+        db = pairdb.Client(timeout=120, cert="{secure["cert"]}", key="{secure["key"]}")
         db.get("k")
         gevent.monkey.patch_all()
 
         def work():
-            with db.lease("l"):
+            with db.lease("l", ttl=600):
                 db.increment("n")
 
         gevent.joinall([gevent.spawn(work) for _ in range(3)], raise_error=True)

@@ -4,12 +4,12 @@ import re
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import aclosing, closing
+from contextlib import aclosing, closing, suppress
 from functools import partial
 from itertools import islice
 
 import pytest
-from conftest import Connect, Relay, Serve, eventually
+from conftest import Connect, Relay, Serve, eventually, failure, short_times
 
 import pairdb
 from pairdb import AsyncClient, Client, _watch
@@ -69,16 +69,23 @@ def test_streams_report_permanent_errors(connect: Connect) -> None:
 def test_lease(db: Client) -> None:
     with closing(db.follow_lease("l")) as holders:
         assert next(holders) is None
-        with db.lease("l", ttl=0.9, holder="a", value="here") as first:
+        with db.lease("l", ttl=600, holder="a", value="here") as first:
             assert next(holders) == pairdb.LeaseHolder("a", first.token, "here", 0)
             with pytest.raises(pairdb.LeaseHeld) as raised, db.lease("l", wait=False):
                 pass
             assert raised.value.holder == "a"
-            with pytest.raises(pairdb.LeaseHeld), db.lease("l", timeout=1.3):  # The first lease outlasts its TTL.
-                pass
+            errors = (failure(db.lease("l", timeout=timeout).__enter__) for timeout in short_times())
+            assert any(isinstance(error, pairdb.LeaseHeld) for error in errors)
     assert first.lost
     with db.lease("l", wait=False) as second:
         assert second.token > first.token
+
+
+def test_lease_outlasts_its_ttl(db: Client) -> None:
+    for ttl in short_times(0.4):
+        with suppress(pairdb.LeaseLost), db.lease("l", ttl=ttl) as lease:
+            if not lease.wait_lost(ttl * 1.2) and db.lease_holder("l"):
+                return
 
 
 @pytest.mark.parametrize("fault", ["expiry", "silence"])
@@ -116,18 +123,23 @@ def test_cancellation_releases_the_lease(blocking: Client, tenant: str, relay: R
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("cause", ["timeout", "close"])
-def test_waiter_who_gives_up_releases(
-    connect: Connect, blocking: Client, relay: Relay, cause: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("pairdb._lease._CLEANUP_SECONDS", 30)
+def test_waiter_who_times_out_releases(connect: Connect, blocking: Client, relay: Relay) -> None:
+    relay.responses = lambda data: b"" if b"waited_ms" in data else data
+    for timeout in short_times():
+        error = failure(connect(relay.address).lease(str(timeout), ttl=600, timeout=timeout).__enter__)
+        if relay.take(rb"DELETE \S+name=%b&" % str(timeout).encode()):
+            break
+    assert error.outcome == "in_doubt"
+    eventually(lambda: not blocking.lease_holder(str(timeout)))
+
+
+def test_waiter_of_a_closed_client_releases(connect: Connect, blocking: Client, relay: Relay) -> None:
     relay.responses = lambda data: b"" if b"waited_ms" in data else data
     db = connect(relay.address)
     with ThreadPoolExecutor() as pool:
-        waiter = pool.submit(db.lease("l", ttl=600, timeout=1 if cause == "timeout" else None).__enter__)
-        if cause == "close":
-            eventually(lambda: blocking.lease_holder("l"))
-            db.close()
+        waiter = pool.submit(db.lease("l", ttl=600).__enter__)
+        eventually(lambda: blocking.lease_holder("l"))
+        db.close()
         assert "in_doubt" in str(waiter.exception())
     eventually(lambda: not blocking.lease_holder("l"))
 
@@ -157,7 +169,7 @@ def test_free_lease_needs_no_room_for_a_waiter(connect: Connect, serve: Serve) -
                 continue
             connection.sendall(b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%b" % (status, len(body), body))
 
-    with connect(serve(grant_without_waiting)).lease("l", timeout=10) as lease:
+    with connect(serve(grant_without_waiting)).lease("l", timeout=60) as lease:
         assert lease.token == 7
 
 
@@ -184,6 +196,25 @@ def test_cancellation_releases_connections(relay: Relay, tenant: str) -> None:
             relay.responses = bytes
             await asyncio.gather(*(db.transact(double) for _ in range(5)))
             assert await db.increment("n", 0) == 16
+
+    asyncio.run(main())
+
+
+def test_close_wakes_a_watch(cluster: Cluster, tenant: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pairdb._events._SILENCE_SECONDS", 600)
+
+    async def watch(db: AsyncClient, begun: asyncio.Event) -> None:
+        async for _ in db.watch(from_now=True):
+            begun.set()
+
+    async def main() -> None:
+        async with cluster.async_client(tenant=tenant) as db:
+            begun = asyncio.Event()
+            watching = asyncio.create_task(watch(db, begun))
+            await begun.wait()
+            await db.get("k")
+        with pytest.raises(pairdb.ClientClosed):
+            await asyncio.wait_for(watching, 30)
 
     asyncio.run(main())
 

@@ -2,6 +2,8 @@
 
 import random
 import ssl
+from collections import OrderedDict
+from collections.abc import Sequence
 from functools import lru_cache
 from hashlib import sha256
 from os import PathLike
@@ -13,6 +15,8 @@ from ._errors import InvalidRequest
 File = str | PathLike[str]
 
 _AVOID_SECONDS = 10
+_MAX_KEYS, _MAX_KEYS_OF_CALL = 1024, 16
+_MEMORY_SECONDS = 10
 
 
 class Address:
@@ -43,6 +47,25 @@ class Address:
 
     def report(self, healthy: bool) -> None:
         self.avoided_until = 0 if healthy else monotonic() + _AVOID_SECONDS
+
+
+class ContendedKeys:
+    """Maps keys to the tokens that coordinators have reported. Each step is atomic, so threads need no lock."""
+
+    def __init__(self) -> None:
+        self._reports: OrderedDict[str, tuple[str, float]] = OrderedDict()
+
+    def report(self, keys: Sequence[str], follow: str) -> None:
+        for key in keys[:_MAX_KEYS_OF_CALL]:
+            self._reports.pop(key, None)
+            self._reports[key] = follow, monotonic() + _MEMORY_SECONDS
+            if len(self._reports) > _MAX_KEYS:
+                self._reports.popitem(last=False)
+
+    def follow(self, keys: Sequence[str]) -> str | None:
+        """Return the smallest token of the keys, so that transactions on overlapping keys meet."""
+        reports = filter(None, map(self._reports.get, keys))
+        return min((follow for follow, end in reports if end > monotonic()), default=None)
 
 
 def pick(addresses: list[Address], follow: str | None, preferred: Address | None) -> Address:

@@ -7,6 +7,7 @@ import os
 from collections.abc import AsyncGenerator, Awaitable, Callable, Hashable
 from io import BytesIO
 from time import monotonic
+from weakref import WeakSet
 
 import aiohttp
 from yarl import URL
@@ -62,6 +63,7 @@ class AsyncioDriver:
         self._spawned: set[asyncio.Task[object]] = set()
         self._shielded: set[asyncio.Task[object]] = set()
         self._http: aiohttp.ClientSession | None = None
+        self._streams: WeakSet[aiohttp.ClientResponse] = WeakSet()
         self._lifetime = _open()
 
     @staticmethod
@@ -69,7 +71,7 @@ class AsyncioDriver:
         return asyncio.get_running_loop()
 
     def obsolete(self) -> bool:
-        return self._loop.is_closed()
+        return self._loop.is_closed() or os.getpid() != self._pid
 
     async def send(self, address: Address, request: Request) -> Response:
         try:
@@ -95,7 +97,7 @@ class AsyncioDriver:
         )
 
         async def read(due: float) -> bytes:
-            if os.getpid() != self._pid or self.scheduler() is not self._loop:
+            if self.obsolete() or self.scheduler() is not self._loop:
                 raise ClientClosed("the stream belongs to another process or event loop")
             try:
                 if response.content.is_eof():
@@ -105,6 +107,7 @@ class AsyncioDriver:
                 raise exchange_error(address, error) from error
 
         if request.streams and response.content_type == request.streams:
+            self._streams.add(response)
             return Response(response.status, response.headers, stream=Stream(read, response.close))
         return Response(response.status, response.headers, await response.read())
 
@@ -125,6 +128,8 @@ class AsyncioDriver:
             task.cancel()
         await asyncio.gather(*self._spawned, *self._shielded, return_exceptions=True)
         await self._lifetime.aclose()
+        for response in self._streams:  # Closing the pool does not wake their readers.
+            response.close()
 
 
 async def _open() -> AsyncGenerator[aiohttp.ClientSession, None]:

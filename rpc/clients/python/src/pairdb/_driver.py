@@ -38,7 +38,7 @@ class Driver(Protocol):
         """Identify what runs the caller. A driver works only under the scheduler of its creation."""
 
     def obsolete(self) -> bool:
-        """Report whether the driver's scheduler has ended."""
+        """Report whether the driver's scheduler has ended, or belongs to the parent process."""
 
     async def send(self, address: Address, request: Request) -> Response:
         """Send a request once. Every failure is a PairDBError, which is "not_applied" only if that is certain."""

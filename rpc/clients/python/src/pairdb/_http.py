@@ -23,8 +23,10 @@ _HEADERS = {
     "if_match": "If-Match",
     "if_none_match": "If-None-Match",
     "idempotency_key": "Idempotency-Key",
+    "resume_token": "Last-Event-ID",
     "stamp_ms": "PairDB-Stamp-Ms",
     "timeout_ms": "PairDB-Timeout-Ms",
+    "waits_again": "PairDB-Waits-Again",
 }
 
 
@@ -34,7 +36,7 @@ class Request:
     path: str
     """The path below the tenant."""
     fields: dict[str, Any] = field(default_factory=dict)
-    """The parameters, by their names in a shared request. Those that are empty, 0 or False are left out."""
+    """The parameters, for the query or _HEADERS. Those that are empty, 0 or False are left out."""
     headers: dict[str, str] = field(default_factory=dict)
     body: bytes | None = None
     writes: bool = False
@@ -42,13 +44,11 @@ class Request:
     """Whether the request may be retried while it is in doubt."""
     contends: Sequence[str] = ()
     """The keys for which the request follows reports of contention."""
-    urgent: bool = False
-    """Whether the request is exempt from the limit of concurrent requests."""
     streams: str = ""
     """The content type of a response that is read as a Stream."""
     wait: float = 0
     """How many seconds the coordinator may hold the request on purpose."""
-    amend: Callable[[PairDBError], None] | None = None
+    amend: Callable[[PairDBError], None] = lambda _: None
     """Adapts the request before a retry."""
     address: Address | None = None
     """Where the first attempt should go, and then where the last one went."""
@@ -116,7 +116,11 @@ class Response:
             raise response_error(address, self)
         try:
             return await receive(self)
-        except MALFORMED as error:
+        except BaseException as error:
+            if self.stream:
+                self.stream.close()
+            if not isinstance(error, MALFORMED):
+                raise
             text = f"{address.url} responded with {self.status}, but not like a coordinator"
             raise error_for("UNEXPECTED_RESPONSE", text) from error
 

@@ -89,9 +89,6 @@ class AsyncLease:
     def _terms(self, **more: object) -> bytes:
         return to_json({"holder": self.holder, "ttl_ms": math.ceil(self._ttl * 1000), **more})
 
-    def _request(self, method: str, **terms: object) -> Request:
-        return Request(method, "leases/", {"name": self.name}, body=self._terms(**terms), writes=True, urgent=True)
-
     async def _obtain(self, request: Request, due: float) -> None:
         """Acquire or renew. The time counts from before the request, so the lease ends here before anywhere else."""
 
@@ -110,6 +107,7 @@ class AsyncLease:
     async def _keep(self) -> None:
         """Renew the lease after each third of its time."""
         driver, third = self._session.driver, self._usable / 3
+        terms = self._terms(fencing_token=str(self.token))
         try:
             while True:
                 pause = self._usable / 20 if self._failure else self._left() - 2 * third
@@ -118,8 +116,9 @@ class AsyncLease:
                     return
                 if self._left() > 2 * third:
                     continue
+                renewal = Request("PUT", "leases/", {"name": self.name}, body=terms, writes=True)
                 try:
-                    await self._obtain(self._request("PUT", fencing_token=str(self.token)), monotonic() + third)
+                    await self._obtain(renewal, monotonic() + third)
                     self._failure = None
                 except PairDBError as error:
                     self._failure = error
@@ -129,77 +128,68 @@ class AsyncLease:
             self._lose("ended with its client")
 
 
-class _Waiter:
-    """One wait for a lease, which keeps its place in the line across its requests."""
+async def _acquire(session: Session, lease: AsyncLease, request: Request, value: str, wait: bool, due: float) -> None:
+    """Wait for a lease, and keep the place in the line across the requests."""
+    began = monotonic()
 
-    def __init__(self, session: Session, lease: AsyncLease, value: str, wait: bool, due: float) -> None:
-        self._session, self._lease, self._value, self._wait, self._due = session, lease, value, wait, due
-        self._began = monotonic()
-        self._request = lease._request("POST")
-        self._request.amend = self._amend
-
-    def _amend(self, last: PairDBError | None) -> None:
-        request, left = self._request, self._due - monotonic()
+    def amend(last: PairDBError | None) -> None:
+        left = due - monotonic()
         # A coordinator that has no room for another waiter can still grant a free lease.
-        waits = self._wait and left > 0 and not (last and last.reason == "OVERLOADED")
-        request.wait = min(max(self._lease._ttl, _MIN_WAIT_SECONDS), _MAX_WAIT_SECONDS, left * 0.75) if waits else 0
-        request.body = self._lease._terms(value=self._value, wait_ms=int(request.wait * 1000))
-        request.headers["PairDB-Waited-Ms"] = str(int((monotonic() - self._began) * 1000))
-        request.headers.pop("PairDB-Waits-Again", None)
-        if waits and left - request.wait > _LAST_REQUEST_SECONDS:
-            request.headers["PairDB-Waits-Again"] = "true"
+        waits = wait and left > 0 and not (last and last.reason == "OVERLOADED")
+        request.wait = min(max(lease._ttl, _MIN_WAIT_SECONDS), _MAX_WAIT_SECONDS, left * 0.75) if waits else 0
+        request.body = lease._terms(value=value, wait_ms=int(request.wait * 1000))
+        request.headers["PairDB-Waited-Ms"] = str(int((monotonic() - began) * 1000))
+        request.fields["waits_again"] = waits and left - request.wait > _LAST_REQUEST_SECONDS
 
-    async def acquire(self) -> None:
-        request, due = self._request, self._due
-        while True:
-            self._amend(None)
-            try:
-                await self._lease._obtain(request, min(due, self._session.due() + request.wait) if self._wait else due)
-                if self._lease._left() > 0:
-                    return
-                request.doubt = True
-                raise DeadlineExceeded("the lease was granted, but the response came too late", "in_doubt")
-            except PairDBError as error:
-                held = isinstance(error, LeaseHeld)
-                pause = 0 if held and 0 < request.wait / 2 <= monotonic() - request.sent else backoff(1, 0.5)
-                if not held:  # The advice with LEASE_HELD is the holder's remaining time, which a release cuts short.
-                    pause = max(pause, error.retry_after)
-                if not (self._wait and (held or error.temporary)) or monotonic() + pause + _LAST_REQUEST_SECONDS >= due:
-                    raise
-            await self._session.driver.sleep(pause)
-
-    async def abandon(self) -> None:
-        """Release the lease if an unanswered request has acquired it, or still does."""
-        if self._session.closed:
-            self._session = replace(self._session)
-            try:
-                await self._look(_CLEANUP_SECONDS)
-            finally:
-                await self._session.close()
-        elif not await self._look(_CLEANUP_SECONDS):
-            self._session.driver.spawn(self._look_later())
-
-    async def _look_later(self) -> None:
-        for moment in sorted([monotonic() + 1, monotonic() + 3, self._request.sent + self._request.wait + 1]):
-            await self._session.driver.sleep(moment - monotonic())
-            if await self._look(self._session.timeout):
+    request.amend = amend
+    while True:
+        amend(None)
+        try:
+            await lease._obtain(request, min(due, session.due() + request.wait) if wait else due)
+            if lease._left() > 0:
                 return
+            request.doubt = True
+            raise DeadlineExceeded("the lease was granted, but the response came too late", "in_doubt")
+        except PairDBError as error:
+            held = isinstance(error, LeaseHeld)
+            pause = 0 if held and 0 < request.wait / 2 <= monotonic() - request.sent else backoff(1, 0.5)
+            if not held:  # The advice with LEASE_HELD is the holder's remaining time, which a release cuts short.
+                pause = max(pause, error.retry_after)
+            if not (wait and (held or error.temporary)) or monotonic() + pause + _LAST_REQUEST_SECONDS >= due:
+                raise
+        await session.driver.sleep(pause)
 
-    async def _look(self, timeout: float) -> bool:
+
+async def _abandon(session: Session, lease: AsyncLease, wait_end: float) -> None:
+    """Release the lease if an unanswered request has acquired it, or still does."""
+    now = monotonic()
+    if session.closed:
+        session = replace(session)
+        try:
+            await _look(session, lease, [now], _CLEANUP_SECONDS)
+        finally:
+            await session.close()
+    elif not await _look(session, lease, [now], _CLEANUP_SECONDS):
+        session.driver.spawn(_look(session, lease, [now + 1, now + 3, wait_end + 1], session.timeout))
+
+
+async def _look(session: Session, lease: AsyncLease, moments: list[float], timeout: float) -> bool:
+    for moment in sorted(moments):
+        await session.driver.sleep(moment - monotonic())
         with suppress(PairDBError):
-            current = await lease_holder(self._session, self._lease.name, timeout=timeout)
-            if current and current.holder == self._lease.holder:
-                return await _release(self._session, self._lease.name, current.token, timeout)
-        return False
+            current = await lease_holder(session, lease.name, timeout=timeout)
+            if current and current.holder == lease.holder and await _release(session, lease, current.token, timeout):
+                return True
+    return False
 
 
-async def _release(session: Session, name: str, token: int, timeout: float) -> bool:
-    request = Request("DELETE", "leases/", {"name": name, "fencing_token": token}, writes=True, urgent=True)
+async def _release(session: Session, lease: AsyncLease, token: int, timeout: float) -> bool:
+    request = Request("DELETE", "leases/", {"name": lease.name, "fencing_token": token}, writes=True)
     try:
         with suppress(LeaseHeld):
             await session.call(request, session.due(timeout), no_content)
     except PairDBError as error:
-        log.warning("the lease %r was not released, and ends with its TTL: %s", name, error)
+        log.warning("the lease %r was not released, and ends with its TTL: %s", lease.name, error)
         return False
     return True
 
@@ -230,13 +220,14 @@ async def lease(
     if margin >= ttl:
         raise InvalidRequest(f"margin is {margin} s, want less than the ttl, {ttl} s")
     held = AsyncLease(session, name, holder or os.urandom(16).hex(), ttl, margin)
-    waiter = _Waiter(session, held, value, wait, math.inf if wait and timeout is None else session.due(timeout))
+    request = Request("POST", "leases/", {"name": name}, writes=True)
+    due = math.inf if wait and timeout is None else session.due(timeout)
     try:
-        await waiter.acquire()
+        await _acquire(session, held, request, value, wait, due)
     except BaseException as error:
         certain = isinstance(error, PairDBError) and error.outcome == "not_applied"
         if holder is None and not certain and os.getpid() == held._pid:  # Another process may use a chosen name.
-            await session.driver.shield(waiter.abandon())
+            await session.driver.shield(_abandon(session, held, request.sent + request.wait))
         raise
     stop = session.driver.spawn(held._keep())
     try:
@@ -246,7 +237,7 @@ async def lease(
         if os.getpid() == held._pid:
             held._lose("was released")
             stop()
-            await session.driver.shield(_release(session, name, held.token, min(ttl, session.timeout)))
+            await session.driver.shield(_release(session, held, held.token, min(ttl, session.timeout)))
 
 
 async def lease_holder(session: Session, name: str, *, timeout: Duration | None = None) -> LeaseHolder | None:
@@ -264,7 +255,7 @@ async def follow_lease(session: Session, name: str) -> AsyncGenerator[LeaseHolde
     A short tenure may be skipped. The iteration reconnects and fails as `watch` does.
     """
     last: object = ...
-    async with aclosing(events(session, lambda: Request("GET", "leases/", {"name": name, "follow": True}))) as stream:
+    async with aclosing(events(session, Request("GET", "leases/", {"name": name, "follow": True}))) as stream:
         async for event, _ in stream:
             if (current := _decode_holder(json.loads(event["data"]))) != last:
                 last = current

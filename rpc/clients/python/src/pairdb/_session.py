@@ -3,16 +3,16 @@
 import logging
 import os
 import random
+import sys
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
 from time import monotonic
 from typing import Literal
 from weakref import WeakValueDictionary
 
-from ._addresses import TLS, Address, pick
+from ._addresses import TLS, Address, ContendedKeys, pick
 from ._arguments import header
 from ._codec import Codec
-from ._contention import ContendedKeys
 from ._driver import Driver, Semaphore, T
 from ._entry import Duration, seconds
 from ._errors import (
@@ -28,7 +28,6 @@ from ._errors import (
 from ._gather import Alone, Gatherer
 from ._http import Request, Response
 from ._stamps import ClusterClock
-from ._tracing import traced
 
 Receive = Callable[[Response], Awaitable[T]]
 Consistency = Literal["one", "quorum", "all"]
@@ -38,6 +37,7 @@ log = logging.getLogger("pairdb")
 
 _MAX_REQUESTS = 32  # Watches and leases do not count, so that load cannot delay a renewal.
 _MAX_GATHERED_CALLS = 1024
+_MAX_PATIENCE_SECONDS = 3
 _SLOWEST_BYTES_PER_SECOND = 1 << 20
 
 
@@ -86,7 +86,7 @@ class Session:
         place = os.getpid(), self.driver_type.scheduler()
         if place not in self._locals:
             for old, local in self._locals.copy().items():
-                if local.driver.obsolete():
+                if old[0] == place[0] and local.driver.obsolete():  # Finalizers would disturb the parent's loop.
                     self._locals.pop(old, None)
             self._locals.setdefault(place, Local(self.driver_type(self.tls)))
         return self._locals[place]
@@ -115,19 +115,28 @@ class Session:
 
     def call(self, request: Request, due: float, receive: Receive[T]) -> Awaitable[T]:
         """Make attempts until one succeeds. A response that `receive` cannot read is not from a coordinator."""
-        return traced(request, self._retry(request, due, receive))
+        # Sentry records HTTP requests by itself, but the coordinator does not read Sentry's header.
+        current_span = getattr(sys.modules.get("sentry_sdk"), "get_current_span", None)
+        if current_span and (span := current_span()) and span.sampled:
+            request.headers["traceparent"] = f"00-{span.trace_id}-{span.span_id}-01"
+        if "opentelemetry.trace" in sys.modules:
+            from ._tracing import traced
+
+            return traced(request, self._retry(request, due, receive))
+        return self._retry(request, due, receive)
 
     async def _retry(self, request: Request, due: float, receive: Receive[T]) -> T:
         local, last_start = self.local, due - reserve(due)
         # The time after which a coordinator counts as silent doubles, so that a large response arrives in the end.
-        patience = min(max((due - monotonic() - request.wait) / 3, 1), 3)
+        patience = min(max((due - monotonic() - request.wait) / 3, 1), _MAX_PATIENCE_SECONDS)
         may_refresh = callable(self.token)
         gather = local.driver.gathers and request.path in ("keys/", "transactions")
         follow = self._contended.follow(request.contends) if request.contends else None
+        urgent = request.streams or (request.path == "leases/" and request.writes)
         attempts, failure = 0, None
         misconfigured: set[Address | None] = set()
         while True:
-            slots = None if request.urgent else local.gathered_calls if gather else local.requests
+            slots = None if urgent else local.gathered_calls if gather else local.requests
             if slots and not await slots.take(last_start):
                 error: PairDBError = DeadlineExceeded("the client had too many other calls in flight")
                 break
@@ -170,8 +179,7 @@ class Session:
             await local.driver.sleep(max(min(backoff(attempts), left), error.retry_after))
             follow = self._contended.follow(request.contends) if isinstance(error, Contention) else None
             request.address = None
-            if request.amend:
-                request.amend(error)
+            request.amend(error)
         failure = failure or error
         failure.attempts = attempts
         failure.outcome = final_outcome(error, request.doubt) if request.writes else None

@@ -23,6 +23,7 @@ class AsyncTransaction:
         self._changed: dict[str, Entry | None] = {}
         self._steps: list[Step] = []
         self._failure: PairDBError | None = None
+        self._ended = False
 
     async def get(self, key: str) -> Entry | None:
         """Return the entry of a key, or None. The result includes the changes of this transaction."""
@@ -42,16 +43,22 @@ class AsyncTransaction:
         if (old := self._changed.get(key, self._read.get(key))) and old.type != "string":
             raise InvalidRequest(f"{key!r} is a {old.type}, which the write would replace with a string")
         data, used = encode(self._session.codec, value), key in self._read or key in self._changed
-        self._steps.append(Put(key, data, ttl=ttl, keep_ttl=used and ttl is None))
-        self._changed[key] = Entry(key, data, _codec=self._session.codec)
+        step = Put(key, data, ttl=ttl, keep_ttl=used and ttl is None)
+        self._change(step, Entry(key, data, _codec=self._session.codec))
 
     def delete(self, key: str) -> None:
         """Delete a key at the commit."""
-        self._steps.append(Delete(key))
-        self._changed[key] = None
+        self._change(Delete(key), None)
+
+    def _change(self, step: Step, entry: Entry | None) -> None:
+        if self._ended:
+            raise InvalidRequest("the function of the transaction has returned, so the change would be lost")
+        self._steps.append(step)
+        self._changed[step.key] = entry
 
     async def _commit(self, steps: list[Step]) -> bool:
         """Run the steps if everything that was read is still current, and report whether it was."""
+        self._ended = True
         try:
             if self._failure is not None:
                 raise self._failure

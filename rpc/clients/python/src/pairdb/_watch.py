@@ -1,7 +1,6 @@
 """Watches, and the map that follows a prefix."""
 
 import json
-import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass
@@ -54,12 +53,8 @@ async def watch(
     A broken or silent connection is replaced without missing a change. The watch fails only if the first update
     does not arrive within the client's timeout, or after a permanent error such as TenantNotFound.
     """
-
-    def request() -> Request:
-        query = {"prefix": prefix, "include_values": True, "from_now": from_now}
-        headers = {"Last-Event-ID": header("resume_token", resume_token)} if resume_token else {}
-        return Request("GET", "watch", query, headers)
-
+    request = Request("GET", "watch", {"prefix": prefix, "include_values": True, "from_now": from_now})
+    request.fields["resume_token"] = resume_token and header("resume_token", resume_token)
     resync = False
     ahead: dict[str, str] = {}
     async with aclosing(events(session, request)) as stream:
@@ -68,6 +63,7 @@ async def watch(
             reset = (first and not resume_token and not from_now) or (body["resync"] and (first or not resync))
             resync, from_now = body["resync"], False
             resume_token = None if resync else event.get("id", resume_token)  # An interrupted listing begins again.
+            request.fields.update(from_now=False, resume_token=resume_token)
             changes = [await _change(session, change, ahead) for change in body["changes"]]
             yield WatchUpdate(changes, reset, resync, resume_token)
 
@@ -108,7 +104,7 @@ class Mirror(Mapping[str, Entry]):
     """
 
     def __init__(self, session: Session) -> None:
-        self._session, self._driver, self._pid, self._ended = session, session.driver, os.getpid(), False
+        self._session, self._driver, self._ended = session, session.driver, False
         self._entries: dict[str, Entry] = {}
         self._heard = monotonic()
         self.error: PairDBError | None = None
@@ -120,10 +116,8 @@ class Mirror(Mapping[str, Entry]):
         return monotonic() - self._heard
 
     def _current(self) -> dict[str, Entry]:
-        if os.getpid() != self._pid:
-            raise ClientClosed("the mirror belongs to the parent process: open it after the fork")
         if self._ended or self._session.closed or self._driver.obsolete():
-            raise ClientClosed("the mirror has ended")
+            raise ClientClosed("the mirror has ended, or belongs to the parent process: open it after a fork")
         return self._entries
 
     def __getitem__(self, key: str) -> Entry:
