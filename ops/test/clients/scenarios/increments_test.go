@@ -38,7 +38,7 @@ type nemesis struct {
 	tallies map[*session]*tally
 }
 
-type tally struct{ lost, limited, overQuota, abandoned, forgotten atomic.Int64 }
+type tally struct{ lost, limited, overQuota, abandoned atomic.Int64 }
 
 // Each client increments its counters while the faults strike in turn. A fast client makes more increments than asked for.
 func incrementsUnderFaults(t *testing.T, g *group) {
@@ -80,11 +80,8 @@ func incrementsUnderFaults(t *testing.T, g *group) {
 	g.each(t, func(t *testing.T, s *session) {
 		must(t, watches[s].await(t, counter, s.checkCounters(t)))
 		seen := n.tallies[s]
-		t.Logf("%d increments succeeded in %d rounds of faults and %.0f s; connections broke at %d responses; not applied: %d at the rate limit, %d at the quota; in doubt: %d with OUTCOME_UNKNOWN, %d at a limit",
-			len(s.numbers), rounds, time.Since(began).Seconds(), seen.lost.Load(), seen.limited.Load(), seen.overQuota.Load(), seen.forgotten.Load(), seen.abandoned.Load())
-		if int(s.unknown.Load()) > rounds*len(faults)*workers {
-			t.Error("more outcomes are unknown than increments were in flight when the faults struck")
-		}
+		t.Logf("%d increments succeeded in %d rounds of faults and %.0f s; connections broke at %d responses; not applied: %d at the rate limit, %d at the quota; in doubt: %d at a limit",
+			len(s.numbers), rounds, time.Since(began).Seconds(), seen.lost.Load(), seen.limited.Load(), seen.overQuota.Load(), seen.abandoned.Load())
 	})
 }
 
@@ -104,11 +101,6 @@ func (n *nemesis) increment(s *session) error {
 		n.tallies[s].overQuota.Add(1)
 	case r.rejected("RATE_LIMIT_EXCEEDED") && s.driver.grpc: // The Go client has a retry budget.
 		n.tallies[s].limited.Add(1)
-	case r.Reason == "OUTCOME_UNKNOWN" && s.driver.grpc:
-		// A key remembers only its last changes (concepts.md, "Known weaknesses"). The other clients increment
-		// in a transaction, which always learns its outcome.
-		n.tallies[s].forgotten.Add(1)
-		s.unknown.Add(1)
 	case r.Outcome == string(client.InDoubt) && (r.Reason == "QUOTA_EXCEEDED" || r.Reason == "RATE_LIMIT_EXCEEDED" && s.driver.grpc):
 		// The client has abandoned a slow attempt on a busy machine, and the retry met the limit (errors.md).
 		n.tallies[s].abandoned.Add(1)
