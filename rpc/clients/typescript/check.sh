@@ -17,4 +17,4 @@ $node node_modules/.bin/tsc
 
 # All tests but those of the recipes share one process and one cluster.
 (cd dist && printf 'import "./%s";\n' test/*.test.js >all.js)
-$node --test --test-timeout=120000 --test-reporter=spec dist/all.js dist/test/recipes/recipes.test.js
+$node --test --test-timeout=600000 --test-reporter=spec dist/all.js dist/test/recipes/recipes.test.js

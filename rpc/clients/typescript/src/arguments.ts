@@ -4,8 +4,6 @@ import { invalid } from "./errors.js";
 
 /** Returns the built-in type of a value. Unlike `instanceof`, that also works across realms, as under Jest. */
 export const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
-export const isPlain = (value: unknown) =>
-  tagOf(value) === "Object" && Object.getPrototypeOf(Object.getPrototypeOf(value) ?? Object.prototype) === null;
 export const fitsHeader = (text: string) => !/^ | $|[\0-\x1f\x7f]/.test(text);
 
 type Rule = readonly [want: string, holds: (value: any) => unknown];
@@ -79,10 +77,10 @@ export function checked<T extends object>(kind: keyof typeof FIELDS, given: T, s
   const rules: Record<string, Rule> = FIELDS[kind];
   const refuse = (what: string) => invalid(`${kind} got ${what}, want { ${Object.keys(rules).join(", ")} }`);
   if (surplus !== undefined) throw refuse("one argument too many");
-  if (!isPlain(given)) throw refuse(`a value of the type ${tagOf(given)}`);
-  for (const field in given) {
-    if (!Object.hasOwn(rules, field)) throw refuse(`the field ${field}`);
-    expect(field, given[field], rules[field]);
-  }
-  return { ...given };
+  if (tagOf(given) !== "Object") throw refuse(`a value of the type ${tagOf(given)}`);
+  for (const field in given) if (!Object.hasOwn(rules, field)) throw refuse(`the field ${field}`);
+  const copy: Record<string, any> = {};
+  for (const field in rules) if (field in given) copy[field] = expect(field, given[field as keyof T], rules[field]);
+  copy.expiresAt &&= new Date(copy.expiresAt);
+  return copy as T;
 }

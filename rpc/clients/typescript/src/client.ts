@@ -1,7 +1,7 @@
-import { checked, expect, FUNCTION, isPlain } from "./arguments.js";
+import { checked, expect, FUNCTION } from "./arguments.js";
 import { getMany, putMany, type PutManyOptions } from "./batch.js";
 import { commit, type Committed, type IncrementOptions, type Program } from "./commit.js";
-import { withEnvironment } from "./environment.js";
+import { isData } from "./json.js";
 import { get, list, put, remove } from "./keys.js";
 import type { DeleteOptions, PutOptions, RangeOptions, Written } from "./keys.js";
 import { followLease, type Lease, leaseHolder, type LeaseHolder, type LeaseOptions, withLease } from "./lease.js";
@@ -81,7 +81,7 @@ export class Client implements Disposable {
   putMany(values: Iterable<readonly [string, Value]>, options?: PutManyOptions): Promise<void>;
   putMany(values: Readonly<Record<string, Value>>, options?: PutManyOptions): Promise<void>;
   async putMany(values: object, options: PutManyOptions = {}): Promise<void> {
-    const pairs = isPlain(values) && !(Symbol.iterator in values) ? Object.entries(values) : values;
+    const pairs = isData(values) ? Object.entries(values) : values;
     return putMany(this.#transport, pairs as Iterable<[string, Value]>, checked("putMany", options, arguments[2]));
   }
 
@@ -124,12 +124,12 @@ export class Client implements Disposable {
    * Leaving the loop ends the watch.
    */
   async *watch(prefix: string, options: WatchOptions = {}): AsyncGenerator<WatchUpdate, void> {
-    yield* watch(this.#transport, prefix, checked("watch", options));
+    yield* watch(this.#transport, prefix, checked("watch", options, arguments[2]));
   }
 
   /** Returns a map that follows the keys with a prefix, once it has them all. They must fit in memory. */
   async mirror(prefix: string, options: MirrorOptions = {}): Promise<Mirror> {
-    return Mirror.open(this.#transport, prefix, checked("mirror", options));
+    return Mirror.open(this.#transport, prefix, checked("mirror", options, arguments[2]));
   }
 
   /**
@@ -161,4 +161,12 @@ export class Client implements Disposable {
   [Symbol.dispose](): void {
     this.close();
   }
+}
+
+/** Completes options without addresses. The environment's token must not reach another cluster. */
+function withEnvironment(options: ClientOptions): ClientOptions {
+  if (options.addresses !== undefined) return options;
+  const variable = (name: string) => process.env[`COORDINATOR_${name}`] || undefined;
+  const { tenant = variable("TENANT"), token = variable("TOKEN"), ca = variable("CA") } = options;
+  return { ...options, addresses: variable("HTTP_ADDR") ?? "127.0.0.1:50080", tenant, token, ca };
 }

@@ -3,7 +3,7 @@ import { invalid } from "./errors.js";
 import { readJson, type Reply } from "./http.js";
 import type { Expiry, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
-import { type Entry, type EntryBody, expiryFields, type Value, type Values } from "./value.js";
+import type { Entry, EntryBody, Value, Values } from "./value.js";
 
 /** A declared transaction. If all comparisons hold, `then` runs, and if not, `otherwise`. */
 export interface Program {
@@ -86,7 +86,7 @@ function encodeComparison(values: Values, given: Comparison) {
   return "value" in test ? { key, value: values.encode(key, test.value).toString("base64") } : { key, ...test };
 }
 
-type EncodedStep = { kind: `KIND_${"READ" | "WRITE" | "DELETE" | "INCREMENT"}`; key: string };
+type EncodedStep = { kind: `KIND_${"READ" | "WRITE" | "DELETE" | "INCREMENT"}`; key: string; [field: string]: unknown };
 
 function encodeStep(values: Values, given: Step): EncodedStep {
   const verb = (["get", "put", "delete", "increment"] as const).find((each) => each in Object(given));
@@ -94,12 +94,13 @@ function encodeStep(values: Values, given: Step): EncodedStep {
   const step = checked(`${verb} step`, given);
   if ("get" in step) return { kind: "KIND_READ", key: step.get };
   if ("delete" in step) return { kind: "KIND_DELETE", key: step.delete };
+  const { ttl, expiresAt, keepTtl }: Expiry = step;
+  const expiry = { ttl_seconds: ttl && Math.ceil(ttl / 1000), expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl };
   if ("put" in step) {
-    const fields = { value: values.encode(step.put, step.value).toString("base64"), ...expiryFields(step) };
-    return { kind: "KIND_WRITE", key: step.put, ...fields };
+    const value = values.encode(step.put, step.value).toString("base64");
+    return { kind: "KIND_WRITE", key: step.put, value, ...expiry };
   }
   // JSON does not round text.
   const [delta, initial, min, max] = [step.by ?? 1, step.initial, step.min, step.max].map((n) => n?.toString());
-  const fields = { delta, initial, min, max, ...expiryFields(step) };
-  return { kind: "KIND_INCREMENT", key: step.increment, ...fields };
+  return { kind: "KIND_INCREMENT", key: step.increment, delta, initial, min, max, ...expiry };
 }

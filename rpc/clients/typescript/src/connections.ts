@@ -1,13 +1,13 @@
+import { existsSync, readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
 import type { Coordinator } from "./coordinators.js";
-import { pemOf } from "./environment.js";
 import { invalid } from "./errors.js";
-import { type Incoming, type Message, replyOf, targetOf } from "./http.js";
+import { type Envelope, headersOf, type Incoming, type Message, type Reply, replyOf, targetOf } from "./http.js";
 import { Instant } from "./instant.js";
 import type { ClientOptions } from "./options.js";
 import type { Scope } from "./scope.js";
-import type { Stamps } from "./stamps.js";
+import { Stamps } from "./stamps.js";
 
 /** An idle connection lasts almost until the coordinator closes it, after 2 minutes. TCP probes it meanwhile. */
 const POOL = { keepAlive: true, keepAliveMsecs: 15_000, timeout: 110_000 };
@@ -19,17 +19,16 @@ type Outgoing = { method: string; headers: Record<string, string>; body: Uint8Ar
  * `node:http` is cheaper than `fetch`. The package undici is cheaper still, but fails in an ES module bundle.
  */
 export class Connections {
+  readonly stamps = new Stamps();
   readonly #root: string;
   readonly #fetch: ClientOptions["fetch"];
   readonly #agents: { plain: http.Agent; secure: https.Agent } | undefined;
-  readonly #stamps: Stamps;
 
-  constructor({ tenant = "default", ca, cert, key, fetch }: ClientOptions, stamps: Stamps) {
+  constructor({ tenant = "default", ca, cert, key, fetch }: ClientOptions) {
     if (!cert !== !key) throw invalid("only one of cert and key is set, want both or neither");
     if (fetch && (ca || cert)) throw invalid("fetch is set, which would ignore ca and cert");
     this.#root = `/v1/tenants/${encodeURIComponent(tenant)}/`;
     this.#fetch = fetch;
-    this.#stamps = stamps;
     const tls = { ...POOL, ca: pemOf("ca", ca), cert: pemOf("cert", cert), key: pemOf("key", key) };
     if (!fetch) this.#agents = { plain: new http.Agent(POOL), secure: new https.Agent(tls) };
   }
@@ -39,17 +38,21 @@ export class Connections {
   }
 
   /** Returns a response of any status. Aborting the scope ends the request and the response. */
-  async send(to: Coordinator, message: Message, headers: Outgoing["headers"], scope: Scope, onChunk?: () => void) {
+  async send(to: Coordinator, message: Message, envelope: Envelope, scope: Scope, onChunk?: () => void) {
     const url = to.url + this.#root + targetOf(message);
     const body = typeof message.body === "string" ? Buffer.from(message.body) : message.body;
-    const outgoing = { method: message.method, headers, body };
+    const outgoing = { method: message.method, headers: headersOf(message, envelope), body };
     const sent = new Instant();
     const response = await (this.#fetch ? this.#byFetch(url, outgoing, scope) : this.#byAgent(url, outgoing, scope));
-    const success = response.status < 300;
+    const { status, header } = response;
     to.hasResponded = true;
-    if (message.stream !== "events") this.#stamps.observe(Number(response.header("pairdb-time-ms")), success, sent);
+    if (message.stream !== "text/event-stream") this.stamps.observe(Number(header("pairdb-time-ms")), status, sent);
+    if (message.stream && status < 300) {
+      if (header("content-type")?.startsWith(message.stream)) return response as Reply;
+      throw new Error(`the response is not ${message.stream}`);
+    }
     const chunks = [];
-    for await (const chunk of success && message.stream ? [] : response.chunks) {
+    for await (const chunk of response.chunks) {
       chunks.push(chunk);
       onChunk?.();
     }
@@ -73,4 +76,13 @@ export class Connections {
     const { status, headers, body } = await fetch(url, { ...outgoing, redirect: "manual", signal: scope.newSignal() });
     return { status, header: (name) => headers.get(name) ?? undefined, chunks: body ?? new Blob([]).stream() };
   }
+}
+
+/** Returns the text of an option that is PEM, or the path of a PEM file. */
+function pemOf(name: string, given: string | Uint8Array | undefined): string | undefined {
+  if (given === undefined) return undefined;
+  let text = Buffer.from(given).toString();
+  if (!text.includes("-----BEGIN") && existsSync(text)) text = readFileSync(text, "utf8");
+  if (!text.includes("-----BEGIN")) throw invalid(`${name} is neither PEM nor the path of a PEM file`);
+  return text;
 }

@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import type { Coordinator } from "./coordinators.js";
 
 const MAX_KEYS = 1024;
 const MAX_KEYS_OF_CALL = 16;
@@ -6,10 +7,10 @@ const MAX_KEYS_OF_CALL = 16;
 const LIFE = 10_000;
 
 /** Remembers which keys are contended, so that all clients send their updates to the same coordinator. */
-export class Contention<Member extends { readonly url: string }> {
-  readonly #reports = new Map<string, { token: string; order: Member[]; until: number }>();
+export class Contention {
+  readonly #reports = new Map<string, { token: string; order: Coordinator[]; until: number }>();
 
-  constructor(private readonly members: readonly Member[]) {}
+  constructor(private readonly members: readonly Coordinator[]) {}
 
   /** Notes the token that a coordinator has reported for the keys of a call. */
   report(keys: readonly string[], token: string): void {
@@ -23,7 +24,7 @@ export class Contention<Member extends { readonly url: string }> {
   }
 
   /** Returns the members for a call, best first, or none if no key is contended. The smallest token decides. */
-  order(keys: readonly string[]): Member[] {
+  order(keys: readonly string[]): Coordinator[] {
     let best;
     for (const key of keys) {
       const report = this.#reports.get(key);
@@ -34,7 +35,7 @@ export class Contention<Member extends { readonly url: string }> {
 }
 
 /** Sorts by the rendezvous hash of all clients. The host counts first, so that clients of gRPC and HTTP meet. */
-function rank<Member extends { readonly url: string }>(members: readonly Member[], token: string): Member[] {
+function rank(members: readonly Coordinator[], token: string): Coordinator[] {
   const hash = (name: string) => createHash("sha256").update(`${token}\n${name}`).digest("hex");
   const scored = members.map((member) => {
     const { hostname, port, protocol } = new URL(member.url);

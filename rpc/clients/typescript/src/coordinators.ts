@@ -35,7 +35,7 @@ export class Coordinator {
 
 /** Spreads requests over the coordinators that work. */
 export class Coordinators {
-  readonly contention: Contention<Coordinator>;
+  readonly contention: Contention;
   readonly #all: Coordinator[];
   #turn: number;
 

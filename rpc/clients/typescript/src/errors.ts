@@ -17,13 +17,13 @@ const TEMPORARY = [
 ] as const;
 
 /** Reasons that the coordinator stores with the idempotency key, and that therefore hold for all attempts. */
-const STORED = ["CONDITION_NOT_MET", "NOT_A_NUMBER", "OUT_OF_BOUNDS"] as const;
+export const STORED = ["CONDITION_NOT_MET", "NOT_A_NUMBER", "OUT_OF_BOUNDS"] as const;
 
 /** Why a call has failed. `ops/docs/errors.md` explains the coordinator's reasons. Later releases may add more. */
 export type Reason =
   | (typeof TEMPORARY)[number]
   | (typeof STORED)[number]
-  | "BAD_CERTIFICATE" // No coordinator has a certificate that the client trusts.
+  | "BAD_CERTIFICATE" // The settings for TLS fit no coordinator.
   | "UNEXPECTED_RESPONSE" // Something other than a coordinator has responded, as with a redirect.
   | "CANCELED" // The caller's signal has aborted.
   | "CLOSED" // The client or the mirror was closed.
@@ -71,7 +71,7 @@ export class PairDBError extends Error {
 
   /** Whether the same call may succeed later. Repeat a write that is `in_doubt` only with its idempotency key. */
   get temporary(): boolean {
-    return TEMPORARY.some((reason) => reason === this.reason);
+    return hasReason(this, ...TEMPORARY);
   }
 }
 
@@ -91,34 +91,9 @@ export class BatchError extends PairDBError {
   }
 }
 
-/** An error as the coordinator sends it. */
-export interface ErrorBody {
-  reason: Reason;
-  message: string;
-  outcome?: Outcome;
-  retry_after_ms?: number;
-  request_id?: string;
-  holder?: string;
-  step?: number;
-  is_duplicate?: boolean;
-  late_stamp?: boolean;
-}
-
-export function fromBody(body: ErrorBody, version?: string): PairDBError {
-  const { outcome, holder, step, retry_after_ms: retryAfter, request_id: requestId, is_duplicate: duplicate } = body;
-  const details = { outcome, holder, step, retryAfter, requestId, duplicate, version };
-  return new PairDBError(body.reason, body.message, details);
-}
-
 /** Returns a copy of an error with other details. Concurrent calls may share the original. */
 export function amend(error: PairDBError, details: Details): PairDBError {
   return new PairDBError(error.reason, error.message, { ...error, cause: error.cause, ...details });
-}
-
-/** Returns the outcome of a write, given its last error and whether any attempt was in doubt. */
-export function outcomeOf(last: PairDBError, inDoubt: boolean): Outcome {
-  const settled = last.outcome === "not_applied" && STORED.some((reason) => reason === last.reason);
-  return inDoubt && !settled ? "in_doubt" : "not_applied";
 }
 
 export function invalid(message: string, cause?: unknown): PairDBError {
@@ -127,8 +102,4 @@ export function invalid(message: string, cause?: unknown): PairDBError {
 
 export function hasReason(error: unknown, ...reasons: Reason[]): error is PairDBError {
   return error instanceof PairDBError && reasons.includes(error.reason);
-}
-
-export function isTemporary(error: unknown): error is PairDBError {
-  return error instanceof PairDBError && error.temporary;
 }

@@ -1,6 +1,6 @@
 import { createParser, type EventSourceMessage } from "eventsource-parser";
-import { hasReason, isTemporary, PairDBError } from "./errors.js";
-import { type Attempt, breakageOf, type Reply, type Request, streamOf } from "./http.js";
+import { hasReason, PairDBError } from "./errors.js";
+import { type Attempt, breakageOf, type Message, type Reply } from "./http.js";
 import type { CallOptions } from "./options.js";
 import { backoff, Scope } from "./scope.js";
 import type { Transport } from "./transport.js";
@@ -13,10 +13,11 @@ const MAX_EVENT = 64 << 20;
 /** Yields the server-sent events of one connection. The stream ends only with an error. */
 export async function* events(
   transport: Transport,
-  request: Pick<Request<unknown>, "path" | "query" | "headers">,
+  request: Pick<Message, "path" | "query" | "headers">,
   options: CallOptions,
 ): AsyncGenerator<EventSourceMessage, never> {
-  const opening = { ...request, method: "GET", urgent: true, stream: "events", read: open } as const;
+  const read = ({ chunks }: Reply, attempt: Attempt) => ({ reader: chunks![Symbol.asyncIterator](), ...attempt });
+  const opening = { ...request, method: "GET", urgent: true, stream: "text/event-stream", read } as const;
   const { reader, coordinator, hangUp } = await transport.send(opening, options);
   using scope = transport.scope(options.signal);
   scope.onAbort(hangUp); // The consumer may be busy, and never ask for another event.
@@ -48,10 +49,6 @@ export async function* events(
   }
 }
 
-function open(reply: Reply, attempt: Attempt) {
-  return { reader: streamOf(reply, "text/event-stream")[Symbol.asyncIterator](), ...attempt };
-}
-
 /** Yields from one connection after another. Once something has arrived, only a permanent error ends the stream. */
 export async function* reconnecting<T>(
   transport: Transport,
@@ -69,8 +66,9 @@ export async function* reconnecting<T>(
         yield message;
       }
     } catch (error) {
-      // A certificate that was good at first has probably expired, and will be replaced.
-      if (!isTemporary(error) && !(begun && hasReason(error, "BAD_CERTIFICATE"))) throw error;
+      if (!(error instanceof PairDBError)) throw error;
+      // A certificate or a proxy that was good at first will probably be repaired.
+      if (!error.temporary && !(begun && hasReason(error, "BAD_CERTIFICATE", "UNEXPECTED_RESPONSE"))) throw error;
       const timedOut = error.attempts !== undefined || performance.now() > due; // Attempts end only with the timeout.
       if (!begun && timedOut) throw error;
       if (performance.now() - connectedAt > SILENCE) failures = 1;

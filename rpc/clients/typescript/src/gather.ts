@@ -1,9 +1,8 @@
 import { setImmediate, setTimeout } from "node:timers";
-import { type Context, context, propagation, SpanKind, trace } from "@opentelemetry/api";
 import type { Connections } from "./connections.js";
 import type { Coordinator, Coordinators } from "./coordinators.js";
 import { PairDBError } from "./errors.js";
-import { headersOf, type Message, type Reply, streamOf } from "./http.js";
+import type { Envelope, Message, Reply } from "./http.js";
 import { Scope } from "./scope.js";
 
 /** The most calls in all shared requests together. The route takes as many in one request. */
@@ -17,14 +16,12 @@ const LINGER = 4;
 const PAUSE = 60_000;
 
 interface Member {
-  readonly fields: { op: string };
+  readonly fields: object;
   readonly scope: Scope;
-  readonly traced: Context;
   resolve(reply?: Reply): void;
   reject(error: unknown): void;
 }
 
-type Joining = { favorite?: Coordinator; token?: string; timeout_ms: number; inFlight: number };
 type Group = { to: Coordinator; members: Member[]; bytes: number };
 
 /** Lets concurrent attempts share a request. Deadlines, retries and outcomes remain the business of each call. */
@@ -38,13 +35,13 @@ export class Gatherer {
   ) {}
 
   /** Adds an attempt to a group. A reply of undefined means that the attempt needs a request of its own. */
-  join(request: Message, scope: Scope, { favorite, token, timeout_ms, inFlight }: Joining) {
+  join(request: Message, { token, ...envelope }: Envelope, scope: Scope, inFlight: number, favorite?: Coordinator) {
     const group = this.#groups.get(favorite) ?? { to: this.coordinators.pick(favorite), members: [], bytes: 0 };
     if (group.to.singleUntil > performance.now()) return { to: group.to, reply: Promise.resolve(undefined) };
     this.#groups.set(favorite, group);
-    const fields = Object.assign(request.call!(), request.guard, { timeout_ms });
+    const fields = Object.assign(request.call!(), request.guard, envelope);
     const reply = new Promise<Reply | undefined>((resolve, reject) => {
-      group.members.push({ fields, scope, traced: context.active(), resolve, reject });
+      group.members.push({ fields, scope, resolve, reject });
     });
     const flush = () => {
       if (this.#groups.get(favorite) !== group) return;
@@ -63,24 +60,15 @@ export class Gatherer {
   async #send(to: Coordinator, members: Member[], token: string | undefined): Promise<void> {
     using scope = new Scope();
     const unwanted = () => new PairDBError("CANCELED", "no call waits for the response");
-    const tracer = trace.getTracer("pairdb");
-    const spans = members.map(({ fields, traced }) => tracer.startSpan(fields.op, { kind: SpanKind.CLIENT }, traced));
     const waiting = new Map(members.entries());
     function leave(index: number, grace = 0): void {
-      if (!waiting.delete(index)) return;
-      spans[index]!.end();
-      if (waiting.size === 0) scope.expireIn(grace, unwanted);
+      if (waiting.delete(index) && waiting.size === 0) scope.expireIn(grace, unwanted);
     }
+    members.forEach((member, index) => member.scope.onAbort(() => leave(index)));
     try {
-      const calls = members.map((member, index) => {
-        member.scope.onAbort(() => leave(index));
-        const carrier: { traceparent?: string } = {};
-        propagation.inject(trace.setSpan(member.traced, spans[index]!), carrier);
-        return Object.assign(member.fields, { traceparent: carrier.traceparent });
-      });
-      const body = JSON.stringify({ calls });
-      const request: Message = { method: "POST", path: "batch/calls", body, stream: "lines" };
-      const response = await this.connections.send(to, request, headersOf(request, token), scope);
+      const body = JSON.stringify({ calls: members.map(({ fields }) => fields) });
+      const request: Message = { method: "POST", path: "batch/calls", body, stream: "application/x-ndjson" };
+      const response = await this.connections.send(to, request, { token }, scope);
       if (response.status !== 200) {
         const noRoute = [404, 405, 501].includes(response.status!) || (response.status === 403 && !response.error);
         if (noRoute) to.singleUntil = performance.now() + PAUSE;
@@ -89,7 +77,7 @@ export class Gatherer {
       }
       const decoder = new TextDecoder();
       let rest = "";
-      for await (const chunk of streamOf(response, "application/x-ndjson")) {
+      for await (const chunk of response.chunks!) {
         const lines = (rest + decoder.decode(chunk, { stream: true })).split("\n");
         rest = lines.pop()!;
         for (const line of lines) {
@@ -101,8 +89,6 @@ export class Gatherer {
       if (waiting.size > 0) throw new Error("the response has ended before the call's result");
     } catch (error) {
       waiting.forEach((member) => member.reject(error));
-    } finally {
-      waiting.forEach((_, index) => leave(index));
     }
   }
 }

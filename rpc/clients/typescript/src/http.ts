@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { fitsHeader } from "./arguments.js";
 import type { Coordinator } from "./coordinators.js";
-import { type ErrorBody, fromBody, invalid, PairDBError } from "./errors.js";
+import { invalid, type Outcome, PairDBError, type Reason } from "./errors.js";
 import type { Instant } from "./instant.js";
 import type { EntryBody } from "./value.js";
 
@@ -20,15 +20,15 @@ export interface Request<T> {
   write?: boolean;
   guard?: Guard;
   /** The same request as a call of `batch/calls`, without the guard. */
-  call?: () => { op: string };
+  call?: () => object;
   /** The coordinator to use while it works. */
   favorite?: Coordinator;
   /** Is called after each attempt that has failed, and may change the request. */
   onFailure?(error: PairDBError, coordinator: Coordinator): void;
   /** The keys of a conditional write or a transaction, for which callers can contend. */
   contends?: readonly string[];
-  /** `read` consumes the chunks of the response. */
-  stream?: "events" | "lines";
+  /** The media type of a response that is read as it arrives. */
+  stream?: "text/event-stream" | "application/x-ndjson";
   /** Milliseconds for which the coordinator may hold the request on purpose. */
   wait?: number;
   /** The request does not queue behind others, as a lease or a watch must not. */
@@ -40,6 +40,9 @@ export interface Request<T> {
 }
 
 export type Message = Omit<Request<unknown>, "read">;
+
+/** What an attempt adds to a message. */
+export type Envelope = { token?: string; timeout_ms?: number; traceparent?: string };
 
 export interface Incoming {
   status: number;
@@ -53,6 +56,19 @@ export interface Reply extends EntryBody, Partial<Incoming> {
   transaction?: unknown;
   follow?: string;
   error?: ErrorBody;
+}
+
+/** An error as the coordinator sends it. */
+interface ErrorBody {
+  reason: Reason;
+  message: string;
+  outcome?: Outcome;
+  retry_after_ms?: number;
+  request_id?: string;
+  holder?: string;
+  step?: number;
+  is_duplicate?: boolean;
+  late_stamp?: boolean;
 }
 
 export interface Attempt {
@@ -70,14 +86,13 @@ export function targetOf({ path, query = {} }: Message): string {
   return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
 }
 
-export function headersOf(
-  { body, headers, guard, stream }: Message,
-  token: string | undefined,
-): Record<string, string> {
+export function headersOf({ body, headers, guard, stream }: Message, { token, timeout_ms, traceparent }: Envelope) {
   // Some agents repeat a request without its body. The other routes refuse a digest, and also empty JSON.
-  const digest = typeof body === "object" || stream === "lines" ? createHash("sha256").update(body!) : undefined;
+  const digest = body && (typeof body === "object" || stream) ? createHash("sha256").update(body) : undefined;
   const all = {
     ...headers,
+    traceparent,
+    "PairDB-Timeout-Ms": timeout_ms?.toString(),
     "Idempotency-Key": guard?.idempotency_key,
     "PairDB-Stamp-Ms": guard?.stamp_ms?.toString(),
     "Content-Digest": digest && `sha-256=:${digest.digest("base64")}:`,
@@ -97,7 +112,8 @@ export function replyOf(response: Incoming, body: Buffer): Reply {
   const { status, header } = response;
   const ours = status >= 300 && body.includes('"error_code"') && header("content-type")?.includes("json");
   const error = ours ? JSON.parse(body.toString()) : undefined;
-  if (error?.message?.includes("Content-Digest does not match")) throw new Error("the request has arrived damaged");
+  if (/Content-Digest does not match|^request body is required/.test(error?.message))
+    throw new Error("damaged request");
   return {
     ...response,
     value: body,
@@ -124,14 +140,13 @@ export function requireNoContent({ status = 204 }: Reply): void {
   if (status !== 204) throw new Error(`the response has the status ${status}, want 204`);
 }
 
-export function streamOf({ header, chunks }: Reply, type: string): AsyncIterable<Uint8Array> {
-  if (!header?.("content-type")?.startsWith(type)) throw new Error(`the response is not ${type}`);
-  return chunks!;
-}
-
 /** Returns the error of a response whose status is not a success. */
 export function rejectionOf({ error, version, status = 0, header, value }: Reply, { url }: Coordinator): PairDBError {
-  if (error) return fromBody(error, version);
+  if (error) {
+    const { outcome, holder, step, retry_after_ms: retryAfter, request_id: requestId, is_duplicate: duplicate } = error;
+    const details = { outcome, holder, step, retryAfter, requestId, duplicate, version };
+    return new PairDBError(error.reason, error.message, details);
+  }
   if (status === 400 && /HTTP request .*HTTPS/.test(String(value))) {
     return new PairDBError("BAD_CERTIFICATE", `${url} expects TLS: set ca`, { outcome: "not_applied" });
   }
@@ -144,23 +159,31 @@ export function rejectionOf({ error, version, status = 0, header, value }: Reply
   });
 }
 
+/** Failures that show a wrong configuration. No coordinator has seen such a request. */
+const MISTAKES = [
+  { sign: /^\w*(CERT_|_CERT\b|LEAF_SIGNATURE)/, reason: "BAD_CERTIFICATE", hint: "set ca to this host's authority" },
+  { sign: /^\w*CERTIFICATE_REQUIRED/, reason: "BAD_CERTIFICATE", hint: "set cert and key" },
+  { sign: /^E.*wrong.version.number/i, reason: "BAD_CERTIFICATE", hint: "this port has no TLS" },
+  { sign: /^HPE_\w+ \0\0.\x04/, reason: "UNEXPECTED_RESPONSE", hint: "this is the gRPC port, want the HTTP port" },
+  { sign: /^HPE_\w+ -ERR /, reason: "UNEXPECTED_RESPONSE", hint: "this is the Redis port, want the HTTP port" },
+] as const;
+
+export function mistakeOf(cause: any) {
+  return MISTAKES.find(({ sign }) => sign.test(`${cause?.code} ${cause?.rawPacket ?? cause?.data ?? cause?.message}`));
+}
+
 /** Returns the error of a connection that has failed. */
 export function breakageOf(error: unknown, { url, hasResponded }: Coordinator): PairDBError {
   const cause: any = (error as Error | undefined)?.cause ?? error ?? {}; // Fetch itself says only "fetch failed".
   const causes: NodeJS.ErrnoException[] = cause.errors ?? [cause];
-  const unsent = causes.every(neverConnected);
+  const mistake = mistakeOf(cause);
+  const unsent = mistake || causes.every(neverConnected);
   let message = `${url}: ${causes.map((each) => each.message).join(", ")}`;
-  if (isUntrusted(cause)) message += "; set ca to the authority that has issued a certificate for this host";
-  else if (!unsent && !hasResponded) message += "; is this the gRPC or Redis port instead of the HTTP port?";
+  if (mistake) message += `; ${mistake.hint}`;
+  else if (!unsent && !hasResponded) message += "; is this the gRPC port instead of the HTTP port?";
   return new PairDBError("UNAVAILABLE", message, { outcome: unsent ? "not_applied" : "in_doubt", cause });
 }
 
-/** Reports whether a connection has failed because the client does not accept the server's certificate. */
-export function isUntrusted(cause: unknown): boolean {
-  return /CERT_|_CERT\b|LEAF_SIGNATURE/.test((cause as NodeJS.ErrnoException | undefined)?.code ?? "");
-}
-
-function neverConnected(cause: NodeJS.ErrnoException): boolean {
-  if (cause.syscall === "connect" || cause.syscall === "getaddrinfo" || isUntrusted(cause)) return true;
-  return /ECONNREFUSED|CONNECT_TIMEOUT|wrong.version.number/i.test(`${cause.code} ${cause.message}`);
+function neverConnected({ syscall, code, message }: NodeJS.ErrnoException): boolean {
+  return /^(connect|getaddrinfo) |ECONNREFUSED|CONNECT_TIMEOUT/.test(`${syscall} ${code} ${message}`);
 }

@@ -2,26 +2,24 @@
 // so an integer passes through the built-in functions as a string with a random mark.
 
 import { randomUUID } from "node:crypto";
-import { isPlain, tagOf } from "./arguments.js";
-import { invalid, PairDBError } from "./errors.js";
+import { tagOf } from "./arguments.js";
+import { invalid } from "./errors.js";
 
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 export function stringify(value: unknown): string {
   let mark: string | undefined;
-  let text: string | undefined;
-  try {
-    text = JSON.stringify(value, function (this: Record<string, unknown>, name, part: unknown) {
-      if (typeof part === "bigint") return (mark ??= randomUUID()) + part;
-      if (survives(part, this[name]) || (part === undefined && !Array.isArray(this))) return part;
-      const type = this[name]?.constructor?.name;
-      throw invalid(`JSON would lose a value of the type ${type}; pass bytes or plain data, or use toJSON or a codec`);
-    });
-  } catch (cause) {
-    throw cause instanceof PairDBError ? cause : invalid(`the value has no JSON form: ${cause}`, cause);
+  function replace(this: Record<string, unknown>, name: string, part: unknown) {
+    if (typeof part === "bigint") return (mark ??= randomUUID()) + part;
+    if (survives(part, this[name]) || (part === undefined && name && !Array.isArray(this))) return part;
+    throw new TypeError(`JSON would lose a value of the type ${this[name]?.constructor?.name}`);
   }
-  if (text === undefined) throw invalid(`the value is ${typeof value}, want bytes, text or JSON`);
-  return mark ? text.replace(new RegExp(`"${mark}(-?\\d+)"`, "g"), "$1") : text;
+  try {
+    const text = JSON.stringify(value, replace);
+    return mark ? text.replace(new RegExp(`"${mark}(-?\\d+)"`, "g"), "$1") : text;
+  } catch (cause) {
+    throw invalid(`${cause}; pass bytes or plain data, or use toJSON or a codec`, cause);
+  }
 }
 
 export function parse(text: string): unknown {
@@ -36,7 +34,17 @@ export function parse(text: string): unknown {
 /** Reports whether JSON keeps a part of a value. The original is the part before its `toJSON`. */
 function survives(part: unknown, original: unknown): boolean {
   if (part === null) return tagOf(original) !== "Date";
-  return ["string", "boolean"].includes(typeof part) || Number.isFinite(part) || Array.isArray(part) || isPlain(part);
+  return ["string", "boolean"].includes(typeof part) || Number.isFinite(part) || Array.isArray(part) || isData(part);
+}
+
+/** Reports whether an object has its state in public fields. Only the source of a class reveals private ones. */
+export function isData(value: any): boolean {
+  if (tagOf(value) !== "Object" || value[Symbol.iterator] || value[Symbol.asyncIterator]) return false;
+  const parent = Object.getPrototypeOf;
+  for (let type = parent(value); type && parent(type); type = parent(type)) {
+    if (Object.keys(value).length === 0 || String(type.constructor).includes("this.#")) return false;
+  }
+  return true;
 }
 
 function needsBigint(token: string): boolean {

@@ -51,20 +51,13 @@ export async function get(transport: Transport, key: string, options: KeyOptions
 }
 
 export async function put(transport: Transport, key: string, value: Value, options: PutOptions): Promise<Written> {
-  const { request, fields } = change(transport, key, options);
-  const body = transport.values.encode(key, value);
-  const ttl_ms = options.ttl && Math.ceil(options.ttl);
-  const expiry = { expires_at_ms: options.expiresAt?.getTime(), keep_ttl: options.keepTtl || undefined };
-  const query = { ...request.query, ...expiry, ttl: ttl_ms && `${ttl_ms}ms` };
-  const call = () => ({ op: "put", ...fields, ...expiry, ttl_ms, value: body.toString("base64") });
-  const read = (reply: Reply) => ({ version: versioned(reply).version!, duplicate: reply.is_duplicate ?? false });
-  return transport.send({ method: "PUT", ...request, query, body, call, read }, options);
+  const request = change(transport, key, options, transport.values.encode(key, value));
+  const { version, is_duplicate } = await transport.send({ method: "PUT", ...request, read: versioned }, options);
+  return { version: version!, duplicate: is_duplicate ?? false };
 }
 
 export async function remove(transport: Transport, key: string, options: DeleteOptions): Promise<void> {
-  const { request, fields } = change(transport, key, options);
-  const call = () => ({ op: "delete", ...fields });
-  return transport.send({ method: "DELETE", ...request, call, read: requireNoContent }, options);
+  return transport.send({ method: "DELETE", ...change(transport, key, options), read: requireNoContent }, options);
 }
 
 /** Lists a range page by page. Without `values`, the items are empty. */
@@ -83,17 +76,22 @@ export async function* list(transport: Transport, options: RangeOptions, values:
   }
 }
 
-/** Returns what a put and a delete have in common, as a single request and as the fields of a gathered call. */
-function change(transport: Transport, key: string, options: PutOptions) {
+/** Describes a put or, without a body, a delete. */
+function change(transport: Transport, key: string, options: PutOptions, body?: Buffer) {
+  expect("the key", key);
   const { ifAbsent, ifPresent, ifVersion, keepTtl } = options;
   const conditions = [ifAbsent, ifPresent, ifVersion].filter(Boolean).length;
   if (conditions > 1) throw invalid("more than one of ifAbsent, ifPresent and ifVersion is set");
   const level = transport.consistency === "one" && (conditions || keepTtl) ? "quorum" : transport.consistency;
-  const query = { key: expect("the key", key), consistency: options.consistency ?? level };
+  const { consistency = level, ttl, expiresAt } = options;
+  const fields = { key, consistency, expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl || undefined };
+  const ttl_ms = ttl && Math.ceil(ttl);
   const if_none_match = ifAbsent ? "*" : undefined;
   const if_match = ifPresent ? "*" : ifVersion && `"${ifVersion}"`;
+  const op = body ? "put" : "delete";
+  const call = () => ({ op, ...fields, ttl_ms, if_none_match, if_match, value: body?.toString("base64") });
+  const query = { ...fields, ttl: ttl_ms && `${ttl_ms}ms` };
   const headers = { "If-None-Match": if_none_match, "If-Match": if_match };
-  const guard = transport.guard(options, query.consistency);
-  const request = { path: PATH, query, headers, write: true, guard, contends: conditions ? [key] : [] };
-  return { request, fields: { if_none_match, if_match, ...query } };
+  const guard = transport.guard(options, consistency);
+  return { path: PATH, query, headers, body, call, write: true, guard, contends: conditions ? [key] : [] };
 }

@@ -58,27 +58,27 @@ interface Grant {
 class Claim {
   /** Milliseconds for which a grant counts. */
   readonly usable: number;
-  readonly #transport: Transport;
-  readonly #name: string;
   readonly #terms: { holder: string; ttl_ms: number; value?: string };
 
-  constructor(transport: Transport, name: string, { ttl = 15_000, margin = 0, holder, value }: LeaseOptions) {
+  constructor(
+    private readonly transport: Transport,
+    private readonly name: string,
+    { ttl = 15_000, margin = 0, holder, value }: LeaseOptions,
+  ) {
     if (margin < 0 || margin >= ttl) throw invalid(`margin is ${margin}, want 0 <= margin < ttl, which is ${ttl}`);
     this.usable = ttl - margin;
-    this.#transport = transport;
-    this.#name = name;
     this.#terms = { holder: holder ?? randomUUID(), ttl_ms: Math.ceil(ttl), value };
   }
 
   async acquire(options: LeaseOptions): Promise<Grant> {
-    using scope = this.#transport.scope(options.signal);
+    using scope = this.transport.scope(options.signal);
     const wait = options.wait === false ? 0 : WAIT;
     const request = this.#acquisition(wait);
     let inDoubt = false;
     for (let failures = 1; ; failures++) {
       const began = performance.now();
       try {
-        const grant = await this.#transport.send(request, options);
+        const grant = await this.transport.send(request, options);
         if (grant.age() < this.usable) return grant;
         throw new PairDBError("DEADLINE_EXCEEDED", "the lease was granted too late to be of use");
       } catch (error) {
@@ -97,7 +97,7 @@ class Claim {
   #acquisition(wait: number): Request<Grant> {
     const began = performance.now();
     const body = (wait_ms: number) => JSON.stringify({ ...this.#terms, wait_ms });
-    const request: Request<Grant> = { method: "POST", ...this.#route(), body: body(wait), wait, read: grantOf };
+    const request: Request<Grant> = { method: "POST", ...this.#route(), body: body(wait), wait, read: this.#grant };
     request.headers = {
       "PairDB-Waits-Again": wait > 0 ? "true" : undefined,
       get "PairDB-Waited-Ms"() {
@@ -115,7 +115,7 @@ class Claim {
   async #withdraw(): Promise<void> {
     for (const pause of [0, 1000, 2000, WAIT - 2000]) {
       await sleep(pause, undefined, { ref: pause === 0 });
-      const seen = await leaseHolder(this.#transport, this.#name, { timeout: RELEASE_TIMEOUT }, true).catch(() => {});
+      const seen = await leaseHolder(this.transport, this.name, { timeout: RELEASE_TIMEOUT }, true).catch(() => {});
       if (seen?.holder === this.#terms.holder) return this.release(seen.token);
     }
   }
@@ -123,67 +123,63 @@ class Claim {
   renew(token: bigint, signal: AbortSignal): Promise<Grant> {
     const body = JSON.stringify({ ...this.#terms, fencing_token: String(token) });
     const options = { signal, timeout: this.usable / 4 }; // A renewal that hangs leaves time for two more.
-    return this.#transport.send({ method: "PUT", ...this.#route(), body, detached: true, read: grantOf }, options);
+    return this.transport.send({ method: "PUT", ...this.#route(), body, detached: true, read: this.#grant }, options);
   }
 
   release(token: bigint): Promise<void> {
     const request = { ...this.#route({ fencing_token: String(token) }), detached: true, read: requireNoContent };
-    return this.#transport.send({ method: "DELETE", ...request }, { timeout: RELEASE_TIMEOUT }).catch(() => {});
+    return this.transport.send({ method: "DELETE", ...request }, { timeout: RELEASE_TIMEOUT }).catch(() => {});
   }
+
+  readonly #grant = (response: Reply, { sent }: Attempt): Grant => {
+    const body = readJson<{ holder: string; fencing_token: string; waited_ms: number }>(response);
+    if (body.holder !== this.#terms.holder) throw new Error("the request has lost its terms on the way");
+    return { token: BigInt(body.fencing_token), age: () => sent.age - body.waited_ms };
+  };
 
   #route(query?: object) {
-    return { path: "leases/", query: { name: this.#name, ...query }, write: true, urgent: true };
+    return { path: "leases/", query: { name: this.name, ...query }, write: true, urgent: true };
   }
 }
 
-function grantOf(response: Reply, { sent }: Attempt): Grant {
-  const { fencing_token, waited_ms } = readJson<{ fencing_token: string; waited_ms: number }>(response);
-  return { token: BigInt(fencing_token), age: () => sent.age - waited_ms };
-}
-
-/** Renews a grant until it is lost or disposed of. A timer reports the loss, however long a renewal hangs. */
-class Tenure implements Disposable {
-  readonly #scope = new Scope();
-  /** Aborts with the reason `LEASE_LOST`. */
-  readonly signal: AbortSignal = this.#scope.newSignal();
+/** Renews a grant until it aborts with `LEASE_LOST`. A timer reports the loss, however long a renewal hangs. */
+class Tenure extends Scope {
   #lastFailure: unknown;
 
   constructor(
     private readonly claim: Claim,
     private grant: Grant,
   ) {
-    void this.#awaitAge(claim.usable).then(() => this.#scope.abort(this.#expired()));
+    super();
+    void this.#awaitAge(claim.usable).then(() => this.abort(this.#expired()));
     void this.#keep(grant.token);
   }
 
   /** Reports the loss by the clock, even if the timer has not fired yet. */
   check(): void {
-    if (this.grant.age() >= this.claim.usable) this.#scope.abort(this.#expired());
-    this.signal.throwIfAborted();
-  }
-
-  [Symbol.dispose](): void {
-    this.#scope.abort(lost("it was released"));
+    if (this.grant.age() >= this.claim.usable) this.abort(this.#expired());
+    this.throwIfAborted();
   }
 
   async #awaitAge(age: number): Promise<void> {
     const left = () => age - this.grant.age();
-    while (!this.signal.aborted && left() > 0) await this.#scope.sleep(Math.min(left(), TICK));
+    while (!this.reason && left() > 0) await this.sleep(Math.min(left(), TICK));
   }
 
   async #keep(token: bigint): Promise<void> {
     const { usable } = this.claim;
-    while (!this.signal.aborted) {
+    const signal = this.newSignal();
+    while (!this.reason) {
       await this.#awaitAge(Math.max(usable / 3, this.grant.age() + usable / 20));
       try {
         this.check();
-        const renewed = await this.claim.renew(token, this.signal);
+        const renewed = await this.claim.renew(token, signal);
         this.check();
-        if (renewed.token !== token) this.#scope.abort(lost("it had ended before its renewal"));
+        if (renewed.token !== token) this.abort(lost("it had ended before its renewal"));
         this.grant = renewed;
         this.#lastFailure = undefined;
       } catch (error) {
-        if (hasReason(error, "LEASE_HELD", "CONDITION_NOT_MET")) this.#scope.abort(lost(error.message, error));
+        if (hasReason(error, "LEASE_HELD", "CONDITION_NOT_MET")) this.abort(lost(error.message, error));
         this.#lastFailure = error;
       }
     }
@@ -198,35 +194,27 @@ function lost(why: string, cause?: unknown): PairDBError {
   return new PairDBError("LEASE_LOST", `the lease has ended: ${why}`, { cause });
 }
 
-export async function withLease<T>(
-  transport: Transport,
-  name: string,
-  fn: (lease: Lease) => T | Promise<T>,
-  options: LeaseOptions,
-): Promise<T> {
+export async function withLease<T>(transport: Transport, name: string, fn: (lease: Lease) => T, options: LeaseOptions) {
   const claim = new Claim(transport, name, options);
   const grant = await claim.acquire(options);
+  // The caller's signal only asks the function to stop. The renewals protect the function until it has.
+  const tenure = new Tenure(claim, grant);
+  using caller = transport.scope(options.signal);
+  using work = new Scope(tenure, caller);
+  const check = () => {
+    tenure.check();
+    work.throwIfAborted();
+  };
   try {
-    // The caller's signal only asks the function to stop. The renewals protect the function until it has.
-    using tenure = new Tenure(claim, grant);
-    using caller = transport.scope(options.signal);
-    using work = new Scope(tenure.signal, caller);
-    const check = () => {
-      tenure.check();
-      work.throwIfAborted();
-    };
-    try {
-      check();
-      const result = await fn({ token: grant.token, signal: work.newSignal(), check });
-      tenure.check();
-      return result;
-    } catch (error) {
-      // Node's own functions wrap the reason of a signal in an AbortError.
-      throw work.reason && error instanceof Error && error.cause === work.reason ? error.cause : error;
-    } finally {
-      work.abort(lost("it was released"));
-    }
+    check();
+    const result = await fn({ token: grant.token, signal: work.newSignal(), check });
+    tenure.check();
+    return result;
+  } catch (error) {
+    // Node's own functions wrap the reason of a signal in an AbortError.
+    throw work.reason && error instanceof Error && error.cause === work.reason ? error.cause : error;
   } finally {
+    tenure.abort(lost("it was released"));
     await claim.release(grant.token);
   }
 }

@@ -4,20 +4,20 @@ import { hasReason, PairDBError } from "./errors.js";
 const MAX_DELAY = 2 ** 31 - 1;
 
 /** All scopes share one listener on a signal, because Node warns about a signal with more than ten. */
-const subscriptions = new WeakMap<AbortSignal, { callbacks: Set<() => void>; listener: () => void }>();
+const subscribers = new WeakMap<AbortSignal, Set<() => void>>();
+
+function notify(this: AbortSignal): void {
+  subscribers.get(this)?.forEach((callback) => callback());
+}
 
 /** Calls back when a signal aborts, or at once if it has. Returns the function that unsubscribes. */
 function onAbort(signal: AbortSignal, callback: () => void): () => void {
-  if (signal.aborted) {
-    callback();
-    return () => {};
-  }
-  const callbacks = subscriptions.get(signal)?.callbacks ?? new Set();
-  const listener = subscriptions.get(signal)?.listener ?? (() => callbacks.forEach((each) => each()));
-  subscriptions.set(signal, { callbacks: callbacks.add(callback), listener });
-  signal.addEventListener("abort", listener);
+  if (signal.aborted) callback();
+  const callbacks = subscribers.get(signal) ?? new Set();
+  subscribers.set(signal, callbacks.add(callback));
+  signal.addEventListener("abort", notify);
   return () => {
-    if (callbacks.delete(callback) && callbacks.size === 0) signal.removeEventListener("abort", listener);
+    if (callbacks.delete(callback) && callbacks.size === 0) signal.removeEventListener("abort", notify);
   };
 }
 

@@ -13,8 +13,8 @@ export class Stamps {
   #paused: Instant | undefined;
 
   /** Notes the time of a response. A slow response may have lain unread, as in a frozen process, and is ignored. */
-  observe(time: number, success: boolean, sent: Instant): void {
-    if (!(Number.isSafeInteger(time) && time > 0)) this.#reading = success ? undefined : this.#reading;
+  observe(time: number, status: number, sent: Instant): void {
+    if (!(Number.isSafeInteger(time) && time > 0)) this.#reading = status < 300 ? undefined : this.#reading;
     else if (sent.age < MAX_DELAY) this.#reading = { time, at: new Instant() };
   }
 

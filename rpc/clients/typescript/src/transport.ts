@@ -2,14 +2,14 @@ import { randomUUID } from "node:crypto";
 import { Connections } from "./connections.js";
 import { type Coordinator, Coordinators } from "./coordinators.js";
 import { Tokens } from "./credentials.js";
-import { amend, hasReason, outcomeOf, PairDBError } from "./errors.js";
+import { amend, hasReason, PairDBError, STORED } from "./errors.js";
 import { Gatherer, MAX_GATHERED } from "./gather.js";
-import { breakageOf, type Guard, headersOf, isUntrusted, rejectionOf, type Request } from "./http.js";
+import { breakageOf, type Guard, mistakeOf, rejectionOf, type Request } from "./http.js";
 import { Instant } from "./instant.js";
 import type { CallOptions, ClientOptions, Consistency, WriteOptions } from "./options.js";
 import { backoff, Scope } from "./scope.js";
 import { Semaphore } from "./semaphore.js";
-import { Stamps } from "./stamps.js";
+import { startSpan } from "./trace.js";
 import { Values } from "./value.js";
 
 /** Each single request in flight needs a connection of its own. Further requests queue. */
@@ -28,11 +28,12 @@ interface Call<T> {
   readonly scope: Scope;
   /** The last milliseconds of the scope, in which no attempt begins. */
   readonly reserve: number;
-  /** The coordinators whose certificates have failed the verification. */
-  readonly untrusted: Set<Coordinator>;
+  readonly traceparent: string | undefined;
+  /** The coordinators that the client's configuration does not fit. */
+  readonly unfit: Set<Coordinator>;
   /** The limit for silence. It doubles whenever it is reached, in case the request is just slow. */
   patience: number;
-  inDoubt: boolean;
+  inDoubt?: boolean;
   /** The coordinator of the current attempt, once it is chosen. */
   to?: Coordinator;
 }
@@ -41,7 +42,6 @@ interface Call<T> {
 export class Transport {
   readonly consistency: Consistency | undefined;
   readonly values: Values;
-  readonly #stamps = new Stamps();
   readonly #options: ClientOptions;
   readonly #connections: Connections;
   readonly #coordinators: Coordinators;
@@ -55,7 +55,7 @@ export class Transport {
     this.consistency = options.consistency;
     this.values = new Values(options.codec);
     this.#options = options;
-    this.#connections = new Connections(options, this.#stamps);
+    this.#connections = new Connections(options);
     this.#coordinators = new Coordinators(options);
     this.#gatherer = new Gatherer(this.#coordinators, this.#connections);
     this.#tokens = new Tokens(options.token);
@@ -79,7 +79,7 @@ export class Transport {
   guard(options: WriteOptions, consistency?: Consistency): Guard {
     if (options.idempotencyKey) return { idempotency_key: options.idempotencyKey };
     if ((options.idempotent ?? this.#options.idempotent) === false) return {};
-    const stamp_ms = consistency === "one" ? undefined : this.#stamps.next(this.timeout(options));
+    const stamp_ms = consistency === "one" ? undefined : this.#connections.stamps.next(this.timeout(options));
     return { idempotency_key: randomUUID(), stamp_ms };
   }
 
@@ -92,7 +92,9 @@ export class Transport {
       return new PairDBError("DEADLINE_EXCEEDED", `no response within ${Math.round(timeout)} ms`, { cause: last });
     });
     const reserve = reserveOf(timeout);
-    const call: Call<T> = { request, scope, reserve, untrusted: new Set(), patience: SILENCE, inDoubt: false };
+    using span = startSpan(`pairdb ${request.method} ${request.path}`);
+    const { traceparent } = span;
+    const call: Call<T> = { request, scope, reserve, traceparent, unfit: new Set(), patience: SILENCE };
     const shareable = request.call && (request.body?.length ?? 0) <= MAX_SHARED_BODY;
 
     for (let attempts = 1; ; attempts++) {
@@ -102,14 +104,17 @@ export class Transport {
         return (shared ?? (await this.#attempt(call, false)))!.result;
       } catch (error) {
         if (!(error instanceof PairDBError)) throw error;
-        const refresh = error.reason === "UNAUTHENTICATED" && this.#tokens.refreshable && last?.reason !== error.reason;
+        const { reason } = error;
+        const refresh = reason === "UNAUTHENTICATED" && this.#tokens.refreshable && last?.reason !== reason;
         const pause = Math.max(error.retryAfter ?? 0, Math.min(backoff(attempts), scope.left / 2));
         // A hasty last attempt would only turn a certain outcome into doubt.
         const hasTime = !scope.reason && scope.left - pause > reserve;
         const unsafe = call.inDoubt && request.guard && !request.guard.idempotency_key;
         if (!(error.temporary || refresh) || !hasTime || unsafe) {
           if (!this.#options.tenant && hasReason(error, "TENANT_NOT_FOUND", "FORBIDDEN")) error.message += NO_TENANT;
-          throw amend(error, { attempts, outcome: request.write ? outcomeOf(error, call.inDoubt) : undefined });
+          if (!hasReason(error, "KEY_NOT_FOUND", "CONDITION_NOT_MET", "LEASE_HELD")) span.fail(reason);
+          const outcome = call.inDoubt ? "in_doubt" : "not_applied";
+          throw amend(error, { attempts, outcome: request.write ? outcome : undefined });
         }
         last = error;
         await scope.sleep(pause);
@@ -122,17 +127,13 @@ export class Transport {
     const { request, scope } = call;
     const places = shared ? this.#gathered : this.#inFlight;
     if (!request.urgent) await places.acquire(scope);
-    let token: string | undefined;
     try {
-      token = await this.#tokens.get(scope);
+      const token = await this.#tokens.get(scope);
       scope.throwIfAborted();
       if (request.write && scope.left < call.reserve) {
         throw new PairDBError("DEADLINE_EXCEEDED", "the write has waited too long to be sent, as behind other calls");
       }
       return await this.#exchange(call, shared, token);
-    } catch (error) {
-      if (hasReason(error, "UNAUTHENTICATED")) this.#tokens.reject(token);
-      throw error;
     } finally {
       if (!request.urgent) places.release();
     }
@@ -145,11 +146,11 @@ export class Transport {
     // The coordinator gives up a little before the client does, and can then often report a certain outcome.
     const left = Math.min(scope.left, 3_600_000);
     const timeout_ms = Math.max(1, Math.floor(left - reserveOf(left) / 2));
-    const headers = shared ? undefined : { "PairDB-Timeout-Ms": String(timeout_ms), ...headersOf(request, token) };
+    const envelope = { token, timeout_ms, traceparent: call.traceparent };
     const favorite = request.favorite ?? this.#coordinators.favorite(contends);
     using exchange = new Scope(scope);
-    const joining = { favorite, token, timeout_ms, inFlight: this.#gathered.holders + this.#inFlight.holders };
-    const joined = shared ? this.#gatherer.join(request, exchange, joining) : undefined;
+    const inFlight = this.#gathered.holders + this.#inFlight.holders;
+    const joined = shared ? this.#gatherer.join(request, envelope, exchange, inFlight, favorite) : undefined;
     const coordinator = joined?.to ?? call.to ?? this.#coordinators.pick(favorite);
     call.to = coordinator;
     const allow = (delay: number) =>
@@ -162,11 +163,11 @@ export class Transport {
     const hangUp = () => exchange.abort(new PairDBError("CANCELED", "the response is no longer needed"));
     const attempt = { coordinator, sent: new Instant(), hangUp };
     try {
-      const single = headers && this.#connections.send(coordinator, request, headers, exchange, () => allow(0));
-      const reply = await exchange.race(single ?? joined!.reply);
+      const pending = joined?.reply ?? this.#connections.send(coordinator, request, envelope, exchange, () => allow(0));
+      const reply = await exchange.race(pending);
       if (!reply) return undefined;
       if (reply.follow) this.#coordinators.contention.report(contends, reply.follow);
-      if (reply.error?.late_stamp) this.#stamps.pause();
+      if (reply.error?.late_stamp) this.#connections.stamps.pause();
       if (reply.error || reply.status! >= 300) throw rejectionOf(reply, coordinator);
       const result = request.read(reply, attempt);
       coordinator.trust();
@@ -175,14 +176,15 @@ export class Transport {
       let error = cause instanceof PairDBError ? cause : breakageOf(cause, coordinator);
       if (exchange.reason) error = scope.reason ?? exchange.reason;
       exchange.abort(error); // An unread body would keep its connection.
+      if (hasReason(error, ...STORED)) call.inDoubt = false;
       call.inDoubt ||= error.outcome !== "not_applied";
+      if (error.reason === "UNAUTHENTICATED") this.#tokens.reject(token);
       request.onFailure?.(error, coordinator);
       if (blamesCoordinator(error)) coordinator.avoid();
       else if (!scope.reason) coordinator.trust();
-      if (isUntrusted(error.cause) && call.untrusted.add(coordinator).size === this.#coordinators.count) {
-        throw new PairDBError("BAD_CERTIFICATE", error.message, { cause: error.cause });
-      }
-      throw error;
+      const mistake = !scope.reason && mistakeOf(error.cause);
+      if (!mistake || call.unfit.add(coordinator).size < this.#coordinators.count) throw error;
+      throw new PairDBError(mistake.reason, error.message, { cause: error.cause });
     }
   }
 }

@@ -1,6 +1,5 @@
 import { expect, tagOf } from "./arguments.js";
 import { parse, stringify } from "./json.js";
-import type { Expiry } from "./options.js";
 
 /** What can be stored: bytes as they are, a string as UTF-8, and plain data as JSON. */
 export type Value = Uint8Array | string | number | bigint | boolean | object | null;
@@ -101,9 +100,4 @@ function viewOf(value: Value): Uint8Array | undefined {
 /** Returns a copy, which frees small values from Node's shared pool. */
 function bytesOf(value: EntryBody["value"] = ""): Uint8Array {
   return new Uint8Array(typeof value === "string" ? Buffer.from(value, "base64") : value);
-}
-
-/** Returns an expiry as the fields of a transaction's step. */
-export function expiryFields({ ttl, expiresAt, keepTtl }: Expiry): object {
-  return { ttl_seconds: ttl && Math.ceil(ttl / 1000), expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl };
 }

@@ -1,13 +1,14 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import { Contention } from "../src/contention.js";
+import { Coordinator } from "../src/coordinators.js";
 import { clocks, proxied, testdata, withHeader } from "./support.js";
 
 const vectors = testdata<{ follow: string; best_first: string[] }[]>("rendezvous.json");
 
 test("coordinators rank as in the other clients, and the smallest token of a call decides", () => {
   for (const { follow, best_first } of vectors) {
-    const members = best_first.map((address) => ({ url: `http://${address}` }));
+    const members = best_first.map((address) => new Coordinator(address, "http"));
     const contention = new Contention(members.toReversed());
     contention.report(["a", "c"], "z");
     contention.report(["b"], follow);
@@ -16,14 +17,16 @@ test("coordinators rank as in the other clients, and the smallest token of a cal
 });
 
 test("reports are bounded in number and time", (t) => {
-  const contention = new Contention([{ url: "http://a" }]);
+  const move = clocks(t);
+  const contention = new Contention([new Coordinator("a", "http")]);
   for (let i = 0; i <= 1024; i++) contention.report([`k${i}`], "token");
   assert.deepEqual([contention.order(["k0"]).length, contention.order(["k1"]).length], [0, 1]);
-  clocks(t)(10_000);
+  move(10_000);
   assert.deepEqual(contention.order(["k1"]), []);
 });
 
-test("updates follow a report until the coordinator fails, and other calls spread", async () => {
+test("updates follow a report until the coordinator fails, and other calls spread", async (t) => {
+  clocks(t);
   const { follow, best_first: addresses } = vectors.at(-1)!;
   let down: string | undefined;
   const { client, seen } = proxied(

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import test, { after, beforeEach } from "node:test";
 import type { ClientOptions } from "../src/index.js";
 import { type Cluster, startCluster } from "../src/testing.js";
-import { DEAD } from "./support.js";
+import { clocks, DEAD } from "./support.js";
 
 const dir = mkdtempSync(join(tmpdir(), "pairdb-"));
 after(() => rmSync(dir, { recursive: true }));
@@ -81,7 +81,9 @@ test("a missing program is explained", async () => {
   await assert.rejects(startCluster({ args: ["-unknown"] }), /unknown/);
 });
 
-test("errors name a missing ca and a missing tenant", async () => {
+test("errors name a missing ca, cert or tenant", async (t) => {
+  clocks(t);
+  await assert.rejects(connect({ cert: undefined, key: undefined }).get("k"), /set cert/);
   await assert.rejects(connect({ ca: undefined }).get("k"), /set ca/);
   await assert.rejects(cluster.connect().get("k"), /set ca/);
   await assert.rejects(connect({ token: coordinator("token", "-dev", dir, "-tenant", "shop") }).get("k"), /no tenant/);

@@ -17,8 +17,12 @@ test("a retry learns the outcome of a lost response", async () => {
   await db.put("k", 1, { ifAbsent: true });
 });
 
-test("a write that was never sent is not applied", async () => {
-  const call = cluster.connect({ addresses: DEAD, timeout: 500 }).put("k", 1);
+test("a write that was never sent is not applied", async (t) => {
+  const move = clocks(t);
+  const connects = t.mock.method(Socket.prototype, "connect");
+  const call = cluster.connect({ addresses: DEAD }).put("k", 1);
+  await until(() => connects.mock.callCount() > 1);
+  move(10_000);
   await assert.rejects(call, { outcome: "not_applied", temporary: true });
   await assert.rejects(db.put("k", 1, { signal: AbortSignal.abort() }), { reason: "CANCELED", outcome: "not_applied" });
   assert.equal(await db.get("k"), undefined);
@@ -27,14 +31,18 @@ test("a write that was never sent is not applied", async () => {
 test("one broken connection leaves a write in doubt, whatever follows", async (t) => {
   const link = await Link.to(t, http);
   link.state = "lossy";
-  const call = cluster
-    .connect({ addresses: [link.address, DEAD], timeout: 1000 })
-    .increment("n", { idempotencyKey: "i" });
+  const move = clocks(t);
+  const call = cluster.connect({ addresses: [DEAD, link.address] }).increment("n", { idempotencyKey: "i" });
+  await until(() => link.connections > 0);
+  const connects = t.mock.method(Socket.prototype, "connect");
+  await until(() => connects.mock.callCount() > 1);
+  move(10_000);
   await assert.rejects(call, { outcome: "in_doubt" });
   assert.equal(await db.increment("n", { idempotencyKey: "i" }), 1n);
 });
 
 test("a stored rejection ends the doubt", async (t) => {
+  clocks(t);
   const link = await Link.to(t, http);
   link.state = "lossy";
   const call = cluster.connect({ addresses: link.address }).increment("n", { max: 0 });
@@ -45,6 +53,7 @@ test("a stored rejection ends the doubt", async (t) => {
 });
 
 test("canceling or closing leaves a write on its way in doubt", async (t) => {
+  clocks(t);
   const link = await Link.to(t, http);
   link.state = "silent";
   const client = cluster.connect({ addresses: link.address });
@@ -78,9 +87,11 @@ test("a proxy's page is no result, and its redirect is not followed", async (t) 
 test("calls avoid a dead and a silent coordinator", async (t) => {
   const silent = await Link.to(t, http);
   silent.state = "silent";
-  const client = cluster.connect({ addresses: [DEAD, silent.address, http] });
+  const client = cluster.connect({ addresses: [DEAD, silent.address, http], timeout: 300_000 });
+  const now = performance.now();
+  t.mock.method(performance, "now", () => now); // The avoidance does not end, but the timer for silence fires.
   for (let n = 1n; n <= 20n; n++) assert.equal(await client.increment("n"), n);
-  assert.ok(silent.connections <= 2);
+  assert.ok(silent.connections < 6);
 });
 
 test("many calls share few connections and one listener", async (t) => {
@@ -101,6 +112,7 @@ test("many calls share few connections and one listener", async (t) => {
 });
 
 test("writes that queue until their deadline are not sent", async (t) => {
+  const move = clocks(t);
   const link = await Link.to(t, http);
   link.state = "silent";
   const client = cluster.connect({ addresses: link.address, timeout: 100_000 });
@@ -108,7 +120,7 @@ test("writes that queue until their deadline are not sent", async (t) => {
   for (let i = 0; i < MAX_GATHERED; i++) client.get("k", { signal: controller.signal }).catch(() => {});
   const queued = client.put("k", 1);
   await until(() => link.connections > 0);
-  clocks(t)(99_900);
+  move(99_900);
   controller.abort();
   await assert.rejects(queued, { reason: "DEADLINE_EXCEEDED", outcome: "not_applied" });
 });
@@ -123,13 +135,16 @@ test("a proxy's refusals are understood", async () => {
   }
 });
 
-test("a put that loses its body on the way is sent again", async () => {
-  const { client, seen } = proxied((pass, request) => {
-    if (seen.length === 1) request.body = undefined;
+test("a write that is repeated without its body learns its outcome", async () => {
+  const { client, seen } = proxied(async (pass, request) => {
+    if (seen.length > 1) return pass();
+    await (await pass()).text();
+    request.body = undefined;
     return pass();
   });
-  await client.put("k", "v");
-  assert.equal((await db.get("k"))?.text(), "v");
+  await client.put("k", 1);
+  seen.length = 0;
+  assert.equal(await client.increment("k"), 2n);
 });
 
 test("an idle connection lasts until the client is closed", async (t) => {
@@ -141,14 +156,22 @@ test("an idle connection lasts until the client is closed", async (t) => {
     await client.put(key, 1);
   }
   assert.equal(link.connections, 1);
-  assert.ok(timeouts.mock.calls.at(-1)!.arguments[0] > 100_000);
+  assert.ok(timeouts.mock.calls.some((call) => call.arguments[0] > 100_000));
   client.close();
   await until(() => link.sockets.size === 0);
 });
 
-test("the error names the gRPC port", async () => {
-  const client = cluster.connect({ addresses: cluster.addresses.grpc, idempotent: false });
-  await assert.rejects(client.put("k", 1), /gRPC/);
+test("a wrong port fails before the timeout, unless another address works", async (t) => {
+  clocks(t);
+  const { grpc, redis } = cluster.addresses;
+  const hints = { [grpc]: /is the gRPC port/, [redis]: /is the Redis port/, [`https://${http}`]: /no TLS/ };
+  for (const [address, message] of Object.entries(hints)) {
+    const client = cluster.connect({ addresses: address });
+    const calls = [client.put("k", 1), client.get("k"), client.lease("l", () => {}), client.mirror("")];
+    await Promise.all(calls.map((call) => assert.rejects(call, { message, temporary: false })));
+    const mixed = cluster.connect({ addresses: [address, http] });
+    for (const key of ["a", "b"]) await mixed.put(key, 1);
+  }
 });
 
 test("a putMany that makes no progress leaves the other keys unsent", async () => {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import test from "node:test";
-import { context, propagation, trace } from "@opentelemetry/api";
+import { context, propagation, SpanStatusCode, trace } from "@opentelemetry/api";
 import { HttpInstrumentation } from "@opentelemetry/instrumentation-http";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
 import { cluster, Link, proxied, type Seen } from "./support.js";
@@ -97,4 +97,16 @@ test("OpenTelemetry sees single and gathered calls, and each sends its own trace
     assert.ok(children.some((span) => link.sent.includes(`00-${traceId}-${span.spanContext().spanId}-01`)));
   }
   assert.equal(link.sent.match(/HTTP\/1.1/g)?.length, 2);
+});
+
+test("a trace needs neither HTTP instrumentation nor a propagator, and shows failures", async (t) => {
+  const exporter = new InMemorySpanExporter();
+  trace.setGlobalTracerProvider(new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }));
+  t.after(() => trace.disable());
+  const { client, seen } = proxied();
+  await client.get("absent");
+  await assert.rejects(client.get(""));
+  const statusOf = ({ headers }: Seen) =>
+    exporter.getFinishedSpans().find((span) => headers.traceparent?.includes(span.spanContext().spanId))?.status.code;
+  assert.deepEqual(seen.map(statusOf), [SpanStatusCode.UNSET, SpanStatusCode.ERROR]);
 });

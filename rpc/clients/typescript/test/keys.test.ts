@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
+import { Readable } from "node:stream";
 import test from "node:test";
 import { runInNewContext } from "node:vm";
 import { BatchError, Client, type Codec, type Value } from "../src/index.js";
-import { cluster, collect } from "./support.js";
+import { clocks, cluster, collect } from "./support.js";
 
 const db = cluster.client;
 const INVALID = { name: "PairDBError", reason: "INVALID_REQUEST" };
@@ -45,7 +46,8 @@ test("a lone surrogate is rejected everywhere", async () => {
   await Promise.all(calls.map((call) => assert.rejects(call, INVALID)));
 });
 
-test("values are bytes, text or JSON", async () => {
+test("values are bytes, text or JSON", async (t) => {
+  clocks(t);
   const stored = async (value: Value) => (await db.put("k", value).then(() => db.get("k")))!;
   assert.deepEqual((await stored(new Uint8Array([9, 0, 255]).subarray(1))).bytes, new Uint8Array([0, 255]));
   assert.equal((await stored("")).text(), "");
@@ -107,7 +109,8 @@ test("counters are exact at the ends of 64 bits", async () => {
   await assert.rejects(db.increment("zero", { by: -1, min: 0 }), { reason: "OUT_OF_BOUNDS" });
 });
 
-test("batches and ranges exceed one request", async () => {
+test("batches and ranges exceed one request", async (t) => {
+  clocks(t);
   const tenant = await cluster.newTenant();
   const keys = Array.from({ length: 1100 }, (_, i) => `k/${1000 + i}`);
   await cluster.loseResponses(3);
@@ -157,6 +160,7 @@ test("arguments that the types forbid are rejected at run time", async () => {
     js.transact((tx: any) => tx.put("k", 1, 1000)),
     js.transact((tx: any) => tx.delete("k", { ifPresent: true })),
     js.watch("", () => {}).next(),
+    js.mirror("", {}, () => {}),
     js.mirror("", { fromNow: true }),
     js.lease("l", { ttl: 1000 }),
     js.lease("l", () => {}, { wait: 1000 }),
@@ -169,7 +173,17 @@ test("arguments that the types forbid are rejected at run time", async () => {
 });
 
 test("a value survives, or is rejected", async () => {
+  class Account {
+    name = "Ada";
+    #balance = 1;
+    deposit() {
+      this.#balance++;
+    }
+  }
   const lost = [
+    new (class extends Account {})(),
+    Readable.from(["a"]),
+    { async *[Symbol.asyncIterator]() {} },
     new Blob(["a"]),
     new ReadableStream(),
     new Error("a"),
@@ -197,4 +211,33 @@ test("a codec converts each value once, on every path", async () => {
   using mirror = await client.mirror("");
   const decoded = [...mirror.values(), ...(await collect(client.range()))].map((item) => item.decode());
   assert.deepEqual(decoded, Array(6).fill(value));
+});
+
+test("instances of classes serve as values and as options", async () => {
+  class User {
+    name = "Ada";
+  }
+  class Creation {
+    get ifAbsent() {
+      return true;
+    }
+  }
+  await db.put("k", [new User()], new Creation());
+  await assert.rejects(db.put("k", 1, new Creation()), { reason: "CONDITION_NOT_MET" });
+  assert.deepEqual((await db.get("k"))?.json(), [{ name: "Ada" }]);
+});
+
+test("arguments may change after the call", async () => {
+  const [bytes, end] = [Buffer.from("a"), Date.now() + 3_600_000];
+  const expiry = { expiresAt: new Date(end) };
+  const calls = [
+    db.put("a", bytes, expiry),
+    db.putMany({ b: bytes }, expiry),
+    db.transact((tx) => tx.put("c", bytes, expiry)),
+  ];
+  bytes.fill(0);
+  expiry.expiresAt.setTime(1);
+  await Promise.all(calls);
+  const stored = [...(await db.getMany(["a", "b", "c"])).values()].map((entry) => [entry.text(), entry.expiresAt]);
+  assert.deepEqual(stored, Array(3).fill(["a", new Date(end)]));
 });

@@ -1,22 +1,23 @@
 import assert from "node:assert/strict";
-import test from "node:test";
+import test, { type TestContext } from "node:test";
 import { clocks, cluster, proxied, withHeader } from "./support.js";
 
 /** A cluster for tests accepts stamps but offers no time, so a proxy adds the time. */
-async function stamping() {
+async function stamping(t: TestContext) {
+  const move = clocks(t);
   await cluster.client.put("clock", "", { ttl: 60_000 });
   const offer = { time: (await cluster.client.get("clock"))!.expiresAt!.getTime() - 60_000 };
   const { client, seen } = proxied(async (pass) =>
     offer.time ? withHeader(await pass(), "PairDB-Time-Ms", offer.time) : pass(),
   );
   const stampOf = (call: Promise<unknown>) => call.then(() => Number(seen.at(-1)!.headers["PairDB-Stamp-Ms"] ?? 0));
-  return { client, seen, offer, stampOf };
+  return { client, seen, offer, stampOf, move };
 }
 
 test("an automatic key has the cluster's time as its stamp, the same in all attempts", async (t) => {
-  const { client, seen, offer, stampOf } = await stamping();
+  const { client, seen, offer, stampOf, move } = await stamping(t);
   assert.equal(await stampOf(client.put("k", 1)), 0);
-  clocks(t)(30_000);
+  move(30_000);
   await cluster.loseResponses(2);
   assert.ok((await stampOf(client.increment("k"))) >= offer.time + 30_000);
   const guards = seen.slice(1).map(({ headers }) => `${headers["Idempotency-Key"]} ${headers["PairDB-Stamp-Ms"]}`);
@@ -29,8 +30,7 @@ test("an automatic key has the cluster's time as its stamp, the same in all atte
 });
 
 test("a reading ends with a sleep, after an hour, and with a success that has no time", async (t) => {
-  const { client, offer, stampOf } = await stamping();
-  const move = clocks(t);
+  const { client, offer, stampOf, move } = await stamping(t);
   async function withhold() {
     offer.time = 0;
     await client.get("k");
@@ -44,13 +44,13 @@ test("a reading ends with a sleep, after an hour, and with a success that has no
 });
 
 test("a late stamp ends its call, and stamps pause for ten minutes", async (t) => {
-  const { client, offer, stampOf } = await stamping();
+  const { client, offer, stampOf, move } = await stamping(t);
   offer.time -= 200_000;
   await client.get("k");
   offer.time += 200_000;
   await assert.rejects(client.put("k", 1), { reason: "OUTCOME_UNKNOWN", outcome: "in_doubt", attempts: 1 });
   assert.equal(await stampOf(client.put("k", 1)), 0);
-  clocks(t)(600_000);
+  move(600_000);
   await client.get("k");
   assert.ok(await stampOf(client.put("k", 1)));
 });

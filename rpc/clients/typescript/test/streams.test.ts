@@ -18,6 +18,7 @@ async function next(watch: AsyncIterator<WatchUpdate>, wanted: (update: WatchUpd
 }
 
 test("a watch lists, and then continues across a broken connection", async (t) => {
+  clocks(t);
   const link = await Link.to(t, http);
   await db.put("w/a", "old");
   const controller = new AbortController();
@@ -33,7 +34,8 @@ test("a watch lists, and then continues across a broken connection", async (t) =
   await assert.rejects(watch.next(), { reason: "CANCELED" });
 });
 
-test("a key does not go back in time after a value that was too large for its event", async () => {
+test("a key does not go back in time after a value that was too large for its event", async (t) => {
+  clocks(t);
   const watch = db.watch("k");
   await next(watch, (update) => update.resumeToken);
   const witness = await db.mirror("k");
@@ -100,19 +102,32 @@ test("a mirror drops the keys that a resync does not list, in one step", async (
   assert.throws(() => mirror.size, { reason: "CLOSED" });
 });
 
-test("a lease is renewed, excludes others, and passes on", async () => {
+test("a lease is renewed, excludes others, and passes on", async (t) => {
+  const move = clocks(t);
+  let renewals = 0;
+  const { client } = proxied(async (pass, { body }) => {
+    if (!body?.includes("fencing_token")) return pass();
+    const response = await pass();
+    const grant = await response.text();
+    if (response.ok) renewals++;
+    return new Response(grant, response);
+  });
   const holders = db.followLease("l");
   assert.equal((await holders.next()).value, undefined);
   let successor: Promise<bigint> | undefined;
   const work = async ({ token }: Lease) => {
     assert.equal((await holders.next()).value?.token, token);
+    for (const n of [1, 2]) {
+      await cluster.advance(400_000);
+      move(400_000);
+      await until(() => renewals >= n);
+    }
     successor = db.lease("l", (lease) => lease.token);
-    await sleep(1800);
     const rival = db.lease("l", () => {}, { wait: false });
     await assert.rejects(rival, { reason: "LEASE_HELD", holder: "first" });
     return token;
   };
-  const first = await db.lease("l", work, { holder: "first", ttl: 1500 });
+  const first = await client.lease("l", work, { holder: "first", ttl: 600_000 });
   assert.ok((await successor!) > first);
   assert.equal(await db.leaseHolder("l"), undefined);
   await holders.return();
@@ -146,7 +161,8 @@ test("a lease is lost while the event loop is blocked", async () => {
   await assert.rejects(db.lease("l", work, { ttl: 500 }), { reason: "LEASE_LOST" });
 });
 
-test("closing the client stops the holder, and releases the lease afterwards", async () => {
+test("closing the client stops the holder, and releases the lease afterwards", async (t) => {
+  clocks(t);
   const client = cluster.connect();
   await client.lease("l", async ({ signal }) => {
     client.close();
@@ -161,18 +177,19 @@ test("a lease and a mirror notice that the machine has slept", async (t) => {
   const ttl = 3_600_000;
   using mirror = await db.mirror("");
   const checking = ({ check }: Lease) => {
-    move(ttl, 0);
+    move(2 * ttl, 0);
     assert.throws(check, { reason: "LEASE_LOST" });
     assert.ok(mirror.age >= ttl);
   };
   const waiting = ({ signal }: Lease) => {
-    move(ttl, 0);
+    move(2 * ttl, 0);
     return once(signal, "abort");
   };
   for (const work of [checking, waiting]) await assert.rejects(db.lease("l", work, { ttl }), { reason: "LEASE_LOST" });
 });
 
-test("a waiter who gives up does not keep the lease", async () => {
+test("a waiter who gives up does not keep the lease", async (t) => {
+  clocks(t);
   const { client } = proxied(async (pass) => {
     const response = await pass();
     client.close();
@@ -210,4 +227,23 @@ test("a free lease is granted although there is no room for waiters", async () =
     /"wait_ms":[1-9]/.test(String(body)) ? Response.json(full, { status: 503 }) : pass(),
   );
   await client.lease("l", () => {});
+});
+
+test("a grant for a request that has lost its terms is not used", async () => {
+  const { client, seen } = proxied(async (pass, request) => {
+    if (seen.length === 1) request.body = undefined;
+    if (seen.length === 2) await cluster.advance(60_000);
+    return pass();
+  });
+  assert.equal((await client.lease("l", () => db.leaseHolder("l"), { holder: "ada" }))?.holder, "ada");
+});
+
+test("a mirror outlasts a proxy that has lost its route", async () => {
+  const { client, seen } = proxied((pass) => {
+    if (seen.length === 1) return new Response("data: {}\n\n", { headers: { "Content-Type": "text/event-stream" } });
+    return seen.length === 2 ? new Response("<html>", { status: 404 }) : pass();
+  });
+  using mirror = await client.mirror("");
+  await db.put("k", 1);
+  await until(() => mirror.has("k"));
 });

@@ -78,10 +78,10 @@ export interface Seen {
   body: Buffer | undefined;
 }
 
-type Proxy = (pass: () => Promise<Response>, request: Seen) => Response | Promise<Response>;
+type Relay = (pass: () => Promise<Response>, request: Seen) => Response | Promise<Response>;
 
 /** Returns a client whose requests pass through a function. All its addresses lead to the cluster. */
-export function proxied(proxy: Proxy = (pass) => pass(), options: ClientOptions = {}) {
+export function proxied(proxy: Relay = (pass) => pass(), options: ClientOptions = {}) {
   const seen: Seen[] = [];
   async function send(url: string, init: RequestInit): Promise<Response> {
     const request = { url, ...init } as Seen;
@@ -95,18 +95,22 @@ export function withHeader({ body, status, headers }: Response, name: string, va
   return new Response(body, { status, headers: [...headers, [name, String(value)]] });
 }
 
-/** Returns a function that moves this process's clocks until the test ends. */
+/**
+ * Stops this process's clocks until the test ends, and returns a function that moves them.
+ * Only short timers still fire, so that retries go on, but a busy machine cannot reach a deadline.
+ */
 export function clocks(t: TestContext): (wall: number, monotonic?: number) => void {
-  const offsets = [Date, performance].map((clock) => {
-    const now = clock.now.bind(clock);
-    const offset = { by: 0 };
-    clock.now = () => now() + offset.by;
-    t.after(() => (clock.now = now));
-    return offset;
+  const now = { wall: Date.now(), monotonic: Math.ceil(performance.now()) };
+  const real = [Date.now, performance.now, setTimeout] as const;
+  t.after(() => ([Date.now, performance.now, globalThis.setTimeout] = real));
+  Date.now = () => now.wall;
+  performance.now = () => now.monotonic;
+  globalThis.setTimeout = new Proxy(setTimeout, {
+    apply: (start, _, [callback, delay, ...rest]) => start(callback, delay < 2000 ? delay : 3_600_000, ...rest),
   });
   return (wall, monotonic = wall) => {
-    offsets[0]!.by += wall;
-    offsets[1]!.by += monotonic;
+    now.wall += wall;
+    now.monotonic += monotonic;
   };
 }
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import type { Item, Transaction } from "../src/index.js";
-import { cluster } from "./support.js";
+import { clocks, cluster } from "./support.js";
 
 const db = cluster.client;
 const plusOne = (old: Item | undefined) => (old?.bigint() ?? 0n) + 1n;
@@ -76,8 +76,9 @@ test("a function that hangs ends with the timeout", async () => {
   await assert.rejects(hanging, { reason: "DEADLINE_EXCEEDED", outcome: "not_applied" });
 });
 
-test("endless conflicts end with a certain outcome", async () => {
-  const doomed = db.update("n", () => db.increment("n"), { timeout: 1500 });
+test("endless conflicts end with a certain outcome", async (t) => {
+  const move = clocks(t);
+  const doomed = db.update("n", () => db.increment("n").finally(() => move(2500)));
   await assert.rejects(doomed, { reason: "CONTENTION", outcome: "not_applied" });
 });
 
