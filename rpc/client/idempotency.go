@@ -85,7 +85,8 @@ func (k *clusterClock) observe(c *call, err *Error) (refresh bool) {
 	case err != nil && err.lateStamp:
 		k.pausedUntil = now.Add(latePause)
 	case !c.advice.timed:
-		refresh = c.idempotencyKey != "" && (err == nil || err.Current != nil) && now.After(k.refreshAt)
+		// A failure counts too, because a stamp avoids a full allowance of records, and a store that is down.
+		refresh = c.idempotencyKey != "" && (err == nil || err.Reason != "") && now.After(k.refreshAt)
 	case c.advice.timeMs == 0 || max(now.Sub(c.began), wall.Sub(c.began)) <= maxReadingDelay:
 		k.readingMs, k.readAt, k.readAtWall = c.advice.timeMs, now, wall
 	}

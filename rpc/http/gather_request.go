@@ -5,8 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -79,7 +83,18 @@ func (in *gatherInput) calls() ([]*gatheredCall, error) {
 	if n < 1 || slices.ContainsFunc(body.Calls[n:], func(c *gatheredCall) bool { return c != nil }) {
 		return nil, check.Invalid("calls is not a list of 1 to %d objects", maxCalls)
 	}
+	if slices.ContainsFunc(body.Calls[:n], (*gatheredCall).mayBeAltered) {
+		strict := protojson.UnmarshalOptions{DiscardUnknown: true}
+		if err := strict.Unmarshal(in.RawBody, new(emptypb.Empty)); err != nil {
+			return nil, check.Invalid("the body is not valid Unicode: %.200s", err)
+		}
+	}
 	return body.Calls[:n], nil
+}
+
+// mayBeAltered reports whether a key has the character by which package json replaces half of a surrogate pair.
+func (c *gatheredCall) mayBeAltered() bool {
+	return strings.ContainsRune(c.Key+string(c.IdempotencyKey), utf8.RuneError)
 }
 
 // method returns the kind of the call, also with an error. A field that the call would ignore is an error.

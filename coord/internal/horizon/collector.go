@@ -84,7 +84,7 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	ctx, cancel := context.WithTimeout(ctx, passEvery)
 	defer cancel()
 	var raise int64
-	if median, known := k.cluster.Clock.MedianWall(); known && k.found {
+	if median, known := k.cluster.Clock.MedianWall(); known && k.found && k.fenced.Load() {
 		raise = median.UnixNano()
 	}
 	peers := slices.Collect(maps.Values(v.Peers))
@@ -105,6 +105,9 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	var highest int64
 	for i, r := range responses {
 		highest = max(highest, r.Highest)
+		if r.Horizon > 0 {
+			k.fenced.Store(true) // Only a Collector that has seen the fence raises a horizon.
+		}
 		for _, keyspace := range r.Keyspaces {
 			k.found = true
 			if promises.suffice(ctx, keyspace) {

@@ -195,6 +195,9 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 
 // noteOwed adds a key to the list of each target that must receive the key.
 func (cp *streaming) noteOwed(owed map[*cluster.Peer][]*cluster.FoundKey, k *cluster.FoundKey, at *cluster.Placement) {
+	if coord.IsStampedKey(k.Key) {
+		return // The key is copied to a quorum, but the target may rightly drop it before the check.
+	}
 	if !slices.ContainsFunc(k.Holders, at.IsCurrent) {
 		return // The version may be a leftover on a former replica, which is not copied.
 	}

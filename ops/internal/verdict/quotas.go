@@ -68,5 +68,5 @@ func (j *judgement) judgeQuotas() {
 		}
 	}
 	report(j.FullQuotas.Data, "keys and values", FreeQuota)
-	report(j.FullQuotas.Records, "leases, idempotency records and tombstones", RaiseQuota)
+	report(j.FullQuotas.Records, "idempotency records, leases or tombstones", RaiseQuota)
 }

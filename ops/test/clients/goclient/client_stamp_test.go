@@ -110,6 +110,20 @@ func TestAutomaticKeysAreStamped(t *testing.T) {
 	}
 }
 
+func TestAFailedCallLeadsToAStamp(t *testing.T) {
+	t.Parallel()
+	withStamping(t, func(t *testing.T, p *pair, e *stamping) {
+		c := p.client(client.Options{IdempotentWrites: true})
+		_, err := c.Increment(t.Context(), client.IncrementRequest{Tenant: "absent", Key: "n", Delta: 1})
+		time.Sleep(time.Second)
+		e.kinds()
+		second := addTo(t.Context(), c, "n")
+		if kinds := e.kinds(); err == nil || second != nil || !slices.Equal(kinds, []string{"stamped"}) {
+			t.Errorf("after %v: got the keys %v and %v", err, kinds, second)
+		}
+	})
+}
+
 func TestCallsWithoutAStamp(t *testing.T) {
 	t.Parallel()
 	withStamping(t, func(t *testing.T, p *pair, e *stamping) {

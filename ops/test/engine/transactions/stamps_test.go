@@ -106,6 +106,16 @@ var stampScenarios = []scenario{
 		time.Sleep(20 * time.Second)
 		w.expectNoStampedKeys(w.Nodes()...)
 	}},
+	{withStamps + "a tenant without a quorum does not keep a new process from offering its time", nil, func(w *world) {
+		_, err := w.a.Engine().Tenants.CreateTenant(w.Context(), "single", 1)
+		w.Must(err)
+		w.firstAttempts()
+		time.Sleep(15 * time.Second)
+		w.Node("n1").Crash()
+		w.a.Crash()
+		w.a.Start()
+		w.stamp()
+	}},
 	{withStamps + "keys go with a silent node", nil, func(w *world) {
 		w.firstAttempts()
 		w.Node("n1").SetReach(cluster.Silent)

@@ -61,7 +61,7 @@ func TestGatheredCallsHaveTheirOwnResults(t *testing.T) {
 	withHTTPClient(t, func(s *site, c *httpClient) {
 		c.Put([]string{"large", "gone"}, []string{strings.Repeat("v", 65<<10), "v"})
 		version := c.gather(`{"op":"put","key":"k","value":"","expires_at_ms":4000000000000}`)[0].Version
-		r := c.gather(`{"op":"get","key":"k"}`, `{"op":"get","key":"absent"}`, `{"op":"get","key":"large"}`,
+		r := c.gather(`{"op":"get","key":"k"}`, `{"op":"get","key":"\ufffd"}`, `{"op":"get","key":"large"}`,
 			`{"op":"put","key":"k","value":"MQ==","if_none_match":"*"}`, `{"op":"delete","key":"gone"}`,
 			`{"op":"transact","transaction":`+addOne+`}`)
 		for i, right := range []bool{
@@ -140,6 +140,7 @@ func TestGatheredCallsIgnoreNothing(t *testing.T) {
 			{gatherBody(put+"}", "null", put+"}")}, {gatherBody(slices.Repeat([]string{put + "}"}, 257)...)},
 			{gatherBody(put + `,"if_match":null}`)}, {gatherBody(put + `,"idempotency_key":""}`)},
 			{gatherBody(put+"}", put+`,"condition":{}}`)}, {gatherBody(put + ",\"key\":\"\xff\"}")},
+			{gatherBody(`{"op":"get","key":"\ud800"}`)},
 			{valid, "Idempotency-Key", "whole"}, {valid, "Content-Digest", digestOfNothing},
 		} {
 			r, _, _ := c.do(http.MethodPost, gatherPath, whole[0], whole[1:]...)

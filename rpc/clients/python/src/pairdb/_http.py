@@ -1,6 +1,7 @@
 """Requests and responses, independent of the HTTP library."""
 
 import json
+import re
 import ssl
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
@@ -143,7 +144,7 @@ def response_error(address: Address, response: Response) -> PairDBError:
     """Return the error that a coordinator or a proxy reports."""
     with suppress(*MALFORMED):
         error = decode_error(response.json(), response.headers.get("pairdb-version"))
-        if response.status == 400 and "Content-Digest does not match" in error.args[0]:
+        if response.status == 400 and re.search("Content-Digest does not match|body is required", error.args[0]):
             return Unavailable(f"a request to {address.url} was damaged or repeated on its way")
         return error
     status = response.status
