@@ -114,7 +114,7 @@ func TestAFailedCallLeadsToAStamp(t *testing.T) {
 	t.Parallel()
 	withStamping(t, func(t *testing.T, p *pair, e *stamping) {
 		c := p.client(client.Options{IdempotentWrites: true})
-		_, err := c.Increment(t.Context(), client.IncrementRequest{Tenant: "absent", Key: "n", Delta: 1})
+		_, err := c.Increment(t.Context(), client.IncrementRequest{Tenant: "in:valid", Key: "n", Delta: 1})
 		time.Sleep(time.Second)
 		e.kinds()
 		second := addTo(t.Context(), c, "n")
