@@ -63,8 +63,9 @@ def test_token_is_refreshed_once(connect: Connect, secure: dict[str, Any]) -> No
 
 
 def test_unknown_authority(connect: Connect, secure: dict[str, Any]) -> None:
-    with pytest.raises(pairdb.Unavailable, match="CERTIFICATE_VERIFY_FAILED"):
-        connect(**{**secure, "ca": None}).get("k", timeout=0.5)
+    with pytest.raises(pairdb.Unavailable, match="CERTIFICATE_VERIFY_FAILED") as raised:
+        connect(**{**secure, "ca": None}).get("k")
+    assert raised.value.attempts == 1
 
 
 def test_no_plain_text_with_an_authority(secure: dict[str, Any]) -> None:

@@ -25,7 +25,7 @@ class Addresses:
         if not self._urls:
             raise InvalidRequest("addresses is empty, want at least one HOST:PORT or URL")
         self.secure = any(url.startswith("https:") for url in self._urls)
-        self.several = len(self._urls) > 1
+        self.count = len(set(self._urls))
         self._lock = threading.Lock()
         self._avoided_until: dict[str, float] = {}
 

@@ -173,6 +173,7 @@ class Session:
         patience = min(max((due - monotonic() - request.wait) / 3, 1), 3)
         may_refresh = self._get_token is not None
         attempts, failure = 0, None
+        untrusted: set[str] = set()
         while True:
             attempts += 1
             url, token = self._addresses.pick(), None
@@ -181,7 +182,7 @@ class Session:
                 message = self._message(request, url, token)
                 allowed = patience + request.wait + len(message.content) / _SLOWEST_BYTES_PER_SECOND
                 request.sent = monotonic()
-                limit = min(due, request.sent + allowed) if self._addresses.several else due
+                limit = min(due, request.sent + allowed) if self._addresses.count > 1 else due
                 result = await self._attempt(message, url, limit, receive)
             except PairDBError as raised:
                 error = raised
@@ -195,6 +196,10 @@ class Session:
                 patience *= 2
             if failure is None or not isinstance(error, DeadlineExceeded):
                 failure = error  # An earlier error says more than the timeout that follows.
+            if "CERTIFICATE_VERIFY_FAILED" in str(error.__cause__):
+                untrusted.add(url)
+            if len(untrusted) == self._addresses.count:
+                break
             if isinstance(error, Unauthenticated) and may_refresh:
                 may_refresh = False
                 if self._token == token:
