@@ -28,6 +28,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/cluster", decisions + " coord/internal/catalog coord/internal/ownership"},
 		{"coord/internal/handoff", knowledge},
 		{"coord/internal/receipt", decisions},
+		{"coord/internal/rebalance", knowledge + " coord/internal/kv coord/internal/ownership"},
 		{"coord/internal/gc", knowledge + " coord/internal/receipt"},
 		{"coord/internal/kv", knowledge + " coord/internal/handoff"},
 		{"coord/internal/txn", knowledge + " coord/internal/receipt"},
