@@ -21,6 +21,8 @@ const IdentityLease = 15 * time.Second
 const (
 	// renewalInterval is the pause between two renewals of a lease, and the time for its release.
 	renewalInterval = 2 * time.Second
+	// announcementWait is how long a process without a lease counts as alive before its first announcement.
+	announcementWait = 10 * time.Second
 	// identityPoll is how often a coordinator retries a node id that another process holds.
 	identityPoll = 100 * time.Millisecond
 )
@@ -83,12 +85,13 @@ func (r *identities) free(h holder) bool { return !h.Alive || r.succeeds(h) }
 // the predecessor has not released it, and otherwise the lowest free one.
 func (r *identities) choose(ctx context.Context, nodeID string) (holder, error) {
 	const query = `SELECT node_id, incarnation, process, host, coalesce(split_part(holder, ' ', 2), grpc_address, ''),
-			since, coalesce(l.ends > clock_timestamp(), c.ends > ` + nowNanoseconds + `, false)
+			since, coalesce(l.ends > clock_timestamp(), c.ends > ` + nowNanoseconds + `,
+				since > clock_timestamp() - $1::interval)
 		FROM identities LEFT JOIN coordinators c USING (node_id, incarnation)
 		LEFT JOIN leases l ON name = 'node id/' || node_id AND holder LIKE incarnation || ' %'`
 	var all []holder
 	err := r.db.retrying(ctx, func(ctx context.Context) (err error) {
-		rows, _ := r.db.pool.Query(ctx, query) // CollectRows returns the error.
+		rows, _ := r.db.pool.Query(ctx, query, announcementWait) // CollectRows returns the error.
 		all, err = pgx.CollectRows(rows, pgx.RowToStructByPos[holder])
 		return err
 	})

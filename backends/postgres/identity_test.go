@@ -77,3 +77,13 @@ func TestAnnouncedIDIsTaken(t *testing.T) {
 	acquired(t, s, coord.AutoNodeID, "coordinator-2")
 	acquired(t, opened(t, Options{URL: url, Address: "b:1"}), coord.AutoNodeID, "coordinator-1")
 }
+
+func TestIDIsTakenBeforeItsFirstAnnouncement(t *testing.T) {
+	t.Parallel()
+	s := opened(t, Options{URL: postgrestest.Shared(t).Database(t)})
+	_ = acquired(t, s, coord.AutoNodeID, "coordinator-1").Release()
+	must(s.db.pool.Exec(t.Context(), "UPDATE identities SET incarnation = 2, since = clock_timestamp()"))(t)
+	acquired(t, s, coord.AutoNodeID, "coordinator-2")
+	must(s.db.pool.Exec(t.Context(), "UPDATE identities SET since = since - $1::interval", announcementWait))(t)
+	acquired(t, s, coord.AutoNodeID, "coordinator-1")
+}

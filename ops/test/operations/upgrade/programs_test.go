@@ -218,7 +218,9 @@ func awaitHealth(c *harness.Cluster) {
 }
 
 func status(c *harness.Cluster) *pb.GetUpgradeStatusResponse {
-	s, err := c.Coordinators[0].Dial().GetUpgradeStatus(c.T.Context(), &pb.GetUpgradeStatusRequest{})
+	conn := c.Coordinators[0].Connect()
+	defer conn.Close()
+	s, err := pb.NewCoordinatorServiceClient(conn).GetUpgradeStatus(c.T.Context(), &pb.GetUpgradeStatusRequest{})
 	must(c.T, err)
 	return s
 }
