@@ -214,7 +214,8 @@ func TestGenerationsAreRecordedBesideAHangingNode(t *testing.T) {
 func TestNewClusterHasItsVersionWithTheFirstTenant(t *testing.T) {
 	run(t, func(t *testing.T) {
 		c := newCluster(t, 3)
-		e, late := c.AddCoordinator(nil).Engine(), c.Nodes()[2]
+		// The late node is registered first, or the founding could end before, and the node would join by a migration.
+		e, late := c.AddCoordinator(nil).Engine(), c.Nodes()[0]
 		late.Crash()
 		for _, n := range c.Nodes() {
 			_, err := e.Members.RegisterNode(t.Context(), n.Registration())
