@@ -150,7 +150,9 @@ func (g *credentialCommands) tokenCommand() *cli.Command {
 		Name: "token", Usage: "Create a token",
 		Description: `Signs a token with the key that "coordinator certs" has created, and prints it:
 
-  coordinator token -authority authority -subject ada -role admin -tenant '*'`,
+  coordinator token -authority authority -subject ada -role admin -tenant '*'
+  coordinator token -authority authority -subject cart -tenant shop -write cart/`,
+		DisableSliceFlagSeparator: true, // A prefix may contain commas.
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "authority", Destination: &g.authority, Usage: "use the key in `DIR`"},
 			&cli.StringFlag{
@@ -162,9 +164,11 @@ func (g *credentialCommands) tokenCommand() *cli.Command {
 				Name: "tenant", Destination: &g.tenant,
 				Usage: "allow reading and writing the keys of tenant `ID`; * allows all tenants",
 			},
+			&cli.StringSliceFlag{Name: "read", Usage: "with -tenant: allow only reading under `PREFIX`; repeatable"},
+			&cli.StringSliceFlag{Name: "write", Usage: "like -read, but also allow writing under `PREFIX`"},
 			&cli.StringFlag{
 				Name: "role", Destination: &g.role,
-				Usage: "`ROLE` admin allows managing tenants and storage nodes; storage allows only -join",
+				Usage: "`ROLE`: admin (tenants and storage nodes), storage (-join), backup, or monitor (the status)",
 			},
 			&cli.StringFlag{Name: "node", Destination: &g.token.Node,
 				Usage: "with -role storage: only the storage node `ID` may join", Validator: func(id string) error {
@@ -194,22 +198,40 @@ func (g *credentialCommands) tokenCommand() *cli.Command {
 				return wrongUsage("token needs -subject NAME, by which the audit log tells callers apart")
 			case g.tenant == "" && g.role == "":
 				return wrongUsage("token needs -tenant ID, -role ROLE, or both")
-			case g.role != "" && g.role != auth.AdminRole && g.role != auth.StorageRole:
-				return wrongUsage("-role %q is unknown; use %s or %s", g.role, auth.AdminRole, auth.StorageRole)
+			case g.role != "" && !slices.Contains(auth.Roles(), g.role):
+				return wrongUsage("-role %q is unknown; use one of %s", g.role, strings.Join(auth.Roles(), ", "))
 			case g.token.Node != "" && g.role != auth.StorageRole:
 				return wrongUsage("-node needs -role %s", auth.StorageRole)
 			case g.token.TTL <= 0:
 				return wrongUsage("-ttl must be positive")
 			}
-			if g.tenant != "" {
-				g.token.Tenants = []string{g.tenant}
-			}
-			if g.role != "" {
-				g.token.Roles = []string{g.role}
+			if err := g.chooseRights(cmd); err != nil {
+				return wrongUsage("%v", err)
 			}
 			return g.signToken(cmd.String("out"))
 		},
 	}
+}
+
+// chooseRights puts the tenant or the grants, and the role, into the token.
+func (g *credentialCommands) chooseRights(cmd *cli.Command) error {
+	t := &g.token
+	for _, access := range []string{"read", "write"} {
+		for _, prefix := range cmd.StringSlice(access) {
+			t.Grants = append(t.Grants, g.tenant+":"+access+":"+prefix)
+		}
+	}
+	switch {
+	case t.Grants != nil && (g.tenant == "" || strings.Contains(g.tenant, ":")):
+		return errors.New("-read and -write need -tenant ID, without a ':'")
+	case t.Grants == nil && g.tenant != "":
+		t.Tenants = []string{g.tenant}
+	}
+	if g.role != "" {
+		t.Roles = []string{g.role}
+	}
+	_, err := auth.NewRights(t.Tenants, t.Grants, t.Roles)
+	return err
 }
 
 func (g *credentialCommands) signToken(file string) error {

@@ -65,18 +65,15 @@ func (t Term) longLived(now time.Time) bool {
 // The strings are valid UTF-8, and may be empty or truncated.
 type Holder struct {
 	Subject string
-	Role    string // Role is AdminRole, StorageRole or empty.
+	Role    string // Role is one of Roles, or empty.
 	Tenants string // Tenants is a comma-separated list.
 }
 
 func (p *Principal) holder() Holder {
 	short := func(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxHolderBytes)], "") }
 	h := Holder{Subject: short(p.Subject), Tenants: short(strings.Join(p.tenants, ","))}
-	switch {
-	case p.admin:
-		h.Role = AdminRole
-	case p.storage:
-		h.Role = StorageRole
+	if i := slices.IndexFunc(Roles(), p.Has); i >= 0 {
+		h.Role = Roles()[i]
 	}
 	return h
 }

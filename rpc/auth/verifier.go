@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 	"unsafe"
@@ -23,6 +22,7 @@ var (
 	ErrIssuer      = errors.New("invalid token issuer")
 	ErrAudience    = errors.New("invalid token audience")
 	ErrClaims      = errors.New("a required token claim is missing or has the wrong type")
+	ErrGrants      = errors.New("the token's grants are malformed, or come with a tenant claim or the role admin")
 )
 
 // MaxTokenBytes is the size limit of a token.
@@ -213,18 +213,31 @@ func (v *Verifier) read(p *Principal, claims jwt.MapClaims) error {
 	if p.Subject, err = claims.GetSubject(); err != nil {
 		return ErrClaims
 	}
-	if p.tenants, err = names(claims[v.opts.TenantClaim]); err != nil {
+	if p.Rights, err = v.rightsOf(claims); err != nil {
 		return err
 	}
-	p.all = slices.Contains(p.tenants, AllTenants)
-	roles, err := names(claims[v.opts.RolesClaim])
-	p.admin, p.storage = slices.Contains(roles, AdminRole), slices.Contains(roles, StorageRole)
-	if p.storage {
+	if p.Has(StorageRole) {
 		nodes, limited := claims[NodeClaim]
 		p.nodes, err = names(nodes)
 		p.anyNode = !limited
 	}
 	return err
+}
+
+func (v *Verifier) rightsOf(claims jwt.MapClaims) (Rights, error) {
+	tenants, tenantsErr := names(claims[v.opts.TenantClaim])
+	roles, rolesErr := names(claims[v.opts.RolesClaim])
+	claim, restricted := claims[GrantsClaim]
+	grants, grantsErr := names(claim)
+	if err := cmp.Or(tenantsErr, rolesErr, grantsErr); err != nil {
+		return Rights{}, err
+	}
+	_, isList := claim.([]any)
+	rights, err := NewRights(tenants, grants, roles)
+	if err != nil || restricted && !isList {
+		return Rights{}, ErrGrants
+	}
+	return rights, nil
 }
 
 // names returns the strings of a claim that is a string, a list of strings, or absent.

@@ -197,7 +197,7 @@ func TestWhatAPrincipalMay(t *testing.T) {
 				got += tenant
 			}
 		}
-		if p.Admin() {
+		if p.Has(AdminRole) {
 			got += "x"
 		}
 		if got != c.may || p.May("") != strings.Contains(c.may, "b") && c.tenants == "*" || p.Subject != "someone" || p.KeyID != "HS256" {

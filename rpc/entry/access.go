@@ -128,19 +128,19 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 	switch m.access {
 	case accessJoin:
 		switch {
-		case c.principal.Admin(), c.principal.MayJoin(target):
+		case c.principal.Has(auth.AdminRole), c.principal.MayJoin(target):
 			return nil
-		case c.principal.Storage():
+		case c.principal.Has(auth.StorageRole):
 			return errOtherNode
 		}
 		return errNoJoin
 	case accessAdmin:
-		if c.principal.Admin() {
+		if c.principal.Has(auth.AdminRole) {
 			return nil
 		}
 		return ErrNoAdmin
 	case accessTenantOrAdmin:
-		if c.principal.Admin() {
+		if c.principal.Has(auth.AdminRole) {
 			return nil
 		}
 	case accessTenant:
@@ -166,10 +166,10 @@ func CallOf(ctx context.Context) *Call {
 func IsAdmin(ctx context.Context) bool { return CallOf(ctx).Caller.admin() }
 
 // admin reports whether the caller has the role admin, or needs no token.
-func (c *Caller) admin() bool { return c == nil || c.principal.Admin() }
+func (c *Caller) admin() bool { return c == nil || c.principal.Has(auth.AdminRole) }
 
 // seesNodes reports whether errors for the caller may name storage nodes. Administrators and nodes know all nodes anyway.
-func (c *Caller) seesNodes() bool { return c.admin() || c.principal.Storage() }
+func (c *Caller) seesNodes() bool { return c.admin() || c.principal.Has(auth.StorageRole) }
 
 // MayTrace fails if the caller may not see the trace of a request.
 func (c *Caller) MayTrace() error {

@@ -31,6 +31,7 @@ type Token struct {
 	KeyID   string   // KeyID is the key's id in the configuration, by default DevTokenKeyID.
 	Subject string   // Subject names the holder in the audit log, by default "dev".
 	Tenants []string // The tenant "*" stands for all tenants.
+	Grants  []string // Grants take the place of Tenants; see auth.GrantsClaim.
 	Roles   []string
 	Node    string // Node, if set, is the only storage node that a token with the role "storage" may register.
 	TTL     time.Duration
@@ -58,6 +59,9 @@ func Sign(dir string, t Token) (token, publicKey string, err error) {
 	if len(t.Tenants) > 0 {
 		claims["tenant_id"] = t.Tenants
 	}
+	if len(t.Grants) > 0 {
+		claims[auth.GrantsClaim] = t.Grants
+	}
 	if len(t.Roles) > 0 {
 		claims["roles"] = t.Roles
 	}
@@ -68,6 +72,9 @@ func Sign(dir string, t Token) (token, publicKey string, err error) {
 	unsigned.Header["kid"] = cmp.Or(t.KeyID, DevTokenKeyID)
 	if token, err = unsigned.SignedString(key); err != nil {
 		return "", "", fmt.Errorf("create token: %w", err)
+	}
+	if len(token) > auth.MaxTokenBytes {
+		return "", "", fmt.Errorf("create token: it has %d bytes, want at most %d", len(token), auth.MaxTokenBytes)
 	}
 	return token, publicKey, nil
 }

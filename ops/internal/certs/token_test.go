@@ -31,10 +31,10 @@ func TestDevTokens(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if p, err := verifier.Verify(shop); err != nil || !p.May("shop") || p.May("other") || p.Admin() {
+	if p, err := verifier.Verify(shop); err != nil || !p.May("shop") || p.May("other") || p.Has(auth.AdminRole) {
 		t.Errorf("of a tenant: %+v, %v", p, err)
 	}
-	if p, err := verifier.Verify(admin); err != nil || !p.May("other") || !p.Admin() {
+	if p, err := verifier.Verify(admin); err != nil || !p.May("other") || !p.Has(auth.AdminRole) {
 		t.Errorf("of an administrator: %+v, %v", p, err)
 	}
 	if _, err := verifier.Verify(expired); err == nil {
