@@ -337,6 +337,10 @@ type ScanRequest struct {
 	// A nonzero ValueBytes makes the page include values of up to ShortValueBytes, except for unchanged versions.
 	// The page ends once the included values add up to ValueBytes.
 	ValueBytes int
+	// A nonzero Claim makes a scan by name claim its range up to the end of the page, for the time ClaimFor, as the
+	// exclusive Priority of a transaction.
+	Claim    Since
+	ClaimFor time.Duration
 }
 
 // Skips reports whether a key begins with a prefix in r.Skip.
@@ -381,6 +385,8 @@ type ScanItem struct {
 	// Dead is how long the node has held the record as a tombstone, an expired value or a lease that has run out.
 	// Only a scan with ScanRequest.DeadFor sets Dead.
 	Dead time.Duration
+	// Decided is set for a value with an expiry, in a scan by name, if a read would report no Call.Undecided.
+	Decided bool
 	// Lease is set if the key stores a lease that was not released.
 	Lease *LeaseState
 }

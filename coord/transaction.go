@@ -2,6 +2,8 @@ package coord
 
 import (
 	"fmt"
+	"iter"
+	"slices"
 	"time"
 )
 
@@ -20,14 +22,22 @@ const (
 // TransactionFunc decides how keys change, depending on the current values. The function must be pure, because the
 // engine may run the function several times, and only the last run counts.
 //
-// Get reads from a snapshot of all keys, taken at now by the coordinator's clock. Get reports false for a key that
-// the request has not declared. The result of that run is ignored, and the next run has the key.
-//
 // The response is returned to the caller. An error ends the transaction without effect, and unlike a
 // response is not remembered for the idempotency key.
-type TransactionFunc func(
-	get func(key string) (State, bool), now time.Time,
-) (changes map[string]Mutation, response any, err error)
+type TransactionFunc func(ReadView) (changes map[string]Mutation, response any, err error)
+
+// ReadView shows a TransactionFunc the tenant's data at one moment.
+type ReadView struct {
+	Now time.Time // Now is that moment, by the coordinator's clock.
+	// Get reports false for a key that the request has not declared. The result of that run is ignored, and the next
+	// run has the key.
+	Get func(key string) (State, bool)
+	// Scan yields the live keys of an element of TransactionRequest.Ranges, in order. Nobody may change the entries.
+	// If the caller reads more keys than the engine has scanned, the run is ignored likewise.
+	Scan func(*RangeAccess) iter.Seq[*Entry]
+	// Token returns the fencing token of a lease in TransactionRequest.Leases, or 0 after the lease's release.
+	Token func(lease string) int64
+}
 
 // TransactionRequest asks the engine to read and change several keys of a tenant at one moment.
 // Transactions are strictly serializable, together with all other operations at quorum.
@@ -36,6 +46,8 @@ type TransactionRequest struct {
 	// Writes are the keys that Run may change, and Reads are the keys that Run only reads. Repeated keys count once.
 	// An undeclared key costs further round trips.
 	Reads, Writes []string
+	Ranges        []*RangeAccess
+	Leases        []string // Leases are the names of the leases whose tokens Run reads.
 	Run           TransactionFunc
 	// Versions are the keys whose State.Change may become a part of the response. For any other key, State.Change
 	// may only be compared with versions from before the request.
@@ -48,7 +60,9 @@ type TransactionRequest struct {
 	// A non-nil Collected receives the total size of the values that the engine holds for Run, after each value.
 	// An error ends the transaction without effect. Collected and Run are never called concurrently.
 	Collected func(bytes int) error
-	// IdempotencyKey, Fingerprint, Encode and Decode work as in UpdateRequest, and are ignored without Writes.
+	// Scanned is like Collected for the names, and the bytes of names and values, in the current scan of all Ranges.
+	Scanned func(names, bytes int) error
+	// IdempotencyKey, Fingerprint, Encode and Decode work as in UpdateRequest, and are ignored unless MayWrite.
 	// The idempotency key is scoped to the whole tenant, and a response may have up to MaxReceiptBytes.
 	IdempotencyKey string
 	Stamp          Stamp
@@ -59,6 +73,11 @@ type TransactionRequest struct {
 	// Deadline and Trace are the same as in WriteRequest.
 	Deadline time.Time
 	Trace    *Trace
+}
+
+// MayWrite reports whether the request declares a change.
+func (r *TransactionRequest) MayWrite() bool {
+	return len(r.Writes) > 0 || slices.ContainsFunc(r.Ranges, func(a *RangeAccess) bool { return a.Deletes })
 }
 
 // TransactionResult is the response to a transaction.
@@ -80,6 +99,8 @@ type TransactionStats struct {
 	Aborts   uint64 // Aborts counts the transactions aborted because they held locks too long, or their commit was in doubt.
 	Waits    uint64 // Waits counts the requests that have waited for a locked key, or for an earlier request that wanted the key.
 
+	ScannedNames uint64 // ScannedNames counts the live and dead names in all scans of ranges.
+
 	RecordBytes, ReceiptBytes uint64 // These count the bytes of transaction records and of stored responses.
 }
 
@@ -88,7 +109,7 @@ type TransactionStats struct {
 // the function ends soon. The owner of the budget then discards the function's result.
 type Draft struct {
 	Now    time.Time
-	get    func(string) (State, bool)
+	view   ReadView
 	keys   map[string]*draftKey
 	budget *Budget
 }
@@ -101,16 +122,16 @@ type draftKey struct {
 	change Mutation
 }
 
-// NewDraft returns a draft for the arguments of a TransactionFunc.
+// NewDraft returns a draft for the argument of a TransactionFunc.
 // The budget may be nil only if something else bounds the work.
-func NewDraft(get func(string) (State, bool), now time.Time, budget *Budget) *Draft {
-	return &Draft{Now: now, get: get, keys: map[string]*draftKey{}, budget: budget}
+func NewDraft(view ReadView, budget *Budget) *Draft {
+	return &Draft{Now: view.Now, view: view, keys: map[string]*draftKey{}, budget: budget}
 }
 
 func (d *Draft) key(name string) *draftKey {
 	k := d.keys[name]
 	if k == nil {
-		found, _ := d.get(name) // A key that the request has not declared reads as absent, and the engine reruns the TransactionFunc.
+		found, _ := d.view.Get(name) // An undeclared key reads as absent, and the engine runs the function again.
 		k = &draftKey{state: found}
 		d.keys[name] = k
 	}

@@ -96,3 +96,22 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visit
 		return each(at, &rec)
 	})
 }
+
+// finishPage does for a page what Node.finishRead does for a key: it consults the promises, and records the claim.
+func (x *nameIndex) finishPage(req *coord.ScanRequest, page *coord.ScanPage) {
+	n := x.node
+	for i := range page.Items {
+		if item := &page.Items[i]; item.Head.Expires != 0 {
+			_, undecided := n.promises.Report(&item.Position, &item.Head, n.lowWaterMarks.of(item.Position.Token))
+			item.Decided = undecided == 0
+		}
+	}
+	if req.Claim == 0 {
+		return
+	}
+	walked := coord.IntervalOf(req.Prefix, req.Start, req.End)
+	if page.Next != nil {
+		walked = walked.Through(page.Next.Key, req.Order == coord.ByNameReversed)
+	}
+	n.claims.ClaimInterval(req.Keyspace, walked, req.Claim, req.ClaimFor)
+}

@@ -194,6 +194,7 @@ func (n *Node) scan(
 		err = n.records.walk(ctx, r, walked, add)
 	} else {
 		err = n.names.walk(ctx, req, add)
+		n.names.finishPage(req, &page)
 	}
 	return page, err
 }

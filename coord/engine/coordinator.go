@@ -19,6 +19,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/isolation"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/ownership"
+	"github.com/pairdb/coordinator/coord/internal/rangescan"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/internal/repair"
@@ -103,7 +104,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.Transactions = txn.New(c.KV, txn.Options{
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, Receipts: receipts,
 		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report, AdmitStamp: c.horizon.Admit,
-		Conflict: c.HotKeys.Conflict,
+		Conflict: c.HotKeys.Conflict, Scan: rangescan.Scanner{Cluster: state, Keys: c.KV}.Scan,
 	})
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,

@@ -149,9 +149,9 @@ func TestTransactionOnSlowLinks(t *testing.T) {
 		e := start(c, nil)
 		slowDown(t, c, 500*time.Millisecond)
 		req := coord.TransactionRequest{Tenant: cluster.Tenant, Writes: []string{"k", "copy"}}
-		req.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-			found, _ := get("k")
-			next, _ := grow(found, now)
+		req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+			found, _ := view.Get("k")
+			next, _ := grow(found, view.Now)
 			return map[string]coord.Mutation{"k": next, "copy": next}, nil, nil
 		}
 		if _, err := e.Transactions.Transact(t.Context(), req); err != nil {

@@ -187,7 +187,7 @@ func (r *replacement) Found(current coord.ReadResult, err error) {
 // reserveLocks reports whether the quota has room for the tombstones that locking the keys to write may leave.
 // reserveLocks also refreshes the tenant's stored size if needed, because the transaction's function must not wait.
 func (m *meter) reserveLocks() bool {
-	if len(m.Writes) == 0 {
+	if !m.MayWrite() {
 		return true
 	}
 	names := int64(coord.HeadBytes + len(m.IdempotencyKey))
@@ -225,7 +225,7 @@ func (m *meter) chargeQuota(
 		}
 	}
 	switch {
-	case m.IdempotencyKey == "" || len(m.Writes) == 0:
+	case m.IdempotencyKey == "" || !m.MayWrite():
 	case deletes == 0 || need[limit.Data] > 0:
 		need[recordPart(m.Stamp)] = int64(coord.HeadBytes + len(coord.ReceiptKey(m.IdempotencyKey)) +
 			len(m.Fingerprint) + len(m.Encode(response)))

@@ -93,7 +93,7 @@ func (g *Gate) transact(
 	}
 	req := t.TransactionRequest
 	req.Deadline = limit.Earlier(ctx, deadline(began, g.opts.WriteTimeout, t.Timeout))
-	demand := limit.Demand{Operations: max(len(keys), 1), Bytes: t.Bytes}
+	demand := limit.Demand{Operations: max(len(keys)+len(t.Leases)+len(t.Ranges), 1), Bytes: t.Bytes}
 	if t.Continues {
 		demand.Debt = limit.MaxRequestDebt
 	}
@@ -112,7 +112,8 @@ func (g *Gate) transact(
 	if err := g.limiter.AwaitSlot(&pass, t.Bytes+demand.Debt); err != nil {
 		return coord.TransactionResult{}, err
 	}
-	req.Run, req.Prepaid = meter.run, t.Bytes
+	meter.declared = demand.Operations
+	req.Run, req.Scanned, req.Prepaid = meter.run, meter.scanned, t.Bytes
 	memory := limit.Reservation{Account: g.limiter.AccountOf(pass)}
 	defer memory.Release()
 	req.Run = t.budgeted(ctx, &req, &memory)
@@ -123,7 +124,7 @@ func (g *Gate) transact(
 	memory.Release()
 	failure = err
 	t.Follow = g.engine().Follow(t.Tenant, keys...)
-	if err == nil && len(t.Writes) == 0 && !g.limiter.AccountOf(pass).MayKeep(meter.found) {
+	if err == nil && !t.MayWrite() && !g.limiter.AccountOf(pass).MayKeep(meter.found+meter.scannedBytes) {
 		return coord.TransactionResult{}, limit.ErrNoMemory
 	}
 	if err == nil {
@@ -141,9 +142,9 @@ func checkTransaction(t *Transaction) ([]string, error) {
 	}
 	keys := slices.Concat(t.Writes, t.Reads)
 	slices.Sort(keys)
-	if keys = slices.Compact(keys); len(keys) > coord.MaxTransactionKeys {
+	if keys = slices.Compact(keys); len(keys)+len(t.Leases) > coord.MaxTransactionKeys {
 		return nil, fmt.Errorf("%w: it has %d keys, want at most %d",
-			coord.ErrTransactionLimit, len(keys), coord.MaxTransactionKeys)
+			coord.ErrTransactionLimit, len(keys)+len(t.Leases), coord.MaxTransactionKeys)
 	}
 	for _, key := range keys {
 		if err := check.Key(key, t.Raw); err != nil {
@@ -163,9 +164,23 @@ type meter struct {
 	ran      bool // ran is set once the function has run, which shows that the transaction had no receipt.
 	hasQuota bool
 	quota    payment
+
+	declared     int // declared is the number of operations for which the transaction was admitted.
+	scans        int // scans is the number of operations that the scanned names count as.
+	scannedBytes int
 }
 
-func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+// namesPerOperation is how many scanned names count as one operation in the tenant's rate.
+const namesPerOperation = 25
+
+// scanned implements coord.TransactionRequest.Scanned.
+func (m *meter) scanned(names, bytes int) error {
+	m.scans, m.scannedBytes = names/namesPerOperation, bytes
+	return m.grant.Extend(m.Tenant, m.declared+m.scans)
+}
+
+func (m *meter) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+	get := view.Get
 	m.found, m.ran = 0, true
 	keys := map[string]struct{}{}
 	var invalid error // The transaction's function may use further keys, which were not validated with the request.
@@ -176,11 +191,12 @@ func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[st
 		keys[key] = struct{}{}
 		return get(key)
 	}
-	changes, response, err := m.Run(func(key string) (coord.State, bool) {
+	view.Get = func(key string) (coord.State, bool) {
 		found, ok := checked(key)
 		m.found += len(found.Value)
 		return found, ok
-	}, now)
+	}
+	changes, response, err := m.Run(view)
 	for key, change := range changes {
 		before, _ := checked(key)
 		m.gate.Checker.observe(m.Tenant, key, &before, &change)
@@ -191,7 +207,7 @@ func (m *meter) run(get func(string) (coord.State, bool), now time.Time) (map[st
 	if invalid != nil {
 		return nil, nil, invalid
 	}
-	err = cmp.Or(err, m.grant.Extend(m.Tenant, len(keys)))
+	err = cmp.Or(err, m.grant.Extend(m.Tenant, len(keys)+m.scans))
 	if err == nil && m.hasQuota {
 		changes, err = m.chargeQuota(get, changes, response)
 	}

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -15,16 +16,24 @@ func (g *Gate) Compute(ctx context.Context, tenant string, began time.Time, work
 	return g.limiter.Compute(ctx, tenant, limit.Earlier(ctx, began.Add(g.opts.ReadTimeout)), 0, work)
 }
 
+// entryBytes is about the memory of a scanned name, without the bytes of the name and the value.
+const entryBytes = 160
+
 // budgeted wraps req.Run, so that t.Budget limits its work, and the transaction's values count as the tenant's memory.
 func (t *Transaction) budgeted(
 	ctx context.Context, req *coord.TransactionRequest, memory *limit.Reservation,
 ) coord.TransactionFunc {
-	run, deadline, collected := req.Run, req.Deadline, 0
+	run, charge, deadline := req.Run, req.Scanned, req.Deadline
+	collected, scanned := 0, 0
 	req.Collected = func(bytes int) error {
 		collected = bytes
-		return memory.Grow(bytes)
+		return memory.Grow(collected + scanned)
 	}
-	return func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+	req.Scanned = func(names, bytes int) error {
+		scanned = 2 * (bytes + names*entryBytes) // The engine compares two scans.
+		return cmp.Or(charge(names, bytes), memory.Grow(collected+scanned))
+	}
+	return func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 		hasTurn := false
 		defer func() {
 			if hasTurn {
@@ -39,7 +48,7 @@ func (t *Transaction) budgeted(
 		if err := t.Budget.Spend(t.Cost); err != nil {
 			return nil, nil, err
 		}
-		changes, response, err := run(get, now)
+		changes, response, err := run(view)
 		if exceeded := t.Budget.Spend(0); exceeded != nil {
 			return nil, nil, exceeded
 		}
@@ -48,7 +57,7 @@ func (t *Transaction) budgeted(
 			bytes += len(change.Value)
 		}
 		if err == nil && bytes-collected <= coord.MaxChangedBytes { // Oversized changes reserve no memory, so they fail later as too large, not as a temporary overload.
-			err = memory.Grow(bytes)
+			err = memory.Grow(bytes + scanned)
 		}
 		return changes, response, err
 	}

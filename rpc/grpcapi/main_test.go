@@ -89,7 +89,7 @@ func (s *script) StartUpdate(ctx context.Context, r coord.UpdateRequest, callbac
 	go func() { callback(s.update(r)) }()
 }
 func (s *script) Transact(_ context.Context, r coord.TransactionRequest) (coord.TransactionResult, error) {
-	_, response, err := r.Run(func(string) (coord.State, bool) { return coord.State{}, true }, time.Now())
+	_, response, err := r.Run(coord.ReadView{Get: func(string) (coord.State, bool) { return coord.State{}, true }, Now: time.Now()})
 	return coord.TransactionResult{Response: response}, err
 }
 func (s *script) LockOf(context.Context, string, string) (*coord.LockStatus, error) { return nil, nil }

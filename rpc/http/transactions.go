@@ -26,16 +26,27 @@ type transaction struct {
 }
 
 type comparison struct {
-	Key     string `json:"key"`
-	Absent  bool   `json:"absent,omitempty" doc:"set exactly one of absent, present, version and value"`
-	Present bool   `json:"present,omitempty"`
-	Version string `json:"version,omitempty"`
-	Value   []byte `json:"value,omitempty"`
+	Key          string    `json:"key,omitempty" doc:"set exactly one of key, range and lease"`
+	Range        *keyRange `json:"range,omitempty" doc:"with absent, present or version"`
+	Lease        string    `json:"lease,omitempty" doc:"holds while this lease has fencing_token"`
+	FencingToken string    `json:"fencing_token,omitempty"`
+	Absent       bool      `json:"absent,omitempty" doc:"set exactly one of absent, present, version and value"`
+	Present      bool      `json:"present,omitempty"`
+	Version      string    `json:"version,omitempty"`
+	Value        []byte    `json:"value,omitempty"`
+}
+
+type keyRange struct {
+	Prefix  string `json:"prefix,omitempty"`
+	Start   string `json:"start,omitempty" doc:"the lowest key"`
+	End     string `json:"end,omitempty" doc:"above the highest key"`
+	Reverse bool   `json:"reverse,omitempty"`
+	Limit   int32  `json:"limit,omitempty" doc:"only this many first keys count; 0 means all keys or an error"`
 }
 
 type step struct {
-	Kind        string `json:"kind" enum:"KIND_WRITE,KIND_DELETE,KIND_READ,KIND_INCREMENT"`
-	Key         string `json:"key"`
+	Kind        string `json:"kind" enum:"KIND_WRITE,KIND_DELETE,KIND_READ,KIND_INCREMENT,KIND_READ_RANGE,KIND_DELETE_RANGE"`
+	Key         string `json:"key,omitempty"`
 	Value       []byte `json:"value,omitempty" doc:"of a write"`
 	TTLSeconds  int64  `json:"ttl_seconds,omitempty" doc:"of a write or increment"`
 	KeepTTL     bool   `json:"keep_ttl,omitempty" doc:"of a write"`
@@ -44,6 +55,9 @@ type step struct {
 	Min         int64  `json:"min,omitempty"`
 	Max         int64  `json:"max,omitempty"`
 	Initial     int64  `json:"initial,omitempty"`
+
+	Range         *keyRange `json:"range,omitempty" doc:"instead of key"`
+	IncludeValues bool      `json:"include_values,omitempty" doc:"of KIND_READ_RANGE"`
 }
 
 type transactOutput struct{ Body transactOutputBody }
@@ -56,10 +70,23 @@ type transactOutputBody struct {
 }
 
 type stepResult struct {
-	Absent       bool   `json:"absent"`
+	Absent bool `json:"absent"`
+	StepValue
+	Entries []rangeEntry `json:"entries" nullable:"false" required:"false" doc:"of KIND_READ_RANGE"`
+	Deleted int32        `json:"deleted" required:"false" doc:"of KIND_DELETE_RANGE"`
+	LastKey string       `json:"last_key" required:"false" doc:"the last key of a range that was read or deleted"`
+}
+
+type rangeEntry struct {
+	Key string `json:"key"`
+	StepValue
+}
+
+// StepValue is exported only so that OpenAPI describes its fields where it is embedded.
+type StepValue struct {
 	Value        []byte `json:"value" doc:"of a read; of an increment, the number as text"`
 	ValueOmitted bool   `json:"value_omitted" doc:"the response is full"`
-	Version      string `json:"version" doc:"of a read; empty if an earlier step has changed the key"`
+	Version      string `json:"version" doc:"of a read; empty if an earlier step has changed the key or the range"`
 	ExpiresAtMs  int64  `json:"expires_at_ms"`
 	Type         string `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
 }
@@ -91,7 +118,13 @@ func (s *service) transact(ctx context.Context, in *transactInput) (*transactOut
 func transactBody(m *pb.TransactResponse) transactOutputBody {
 	results := make([]stepResult, len(m.Results))
 	for i, r := range m.Results {
-		results[i] = stepResult{r.Absent, notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}
+		entries := make([]rangeEntry, len(r.Entries))
+		for j, e := range r.Entries {
+			value := StepValue{notNull(e.Value), e.ValueOmitted, e.Version, e.ExpiresAtMs, e.Type}
+			entries[j] = rangeEntry{e.Key, value}
+		}
+		value := StepValue{notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, r.Type}
+		results[i] = stepResult{r.Absent, value, entries, r.Deleted, r.LastKey}
 	}
 	return transactOutputBody{Success: true, Matched: m.Matched, Results: results, IsDuplicate: m.IsDuplicate}
 }

@@ -294,6 +294,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		Since: momentMessage(req.Since), Unchanged: req.Unchanged,
 		ValueBytes: uint32(req.ValueBytes), Snapshot: uint64(req.Snapshot),
 		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
+		Claim: int64(req.Claim), ClaimFor: int64(req.ClaimFor),
 	})
 	if err != nil {
 		return coord.ScanPage{}, err
@@ -316,7 +317,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		page.Items[i] = coord.ScanItem{
 			Position: coord.Position{Token: p.Token, Keyspace: shared.Copy(p.Keyspace), Key: strings.Clone(p.Key)},
 			Head:     v.Head, Value: v.Value, Valued: m.Valued, Unchanged: m.Unchanged,
-			Dead: time.Duration(m.Dead), Lease: readLease(m.Lease),
+			Dead: time.Duration(m.Dead), Lease: readLease(m.Lease), Decided: m.Decided,
 		}
 	}
 	if page.Next != nil {

@@ -316,6 +316,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes),
 		Snapshot: coord.SnapshotID(req.Snapshot),
 		Order:    coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
+		Claim: coord.Since(req.Claim), ClaimFor: time.Duration(req.ClaimFor),
 	})
 	if err != nil {
 		if epoch := epochOf(err); epoch != 0 {
@@ -333,7 +334,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		item := &page.Items[i]
 		m := &storagepb.ScanItem{
 			Position: positionMessage(&item.Position), Head: new(versionMessage).set(&item.Head, item.Value),
-			Unchanged: item.Unchanged, Valued: item.Valued,
+			Unchanged: item.Unchanged, Valued: item.Valued, Decided: item.Decided,
 		}
 		m.Dead, m.Lease = int64(item.Dead), leaseMessage(item.Lease)
 		size += m.SizeVT()

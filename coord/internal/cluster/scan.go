@@ -50,6 +50,7 @@ type FoundKey struct {
 	Newest  coord.Head
 	Value   []byte // Value belongs to Newest, and is valid if Valued is set.
 	Valued  bool
+	Decided bool    // Decided is set if all Holders report coord.ScanItem.Decided.
 	Holders []*Peer // Holders are the nodes that responded with the newest version.
 }
 
@@ -105,6 +106,7 @@ func (k *FoundKey) Add(item *coord.ScanItem, p *Peer) {
 		k.Newest, k.Value, k.Valued = item.Head, item.Value, item.Valued
 	}
 	if order >= 0 {
+		k.Decided = item.Decided && (k.Decided || len(k.Holders) == 0)
 		k.Holders = append(k.Holders, p)
 	}
 }

@@ -93,11 +93,19 @@ func (g *group) failKey(k *key, err error) {
 	}
 }
 
-// collect locks the writable keys and reads the others, unless already done. A key that another request holds is left
-// for a later call.
+// collect locks the writable keys, reads the others and scans the ranges, unless already done. A key that another
+// request holds is left for a later call.
 func (g *group) collect() error {
 	began := time.Now()
 	defer func() { g.collectTook = time.Since(began) }()
+	options := g.claiming(protocol.ReadOptions{})
+	if g.ranges.collected() && options.PriorityFor == 0 { // A scan also renews the claim on its span.
+		return g.collectKeys(options)
+	}
+	return g.scanBeside(options, func() error { return g.collectKeys(options) })
+}
+
+func (g *group) collectKeys(options protocol.ReadOptions) error {
 	missing := slices.DeleteFunc(slices.Clone(g.keys), func(k *key) bool { return k.collected })
 	for _, k := range missing {
 		for _, r := range k.users {
@@ -105,7 +113,6 @@ func (g *group) collect() error {
 		}
 		k.state = coord.State{}
 	}
-	options := g.claiming(protocol.ReadOptions{})
 	return g.gather(missing, firstWindow, func(k *key, to chan<- finding) {
 		if k.writable {
 			g.startLock(k, to)
@@ -148,6 +155,9 @@ func (g *group) startLock(k *key, to chan<- finding) {
 }
 
 func (g *group) startRead(k *key, deadline time.Time, options protocol.ReadOptions, to chan<- finding) {
+	if coord.IsLeaseKey(k.name) {
+		options = protocol.ReadOptions{} // The token is in the value, and a claim would hold back the renewals.
+	}
 	g.m.store.StartRead(context.Background(), coord.ReadRequest{
 		Tenant: g.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline,
 	}, options, &finder{k, to})
@@ -179,7 +189,7 @@ func unlessAbsent(err error) error {
 // transaction can use the key: a writable key must have the transaction's own lock, and any other key no lock.
 func (g *group) notice(k *key, found *coord.State) bool {
 	lock := found.Lock
-	k.locked, k.obstacle = lock != nil && g.record != nil && lock.ID == g.record.lock.ID, 0
+	k.locked, k.obstacle = g.owns(lock), 0
 	if k.locked || !k.writable && lock == nil {
 		return true
 	}
@@ -193,13 +203,37 @@ func (g *group) notice(k *key, found *coord.State) bool {
 	return false
 }
 
-// check reads the versions of all keys and of the transaction record again, without values, and checks expiry at now.
+// owns reports whether a lock, which may be nil, belongs to the current attempt.
+func (g *group) owns(lock *coord.Lock) bool {
+	return lock != nil && g.record != nil && lock.ID == g.record.lock.ID
+}
+
+// unchanged reports whether a key has stayed as it was collected. The renewal of a lease is no change.
+func (k *key) unchanged(found *coord.State) bool {
+	if coord.IsLeaseKey(k.name) {
+		return tokenOf(found) == tokenOf(&k.state)
+	}
+	return found.Change == k.state.Change
+}
+
+// tokenOf returns the fencing token of a lease, which is never used again. A lease that is absent or cannot be decoded
+// has the token 0, so that no comparison holds.
+func tokenOf(lease *coord.State) int64 {
+	held, _ := coord.LeaseIn(lease)
+	return held.Token
+}
+
+// check reads the versions of the keys, the ranges and the transaction record again, and checks expiry at now.
 // Changed keys must be locked or read anew. If the record shows that the transaction was aborted, the attempt ends.
 func (g *group) check(now time.Time) error {
 	began := time.Now()
 	defer func() { g.checkTook = time.Since(began) }()
 	heads := protocol.ReadOptions{HeadOnly: true, At: now}
 	claiming := g.claiming(heads)
+	return g.scanBeside(claiming, func() error { return g.checkKeys(heads, claiming) })
+}
+
+func (g *group) checkKeys(heads, claiming protocol.ReadOptions) error {
 	keys, record := g.keys, finding{}
 	if g.record != nil {
 		record.key = &key{name: g.record.key}
@@ -218,7 +252,7 @@ func (g *group) check(now time.Time) error {
 		case f.err != nil:
 			g.failKey(k, f.err)
 		default:
-			same := f.state.Change == k.state.Change
+			same := k.unchanged(&f.state)
 			k.collected = g.notice(k, &f.state) && same && k.collected
 		}
 	})

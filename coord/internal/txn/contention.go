@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -26,12 +27,16 @@ const (
 // obstacle returns the start time of the oldest request that has locked a key of g or waits ahead of g, or 0.
 func (g *group) obstacle() (oldest coord.Since) {
 	for _, k := range g.keys {
-		if k.obstacle != 0 && (oldest == 0 || k.obstacle < oldest) {
-			oldest = k.obstacle
-		}
+		oldest = older(oldest, k.obstacle)
+	}
+	for _, s := range g.ranges {
+		oldest = older(oldest, s.obstacle)
 	}
 	return oldest
 }
+
+// older returns the earlier of two start times, ignoring a zero.
+func older(a, b coord.Since) coord.Since { return cmp.Or(min(a, b), max(a, b)) }
 
 // wait pauses, and then reads the keys again. A group that waits for a request that began earlier first unlocks all
 // keys, because that request may be waiting for this group.

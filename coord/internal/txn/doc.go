@@ -37,6 +37,12 @@
 // A write that replaces a lock after the check is ordered after T. Such a write would have replaced T's value anyway,
 // so T's change of that key is dropped.
 //
+// # Ranges and leases
+//
+// The collect and the check scan each range (package rangescan). There are no range locks: a key that appears after the
+// check comes after the transaction. The deletion of a range locks the keys that it has found, and checks again.
+// A lease is a key that is only read, and whose check compares the fencing token instead of the version.
+//
 // # Dead coordinators
 //
 // A coordinator that waits for a lock also ends the lock's transaction. After 8 round trips the coordinator reads the

@@ -2,7 +2,9 @@ package txn
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -36,6 +38,7 @@ type outcome struct {
 	err     error
 	changes map[string]coord.Mutation
 	missing keySet // missing has the keys that the function needs and the group has not read or locked.
+	short   ranges // short has the ranges in which the function has read beyond the span.
 	shared  int    // shared is the size of the values that were fetched, and charged, for an earlier member too.
 }
 
@@ -66,10 +69,14 @@ func (g *group) decide(now time.Time) *decision {
 			continue
 		}
 		r.slow = time.Since(started) > maxDecideTime
+		if len(o.short) > 0 {
+			o.short.lengthen()
+			return nil
+		}
 		if known := len(r.Reads) + len(r.Writes); len(o.missing) > 0 {
 			if r.do(func() error { return r.discover(o.missing, first) }) && first {
 				g.index()
-				if len(r.Writes) > 0 && !g.queue.extend(g, r) {
+				if r.MayWrite() && !g.queue.extend(g, r) {
 					g.postpone(func(*member) bool { return true }, r.room)
 				}
 				return nil
@@ -135,15 +142,9 @@ func (d *decision) run(o *outcome) {
 			return
 		}
 	}
-	changes, response, err := r.Run(func(name string) (coord.State, bool) {
-		if _, known := r.keys[name]; known && name != r.receipt && d.g.byName[name] != nil {
-			return d.get(d.g.byName[name]), true
-		}
-		o.missing[name] = false
-		return coord.State{}, false
-	}, d.now)
-	o.err = err
-	if err != nil || len(o.missing) > 0 {
+	changes, response, err := d.call(o)
+	o.err = cmp.Or(o.err, err)
+	if o.err != nil || len(o.missing) > 0 || len(o.short) > 0 {
 		return
 	}
 	own, size := make(map[string]coord.Mutation, len(changes)+1), 0
@@ -174,6 +175,28 @@ func (d *decision) run(o *outcome) {
 		}
 	}
 	o.changes, o.result = own, coord.TransactionResult{Response: response, Committed: len(own) > 0}
+}
+
+// call calls a member's function, and notes in o what the function has missed.
+func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
+	r, g := o.member, d.g
+	used := keySet{}
+	defer r.forgetUnused(used)
+	return r.Run(coord.ReadView{
+		Now: d.now,
+		Get: func(name string) (coord.State, bool) {
+			if r.inRanges[name] {
+				used[name] = true
+			}
+			if _, known := r.keys[name]; known && name != r.receipt && g.byName[name] != nil {
+				return d.get(g.byName[name]), true
+			}
+			o.missing[name] = false
+			return coord.State{}, false
+		},
+		Scan:  func(access *coord.RangeAccess) iter.Seq[*coord.Entry] { return g.ranges.scan(access, o) },
+		Token: func(lease string) int64 { return tokenOf(&g.byName[coord.LeaseKey(lease)].state) },
+	})
 }
 
 // fits reports whether an outcome can be a part of the decision. The response must not reveal the provisional version

@@ -30,6 +30,7 @@ type group struct {
 
 	keys   []*key // keys are the keys of the members.
 	byName map[string]*key
+	ranges ranges
 	tried  map[string]bool // tried has the keys that the current attempt has tried to lock, even for former members.
 
 	record     *record   // record is the internal key that the attempt commits in, or nil between attempts or without writes.
@@ -63,6 +64,7 @@ func newGroup(q *queue, members []*member) *group {
 	g := &group{
 		m: q.m, queue: q, tenant: q.tenant, began: time.Now(), since: members[0].since, members: members,
 		left: make(chan struct{}, 1), byName: map[string]*key{}, tried: map[string]bool{}, contested: keySet{},
+		ranges: rangesOf(members[0]),
 	}
 	for _, r := range members {
 		g.since = min(g.since, r.since)
@@ -213,7 +215,7 @@ func (g *group) conclude() error {
 	if err := g.phase("check", func() error { return g.check(now) }); err != nil {
 		return err
 	}
-	if !g.complete() {
+	if !g.complete() || !g.ranges.confirmed() {
 		g.holdUp()
 		return nil
 	}
@@ -280,7 +282,8 @@ func (g *group) respond(d *decision) {
 // as large as all before it, because the reason for a small group is usually a single member.
 func (g *group) postpone(leaves func(*member) bool, room int) {
 	for i, r := range g.remove(leaves) {
-		r.deferred, r.room = true, max(room, i)
+		r.deferred = true
+		r.setRoom(max(room, i))
 		r.holdUp()
 		g.unfinished = append(g.unfinished, r)
 	}
@@ -292,9 +295,9 @@ func (g *group) holdUp() {
 	}
 }
 
-// complete reports whether all keys have been read, and all writable keys locked.
+// complete reports whether all keys and ranges have been read, and all writable keys locked.
 func (g *group) complete() bool {
-	return !slices.ContainsFunc(g.keys, func(k *key) bool { return !k.collected })
+	return g.ranges.collected() && !slices.ContainsFunc(g.keys, func(k *key) bool { return !k.collected })
 }
 
 // locks reports whether the group may write, and so must lock, at least one key.

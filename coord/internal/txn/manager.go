@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/internal/rangescan"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 )
 
@@ -39,6 +40,8 @@ type Options struct {
 
 	NodeID func() string    // NodeID returns this coordinator's id, which names its transaction records.
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.
+	// Scan is rangescan.Scanner.Scan.
+	Scan func(context.Context, rangescan.Request) (*rangescan.Span, error)
 	// Conflict is hotkey.Tracker.Conflict.
 	Conflict func(tenant, key string, remote bool)
 	// Report receives the result of background work. err is nil after a success.

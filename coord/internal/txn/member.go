@@ -28,6 +28,7 @@ type member struct {
 
 	// The following fields belong to the queue or the group that has the member.
 	keys       keySet // keys has the keys to read, and tells which of them to lock.
+	inRanges   keySet // inRanges has the keys that the member has only because a run has found them in a range.
 	undeclared int
 	receipt    string // receipt is the internal key that stores the response, or empty without an idempotency key.
 	size       int    // size is the total size of the values that were collected for the member.
@@ -58,7 +59,7 @@ var (
 	errCommitInDoubt = errors.New("commit")
 )
 
-// declare adds the request's Reads and Writes to the member's keys.
+// declare adds the request's Reads, Writes and Leases to the member's keys.
 func (r *member) declare() error {
 	r.keys = make(keySet, len(r.Writes)+len(r.Reads)+1)
 	for _, name := range r.Writes {
@@ -71,12 +72,18 @@ func (r *member) declare() error {
 			return err
 		}
 	}
+	for _, name := range r.Leases {
+		r.keys[coord.LeaseKey(name)] = false
+	}
+	if len(r.Ranges) > 0 {
+		r.inRanges = keySet{}
+	}
 	if strings.HasPrefix(r.IdempotencyKey, coord.RequestMark) {
 		return fmt.Errorf("%w: the idempotency key begins with %q, which is reserved",
 			coord.ErrInvalidRequest, coord.RequestMark)
 	}
 	switch {
-	case len(r.Writes) == 0 || r.IdempotencyKey == "":
+	case !r.MayWrite() || r.IdempotencyKey == "":
 	case r.Stamp != 0:
 		r.receipt = receipt.Key(&coord.IdempotentRequest{IdempotencyKey: r.IdempotencyKey, Stamp: r.Stamp})
 		r.keys[r.receipt] = true // Only a lock has a ballot, which shows that the receipt was not dropped.
@@ -85,6 +92,15 @@ func (r *member) declare() error {
 		r.keys[r.receipt] = !r.LockLate
 	}
 	return nil
+}
+
+// setRoom limits the size of the member's next group. A member with a range runs alone, because a scan does not show
+// the changes of other members.
+func (r *member) setRoom(room int) {
+	r.room = room
+	if len(r.Ranges) > 0 {
+		r.room = 1
+	}
 }
 
 // add adds a client's key to the member, or makes a known key writable.
@@ -96,7 +112,7 @@ func (r *member) add(name string, writable bool) error {
 	case known:
 	case name == "" || len(name) > keyname.MaxBytes: // A key that the TransactionFunc has computed was never validated.
 		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), keyname.MaxBytes)
-	case len(r.keys)-min(len(r.receipt), 1) == coord.MaxTransactionKeys:
+	case len(r.keys)-min(len(r.receipt), 1) >= coord.MaxTransactionKeys:
 		return fmt.Errorf("%w: want at most %d keys", coord.ErrTransactionLimit, coord.MaxTransactionKeys)
 	}
 	r.keys[name] = was || writable
@@ -116,6 +132,13 @@ func (r *member) discover(found keySet, first bool) error {
 	for name, writable := range found {
 		if r.receipt != "" && name == r.receipt && writable {
 			r.keys[name] = true
+			continue
+		}
+		if !r.foreseen(name) && r.deletes(name) {
+			r.inRanges[name] = true
+			if err := r.add(name, true); err != nil {
+				return err
+			}
 			continue
 		}
 		if !r.foreseen(name) {

@@ -34,9 +34,9 @@ type queue struct {
 	users  int // users counts the members and groups of the queue. queues.mu guards users.
 
 	mu      sync.Mutex
-	running map[*group]keySet // running has the declared keys of each running group.
+	running map[*group]*footprint
 	waiting []*member
-	wanted  keySet      // wanted has the declared keys of the waiting members.
+	wanted  *footprint  // wanted belongs to the waiting members.
 	timer   *time.Timer // timer starts a group beyond usualGroups, and is nil unless a member waits only for that.
 	// took is how long the last group needed for a commit, without waiting for others.
 	took time.Duration
@@ -56,7 +56,7 @@ func (qs *queues) enter(m *Manager, tenant string) *queue {
 	defer qs.mu.Unlock()
 	q := qs.byTenant[tenant]
 	if q == nil {
-		q = &queue{m: m, tenant: strings.Clone(tenant), running: map[*group]keySet{}, wanted: keySet{}}
+		q = &queue{m: m, tenant: strings.Clone(tenant), running: map[*group]*footprint{}, wanted: newFootprint()}
 		qs.byTenant[q.tenant] = q
 	}
 	q.users++
@@ -71,27 +71,6 @@ func (qs *queues) leave(q *queue) {
 	}
 }
 
-// conflicts reports whether a member declares a key of the set, and the member or the set writes that key.
-func (s keySet) conflicts(r *member) bool {
-	return slices.ContainsFunc(r.Writes, func(name string) bool { _, used := s[name]; return used }) ||
-		slices.ContainsFunc(r.Reads, func(name string) bool { return s[name] }) || s[r.receipt]
-}
-
-// include adds the keys that a member declares.
-func (s keySet) include(r *member) {
-	for _, name := range r.Reads {
-		if !s[name] {
-			s[name] = false
-		}
-	}
-	for _, name := range r.Writes {
-		s[name] = true
-	}
-	if r.receipt != "" {
-		s[r.receipt] = true
-	}
-}
-
 // busy reports whether a member conflicts with a running group other than except. The caller holds q.mu.
 func (q *queue) busy(r *member, except *group) bool {
 	for g, keys := range q.running {
@@ -102,18 +81,22 @@ func (q *queue) busy(r *member, except *group) bool {
 	return false
 }
 
-// blocks reports whether the set conflicts with a read or a write of a key.
-func (s keySet) blocks(name string, write bool) bool {
-	written, used := s[name]
-	return written || used && write
+// usual counts the running groups without ranges. Only these can share a record. The caller holds q.mu.
+func (q *queue) usual() (groups int) {
+	for g := range q.running {
+		if len(g.ranges) == 0 {
+			groups++
+		}
+	}
+	return groups
 }
 
 // reportConflicts reports the keys for which a new member must wait. The caller holds q.mu.
 func (q *queue) reportConflicts(r *member) {
 	for name, write := range r.keys {
-		blocked := q.wanted.blocks(name, write)
-		for _, keys := range q.running {
-			blocked = blocked || keys.blocks(name, write)
+		blocked := q.wanted.keys.blocks(name, write)
+		for _, used := range q.running {
+			blocked = blocked || used.keys.blocks(name, write)
 		}
 		if blocked {
 			q.m.options.Conflict(q.tenant, name, false)
@@ -130,11 +113,11 @@ func (q *queue) add(r *member) error {
 		q.reportConflicts(r)
 	}
 	switch ahead := time.Duration(len(q.waiting)/maxMembers+1) * q.took; {
-	case !conflicts && len(r.Writes) == 0:
+	case !conflicts && !r.MayWrite():
 		q.start([]*member{r}, nil) // A reader needs no record, and so gains nothing from a group.
 		return nil
-	case !conflicts && (len(q.running) < usualGroups || time.Until(r.Deadline) < 2*q.took+r.margin):
-		keys := keySet{}
+	case !conflicts && (q.usual() < usualGroups || len(r.Ranges) > 0 || time.Until(r.Deadline) < 2*q.took+r.margin):
+		keys := newFootprint()
 		keys.include(r)
 		q.start([]*member{r}, keys)
 		return nil
@@ -153,12 +136,12 @@ func (q *queue) add(r *member) error {
 }
 
 // start runs a group. Other members wait for the keys, which may be nil. The caller holds q.mu.
-func (q *queue) start(members []*member, keys keySet) {
+func (q *queue) start(members []*member, keys *footprint) {
 	g := newGroup(q.m.queues.enter(q.m, q.tenant), members)
 	if keys != nil {
 		// One group takes all contested keys, so that all their users share this coordinator's turn.
 		if g.wary = slices.ContainsFunc(members, q.contested.conflicts); g.wary {
-			maps.Copy(keys, q.contested)
+			maps.Copy(keys.keys, q.contested)
 		}
 		q.running[g] = keys
 	}
@@ -183,7 +166,7 @@ func (q *queue) extend(g *group, r *member) bool {
 		return false
 	}
 	if q.running[g] == nil {
-		q.running[g] = keySet{}
+		q.running[g] = newFootprint()
 	}
 	q.running[g].include(r)
 	return true
@@ -200,7 +183,7 @@ func (q *queue) finish(g *group, unfinished []*member) {
 	if g.wary || len(g.contested) > 0 {
 		q.contest(g.contested)
 	}
-	if g.commitTook > 0 {
+	if g.commitTook > 0 && len(g.ranges) == 0 {
 		q.took = g.collectTook + g.checkTook + g.commitTook
 	}
 	q.waiting = append(unfinished, q.waiting...)
@@ -221,11 +204,11 @@ func (q *queue) contest(keys keySet) {
 // schedule starts groups of waiting members, until limit groups run. A full group always starts. The caller holds q.mu.
 func (q *queue) schedule(limit int) {
 	for full := false; len(q.waiting) > 0; {
-		if len(q.running) >= limit && !full {
+		if q.usual() >= limit && !full {
 			q.startSoon()
 			return
 		}
-		keys := keySet{}
+		keys := newFootprint()
 		members := q.take(nil, keys, maxMembers, func(*member) bool { return true })
 		if len(members) == 0 {
 			return
@@ -244,20 +227,21 @@ func (q *queue) startSoon() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		q.timer = nil
-		q.schedule(len(q.running) + 1)
+		q.schedule(q.usual() + 1)
 	})
 }
 
 // take removes up to room waiting members that fit and that conflict with no group but g, which may be nil.
 // The members' keys are added to keys. The caller holds q.mu.
-func (q *queue) take(g *group, keys keySet, room int, fits func(*member) bool) (taken []*member) {
+func (q *queue) take(g *group, keys *footprint, room int, fits func(*member) bool) (taken []*member) {
 	before := len(q.waiting)
-	clear(q.wanted)
+	clear(q.wanted.keys)
+	clear(q.wanted.ranges)
 	q.waiting = slices.DeleteFunc(q.waiting, func(r *member) bool {
 		if r.ended() {
 			return true
 		}
-		large := len(keys) > 0 && len(keys)+len(r.keys) > maxGroupKeys
+		large := len(keys.keys) > 0 && len(keys.keys)+len(r.keys) > maxGroupKeys
 		if len(taken) >= min(room, r.room) && len(taken) > 0 || room <= 0 || large ||
 			q.wanted.conflicts(r) || q.busy(r, g) || !fits(r) {
 			q.wanted.include(r)

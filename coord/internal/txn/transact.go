@@ -23,7 +23,8 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
 	defer cancel()
 	wall := m.options.Wall()
-	r := &member{TransactionRequest: req, began: began, since: coord.NewSince(wall), room: maxMembers}
+	r := &member{TransactionRequest: req, began: began, since: coord.NewSince(wall)}
+	r.setRoom(maxMembers)
 	r.turn, r.done = make(chan struct{}, 1), make(chan struct{})
 	r.Deadline, _ = ctx.Deadline()
 	r.hurried = r.Deadline.Sub(began) < m.options.WriteTimeout

@@ -517,8 +517,8 @@ func TestTypesAndDatabasesSurvive(t *testing.T) {
 		c.Put("replaced", "v")
 		_, err := e.Transactions.Transact(ctx, coord.TransactionRequest{
 			Tenant: cluster.Tenant, Writes: []string{hinted, joint}, // the first is only locked
-			Run: func(get func(string) (coord.State, bool), _ time.Time) (map[string]coord.Mutation, any, error) {
-				found, _ := get(hinted)
+			Run: func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+				found, _ := view.Get(hinted)
 				return map[string]coord.Mutation{joint: {Kind: coord.MutationSet, Value: found.Value, Type: found.Type}}, nil, nil
 			},
 		})

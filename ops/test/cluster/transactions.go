@@ -26,10 +26,10 @@ type Values map[string]string
 func Transaction(reads, writes []string, decide func(found Values) Values) coord.TransactionRequest {
 	return coord.TransactionRequest{
 		Tenant: Tenant, Reads: reads, Writes: writes,
-		Run: func(get func(string) (coord.State, bool), _ time.Time) (map[string]coord.Mutation, any, error) {
+		Run: func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 			found, changes := Values{}, map[string]coord.Mutation{}
 			for _, key := range slices.Concat(reads, writes) {
-				state, ok := get(key)
+				state, ok := view.Get(key)
 				if !ok {
 					return nil, nil, nil
 				}
@@ -123,9 +123,9 @@ func (c *Cluster) transact(coordinator int, req coord.TransactionRequest) (found
 	if run, naps := req.Run, make(chan time.Duration, 1); c.Rand.IntN(60) == 0 {
 		naps <- upTo(c.Rand, transactionTimeout)
 		close(naps)
-		req.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+		req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 			time.Sleep(<-naps)
-			return run(get, now)
+			return run(view)
 		}
 	}
 	var mu sync.Mutex
@@ -356,19 +356,19 @@ func withVersions(c *Cluster, req coord.TransactionRequest, expected Values, ver
 			compared[key] = version.(string)
 		}
 	}
-	req.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-		changes, response, err := run(get, now)
+	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+		changes, response, err := run(view)
 		found, complete := response.(Values)
 		if !complete {
 			return changes, response, err
 		}
 		for key, version := range compared {
-			if state, _ := get(key); (state.Change.String() == version) != (found[key] == expected[key]) {
+			if state, _ := view.Get(key); (state.Change.String() == version) != (found[key] == expected[key]) {
 				c.Errorf("key %s has %q in version %v, and %q had version %s", key, found[key], state.Change, expected[key], version)
 			}
 		}
 		for _, key := range req.Versions {
-			state, _ := get(key)
+			state, _ := view.Get(key)
 			found[versionOf+key] = state.Change.String()
 		}
 		return changes, found, err

@@ -2,6 +2,7 @@ package steps
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
@@ -15,16 +16,11 @@ func (p *Program) compile(req *pb.TransactRequest) (err error) {
 		return err
 	}
 	for i, m := range req.Compare {
-		holds, err := compileTest(m)
-		if err == nil {
-			err = check.Key(m.Key, false)
-		}
+		holds, err := p.compileComparison(m)
 		if err != nil {
 			return fmt.Errorf("compare[%d]: %w", i, err)
 		}
-		p.compare = append(p.compare, comparison{m.Key, holds})
-		p.Reads = append(p.Reads, m.Key)
-		p.Bytes = p.Bytes + len(m.GetValue())
+		p.compare = append(p.compare, holds)
 	}
 	if p.then, err = p.compileSteps("then", req.Then); err != nil {
 		return err
@@ -45,6 +41,33 @@ func checkLengths(compare, then, otherwise int) error {
 	return nil
 }
 
+func (p *Program) compileComparison(m *pb.Comparison) (comparison, error) {
+	switch {
+	case m.Lease != "" || m.FencingToken != 0:
+		return p.compileLeaseComparison(m)
+	case m.Range != nil && m.Key != "":
+		return nil, check.Invalid("key and range are set, want one of them")
+	case m.Range != nil:
+		return p.compileRangeComparison(m)
+	}
+	p.Reads = append(p.Reads, m.Key)
+	p.Bytes += len(m.GetValue())
+	holds, err := compileTest(m)
+	return func(x *execution) bool { return holds(new(x.keys.Get(m.Key))) }, cmp.Or(err, check.Key(m.Key, false))
+}
+
+func (p *Program) compileLeaseComparison(m *pb.Comparison) (comparison, error) {
+	switch {
+	case m.Key != "" || m.Range != nil || m.Test != nil:
+		return nil, check.Invalid("the comparison of a lease has other fields, want only lease and fencing_token")
+	case m.FencingToken <= 0:
+		return nil, check.Invalid("fencing_token is %d, want the token that the lease was acquired with", m.FencingToken)
+	}
+	p.Leases = append(p.Leases, m.Lease)
+	holds := func(x *execution) bool { return x.view.Token(m.Lease) == m.FencingToken }
+	return holds, check.Text("lease", m.Lease, 1, coord.MaxLeaseNameBytes)
+}
+
 func compileTest(m *pb.Comparison) (func(*coord.State) bool, error) {
 	if test, ok := m.GetTest().(*pb.Comparison_Value); ok {
 		return func(found *coord.State) bool {
@@ -60,21 +83,35 @@ func compileTest(m *pb.Comparison) (func(*coord.State) bool, error) {
 func (p *Program) compileSteps(branch string, messages []*pb.Step) ([]step, error) {
 	steps := make([]step, len(messages))
 	for i, m := range messages {
-		change, err := p.compileStep(m)
+		compiled, err := p.compileStep(m)
 		if err != nil {
 			return nil, fmt.Errorf("%s[%d]: %w", branch, i, err)
 		}
-		steps[i] = (step{m.Key, change})
-		if change == nil {
-			p.Reads, p.Versions = append(p.Reads, m.Key), append(p.Versions, m.Key)
-		} else {
-			p.Writes, p.Bytes = append(p.Writes, m.Key), p.Bytes+len(m.Value)
-		}
+		steps[i] = compiled
 	}
 	return steps, nil
 }
 
-func (p *Program) compileStep(m *pb.Step) (coord.UpdateFunc, error) {
+func (p *Program) compileStep(m *pb.Step) (step, error) {
+	if m.Kind == pb.Step_KIND_READ_RANGE || m.Kind == pb.Step_KIND_DELETE_RANGE {
+		return p.compileRangeStep(m)
+	}
+	update, err := p.compileUpdate(m)
+	if update != nil {
+		p.Writes = append(p.Writes, m.Key)
+		p.Bytes += len(m.Value)
+		return func(x *execution, result *pb.StepResult) error { return x.update(m.Key, update, result) }, err
+	}
+	p.Reads = append(p.Reads, m.Key)
+	p.Versions = append(p.Versions, m.Key)
+	return func(x *execution, result *pb.StepResult) error {
+		x.read(m.Key, result)
+		return nil
+	}, err
+}
+
+// compileUpdate validates a step on one key, and returns nil for a read.
+func (p *Program) compileUpdate(m *pb.Step) (coord.UpdateFunc, error) {
 	r := entry.KeyRequest{
 		Tenant: p.Tenant, Key: m.Key, Value: m.Value, Delete: m.Kind == pb.Step_KIND_DELETE,
 		Expiry: entry.ExpiryOf(m),
@@ -83,7 +120,10 @@ func (p *Program) compileStep(m *pb.Step) (coord.UpdateFunc, error) {
 	fault := ""
 	switch {
 	case m.Kind < pb.Step_KIND_WRITE || m.Kind > pb.Step_KIND_INCREMENT:
-		fault = "kind is empty or unknown, want KIND_WRITE, KIND_DELETE, KIND_READ or KIND_INCREMENT"
+		fault = "kind is empty or unknown, want KIND_WRITE, KIND_DELETE, KIND_READ, KIND_INCREMENT, " +
+			"KIND_READ_RANGE or KIND_DELETE_RANGE"
+	case m.Range != nil || m.IncludeValues:
+		fault = "range or include_values is set, want them only for KIND_READ_RANGE and KIND_DELETE_RANGE"
 	case m.Kind == pb.Step_KIND_INCREMENT && len(m.Value) > 0:
 		fault = "an increment has a value, want delta"
 	case m.Kind == pb.Step_KIND_INCREMENT:

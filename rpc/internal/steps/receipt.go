@@ -20,7 +20,7 @@ const (
 // makeIdempotent makes a request with an idempotency key take effect at most once.
 func (p *Program) makeIdempotent(req *pb.TransactRequest) error {
 	p.IdempotencyKey, p.Stamp = req.IdempotencyKey, coord.Stamp(req.StampMs)
-	if p.IdempotencyKey == "" || len(p.Writes) == 0 {
+	if p.IdempotencyKey == "" || !p.MayWrite() {
 		return nil
 	}
 	// MarshalVT always gives the same bytes, unlike proto.Marshal, so a retry of the request gets the same hash.
@@ -30,6 +30,7 @@ func (p *Program) makeIdempotent(req *pb.TransactRequest) error {
 	}
 	sum := sha256.Sum256(content)
 	p.Fingerprint, p.Encode, p.Decode = coord.Fingerprint(sum[:16]), encode, decode
+	p.responseBytes, p.valueBytes = coord.MaxReceiptBytes, rememberedBytes
 	return nil
 }
 

@@ -5,6 +5,7 @@ package steps
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"time"
 
@@ -22,13 +23,14 @@ const (
 	responseBytes = 4 << 20
 	// rememberedBytes limits the total size of the values in a response that is stored under an idempotency key.
 	rememberedBytes = 64 << 10
-	// resultBytes is the maximum size of the result of one operation in a transaction, without the value of a read.
-	resultBytes = 72
+	// valueFieldBytes is the most that the encoding adds to a value, and envelopeBytes what the protocols add later.
+	valueFieldBytes = 12
+	envelopeBytes   = 128
 )
 
 // Compile validates a request, and converts the request to a transaction.
 func Compile(gate *entry.Gate, req *pb.TransactRequest) (*Program, error) {
-	p := &Program{gate: gate}
+	p := &Program{gate: gate, responseBytes: responseBytes, valueBytes: responseBytes}
 	p.Tenant, p.Run = req.TenantId, p.run
 	if err := gate.Checker.Batch(req.TenantId, ""); err != nil {
 		return nil, err
@@ -36,7 +38,9 @@ func Compile(gate *entry.Gate, req *pb.TransactRequest) (*Program, error) {
 	if err := p.compile(req); err != nil {
 		return nil, err
 	}
-	return p, p.makeIdempotent(req)
+	err := p.makeIdempotent(req)
+	p.shareValueBytes()
+	return p, err
 }
 
 // Execute runs the transaction.
@@ -62,67 +66,93 @@ type Program struct {
 	gate            *entry.Gate
 	compare         []comparison
 	then, otherwise []step
+	withValues      []*coord.RangeAccess
+	// These fields limit the size of the response, and of the values in it.
+	responseBytes, valueBytes int
 }
 
-type comparison struct {
-	key   string
-	holds func(*coord.State) bool
+type (
+	comparison func(*execution) (holds bool)
+	// The error of a step rejects the transaction, and is remembered for the idempotency key.
+	step func(*execution, *pb.StepResult) error
+)
+
+// execution is one run of a Program.
+type execution struct {
+	view   coord.ReadView
+	keys   *coord.Draft
+	listed int            // listed counts the entries in the response.
+	values []pendingValue // values get the room that the rest of the response leaves.
+	err    error          // err is the first limit that was exceeded.
 }
 
-type step struct {
-	key    string
-	change coord.UpdateFunc // change is nil for a read.
+// pendingValue is a value that was read, with its fields in the response.
+type pendingValue struct {
+	*coord.Entry
+	value   *[]byte
+	omitted *bool
 }
 
 // run implements coord.TransactionFunc.
-func (p *Program) run(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-	keys, steps := coord.NewDraft(get, now, &p.Budget), p.then
+func (p *Program) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+	x := &execution{view: view, keys: coord.NewDraft(view, &p.Budget)}
 	response := &pb.TransactResponse{Success: true, Matched: true}
-	for _, c := range p.compare {
-		if !c.holds(new(keys.Get(c.key))) {
-			steps, response.Matched = p.otherwise, false
-			break
-		}
+	steps := p.then
+	if slices.ContainsFunc(p.compare, func(holds comparison) bool { return !holds(x) }) {
+		steps, response.Matched = p.otherwise, false
 	}
-	room := responseBytes - (len(steps)+1)*resultBytes
-	if p.Encode != nil {
-		room = rememberedBytes
-	}
-	omitted := map[string]bool{} // omitted marks keys whose value was too large for the response, to avoid encoding it again.
-	for i, s := range steps {
-		found, result := keys.Get(s.key), new(pb.StepResult)
+	for i, step := range steps {
+		result := new(pb.StepResult)
 		response.Results = append(response.Results, result)
-		if s.change == nil {
-			if omitted[s.key] && found.Type != coord.TypeString {
-				describe(result, &found, 0)
-			} else {
-				room -= describe(result, &found, room)
-				omitted[s.key] = result.ValueOmitted
-			}
-			continue
+		if err := step(x, result); err != nil {
+			return nil, &entry.StepError{Index: i, Err: err}, x.err
 		}
-		change, outcome := s.change(found, now)
-		switch outcome := outcome.(type) {
-		case error:
-			return nil, &entry.StepError{Index: i, Err: outcome}, nil
-		case int64:
-			result.Value, result.ExpiresAtMs = strconv.AppendInt(nil, outcome, 10), milliseconds(change.Expires)
-		}
-		keys.Apply(s.key, change)
 	}
-	return keys.Changes(), response, nil
+	size := envelopeBytes + response.SizeVT() + len(x.values)*valueFieldBytes
+	if !x.within(size, p.responseBytes, "bytes of names and versions in its response") {
+		return nil, nil, x.err
+	}
+	x.addValues(min(p.valueBytes, p.responseBytes-size))
+	return x.keys.Changes(), response, nil
 }
 
-// describe fills in the result of a read, and returns the value's size. A value of more than room bytes is omitted.
-func describe(result *pb.StepResult, found *coord.State, room int) int {
-	if result.Absent = !found.Exists; result.Absent {
-		return 0
+func (x *execution) read(key string, result *pb.StepResult) {
+	found := &coord.Entry{Key: key, State: x.keys.Get(key)}
+	result.Absent = !found.Exists
+	if found.Exists {
+		result.Version = found.Change.String()
+		result.Type = entry.TypeName(found.Type)
+		result.ExpiresAtMs = milliseconds(found.Expires)
+		x.values = append(x.values, pendingValue{found, &result.Value, &result.ValueOmitted})
 	}
-	result.Version = found.Change.String()
-	result.Type = entry.TypeName(found.Type)
-	result.ExpiresAtMs = milliseconds(found.Expires)
-	result.Value, result.ValueOmitted = collection.Show(found.Type, found.Value, room)
-	return len(result.Value)
+}
+
+func (x *execution) update(key string, update coord.UpdateFunc, result *pb.StepResult) error {
+	change, outcome := update(x.keys.Get(key), x.view.Now)
+	switch outcome := outcome.(type) {
+	case error:
+		return outcome
+	case int64:
+		result.Value, result.ExpiresAtMs = strconv.AppendInt(nil, outcome, 10), milliseconds(change.Expires)
+	}
+	x.keys.Apply(key, change)
+	return nil
+}
+
+// addValues puts the values that fit into room bytes into the response, and marks the others as omitted.
+func (x *execution) addValues(room int) {
+	tooLarge := map[string]bool{} // A collection that was too large is not encoded again.
+	for _, v := range x.values {
+		if v.Omitted || tooLarge[v.Key] && v.Type != coord.TypeString {
+			*v.omitted = true
+			continue
+		}
+		*v.value, *v.omitted = collection.Show(v.Type, v.Value, room)
+		room -= len(*v.value)
+		if *v.omitted {
+			tooLarge[v.Key] = true
+		}
+	}
 }
 
 func milliseconds(expires int64) int64 { return expires / int64(time.Millisecond) }

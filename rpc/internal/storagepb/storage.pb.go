@@ -9,11 +9,12 @@
 package storagepb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1549,6 +1550,8 @@ type ScanRequest struct {
 	End           string   `protobuf:"bytes,15,opt,name=end,proto3" json:"end,omitempty"`
 	Skip          []string `protobuf:"bytes,16,rep,name=skip,proto3" json:"skip,omitempty"`
 	ReceiptTtl    int64    `protobuf:"varint,17,opt,name=receipt_ttl,json=receiptTtl,proto3" json:"receipt_ttl,omitempty"` // With dead_for, the scan also lists the receipts without an expiry that are this many nanoseconds old.
+	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // as in coord.ScanRequest
+	ClaimFor      int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1698,6 +1701,20 @@ func (x *ScanRequest) GetSkip() []string {
 func (x *ScanRequest) GetReceiptTtl() int64 {
 	if x != nil {
 		return x.ReceiptTtl
+	}
+	return 0
+}
+
+func (x *ScanRequest) GetClaim() int64 {
+	if x != nil {
+		return x.Claim
+	}
+	return 0
+}
+
+func (x *ScanRequest) GetClaimFor() int64 {
+	if x != nil {
+		return x.ClaimFor
 	}
 	return 0
 }
@@ -1892,6 +1909,7 @@ type ScanItem struct {
 	Dead          int64                  `protobuf:"varint,4,opt,name=dead,proto3" json:"dead,omitempty"`           // with dead_for: nanoseconds for which the node has held it as a dead record
 	Lease         *Lease                 `protobuf:"bytes,5,opt,name=lease,proto3" json:"lease,omitempty"`          // if it is a lease that was not released
 	Valued        bool                   `protobuf:"varint,6,opt,name=valued,proto3" json:"valued,omitempty"`
+	Decided       bool                   `protobuf:"varint,30,opt,name=decided,proto3" json:"decided,omitempty"` // as in coord.ScanItem
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1964,6 +1982,13 @@ func (x *ScanItem) GetLease() *Lease {
 func (x *ScanItem) GetValued() bool {
 	if x != nil {
 		return x.Valued
+	}
+	return false
+}
+
+func (x *ScanItem) GetDecided() bool {
+	if x != nil {
+		return x.Decided
 	}
 	return false
 }
@@ -3912,7 +3937,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\x87\x04\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xba\x04\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -3935,7 +3960,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x03end\x18\x0f \x01(\tR\x03end\x12\x12\n" +
 	"\x04skip\x18\x10 \x03(\tR\x04skip\x12\x1f\n" +
 	"\vreceipt_ttl\x18\x11 \x01(\x03R\n" +
-	"receiptTtl\"@\n" +
+	"receiptTtl\x12\x14\n" +
+	"\x05claim\x18\x1e \x01(\x03R\x05claim\x12\x1b\n" +
+	"\tclaim_for\x18\x1f \x01(\x03R\bclaimFor\"@\n" +
 	"\x06Moment\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +
@@ -3948,14 +3975,15 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\vstale_epoch\x18\x03 \x01(\x04R\n" +
 	"staleEpoch\x12)\n" +
 	"\x02at\x18\x04 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\x12'\n" +
-	"\x0foldest_unlisted\x18\x05 \x01(\x03R\x0eoldestUnlisted\"\xed\x01\n" +
+	"\x0foldest_unlisted\x18\x05 \x01(\x03R\x0eoldestUnlisted\"\x87\x02\n" +
 	"\bScanItem\x127\n" +
 	"\bposition\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.PositionR\bposition\x12.\n" +
 	"\x04head\x18\x02 \x01(\v2\x1a.pairdb.storage.v1.VersionR\x04head\x12\x1c\n" +
 	"\tunchanged\x18\x03 \x01(\bR\tunchanged\x12\x12\n" +
 	"\x04dead\x18\x04 \x01(\x03R\x04dead\x12.\n" +
 	"\x05lease\x18\x05 \x01(\v2\x18.pairdb.storage.v1.LeaseR\x05lease\x12\x16\n" +
-	"\x06valued\x18\x06 \x01(\bR\x06valued\"n\n" +
+	"\x06valued\x18\x06 \x01(\bR\x06valued\x12\x18\n" +
+	"\adecided\x18\x1e \x01(\bR\adecided\"n\n" +
 	"\x05Lease\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x10R\ffencingToken\x12\x12\n" +

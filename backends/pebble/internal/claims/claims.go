@@ -4,6 +4,7 @@ package claims
 
 import (
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,11 +20,12 @@ const (
 
 // Table holds the earliest waiting transactions of each key. The zero Table is empty. Table is safe for concurrent use.
 type Table struct {
-	size atomic.Int64 // size is len(byKey), and lets callers skip the mutex while the table is empty.
+	size atomic.Int64 // size counts both maps, and lets callers skip the mutex while the table is empty.
 
-	mu     sync.Mutex
-	byKey  map[coord.Position]held
-	pruned time.Time
+	mu        sync.Mutex
+	byKey     map[coord.Position]held
+	intervals map[string][]interval // intervals has the claims on ranges by keyspace, the earliest transaction first.
+	pruned    time.Time
 }
 
 // held has the two earliest claims on a key. The second claim keeps its place while the first transaction runs, so that
@@ -53,13 +55,7 @@ func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Durati
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := time.Now()
-	if now.Sub(t.pruned) > maxHold {
-		maps.DeleteFunc(t.byKey, func(_ coord.Position, h held) bool {
-			return !now.Before(h[0].ends) && !now.Before(h[1].ends)
-		})
-		t.pruned = now
-	}
+	now := t.prune()
 	h, known := t.byKey[*key]
 	h.keep(func(e entry) bool { return now.Before(e.ends) && e.claim.Since != claim.Since })
 	if claim.Since != 0 && !h[1].claim.Before(claim.Since) && (known || len(t.byKey) < maxClaims) {
@@ -74,8 +70,23 @@ func (t *Table) Meet(key *coord.Position, claim coord.Priority, hold time.Durati
 			Token: key.Token, Keyspace: strings.Clone(key.Keyspace), Key: strings.Clone(key.Key),
 		}] = h
 	}
-	t.size.Store(int64(len(t.byKey)))
-	return h[0].claim
+	t.size.Store(int64(len(t.byKey) + len(t.intervals)))
+	return h[0].claim.Older(t.covering(key, now))
+}
+
+// prune removes ended claims from time to time, and returns the current time. The caller holds mu.
+func (t *Table) prune() time.Time {
+	now := time.Now()
+	if now.Sub(t.pruned) > maxHold {
+		maps.DeleteFunc(t.byKey, func(_ coord.Position, h held) bool {
+			return !now.Before(h[0].ends) && !now.Before(h[1].ends)
+		})
+		maps.DeleteFunc(t.intervals, func(_ string, claimed []interval) bool {
+			return !slices.ContainsFunc(claimed, func(i interval) bool { return now.Before(i.ends) })
+		})
+		t.pruned = now
+	}
+	return now
 }
 
 // End forgets the transaction that waits for a key, if that transaction has the given start time.

@@ -80,6 +80,9 @@ func (p *Page) transactions(read func() coord.TransactionStats) {
 	p.Counter("coordinator_transaction_waits_total",
 		"Reads, conditional operations and transactions that have waited for another transaction.",
 		func() uint64 { return read().Waits })
+	p.Counter("coordinator_transaction_scanned_names_total",
+		"Names that transactions have scanned in ranges, deleted and expired keys included.",
+		func() uint64 { return read().ScannedNames })
 	p.add(family{written, "counter", "Size of the commits in records, and of the receipts for idempotency keys.",
 		func(w *writer) {
 			s := read()

@@ -72,9 +72,9 @@ var checkScenarios = []scenario{
 	{"keys are found while it runs", nil, func(w *world) {
 		w.a.put("pointer", "x")
 		w.a.mustTransact(coord.TransactionRequest{Tenant: cluster.Tenant, Reads: []string{"pointer"},
-			Run: func(get func(string) (coord.State, bool), _ time.Time) (map[string]coord.Mutation, any, error) {
-				pointer, _ := get("pointer")
-				target, ok := get(string(pointer.Value))
+			Run: func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+				pointer, _ := view.Get("pointer")
+				target, ok := view.Get(string(pointer.Value))
 				if !ok {
 					return nil, nil, strconv.ErrSyntax // it does not count
 				}

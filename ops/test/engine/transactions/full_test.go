@@ -104,7 +104,7 @@ var fullDiskScenarios = []scenario{
 		w.Must(w.a.update(setting("c", coord.Mutation{Kind: coord.MutationDelete})))
 		w.Must(w.a.update(setting("list", list("ab"))))
 		w.a.mustTransact(coord.TransactionRequest{Tenant: cluster.Tenant, Writes: []string{"list"},
-			Run: func(func(string) (coord.State, bool), time.Time) (map[string]coord.Mutation, any, error) {
+			Run: func(coord.ReadView) (map[string]coord.Mutation, any, error) {
 				return map[string]coord.Mutation{"list": list("a")}, nil, nil
 			}})
 		w.expectValues(values{"x": "", "y": "", "z": "", "c": "", "list": "a"})

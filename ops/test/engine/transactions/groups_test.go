@@ -119,8 +119,8 @@ var groupScenarios = []scenario{
 	}},
 	{"no read or refusal leaves before the commit", finds(mutant.RespondsEarly), func(w *world) {
 		refusing := snapshot("x")
-		refusing.Run = func(get func(string) (coord.State, bool), _ time.Time) (map[string]coord.Mutation, any, error) {
-			x, _ := get("x")
+		refusing.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+			x, _ := view.Get("x")
 			return nil, nil, fmt.Errorf("%w-%s", errRefused, x.Value)
 		}
 		replies := together(w, afterCheck(transfer(), func() { w.a.reject(onRecord) }), snapshot("x"), refusing)
@@ -141,8 +141,8 @@ var groupScenarios = []scenario{
 	}},
 	{"a member that fails or panics changes nothing", finds(mutant.KeepsFailedChanges), func(w *world) {
 		failing, limited, expecting := transfer(), transfer(), cluster.Transaction(nil, []string{"x"}, func(values) values { return values{"z": "v"} })
-		failing.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-			changes, response, _ := transfer().Run(get, now)
+		failing.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+			changes, response, _ := transfer().Run(view)
 			return changes, response, errRefused
 		}
 		limited.Collected = func(int) error { return errRefused }
@@ -270,8 +270,8 @@ var groupScenarios = []scenario{
 	{"a revealed version is the one that stays", finds(mutant.RevealsProvisional), func(w *world) {
 		revealing := snapshot("x")
 		revealing.Versions = revealing.Reads
-		revealing.Run = func(get func(string) (coord.State, bool), _ time.Time) (map[string]coord.Mutation, any, error) {
-			x, _ := get("x")
+		revealing.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+			x, _ := view.Get("x")
 			return nil, x.Change, nil
 		}
 		revealed := together(w, transfer(), revealing)[1].Response

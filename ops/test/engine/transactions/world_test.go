@@ -177,9 +177,9 @@ func writing(changes values) coord.TransactionRequest {
 // afterCheck makes a transaction call f between its first check that passes and its commit.
 func afterCheck(req coord.TransactionRequest, f func()) coord.TransactionRequest {
 	run, once := req.Run, sync.OnceFunc(f)
-	req.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
+	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 		once()
-		return run(get, now)
+		return run(view)
 	}
 	return req
 }

@@ -108,8 +108,8 @@ func TestTransactionsHaveABudget(t *testing.T) {
 		for timeout, want := range map[time.Duration]error{time.Second: coord.ErrDeadlineExceeded, time.Minute: coord.ErrTransactionLimit} {
 			slow := new(entry.Transaction)
 			slow.Tenant, slow.Writes = cluster.Tenant, []string{"h", "n"}
-			slow.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-				keys := coord.NewDraft(get, now, &slow.Budget)
+			slow.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+				keys := coord.NewDraft(view, &slow.Budget)
 				keys.Apply("n", coord.Mutation{Kind: coord.MutationSet})
 				for keys.Get("h").Exists {
 					time.Sleep(100 * time.Millisecond)

@@ -180,6 +180,22 @@ const (
 	VerdictTwice
 	SkipsLocked
 	DropsEmpty
+	ScansFew
+	ScansOldRing
+	LongestPage
+	TrustsMinority
+	TrustsTombstone
+	TrustsExpired
+	ChecksKnownKeys
+	SkipsDead
+	AnyReach
+	ScansLate
+	SkipsLockedAbsent
+	ShortSpan
+	NewestVersion
+	DeletesUnchecked
+	TrustsToken
+	RenewalIsChange
 	PlainAssignment
 	ReserveAtOne
 	RecordsVisible

@@ -35,11 +35,11 @@ func Atomically(
 	get func(string) (coord.State, bool), now time.Time, budget *coord.Budget, run func(*Draft) resp.Reply,
 ) (map[string]coord.Mutation, resp.Reply) {
 	d := &Draft{budget: budget, decoded: map[string]Collection{}}
-	d.Draft = coord.NewDraft(func(key string) (coord.State, bool) {
+	d.Draft = coord.NewDraft(coord.ReadView{Now: now, Get: func(key string) (coord.State, bool) {
 		found, ok := get(key)
 		d.reread -= len(found.Value)
 		return found, ok
-	}, now, nil)
+	}}, nil)
 	reply := run(d)
 	if budget != nil {
 		budget.Reread += max(d.reread, 0)

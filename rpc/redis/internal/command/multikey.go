@@ -26,8 +26,8 @@ func (*MultiKey) Reply(o *entry.Operation) resp.Reply { return o.Response.(resp.
 func (m *MultiKey) Transaction() *Transaction {
 	t := &Transaction{Bytes: m.Bytes}
 	t.Reads, t.Writes = m.Reads, m.Writes
-	t.Run = func(get func(string) (coord.State, bool), now time.Time) (map[string]coord.Mutation, any, error) {
-		changes, reply := Atomically(get, now, &t.Budget, m.Run)
+	t.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+		changes, reply := Atomically(view.Get, view.Now, &t.Budget, m.Run)
 		return changes, reply, nil
 	}
 	return t

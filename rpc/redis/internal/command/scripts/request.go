@@ -232,9 +232,8 @@ func (r *Request) transaction() command.Step {
 }
 
 // transact implements coord.TransactionFunc.
-func (r *Request) transact(
-	get func(string) (coord.State, bool), now time.Time,
-) (map[string]coord.Mutation, any, error) {
+func (r *Request) transact(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+	get, now := view.Get, view.Now
 	if r.cheap {
 		if changes, reply, _ := r.attempt(get, now, true); r.cheap {
 			r.run.guess()

@@ -1,0 +1,256 @@
+// Package rangescan reads ranges of keys for transactions.
+//
+// The invariant: a scan is a quorum read of every name in its span, including names that were never written. The span
+// is the range up to its last wanted live key. Each name is read at some moment during the scan, and two scans that
+// agree show that no key has appeared, changed or vanished between them. That is how Hekaton prevents phantoms (Larson
+// et al., "High-Performance Concurrency Control Mechanisms for Main-Memory Databases", 2011).
+//
+// The scanned nodes meet every majority, so they miss no finished write. A key whose state these nodes leave open is
+// read on its own, which also makes that state last.
+//
+// The command "go test ./ops/test/engine/transactions" tests this package.
+package rangescan
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/ring"
+)
+
+const (
+	maxPage = 2048
+	// pageGrowth is the factor by which the pages grow while dead keys fill them.
+	pageGrowth = 8
+	// readWindow is how many keys a scan reads on their own at once.
+	readWindow = 32
+)
+
+// Keys reads single keys, and does not wait for locks. *kv.Executor implements Keys.
+type Keys interface {
+	Read(context.Context, coord.ReadRequest, protocol.ReadOptions) (coord.ReadResult, error)
+	Trip(tenant, key string) time.Duration
+	Charge(tenant string, bytes int)
+}
+
+// Scanner scans ranges. A Scanner is safe for concurrent use.
+type Scanner struct {
+	Cluster *cluster.Cluster
+	Keys    Keys
+}
+
+// Request asks for the span of a range.
+type Request struct {
+	Tenant string
+	coord.RangeAccess
+	// ReadOptions has the time at which expiry is judged, and the claim on the span.
+	protocol.ReadOptions
+	// Previous is an earlier result for the same range and limit, or nil. Its values are not fetched again.
+	Previous *Span
+	// Grown receives the number of names, and the bytes of names and values, that each page adds to the span.
+	// An error ends the scan.
+	Grown func(names, bytes int) error
+}
+
+// Span is the result of a scan.
+type Span struct {
+	// Entries are in the order of the range, and include deleted, expired and locked names.
+	Entries []*coord.Entry
+	// Whole is set if the range has ended before the limit was reached.
+	Whole bool
+}
+
+// Confirms reports whether an earlier scan has covered all names of s, and found the same version of each.
+func (s *Span) Confirms(earlier *Span) bool {
+	if earlier == nil || s.Whole && !earlier.Whole {
+		return false
+	}
+	return slices.EqualFunc(s.written(), earlier.written(), func(a, b *coord.Entry) bool {
+		return a.Key == b.Key && a.Change == b.Change
+	})
+}
+
+// written leaves out the names that were only ever locked. Tombstones count, or a key could come and go unseen.
+func (s *Span) written() []*coord.Entry {
+	return slices.DeleteFunc(slices.Clone(s.Entries), func(e *coord.Entry) bool { return e.Change == coord.ChangeID{} })
+}
+
+// scan is a running call of Scanner.Scan.
+type scan struct {
+	Scanner
+	Request
+	span  Span
+	live  int                     // live counts the entries of span that have a value.
+	room  atomic.Int64            // room is what is left of ValueBytes.
+	known map[string]*coord.Entry // known has the entries of Previous, if values are wanted.
+}
+
+// Scan reads a span. It fails with a *coord.QuorumError if too few nodes respond.
+func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
+	if err := x.Cluster.InFlight.Begin(); err != nil {
+		return nil, err
+	}
+	defer x.Cluster.InFlight.End()
+	s := &scan{Scanner: x, Request: req, known: map[string]*coord.Entry{}}
+	s.room.Store(int64(req.ValueBytes))
+	page := s.firstPage()
+	for s.live < s.Limit && !s.span.Whole {
+		next, err := s.addPage(ctx, page)
+		if stale, ok := errors.AsType[*coord.StaleRingError](err); ok {
+			next, err = page.After, x.Cluster.LearnRing(ctx, stale.Epoch)
+		}
+		if err != nil {
+			return nil, err
+		}
+		page.After = next
+		page.Limit = min(pageGrowth*page.Limit, maxPage)
+	}
+	return &s.span, nil
+}
+
+func (s *scan) firstPage() coord.ScanRequest {
+	page := coord.ScanRequest{
+		Span: ring.Everything(), Order: coord.ByName, Prefix: s.Prefix, Start: s.Start, End: s.End,
+		Skip:  append(coord.InternalPrefixes(), keyname.OtherDatabases),
+		Limit: min(s.Limit, maxPage), Claim: s.Priority.Since, ClaimFor: s.PriorityFor,
+	}
+	if s.Reverse {
+		page.Order = coord.ByNameReversed
+	}
+	if s.Previous == nil {
+		return page
+	}
+	page.Limit = min(s.Limit+len(s.Previous.Entries), maxPage)
+	if !s.Previous.Whole {
+		page.Limit = min(len(s.Previous.Entries), maxPage)
+	}
+	for _, e := range s.Previous.Entries {
+		if e.Exists && s.ValueBytes > 0 {
+			s.known[e.Key] = e
+		}
+	}
+	return page
+}
+
+var errNoIndex = fmt.Errorf("%w: ranges need cluster version %d; an operator must run: coordinator upgrade finish",
+	coord.ErrUpgradeUnfinished, coord.ClusterVersion2)
+
+// addPage extends the span with one view of the ring, and returns the position after which the scan continues.
+func (s *scan) addPage(ctx context.Context, page coord.ScanRequest) (*coord.Position, error) {
+	view, tenant, err := s.Cluster.Tenants.Await(ctx, s.Tenant, time.Time{})
+	if err != nil {
+		return nil, err
+	}
+	if view.Topology.ClusterVersion() < coord.ClusterVersion2 {
+		return nil, errNoIndex
+	}
+	page.Epoch, page.Keyspace = view.Topology.Epoch, tenant.Keyspace
+	if s.Previous == nil {
+		page.ValueBytes = min(max(int(s.room.Load()), 0), cluster.ScanValueBytes)
+	}
+	members := view.ScanMembers(tenant.ReplicationFactor)
+	members.SilentAfter = s.Keys.Trip(s.Tenant, s.Prefix)
+	responses, err := members.Page(ctx, page)
+	if err != nil {
+		return nil, err
+	}
+	found, next := cluster.MergeInOrder(page.Order, responses)
+	if n := s.needed(found); n < len(found) {
+		found, next = found[:n], &found[n-1].Position
+	}
+	entries, err := s.settle(ctx, found, func(k *cluster.FoundKey) bool {
+		// A version on a minority may vanish again, and the extension of an expired value may be under way.
+		return k.Committed(view, tenant) && (k.Decided || !k.Newest.Expired(s.At))
+	})
+	if err != nil {
+		return nil, err
+	}
+	return next, s.extend(entries, next == nil)
+}
+
+// needed returns how many of a page's keys complete the span, if reads confirm their versions.
+func (s *scan) needed(found []cluster.FoundKey) (n int) {
+	for live := s.live; n < len(found) && live < s.Limit; n++ {
+		if found[n].Newest.Live(s.At) {
+			live++
+		}
+	}
+	return n
+}
+
+// settle returns the state of each key. It reads the keys that are not certain, and those whose value is missing.
+func (s *scan) settle(
+	ctx context.Context, found []cluster.FoundKey, certain func(*cluster.FoundKey) bool,
+) ([]coord.Entry, error) {
+	entries, scanned := make([]coord.Entry, len(found)), 0
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(readWindow)
+	for i := range found {
+		k, e := &found[i], &entries[i]
+		scanned += len(k.Key) + len(k.Value)
+		e.Key, e.Change, e.Lock = k.Key, k.Newest.Change(), k.Newest.Lock
+		if k.Newest.Live(s.At) {
+			e.Exists, e.Type, e.Expires = true, k.Newest.Type, k.Newest.Expires
+		}
+		if !certain(k) || e.Exists && !s.fill(e, k) {
+			reads.Go(func() error { return s.read(ctx, e) })
+		}
+	}
+	s.Keys.Charge(s.Tenant, scanned)
+	return entries, reads.Wait()
+}
+
+// fill gives a live entry its value or omits the value, and reports false if that needs a read.
+func (s *scan) fill(e *coord.Entry, k *cluster.FoundKey) bool {
+	if known := s.known[e.Key]; known != nil && known.Change == e.Change {
+		s.keep(e, known.Value, !known.Omitted)
+		return true
+	}
+	s.keep(e, k.Value, k.Valued)
+	return k.Valued || s.room.Load() <= 0
+}
+
+// keep stores a value in an entry, if the value was fetched and there is room.
+func (s *scan) keep(e *coord.Entry, value []byte, fetched bool) {
+	e.Value, e.Omitted = nil, true
+	if fetched && s.room.Add(-int64(len(value))) >= 0 {
+		e.Value, e.Omitted = value, false
+	}
+}
+
+// read replaces the state of an entry by the result of a quorum read.
+func (s *scan) read(ctx context.Context, e *coord.Entry) error {
+	options := protocol.ReadOptions{At: s.At, HeadOnly: s.room.Load() <= 0}
+	result, err := s.Keys.Read(ctx, coord.ReadRequest{Tenant: s.Tenant, Key: e.Key, Level: coord.Quorum}, options)
+	if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
+		return err
+	}
+	e.State = result.State(err == nil)
+	s.keep(e, result.Value, !options.HeadOnly)
+	return nil
+}
+
+// extend appends entries to the span, up to the limit. last is set if the range has no further names.
+func (s *scan) extend(entries []coord.Entry, last bool) error {
+	names, bytes := 0, 0
+	for ; names < len(entries) && s.live < s.Limit; names++ {
+		e := &entries[names]
+		s.span.Entries = append(s.span.Entries, e)
+		bytes += len(e.Key) + len(e.Value)
+		if e.Exists {
+			s.live++
+		}
+	}
+	s.span.Whole = last && s.live < s.Limit
+	return s.Grown(names, bytes)
+}
