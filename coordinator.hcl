@@ -341,6 +341,18 @@ cache {
 #     }
 #     jwks_file = "/etc/pairdb/jwks.json"
 #
+#     # The key set of an identity provider; needs issuer and audience. It is fetched every
+#     # 30s, and for an unknown key. The last good set is kept in data_dir. jwks_ca_file
+#     # replaces the system's authorities, and $HTTPS_PROXY is then not used.
+#     jwks_url     = "https://login.example.com/keys"
+#     jwks_ca_file = "/etc/pairdb/login-ca.pem"
+#
+#     # The rights of tokens with this claim sub that name no tenants, grants or roles.
+#     subject "system:serviceaccount:shop:backend" {
+#       grants = ["shop:write:carts/"]
+#       roles  = ["monitor"]
+#     }
+#
 #     # The claims with the caller's tenants and roles. Each is a string or a list of
 #     # strings. The tenant "*" stands for all tenants.
 #     tenant_claim = "tenant_id"

@@ -9,6 +9,7 @@ import (
 
 // The catalog is the topology, plus a record of every tenant id that was ever used. The metadata store orders the
 // changes of the catalog. Every storage node keeps a copy, from which a store that has lost recent writes is restored.
+// Revocations of tokens have the form of such records (see Revocation.Record).
 
 // TenantRecord is the latest state of a tenant id. The record of a deleted tenant
 // has only ID, Generation and Deleted. The zero value means that there is no record.

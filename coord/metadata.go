@@ -110,6 +110,8 @@ type CatalogStore interface {
 	// Restore writes r's topology and tenant records in one transaction, and adds deleted tenants to DeletedKeyspaces.
 	// The call fails with ErrMigrationConflict unless the stored topology version is r.Replaces.
 	Restore(ctx context.Context, r Restoration) error
+	// Revoke adds r.Record() to TenantRecords, unless they have a later revocation of the same subject or tenant.
+	Revoke(ctx context.Context, r Revocation) error
 }
 
 // Checkpoints keeps small documents by name, such as the progress of background work.

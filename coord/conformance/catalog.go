@@ -64,6 +64,24 @@ func topologyOnlyAdvances(c *replicaCase) {
 	}
 }
 
+func revocations(t *testing.T, m *metadataTest) {
+	h := m.open(t)
+	for _, before := range []int64{1 << 32, 1<<32 + 2, 1<<32 + 1} {
+		if err := h.Revoke(m.ctx, coord.Revocation{Subject: "a", Before: before}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	lost := coord.Revocation{Tenant: "a", Before: 7}.Record()
+	restoration := coord.Restoration{Topology: coord.Topology{Version: 1}, Tenants: []coord.TenantRecord{lost}}
+	if err := h.Restore(m.ctx, restoration); err != nil {
+		t.Fatal(err)
+	}
+	wantRecords(t, m, h, "", 10, coord.Revocation{Subject: "a", Before: 1<<32 + 2}.Record(), lost)
+	if keyspaces, err := h.DeletedKeyspaces(m.ctx, "", 10); err != nil || len(keyspaces) > 0 {
+		t.Errorf("keyspaces to purge: got %q, %v, want none", keyspaces, err)
+	}
+}
+
 func tenantRecordsOnlyAdvance(c *replicaCase) {
 	c.open()
 	c.adopt(1, "one")

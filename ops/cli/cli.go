@@ -89,6 +89,7 @@ func (in *invocation) root() *cli.Command {
 	files, backups := &bulkCommands{conn: conn, out: out}, &backupCommands{conn: conn, out: out}
 	processes := &processCommands{env: in.env, out: out}
 	health := &healthCommand{out: out}
+	revoke := &revokeCommand{conn: conn, out: out}
 	credentials := &credentialCommands{out: out}
 
 	root := processes.coordinatorCommand()
@@ -101,7 +102,7 @@ func (in *invocation) root() *cli.Command {
 			backups.restoreCommand(), files.importCommand()),
 		category("Processes", processes.storageCommand(), processes.validateCommand(), health.command()),
 		category("Tools", bench.command(), credentials.certsCommand(),
-			credentials.tokenCommand(), processes.versionCommand()),
+			credentials.tokenCommand(), revoke.command(), processes.versionCommand()),
 	)
 	root.Writer, root.ErrWriter = out.stdout, out.stderr
 	root.ArgValidator = in.accept

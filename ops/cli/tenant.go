@@ -126,6 +126,7 @@ func (g *tenantCommands) delete(ctx context.Context, cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
+	g.out.warn(a.GetWarnings())
 	return g.out.message(a, printf("deleted tenant %s\n", args(cmd)[0]))
 }
 

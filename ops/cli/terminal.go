@@ -71,6 +71,13 @@ func (t *terminal) notice(format string, args ...any) {
 	}
 }
 
+// warn prints the warnings in a response. With -json, they are a part of the output instead.
+func (t *terminal) warn(warnings []string) {
+	for _, text := range warnings {
+		t.notice("warning: %s", text)
+	}
+}
+
 func yesFlag(yes *bool) cli.Flag {
 	return &cli.BoolFlag{Name: "yes", Destination: yes, Usage: "do not ask for a confirmation"}
 }

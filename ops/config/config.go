@@ -51,7 +51,8 @@ type Config struct {
 	OwnNode       *OwnNode            // OwnNode is nil without the flag -storage-node.
 
 	Auth      *auth.Options // Requests need no token if Auth is nil.
-	AuditFile string        // Administrators' operations go to the process's log if AuditFile is empty.
+	Provider  Provider
+	AuditFile string // Administrators' operations go to the process's log if AuditFile is empty.
 	Metrics   Metrics
 	Logging   logging.Options
 	Tracing   *Tracing // Nothing is traced if Tracing is nil.

@@ -198,6 +198,8 @@ func (b *block) auth(c *Config) {
 				Leeway: 30 * time.Second, TenantClaim: auth.DefaultTenantClaim, RolesClaim: auth.DefaultRolesClaim,
 			}
 			b.jwt(c.Auth)
+			b.provider(&c.Provider, c.Auth)
+			b.subjects(c.Auth)
 		})
 		if len(jwt) == 0 {
 			b.report(b.at, "Missing jwt block", "auth needs jwt { ... }, which configures the verification of tokens.")
@@ -213,8 +215,8 @@ func (b *block) jwt(c *auth.Options) {
 	b.text(&c.TenantClaim, "tenant_claim", checkID)
 	b.text(&c.RolesClaim, "roles_claim", checkID)
 	keys := b.blocks("key", "kid")
-	if len(keys) == 0 && b.attr("jwks_file") == nil {
-		b.report(b.at, "Missing keys", `auth.jwt needs key "KID" { ... } or jwks_file, to verify tokens.`)
+	if len(keys) == 0 && b.attr("jwks_file") == nil && b.attr("jwks_url") == nil {
+		b.report(b.at, "Missing keys", `auth.jwt needs key "KID" { ... }, jwks_file or jwks_url, to verify tokens.`)
 	}
 	ids := map[string]bool{}
 	for _, key := range keys {

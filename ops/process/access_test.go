@@ -87,6 +87,8 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"ImportVersions":          {admin: true},
 	"GetStatus":               {admin: true},
 	"GetUpgradeStatus":        {admin: true},
+	"RevokeTokens":            {admin: true},
+	"ListRevocations":         {admin: true},
 	"SwitchIdempotencyStore":  {admin: true},
 	"FinishUpgrade":           {admin: true},
 	"ListCoordinators":        {admin: true},

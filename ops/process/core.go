@@ -79,6 +79,9 @@ func (c *coordinator) use(k *core) {
 }
 
 func (c *coordinator) attachConsole(e *engine.Coordinator) {
+	if c.guard.Tokens != nil {
+		c.guard.Tokens.Obey(e.Cluster.Revocations())
+	}
 	c.judge.engine.Store(e)
 	c.console.Attach(&console.Engine{
 		Status: e, Replicas: e.KV, Cluster: e.Cluster, Migrations: e.Members,

@@ -139,6 +139,9 @@ func (c *coordinator) startFirstCore(ctx context.Context, k *core) error {
 		return err
 	}
 	k.engine.Cluster.AwaitNodes(ctx)
+	if c.guard.Tokens != nil {
+		k.engine.Cluster.Revocations().Load(ctx)
+	}
 	c.use(k)
 	c.health.RingLoaded()
 	return nil

@@ -4,13 +4,16 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/credentials"
 
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/jwks"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
 	"github.com/pairdb/coordinator/rpc/auth"
 )
@@ -29,6 +32,8 @@ type guard struct {
 
 	// Tokens verifies bearer tokens.
 	Tokens *auth.Verifier
+	// Provider fetches the keys of an identity provider for Tokens.
+	Provider *jwks.Fetcher
 	// Audit is the audit log, if the configuration names a file for the log.
 	Audit *logging.AuditLog
 
@@ -98,11 +103,9 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 		g.Traces = c
 	}
 	if cfg.Auth != nil {
-		v, err := watched(g, "auth.jwt", auth.New, *cfg.Auth)
-		if err != nil {
+		if err := g.openTokens(cfg, events.Warn); err != nil {
 			return nil, err
 		}
-		g.Tokens = v
 	}
 	if cfg.AuditFile != "" {
 		l, err := watched(g, "audit", logging.OpenAudit, cfg.AuditFile)
@@ -112,6 +115,30 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 		g.Audit = l
 	}
 	return g, nil
+}
+
+func (g *guard) openTokens(cfg *config.Config, warn func(string, ...any)) (err error) {
+	o := *cfg.Auth
+	o.Skipped = func(why error) { warn("keys of a JSON Web Key Set are skipped", "reason", why) }
+	if cfg.Provider.URL != "" {
+		o.Refresh = func() { g.Provider.Refresh() }
+	}
+	g.Tokens, err = watched(g, "auth.jwt", auth.New, o)
+	if err != nil || o.Refresh == nil {
+		return err
+	}
+	transport := http.DefaultTransport
+	if cfg.Provider.CAFile != "" {
+		c, err := g.client("auth.jwt.jwks_ca_file", certs.Files{CA: cfg.Provider.CAFile})
+		if err != nil {
+			return err
+		}
+		transport = &http.Transport{DialTLSContext: c.DialTLS}
+	}
+	g.Provider = jwks.New(jwks.Options{
+		URL: cfg.Provider.URL, Transport: transport, Dir: cfg.DataDir, Use: g.Tokens.UsePublished, Warn: warn,
+	})
+	return nil
 }
 
 // expiries returns when the certificates expire, by file.
@@ -166,10 +193,11 @@ func openStorageGuard(files certs.Files, traces *config.Tracing, events reloadEv
 	return g, nil
 }
 
-// reloadEvents are callbacks for the outcome of each reload of files. Each callback may be nil.
+// reloadEvents are callbacks for the outcome of each reload of files. Loaded and Failed may be nil.
 type reloadEvents struct {
 	Loaded func(what string)
 	Failed func(what string, err error) // The previous contents stay in use after a failure.
+	Warn   func(message string, pairs ...any)
 }
 
 func newGuard(e reloadEvents) *guard {
@@ -207,10 +235,10 @@ func watched[O any, R certs.Reloader](g *guard, what string, open func(O) (R, er
 // Watch reloads changed files in the background until ctx ends. Each signal on the channel reloads all files.
 // The returned function waits until the background work has ended.
 func (g *guard) Watch(ctx context.Context, now <-chan os.Signal) (wait func()) {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		g.watcher.Run(ctx, now)
-	}()
-	return func() { <-done }
+	var tasks sync.WaitGroup
+	tasks.Go(func() { g.watcher.Run(ctx, now) })
+	if g.Provider != nil {
+		tasks.Go(func() { g.Provider.Run(ctx) })
+	}
+	return tasks.Wait
 }

@@ -60,6 +60,7 @@ func (p *process) protect(g *guard) {
 // reloads returns callbacks that log the outcome of each reload of certificates, keys or the audit file.
 func (p *process) reloads() reloadEvents {
 	return reloadEvents{
+		Warn:   p.log.Warn,
 		Loaded: func(what string) { p.log.Info("configuration reloaded", "what", what) },
 		Failed: func(what string, err error) {
 			p.log.Error("configuration not reloaded; the previous one stays in use", "what", what, "error", err)

@@ -10,7 +10,9 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/go-jose/go-jose/v4"
@@ -41,14 +43,18 @@ var curves = map[string]int{"ES256": 256, "ES384": 384, "ES512": 521}
 
 // keySet is a set of keys that were read together.
 type keySet struct {
-	keys map[string]verificationKey // keys is indexed by key id.
+	keys    map[string]verificationKey // keys is indexed by key id.
+	skipped []error                    // skipped says why keys of JSON Web Key Sets were left out.
 }
+
+func newKeySet() *keySet { return &keySet{keys: map[string]verificationKey{}} }
 
 // verificationKey is a key that is bound to one algorithm. A token that names another algorithm is rejected.
 type verificationKey struct {
 	id        string
 	algorithm string
-	key       any // key is a []byte, *rsa.PublicKey, *ecdsa.PublicKey or ed25519.PublicKey.
+	own       bool // own is set for the keys in Options.Keys.
+	key       any  // key is a []byte, *rsa.PublicKey, *ecdsa.PublicKey or ed25519.PublicKey.
 }
 
 // find returns the key with the given id. If the set has exactly one key, the empty id also finds that key.
@@ -79,25 +85,40 @@ func (s *keySet) add(k verificationKey) error {
 }
 
 func readKeys(keys []Key, jwks string) (*keySet, error) {
-	s := &keySet{keys: map[string]verificationKey{}}
+	s := newKeySet()
 	for _, k := range keys {
 		key, err := readKey(k)
 		if err == nil {
-			err = s.add(verificationKey{k.ID, k.Algorithm, key})
+			err = s.add(verificationKey{id: k.ID, algorithm: k.Algorithm, own: true, key: key})
 		}
 		if err != nil {
 			return nil, fmt.Errorf("key %q, file %s: %w", k.ID, k.File, err)
 		}
 	}
-	if jwks != "" {
-		if err := s.addSet(jwks); err != nil {
-			return nil, fmt.Errorf("key set %s: %w", jwks, err)
-		}
+	if jwks == "" {
+		return s, nil
 	}
-	if len(s.keys) == 0 {
-		return nil, errors.New("there is no key to verify tokens with")
+	text, err := readFile(jwks)
+	if err == nil {
+		err = s.addSet(text, false)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("key set %s: %w", jwks, err)
 	}
 	return s, nil
+}
+
+// union returns the keys of both sets. If both have an id, the key of s is used.
+func (s *keySet) union(other *keySet) *keySet {
+	all := newKeySet()
+	maps.Copy(all.keys, other.keys)
+	maps.Copy(all.keys, s.keys)
+	return all
+}
+
+// errNoKey returns the error for a set without a usable key.
+func (s *keySet) errNoKey() error {
+	return errors.Join(errors.New("there is no key to verify tokens with"), errors.Join(s.skipped...))
 }
 
 func readFile(path string) ([]byte, error) {
@@ -172,12 +193,8 @@ func fits(algorithm string, key any) error {
 	return fmt.Errorf("the key type does not match %s", algorithm)
 }
 
-// addSet adds the signing keys of a JSON Web Key Set.
-func (s *keySet) addSet(path string) error {
-	text, err := readFile(path)
-	if err != nil {
-		return err
-	}
+// addSet adds the signing keys of a JSON Web Key Set, and skips the others (RFC 7517, section 5).
+func (s *keySet) addSet(text []byte, published bool) error {
 	var set struct {
 		Keys []json.RawMessage `json:"keys"`
 	}
@@ -185,21 +202,28 @@ func (s *keySet) addSet(path string) error {
 		return errors.New("it is not a JSON Web Key Set")
 	}
 	for i, raw := range set.Keys {
-		var k jose.JSONWebKey
-		if err := json.Unmarshal(raw, &k); err != nil {
-			return fmt.Errorf("key %d has an unknown type", i+1) // err is left out, because err may quote the key.
-		}
-		if k.Use != "" && k.Use != "sig" {
-			continue
-		}
-		if k.Algorithm == "" {
-			k.Algorithm = usualAlgorithm(k.Key)
-		}
-		if err := s.add(verificationKey{k.KeyID, k.Algorithm, k.Key}); err != nil {
-			return fmt.Errorf("key %d: %w", i+1, err)
+		if err := s.addJSON(raw, published); err != nil && len(s.skipped) < maxKeys {
+			s.skipped = append(s.skipped, fmt.Errorf("key %d: %w", i+1, err))
 		}
 	}
 	return nil
+}
+
+func (s *keySet) addJSON(text []byte, published bool) error {
+	var k jose.JSONWebKey
+	if err := json.Unmarshal(text, &k); err != nil {
+		return errors.New("it is malformed, or has an unknown type") // err is left out, because it may quote the key.
+	}
+	if k.Algorithm == "" {
+		k.Algorithm = usualAlgorithm(k.Key)
+	}
+	switch {
+	case k.Use != "" && k.Use != "sig", !slices.Contains(algorithms, k.Algorithm):
+		return errors.New("it is not for a supported signature algorithm")
+	case published && !k.IsPublic():
+		return errors.New("it is a secret, with which every reader of the set can sign")
+	}
+	return s.add(verificationKey{id: k.KeyID, algorithm: k.Algorithm, key: k.Key})
 }
 
 // usualAlgorithm returns the default algorithm for a JSON Web Key without "alg". A shared secret has no default.
@@ -216,5 +240,5 @@ func usualAlgorithm(key any) string {
 	case ed25519.PublicKey:
 		return "EdDSA"
 	}
-	return "an algorithm that it does not name"
+	return ""
 }

@@ -21,6 +21,8 @@ type Principal struct {
 	from    time.Time // The token is valid from this time: nbf minus the allowed clock skew, or zero.
 	until   time.Time // The token is valid until this time: exp plus the allowed clock skew.
 	keys    *keySet
+	issued  int64 // issued is the claim iat in Unix seconds, or 0.
+	loss    atomic.Pointer[loss]
 
 	term      Term
 	longLived bool

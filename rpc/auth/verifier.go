@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 	"unsafe"
@@ -18,6 +19,7 @@ var (
 	ErrMalformed   = errors.New("the token is malformed")
 	ErrSignature   = errors.New("invalid token signature, or unknown key or algorithm")
 	ErrExpired     = errors.New("the token has expired")
+	ErrRevoked     = errors.New("the token was revoked")
 	ErrNotYetValid = errors.New("the token is not valid yet")
 	ErrIssuer      = errors.New("invalid token issuer")
 	ErrAudience    = errors.New("invalid token audience")
@@ -40,6 +42,14 @@ type Options struct {
 	Keys             []Key
 	JWKSFile         string
 	Now              func() time.Time // Now is the clock (default time.Now).
+
+	// Subjects gives rights, by the claim sub, to tokens that have no claim for tenants, grants or roles.
+	Subjects map[string]Rights
+	// Refresh is set if an identity provider's keys arrive through Verifier.UsePublished. Verify calls it for a token
+	// whose signature no key confirms, and tries again. It must limit its rate and its duration.
+	Refresh func()
+	// Skipped receives why keys of a JSON Web Key Set are not used, and may be nil.
+	Skipped func(error)
 }
 
 // DefaultTenantClaim and DefaultRolesClaim are the claims that are read unless Options names other claims.
@@ -49,9 +59,15 @@ const DefaultTenantClaim, DefaultRolesClaim = "tenant_id", "roles"
 type Verifier struct {
 	opts   Options
 	parser *jwt.Parser
-	state  atomic.Pointer[state]
+	// addressed checks the claims iss and aud.
+	addressed *jwt.Validator
+	state     atomic.Pointer[state]
 
-	expiries expiries
+	mu               sync.Mutex // mu guards the two sets whose union is in state.
+	files, published *keySet
+
+	revocations atomic.Pointer[Revocations]
+	expiries    expiries
 }
 
 // state is a set of keys, with a cache of the tokens that were verified against this set.
@@ -70,13 +86,17 @@ func New(o Options) (*Verifier, error) {
 		jwt.WithValidMethods(algorithms), jwt.WithExpirationRequired(), jwt.WithStrictDecoding(),
 		jwt.WithLeeway(o.Leeway), jwt.WithTimeFunc(o.Now),
 	}
+	parser := jwt.NewParser(settings...)
 	if o.Issuer != "" {
 		settings = append(settings, jwt.WithIssuer(o.Issuer))
 	}
 	if o.Audience != "" {
 		settings = append(settings, jwt.WithAudience(o.Audience))
 	}
-	v := &Verifier{opts: o, parser: jwt.NewParser(settings...), expiries: expiries{holders: map[Holder]Expiry{}}}
+	v := &Verifier{
+		opts: o, parser: parser, addressed: jwt.NewValidator(settings...), published: newKeySet(),
+		expiries: expiries{holders: map[Holder]Expiry{}},
+	}
 	if err := v.Reload(); err != nil {
 		return nil, err
 	}
@@ -102,8 +122,37 @@ func (v *Verifier) Reload() error {
 	if err != nil {
 		return err
 	}
-	v.state.Store(&state{keys, otter.Must(&otter.Options[[sha256.Size]byte, *Principal]{MaximumSize: maxCached})})
+	if len(keys.keys) == 0 && v.opts.Refresh == nil {
+		return keys.errNoKey()
+	}
+	v.replace(&v.files, keys)
 	return nil
+}
+
+// UsePublished replaces the identity provider's keys by a JSON Web Key Set. Without a usable key in the set,
+// UsePublished fails and the keys do not change.
+func (v *Verifier) UsePublished(set []byte) error {
+	keys := newKeySet()
+	if err := keys.addSet(set, true); err != nil {
+		return err
+	}
+	if len(keys.keys) == 0 {
+		return keys.errNoKey()
+	}
+	v.replace(&v.published, keys)
+	return nil
+}
+
+// replace sets v.files or v.published.
+func (v *Verifier) replace(field **keySet, keys *keySet) {
+	if len(keys.skipped) > 0 && v.opts.Skipped != nil {
+		v.opts.Skipped(errors.Join(keys.skipped...))
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	*field = keys
+	good := otter.Must(&otter.Options[[sha256.Size]byte, *Principal]{MaximumSize: maxCached})
+	v.state.Store(&state{v.files.union(v.published), good})
 }
 
 // Verify returns the caller that a valid token names, or one of the errors of this package.
@@ -111,10 +160,21 @@ func (v *Verifier) Reload() error {
 // Valid tokens are cached by SHA-256 digest. The time of a lookup therefore does not
 // show how much of a guessed token is right.
 func (v *Verifier) Verify(token string) (*Principal, error) {
+	tried := v.state.Load()
+	p, err := v.lookUp(tried, token)
+	if v.opts.Refresh == nil || !errors.Is(err, ErrSignature) {
+		return p, err
+	}
+	if v.state.Load() == tried {
+		v.opts.Refresh()
+	}
+	return v.lookUp(v.state.Load(), token)
+}
+
+func (v *Verifier) lookUp(s *state, token string) (*Principal, error) {
 	if len(token) > MaxTokenBytes {
 		return nil, ErrMalformed
 	}
-	s := v.state.Load()
 	digest := sha256.Sum256(unsafe.Slice(unsafe.StringData(token), len(token)))
 	if p, ok := s.good.GetIfPresent(digest); ok {
 		return p, v.inTime(p)
@@ -124,17 +184,16 @@ func (v *Verifier) Verify(token string) (*Principal, error) {
 		return nil, err
 	}
 	s.good.Set(digest, p)
-	v.expiries.use(p, v.opts.Now())
-	return p, nil
+	return p, v.inTime(p)
 }
 
-// StillValid fails if the token of a principal has expired, or if the signing key was removed
-// since Verify returned the principal.
+// StillValid fails if the token of a principal has expired or was revoked, or if the signing key was removed
+// since Verify returned the principal. It never waits.
 func (v *Verifier) StillValid(p *Principal, token string) error {
 	if p.keys == v.state.Load().keys {
 		return v.inTime(p)
 	}
-	_, err := v.Verify(token)
+	_, err := v.lookUp(v.state.Load(), token)
 	return err
 }
 
@@ -146,6 +205,8 @@ func (v *Verifier) inTime(p *Principal) error {
 		return ErrExpired
 	case now.Before(p.from):
 		return ErrNotYetValid
+	case v.lossOf(p).all:
+		return ErrRevoked
 	}
 	v.expiries.use(p, now)
 	return nil
@@ -170,6 +231,11 @@ func (v *Verifier) verify(keys *keySet, token string) (*Principal, error) {
 		p.KeyID = k.id
 		return k.key, nil
 	})
+	// A provider needs Issuer and Audience, but the tokens of "coordinator token" have neither.
+	exempt := v.opts.Refresh != nil && keys.keys[p.KeyID].own && claims["iss"] == nil && claims["aud"] == nil
+	if err == nil && !exempt {
+		err = v.addressed.Validate(claims)
+	}
 	if err != nil {
 		return nil, plain(err)
 	}
@@ -215,6 +281,12 @@ func (v *Verifier) read(p *Principal, claims jwt.MapClaims) error {
 	}
 	if p.Rights, err = v.rightsOf(claims); err != nil {
 		return err
+	}
+	if claims[v.opts.TenantClaim] == nil && claims[v.opts.RolesClaim] == nil && claims[GrantsClaim] == nil {
+		p.Rights = v.opts.Subjects[p.Subject]
+	}
+	if issued, _ := claims.GetIssuedAt(); issued != nil { // An invalid claim counts as absent.
+		p.issued = max(issued.Unix(), 0)
 	}
 	if p.Has(StorageRole) {
 		nodes, limited := claims[NodeClaim]

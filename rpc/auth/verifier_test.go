@@ -330,7 +330,6 @@ func TestBadKeys(t *testing.T) {
 		"no JSON": "keys", "no keys": `{"keys":[]}`, "unknown kind": `{"keys":[{"kty":"x"}]}`,
 		"secret without algorithm": `{"keys":[{"kty":"oct","k":"` + base64.RawURLEncoding.EncodeToString(secret) + `"}]}`,
 		"point off the curve":      `{"keys":[{"kty":"EC","crv":"P-256","x":"AAAA","y":"AAAA"}]}`,
-		"twice":                    `{"keys":[{"kty":"oct","alg":"HS256","kid":"a","k":"MDEyMzQ1Njc4OWFiY2RlZg"},{"kty":"oct","alg":"HS256","kid":"a","k":"MDEyMzQ1Njc4OWFiY2RlZg"}]}`,
 	} {
 		file := filepath.Join(t.TempDir(), "jwks")
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

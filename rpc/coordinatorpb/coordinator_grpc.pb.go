@@ -52,6 +52,8 @@ const (
 	CoordinatorService_GetTenant_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/GetTenant"
 	CoordinatorService_ListTenants_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/ListTenants"
 	CoordinatorService_DeleteTenant_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/DeleteTenant"
+	CoordinatorService_RevokeTokens_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/RevokeTokens"
+	CoordinatorService_ListRevocations_FullMethodName         = "/pairdb.coordinator.v1.CoordinatorService/ListRevocations"
 	CoordinatorService_GetTenantLimits_FullMethodName         = "/pairdb.coordinator.v1.CoordinatorService/GetTenantLimits"
 	CoordinatorService_SetTenantLimits_FullMethodName         = "/pairdb.coordinator.v1.CoordinatorService/SetTenantLimits"
 	CoordinatorService_AddStorageNode_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/AddStorageNode"
@@ -147,8 +149,13 @@ type CoordinatorServiceClient interface {
 	// ListTenants lists tenants, ordered by id.
 	ListTenants(ctx context.Context, in *ListTenantsRequest, opts ...grpc.CallOption) (*ListTenantsResponse, error)
 	// DeleteTenant deletes a tenant. Its requests fail immediately, and its data is removed
-	// in the background.
+	// in the background. The tokens that name it are revoked first, as by RevokeTokens.
 	DeleteTenant(ctx context.Context, in *DeleteTenantRequest, opts ...grpc.CallOption) (*DeleteTenantResponse, error)
+	// RevokeTokens ends the tokens of a subject or a tenant that were issued before the next whole
+	// second, and returns after that second. It needs cluster version 3.
+	RevokeTokens(ctx context.Context, in *RevokeTokensRequest, opts ...grpc.CallOption) (*RevokeTokensResponse, error)
+	// ListRevocations lists the revocations of subjects, and then those of tenants, ordered by name.
+	ListRevocations(ctx context.Context, in *ListRevocationsRequest, opts ...grpc.CallOption) (*ListRevocationsResponse, error)
 	// GetTenantLimits returns the limits of a tenant.
 	GetTenantLimits(ctx context.Context, in *GetTenantLimitsRequest, opts ...grpc.CallOption) (*GetTenantLimitsResponse, error)
 	// SetTenantLimits changes the limits of a tenant on all coordinators.
@@ -459,6 +466,26 @@ func (c *coordinatorServiceClient) DeleteTenant(ctx context.Context, in *DeleteT
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DeleteTenantResponse)
 	err := c.cc.Invoke(ctx, CoordinatorService_DeleteTenant_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) RevokeTokens(ctx context.Context, in *RevokeTokensRequest, opts ...grpc.CallOption) (*RevokeTokensResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RevokeTokensResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_RevokeTokens_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) ListRevocations(ctx context.Context, in *ListRevocationsRequest, opts ...grpc.CallOption) (*ListRevocationsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListRevocationsResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_ListRevocations_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -792,8 +819,13 @@ type CoordinatorServiceServer interface {
 	// ListTenants lists tenants, ordered by id.
 	ListTenants(context.Context, *ListTenantsRequest) (*ListTenantsResponse, error)
 	// DeleteTenant deletes a tenant. Its requests fail immediately, and its data is removed
-	// in the background.
+	// in the background. The tokens that name it are revoked first, as by RevokeTokens.
 	DeleteTenant(context.Context, *DeleteTenantRequest) (*DeleteTenantResponse, error)
+	// RevokeTokens ends the tokens of a subject or a tenant that were issued before the next whole
+	// second, and returns after that second. It needs cluster version 3.
+	RevokeTokens(context.Context, *RevokeTokensRequest) (*RevokeTokensResponse, error)
+	// ListRevocations lists the revocations of subjects, and then those of tenants, ordered by name.
+	ListRevocations(context.Context, *ListRevocationsRequest) (*ListRevocationsResponse, error)
 	// GetTenantLimits returns the limits of a tenant.
 	GetTenantLimits(context.Context, *GetTenantLimitsRequest) (*GetTenantLimitsResponse, error)
 	// SetTenantLimits changes the limits of a tenant on all coordinators.
@@ -931,6 +963,12 @@ func (UnimplementedCoordinatorServiceServer) ListTenants(context.Context, *ListT
 }
 func (UnimplementedCoordinatorServiceServer) DeleteTenant(context.Context, *DeleteTenantRequest) (*DeleteTenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteTenant not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) RevokeTokens(context.Context, *RevokeTokensRequest) (*RevokeTokensResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevokeTokens not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) ListRevocations(context.Context, *ListRevocationsRequest) (*ListRevocationsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListRevocations not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) GetTenantLimits(context.Context, *GetTenantLimitsRequest) (*GetTenantLimitsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetTenantLimits not implemented")
@@ -1366,6 +1404,42 @@ func _CoordinatorService_DeleteTenant_Handler(srv interface{}, ctx context.Conte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CoordinatorServiceServer).DeleteTenant(ctx, req.(*DeleteTenantRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_RevokeTokens_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RevokeTokensRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).RevokeTokens(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_RevokeTokens_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).RevokeTokens(ctx, req.(*RevokeTokensRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_ListRevocations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListRevocationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).ListRevocations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_ListRevocations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).ListRevocations(ctx, req.(*ListRevocationsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1862,6 +1936,14 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteTenant",
 			Handler:    _CoordinatorService_DeleteTenant_Handler,
+		},
+		{
+			MethodName: "RevokeTokens",
+			Handler:    _CoordinatorService_RevokeTokens_Handler,
+		},
+		{
+			MethodName: "ListRevocations",
+			Handler:    _CoordinatorService_ListRevocations_Handler,
 		},
 		{
 			MethodName: "GetTenantLimits",

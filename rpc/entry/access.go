@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -28,6 +30,7 @@ var (
 	errUnauthenticated = errors.New("unauthenticated")
 	errForbidden       = errors.New("forbidden")
 
+	errRevoked     = fmt.Errorf("%w: %w for this tenant", errUnauthenticated, auth.ErrRevoked)
 	errOtherTenant = fmt.Errorf("%w: the token does not allow this", errForbidden)
 	errOtherNode   = fmt.Errorf("%w: the token's claim %s does not name this storage node",
 		errForbidden, auth.NodeClaim)
@@ -44,6 +47,9 @@ type Caller struct {
 	verifier  *auth.Verifier
 	principal *auth.Principal
 	token     string
+	// tenant is set once the caller's connection or waiting request depends on one of the token's tenants.
+	tenant  atomic.Pointer[string]
+	refused atomic.Bool // refused is set once the caller has asked for a tenant that its token has lost.
 }
 
 // Token is the bearer token that came with a request or a connection.
@@ -64,10 +70,10 @@ func (g *Gate) Authenticate(token Token) (*Caller, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errUnauthenticated, err)
 	}
-	return &Caller{g.opts.Auth, principal, token.Text}, nil
+	return &Caller{verifier: g.opts.Auth, principal: principal, token: token.Text}, nil
 }
 
-// StillValid fails if the caller's token has expired or the signing key was revoked. Every access check calls StillValid.
+// StillValid fails if the caller's token has expired, was revoked, or has lost its key. Every access check calls it.
 func (c *Caller) StillValid() error {
 	if c == nil {
 		return nil
@@ -75,7 +81,20 @@ func (c *Caller) StillValid() error {
 	if err := c.verifier.StillValid(c.principal, c.token); err != nil {
 		return fmt.Errorf("%w: %w", errUnauthenticated, err)
 	}
+	if tenant := c.tenant.Load(); tenant != nil && c.verifier.Revoked(c.principal, *tenant) {
+		return errRevoked
+	}
 	return nil
+}
+
+// NeedsNewToken reports whether the token is no longer valid, or was revoked for the tenant of an earlier operation.
+func (c *Caller) NeedsNewToken() bool { return c != nil && (c.refused.Load() || c.StillValid() != nil) }
+
+// bind makes StillValid fail once the token is revoked for a tenant, although it may name further tenants.
+func (c *Caller) bind(tenant string) {
+	if c != nil {
+		c.tenant.Store(new(strings.Clone(tenant)))
+	}
 }
 
 // validityInterval is how often a request without a timeout checks the caller's token again.
@@ -100,6 +119,9 @@ func (c *Caller) whileValid(ctx context.Context, handle func(context.Context) er
 		}
 	}()
 	err := handle(ctx)
+	if write, ok := errors.AsType[*coord.WriteError](err); ok && write.Outcome == coord.InDoubt {
+		return err
+	}
 	if cause := context.Cause(ctx); err != nil && errors.Is(cause, errUnauthenticated) {
 		return cause
 	}
@@ -108,6 +130,7 @@ func (c *Caller) whileValid(ctx context.Context, handle func(context.Context) er
 
 // SignIn fails if a connection may not select a tenant, or the tenant is known not to exist.
 func (g *Gate) SignIn(ctx context.Context, c *Caller, tenant string) error {
+	c.bind(tenant)
 	if err := c.May(tenant); err != nil || g.Traffic.Closed() != nil {
 		return err
 	}
@@ -146,6 +169,9 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 	case accessTenant:
 	default:
 		return errNoRule
+	}
+	if m.waits() {
+		c.bind(tenant)
 	}
 	return c.mayReach(tenant)
 }
@@ -217,6 +243,10 @@ func (c *Caller) OnlyTenant() string {
 
 // mayReach fails if the caller's token does not permit a tenant. An invalid id yields an invalid-request error instead.
 func (c *Caller) mayReach(tenant string) error {
+	if c != nil && c.verifier.Revoked(c.principal, tenant) {
+		c.refused.Store(true)
+		return errRevoked
+	}
 	if c == nil || c.principal.May(tenant) {
 		return c.StillValid()
 	}

@@ -142,7 +142,7 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 	if c.Method.access == accessJoin || c.Method == acquireLease || batch {
 		ctx = context.WithValue(ctx, callKey{}, c)
 	}
-	if c.Method.long && c.Caller != nil {
+	if c.Method.waits() && c.Caller != nil {
 		return c.Caller.whileValid(ctx, handle)
 	}
 	if c.Method.long || c.Method.deadlines {

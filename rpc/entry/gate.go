@@ -168,6 +168,9 @@ func (g *Gate) Now() time.Time {
 	return g.engine().Now()
 }
 
+// Tokens returns the verifier of tokens, or nil if requests need no token.
+func (g *Gate) Tokens() *auth.Verifier { return g.opts.Auth }
+
 // Limiter returns the limiter that admits operations.
 func (g *Gate) Limiter() *limit.Limiter { return g.limiter }
 

@@ -61,6 +61,7 @@ var methods = slices.Concat(
 		{Name: "Pipeline", access: accessEachTenant},
 		{Name: "Explain", Operation: OperationRead, access: accessAdmin, readOnly: true},
 		{Name: "GetTenant", Operation: OperationAdmin, access: accessTenantOrAdmin, readOnly: true},
+		{Name: "ListRevocations", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
 		{Name: "AddStorageNode", Operation: OperationAdmin, access: accessJoin},
 	},
 	Method{Operation: OperationRead, access: accessTenant, readOnly: true}.named(
@@ -70,7 +71,7 @@ var methods = slices.Concat(
 	Method{Operation: OperationAdmin, access: accessAdmin}.named(
 		"CreateTenant", "UpdateReplicationFactor", "DeleteTenant", "SetTenantLimits", "RemoveStorageNode",
 		"AcceptOlderDisks", "RecoverMetadata", "ApplyZones", "CancelMigration", "RecordBackup", "FinishUpgrade",
-		"SwitchIdempotencyStore"),
+		"SwitchIdempotencyStore", "RevokeTokens"),
 	Method{Operation: OperationAdmin, access: accessAdmin, readOnly: true}.named(
 		"ListTenants", "GetTenantLimits", "ListStorageNodes", "PlanNodeChange", "GetMigrationStatus",
 		"ListMigrations", "BeginBackup", "EndBackup", "GetStatus", "GetUpgradeStatus", "ListCoordinators"),
@@ -111,3 +112,6 @@ func (m *Method) ReadOnly() bool { return m.readOnly }
 func (m *Method) changesKeys() bool {
 	return m.Operation == OperationWrite || m.Operation == OperationDelete
 }
+
+// waits reports whether a request for m may last so long that its token must be checked meanwhile.
+func (m *Method) waits() bool { return m.long || m == acquireLease }

@@ -112,6 +112,8 @@ func goodRequests() map[string]proto.Message {
 		"GetStatus":               &coordinatorpb.GetStatusRequest{},
 		"ListCoordinators":        &coordinatorpb.ListCoordinatorsRequest{},
 		"GetUpgradeStatus":        &coordinatorpb.GetUpgradeStatusRequest{},
+		"RevokeTokens":            &coordinatorpb.RevokeTokensRequest{TenantId: "t"},
+		"ListRevocations":         &coordinatorpb.ListRevocationsRequest{},
 		"SwitchIdempotencyStore":  &coordinatorpb.SwitchIdempotencyStoreRequest{},
 		"FinishUpgrade":           &coordinatorpb.FinishUpgradeRequest{},
 		"BeginBackup":             &coordinatorpb.BeginBackupRequest{},

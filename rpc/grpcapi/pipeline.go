@@ -137,9 +137,8 @@ func (p *pipeline) receive() error {
 		if request.Fault != nil {
 			return p.reject(fmt.Errorf("%w: %w", entry.ErrMalformed, request.Fault))
 		}
-		// If the caller's bearer token has expired, end the stream gracefully. The client then resends the operations just
-		// received, on a stream with a new token.
-		if p.caller.StillValid() != nil {
+		// The stream ends gracefully, so that the client resends these operations on a stream with its newest token.
+		if p.caller.NeedsNewToken() {
 			return nil
 		}
 		now := time.Now()

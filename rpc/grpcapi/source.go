@@ -88,6 +88,11 @@ func describe(c *entry.Call, request any) {
 		c.Target = shorten(r.GetNodeId(), coord.MaxIDBytes)
 	case interface{ GetMigrationId() string }:
 		c.Target = shorten(r.GetMigrationId(), coord.MaxIDBytes)
+	case *coordinatorpb.RevokeTokensRequest:
+		c.Target = c.Tenant
+		if r.GetSubject() != "" {
+			c.Target = "subject:" + shorten(r.GetSubject(), coord.MaxIDBytes)
+		}
 	case *coordinatorpb.SwitchIdempotencyStoreRequest:
 		if r.GetDiscardRecords() {
 			c.Target = "discard-records"

@@ -66,10 +66,11 @@ func (s *service) ListTenants(
 func (s *service) DeleteTenant(
 	ctx context.Context, req *coordinatorpb.DeleteTenantRequest,
 ) (*coordinatorpb.DeleteTenantResponse, error) {
-	if err := s.admin.DeleteTenant(ctx, req.TenantId); err != nil {
+	warnings, err := s.admin.DeleteTenant(ctx, req.TenantId)
+	if err != nil {
 		return nil, err
 	}
-	return &coordinatorpb.DeleteTenantResponse{Success: true}, nil
+	return &coordinatorpb.DeleteTenantResponse{Success: true, Warnings: warnings}, nil
 }
 
 func tenantMessage(t *coord.Tenant) *coordinatorpb.GetTenantResponse {

@@ -38,6 +38,17 @@ func (s *Store) TenantRecords(ctx context.Context, from string, limit int) (reco
 	return records, err
 }
 
+// Revoke implements coord.Metadata. The lock keeps a concurrent Restore from writing an earlier revocation over r.
+func (s *Store) Revoke(ctx context.Context, r coord.Revocation) error {
+	return s.update(ctx, "revoke tokens", func(tx Tx) error {
+		if err := tx.Exec("SELECT epoch FROM topology" + s.dialect.ForShare); err != nil {
+			return fmt.Errorf("lock the topology: %w", err)
+		}
+		return tx.Exec(`INSERT INTO tenant_generations (id, generation) VALUES ($1, $2) ON CONFLICT (id)
+			DO UPDATE SET generation = $2 WHERE tenant_generations.generation < $2`, r.Record().ID, r.Before)
+	})
+}
+
 // Restore implements coord.Metadata. No tenant is created or deleted meanwhile.
 func (s *Store) Restore(ctx context.Context, r coord.Restoration) error {
 	return s.replaceTopology(ctx, "restore the catalog", r.Replaces, &r.Topology, func(tx Tx) error {
@@ -76,6 +87,9 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 		}
 		if r.Deletions() > 0 {
 			generations = append(generations, []any{r.ID, r.Deletions()})
+		}
+		if _, ok := r.Revocation(); ok {
+			continue // A revocation has no keys to purge.
 		}
 		for g := r.Deletions() - min(r.Deletions()-old.Deletions(), maxRestoredDeletions); g < r.Deletions(); g++ {
 			keyspaces = append(keyspaces, []any{coord.TenantKeyspace(r.ID, g)})

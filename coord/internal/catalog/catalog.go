@@ -151,7 +151,8 @@ func (c *Catalog) Stats() coord.CatalogStats {
 
 // memory holds the newest topology and tenant records that this coordinator has seen in the metadata store or on the nodes.
 type memory struct {
-	changed func(tenant string)
+	changed     func(tenant string)
+	revocations atomic.Uint64 // revocations counts the changes of the records that are revocations.
 
 	mu         sync.Mutex
 	seen       state
@@ -202,6 +203,9 @@ func (m *memory) note(r *round) {
 func (m *memory) put(r coord.TenantRecord, replicated bool) {
 	old := m.seen.tenants[r.ID]
 	m.seen.tenants[r.ID], m.replicated[r.ID] = r, replicated
+	if _, ok := r.Revocation(); ok && old != r {
+		m.revocations.Add(1)
+	}
 	if old.ID != "" && old != r {
 		m.changed(r.ID)
 	}

@@ -258,6 +258,9 @@ func summary(r *coord.Restoration, stored *state) coord.Recovery {
 		Cluster: r.Topology.Cluster, StoredEpoch: stored.topology.Epoch, Epoch: r.Topology.Epoch, Needed: true,
 	}
 	for _, record := range r.Tenants {
+		if _, ok := record.Revocation(); ok {
+			continue
+		}
 		if record.Deleted {
 			s.Deletions++
 		} else {

@@ -191,7 +191,7 @@ func (c *Catalog) changeTenant(ctx context.Context, id string, change func() err
 	}
 	if err := replicate(); err != nil {
 		c.Compare()
-		return fmt.Errorf("tenant %q was changed, but too few storage nodes know it yet: %w", id, err)
+		return fmt.Errorf("the record %q was changed, but too few storage nodes know it yet: %w", id, err)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
@@ -11,6 +12,13 @@ import (
 // Catalog returns a wrapper of the metadata store that checks the topology and the tenant records against the copies
 // on the storage nodes. All reads and changes of tenants and of the topology must go through the wrapper.
 func (c *Cluster) Catalog() *catalog.Catalog { return c.catalog }
+
+// Revocations returns the revocations of access tokens. Their clock is corrected, because a revocation with a wrong
+// time cannot be undone. It is not Clock.Wall, which the tests of applications advance without affecting tokens.
+func (c *Cluster) Revocations() catalog.Revocations {
+	now := func() time.Time { return time.Now().Add(c.Clock.correction()) }
+	return catalog.Revocations{Catalog: c.catalog, Now: now}
+}
 
 // callCatalog reads or updates a node's copy of the topology and tenant records. A node that the current View lacks
 // gets a temporary connection.

@@ -83,3 +83,11 @@ func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return !errors.Is(err, fs.ErrNotExist)
 }
+
+// SavePublic replaces a file of public keys in one step, and creates a missing directory.
+func SavePublic(path string, text []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	return write(path, text, publicFile, os.Rename)
+}

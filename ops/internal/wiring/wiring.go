@@ -26,6 +26,6 @@ func Admin(e *engine.Coordinator, gate *entry.Engine) *admin.Engine {
 		Cluster: e.Cluster, Status: e, Backups: e.Backups,
 		Reads: e.Transactions, StartUpdate: gate.Transactions.StartUpdate,
 		Explain: e.KV.Explain, Repair: e.Repairs.Repair,
-		SwitchIdempotency: e.Idempotency.Switch,
+		SwitchIdempotency: e.Idempotency.Switch, Revocations: e.Cluster.Revocations(),
 	}
 }

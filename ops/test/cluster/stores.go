@@ -123,6 +123,10 @@ func (l metadataLink) TenantRecords(ctx context.Context, from string, limit int)
 	})
 }
 
+func (l metadataLink) Revoke(ctx context.Context, r coord.Revocation) error {
+	return l.exec(ctx, func(ctx context.Context) error { return l.store.Revoke(ctx, r) })
+}
+
 func (l metadataLink) Restore(ctx context.Context, r coord.Restoration) error {
 	return l.exec(ctx, func(ctx context.Context) error { return l.store.Restore(ctx, r) })
 }

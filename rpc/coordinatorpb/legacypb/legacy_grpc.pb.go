@@ -44,6 +44,8 @@ const (
 	CoordinatorService_GetTenant_FullMethodName               = "/proto.CoordinatorService/GetTenant"
 	CoordinatorService_ListTenants_FullMethodName             = "/proto.CoordinatorService/ListTenants"
 	CoordinatorService_DeleteTenant_FullMethodName            = "/proto.CoordinatorService/DeleteTenant"
+	CoordinatorService_RevokeTokens_FullMethodName            = "/proto.CoordinatorService/RevokeTokens"
+	CoordinatorService_ListRevocations_FullMethodName         = "/proto.CoordinatorService/ListRevocations"
 	CoordinatorService_GetTenantLimits_FullMethodName         = "/proto.CoordinatorService/GetTenantLimits"
 	CoordinatorService_SetTenantLimits_FullMethodName         = "/proto.CoordinatorService/SetTenantLimits"
 	CoordinatorService_AddStorageNode_FullMethodName          = "/proto.CoordinatorService/AddStorageNode"
@@ -95,6 +97,8 @@ type CoordinatorServiceClient interface {
 	GetTenant(ctx context.Context, in *coordinatorpb.GetTenantRequest, opts ...grpc.CallOption) (*coordinatorpb.GetTenantResponse, error)
 	ListTenants(ctx context.Context, in *coordinatorpb.ListTenantsRequest, opts ...grpc.CallOption) (*coordinatorpb.ListTenantsResponse, error)
 	DeleteTenant(ctx context.Context, in *coordinatorpb.DeleteTenantRequest, opts ...grpc.CallOption) (*coordinatorpb.DeleteTenantResponse, error)
+	RevokeTokens(ctx context.Context, in *coordinatorpb.RevokeTokensRequest, opts ...grpc.CallOption) (*coordinatorpb.RevokeTokensResponse, error)
+	ListRevocations(ctx context.Context, in *coordinatorpb.ListRevocationsRequest, opts ...grpc.CallOption) (*coordinatorpb.ListRevocationsResponse, error)
 	GetTenantLimits(ctx context.Context, in *coordinatorpb.GetTenantLimitsRequest, opts ...grpc.CallOption) (*coordinatorpb.GetTenantLimitsResponse, error)
 	SetTenantLimits(ctx context.Context, in *coordinatorpb.SetTenantLimitsRequest, opts ...grpc.CallOption) (*coordinatorpb.SetTenantLimitsResponse, error)
 	AddStorageNode(ctx context.Context, in *coordinatorpb.AddStorageNodeRequest, opts ...grpc.CallOption) (*coordinatorpb.AddStorageNodeResponse, error)
@@ -363,6 +367,26 @@ func (c *coordinatorServiceClient) DeleteTenant(ctx context.Context, in *coordin
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(coordinatorpb.DeleteTenantResponse)
 	err := c.cc.Invoke(ctx, CoordinatorService_DeleteTenant_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) RevokeTokens(ctx context.Context, in *coordinatorpb.RevokeTokensRequest, opts ...grpc.CallOption) (*coordinatorpb.RevokeTokensResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.RevokeTokensResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_RevokeTokens_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) ListRevocations(ctx context.Context, in *coordinatorpb.ListRevocationsRequest, opts ...grpc.CallOption) (*coordinatorpb.ListRevocationsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.ListRevocationsResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_ListRevocations_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -652,6 +676,8 @@ type CoordinatorServiceServer interface {
 	GetTenant(context.Context, *coordinatorpb.GetTenantRequest) (*coordinatorpb.GetTenantResponse, error)
 	ListTenants(context.Context, *coordinatorpb.ListTenantsRequest) (*coordinatorpb.ListTenantsResponse, error)
 	DeleteTenant(context.Context, *coordinatorpb.DeleteTenantRequest) (*coordinatorpb.DeleteTenantResponse, error)
+	RevokeTokens(context.Context, *coordinatorpb.RevokeTokensRequest) (*coordinatorpb.RevokeTokensResponse, error)
+	ListRevocations(context.Context, *coordinatorpb.ListRevocationsRequest) (*coordinatorpb.ListRevocationsResponse, error)
 	GetTenantLimits(context.Context, *coordinatorpb.GetTenantLimitsRequest) (*coordinatorpb.GetTenantLimitsResponse, error)
 	SetTenantLimits(context.Context, *coordinatorpb.SetTenantLimitsRequest) (*coordinatorpb.SetTenantLimitsResponse, error)
 	AddStorageNode(context.Context, *coordinatorpb.AddStorageNodeRequest) (*coordinatorpb.AddStorageNodeResponse, error)
@@ -747,6 +773,12 @@ func (UnimplementedCoordinatorServiceServer) ListTenants(context.Context, *coord
 }
 func (UnimplementedCoordinatorServiceServer) DeleteTenant(context.Context, *coordinatorpb.DeleteTenantRequest) (*coordinatorpb.DeleteTenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteTenant not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) RevokeTokens(context.Context, *coordinatorpb.RevokeTokensRequest) (*coordinatorpb.RevokeTokensResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevokeTokens not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) ListRevocations(context.Context, *coordinatorpb.ListRevocationsRequest) (*coordinatorpb.ListRevocationsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListRevocations not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) GetTenantLimits(context.Context, *coordinatorpb.GetTenantLimitsRequest) (*coordinatorpb.GetTenantLimitsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetTenantLimits not implemented")
@@ -1182,6 +1214,42 @@ func _CoordinatorService_DeleteTenant_Handler(srv interface{}, ctx context.Conte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CoordinatorServiceServer).DeleteTenant(ctx, req.(*coordinatorpb.DeleteTenantRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_RevokeTokens_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.RevokeTokensRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).RevokeTokens(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_RevokeTokens_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).RevokeTokens(ctx, req.(*coordinatorpb.RevokeTokensRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_ListRevocations_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.ListRevocationsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).ListRevocations(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_ListRevocations_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).ListRevocations(ctx, req.(*coordinatorpb.ListRevocationsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1678,6 +1746,14 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteTenant",
 			Handler:    _CoordinatorService_DeleteTenant_Handler,
+		},
+		{
+			MethodName: "RevokeTokens",
+			Handler:    _CoordinatorService_RevokeTokens_Handler,
+		},
+		{
+			MethodName: "ListRevocations",
+			Handler:    _CoordinatorService_ListRevocations_Handler,
 		},
 		{
 			MethodName: "GetTenantLimits",

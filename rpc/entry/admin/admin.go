@@ -25,6 +25,8 @@ type Engine struct {
 	Status     Status
 	Backups    Backups
 	Reads      Reads
+
+	Revocations Revocations
 	// StartUpdate starts an atomic read-modify-write of one key; see entry.Transactions.StartUpdate.
 	StartUpdate func(context.Context, coord.UpdateRequest, func(coord.UpdateResult, error))
 	// Explain returns what an operation on a key would do, without running the operation.

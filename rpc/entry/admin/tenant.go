@@ -3,6 +3,8 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -60,12 +62,27 @@ func (s *Service) Tenants(
 	return tenants[:limit], pagetoken.ForTenants(tenants[limit-1].ID), nil
 }
 
-// DeleteTenant deletes a tenant. The tenant's data is removed in the background.
-func (s *Service) DeleteTenant(ctx context.Context, id string) error {
-	if err := check.Tenant(id); err != nil {
-		return err
+// DeleteTenant revokes the tokens that name a tenant, and deletes the tenant. In that order, no failure lets a token
+// outlive its tenant. The tenant's data is removed in the background. The warnings are for the operator.
+func (s *Service) DeleteTenant(ctx context.Context, id string) (warnings []string, _ error) {
+	if _, err := s.Tenant(ctx, id); err != nil {
+		return nil, err
 	}
-	return s.Engine().Tenants.DeleteTenant(ctx, id)
+	e := s.Engine()
+	r, wait, err := e.Revocations.Revoke(ctx, coord.Revocation{Tenant: id})
+	if err != nil {
+		return nil, err
+	}
+	cut := time.After(wait)
+	if err := e.Tenants.DeleteTenant(ctx, id); err != nil || !s.gate.NeedsTokens() {
+		return nil, err
+	}
+	warnings = s.standingGrants(r)
+	if errors.Is(e.Revocations.Admit(r), coord.ErrUpgradeUnfinished) {
+		warnings = append(warnings, "coordinators of earlier releases accept the tenant's tokens; finish the upgrade")
+	}
+	<-cut
+	return warnings, nil
 }
 
 // SetTenantLimits changes a tenant's own limits, and returns the changed tenant.

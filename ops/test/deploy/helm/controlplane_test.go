@@ -39,10 +39,16 @@ type controlPlane struct {
 	url, token string
 	kubeconfig string // a file
 	client     *http.Client
+	cert       func(name string) string
+	apiServer  *harness.Process
 }
 
-func startControlPlane(t *testing.T) *controlPlane {
-	need(t, "helm", "kubernetes-helm")
+func start(t *testing.T, program string, args ...string) *harness.Process {
+	return harness.StartProgram(t, program, func(*harness.Process, string) bool { return true }, args...)
+}
+
+// startAPIServer starts only etcd and the API server.
+func startAPIServer(t *testing.T) *controlPlane {
 	need(t, "etcd", "etcd")
 	need(t, "kube-apiserver", "kubernetes-server")
 	dir, cert := t.TempDir(), harness.MakeCerts(t)
@@ -63,13 +69,13 @@ users: [{name: test, user: {token: %q}}]
 contexts: [{name: test, context: {cluster: test, user: test}}]
 current-context: test`, c.url, cert("ca"), c.token), 0o600))
 
-	start := func(program string, args ...string) {
-		harness.StartProgram(t, program, func(*harness.Process, string) bool { return true }, args...)
-	}
-	start("etcd", "--unsafe-no-fsync", "--data-dir="+filepath.Join(dir, "etcd"), "--listen-client-urls="+etcd, "--advertise-client-urls="+etcd,
+	c.cert = cert
+	start(t, "etcd", "--unsafe-no-fsync", "--data-dir="+filepath.Join(dir, "etcd"),
+		"--listen-client-urls="+etcd, "--advertise-client-urls="+etcd,
 		"--listen-peer-urls="+peer, "--initial-advertise-peer-urls="+peer, "--initial-cluster=default="+peer)
 	_, port := harness.SplitAddress(t, address)
-	start("kube-apiserver", "--etcd-servers="+etcd, "--bind-address=127.0.0.1", fmt.Sprint("--secure-port=", port),
+	c.apiServer = start(t, "kube-apiserver",
+		"--etcd-servers="+etcd, "--bind-address=127.0.0.1", fmt.Sprint("--secure-port=", port),
 		"--advertise-address=192.0.2.1", "--service-cluster-ip-range=10.0.0.0/24",
 		"--tls-cert-file="+cert("server"), "--tls-private-key-file="+cert("server-key"),
 		"--token-auth-file="+filepath.Join(dir, "tokens"), "--authorization-mode=RBAC", "--service-account-issuer="+c.url,
@@ -77,10 +83,16 @@ current-context: test`, c.url, cert("ca"), c.token), 0o600))
 		"--watch-cache=false",                               // with an older etcd, reads from it wait for seconds
 		"--disable-admission-plugins=TaintNodesByCondition") // no kubelet reports that a machine is ready
 	c.await(t, "/readyz")
+	return c
+}
+
+func startControlPlane(t *testing.T) *controlPlane {
+	need(t, "helm", "kubernetes-helm")
+	c := startAPIServer(t)
 	c.define(t)
 	common := []string{"--kubeconfig=" + c.kubeconfig, "--leader-elect=false", "--secure-port=0"}
-	start("kube-scheduler", common...)
-	start("kube-controller-manager", append(common, "--horizontal-pod-autoscaler-sync-period=1s",
+	start(t, "kube-scheduler", common...)
+	start(t, "kube-controller-manager", append(common, "--horizontal-pod-autoscaler-sync-period=1s",
 		"--controllers=deployment,replicaset,statefulset,job,horizontalpodautoscaling,resourcequota,garbagecollector,persistentvolume-binder")...)
 	return c
 }

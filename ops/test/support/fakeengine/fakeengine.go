@@ -44,10 +44,27 @@ func Admin(gate *entry.Gate, parts *entry.Engine) *admin.Service {
 		e := parts.Transactions.(Engine)
 		return &admin.Engine{
 			Tenants: e, Members: e, Migrations: e, Cluster: e, Status: e, Backups: e, Reads: e,
-			StartUpdate: e.StartUpdate, Explain: e.Explain, Repair: e.Repair,
+			StartUpdate: e.StartUpdate, Explain: e.Explain, Repair: e.Repair, Revocations: revocations{e},
 			SwitchIdempotency: func(ctx context.Context, _ bool) (coord.IdempotencyStores, bool, error) {
 				return e.Status(ctx).Idempotency, false, nil
 			},
 		}
 	})
+}
+
+// revocations keeps nothing. A request for revocations reaches the fake as a call of Status.
+type revocations struct{ Engine }
+
+func (v revocations) Admit(coord.Revocation) error {
+	v.Status(context.Background())
+	return nil
+}
+
+func (revocations) Revoke(_ context.Context, r coord.Revocation) (coord.Revocation, time.Duration, error) {
+	return r, 0, nil
+}
+
+func (v revocations) List(ctx context.Context) ([]coord.Revocation, error) {
+	v.Status(ctx)
+	return nil, nil
 }

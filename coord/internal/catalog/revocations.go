@@ -1,0 +1,86 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// Revocations reads and adds the revocations of access tokens. They are records of the catalog, so Reader.Follow
+// brings them to every coordinator. Revocations is safe for concurrent use.
+type Revocations struct {
+	Catalog *Catalog
+	Now     func() time.Time // Now is the clock by which tokens are issued.
+}
+
+// Revoke ends the tokens of r's subject or tenant that are issued before the next whole second, once a majority of the
+// nodes knows it. The results are r with that second, and the time until then. Revoke ignores coord.MaxRevocations.
+func (v Revocations) Revoke(ctx context.Context, r coord.Revocation) (coord.Revocation, time.Duration, error) {
+	err := v.Catalog.changeTenant(ctx, r.Record().ID, func() error {
+		r.Before = v.Now().Unix() + 1
+		return v.Catalog.fence.Revoke(ctx, r)
+	})
+	return r, min(time.Unix(r.Before, 0).Sub(v.Now()), time.Second), err
+}
+
+// Admit fails if r would exceed coord.MaxRevocations, or if coordinators may run that would ignore r.
+func (v Revocations) Admit(r coord.Revocation) error {
+	known := v.Catalog.memory.recall(everything)
+	if known.topology.ClusterVersion() < coord.ClusterVersion3 {
+		return fmt.Errorf("%w: revocations need cluster version %d; see: coordinator upgrade status",
+			coord.ErrUpgradeUnfinished, coord.ClusterVersion3)
+	}
+	count := 0
+	for _, other := range known.revocations() {
+		if known.tenants[other.Tenant].Deletions() == 0 {
+			count++
+		}
+	}
+	if _, listed := known.tenants[r.Record().ID]; !listed && count >= coord.MaxRevocations {
+		return fmt.Errorf("%w: the list of revocations is full with %d entries; replace the signing key instead",
+			coord.ErrInvalidRequest, count)
+	}
+	return nil
+}
+
+// List returns the revocations of subjects and then those of tenants, by name. It needs a majority of the nodes.
+func (v Revocations) List(ctx context.Context) ([]coord.Revocation, error) {
+	held, err := v.Catalog.fromNodes(ctx, everything, decisive)
+	return held.stored.revocations(), err
+}
+
+func (s *state) revocations() (all []coord.Revocation) {
+	for _, record := range s.beyond(new(state)) {
+		if r, ok := record.Revocation(); ok {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// Load reads the revocations from the store and the nodes, so that a coordinator knows them before its first request.
+// Load cannot insist on a majority, because nodes join, and operators recover a cluster, through requests.
+func (v Revocations) Load(ctx context.Context) {
+	c := v.Catalog
+	if !c.outage.Load() {
+		bounded, cancel := context.WithTimeout(ctx, startWait)
+		defer cancel()
+		if _, err := c.compare(bounded, everything, lookup); err == nil {
+			return
+		}
+	}
+	probed, _ := c.fromNodes(ctx, probe, lookup) // Nodes that disagree about the ring still know the revocations.
+	f := follower{copies: c.copies, memory: &c.memory}
+	f.fetch(ctx, probed.replies)
+}
+
+// Before returns the known coord.Revocation.Before of a subject or of a tenant, or 0, without I/O.
+func (v Revocations) Before(subject, tenant string) int64 {
+	record, _ := v.Catalog.memory.tenant(coord.Revocation{Subject: subject, Tenant: tenant}.Record().ID)
+	return int64(record.Deletions())
+}
+
+// Changes returns a number that rises whenever a result of Before has changed. It costs one atomic load.
+func (v Revocations) Changes() uint64 { return v.Catalog.memory.revocations.Load() }

@@ -1,0 +1,65 @@
+package auth
+
+import "slices"
+
+// Revocations say which tokens have been revoked. The methods do no I/O, and are safe for concurrent use.
+type Revocations interface {
+	// Before returns the Unix second before which the tokens of a subject, or else of a tenant, are revoked, or 0.
+	Before(subject, tenant string) int64
+	// Changes returns a number that changes whenever a result of Before has changed.
+	Changes() uint64
+}
+
+// Obey makes the verifier reject what r revokes, also for the principals that it has returned earlier.
+func (v *Verifier) Obey(r Revocations) { v.revocations.Store(&r) }
+
+// loss is what one state of the revocations takes from a token.
+type loss struct {
+	source  *Revocations
+	changes uint64
+
+	all     bool
+	tenants []string
+}
+
+// lossOf looks up a token's names once after each change of the revocations.
+func (v *Verifier) lossOf(p *Principal) loss {
+	source := v.revocations.Load()
+	if source == nil {
+		return loss{}
+	}
+	r := *source
+	changes := r.Changes()
+	if known := p.loss.Load(); known != nil && known.source == source && known.changes == changes {
+		return *known
+	}
+	l := &loss{source: source, changes: changes}
+	for _, g := range p.grants {
+		if p.issued < r.Before("", g.tenant) && !p.Covers(AllTenants, g.prefix, g.write) {
+			l.tenants = append(l.tenants, g.tenant)
+		}
+	}
+	l.all = p.issued < r.Before(p.Subject, "") || len(l.tenants) > 0 && len(l.tenants) == len(p.grants)
+	p.loss.Store(l)
+	return *l
+}
+
+// Revoked reports whether a principal has lost a tenant. Its token stays valid while it names further tenants.
+func (v *Verifier) Revoked(p *Principal, tenant string) bool {
+	return slices.Contains(v.lossOf(p).tenants, tenant)
+}
+
+// SubjectsFor returns, in order, those of Options.Subjects that are the given subject or have a grant in the tenant.
+// One of the arguments is empty. A nil verifier has no subjects.
+func (v *Verifier) SubjectsFor(subject, tenant string) (found []string) {
+	if v == nil {
+		return nil
+	}
+	for name, rights := range v.opts.Subjects {
+		if name == subject || tenant != "" && rights.May(tenant) {
+			found = append(found, name)
+		}
+	}
+	slices.Sort(found)
+	return found
+}

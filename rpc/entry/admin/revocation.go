@@ -1,0 +1,63 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+)
+
+// Revocations keeps the revocations of access tokens for all coordinators.
+type Revocations interface {
+	// Admit fails if the list is full, or with coord.ErrUpgradeUnfinished.
+	Admit(coord.Revocation) error
+	// Revoke stores a revocation, whatever Admit says. It chooses the field Before, and returns the time until then.
+	Revoke(context.Context, coord.Revocation) (coord.Revocation, time.Duration, error)
+	List(context.Context) ([]coord.Revocation, error)
+}
+
+// Revoke ends the tokens that were issued until now for a subject or a tenant. A token that is issued after the return
+// is valid. The warnings are for the operator.
+func (s *Service) Revoke(ctx context.Context, r coord.Revocation) (_ coord.Revocation, warnings []string, _ error) {
+	if err := checkRevocation(r); err != nil {
+		return r, nil, err
+	}
+	if err := s.Engine().Revocations.Admit(r); err != nil {
+		return r, nil, err
+	}
+	r, wait, err := s.Engine().Revocations.Revoke(ctx, r)
+	if err != nil {
+		return r, nil, err
+	}
+	warnings = s.standingGrants(r)
+	if _, err := s.Tenant(ctx, r.Tenant); errors.Is(err, coord.ErrTenantNotFound) {
+		warnings = append(warnings, fmt.Sprintf("there is no tenant %q; check the id", r.Tenant))
+	}
+	time.Sleep(wait)
+	return r, warnings, nil
+}
+
+func checkRevocation(r coord.Revocation) error {
+	switch {
+	case (r.Subject == "") == (r.Tenant == ""):
+		return check.Invalid("want either subject or tenant_id")
+	case r.Tenant == auth.AllTenants:
+		return check.Invalid("tokens for all tenants are revoked only by their subject")
+	case r.Tenant != "":
+		return check.Tenant(r.Tenant)
+	}
+	return check.Text("subject", r.Subject, 1, auth.MaxTokenBytes)
+}
+
+// standingGrants returns a warning for each subject block through which later tokens get the access that r ends.
+func (s *Service) standingGrants(r coord.Revocation) (warnings []string) {
+	for _, subject := range s.gate.Tokens().SubjectsFor(r.Subject, r.Tenant) {
+		warnings = append(warnings, fmt.Sprintf(
+			"the block subject %q in auth.jwt still grants access to new tokens; change it everywhere", subject))
+	}
+	return warnings
+}
