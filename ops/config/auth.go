@@ -15,7 +15,7 @@ type Provider struct {
 	CAFile string // CAFile replaces the system's authorities, unless it is empty.
 }
 
-func (b *block) provider(p *Provider, o *auth.Options) {
+func (p *Provider) decode(b *block, o *auth.Options) {
 	b.text(&p.URL, "jwks_url", checkKeysURL)
 	b.text(&p.CAFile, "jwks_ca_file", checkPath)
 	if p.URL != "" && (o.Issuer == "" || o.Audience == "") {
@@ -38,7 +38,7 @@ func checkKeysURL(text string) error {
 	return errors.New("want https, or http at a loopback address")
 }
 
-func (b *block) subjects(o *auth.Options) {
+func decodeSubjects(b *block, o *auth.Options) {
 	for _, s := range b.blocks("subject", "sub") {
 		var grants, roles []string
 		s.texts(&grants, "grants", func(string) error { return nil }) // NewRights checks them.

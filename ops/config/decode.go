@@ -198,8 +198,8 @@ func (b *block) auth(c *Config) {
 				Leeway: 30 * time.Second, TenantClaim: auth.DefaultTenantClaim, RolesClaim: auth.DefaultRolesClaim,
 			}
 			b.jwt(c.Auth)
-			b.provider(&c.Provider, c.Auth)
-			b.subjects(c.Auth)
+			c.Provider.decode(b, c.Auth)
+			decodeSubjects(b, c.Auth)
 		})
 		if len(jwt) == 0 {
 			b.report(b.at, "Missing jwt block", "auth needs jwt { ... }, which configures the verification of tokens.")

@@ -49,9 +49,9 @@ type localAddr struct {
 
 func (c *connection) LocalAddr() net.Addr { return localAddr{c.Conn.LocalAddr(), c} }
 
-func (s *service) newConnection(secured net.Conn, admitted *admission.Conn) net.Conn {
+func (s *Server) newConnection(secured net.Conn, admitted *admission.Conn) net.Conn {
 	buffer := readBuffer
-	if s.opts.MaxConnections > manyConnections {
+	if s.service.opts.MaxConnections > manyConnections {
 		buffer = smallReadBuffer
 	}
 	return &connection{Conn: meter.New(secured, buffer), admitted: admitted}
@@ -59,18 +59,18 @@ func (s *service) newConnection(secured net.Conn, admitted *admission.Conn) net.
 
 // admit accepts or rejects an RPC under the limits on connections and memory. gRPC calls admit with the RPC's headers,
 // before reading the connection further.
-func (s *service) admit(ctx context.Context, _ *tap.Info) (context.Context, error) {
+func (s *Server) admit(ctx context.Context, _ *tap.Info) (context.Context, error) {
 	p, _ := peer.FromContext(ctx)
 	c := p.LocalAddr.(localAddr).conn
 	why := limit.ErrNoMemory
 	if !c.acquired && c.rejected == nil {
-		if caller, err := s.gate.Authenticate(tokenOf(ctx)); err != nil {
+		if caller, err := s.service.gate.Authenticate(tokenOf(ctx)); err != nil {
 			why = err // The RPC's handler reports a bad token. If the RPC gets no memory, the error is reported here instead.
 		} else if c.rejected = c.admitted.Acquire(caller.Holder()); c.rejected != nil {
 			time.AfterFunc(lastResponses, func() { _ = c.admitted.Close() })
 		} else {
 			c.acquired = true
-			c.Use(s.gate.Account(caller))
+			c.Use(s.service.gate.Account(caller))
 		}
 	}
 	if c.rejected != nil {
@@ -80,7 +80,7 @@ func (s *service) admit(ctx context.Context, _ *tap.Info) (context.Context, erro
 		return context.WithValue(ctx, meterKey{}, stream), nil
 	}
 	failure := notStarted(why)
-	s.gate.Rejections().Add(rejections.GRPC, rejections.Reason(failure.Reason))
+	s.service.gate.Rejections().Add(rejections.GRPC, rejections.Reason(failure.Reason))
 	return ctx, statusError(failure)
 }
 
@@ -93,7 +93,7 @@ func notStarted(err error) *entry.Failure {
 
 type meterKey struct{}
 
-// meterOf returns the counter of an RPC's buffered bytes, or nil if service.admit has not attached one to ctx.
+// meterOf returns the counter of an RPC's buffered bytes, or nil if Server.admit has not attached one to ctx.
 func meterOf(ctx context.Context) *meter.Stream {
 	stream, _ := ctx.Value(meterKey{}).(*meter.Stream)
 	return stream

@@ -137,13 +137,13 @@ func New(opts Options) (*Server, error) {
 	}
 	s.connections = &grpcconn.Connections{
 		Pool:   opts.Gate.NewPool(rejections.GRPC, opts.MaxConnections, 0),
-		Tokens: opts.Gate.NeedsTokens(), Wrap: s.service.newConnection,
+		Tokens: opts.Gate.NeedsTokens(), Wrap: s.newConnection,
 	}
 	s.serving, s.end = context.WithCancel(context.Background())
 	settings := append(stream.ServerOptions(s.connections.Secure(opts.TLS)),
 		grpc.MaxConcurrentStreams(uint32(opts.MaxConcurrentStreams)),
 		grpc.ReadBufferSize(0), // meter.Conn already buffers reads.
-		grpc.InTapHandle(s.service.admit),
+		grpc.InTapHandle(s.admit),
 		grpc.StatsHandler(messageSizes{}),
 		grpc.StreamInterceptor(s.interceptStream),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
@@ -249,7 +249,7 @@ func (s *Server) interceptStream(
 	case info.IsClientStream:
 		return handler(srv, stream)
 	}
-	return s.service.streaming(stream, info.FullMethod, handler)
+	return s.streaming(stream, info.FullMethod, handler)
 }
 
 // endingStream is a health or reflection stream whose context also ends when the server stops.

@@ -12,13 +12,13 @@ import (
 )
 
 // streaming serves a server-streaming RPC inside entry.Gate.Serve, which authenticates the sender and reports the result.
-func (s *service) streaming(stream grpc.ServerStream, fullMethod string, handle grpc.StreamHandler) error {
+func (s *Server) streaming(stream grpc.ServerStream, fullMethod string, handle grpc.StreamHandler) error {
 	ctx := stream.Context()
 	r := &streamingRequest{ServerStream: stream}
 	r.Method, r.Source = entry.MethodNamed(path.Base(fullMethod)), source{ctx}
-	failure := s.gate.Serve(ctx, &r.Call, tokenOf(ctx), func(ctx context.Context) error {
+	failure := s.service.gate.Serve(ctx, &r.Call, tokenOf(ctx), func(ctx context.Context) error {
 		r.ctx = ctx
-		err := handle(s, r)
+		err := handle(s.service, r)
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.over = true

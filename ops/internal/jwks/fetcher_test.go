@@ -12,11 +12,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
 
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
@@ -58,7 +58,7 @@ func (w *world) RoundTrip(request *http.Request) (*http.Response, error) {
 }
 
 func run(t *testing.T, first *response, test func(*world)) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		w := &world{T: t, dir: t.TempDir(), stop: func() {}}
 		w.response.Store(first)
 		w.restart("https://provider")
