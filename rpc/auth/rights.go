@@ -93,6 +93,11 @@ func (r *Rights) May(tenant string) bool {
 	return slices.ContainsFunc(r.grants, func(g grant) bool { return g.names(tenant) })
 }
 
+// MayChange reports whether the rights include writing any of a tenant's keys.
+func (r *Rights) MayChange(tenant string) bool {
+	return slices.ContainsFunc(r.grants, func(g grant) bool { return g.write && g.names(tenant) })
+}
+
 // Covers reports whether one grant permits reading, or writing, a name and all names that begin with it.
 func (r *Rights) Covers(tenant, name string, write bool) bool {
 	for _, g := range r.grants {

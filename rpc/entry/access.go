@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -19,11 +20,12 @@ import (
 type access uint8
 
 const (
-	accessTenant     access = iota + 1 // The token must permit the request's tenant.
-	accessEachTenant                   // The token must permit the tenant of each operation in a stream.
-	accessTenantOrAdmin
-	accessAdmin
-	accessJoin // The token needs the role admin, or the role storage for the joining node.
+	accessTenant        access = iota + 1 // The token must permit the request's tenant. A scope checks each name.
+	accessEachTenant                      // The token must permit the tenant of each operation in a stream.
+	accessWholeTenant                     // The token must permit writing all keys of the request's tenant.
+	accessTenantOrAdmin                   // The token must meet accessTenant or accessAdmin.
+	accessAdmin                           // The token needs the role admin, or one of Method.roles.
+	accessJoin                            // The token needs the role admin, or the role storage for the joining node.
 )
 
 var (
@@ -148,7 +150,12 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 	if err := c.StillValid(); err != nil {
 		return err
 	}
+	if slices.ContainsFunc(m.roles, c.Has) {
+		return nil
+	}
 	switch m.access {
+	case accessWholeTenant:
+		return c.MayWrite(tenant, "")
 	case accessJoin:
 		switch {
 		case c.principal.Has(auth.AdminRole), c.principal.MayJoin(target):
@@ -160,6 +167,9 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 	case accessAdmin:
 		if c.principal.Has(auth.AdminRole) {
 			return nil
+		}
+		if m.roles != nil {
+			return fmt.Errorf("%w or %s", ErrNoAdmin, strings.Join(m.roles, " or "))
 		}
 		return ErrNoAdmin
 	case accessTenantOrAdmin:
@@ -176,16 +186,18 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 	return c.mayReach(tenant)
 }
 
-// callKey is the context key of the *Call in a request to add a storage node or to acquire a lease, and in a batch.
+// callKey is the context key of the *Call in a request that Gate.Serve handles.
 type callKey struct{}
 
-// CallOf returns the Call in the context of a request that has one (see callKey), or else a Call that needs no token.
+// CallOf returns the Call in a context from Gate.Serve, or else an empty Call.
 func CallOf(ctx context.Context) *Call {
 	if c, ok := ctx.Value(callKey{}).(*Call); ok {
 		return c
 	}
 	return new(Call)
 }
+
+func callerOf(ctx context.Context) *Caller { return CallOf(ctx).Caller }
 
 // IsAdmin reports whether the caller of AddStorageNode has the role admin, or needs no token.
 // The context must come from the Serve call of that request.
@@ -194,8 +206,11 @@ func IsAdmin(ctx context.Context) bool { return CallOf(ctx).Caller.admin() }
 // admin reports whether the caller has the role admin, or needs no token.
 func (c *Caller) admin() bool { return c == nil || c.principal.Has(auth.AdminRole) }
 
-// seesNodes reports whether errors for the caller may name storage nodes. Administrators and nodes know all nodes anyway.
-func (c *Caller) seesNodes() bool { return c.admin() || c.principal.Has(auth.StorageRole) }
+// Has reports whether the caller has a role, or the role admin, or needs no token.
+func (c *Caller) Has(role string) bool { return c.admin() || c.principal.Has(role) }
+
+// seesNodes reports whether errors for the caller may name storage nodes. These roles know all nodes anyway.
+func (c *Caller) seesNodes() bool { return c.Has(auth.StorageRole) || c.Has(auth.BackupRole) }
 
 // MayTrace fails if the caller may not see the trace of a request.
 func (c *Caller) MayTrace() error {

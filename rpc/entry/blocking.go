@@ -58,6 +58,7 @@ type blocked struct {
 func (g *Gate) block(ctx context.Context) *blocked {
 	b := g.blocked.Get().(*blocked)
 	b.gate, b.blocking, b.Began, b.ended = g, ctx, time.Now(), false
+	b.Caller = callerOf(ctx)
 	return b
 }
 

@@ -35,7 +35,22 @@ type Call struct {
 	Caller *Caller // The protocol sets Caller before Serve if the connection is already authenticated.
 	Began  time.Time
 
-	id string
+	id  string
+	ctx callContext
+}
+
+// callContext carries a Call under callKey. Unlike context.WithValue, it costs a request no allocation.
+type callContext struct {
+	context.Context
+	call *Call
+}
+
+// Value implements context.Context.
+func (c *callContext) Value(key any) any {
+	if key == (callKey{}) {
+		return c.call
+	}
+	return c.Context.Value(key)
 }
 
 // Source describes where a request came from. The methods are called only for logs and for counts of rejections.
@@ -138,10 +153,8 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 			return err
 		}
 	}
-	batch := c.Method == BatchWrite || c.Method == BatchRead || c.Method == BatchCalls
-	if c.Method.access == accessJoin || c.Method == acquireLease || batch {
-		ctx = context.WithValue(ctx, callKey{}, c)
-	}
+	c.ctx = callContext{ctx, c}
+	ctx = &c.ctx
 	if c.Method.waits() && c.Caller != nil {
 		return c.Caller.whileValid(ctx, handle)
 	}

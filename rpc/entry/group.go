@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -22,8 +23,9 @@ const MaxBatchItems = 1000
 // protocol calls Release. Only one goroutine may call these methods.
 type Group struct {
 	gate     *Gate
+	scope    scope
 	demand   limit.Demand
-	invalid  error // invalid is the error of the first invalid operation.
+	invalid  error // invalid is the error of the first invalid or forbidden operation.
 	grant    *limit.Grant
 	started  int
 	growth   limit.Need // growth is what the writes add to the tenant's storage at most.
@@ -36,12 +38,14 @@ type Group struct {
 }
 
 // NewGroup returns a group without operations.
-func (g *Gate) NewGroup() *Group { return &Group{gate: g} }
+func (g *Gate) NewGroup(caller *Caller, tenant string) *Group {
+	return &Group{gate: g, scope: g.Checker.scope(caller, tenant)}
+}
 
 // Add validates an operation, and adds the operation to the totals that Admit checks against the tenant's limits.
 func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	p.demand.Operations++
-	err := check.Key(r.Key, r.Raw)
+	err := cmp.Or(check.Key(r.Key, r.Raw), p.scope.permit(ofKeys, r.Key, !readOnly))
 	if err == nil && !readOnly && !r.Delete {
 		err = check.Value(r.Value, p.gate.opts.MaxValue)
 		p.demand.Bytes += len(r.Value)
@@ -54,13 +58,14 @@ func (p *Group) Add(r *KeyRequest, readOnly bool) {
 	}
 }
 
-// Invalid returns the error of the first invalid operation, or nil.
+// Invalid returns the error of the first invalid or forbidden operation, or nil.
 func (p *Group) Invalid() error { return p.invalid }
 
 // Admit checks all operations against the tenant's limits at once. The rate limit must let them start within
 // Gate.MaxTimeout. After an error, the group must not be used.
-func (p *Group) Admit(ctx context.Context, caller *Caller, tenant string) (err error) {
-	if err := caller.May(tenant); err != nil {
+func (p *Group) Admit(ctx context.Context) (err error) {
+	tenant := p.scope.tenant
+	if err := cmp.Or(p.scope.err, check.Tenant(tenant)); err != nil {
 		return err
 	}
 	p.grant, err = p.gate.admitAll(ctx, tenant, p.demand, p.gate.MaxTimeout())

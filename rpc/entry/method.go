@@ -2,6 +2,8 @@ package entry
 
 import (
 	"slices"
+
+	"github.com/pairdb/coordinator/rpc/auth"
 )
 
 // The values of Method.Operation.
@@ -18,9 +20,10 @@ type Method struct {
 	Operation string // Operation says what the method does to keys, or is OperationAdmin for other methods.
 
 	access    access
-	readOnly  bool // readOnly selects ReadTimeout, and keeps permitted requests out of the audit log.
-	deadlines bool // deadlines is set if the method's operations get their own deadlines, so its context needs no timeout.
-	long      bool // A long request has no timeout, and ends when the coordinator shuts down.
+	roles     []string // Each of these roles permits the method, whatever access says.
+	readOnly  bool     // readOnly selects ReadTimeout, and keeps permitted requests out of the audit log.
+	deadlines bool     // deadlines is set if the method's operations get their own deadlines, so its context needs no timeout.
+	long      bool     // A long request has no timeout, and ends when the coordinator shuts down.
 }
 
 // These methods are the kinds of requests for single keys.
@@ -50,7 +53,14 @@ var (
 )
 
 // FlushKeys deletes all keys of a tenant or of one database. The audit log records a flush.
-var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: accessTenant, long: true}
+var FlushKeys = &Method{Name: "FlushKeys", Operation: OperationDelete, access: accessWholeTenant, long: true}
+
+// These are the values of Method.roles.
+var (
+	backup    = []string{auth.BackupRole}
+	monitor   = []string{auth.MonitorRole}
+	observers = slices.Concat(monitor, backup)
+)
 
 var methods = slices.Concat(
 	[]*Method{
@@ -60,8 +70,11 @@ var methods = slices.Concat(
 		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, deadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},
 		{Name: "Explain", Operation: OperationRead, access: accessAdmin, readOnly: true},
-		{Name: "GetTenant", Operation: OperationAdmin, access: accessTenantOrAdmin, readOnly: true},
 		{Name: "ListRevocations", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
+		{Name: "PlanNodeChange", Operation: OperationAdmin, access: accessAdmin, readOnly: true},
+		{Name: "RepairReplicas", Operation: OperationAdmin, access: accessAdmin, long: true},
+		{Name: "ExportVersions", Operation: OperationAdmin, access: accessAdmin, roles: backup, long: true},
+		{Name: "RecordBackup", Operation: OperationAdmin, access: accessAdmin, roles: backup},
 		{Name: "AddStorageNode", Operation: OperationAdmin, access: accessJoin},
 	},
 	Method{Operation: OperationRead, access: accessTenant, readOnly: true}.named(
@@ -70,13 +83,16 @@ var methods = slices.Concat(
 		"WatchLease", "ScanKeys"),
 	Method{Operation: OperationAdmin, access: accessAdmin}.named(
 		"CreateTenant", "UpdateReplicationFactor", "DeleteTenant", "SetTenantLimits", "RemoveStorageNode",
-		"AcceptOlderDisks", "RecoverMetadata", "ApplyZones", "CancelMigration", "RecordBackup", "FinishUpgrade",
+		"AcceptOlderDisks", "RecoverMetadata", "ApplyZones", "CancelMigration", "FinishUpgrade",
 		"SwitchIdempotencyStore", "RevokeTokens"),
-	Method{Operation: OperationAdmin, access: accessAdmin, readOnly: true}.named(
-		"ListTenants", "GetTenantLimits", "ListStorageNodes", "PlanNodeChange", "GetMigrationStatus",
-		"ListMigrations", "BeginBackup", "EndBackup", "GetStatus", "GetUpgradeStatus", "ListCoordinators"),
-	Method{Operation: OperationAdmin, access: accessAdmin, long: true}.named(
-		"RepairReplicas", "ExportVersions"),
+	Method{Operation: OperationAdmin, access: accessTenantOrAdmin, roles: observers, readOnly: true}.named(
+		"GetTenant", "GetTenantLimits"),
+	Method{Operation: OperationAdmin, access: accessAdmin, roles: observers, readOnly: true}.named(
+		"ListTenants", "GetStatus"),
+	Method{Operation: OperationAdmin, access: accessAdmin, roles: monitor, readOnly: true}.named(
+		"ListStorageNodes", "GetMigrationStatus", "ListMigrations", "GetUpgradeStatus", "ListCoordinators"),
+	Method{Operation: OperationAdmin, access: accessAdmin, roles: backup, readOnly: true}.named(
+		"BeginBackup", "EndBackup"),
 )
 
 // named returns a copy of m for each name.

@@ -92,7 +92,7 @@ func (g *Gate) start(
 	deadline *time.Time, parent string, w Waiter, err error,
 ) bool {
 	if err == nil {
-		err = o.Caller.mayReach(r.Tenant)
+		err = g.Checker.scope(o.Caller, r.Tenant).permit(r.space, r.Key, o.Method != ReadKey)
 	}
 	if err == nil && r.Trace != nil {
 		err = o.Caller.MayTrace()

@@ -15,7 +15,7 @@ import (
 func (g *Gate) addParts() {
 	g.Listings = &listing.Lister{
 		List: func(ctx context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
-			return g.engine().Keys(ctx, r)
+			return g.Checker.scopeOf(ctx, r.Tenant).list(ctx, g.engine(), r)
 		},
 		Read: func(ctx context.Context, tenant, key string) (coord.ReadResult, error) {
 			return g.Read(ctx, &KeyRequest{Tenant: tenant, Key: key, Consistency: coord.Quorum.String()})
@@ -23,6 +23,9 @@ func (g *Gate) addParts() {
 		Closed: g.Traffic.Closed, Limiter: g.limiter, Timeout: g.opts.ReadTimeout,
 	}
 	g.Leases = lease.New(lease.Options{
+		Permit: func(ctx context.Context, tenant, name string, write bool) error {
+			return g.Checker.scopeOf(ctx, tenant).permit(ofLeases, name, write)
+		},
 		StartUpdate: func(ctx context.Context, r coord.UpdateRequest, done func(coord.UpdateResult, error)) {
 			g.engine().Transactions.StartUpdate(ctx, r, done)
 		},
@@ -33,6 +36,10 @@ func (g *Gate) addParts() {
 		Traffic: g.Traffic, Limiter: g.limiter, ReadTimeout: g.opts.ReadTimeout, WriteTimeout: g.opts.WriteTimeout,
 	})
 	g.Scripts = &scriptstore.Store{
+		MayWrite: func(ctx context.Context, tenant string) (some bool, all error) {
+			s := g.Checker.scopeOf(ctx, tenant)
+			return s.caller == nil || s.caller.principal.MayChange(tenant), s.permit(ofKeys, "", true)
+		},
 		Read: g.readInternal, Update: g.updateInternal, ClusterVersion: g.clusterVersion, Limiter: g.limiter,
 	}
 }
@@ -61,7 +68,7 @@ func resume(ctx context.Context) error {
 
 // readInternal reads an internal key from a quorum, within the tenant's limits.
 func (g *Gate) readInternal(ctx context.Context, tenant, key string) ([]byte, error) {
-	b, r := g.block(ctx), &KeyRequest{Tenant: tenant}
+	b, r := g.block(ctx), &KeyRequest{Tenant: tenant, space: ofScripts}
 	defer b.release()
 	b.Method, b.raw = ReadKey, true
 	read := coord.ReadRequest{Tenant: tenant, Key: key, Level: coord.Quorum, Deadline: b.Began.Add(g.opts.ReadTimeout)}
@@ -77,9 +84,10 @@ func (g *Gate) readInternal(ctx context.Context, tenant, key string) ([]byte, er
 func (g *Gate) updateInternal(ctx context.Context, u coord.UpdateRequest, renewal bool) (coord.UpdateResult, error) {
 	b := g.block(ctx)
 	defer b.release()
-	r, key := &KeyRequest{Tenant: u.Tenant, SkipQuota: true, renewsLease: renewal}, u.Key
+	r, key := &KeyRequest{Tenant: u.Tenant, SkipQuota: true, space: ofScripts, renewsLease: renewal}, u.Key
 	if u.Lease {
 		r.Key, key = u.Key, coord.LeaseKey(u.Key)
+		r.space = ofLeases
 	}
 	u.Update = g.Checker.withinLimits(u.Tenant, key, recordCharge{}, u.Update)
 	u.NeedsValue, u.Level, u.Deadline = true, coord.Quorum, b.Began.Add(g.opts.WriteTimeout)

@@ -30,6 +30,7 @@ type Transaction struct {
 	// The Gate sets Follow as in Operation.
 	Follow string
 
+	scope  scope
 	result coord.TransactionResult
 }
 
@@ -73,7 +74,8 @@ func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transactio
 	t.Trace = o.Trace
 	run := func() (err error) {
 		defer catch(&err)
-		if err := o.Caller.mayReach(t.Tenant); err != nil {
+		t.scope = g.Checker.scope(o.Caller, t.Tenant)
+		if err := t.scope.permitTransaction(t); err != nil {
 			return err
 		}
 		t.result, err = g.transact(o.context(), t, o.Began, o.Group)
@@ -92,6 +94,7 @@ func (g *Gate) transact(
 		return coord.TransactionResult{}, err
 	}
 	req := t.TransactionRequest
+	req.IdempotencyKey = t.scope.receiptName(t)
 	req.Deadline = limit.Earlier(ctx, deadline(began, g.opts.WriteTimeout, t.Timeout))
 	demand := limit.Demand{Operations: max(len(keys)+len(t.Leases)+len(t.Ranges), 1), Bytes: t.Bytes}
 	if t.Continues {
@@ -185,7 +188,8 @@ func (m *meter) run(view coord.ReadView) (map[string]coord.Mutation, any, error)
 	keys := map[string]struct{}{}
 	var invalid error // The transaction's function may use further keys, which were not validated with the request.
 	checked := func(key string) (coord.State, bool) {
-		if invalid = cmp.Or(invalid, check.Key(key, m.Raw)); invalid != nil {
+		invalid = cmp.Or(invalid, check.Key(key, m.Raw), m.scope.permit(ofKeys, key, false))
+		if invalid != nil {
 			return coord.State{}, false
 		}
 		keys[key] = struct{}{}
@@ -198,7 +202,11 @@ func (m *meter) run(view coord.ReadView) (map[string]coord.Mutation, any, error)
 	}
 	changes, response, err := m.Run(view)
 	for key, change := range changes {
+		invalid = cmp.Or(invalid, m.scope.permit(ofKeys, key, true))
 		before, _ := checked(key)
+		if invalid != nil {
+			break
+		}
 		m.gate.Checker.observe(m.Tenant, key, &before, &change)
 		if len(change.Value) > max(m.gate.opts.MaxValue, len(before.Value)) {
 			return nil, nil, check.Value(change.Value, m.gate.opts.MaxValue)

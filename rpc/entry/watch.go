@@ -59,6 +59,9 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 	if _, err := (&listing.Range{Tenant: req.Tenant, Prefix: req.Prefix}).Check(); err != nil {
 		return err
 	}
+	if err := g.Checker.scopeOf(ctx, req.Tenant).permit(ofKeys, req.Prefix, false); err != nil {
+		return err
+	}
 	r := coord.WatchRequest{Tenant: req.Tenant, Prefix: req.Prefix, FromNow: req.FromNow}
 	if req.Token != "" {
 		var err error

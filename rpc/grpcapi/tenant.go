@@ -5,6 +5,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 func (s *service) CreateTenant(
@@ -94,6 +95,9 @@ func (s *service) GetTenantLimits(
 	resp := &coordinatorpb.GetTenantLimitsResponse{
 		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits),
 		InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
+	}
+	if !entry.SeesUsage(ctx, t.ID) {
+		return resp, nil
 	}
 	if stored, err := s.admin.Engine().Cluster.StoredSizes(ctx, []coord.Tenant{t}); err == nil {
 		u := stored.Usage[0]

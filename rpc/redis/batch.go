@@ -163,7 +163,7 @@ func (e *executor) startSteps(j *job) bool {
 
 // admit validates the operations of one command, and checks them against the tenant's limits as one request.
 func (e *executor) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
-	group, readOnly := e.gate.NewGroup(), true
+	group, readOnly := e.gate.NewGroup(e.caller, e.tenant), true
 	for _, s := range steps {
 		r := e.request(s.Key, s.Op.(command.KeyOp))
 		_, reads := s.Op.(*command.Read)
@@ -172,7 +172,7 @@ func (e *executor) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
 	}
 	err := group.Invalid()
 	if err == nil {
-		err = group.Admit(e.ctx, e.caller, e.tenant)
+		err = group.Admit(e.ctx)
 	}
 	if err != nil {
 		return nil, e.fail(err, readOnly)

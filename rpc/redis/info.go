@@ -56,6 +56,13 @@ func parseInfo(c *connection, args [][]byte) command.Task {
 	if !all && !fresh || c.session.closed != nil || c.session.noTenant || c.noDatabase {
 		return command.Replied(formatInfo(sections))
 	}
+	// The count may come from a cache, which the gate does not see. Clients send a plain INFO when they connect.
+	switch err := c.session.caller.MayRead(c.session.tenant, ""); {
+	case err != nil && fresh:
+		return command.Replied(rejection(c.session.fail(err, true)))
+	case err != nil:
+		return command.Replied(formatInfo(sections[:len(sections)-1]))
+	}
 	return command.Task{Serial: func(command.Keyspace) resp.Reply {
 		counted, keyspace := c.session.countKeys(fresh), &sections[len(sections)-1]
 		for db, n := range counted.databases {

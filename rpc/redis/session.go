@@ -70,5 +70,8 @@ func (s *session) serveCall(call *entry.Call, timeout time.Duration, handle func
 	return nil
 }
 
+// MayWrite implements scripts.Session.
+func (s *session) MayWrite(key string) bool { return s.caller.MayWrite(s.tenant, key) == nil }
+
 // Memory implements scripts.Session.
 func (s *session) Memory() resp.Memory { return s.memory }

@@ -74,7 +74,7 @@ func (r *Request) checkAcquire() error {
 // Acquire acquires or renews a lease. A request with a fencing token only renews, and may bypass the tenant's
 // rate limits (see limit.Limiter.EnterRenewal).
 func (s *Service) Acquire(ctx context.Context, r *Request) (Lease, error) {
-	if err := r.checkAcquire(); err != nil {
+	if err := cmp.Or(r.checkAcquire(), s.opts.Permit(ctx, r.Tenant, r.Name, true)); err != nil {
 		return Lease{}, err
 	}
 	if r.Value != "" && s.opts.ClusterVersion() < coord.ClusterVersion2 {

@@ -19,7 +19,7 @@ func (s *Service) Waiting() int { return s.hub.Members() }
 
 // Read returns a lease. The LeaseState is the zero value if nobody holds the lease.
 func (s *Service) Read(ctx context.Context, tenant, name string) (leasewait.Sighting, error) {
-	if err := checkNames(tenant, name, ""); err != nil {
+	if err := cmp.Or(checkNames(tenant, name, ""), s.opts.Permit(ctx, tenant, name, false)); err != nil {
 		return leasewait.Sighting{}, err
 	}
 	pass, err := s.opts.Limiter.Enter(tenant, 0, limit.Within(ctx, s.opts.ReadTimeout))

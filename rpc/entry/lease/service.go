@@ -17,6 +17,8 @@ import (
 
 // Options are what a Service needs. All fields are required.
 type Options struct {
+	// Permit fails if the caller may not read, or write, a lease. Update checks that by itself, but waiting does not.
+	Permit func(ctx context.Context, tenant, name string, write bool) error
 	// Update runs a conditional operation at a quorum, within the tenant's limits. A response that is an error fails
 	// the call. A renewal may bypass the rate limits (see limit.Limiter.EnterRenewal).
 	Update func(ctx context.Context, r coord.UpdateRequest, renewal bool) (coord.UpdateResult, error)

@@ -43,6 +43,7 @@ func (*register) UntilDrain(ctx context.Context, run func(context.Context) error
 
 func (e *register) service() *Service {
 	return New(Options{
+		Permit: func(context.Context, string, string, bool) error { return nil },
 		Update: e.update,
 		StartUpdate: func(ctx context.Context, r coord.UpdateRequest, done func(coord.UpdateResult, error)) {
 			done(e.update(ctx, r, false))

@@ -22,6 +22,8 @@ type Store struct {
 	// Read and Update access an internal key at a quorum, within the tenant's limits. Only leases have renewals.
 	Read   func(ctx context.Context, tenant, key string) ([]byte, error)
 	Update func(ctx context.Context, r coord.UpdateRequest, renewal bool) (coord.UpdateResult, error)
+	// MayWrite reports whether the caller may write some of the tenant's keys, and fails unless it may write all.
+	MayWrite func(ctx context.Context, tenant string) (some bool, all error)
 
 	ClusterVersion func() coord.ClusterVersion
 	Limiter        *limit.Limiter
@@ -36,14 +38,24 @@ func (s *Store) Bucket(ctx context.Context, tenant string, digit byte) ([]Script
 	return decodeBucket(bucket), err
 }
 
-// Add puts a copy of a script into a bucket, where the script may displace older ones.
+// Add puts a copy of a script into a bucket, where the script may displace older ones. The script of a caller
+// that may write only some keys displaces no loaded script, and that of a mere reader is not stored.
 func (s *Store) Add(ctx context.Context, tenant string, digit byte, script Script) error {
+	switch some, err := s.MayWrite(ctx, tenant); {
+	case !some:
+		return nil
+	case err != nil:
+		script.From = FromEval
+	}
 	script.Source = bytes.Clone(script.Source)
 	return s.change(ctx, tenant, digit, len(script.Source), script.addTo)
 }
 
-// Clear empties a bucket.
+// Clear empties a bucket, for a caller that may write all keys.
 func (s *Store) Clear(ctx context.Context, tenant string, digit byte) error {
+	if _, err := s.MayWrite(ctx, tenant); err != nil {
+		return err
+	}
 	return s.change(ctx, tenant, digit, 0, func([]byte) []byte { return nil })
 }
 

@@ -13,6 +13,7 @@ import (
 func TestStoreWritesOnlyChanges(t *testing.T) {
 	keys, writes, version := map[string]coord.State{}, 0, coord.OldestClusterVersion
 	s := Store{
+		MayWrite: func(context.Context, string) (bool, error) { return true, nil },
 		Read: func(_ context.Context, _, key string) ([]byte, error) {
 			if !keys[key].Exists {
 				return nil, coord.ErrKeyNotFound

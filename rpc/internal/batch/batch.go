@@ -134,11 +134,11 @@ func newBatch(ctx context.Context, gate *entry.Gate, requests []entry.KeyRequest
 		call: entry.CallOf(ctx), began: time.Now(),
 		operations: make([]Operation, len(requests)), results: make(chan *Operation, len(requests)),
 	}
-	group := gate.NewGroup()
+	group := gate.NewGroup(b.call.Caller, requests[0].Tenant)
 	for i := range requests {
 		group.Add(&requests[i], readOnly)
 	}
-	err := group.Admit(ctx, nil, requests[0].Tenant)
+	err := group.Admit(ctx)
 	if err == nil {
 		b.group = group
 	}

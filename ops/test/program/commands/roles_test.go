@@ -52,6 +52,26 @@ func TestRoles(t *testing.T) {
 	run(admin, 0, "created", "tenant", "create", "shop")
 	run(shop, 0, "", "put", "k", "v", "-tenant", "shop")
 
+	cart := token("cart", "-tenant", "shop", "-write", "a,b ", "-write", "c:", "-read", "")
+	backup, monitor, saved := token("backup", "-role", "backup"), token("monitor", "-role", "monitor"), t.TempDir()+"/"
+	run(cart, 0, "v", "get", "k", "-tenant", "shop")
+	run(cart, 0, "", "put", "a,b 1", "v", "-tenant", "shop")
+	run(cart, 0, "", "put", "c:1", "v", "-tenant", "shop")
+	run(cart, 1, "no grant", "put", "a,b", "v", "-tenant", "shop")
+	run(shop, 0, "", "tenant", "limits", "shop")
+	run(backup, 0, "", "backup", "-out", saved)
+	run(monitor, 1, "lacks the role admin or backup", "backup", "-out", saved)
+	run(monitor, 0, "storage-1", "status")
+	run(monitor, 0, "", "node", "scale-down", "-check", "storage", "4")
+	for _, args := range [][]string{
+		{"-tenant", "shop", "-role", "admin", "-read", "a"}, {"-role", "monitor", "-read", "a"},
+		{"-tenant", "shop:write", "-read", "a"}, {"-tenant", "shop", "-write", "\x01"},
+	} {
+		if made, _, code := harness.RunCommand(t, nil, append([]string{"token", "-dev", saved}, args...)...); code != 2 {
+			t.Errorf("token %q: exit %d, want 2: %s", args, code, made)
+		}
+	}
+
 	// Through the link, storage-2 responds at another address, as an impostor with its UUID would.
 	link := harness.StartLink(t)
 	link.LeadTo(nodes[1].GRPC)

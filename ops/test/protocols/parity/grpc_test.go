@@ -85,7 +85,7 @@ func (c *grpcClient) requests() (all []request) {
 		switch {
 		case name == "ListCoordinators":
 			r.scope = ofSession
-		case name == "GetTenant", name == "WatchKeys", name == "Explain":
+		case name == "GetTenant", name == "GetTenantLimits", name == "WatchKeys", name == "Explain":
 			r.scope = ofTenant
 		case operation == entry.OperationAdmin:
 			r.scope = ofCluster
@@ -139,7 +139,7 @@ func fill(m protoreflect.Message, keys []string, value string) {
 		switch f := fields.Get(i); f.Name() {
 		case "tenant_id":
 			m.Set(f, text(cluster.Tenant))
-		case "key", "name":
+		case "key", "name", "prefix":
 			m.Set(f, text(keys[0]))
 		case "value":
 			if f.Kind() == protoreflect.BytesKind { // The value of a lease is text, and has a limit of its own.

@@ -29,6 +29,8 @@ type Session interface {
 	command.Keyspace
 	Store
 	Memory() resp.Memory
+	// MayWrite reports whether the client may change a key, given as stored.
+	MayWrite(key string) bool
 	// Continue calls list, which lists keys for a script. The bytes that the script has used do not stop the listing.
 	Continue(list func())
 }

@@ -93,6 +93,8 @@ func (r *Request) Task(m *command.MultiKey) command.Task {
 	keys := m.Keys()
 	switch {
 	case r.long || slices.ContainsFunc(keys, func(key string) bool { return key != keys[0] }):
+	case len(keys) > 0 && len(m.Writes) == 0 && !r.readOnly() && !r.space.MayWrite(keys[0]):
+		// The script may only read. An update would be forbidden, while a transaction is judged by what it does.
 	case len(keys) > 0:
 		return command.OnKey(keys[0], r.onKey(keys[0]))
 	case len(r.calls) == 0: // Only a MULTI block without keys and scripts runs at once, bypassing the tenant's limits.

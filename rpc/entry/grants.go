@@ -1,0 +1,185 @@
+package entry
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// These errors name no key, because a script may have computed the key.
+var (
+	errNoRead   = fmt.Errorf("%w: no grant of the token allows reading this name or range", errForbidden)
+	errNoWrite  = fmt.Errorf("%w: no grant of the token allows writing this name or range", errForbidden)
+	errNoCaller = errors.New("the operation has no authenticated caller")
+)
+
+// namespace says what a name belongs to.
+type namespace uint8
+
+const (
+	ofKeys    namespace = iota // The name is that of a key as stored (see package keyname).
+	ofLeases                   // The name is that of a lease.
+	ofScripts                  // All callers of a tenant share its scripts, by the rules of package scriptstore.
+)
+
+// scope is what one caller may do in one tenant. Every path from a Gate to the keys of the Engine asks a scope first.
+type scope struct {
+	caller *Caller
+	tenant string
+	err    error // err, if set, refuses everything.
+}
+
+// scope checks the caller's access to a tenant. If requests need a token, a missing caller may do nothing, so that a
+// protocol which forgets to pass on the caller fails.
+func (c *Checker) scope(caller *Caller, tenant string) scope {
+	if caller == nil && c.opts.Auth != nil {
+		return scope{err: errNoCaller}
+	}
+	return scope{caller, tenant, caller.mayReach(tenant)}
+}
+
+// scopeOf returns the scope of the request for which Gate.Serve has made ctx.
+func (c *Checker) scopeOf(ctx context.Context, tenant string) scope {
+	return c.scope(callerOf(ctx), tenant)
+}
+
+// MayRead fails unless one grant permits reading all keys that begin with a prefix. The Gate checks its own operations,
+// so only those who show facts about keys from another source call MayRead.
+func (c *Caller) MayRead(tenant, prefix string) error {
+	return scope{c, tenant, c.mayReach(tenant)}.permit(ofKeys, prefix, false)
+}
+
+// MayWrite is like MayRead, for writing.
+func (c *Caller) MayWrite(tenant, prefix string) error {
+	return scope{c, tenant, c.mayReach(tenant)}.permit(ofKeys, prefix, true)
+}
+
+// SeesUsage reports whether the caller of a request may learn how much a tenant stores, which depends on all its keys.
+// The context must come from the Serve call of that request.
+func SeesUsage(ctx context.Context, tenant string) bool {
+	c := callerOf(ctx)
+	return slices.ContainsFunc(observers, c.Has) || c.MayRead(tenant, "") == nil
+}
+
+// permit fails unless one grant covers a name, and so all names that begin with it.
+func (s scope) permit(space namespace, name string, write bool) error {
+	if s.err != nil || s.caller == nil || space == ofScripts {
+		return s.err
+	}
+	if space == ofKeys && keyname.Database(name) > 0 {
+		name = name[len(keyname.OtherDatabases)+1:] // A grant applies to every Redis database.
+	}
+	switch {
+	case s.caller.principal.Covers(s.tenant, name, write):
+		return nil
+	case write:
+		return errNoWrite
+	}
+	return errNoRead
+}
+
+// partial reports whether the caller must not see some of the tenant's keys.
+func (s scope) partial() bool { return s.permit(ofKeys, "", false) != nil }
+
+// commonPrefix returns a prefix of all names that begin with prefix and lie in [start, end). An empty end is no limit.
+func commonPrefix(prefix, start, end string) string {
+	n := 0
+	for n < min(len(start), len(end)) && start[n] == end[n] {
+		n++
+	}
+	if n < len(start) && n == len(end)-1 && start[n]+1 == end[n] { // All names in ["a/", "a0") begin with "a/".
+		n++
+	}
+	if n > len(prefix) {
+		return start[:n]
+	}
+	return prefix
+}
+
+// permitTransaction checks all that a transaction declares, in both branches, before any receipt is read.
+func (s scope) permitTransaction(t *Transaction) error {
+	err := s.err
+	for _, key := range t.Reads {
+		err = cmp.Or(err, s.permit(ofKeys, key, false))
+	}
+	for _, key := range t.Writes {
+		err = cmp.Or(err, s.permit(ofKeys, key, true))
+	}
+	for _, r := range t.Ranges {
+		err = cmp.Or(err, s.permit(ofKeys, commonPrefix(r.Prefix, r.Start, r.End), r.Deletes))
+	}
+	for _, name := range t.Leases {
+		err = cmp.Or(err, s.permit(ofLeases, name, false))
+	}
+	return err
+}
+
+// receiptName returns the idempotency key under which a permitted transaction is remembered. Each prefix of a grant has
+// its own keys, or a caller could probe and occupy those of others. Stamped keys are random, and stay as they are, so
+// that a client's automatic retry is recognized with any token.
+func (s scope) receiptName(t *Transaction) string {
+	if t.IdempotencyKey == "" || t.Stamp != 0 {
+		return t.IdempotencyKey
+	}
+	written := firstWritten(t)
+	shortest := sort.Search(len(written), func(n int) bool { return s.permit(ofKeys, written[:n], true) == nil })
+	if shortest == 0 {
+		return t.IdempotencyKey
+	}
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(written[:shortest]+"\x00"+t.IdempotencyKey)))
+}
+
+// firstWritten returns a key that a transaction may write, or else the prefix of a range that it may delete, or "".
+func firstWritten(t *Transaction) string {
+	if len(t.Writes) > 0 {
+		return t.Writes[0]
+	}
+	for _, r := range t.Ranges {
+		if r.Deletes {
+			return commonPrefix(r.Prefix, r.Start, r.End)
+		}
+	}
+	return ""
+}
+
+// list returns a page of a listing that lies within one grant.
+func (s scope) list(ctx context.Context, e *Engine, r coord.KeysRequest) (coord.KeysPage, error) {
+	space := ofKeys
+	if r.Leases {
+		space = ofLeases
+	}
+	if err := s.permit(space, commonPrefix(r.Prefix, r.Start, r.End), false); err != nil {
+		return coord.KeysPage{}, err
+	}
+	for {
+		page, err := e.Keys(ctx, r)
+		if err != nil || page.Next == nil || page.Next.Order != coord.ByToken || !s.partial() {
+			return page, err
+		}
+		// In the order of tokens, a page may end at any key of the tenant, which the page token would reveal.
+		if last := lastListed(&page); last != "" {
+			page.Next.Position = coord.Position{Token: ring.KeyToken(r.Tenant, last), Keyspace: r.Tenant, Key: last}
+			return page, nil
+		}
+		r.After = page.Next
+	}
+}
+
+// lastListed returns the stored name of a page's last key or lease, or "".
+func lastListed(page *coord.KeysPage) string {
+	switch {
+	case len(page.Keys) > 0:
+		return page.Keys[len(page.Keys)-1]
+	case len(page.Leases) > 0:
+		return coord.LeaseKey(page.Leases[len(page.Leases)-1].Name)
+	}
+	return ""
+}
