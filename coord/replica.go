@@ -317,6 +317,11 @@ type ScanRequest struct {
 	Start, End string // Start is the lowest key to list, and End the key above the highest. An empty End means no limit.
 	// Skip has the prefixes of keys that are not listed. Nodes before release 0.3.0 ignore Skip in a scan by token.
 	Skip []string
+	// Brief asks a scan by name for what a listing of keys needs: the items have a Size, and may lack everything but
+	// Position, Value, EndsFolder, and Head without its Clock. Nodes before release 0.3.0 ignore Brief and Delimiter.
+	Brief bool
+	// Delimiter lets a brief scan leave out the rest of a folder (see Folder) after the folder's first live key.
+	Delimiter string
 	// A nonzero DeadFor limits the scan to the candidates for garbage collection:
 	//   - tombstones and expired versions that the node has held for at least DeadFor by Heartbeat.Clock, and whose
 	//     timestamps are before the node's wall clock,
@@ -377,6 +382,10 @@ type ScanPage struct {
 
 // ScanItem is one key that a replica holds, possibly as a tombstone.
 type ScanItem struct {
+	Size       int32 // Size is the length of the stored value in bytes, if Sized is set (see ScanRequest.Brief).
+	Sized      bool
+	EndsFolder bool // EndsFolder is set if the node may have left out the further keys of this key's folder.
+
 	Position  Position
 	Head      Head
 	Value     []byte

@@ -2,6 +2,7 @@ package coord
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -122,7 +123,7 @@ type KeysRequest struct {
 	Start, End string
 	Reverse    bool // Reverse lists the same names from the highest.
 	// After is KeysPage.Next of the previous page, or nil for the first page. The listing keeps the order of After.
-	// A first page is ordered by name. If the cluster cannot list by name yet, a request without Start, End and Reverse
+	// A first page is ordered by name. If the cluster cannot list by name yet, a request that is not Ranged
 	// is ordered by token instead, and any other request fails.
 	After  *Cursor
 	Limit  int  // Limit is the maximum number of keys, from 1 to MaxScanPage.
@@ -130,16 +131,34 @@ type KeysRequest struct {
 	// Undecided makes the listing include deleted or expired keys that are locked, or whose last version may be uncommitted.
 	Undecided bool
 	Values    bool // Values asks for small values along with the keys (see KeysPage.Values).
+	Metadata  bool // Metadata asks for KeysPage.Metadata.
+	// Delimiter lists each folder (see Folder) once, instead of its keys. A folder counts as one key towards Limit.
+	Delimiter string
+}
+
+// Folder returns a key up to and including the first delimiter after the prefix, or "" if the key has no such part.
+func Folder(key, prefix, delimiter string) string {
+	if delimiter == "" || !strings.HasPrefix(key, prefix) {
+		return ""
+	}
+	_, rest, found := strings.Cut(key[len(prefix):], delimiter)
+	if !found {
+		return ""
+	}
+	return key[:len(key)-len(rest)]
 }
 
 // Ranged reports whether the request makes sense only in the order of names.
-func (r *KeysRequest) Ranged() bool { return r.Start != "" || r.End != "" || r.Reverse }
+func (r *KeysRequest) Ranged() bool {
+	return r.Start != "" || r.End != "" || r.Reverse || r.Delimiter != ""
+}
 
 // Cursor is the place after which a listing continues. The zero Cursor is the start of a listing by token, which reads
 // a whole tenant at less cost than a listing by name.
 type Cursor struct {
 	Order Order
 	Position
+	PastFolder bool // PastFolder continues after the whole folder that contains Key.
 }
 
 // KeysPage is a page of keys. Next is nil at the end.
@@ -151,8 +170,20 @@ type KeysPage struct {
 	Leases   []HeldLease // Leases replaces Keys if KeysRequest.Leases is set.
 	Next     *Cursor
 	// Values has the committed values of up to ShortValueBytes each, in the order of Keys and up to a total size.
-	Values []ListedValue
+	Values   []ListedValue
+	Metadata []KeyMetadata // Metadata[i] describes Keys[i], if KeysRequest.Metadata is set.
+	Prefixes []string      // Prefixes has the folders with a live key, in the order of the listing.
 }
+
+// KeyMetadata describes a value.
+type KeyMetadata struct {
+	Change  ChangeID
+	Size    int   // Size is the length in bytes, or UnknownSize.
+	Expires int64 // Expires is as in ListedValue.
+}
+
+// UnknownSize is the size of a listed value that was just changing, or that only nodes before release 0.3.0 hold.
+const UnknownSize = -1
 
 // ListedValue is the value of a key in a KeysPage.
 type ListedValue struct {

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -148,6 +149,7 @@ func (n *Node) scan(
 	ctx context.Context, r pebble.Reader, indexed bool, req *coord.ScanRequest,
 ) (page coord.ScanPage, err error) {
 	now, wall, walked := n.clock.now(), n.opts.Wall(), *req
+	walked.Skip = slices.Clip(req.Skip) // The walk appends the folder that it is leaving.
 	if !indexed {
 		walked.Keyspace = ""
 	}
@@ -166,6 +168,14 @@ func (n *Node) scan(
 			if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
 				// A lease that cannot be decoded does not fail the scan. A client gets the error when acquiring that lease.
 				item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.inline}, held)
+			}
+			if req.Brief {
+				item.Size, item.Sized = int32(rec.size), true
+				folder := coord.Folder(at.Key, req.Prefix, req.Delimiter)
+				item.EndsFolder = folder != "" && rec.head.Live(wall)
+				if item.EndsFolder {
+					walked.Skip = append(walked.Skip[:len(req.Skip)], folder)
+				}
 			}
 			if req.DeadFor != 0 {
 				item.Dead, listed = deadFor(&item, held, wall, req)
@@ -193,7 +203,7 @@ func (n *Node) scan(
 	if req.Order == coord.ByToken {
 		err = n.records.walk(ctx, r, walked, add)
 	} else {
-		err = n.names.walk(ctx, req, add)
+		err = n.names.walk(ctx, &walked, add)
 		n.names.finishPage(req, &page)
 	}
 	return page, err

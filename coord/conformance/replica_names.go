@@ -21,6 +21,7 @@ var nameCases = []struct {
 	{"a scan by name keeps to its range, in both directions and in pages", scanRanges},
 	{"a scan by name needs cluster version 2, and then finds the older keys", scanOlderNames},
 	{"a scan by name has the current versions and short values", scanNamedVersions},
+	{"a brief scan has sizes, and leaves each folder after a live key", scanBrief},
 	{"a scan by name rejects what only a scan by token can do", scanNamesRejected},
 }
 
@@ -161,5 +162,28 @@ func scanNamesRejected(c *replicaCase) {
 		if _, err := c.r.Scan(context.Background(), req); !strings.Contains(fmt.Sprint(err), "a scan by name needs") {
 			c.t.Errorf("request %d: got error %v", i, err)
 		}
+	}
+}
+
+func scanBrief(c *replicaCase) {
+	c.open()
+	c.apply("t", "p/a/1", deletion(now(), "c1"))
+	for key, size := range map[string]int{"p/a/2": 0, "p/a/3": 1, "p/b": coord.ShortValueBytes + 1, "p/c": 2} {
+		c.apply("t", key, version(now(), key, strings.Repeat("v", size)))
+	}
+	req := byName("t")
+	req.Prefix, req.Delimiter, req.Brief, req.ValueBytes = "p/", "/", true, 1<<20
+	var got []string
+	for _, item := range c.scanNames(req) {
+		at := item.Position
+		if !item.Sized || at.Token != ring.KeyToken(at.Keyspace, at.Key) {
+			c.t.Errorf("%+v lacks its size or position", item)
+		}
+		got = append(got, fmt.Sprintf("%s %d %t %t %s",
+			item.Head.Writer.ID, item.Size, item.EndsFolder, item.Valued, item.Value))
+	}
+	want := []string{"c1 0 false true ", "p/a/2 0 true true ", "p/b 4097 false false ", "p/c 2 false true vv"}
+	if !slices.Equal(got, want) {
+		c.t.Errorf("got %q, want %q", got, want)
 	}
 }

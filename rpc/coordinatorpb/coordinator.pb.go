@@ -3593,8 +3593,15 @@ type ListKeysRequest struct {
 	End           string `protobuf:"bytes,6,opt,name=end,proto3" json:"end,omitempty"`
 	Reverse       bool   `protobuf:"varint,7,opt,name=reverse,proto3" json:"reverse,omitempty"`
 	IncludeValues bool   `protobuf:"varint,8,opt,name=include_values,json=includeValues,proto3" json:"include_values,omitempty"` // The response has the value of each key, as a read at quorum would return it.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// A key that contains the delimiter after the prefix is not listed. Its folder is, once: the key up to and including
+	// the first such delimiter. A folder counts as one key towards page_size.
+	Delimiter string `protobuf:"bytes,9,opt,name=delimiter,proto3" json:"delimiter,omitempty"`
+	After     string `protobuf:"bytes,10,opt,name=after,proto3" json:"after,omitempty"` // Only keys and folders whose names come after this one, in the direction of the listing.
+	// The response describes the value of each key. For a single key, set prefix to the key, and end to the key followed
+	// by the byte 1. Only the replicas of that key are asked then.
+	IncludeMetadata bool `protobuf:"varint,11,opt,name=include_metadata,json=includeMetadata,proto3" json:"include_metadata,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListKeysRequest) Reset() {
@@ -3683,21 +3690,109 @@ func (x *ListKeysRequest) GetIncludeValues() bool {
 	return false
 }
 
+func (x *ListKeysRequest) GetDelimiter() string {
+	if x != nil {
+		return x.Delimiter
+	}
+	return ""
+}
+
+func (x *ListKeysRequest) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+func (x *ListKeysRequest) GetIncludeMetadata() bool {
+	if x != nil {
+		return x.IncludeMetadata
+	}
+	return false
+}
+
+// KeyMetadata describes a value as a read at quorum would return it.
+type KeyMetadata struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	Size          int64                  `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`                                    // bytes
+	ExpiresAtMs   int64                  `protobuf:"varint,3,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"` // Unix milliseconds; 0: never
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyMetadata) Reset() {
+	*x = KeyMetadata{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyMetadata) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyMetadata) ProtoMessage() {}
+
+func (x *KeyMetadata) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyMetadata.ProtoReflect.Descriptor instead.
+func (*KeyMetadata) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *KeyMetadata) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *KeyMetadata) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *KeyMetadata) GetExpiresAtMs() int64 {
+	if x != nil {
+		return x.ExpiresAtMs
+	}
+	return 0
+}
+
 type ListKeysResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keys          []string               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`                                          // a page before the last one may also be empty
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"` // empty on the last page
 	// The listing is ordered by name, and obeys start, end and reverse. The field is false until the upgrade from 0.1.0 is
 	// finished and the storage nodes have built their index. A client that has asked for a range must then fail.
-	Ordered       bool            `protobuf:"varint,3,opt,name=ordered,proto3" json:"ordered,omitempty"`
-	Values        []*ScannedValue `protobuf:"bytes,4,rep,name=values,proto3" json:"values,omitempty"` // With include_values, each key has one entry. Large values make a page shorter.
+	Ordered  bool            `protobuf:"varint,3,opt,name=ordered,proto3" json:"ordered,omitempty"`
+	Values   []*ScannedValue `protobuf:"bytes,4,rep,name=values,proto3" json:"values,omitempty"`     // With include_values, each key has one entry. Large values make a page shorter.
+	Prefixes []string        `protobuf:"bytes,5,rep,name=prefixes,proto3" json:"prefixes,omitempty"` // the folders that have a live key, each with its delimiter, in the listing's order
+	Metadata []*KeyMetadata  `protobuf:"bytes,6,rep,name=metadata,proto3" json:"metadata,omitempty"` // With include_metadata, each key has one entry.
+	// These two fields repeat those of the request. A client must fail if they differ, or if metadata is missing: a
+	// coordinator before release 0.3.0 has then ignored the option.
+	Delimiter     string `protobuf:"bytes,7,opt,name=delimiter,proto3" json:"delimiter,omitempty"`
+	After         string `protobuf:"bytes,8,opt,name=after,proto3" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3709,7 +3804,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[41]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3722,7 +3817,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{41}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListKeysResponse) GetKeys() []string {
@@ -3753,6 +3848,34 @@ func (x *ListKeysResponse) GetValues() []*ScannedValue {
 	return nil
 }
 
+func (x *ListKeysResponse) GetPrefixes() []string {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
+func (x *ListKeysResponse) GetMetadata() []*KeyMetadata {
+	if x != nil {
+		return x.Metadata
+	}
+	return nil
+}
+
+func (x *ListKeysResponse) GetDelimiter() string {
+	if x != nil {
+		return x.Delimiter
+	}
+	return ""
+}
+
+func (x *ListKeysResponse) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
 type ScanKeysRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	TenantId    string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
@@ -3764,17 +3887,21 @@ type ScanKeysRequest struct {
 	Raw           bool `protobuf:"varint,5,opt,name=raw,proto3" json:"raw,omitempty"` // as in ReadKeyValueRequest: list all databases
 	// The range has the names from start, included, to end, excluded, in the order of bytes. An empty end means no limit.
 	// With reverse, the same range is listed from its end. The range combines with prefix.
-	Start         string `protobuf:"bytes,6,opt,name=start,proto3" json:"start,omitempty"`
-	End           string `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
-	Reverse       bool   `protobuf:"varint,8,opt,name=reverse,proto3" json:"reverse,omitempty"`
-	AnyOrder      bool   `protobuf:"varint,9,opt,name=any_order,json=anyOrder,proto3" json:"any_order,omitempty"` // The keys may come in any order, which costs less for a whole tenant. A range overrides this field.
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Start    string `protobuf:"bytes,6,opt,name=start,proto3" json:"start,omitempty"`
+	End      string `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
+	Reverse  bool   `protobuf:"varint,8,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	AnyOrder bool   `protobuf:"varint,9,opt,name=any_order,json=anyOrder,proto3" json:"any_order,omitempty"` // The keys may come in any order, which costs less for a whole tenant. A range overrides this field.
+	// These three fields are as in ListKeysRequest. include_metadata excludes raw.
+	Delimiter       string `protobuf:"bytes,10,opt,name=delimiter,proto3" json:"delimiter,omitempty"`
+	After           string `protobuf:"bytes,11,opt,name=after,proto3" json:"after,omitempty"`
+	IncludeMetadata bool   `protobuf:"varint,12,opt,name=include_metadata,json=includeMetadata,proto3" json:"include_metadata,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ScanKeysRequest) Reset() {
 	*x = ScanKeysRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3786,7 +3913,7 @@ func (x *ScanKeysRequest) String() string {
 func (*ScanKeysRequest) ProtoMessage() {}
 
 func (x *ScanKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[42]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3799,7 +3926,7 @@ func (x *ScanKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanKeysRequest.ProtoReflect.Descriptor instead.
 func (*ScanKeysRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{42}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ScanKeysRequest) GetTenantId() string {
@@ -3865,6 +3992,27 @@ func (x *ScanKeysRequest) GetAnyOrder() bool {
 	return false
 }
 
+func (x *ScanKeysRequest) GetDelimiter() string {
+	if x != nil {
+		return x.Delimiter
+	}
+	return ""
+}
+
+func (x *ScanKeysRequest) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+func (x *ScanKeysRequest) GetIncludeMetadata() bool {
+	if x != nil {
+		return x.IncludeMetadata
+	}
+	return false
+}
+
 type ScannedValue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint32                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of its key in the same message
@@ -3877,7 +4025,7 @@ type ScannedValue struct {
 
 func (x *ScannedValue) Reset() {
 	*x = ScannedValue{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3889,7 +4037,7 @@ func (x *ScannedValue) String() string {
 func (*ScannedValue) ProtoMessage() {}
 
 func (x *ScannedValue) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3902,7 +4050,7 @@ func (x *ScannedValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScannedValue.ProtoReflect.Descriptor instead.
 func (*ScannedValue) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{43}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ScannedValue) GetIndex() uint32 {
@@ -3940,14 +4088,19 @@ type ScanKeysResponse struct {
 	Values      []*ScannedValue        `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"`                              // with include_values, in the order of the keys
 	// The listing is ordered by name, and obeys start, end and reverse. The field is false until the upgrade from 0.1.0 is
 	// finished and the storage nodes have built their index. A client that has asked for a range must then fail.
-	Ordered       bool `protobuf:"varint,4,opt,name=ordered,proto3" json:"ordered,omitempty"`
+	Ordered bool `protobuf:"varint,4,opt,name=ordered,proto3" json:"ordered,omitempty"`
+	// These four fields are as in ListKeysResponse.
+	Prefixes      []string       `protobuf:"bytes,5,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
+	Metadata      []*KeyMetadata `protobuf:"bytes,6,rep,name=metadata,proto3" json:"metadata,omitempty"`
+	Delimiter     string         `protobuf:"bytes,7,opt,name=delimiter,proto3" json:"delimiter,omitempty"`
+	After         string         `protobuf:"bytes,8,opt,name=after,proto3" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScanKeysResponse) Reset() {
 	*x = ScanKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3959,7 +4112,7 @@ func (x *ScanKeysResponse) String() string {
 func (*ScanKeysResponse) ProtoMessage() {}
 
 func (x *ScanKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3972,7 +4125,7 @@ func (x *ScanKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanKeysResponse.ProtoReflect.Descriptor instead.
 func (*ScanKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{44}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ScanKeysResponse) GetKeys() []string {
@@ -4003,6 +4156,34 @@ func (x *ScanKeysResponse) GetOrdered() bool {
 	return false
 }
 
+func (x *ScanKeysResponse) GetPrefixes() []string {
+	if x != nil {
+		return x.Prefixes
+	}
+	return nil
+}
+
+func (x *ScanKeysResponse) GetMetadata() []*KeyMetadata {
+	if x != nil {
+		return x.Metadata
+	}
+	return nil
+}
+
+func (x *ScanKeysResponse) GetDelimiter() string {
+	if x != nil {
+		return x.Delimiter
+	}
+	return ""
+}
+
+func (x *ScanKeysResponse) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
 type WatchKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
@@ -4016,7 +4197,7 @@ type WatchKeysRequest struct {
 
 func (x *WatchKeysRequest) Reset() {
 	*x = WatchKeysRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4028,7 +4209,7 @@ func (x *WatchKeysRequest) String() string {
 func (*WatchKeysRequest) ProtoMessage() {}
 
 func (x *WatchKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4041,7 +4222,7 @@ func (x *WatchKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchKeysRequest.ProtoReflect.Descriptor instead.
 func (*WatchKeysRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{45}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *WatchKeysRequest) GetTenantId() string {
@@ -4094,7 +4275,7 @@ type WatchKeysResponse struct {
 
 func (x *WatchKeysResponse) Reset() {
 	*x = WatchKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4106,7 +4287,7 @@ func (x *WatchKeysResponse) String() string {
 func (*WatchKeysResponse) ProtoMessage() {}
 
 func (x *WatchKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4119,7 +4300,7 @@ func (x *WatchKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchKeysResponse.ProtoReflect.Descriptor instead.
 func (*WatchKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{46}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *WatchKeysResponse) GetChanges() []*KeyChange {
@@ -4161,7 +4342,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4173,7 +4354,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4186,7 +4367,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{47}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -4262,7 +4443,7 @@ type CreateTenantRequest struct {
 
 func (x *CreateTenantRequest) Reset() {
 	*x = CreateTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4274,7 +4455,7 @@ func (x *CreateTenantRequest) String() string {
 func (*CreateTenantRequest) ProtoMessage() {}
 
 func (x *CreateTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4287,7 +4468,7 @@ func (x *CreateTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenantRequest.ProtoReflect.Descriptor instead.
 func (*CreateTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{48}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CreateTenantRequest) GetTenantId() string {
@@ -4317,7 +4498,7 @@ type CreateTenantResponse struct {
 
 func (x *CreateTenantResponse) Reset() {
 	*x = CreateTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4510,7 @@ func (x *CreateTenantResponse) String() string {
 func (*CreateTenantResponse) ProtoMessage() {}
 
 func (x *CreateTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4523,7 @@ func (x *CreateTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenantResponse.ProtoReflect.Descriptor instead.
 func (*CreateTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{49}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CreateTenantResponse) GetSuccess() bool {
@@ -4390,7 +4571,7 @@ type UpdateReplicationFactorRequest struct {
 
 func (x *UpdateReplicationFactorRequest) Reset() {
 	*x = UpdateReplicationFactorRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4402,7 +4583,7 @@ func (x *UpdateReplicationFactorRequest) String() string {
 func (*UpdateReplicationFactorRequest) ProtoMessage() {}
 
 func (x *UpdateReplicationFactorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4415,7 +4596,7 @@ func (x *UpdateReplicationFactorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateReplicationFactorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateReplicationFactorRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{50}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *UpdateReplicationFactorRequest) GetTenantId() string {
@@ -4447,7 +4628,7 @@ type UpdateReplicationFactorResponse struct {
 
 func (x *UpdateReplicationFactorResponse) Reset() {
 	*x = UpdateReplicationFactorResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4459,7 +4640,7 @@ func (x *UpdateReplicationFactorResponse) String() string {
 func (*UpdateReplicationFactorResponse) ProtoMessage() {}
 
 func (x *UpdateReplicationFactorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4472,7 +4653,7 @@ func (x *UpdateReplicationFactorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateReplicationFactorResponse.ProtoReflect.Descriptor instead.
 func (*UpdateReplicationFactorResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{51}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *UpdateReplicationFactorResponse) GetSuccess() bool {
@@ -4533,7 +4714,7 @@ type GetTenantRequest struct {
 
 func (x *GetTenantRequest) Reset() {
 	*x = GetTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4545,7 +4726,7 @@ func (x *GetTenantRequest) String() string {
 func (*GetTenantRequest) ProtoMessage() {}
 
 func (x *GetTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4558,7 +4739,7 @@ func (x *GetTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantRequest.ProtoReflect.Descriptor instead.
 func (*GetTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{52}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GetTenantRequest) GetTenantId() string {
@@ -4583,7 +4764,7 @@ type GetTenantResponse struct {
 
 func (x *GetTenantResponse) Reset() {
 	*x = GetTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4595,7 +4776,7 @@ func (x *GetTenantResponse) String() string {
 func (*GetTenantResponse) ProtoMessage() {}
 
 func (x *GetTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4608,7 +4789,7 @@ func (x *GetTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantResponse.ProtoReflect.Descriptor instead.
 func (*GetTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{53}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GetTenantResponse) GetSuccess() bool {
@@ -4670,7 +4851,7 @@ type ListTenantsRequest struct {
 
 func (x *ListTenantsRequest) Reset() {
 	*x = ListTenantsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4682,7 +4863,7 @@ func (x *ListTenantsRequest) String() string {
 func (*ListTenantsRequest) ProtoMessage() {}
 
 func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4695,7 +4876,7 @@ func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsRequest.ProtoReflect.Descriptor instead.
 func (*ListTenantsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{54}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListTenantsRequest) GetPageSize() int32 {
@@ -4722,7 +4903,7 @@ type ListTenantsResponse struct {
 
 func (x *ListTenantsResponse) Reset() {
 	*x = ListTenantsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4734,7 +4915,7 @@ func (x *ListTenantsResponse) String() string {
 func (*ListTenantsResponse) ProtoMessage() {}
 
 func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4747,7 +4928,7 @@ func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsResponse.ProtoReflect.Descriptor instead.
 func (*ListTenantsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{55}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListTenantsResponse) GetTenants() []*GetTenantResponse {
@@ -4773,7 +4954,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4785,7 +4966,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4798,7 +4979,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{56}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteTenantRequest) GetTenantId() string {
@@ -4819,7 +5000,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4831,7 +5012,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4844,7 +5025,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{57}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DeleteTenantResponse) GetSuccess() bool {
@@ -4879,7 +5060,7 @@ type RevokeTokensRequest struct {
 
 func (x *RevokeTokensRequest) Reset() {
 	*x = RevokeTokensRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4891,7 +5072,7 @@ func (x *RevokeTokensRequest) String() string {
 func (*RevokeTokensRequest) ProtoMessage() {}
 
 func (x *RevokeTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4904,7 +5085,7 @@ func (x *RevokeTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokensRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokensRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{58}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RevokeTokensRequest) GetSubject() string {
@@ -4931,7 +5112,7 @@ type RevokeTokensResponse struct {
 
 func (x *RevokeTokensResponse) Reset() {
 	*x = RevokeTokensResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4943,7 +5124,7 @@ func (x *RevokeTokensResponse) String() string {
 func (*RevokeTokensResponse) ProtoMessage() {}
 
 func (x *RevokeTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4956,7 +5137,7 @@ func (x *RevokeTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokensResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokensResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{59}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RevokeTokensResponse) GetIssuedBefore() int64 {
@@ -4981,7 +5162,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4993,7 +5174,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5006,7 +5187,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{60}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{61}
 }
 
 type ListRevocationsResponse struct {
@@ -5018,7 +5199,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5030,7 +5211,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5043,7 +5224,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{61}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -5065,7 +5246,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5077,7 +5258,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5090,7 +5271,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{62}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Revocation) GetSubject() string {
@@ -5127,7 +5308,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5139,7 +5320,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5152,7 +5333,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{63}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *TenantLimits) GetOperationsPerSecond() int64 {
@@ -5192,7 +5373,7 @@ type GetTenantLimitsRequest struct {
 
 func (x *GetTenantLimitsRequest) Reset() {
 	*x = GetTenantLimitsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5204,7 +5385,7 @@ func (x *GetTenantLimitsRequest) String() string {
 func (*GetTenantLimitsRequest) ProtoMessage() {}
 
 func (x *GetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5217,7 +5398,7 @@ func (x *GetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantLimitsRequest.ProtoReflect.Descriptor instead.
 func (*GetTenantLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{64}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *GetTenantLimitsRequest) GetTenantId() string {
@@ -5247,7 +5428,7 @@ type GetTenantLimitsResponse struct {
 
 func (x *GetTenantLimitsResponse) Reset() {
 	*x = GetTenantLimitsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5259,7 +5440,7 @@ func (x *GetTenantLimitsResponse) String() string {
 func (*GetTenantLimitsResponse) ProtoMessage() {}
 
 func (x *GetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5272,7 +5453,7 @@ func (x *GetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantLimitsResponse.ProtoReflect.Descriptor instead.
 func (*GetTenantLimitsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{65}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *GetTenantLimitsResponse) GetSuccess() bool {
@@ -5346,7 +5527,7 @@ type SetTenantLimitsRequest struct {
 
 func (x *SetTenantLimitsRequest) Reset() {
 	*x = SetTenantLimitsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5358,7 +5539,7 @@ func (x *SetTenantLimitsRequest) String() string {
 func (*SetTenantLimitsRequest) ProtoMessage() {}
 
 func (x *SetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5371,7 +5552,7 @@ func (x *SetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTenantLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetTenantLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{66}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetTenantLimitsRequest) GetTenantId() string {
@@ -5421,7 +5602,7 @@ type SetTenantLimitsResponse struct {
 
 func (x *SetTenantLimitsResponse) Reset() {
 	*x = SetTenantLimitsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5433,7 +5614,7 @@ func (x *SetTenantLimitsResponse) String() string {
 func (*SetTenantLimitsResponse) ProtoMessage() {}
 
 func (x *SetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5446,7 +5627,7 @@ func (x *SetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTenantLimitsResponse.ProtoReflect.Descriptor instead.
 func (*SetTenantLimitsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{67}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetTenantLimitsResponse) GetSuccess() bool {
@@ -5495,7 +5676,7 @@ type AddStorageNodeRequest struct {
 
 func (x *AddStorageNodeRequest) Reset() {
 	*x = AddStorageNodeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5507,7 +5688,7 @@ func (x *AddStorageNodeRequest) String() string {
 func (*AddStorageNodeRequest) ProtoMessage() {}
 
 func (x *AddStorageNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5520,7 +5701,7 @@ func (x *AddStorageNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddStorageNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddStorageNodeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{68}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AddStorageNodeRequest) GetNodeId() string {
@@ -5579,7 +5760,7 @@ type AddStorageNodeResponse struct {
 
 func (x *AddStorageNodeResponse) Reset() {
 	*x = AddStorageNodeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5591,7 +5772,7 @@ func (x *AddStorageNodeResponse) String() string {
 func (*AddStorageNodeResponse) ProtoMessage() {}
 
 func (x *AddStorageNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5604,7 +5785,7 @@ func (x *AddStorageNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddStorageNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddStorageNodeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{69}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AddStorageNodeResponse) GetSuccess() bool {
@@ -5660,7 +5841,7 @@ type RemoveStorageNodeRequest struct {
 
 func (x *RemoveStorageNodeRequest) Reset() {
 	*x = RemoveStorageNodeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5672,7 +5853,7 @@ func (x *RemoveStorageNodeRequest) String() string {
 func (*RemoveStorageNodeRequest) ProtoMessage() {}
 
 func (x *RemoveStorageNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5685,7 +5866,7 @@ func (x *RemoveStorageNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStorageNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveStorageNodeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{70}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RemoveStorageNodeRequest) GetNodeId() string {
@@ -5723,7 +5904,7 @@ type RemoveStorageNodeResponse struct {
 
 func (x *RemoveStorageNodeResponse) Reset() {
 	*x = RemoveStorageNodeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5735,7 +5916,7 @@ func (x *RemoveStorageNodeResponse) String() string {
 func (*RemoveStorageNodeResponse) ProtoMessage() {}
 
 func (x *RemoveStorageNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5748,7 +5929,7 @@ func (x *RemoveStorageNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStorageNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveStorageNodeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{71}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RemoveStorageNodeResponse) GetSuccess() bool {
@@ -5802,7 +5983,7 @@ type GetMigrationStatusRequest struct {
 
 func (x *GetMigrationStatusRequest) Reset() {
 	*x = GetMigrationStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5814,7 +5995,7 @@ func (x *GetMigrationStatusRequest) String() string {
 func (*GetMigrationStatusRequest) ProtoMessage() {}
 
 func (x *GetMigrationStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5827,7 +6008,7 @@ func (x *GetMigrationStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMigrationStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMigrationStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GetMigrationStatusRequest) GetMigrationId() string {
@@ -5858,7 +6039,7 @@ type GetMigrationStatusResponse struct {
 
 func (x *GetMigrationStatusResponse) Reset() {
 	*x = GetMigrationStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5870,7 +6051,7 @@ func (x *GetMigrationStatusResponse) String() string {
 func (*GetMigrationStatusResponse) ProtoMessage() {}
 
 func (x *GetMigrationStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5883,7 +6064,7 @@ func (x *GetMigrationStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMigrationStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMigrationStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GetMigrationStatusResponse) GetSuccess() bool {
@@ -5988,7 +6169,7 @@ type MigrationProgress struct {
 
 func (x *MigrationProgress) Reset() {
 	*x = MigrationProgress{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6000,7 +6181,7 @@ func (x *MigrationProgress) String() string {
 func (*MigrationProgress) ProtoMessage() {}
 
 func (x *MigrationProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6013,7 +6194,7 @@ func (x *MigrationProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationProgress.ProtoReflect.Descriptor instead.
 func (*MigrationProgress) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *MigrationProgress) GetKeysMigrated() int64 {
@@ -6045,7 +6226,7 @@ type ListMigrationsRequest struct {
 
 func (x *ListMigrationsRequest) Reset() {
 	*x = ListMigrationsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6057,7 +6238,7 @@ func (x *ListMigrationsRequest) String() string {
 func (*ListMigrationsRequest) ProtoMessage() {}
 
 func (x *ListMigrationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6070,7 +6251,7 @@ func (x *ListMigrationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMigrationsRequest.ProtoReflect.Descriptor instead.
 func (*ListMigrationsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
 }
 
 type ListMigrationsResponse struct {
@@ -6082,7 +6263,7 @@ type ListMigrationsResponse struct {
 
 func (x *ListMigrationsResponse) Reset() {
 	*x = ListMigrationsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6094,7 +6275,7 @@ func (x *ListMigrationsResponse) String() string {
 func (*ListMigrationsResponse) ProtoMessage() {}
 
 func (x *ListMigrationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6107,7 +6288,7 @@ func (x *ListMigrationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMigrationsResponse.ProtoReflect.Descriptor instead.
 func (*ListMigrationsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListMigrationsResponse) GetMigrations() []*GetMigrationStatusResponse {
@@ -6126,7 +6307,7 @@ type CancelMigrationRequest struct {
 
 func (x *CancelMigrationRequest) Reset() {
 	*x = CancelMigrationRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6138,7 +6319,7 @@ func (x *CancelMigrationRequest) String() string {
 func (*CancelMigrationRequest) ProtoMessage() {}
 
 func (x *CancelMigrationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6151,7 +6332,7 @@ func (x *CancelMigrationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMigrationRequest.ProtoReflect.Descriptor instead.
 func (*CancelMigrationRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CancelMigrationRequest) GetMigrationId() string {
@@ -6171,7 +6352,7 @@ type CancelMigrationResponse struct {
 
 func (x *CancelMigrationResponse) Reset() {
 	*x = CancelMigrationResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6183,7 +6364,7 @@ func (x *CancelMigrationResponse) String() string {
 func (*CancelMigrationResponse) ProtoMessage() {}
 
 func (x *CancelMigrationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6196,7 +6377,7 @@ func (x *CancelMigrationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMigrationResponse.ProtoReflect.Descriptor instead.
 func (*CancelMigrationResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CancelMigrationResponse) GetSuccess() bool {
@@ -6221,7 +6402,7 @@ type ListStorageNodesRequest struct {
 
 func (x *ListStorageNodesRequest) Reset() {
 	*x = ListStorageNodesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6233,7 +6414,7 @@ func (x *ListStorageNodesRequest) String() string {
 func (*ListStorageNodesRequest) ProtoMessage() {}
 
 func (x *ListStorageNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6427,7 @@ func (x *ListStorageNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStorageNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListStorageNodesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
 }
 
 type ListStorageNodesResponse struct {
@@ -6260,7 +6441,7 @@ type ListStorageNodesResponse struct {
 
 func (x *ListStorageNodesResponse) Reset() {
 	*x = ListStorageNodesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6272,7 +6453,7 @@ func (x *ListStorageNodesResponse) String() string {
 func (*ListStorageNodesResponse) ProtoMessage() {}
 
 func (x *ListStorageNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6285,7 +6466,7 @@ func (x *ListStorageNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStorageNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListStorageNodesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListStorageNodesResponse) GetSuccess() bool {
@@ -6319,7 +6500,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6331,7 +6512,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6344,7 +6525,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *NodeAddress) GetHost() string {
@@ -6371,7 +6552,7 @@ type RecoverMetadataRequest struct {
 
 func (x *RecoverMetadataRequest) Reset() {
 	*x = RecoverMetadataRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6383,7 +6564,7 @@ func (x *RecoverMetadataRequest) String() string {
 func (*RecoverMetadataRequest) ProtoMessage() {}
 
 func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6396,7 +6577,7 @@ func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverMetadataRequest.ProtoReflect.Descriptor instead.
 func (*RecoverMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *RecoverMetadataRequest) GetNodes() []*NodeAddress {
@@ -6428,7 +6609,7 @@ type RecoverMetadataResponse struct {
 
 func (x *RecoverMetadataResponse) Reset() {
 	*x = RecoverMetadataResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6440,7 +6621,7 @@ func (x *RecoverMetadataResponse) String() string {
 func (*RecoverMetadataResponse) ProtoMessage() {}
 
 func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6453,7 +6634,7 @@ func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverMetadataResponse.ProtoReflect.Descriptor instead.
 func (*RecoverMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RecoverMetadataResponse) GetCluster() string {
@@ -6514,7 +6695,7 @@ type AcceptOlderDisksRequest struct {
 
 func (x *AcceptOlderDisksRequest) Reset() {
 	*x = AcceptOlderDisksRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6526,7 +6707,7 @@ func (x *AcceptOlderDisksRequest) String() string {
 func (*AcceptOlderDisksRequest) ProtoMessage() {}
 
 func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6539,7 +6720,7 @@ func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksRequest.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *AcceptOlderDisksRequest) GetNodeIds() []string {
@@ -6558,7 +6739,7 @@ type AcceptOlderDisksResponse struct {
 
 func (x *AcceptOlderDisksResponse) Reset() {
 	*x = AcceptOlderDisksResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6570,7 +6751,7 @@ func (x *AcceptOlderDisksResponse) String() string {
 func (*AcceptOlderDisksResponse) ProtoMessage() {}
 
 func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6583,7 +6764,7 @@ func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksResponse.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *AcceptOlderDisksResponse) GetAcceptedNodeIds() []string {
@@ -6610,7 +6791,7 @@ type StorageNodeInfo struct {
 
 func (x *StorageNodeInfo) Reset() {
 	*x = StorageNodeInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6622,7 +6803,7 @@ func (x *StorageNodeInfo) String() string {
 func (*StorageNodeInfo) ProtoMessage() {}
 
 func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6635,7 +6816,7 @@ func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageNodeInfo.ProtoReflect.Descriptor instead.
 func (*StorageNodeInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *StorageNodeInfo) GetNodeId() string {
@@ -6713,7 +6894,7 @@ type PlanNodeChangeRequest struct {
 
 func (x *PlanNodeChangeRequest) Reset() {
 	*x = PlanNodeChangeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6725,7 +6906,7 @@ func (x *PlanNodeChangeRequest) String() string {
 func (*PlanNodeChangeRequest) ProtoMessage() {}
 
 func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6738,7 +6919,7 @@ func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeRequest.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *PlanNodeChangeRequest) GetAdd() *AddStorageNodeRequest {
@@ -6770,7 +6951,7 @@ type ApplyZonesRequest struct {
 
 func (x *ApplyZonesRequest) Reset() {
 	*x = ApplyZonesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6782,7 +6963,7 @@ func (x *ApplyZonesRequest) String() string {
 func (*ApplyZonesRequest) ProtoMessage() {}
 
 func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6795,7 +6976,7 @@ func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesRequest.ProtoReflect.Descriptor instead.
 func (*ApplyZonesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
 }
 
 type ApplyZonesResponse struct {
@@ -6807,7 +6988,7 @@ type ApplyZonesResponse struct {
 
 func (x *ApplyZonesResponse) Reset() {
 	*x = ApplyZonesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6819,7 +7000,7 @@ func (x *ApplyZonesResponse) String() string {
 func (*ApplyZonesResponse) ProtoMessage() {}
 
 func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6832,7 +7013,7 @@ func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesResponse.ProtoReflect.Descriptor instead.
 func (*ApplyZonesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ApplyZonesResponse) GetMigrationId() string {
@@ -6856,7 +7037,7 @@ type PlanNodeChangeResponse struct {
 
 func (x *PlanNodeChangeResponse) Reset() {
 	*x = PlanNodeChangeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6868,7 +7049,7 @@ func (x *PlanNodeChangeResponse) String() string {
 func (*PlanNodeChangeResponse) ProtoMessage() {}
 
 func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6881,7 +7062,7 @@ func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeResponse.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *PlanNodeChangeResponse) GetRanges() int64 {
@@ -6932,7 +7113,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6944,7 +7125,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6957,7 +7138,7 @@ func (x *PlannedMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedMove.ProtoReflect.Descriptor instead.
 func (*PlannedMove) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *PlannedMove) GetFromNodeId() string {
@@ -7008,7 +7189,7 @@ type PlannedNode struct {
 
 func (x *PlannedNode) Reset() {
 	*x = PlannedNode{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7020,7 +7201,7 @@ func (x *PlannedNode) String() string {
 func (*PlannedNode) ProtoMessage() {}
 
 func (x *PlannedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7033,7 +7214,7 @@ func (x *PlannedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedNode.ProtoReflect.Descriptor instead.
 func (*PlannedNode) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *PlannedNode) GetNodeId() string {
@@ -7082,7 +7263,7 @@ type RepairReplicasRequest struct {
 
 func (x *RepairReplicasRequest) Reset() {
 	*x = RepairReplicasRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7094,7 +7275,7 @@ func (x *RepairReplicasRequest) String() string {
 func (*RepairReplicasRequest) ProtoMessage() {}
 
 func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7107,7 +7288,7 @@ func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasRequest.ProtoReflect.Descriptor instead.
 func (*RepairReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *RepairReplicasRequest) GetTenantId() string {
@@ -7146,7 +7327,7 @@ type RepairReplicasResponse struct {
 
 func (x *RepairReplicasResponse) Reset() {
 	*x = RepairReplicasResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7158,7 +7339,7 @@ func (x *RepairReplicasResponse) String() string {
 func (*RepairReplicasResponse) ProtoMessage() {}
 
 func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7171,7 +7352,7 @@ func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasResponse.ProtoReflect.Descriptor instead.
 func (*RepairReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *RepairReplicasResponse) GetSpans() int64 {
@@ -7231,7 +7412,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7243,7 +7424,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7256,7 +7437,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
 }
 
 // Verdict says whether the requests of one coordinator work.
@@ -7270,7 +7451,7 @@ type Verdict struct {
 
 func (x *Verdict) Reset() {
 	*x = Verdict{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7282,7 +7463,7 @@ func (x *Verdict) String() string {
 func (*Verdict) ProtoMessage() {}
 
 func (x *Verdict) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7295,7 +7476,7 @@ func (x *Verdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verdict.ProtoReflect.Descriptor instead.
 func (*Verdict) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Verdict) GetState() string {
@@ -7324,7 +7505,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7336,7 +7517,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7349,7 +7530,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Finding) GetSeverity() int32 {
@@ -7410,7 +7591,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7603,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7616,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *GetStatusResponse) GetVerdict() *Verdict {
@@ -7570,7 +7751,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7582,7 +7763,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7595,7 +7776,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *StoreStatus) GetName() string {
@@ -7649,7 +7830,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7661,7 +7842,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7674,7 +7855,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *NodeStatus) GetNode() *StorageNodeInfo {
@@ -7769,7 +7950,7 @@ type ListCoordinatorsRequest struct {
 
 func (x *ListCoordinatorsRequest) Reset() {
 	*x = ListCoordinatorsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7781,7 +7962,7 @@ func (x *ListCoordinatorsRequest) String() string {
 func (*ListCoordinatorsRequest) ProtoMessage() {}
 
 func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7794,7 +7975,7 @@ func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsRequest.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
 }
 
 type ListCoordinatorsResponse struct {
@@ -7806,7 +7987,7 @@ type ListCoordinatorsResponse struct {
 
 func (x *ListCoordinatorsResponse) Reset() {
 	*x = ListCoordinatorsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7818,7 +7999,7 @@ func (x *ListCoordinatorsResponse) String() string {
 func (*ListCoordinatorsResponse) ProtoMessage() {}
 
 func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7831,7 +8012,7 @@ func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsResponse.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ListCoordinatorsResponse) GetCoordinators() []*CoordinatorInfo {
@@ -7854,7 +8035,7 @@ type CoordinatorInfo struct {
 
 func (x *CoordinatorInfo) Reset() {
 	*x = CoordinatorInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7866,7 +8047,7 @@ func (x *CoordinatorInfo) String() string {
 func (*CoordinatorInfo) ProtoMessage() {}
 
 func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7879,7 +8060,7 @@ func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorInfo.ProtoReflect.Descriptor instead.
 func (*CoordinatorInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CoordinatorInfo) GetNodeId() string {
@@ -7925,7 +8106,7 @@ type GetUpgradeStatusRequest struct {
 
 func (x *GetUpgradeStatusRequest) Reset() {
 	*x = GetUpgradeStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7937,7 +8118,7 @@ func (x *GetUpgradeStatusRequest) String() string {
 func (*GetUpgradeStatusRequest) ProtoMessage() {}
 
 func (x *GetUpgradeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7950,7 +8131,7 @@ func (x *GetUpgradeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUpgradeStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetUpgradeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
 }
 
 type GetUpgradeStatusResponse struct {
@@ -7966,7 +8147,7 @@ type GetUpgradeStatusResponse struct {
 
 func (x *GetUpgradeStatusResponse) Reset() {
 	*x = GetUpgradeStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7978,7 +8159,7 @@ func (x *GetUpgradeStatusResponse) String() string {
 func (*GetUpgradeStatusResponse) ProtoMessage() {}
 
 func (x *GetUpgradeStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7991,7 +8172,7 @@ func (x *GetUpgradeStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUpgradeStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetUpgradeStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *GetUpgradeStatusResponse) GetClusterVersion() uint32 {
@@ -8030,7 +8211,7 @@ type ProcessBuild struct {
 
 func (x *ProcessBuild) Reset() {
 	*x = ProcessBuild{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8042,7 +8223,7 @@ func (x *ProcessBuild) String() string {
 func (*ProcessBuild) ProtoMessage() {}
 
 func (x *ProcessBuild) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8055,7 +8236,7 @@ func (x *ProcessBuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessBuild.ProtoReflect.Descriptor instead.
 func (*ProcessBuild) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ProcessBuild) GetNodeId() string {
@@ -8108,7 +8289,7 @@ type FinishUpgradeRequest struct {
 
 func (x *FinishUpgradeRequest) Reset() {
 	*x = FinishUpgradeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8120,7 +8301,7 @@ func (x *FinishUpgradeRequest) String() string {
 func (*FinishUpgradeRequest) ProtoMessage() {}
 
 func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8133,7 +8314,7 @@ func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{107}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{108}
 }
 
 type FinishUpgradeResponse struct {
@@ -8146,7 +8327,7 @@ type FinishUpgradeResponse struct {
 
 func (x *FinishUpgradeResponse) Reset() {
 	*x = FinishUpgradeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8158,7 +8339,7 @@ func (x *FinishUpgradeResponse) String() string {
 func (*FinishUpgradeResponse) ProtoMessage() {}
 
 func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8171,7 +8352,7 @@ func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeResponse.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{108}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *FinishUpgradeResponse) GetClusterVersion() uint32 {
@@ -8198,7 +8379,7 @@ type SwitchIdempotencyStoreRequest struct {
 
 func (x *SwitchIdempotencyStoreRequest) Reset() {
 	*x = SwitchIdempotencyStoreRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8210,7 +8391,7 @@ func (x *SwitchIdempotencyStoreRequest) String() string {
 func (*SwitchIdempotencyStoreRequest) ProtoMessage() {}
 
 func (x *SwitchIdempotencyStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8223,7 +8404,7 @@ func (x *SwitchIdempotencyStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchIdempotencyStoreRequest.ProtoReflect.Descriptor instead.
 func (*SwitchIdempotencyStoreRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{109}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SwitchIdempotencyStoreRequest) GetDiscardRecords() bool {
@@ -8243,7 +8424,7 @@ type SwitchIdempotencyStoreResponse struct {
 
 func (x *SwitchIdempotencyStoreResponse) Reset() {
 	*x = SwitchIdempotencyStoreResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8255,7 +8436,7 @@ func (x *SwitchIdempotencyStoreResponse) String() string {
 func (*SwitchIdempotencyStoreResponse) ProtoMessage() {}
 
 func (x *SwitchIdempotencyStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8268,7 +8449,7 @@ func (x *SwitchIdempotencyStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchIdempotencyStoreResponse.ProtoReflect.Descriptor instead.
 func (*SwitchIdempotencyStoreResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{110}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SwitchIdempotencyStoreResponse) GetStores() *IdempotencyStores {
@@ -8297,7 +8478,7 @@ type IdempotencyStores struct {
 
 func (x *IdempotencyStores) Reset() {
 	*x = IdempotencyStores{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8309,7 +8490,7 @@ func (x *IdempotencyStores) String() string {
 func (*IdempotencyStores) ProtoMessage() {}
 
 func (x *IdempotencyStores) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8322,7 +8503,7 @@ func (x *IdempotencyStores) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyStores.ProtoReflect.Descriptor instead.
 func (*IdempotencyStores) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{111}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *IdempotencyStores) GetCurrent() string {
@@ -8357,7 +8538,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8369,7 +8550,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8382,7 +8563,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{112}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ExplainRequest) GetTenantId() string {
@@ -8424,7 +8605,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8436,7 +8617,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8449,7 +8630,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{113}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ExplainResponse) GetTenantId() string {
@@ -8535,7 +8716,7 @@ type ExplainedLock struct {
 
 func (x *ExplainedLock) Reset() {
 	*x = ExplainedLock{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8547,7 +8728,7 @@ func (x *ExplainedLock) String() string {
 func (*ExplainedLock) ProtoMessage() {}
 
 func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8560,7 +8741,7 @@ func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLock.ProtoReflect.Descriptor instead.
 func (*ExplainedLock) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{114}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ExplainedLock) GetTransactionId() string {
@@ -8611,7 +8792,7 @@ type ExplainedReplica struct {
 
 func (x *ExplainedReplica) Reset() {
 	*x = ExplainedReplica{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8623,7 +8804,7 @@ func (x *ExplainedReplica) String() string {
 func (*ExplainedReplica) ProtoMessage() {}
 
 func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8636,7 +8817,7 @@ func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedReplica.ProtoReflect.Descriptor instead.
 func (*ExplainedReplica) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{115}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ExplainedReplica) GetNodeId() string {
@@ -8734,7 +8915,7 @@ type ExplainedLevel struct {
 
 func (x *ExplainedLevel) Reset() {
 	*x = ExplainedLevel{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8746,7 +8927,7 @@ func (x *ExplainedLevel) String() string {
 func (*ExplainedLevel) ProtoMessage() {}
 
 func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8759,7 +8940,7 @@ func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLevel.ProtoReflect.Descriptor instead.
 func (*ExplainedLevel) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{116}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ExplainedLevel) GetConsistency() string {
@@ -8796,7 +8977,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8808,7 +8989,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8821,7 +9002,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{117}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Trace) GetSteps() []*TraceStep {
@@ -8864,7 +9045,7 @@ type TraceStep struct {
 
 func (x *TraceStep) Reset() {
 	*x = TraceStep{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8876,7 +9057,7 @@ func (x *TraceStep) String() string {
 func (*TraceStep) ProtoMessage() {}
 
 func (x *TraceStep) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8889,7 +9070,7 @@ func (x *TraceStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceStep.ProtoReflect.Descriptor instead.
 func (*TraceStep) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{118}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *TraceStep) GetAtUs() int64 {
@@ -8972,7 +9153,7 @@ type StoredVersion struct {
 
 func (x *StoredVersion) Reset() {
 	*x = StoredVersion{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8984,7 +9165,7 @@ func (x *StoredVersion) String() string {
 func (*StoredVersion) ProtoMessage() {}
 
 func (x *StoredVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8997,7 +9178,7 @@ func (x *StoredVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredVersion.ProtoReflect.Descriptor instead.
 func (*StoredVersion) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{119}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *StoredVersion) GetKey() string {
@@ -9038,7 +9219,7 @@ type BeginBackupRequest struct {
 
 func (x *BeginBackupRequest) Reset() {
 	*x = BeginBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9050,7 +9231,7 @@ func (x *BeginBackupRequest) String() string {
 func (*BeginBackupRequest) ProtoMessage() {}
 
 func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9063,7 +9244,7 @@ func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupRequest.ProtoReflect.Descriptor instead.
 func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{120}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *BeginBackupRequest) GetPreviousMark() []byte {
@@ -9096,7 +9277,7 @@ type BeginBackupResponse struct {
 
 func (x *BeginBackupResponse) Reset() {
 	*x = BeginBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9108,7 +9289,7 @@ func (x *BeginBackupResponse) String() string {
 func (*BeginBackupResponse) ProtoMessage() {}
 
 func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9121,7 +9302,7 @@ func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupResponse.ProtoReflect.Descriptor instead.
 func (*BeginBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{121}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *BeginBackupResponse) GetMark() []byte {
@@ -9169,7 +9350,7 @@ type EndBackupRequest struct {
 
 func (x *EndBackupRequest) Reset() {
 	*x = EndBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9181,7 +9362,7 @@ func (x *EndBackupRequest) String() string {
 func (*EndBackupRequest) ProtoMessage() {}
 
 func (x *EndBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9194,7 +9375,7 @@ func (x *EndBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBackupRequest.ProtoReflect.Descriptor instead.
 func (*EndBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{122}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *EndBackupRequest) GetSnapshot() []byte {
@@ -9220,7 +9401,7 @@ type EndBackupResponse struct {
 
 func (x *EndBackupResponse) Reset() {
 	*x = EndBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9232,7 +9413,7 @@ func (x *EndBackupResponse) String() string {
 func (*EndBackupResponse) ProtoMessage() {}
 
 func (x *EndBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9245,7 +9426,7 @@ func (x *EndBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBackupResponse.ProtoReflect.Descriptor instead.
 func (*EndBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{123}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *EndBackupResponse) GetMark() []byte {
@@ -9266,7 +9447,7 @@ type TransactionVerdict struct {
 
 func (x *TransactionVerdict) Reset() {
 	*x = TransactionVerdict{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9278,7 +9459,7 @@ func (x *TransactionVerdict) String() string {
 func (*TransactionVerdict) ProtoMessage() {}
 
 func (x *TransactionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9291,7 +9472,7 @@ func (x *TransactionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionVerdict.ProtoReflect.Descriptor instead.
 func (*TransactionVerdict) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{124}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *TransactionVerdict) GetTransactionId() []byte {
@@ -9318,7 +9499,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9330,7 +9511,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9343,7 +9524,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{125}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *RecordBackupRequest) GetClusterId() string {
@@ -9368,7 +9549,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9380,7 +9561,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9393,7 +9574,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{126}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{127}
 }
 
 type ExportVersionsRequest struct {
@@ -9419,7 +9600,7 @@ type ExportVersionsRequest struct {
 
 func (x *ExportVersionsRequest) Reset() {
 	*x = ExportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9431,7 +9612,7 @@ func (x *ExportVersionsRequest) String() string {
 func (*ExportVersionsRequest) ProtoMessage() {}
 
 func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9444,7 +9625,7 @@ func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ExportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{127}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ExportVersionsRequest) GetTenantId() string {
@@ -9522,7 +9703,7 @@ type ExportVersionsResponse struct {
 
 func (x *ExportVersionsResponse) Reset() {
 	*x = ExportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9534,7 +9715,7 @@ func (x *ExportVersionsResponse) String() string {
 func (*ExportVersionsResponse) ProtoMessage() {}
 
 func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9547,7 +9728,7 @@ func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ExportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{128}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ExportVersionsResponse) GetVersions() []*StoredVersion {
@@ -9594,7 +9775,7 @@ type ImportVersionsRequest struct {
 
 func (x *ImportVersionsRequest) Reset() {
 	*x = ImportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9606,7 +9787,7 @@ func (x *ImportVersionsRequest) String() string {
 func (*ImportVersionsRequest) ProtoMessage() {}
 
 func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9619,7 +9800,7 @@ func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ImportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{129}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ImportVersionsRequest) GetTenantId() string {
@@ -9673,7 +9854,7 @@ type ImportVersionsResponse struct {
 
 func (x *ImportVersionsResponse) Reset() {
 	*x = ImportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9685,7 +9866,7 @@ func (x *ImportVersionsResponse) String() string {
 func (*ImportVersionsResponse) ProtoMessage() {}
 
 func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9698,7 +9879,7 @@ func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ImportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{130}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ImportVersionsResponse) GetSuccess() bool {
@@ -10061,7 +10242,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\aresults\x18\x01 \x03(\v2&.pairdb.coordinator.v1.BatchReadResultR\aresults\"\x9a\x01\n" +
 	"\x0fBatchReadResult\x12>\n" +
 	"\x06status\x18\x01 \x01(\v2&.pairdb.coordinator.v1.OperationStatusR\x06status\x12G\n" +
-	"\bresponse\x18\x02 \x01(\v2+.pairdb.coordinator.v1.ReadKeyValueResponseR\bresponse\"\xeb\x01\n" +
+	"\bresponse\x18\x02 \x01(\v2+.pairdb.coordinator.v1.ReadKeyValueResponseR\bresponse\"\xca\x02\n" +
 	"\x0fListKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1b\n" +
@@ -10071,12 +10252,24 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x05start\x18\x05 \x01(\tR\x05start\x12\x10\n" +
 	"\x03end\x18\x06 \x01(\tR\x03end\x12\x18\n" +
 	"\areverse\x18\a \x01(\bR\areverse\x12%\n" +
-	"\x0einclude_values\x18\b \x01(\bR\rincludeValues\"\xa5\x01\n" +
+	"\x0einclude_values\x18\b \x01(\bR\rincludeValues\x12\x1c\n" +
+	"\tdelimiter\x18\t \x01(\tR\tdelimiter\x12\x14\n" +
+	"\x05after\x18\n" +
+	" \x01(\tR\x05after\x12)\n" +
+	"\x10include_metadata\x18\v \x01(\bR\x0fincludeMetadata\"_\n" +
+	"\vKeyMetadata\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
+	"\x04size\x18\x02 \x01(\x03R\x04size\x12\"\n" +
+	"\rexpires_at_ms\x18\x03 \x01(\x03R\vexpiresAtMs\"\xb5\x02\n" +
 	"\x10ListKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
 	"\aordered\x18\x03 \x01(\bR\aordered\x12;\n" +
-	"\x06values\x18\x04 \x03(\v2#.pairdb.coordinator.v1.ScannedValueR\x06values\"\x81\x02\n" +
+	"\x06values\x18\x04 \x03(\v2#.pairdb.coordinator.v1.ScannedValueR\x06values\x12\x1a\n" +
+	"\bprefixes\x18\x05 \x03(\tR\bprefixes\x12>\n" +
+	"\bmetadata\x18\x06 \x03(\v2\".pairdb.coordinator.v1.KeyMetadataR\bmetadata\x12\x1c\n" +
+	"\tdelimiter\x18\a \x01(\tR\tdelimiter\x12\x14\n" +
+	"\x05after\x18\b \x01(\tR\x05after\"\xe0\x02\n" +
 	"\x0fScanKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12!\n" +
@@ -10086,17 +10279,25 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x05start\x18\x06 \x01(\tR\x05start\x12\x10\n" +
 	"\x03end\x18\a \x01(\tR\x03end\x12\x18\n" +
 	"\areverse\x18\b \x01(\bR\areverse\x12\x1b\n" +
-	"\tany_order\x18\t \x01(\bR\banyOrder\"r\n" +
+	"\tany_order\x18\t \x01(\bR\banyOrder\x12\x1c\n" +
+	"\tdelimiter\x18\n" +
+	" \x01(\tR\tdelimiter\x12\x14\n" +
+	"\x05after\x18\v \x01(\tR\x05after\x12)\n" +
+	"\x10include_metadata\x18\f \x01(\bR\x0fincludeMetadata\"r\n" +
 	"\fScannedValue\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\"\n" +
 	"\rexpires_at_ms\x18\x03 \x01(\x03R\vexpiresAtMs\x12\x12\n" +
-	"\x04type\x18\x04 \x01(\tR\x04type\"\xa0\x01\n" +
+	"\x04type\x18\x04 \x01(\tR\x04type\"\xb0\x02\n" +
 	"\x10ScanKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12!\n" +
 	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12;\n" +
 	"\x06values\x18\x03 \x03(\v2#.pairdb.coordinator.v1.ScannedValueR\x06values\x12\x18\n" +
-	"\aordered\x18\x04 \x01(\bR\aordered\"\xac\x01\n" +
+	"\aordered\x18\x04 \x01(\bR\aordered\x12\x1a\n" +
+	"\bprefixes\x18\x05 \x03(\tR\bprefixes\x12>\n" +
+	"\bmetadata\x18\x06 \x03(\v2\".pairdb.coordinator.v1.KeyMetadataR\bmetadata\x12\x1c\n" +
+	"\tdelimiter\x18\a \x01(\tR\tdelimiter\x12\x14\n" +
+	"\x05after\x18\b \x01(\tR\x05after\"\xac\x01\n" +
 	"\x10WatchKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12!\n" +
@@ -10623,7 +10824,7 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 }
 
 var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 131)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 132)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(Step_Kind)(0),                          // 0: pairdb.coordinator.v1.Step.Kind
 	(PipelineOperation_Kind)(0),             // 1: pairdb.coordinator.v1.PipelineOperation.Kind
@@ -10668,96 +10869,97 @@ var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(*BatchReadResponse)(nil),               // 40: pairdb.coordinator.v1.BatchReadResponse
 	(*BatchReadResult)(nil),                 // 41: pairdb.coordinator.v1.BatchReadResult
 	(*ListKeysRequest)(nil),                 // 42: pairdb.coordinator.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),                // 43: pairdb.coordinator.v1.ListKeysResponse
-	(*ScanKeysRequest)(nil),                 // 44: pairdb.coordinator.v1.ScanKeysRequest
-	(*ScannedValue)(nil),                    // 45: pairdb.coordinator.v1.ScannedValue
-	(*ScanKeysResponse)(nil),                // 46: pairdb.coordinator.v1.ScanKeysResponse
-	(*WatchKeysRequest)(nil),                // 47: pairdb.coordinator.v1.WatchKeysRequest
-	(*WatchKeysResponse)(nil),               // 48: pairdb.coordinator.v1.WatchKeysResponse
-	(*KeyChange)(nil),                       // 49: pairdb.coordinator.v1.KeyChange
-	(*CreateTenantRequest)(nil),             // 50: pairdb.coordinator.v1.CreateTenantRequest
-	(*CreateTenantResponse)(nil),            // 51: pairdb.coordinator.v1.CreateTenantResponse
-	(*UpdateReplicationFactorRequest)(nil),  // 52: pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	(*UpdateReplicationFactorResponse)(nil), // 53: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*GetTenantRequest)(nil),                // 54: pairdb.coordinator.v1.GetTenantRequest
-	(*GetTenantResponse)(nil),               // 55: pairdb.coordinator.v1.GetTenantResponse
-	(*ListTenantsRequest)(nil),              // 56: pairdb.coordinator.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),             // 57: pairdb.coordinator.v1.ListTenantsResponse
-	(*DeleteTenantRequest)(nil),             // 58: pairdb.coordinator.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),            // 59: pairdb.coordinator.v1.DeleteTenantResponse
-	(*RevokeTokensRequest)(nil),             // 60: pairdb.coordinator.v1.RevokeTokensRequest
-	(*RevokeTokensResponse)(nil),            // 61: pairdb.coordinator.v1.RevokeTokensResponse
-	(*ListRevocationsRequest)(nil),          // 62: pairdb.coordinator.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),         // 63: pairdb.coordinator.v1.ListRevocationsResponse
-	(*Revocation)(nil),                      // 64: pairdb.coordinator.v1.Revocation
-	(*TenantLimits)(nil),                    // 65: pairdb.coordinator.v1.TenantLimits
-	(*GetTenantLimitsRequest)(nil),          // 66: pairdb.coordinator.v1.GetTenantLimitsRequest
-	(*GetTenantLimitsResponse)(nil),         // 67: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*SetTenantLimitsRequest)(nil),          // 68: pairdb.coordinator.v1.SetTenantLimitsRequest
-	(*SetTenantLimitsResponse)(nil),         // 69: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*AddStorageNodeRequest)(nil),           // 70: pairdb.coordinator.v1.AddStorageNodeRequest
-	(*AddStorageNodeResponse)(nil),          // 71: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*RemoveStorageNodeRequest)(nil),        // 72: pairdb.coordinator.v1.RemoveStorageNodeRequest
-	(*RemoveStorageNodeResponse)(nil),       // 73: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*GetMigrationStatusRequest)(nil),       // 74: pairdb.coordinator.v1.GetMigrationStatusRequest
-	(*GetMigrationStatusResponse)(nil),      // 75: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*MigrationProgress)(nil),               // 76: pairdb.coordinator.v1.MigrationProgress
-	(*ListMigrationsRequest)(nil),           // 77: pairdb.coordinator.v1.ListMigrationsRequest
-	(*ListMigrationsResponse)(nil),          // 78: pairdb.coordinator.v1.ListMigrationsResponse
-	(*CancelMigrationRequest)(nil),          // 79: pairdb.coordinator.v1.CancelMigrationRequest
-	(*CancelMigrationResponse)(nil),         // 80: pairdb.coordinator.v1.CancelMigrationResponse
-	(*ListStorageNodesRequest)(nil),         // 81: pairdb.coordinator.v1.ListStorageNodesRequest
-	(*ListStorageNodesResponse)(nil),        // 82: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*NodeAddress)(nil),                     // 83: pairdb.coordinator.v1.NodeAddress
-	(*RecoverMetadataRequest)(nil),          // 84: pairdb.coordinator.v1.RecoverMetadataRequest
-	(*RecoverMetadataResponse)(nil),         // 85: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*AcceptOlderDisksRequest)(nil),         // 86: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*AcceptOlderDisksResponse)(nil),        // 87: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*StorageNodeInfo)(nil),                 // 88: pairdb.coordinator.v1.StorageNodeInfo
-	(*PlanNodeChangeRequest)(nil),           // 89: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*ApplyZonesRequest)(nil),               // 90: pairdb.coordinator.v1.ApplyZonesRequest
-	(*ApplyZonesResponse)(nil),              // 91: pairdb.coordinator.v1.ApplyZonesResponse
-	(*PlanNodeChangeResponse)(nil),          // 92: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*PlannedMove)(nil),                     // 93: pairdb.coordinator.v1.PlannedMove
-	(*PlannedNode)(nil),                     // 94: pairdb.coordinator.v1.PlannedNode
-	(*RepairReplicasRequest)(nil),           // 95: pairdb.coordinator.v1.RepairReplicasRequest
-	(*RepairReplicasResponse)(nil),          // 96: pairdb.coordinator.v1.RepairReplicasResponse
-	(*GetStatusRequest)(nil),                // 97: pairdb.coordinator.v1.GetStatusRequest
-	(*Verdict)(nil),                         // 98: pairdb.coordinator.v1.Verdict
-	(*Finding)(nil),                         // 99: pairdb.coordinator.v1.Finding
-	(*GetStatusResponse)(nil),               // 100: pairdb.coordinator.v1.GetStatusResponse
-	(*StoreStatus)(nil),                     // 101: pairdb.coordinator.v1.StoreStatus
-	(*NodeStatus)(nil),                      // 102: pairdb.coordinator.v1.NodeStatus
-	(*ListCoordinatorsRequest)(nil),         // 103: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*ListCoordinatorsResponse)(nil),        // 104: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*CoordinatorInfo)(nil),                 // 105: pairdb.coordinator.v1.CoordinatorInfo
-	(*GetUpgradeStatusRequest)(nil),         // 106: pairdb.coordinator.v1.GetUpgradeStatusRequest
-	(*GetUpgradeStatusResponse)(nil),        // 107: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*ProcessBuild)(nil),                    // 108: pairdb.coordinator.v1.ProcessBuild
-	(*FinishUpgradeRequest)(nil),            // 109: pairdb.coordinator.v1.FinishUpgradeRequest
-	(*FinishUpgradeResponse)(nil),           // 110: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*SwitchIdempotencyStoreRequest)(nil),   // 111: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	(*SwitchIdempotencyStoreResponse)(nil),  // 112: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	(*IdempotencyStores)(nil),               // 113: pairdb.coordinator.v1.IdempotencyStores
-	(*ExplainRequest)(nil),                  // 114: pairdb.coordinator.v1.ExplainRequest
-	(*ExplainResponse)(nil),                 // 115: pairdb.coordinator.v1.ExplainResponse
-	(*ExplainedLock)(nil),                   // 116: pairdb.coordinator.v1.ExplainedLock
-	(*ExplainedReplica)(nil),                // 117: pairdb.coordinator.v1.ExplainedReplica
-	(*ExplainedLevel)(nil),                  // 118: pairdb.coordinator.v1.ExplainedLevel
-	(*Trace)(nil),                           // 119: pairdb.coordinator.v1.Trace
-	(*TraceStep)(nil),                       // 120: pairdb.coordinator.v1.TraceStep
-	(*StoredVersion)(nil),                   // 121: pairdb.coordinator.v1.StoredVersion
-	(*BeginBackupRequest)(nil),              // 122: pairdb.coordinator.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),             // 123: pairdb.coordinator.v1.BeginBackupResponse
-	(*EndBackupRequest)(nil),                // 124: pairdb.coordinator.v1.EndBackupRequest
-	(*EndBackupResponse)(nil),               // 125: pairdb.coordinator.v1.EndBackupResponse
-	(*TransactionVerdict)(nil),              // 126: pairdb.coordinator.v1.TransactionVerdict
-	(*RecordBackupRequest)(nil),             // 127: pairdb.coordinator.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),            // 128: pairdb.coordinator.v1.RecordBackupResponse
-	(*ExportVersionsRequest)(nil),           // 129: pairdb.coordinator.v1.ExportVersionsRequest
-	(*ExportVersionsResponse)(nil),          // 130: pairdb.coordinator.v1.ExportVersionsResponse
-	(*ImportVersionsRequest)(nil),           // 131: pairdb.coordinator.v1.ImportVersionsRequest
-	(*ImportVersionsResponse)(nil),          // 132: pairdb.coordinator.v1.ImportVersionsResponse
+	(*KeyMetadata)(nil),                     // 43: pairdb.coordinator.v1.KeyMetadata
+	(*ListKeysResponse)(nil),                // 44: pairdb.coordinator.v1.ListKeysResponse
+	(*ScanKeysRequest)(nil),                 // 45: pairdb.coordinator.v1.ScanKeysRequest
+	(*ScannedValue)(nil),                    // 46: pairdb.coordinator.v1.ScannedValue
+	(*ScanKeysResponse)(nil),                // 47: pairdb.coordinator.v1.ScanKeysResponse
+	(*WatchKeysRequest)(nil),                // 48: pairdb.coordinator.v1.WatchKeysRequest
+	(*WatchKeysResponse)(nil),               // 49: pairdb.coordinator.v1.WatchKeysResponse
+	(*KeyChange)(nil),                       // 50: pairdb.coordinator.v1.KeyChange
+	(*CreateTenantRequest)(nil),             // 51: pairdb.coordinator.v1.CreateTenantRequest
+	(*CreateTenantResponse)(nil),            // 52: pairdb.coordinator.v1.CreateTenantResponse
+	(*UpdateReplicationFactorRequest)(nil),  // 53: pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	(*UpdateReplicationFactorResponse)(nil), // 54: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*GetTenantRequest)(nil),                // 55: pairdb.coordinator.v1.GetTenantRequest
+	(*GetTenantResponse)(nil),               // 56: pairdb.coordinator.v1.GetTenantResponse
+	(*ListTenantsRequest)(nil),              // 57: pairdb.coordinator.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),             // 58: pairdb.coordinator.v1.ListTenantsResponse
+	(*DeleteTenantRequest)(nil),             // 59: pairdb.coordinator.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),            // 60: pairdb.coordinator.v1.DeleteTenantResponse
+	(*RevokeTokensRequest)(nil),             // 61: pairdb.coordinator.v1.RevokeTokensRequest
+	(*RevokeTokensResponse)(nil),            // 62: pairdb.coordinator.v1.RevokeTokensResponse
+	(*ListRevocationsRequest)(nil),          // 63: pairdb.coordinator.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),         // 64: pairdb.coordinator.v1.ListRevocationsResponse
+	(*Revocation)(nil),                      // 65: pairdb.coordinator.v1.Revocation
+	(*TenantLimits)(nil),                    // 66: pairdb.coordinator.v1.TenantLimits
+	(*GetTenantLimitsRequest)(nil),          // 67: pairdb.coordinator.v1.GetTenantLimitsRequest
+	(*GetTenantLimitsResponse)(nil),         // 68: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*SetTenantLimitsRequest)(nil),          // 69: pairdb.coordinator.v1.SetTenantLimitsRequest
+	(*SetTenantLimitsResponse)(nil),         // 70: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*AddStorageNodeRequest)(nil),           // 71: pairdb.coordinator.v1.AddStorageNodeRequest
+	(*AddStorageNodeResponse)(nil),          // 72: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*RemoveStorageNodeRequest)(nil),        // 73: pairdb.coordinator.v1.RemoveStorageNodeRequest
+	(*RemoveStorageNodeResponse)(nil),       // 74: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*GetMigrationStatusRequest)(nil),       // 75: pairdb.coordinator.v1.GetMigrationStatusRequest
+	(*GetMigrationStatusResponse)(nil),      // 76: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*MigrationProgress)(nil),               // 77: pairdb.coordinator.v1.MigrationProgress
+	(*ListMigrationsRequest)(nil),           // 78: pairdb.coordinator.v1.ListMigrationsRequest
+	(*ListMigrationsResponse)(nil),          // 79: pairdb.coordinator.v1.ListMigrationsResponse
+	(*CancelMigrationRequest)(nil),          // 80: pairdb.coordinator.v1.CancelMigrationRequest
+	(*CancelMigrationResponse)(nil),         // 81: pairdb.coordinator.v1.CancelMigrationResponse
+	(*ListStorageNodesRequest)(nil),         // 82: pairdb.coordinator.v1.ListStorageNodesRequest
+	(*ListStorageNodesResponse)(nil),        // 83: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*NodeAddress)(nil),                     // 84: pairdb.coordinator.v1.NodeAddress
+	(*RecoverMetadataRequest)(nil),          // 85: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*RecoverMetadataResponse)(nil),         // 86: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*AcceptOlderDisksRequest)(nil),         // 87: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*AcceptOlderDisksResponse)(nil),        // 88: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*StorageNodeInfo)(nil),                 // 89: pairdb.coordinator.v1.StorageNodeInfo
+	(*PlanNodeChangeRequest)(nil),           // 90: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*ApplyZonesRequest)(nil),               // 91: pairdb.coordinator.v1.ApplyZonesRequest
+	(*ApplyZonesResponse)(nil),              // 92: pairdb.coordinator.v1.ApplyZonesResponse
+	(*PlanNodeChangeResponse)(nil),          // 93: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*PlannedMove)(nil),                     // 94: pairdb.coordinator.v1.PlannedMove
+	(*PlannedNode)(nil),                     // 95: pairdb.coordinator.v1.PlannedNode
+	(*RepairReplicasRequest)(nil),           // 96: pairdb.coordinator.v1.RepairReplicasRequest
+	(*RepairReplicasResponse)(nil),          // 97: pairdb.coordinator.v1.RepairReplicasResponse
+	(*GetStatusRequest)(nil),                // 98: pairdb.coordinator.v1.GetStatusRequest
+	(*Verdict)(nil),                         // 99: pairdb.coordinator.v1.Verdict
+	(*Finding)(nil),                         // 100: pairdb.coordinator.v1.Finding
+	(*GetStatusResponse)(nil),               // 101: pairdb.coordinator.v1.GetStatusResponse
+	(*StoreStatus)(nil),                     // 102: pairdb.coordinator.v1.StoreStatus
+	(*NodeStatus)(nil),                      // 103: pairdb.coordinator.v1.NodeStatus
+	(*ListCoordinatorsRequest)(nil),         // 104: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*ListCoordinatorsResponse)(nil),        // 105: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*CoordinatorInfo)(nil),                 // 106: pairdb.coordinator.v1.CoordinatorInfo
+	(*GetUpgradeStatusRequest)(nil),         // 107: pairdb.coordinator.v1.GetUpgradeStatusRequest
+	(*GetUpgradeStatusResponse)(nil),        // 108: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*ProcessBuild)(nil),                    // 109: pairdb.coordinator.v1.ProcessBuild
+	(*FinishUpgradeRequest)(nil),            // 110: pairdb.coordinator.v1.FinishUpgradeRequest
+	(*FinishUpgradeResponse)(nil),           // 111: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*SwitchIdempotencyStoreRequest)(nil),   // 112: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	(*SwitchIdempotencyStoreResponse)(nil),  // 113: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	(*IdempotencyStores)(nil),               // 114: pairdb.coordinator.v1.IdempotencyStores
+	(*ExplainRequest)(nil),                  // 115: pairdb.coordinator.v1.ExplainRequest
+	(*ExplainResponse)(nil),                 // 116: pairdb.coordinator.v1.ExplainResponse
+	(*ExplainedLock)(nil),                   // 117: pairdb.coordinator.v1.ExplainedLock
+	(*ExplainedReplica)(nil),                // 118: pairdb.coordinator.v1.ExplainedReplica
+	(*ExplainedLevel)(nil),                  // 119: pairdb.coordinator.v1.ExplainedLevel
+	(*Trace)(nil),                           // 120: pairdb.coordinator.v1.Trace
+	(*TraceStep)(nil),                       // 121: pairdb.coordinator.v1.TraceStep
+	(*StoredVersion)(nil),                   // 122: pairdb.coordinator.v1.StoredVersion
+	(*BeginBackupRequest)(nil),              // 123: pairdb.coordinator.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),             // 124: pairdb.coordinator.v1.BeginBackupResponse
+	(*EndBackupRequest)(nil),                // 125: pairdb.coordinator.v1.EndBackupRequest
+	(*EndBackupResponse)(nil),               // 126: pairdb.coordinator.v1.EndBackupResponse
+	(*TransactionVerdict)(nil),              // 127: pairdb.coordinator.v1.TransactionVerdict
+	(*RecordBackupRequest)(nil),             // 128: pairdb.coordinator.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),            // 129: pairdb.coordinator.v1.RecordBackupResponse
+	(*ExportVersionsRequest)(nil),           // 130: pairdb.coordinator.v1.ExportVersionsRequest
+	(*ExportVersionsResponse)(nil),          // 131: pairdb.coordinator.v1.ExportVersionsResponse
+	(*ImportVersionsRequest)(nil),           // 132: pairdb.coordinator.v1.ImportVersionsRequest
+	(*ImportVersionsResponse)(nil),          // 133: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	2,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
@@ -10783,7 +10985,7 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	34,  // 20: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
 	30,  // 21: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
 	3,   // 22: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	119, // 23: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
+	120, // 23: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
 	36,  // 24: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
 	4,   // 25: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
 	38,  // 26: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
@@ -10792,140 +10994,142 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	41,  // 29: pairdb.coordinator.v1.BatchReadResponse.results:type_name -> pairdb.coordinator.v1.BatchReadResult
 	30,  // 30: pairdb.coordinator.v1.BatchReadResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
 	9,   // 31: pairdb.coordinator.v1.BatchReadResult.response:type_name -> pairdb.coordinator.v1.ReadKeyValueResponse
-	45,  // 32: pairdb.coordinator.v1.ListKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
-	45,  // 33: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
-	49,  // 34: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
-	55,  // 35: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
-	64,  // 36: pairdb.coordinator.v1.ListRevocationsResponse.revocations:type_name -> pairdb.coordinator.v1.Revocation
-	65,  // 37: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	65,  // 38: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	65,  // 39: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	65,  // 40: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	76,  // 41: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
-	75,  // 42: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	88,  // 43: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	83,  // 44: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
-	102, // 45: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	70,  // 46: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
-	72,  // 47: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	93,  // 48: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
-	94,  // 49: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
-	99,  // 50: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
-	98,  // 51: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
-	102, // 52: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	101, // 53: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
-	113, // 54: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	88,  // 55: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	105, // 56: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
-	108, // 57: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
-	113, // 58: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	117, // 59: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
-	118, // 60: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
-	116, // 61: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
-	120, // 62: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
-	126, // 63: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	121, // 64: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	126, // 65: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	121, // 66: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	6,   // 67: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
-	8,   // 68: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
-	10,  // 69: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
-	12,  // 70: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
-	14,  // 71: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
-	21,  // 72: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
-	23,  // 73: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
-	25,  // 74: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
-	28,  // 75: pairdb.coordinator.v1.CoordinatorService.GetLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
-	28,  // 76: pairdb.coordinator.v1.CoordinatorService.WatchLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
-	31,  // 77: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
-	35,  // 78: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
-	39,  // 79: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
-	42,  // 80: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	44,  // 81: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	47,  // 82: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	50,  // 83: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	52,  // 84: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	54,  // 85: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	56,  // 86: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	58,  // 87: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	60,  // 88: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
-	62,  // 89: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
-	66,  // 90: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	68,  // 91: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	70,  // 92: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	72,  // 93: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	81,  // 94: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	86,  // 95: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	84,  // 96: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	74,  // 97: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	77,  // 98: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	79,  // 99: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	90,  // 100: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	89,  // 101: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	95,  // 102: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	97,  // 103: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	103, // 104: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	106, // 105: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	109, // 106: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	111, // 107: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	114, // 108: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	122, // 109: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	124, // 110: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	127, // 111: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	129, // 112: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	131, // 113: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	7,   // 114: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	9,   // 115: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	11,  // 116: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	13,  // 117: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	19,  // 118: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	22,  // 119: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	24,  // 120: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	26,  // 121: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	29,  // 122: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	29,  // 123: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	33,  // 124: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	37,  // 125: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	40,  // 126: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	43,  // 127: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	46,  // 128: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	48,  // 129: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	51,  // 130: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	53,  // 131: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	55,  // 132: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	57,  // 133: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	59,  // 134: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	61,  // 135: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	63,  // 136: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	67,  // 137: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	69,  // 138: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	71,  // 139: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	73,  // 140: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	82,  // 141: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	87,  // 142: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	85,  // 143: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	75,  // 144: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	78,  // 145: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	80,  // 146: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	91,  // 147: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	92,  // 148: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	96,  // 149: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	100, // 150: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	104, // 151: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	107, // 152: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	110, // 153: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	112, // 154: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	115, // 155: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	123, // 156: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	125, // 157: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	128, // 158: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	130, // 159: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	132, // 160: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	114, // [114:161] is the sub-list for method output_type
-	67,  // [67:114] is the sub-list for method input_type
-	67,  // [67:67] is the sub-list for extension type_name
-	67,  // [67:67] is the sub-list for extension extendee
-	0,   // [0:67] is the sub-list for field type_name
+	46,  // 32: pairdb.coordinator.v1.ListKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	43,  // 33: pairdb.coordinator.v1.ListKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
+	46,  // 34: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	43,  // 35: pairdb.coordinator.v1.ScanKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
+	50,  // 36: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
+	56,  // 37: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
+	65,  // 38: pairdb.coordinator.v1.ListRevocationsResponse.revocations:type_name -> pairdb.coordinator.v1.Revocation
+	66,  // 39: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	66,  // 40: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	66,  // 41: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	66,  // 42: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	77,  // 43: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
+	76,  // 44: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	89,  // 45: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	84,  // 46: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
+	103, // 47: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	71,  // 48: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
+	73,  // 49: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	94,  // 50: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
+	95,  // 51: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
+	100, // 52: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
+	99,  // 53: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
+	103, // 54: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	102, // 55: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
+	114, // 56: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	89,  // 57: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	106, // 58: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
+	109, // 59: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
+	114, // 60: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	118, // 61: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
+	119, // 62: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
+	117, // 63: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
+	121, // 64: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
+	127, // 65: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	122, // 66: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	127, // 67: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	122, // 68: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	6,   // 69: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
+	8,   // 70: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
+	10,  // 71: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
+	12,  // 72: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
+	14,  // 73: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
+	21,  // 74: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
+	23,  // 75: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
+	25,  // 76: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
+	28,  // 77: pairdb.coordinator.v1.CoordinatorService.GetLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
+	28,  // 78: pairdb.coordinator.v1.CoordinatorService.WatchLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
+	31,  // 79: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
+	35,  // 80: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
+	39,  // 81: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
+	42,  // 82: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
+	45,  // 83: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	48,  // 84: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	51,  // 85: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	53,  // 86: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	55,  // 87: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	57,  // 88: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	59,  // 89: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	61,  // 90: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
+	63,  // 91: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
+	67,  // 92: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	69,  // 93: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	71,  // 94: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	73,  // 95: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	82,  // 96: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	87,  // 97: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	85,  // 98: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	75,  // 99: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	78,  // 100: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	80,  // 101: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	91,  // 102: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	90,  // 103: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	96,  // 104: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	98,  // 105: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	104, // 106: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	107, // 107: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	110, // 108: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	112, // 109: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	115, // 110: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	123, // 111: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	125, // 112: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	128, // 113: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	130, // 114: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	132, // 115: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	7,   // 116: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	9,   // 117: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	11,  // 118: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	13,  // 119: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	19,  // 120: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	22,  // 121: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	24,  // 122: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	26,  // 123: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	29,  // 124: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	29,  // 125: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	33,  // 126: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	37,  // 127: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	40,  // 128: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	44,  // 129: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	47,  // 130: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	49,  // 131: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	52,  // 132: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	54,  // 133: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	56,  // 134: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	58,  // 135: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	60,  // 136: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	62,  // 137: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	64,  // 138: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	68,  // 139: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	70,  // 140: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	72,  // 141: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	74,  // 142: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	83,  // 143: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	88,  // 144: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	86,  // 145: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	76,  // 146: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	79,  // 147: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	81,  // 148: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	92,  // 149: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	93,  // 150: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	97,  // 151: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	101, // 152: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	105, // 153: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	108, // 154: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	111, // 155: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	113, // 156: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	116, // 157: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	124, // 158: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	126, // 159: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	129, // 160: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	131, // 161: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	133, // 162: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	116, // [116:163] is the sub-list for method output_type
+	69,  // [69:116] is the sub-list for method input_type
+	69,  // [69:69] is the sub-list for extension type_name
+	69,  // [69:69] is the sub-list for extension extendee
+	0,   // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_coordinatorpb_coordinator_proto_init() }
@@ -10947,16 +11151,16 @@ func file_coordinatorpb_coordinator_proto_init() {
 	}
 	file_coordinatorpb_coordinator_proto_msgTypes[16].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[30].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[65].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[66].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[100].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[67].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[101].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   131,
+			NumMessages:   132,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -137,13 +137,14 @@ func (s *service) ListKeys(
 	ctx context.Context, req *coordinatorpb.ListKeysRequest,
 ) (*coordinatorpb.ListKeysResponse, error) {
 	r := rangeOf(req, req.PageToken)
-	r.Values = req.IncludeValues
+	r.Values, r.Metadata, r.Delimiter, r.After = req.IncludeValues, req.IncludeMetadata, req.Delimiter, req.After
 	page, next, err := s.gate.Listings.Page(ctx, r, req.PageSize)
 	if err != nil {
 		return nil, err
 	}
 	return &coordinatorpb.ListKeysResponse{
 		Keys: page.Keys, Values: valuesOf(&page), NextPageToken: next, Ordered: page.Ordered,
+		Prefixes: page.Prefixes, Metadata: metadataOf(&page), Delimiter: r.Delimiter, After: r.After,
 	}, nil
 }
 
@@ -151,12 +152,22 @@ func (s *service) ScanKeys(
 	req *coordinatorpb.ScanKeysRequest, stream grpc.ServerStreamingServer[coordinatorpb.ScanKeysResponse],
 ) error {
 	r := listing.ScanRequest{Range: rangeOf(req, req.ResumeToken), Raw: req.Raw, AnyOrder: req.AnyOrder}
-	r.Values = req.IncludeValues
+	r.Values, r.Metadata, r.Delimiter, r.After = req.IncludeValues, req.IncludeMetadata, req.Delimiter, req.After
 	return s.gate.Listings.Scan(stream.Context(), r, func(page coord.KeysPage, next string) error {
 		return stream.Send(&coordinatorpb.ScanKeysResponse{
 			Keys: page.Keys, Values: valuesOf(&page), ResumeToken: next, Ordered: page.Ordered,
+			Prefixes: page.Prefixes, Metadata: metadataOf(&page), Delimiter: r.Delimiter, After: r.After,
 		})
 	})
+}
+
+func metadataOf(page *coord.KeysPage) (metadata []*coordinatorpb.KeyMetadata) {
+	for _, m := range page.Metadata {
+		metadata = append(metadata, &coordinatorpb.KeyMetadata{
+			Version: m.Change.String(), Size: int64(m.Size), ExpiresAtMs: milliseconds(m.Expires),
+		})
+	}
+	return metadata
 }
 
 func valuesOf(page *coord.KeysPage) (values []*coordinatorpb.ScannedValue) {

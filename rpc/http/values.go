@@ -208,6 +208,16 @@ type listInput struct {
 	PageSize      int32  `query:"page_size" doc:"1 to 1000; default 100"`
 	PageToken     string `query:"page_token" doc:"next_page_token of the page before"`
 	IncludeValues bool   `query:"include_values" doc:"large values make a page shorter"`
+
+	Delimiter       string `query:"delimiter" doc:"keys that contain it after the prefix are listed as folders"`
+	After           string `query:"after" doc:"only keys and folders after this name, in the listing's direction"`
+	IncludeMetadata bool   `query:"include_metadata" doc:"the version, size and expiry of each key"`
+}
+
+type keyMetadata struct {
+	Version     string `json:"version"`
+	Size        int    `json:"size" doc:"of the value, in bytes"`
+	ExpiresAtMs int64  `json:"expires_at_ms" doc:"in milliseconds since 1970; 0: never"`
 }
 
 type listOutput struct {
@@ -217,6 +227,11 @@ type listOutput struct {
 		Types         []string `json:"types,omitempty" doc:"of the values: string, hash, set, zset or list; absent if all are strings. The value of a collection is its members as JSON."`
 		NextPageToken string   `json:"next_page_token,omitempty" doc:"absent on the last page"`
 		Ordered       bool     `json:"ordered" doc:"the keys are in the order of bytes; false until the upgrade from 0.1.0 is complete"`
+
+		Prefixes  []string      `json:"prefixes,omitempty" doc:"with delimiter: the folders, each with its delimiter"`
+		Metadata  []keyMetadata `json:"metadata,omitempty" doc:"with include_metadata: in the order of keys"`
+		Delimiter string        `json:"delimiter,omitempty" doc:"as in the request; absent before release 0.3.0"`
+		After     string        `json:"after,omitempty" doc:"as in the request; absent before release 0.3.0"`
 	}
 }
 
@@ -227,11 +242,18 @@ func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) 
 		page, next, err := s.gate.Listings.Page(ctx, listing.Range{
 			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse,
 			Token: in.PageToken, Values: in.IncludeValues,
+			Metadata: in.IncludeMetadata, Delimiter: in.Delimiter, After: in.After,
 		}, in.PageSize)
 		if err != nil {
 			return err
 		}
 		out.Body.Keys, out.Body.NextPageToken, out.Body.Ordered = append([]string{}, page.Keys...), next, page.Ordered
+		out.Body.Prefixes, out.Body.Delimiter, out.Body.After = page.Prefixes, in.Delimiter, in.After
+		for _, m := range page.Metadata {
+			out.Body.Metadata = append(out.Body.Metadata, keyMetadata{
+				Version: m.Change.String(), Size: m.Size, ExpiresAtMs: m.Expires / int64(time.Millisecond),
+			})
+		}
 		typed := slices.ContainsFunc(page.Types, func(t coord.ValueType) bool { return t != coord.TypeString })
 		for _, v := range page.Values {
 			out.Body.Values = append(out.Body.Values, notNull(v.Value))

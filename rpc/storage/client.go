@@ -293,6 +293,7 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 		DeadFor: int64(req.DeadFor), ReceiptTtl: int64(req.ReceiptTTL),
 		Since: momentMessage(req.Since), Unchanged: req.Unchanged,
 		ValueBytes: uint32(req.ValueBytes), Snapshot: uint64(req.Snapshot),
+		Brief: req.Brief, Delimiter: req.Delimiter,
 		Order: uint32(req.Order), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: int64(req.Claim), ClaimFor: int64(req.ClaimFor),
 	})
@@ -318,6 +319,11 @@ func (c *Client) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPag
 			Position: coord.Position{Token: p.Token, Keyspace: shared.Copy(p.Keyspace), Key: strings.Clone(p.Key)},
 			Head:     v.Head, Value: v.Value, Valued: m.Valued, Unchanged: m.Unchanged,
 			Dead: time.Duration(m.Dead), Lease: readLease(m.Lease), Decided: m.Decided,
+		}
+	}
+	if resp.Brief != nil {
+		if page.Items, err = readBrief(&req, resp.Brief); err != nil {
+			return coord.ScanPage{}, malformed("scan %s: %v", c.opts.name(), err)
 		}
 	}
 	if page.Next != nil {

@@ -310,7 +310,7 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 	defer end()
 	page, err := s.replica.Scan(ctx, coord.ScanRequest{
 		Epoch: req.Epoch, Generation: req.Generation, Span: readSpan(req.Span),
-		Keyspace: req.Keyspace, Prefix: req.Prefix,
+		Keyspace: req.Keyspace, Prefix: req.Prefix, Brief: req.Brief, Delimiter: req.Delimiter,
 		After: readPosition(req.After), DeadFor: time.Duration(req.DeadFor),
 		ReceiptTTL: time.Duration(req.ReceiptTtl), Limit: int(req.Limit),
 		Since: readMoment(req.Since), Unchanged: req.Unchanged, ValueBytes: int(req.ValueBytes),
@@ -324,10 +324,15 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		}
 		return nil, unaryStatus(err)
 	}
-	resp := &storagepb.ScanResponse{
-		Items: make([]*storagepb.ScanItem, 0, len(page.Items)),
-		Next:  positionMessage(page.Next), At: momentMessage(page.At),
+	resp := &storagepb.ScanResponse{Next: positionMessage(page.Next), At: momentMessage(page.At)}
+	if req.Brief {
+		resp.Brief = briefMessage(req, page.Items)
+		if sent := len(resp.Brief.Keys); sent < len(page.Items) {
+			resp.Next = positionMessage(&page.Items[sent-1].Position)
+		}
+		return resp, nil
 	}
+	resp.Items = make([]*storagepb.ScanItem, 0, len(page.Items))
 	resp.OldestUnlisted = int64(page.OldestUnlisted)
 	size := 0
 	for i := range page.Items {

@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // MemberScan scans a tenant's keys on so many nodes that every majority of any key's replicas includes a node that
@@ -30,6 +31,18 @@ func (v *View) ScanMembers(rf int) *MemberScan {
 	return &MemberScan{
 		View: v, ReplicationFactor: rf, Nodes: v.IntactMembers(),
 		SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).Scan,
+	}
+}
+
+// OnlyReplicasOf spares the nodes that cannot hold a key, for a scan whose range has no other name.
+func (s *MemberScan) OnlyReplicasOf(t *coord.Tenant, key string) {
+	var where Placement
+	s.View.Place(&where, t.Keyspace, ring.KeyToken(t.ID, key), s.ReplicationFactor)
+	s.Ask = func(p *Peer, ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
+		if !where.IsCurrent(p) && !where.isPending(p) {
+			return coord.ScanPage{}, nil
+		}
+		return p.Scan(ctx, req)
 	}
 }
 

@@ -52,6 +52,10 @@ type FoundKey struct {
 	Valued  bool
 	Decided bool    // Decided is set if all Holders report coord.ScanItem.Decided.
 	Holders []*Peer // Holders are the nodes that responded with the newest version.
+
+	Size       int32 // Size is the length of the value of Newest, and is valid if Sized is set.
+	Sized      bool
+	EndsFolder bool // EndsFolder is set if any node may have left out the further keys of this key's folder.
 }
 
 // MergeScans merges the responses to one scan by token (see MergeInOrder).
@@ -102,6 +106,10 @@ func (k *FoundKey) Add(item *coord.ScanItem, p *Peer) {
 	if order > 0 {
 		k.Holders = k.Holders[:0]
 	}
+	if order > 0 || order == 0 && item.Sized && !item.Head.Stripped {
+		k.Size, k.Sized = item.Size, item.Sized
+	}
+	k.EndsFolder = k.EndsFolder || item.EndsFolder
 	if order > 0 || order == 0 && item.Valued && (!k.Valued || item.Head.Stripped) {
 		k.Newest, k.Value, k.Valued = item.Head, item.Value, item.Valued
 	}

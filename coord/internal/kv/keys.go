@@ -54,7 +54,8 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 func acceptsAnyOrder(req *coord.KeysRequest) bool { return req.After == nil && !req.Ranged() }
 
 var errNoIndex = fmt.Errorf(
-	"%w: start, end and reverse need cluster version %d; an operator must run: coordinator upgrade finish",
+	"%w: after, delimiter, start, end and reverse need cluster version %d; "+
+		"an operator must run: coordinator upgrade finish",
 	coord.ErrUpgradeUnfinished, coord.ClusterVersion2)
 
 // Only the responses of several nodes together show that a key is deleted or expired, so the coordinator skips such
@@ -72,6 +73,7 @@ func (x *Executor) keys(
 	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.KeysRequest, locks Locks,
 ) (coord.KeysPage, error) {
 	l := listing{KeysRequest: req, view: v, tenant: tenant, room: min(max(req.Limit, 1), coord.MaxScanPage)}
+	l.folders = newFolders(&req)
 	scan, members := l.firstScan(), v.ScanMembers(tenant.ReplicationFactor)
 	members.CanFallBack, l.page.Ordered = acceptsAnyOrder(&req), scan.Order != coord.ByToken
 	if l.page.Ordered && v.Topology.ClusterVersion() < coord.ClusterVersion2 {
@@ -82,11 +84,17 @@ func (x *Executor) keys(
 		_, err := members.Page(ctx, coord.ScanRequest{Epoch: scan.Epoch, Keyspace: scan.Keyspace, Limit: 1})
 		return coord.KeysPage{}, cmp.Or(err, errNoIndex)
 	}
+	if !req.Leases && req.End == req.Prefix+"\x01" { // No key contains NUL, so only the prefix itself is in the range.
+		members.OnlyReplicasOf(tenant, req.Prefix)
+	}
 	var began time.Time
 	for first := true; ; first = false {
-		responses, err := members.Page(ctx, scan)
+		responses, err := members.Page(ctx, l.folders.narrow(scan))
 		found, next := cluster.MergeInOrder(scan.Order, responses)
 		now := x.cluster.Clock.Wall()
+		found = l.folders.thin(found, func(key *cluster.FoundKey) bool {
+			return l.selects(key) && key.Newest.Live(now) && !l.undecided(key)
+		})
 		unsettled, end := l.unsettled(found, now)
 		if end < len(found) {
 			found, next = found[:end], &found[end-1].Position
@@ -111,11 +119,12 @@ func (x *Executor) keys(
 			break
 		}
 		// Skipped keys, such as deleted ones, left room. The next scan asks for twice the keys expected to fill the page.
-		listed := len(l.page.Keys) + len(l.page.Leases)
+		listed := len(l.page.Keys) + len(l.page.Leases) + len(l.page.Prefixes)
 		scan.Limit = min(2*l.room*(1+l.skipped/(listed+1)), maxSkipScan)
 	}
 	if scan.After != nil {
 		l.page.Next = &coord.Cursor{Order: scan.Order, Position: *outsideKeyspace(tenant, scan.After)}
+		l.page.Next.PastFolder = l.folders.inListed(scan.After.Key)
 	}
 	return l.page, nil
 }
@@ -133,6 +142,7 @@ func (l *listing) firstScan() coord.ScanRequest {
 	if l.After != nil {
 		scan.Order, scan.After = l.After.Order, insideKeyspace(l.tenant, &l.After.Position)
 	}
+	scan.Brief = scan.Order != coord.ByToken && !l.Leases
 	if l.Values {
 		scan.ValueBytes = maxListedBytes / 2
 	}
@@ -205,6 +215,7 @@ func (l *listing) settle(ctx context.Context, keys []*cluster.FoundKey, locks Lo
 		return err
 	}
 	for i, key := range keys {
+		key.Sized = key.Sized && key.Newest.Lock == nil && key.Newest.Compare(&read[i].Version.Head) == 0
 		key.Newest, key.Value, key.Valued = read[i].Version.Head, read[i].Version.Value, l.Leases
 	}
 	return nil
@@ -217,6 +228,7 @@ type listing struct {
 	tenant *coord.Tenant
 
 	page    coord.KeysPage
+	folders folders
 	room    int // room is how many more entries fit into the page.
 	skipped int // skipped counts the scanned keys that were not listed, such as deleted keys.
 	bytes   int // bytes is the size of the listed values.
@@ -238,27 +250,48 @@ func (l *listing) add(
 			lease = leaseOf(key, order, responses)
 			listed = lease != nil && lease.Left > 0
 		}
+		folder := l.folders.of(key.Key)
 		switch {
+		case l.folders.inListed(key.Key):
+			continue
+		case !listed && key.EndsFolder:
+			l.skipped++
+			l.folders.misled = true
+			return &key.Position
 		case !listed:
 			l.skipped++
 			continue
 		case l.room == 0:
 			return &found[i-1].Position
+		case folder != "":
+			l.folders.listed = folder
+			l.page.Prefixes = append(l.page.Prefixes, folder)
 		case l.Leases:
 			l.page.Leases = append(l.page.Leases, coord.HeldLease{Name: coord.LeaseName(key.Key), LeaseState: *lease})
 		default:
-			if key.Valued && l.bytes < maxListedBytes && key.Committed(l.view, l.tenant) {
-				l.bytes += len(key.Value)
-				l.page.Values = append(l.page.Values, coord.ListedValue{
-					Index: len(l.page.Keys), Value: key.Value, Expires: key.Newest.Expires,
-				})
-			}
-			l.page.Keys, l.page.Types = append(l.page.Keys, key.Key), append(l.page.Types, key.Newest.Type)
-			l.page.Expiring = append(l.page.Expiring, key.Newest.Expires != 0)
+			l.addKey(key)
 		}
 		l.room--
 	}
 	return next
+}
+
+func (l *listing) addKey(key *cluster.FoundKey) {
+	if key.Valued && l.bytes < maxListedBytes && key.Committed(l.view, l.tenant) {
+		l.bytes += len(key.Value)
+		l.page.Values = append(l.page.Values, coord.ListedValue{
+			Index: len(l.page.Keys), Value: key.Value, Expires: key.Newest.Expires,
+		})
+	}
+	l.page.Keys, l.page.Types = append(l.page.Keys, key.Key), append(l.page.Types, key.Newest.Type)
+	l.page.Expiring = append(l.page.Expiring, key.Newest.Expires != 0)
+	if l.Metadata {
+		m := coord.KeyMetadata{Change: key.Newest.Change(), Size: coord.UnknownSize, Expires: key.Newest.Expires}
+		if key.Sized {
+			m.Size = int(key.Size)
+		}
+		l.page.Metadata = append(l.page.Metadata, m)
+	}
 }
 
 // leaseOf returns the state of the newest version of a lease, with the shortest remaining time that any replica reports,

@@ -7,6 +7,7 @@ package listing
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -36,6 +37,9 @@ type Range struct {
 	Tenant, Prefix string
 	Start, End     string
 	Reverse        bool
+	Delimiter      string
+	After          string // After leaves out the keys and folders up to this name, in the direction of the listing.
+	Metadata       bool   // Metadata asks for the version, size and expiry of each key, as a read would find them.
 	Token          string // Token is a page token that continues an earlier listing of the same Range.
 	Values         bool   // Values asks for the values of keys too.
 	Leases         bool   // Leases lists the held leases instead of keys.
@@ -51,8 +55,9 @@ func (l *Lister) Page(ctx context.Context, r Range, pageSize int32) (page coord.
 	if err != nil {
 		return page, "", err
 	}
-	if page, err = l.keys(ctx, request, 0); err == nil && r.Values {
-		page, err = l.withAllValues(ctx, &request, page)
+	page, err = l.keys(ctx, request, 0)
+	if err == nil && (r.Values || r.Metadata) {
+		page, err = l.complete(ctx, &request, page)
 	}
 	return page, pagetoken.ForKeys(&request, page.Next), err
 }
@@ -70,8 +75,11 @@ func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.K
 	if err != nil {
 		return err
 	}
+	if r.Raw && r.Metadata {
+		return check.Invalid("raw and include_metadata are both set, want at most one")
+	}
 	request.Limit = scanPage
-	if r.AnyOrder && request.After == nil && !request.Ranged() {
+	if r.AnyOrder && !r.Metadata && request.After == nil && !request.Ranged() {
 		request.After = new(coord.Cursor)
 	}
 	if r.Raw {
@@ -82,13 +90,15 @@ func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.K
 			return err
 		}
 		page, err := l.keys(ctx, request, 0)
-		if err == nil && !r.Raw {
+		if err == nil && r.Metadata {
+			page, err = l.complete(ctx, &request, page)
+		} else if err == nil && !r.Raw {
 			err = l.showPage(ctx, r.Tenant, &page)
 		}
 		if err != nil {
 			return err
 		}
-		if len(page.Keys) > 0 || page.Next == nil {
+		if len(page.Keys)+len(page.Prefixes) > 0 || page.Next == nil {
 			if err := send(page, pagetoken.ForKeys(&request, page.Next)); err != nil {
 				return err
 			}
@@ -118,9 +128,10 @@ func (l *Lister) KeysFrom(
 
 // Check validates a Range, and returns the request for the engine. The error wraps coord.ErrInvalidRequest.
 func (r *Range) Check() (request coord.KeysRequest, err error) {
+	end := strings.TrimSuffix(r.End, "\x01") // The end may be the successor of the longest key.
 	name := func(field, text string) error { return check.Text(field, text, 0, coord.MaxKeyBytes) }
-	if err := cmp.Or(check.Tenant(r.Tenant), name("prefix", r.Prefix),
-		name("start", r.Start), name("end", r.End)); err != nil {
+	if err := cmp.Or(check.Tenant(r.Tenant), name("prefix", r.Prefix), name("delimiter", r.Delimiter),
+		name("after", r.After), name("start", r.Start), name("end", end)); err != nil {
 		return request, err
 	}
 	if r.End != "" && r.Start > r.End {
@@ -129,10 +140,19 @@ func (r *Range) Check() (request coord.KeysRequest, err error) {
 	}
 	request = coord.KeysRequest{
 		Tenant: r.Tenant, Prefix: r.Prefix, Start: r.Start, End: r.End,
-		Reverse: r.Reverse, Values: r.Values, Leases: r.Leases,
+		Reverse: r.Reverse, Values: r.Values, Leases: r.Leases, Metadata: r.Metadata, Delimiter: r.Delimiter,
 	}
 	request.After, err = pagetoken.ParseKeys(&request, r.Token)
-	return request, err
+	if err != nil || r.After == "" {
+		return request, err
+	}
+	first := cursorAt(&request, true, r.After)
+	first.PastFolder = !r.Reverse // The name of a folder is below the keys in the folder.
+	request.After = cmp.Or(request.After, first)
+	if request.After.Order != first.Order || first.Order.Compare(request.After.Position, first.Position) < 0 {
+		return request, check.Invalid("the page token is not from a listing with the same value of after")
+	}
+	return request, nil
 }
 
 // keys lists one page, unless the tenant has overdrawn the byte rate by more than debt.
@@ -147,6 +167,9 @@ func (l *Lister) keys(ctx context.Context, r coord.KeysRequest, debt int) (page 
 	found := 0
 	for _, key := range page.Keys {
 		found += len(key)
+	}
+	for _, folder := range page.Prefixes {
+		found += len(folder)
 	}
 	for _, lease := range page.Leases {
 		found += len(lease.Name) + len(lease.Holder) + len(lease.Value)

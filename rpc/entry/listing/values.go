@@ -43,26 +43,42 @@ func (l *Lister) showPage(ctx context.Context, tenant string, page *coord.KeysPa
 // pageValue is the value of a listed key, or the error of the key's read.
 type pageValue struct {
 	coord.ReadResult
-	err error
+	size int // size is the length of the value, which a page of metadata need not have.
+	err  error
 }
 
-// withAllValues reads the values that a listed page lacks, and drops the keys that were deleted meanwhile. The page
+// knownValues returns what a page says about each key, or nil for a key that must be read to satisfy the request.
+func knownValues(r *coord.KeysRequest, page *coord.KeysPage) []*pageValue {
+	values := make([]*pageValue, len(page.Keys))
+	for _, v := range page.Values {
+		found := coord.ReadResult{Value: v.Value, Type: page.Types[v.Index], Expires: v.Expires}
+		values[v.Index] = &pageValue{ReadResult: found, size: len(v.Value)}
+	}
+	for i, m := range page.Metadata {
+		switch {
+		case values[i] != nil:
+			values[i].Change = m.Change
+		case !r.Values && m.Size != coord.UnknownSize && page.Types[i] == coord.TypeString:
+			// The nodes know only the stored size of a collection, not that of its JSON.
+			values[i] = &pageValue{ReadResult: coord.ReadResult{Change: m.Change, Expires: m.Expires}, size: m.Size}
+		}
+	}
+	return values
+}
+
+// complete reads the values or sizes that a listed page lacks, and drops the keys that were deleted meanwhile. The page
 // ends early at maxPageBytes, after half of the timeout, or before a failed read. Only the first key can fail the page.
-func (l *Lister) withAllValues(
-	ctx context.Context, r *coord.KeysRequest, listed coord.KeysPage,
-) (coord.KeysPage, error) {
+func (l *Lister) complete(ctx context.Context, r *coord.KeysRequest, listed coord.KeysPage) (coord.KeysPage, error) {
 	if err := l.showPage(ctx, r.Tenant, &listed); err != nil {
 		return coord.KeysPage{}, err
 	}
-	values := make([]*pageValue, len(listed.Keys))
-	for _, v := range listed.Values {
-		values[v.Index] = &pageValue{
-			ReadResult: coord.ReadResult{Value: v.Value, Type: listed.Types[v.Index], Expires: v.Expires},
-		}
-	}
-	page := coord.KeysPage{Ordered: listed.Ordered, Next: listed.Next}
+	values := knownValues(r, &listed)
+	page := coord.KeysPage{Ordered: listed.Ordered, Next: listed.Next, Prefixes: listed.Prefixes}
 	late := time.Now().Add(time.Until(limit.Within(ctx, l.Timeout)) / 2)
 	room, largest, width := maxPageBytes, 1, 1
+	for _, folder := range listed.Prefixes {
+		room -= len(folder)
+	}
 	for i, key := range listed.Keys {
 		if values[i] == nil && (i == 0 || room >= largest && time.Now().Before(late)) {
 			// A value's size is unknown before the read, so the number of concurrent reads begins at 1 and doubles.
@@ -76,12 +92,21 @@ func (l *Lister) withAllValues(
 			continue
 		case i > 0 && (v == nil || v.err != nil || len(key)+len(v.Value) > room):
 			page.Next = cursorAt(r, listed.Ordered, listed.Keys[i-1])
+			page.Prefixes = slices.DeleteFunc(page.Prefixes, func(folder string) bool {
+				return page.Next.Order.Compare(coord.Position{Key: folder}, page.Next.Position) > 0
+			})
 			return page, nil
 		case v.err != nil:
 			return coord.KeysPage{}, fmt.Errorf("read the value of %q: %w", key, v.err)
 		}
 		room, largest = room-len(key)-len(v.Value), max(largest, len(v.Value))
-		page.Values = append(page.Values, coord.ListedValue{Index: len(page.Keys), Value: v.Value, Expires: v.Expires})
+		if r.Values {
+			value := coord.ListedValue{Index: len(page.Keys), Value: v.Value, Expires: v.Expires}
+			page.Values = append(page.Values, value)
+		}
+		if r.Metadata {
+			page.Metadata = append(page.Metadata, coord.KeyMetadata{Change: v.Change, Size: v.size, Expires: v.Expires})
+		}
 		page.Keys = append(page.Keys, key)
 		page.Types = append(page.Types, v.Type)
 		page.Expiring = append(page.Expiring, v.Expires != 0)
@@ -101,7 +126,7 @@ func (l *Lister) readValues(
 			n--
 			reads.Go(func() {
 				found, err := l.Read(ctx, tenant, keys[i])
-				values[i] = &pageValue{found, err}
+				values[i] = &pageValue{found, len(found.Value), err}
 				account.Hold(len(found.Value))
 				held.Add(int64(len(found.Value)))
 			})

@@ -26,6 +26,7 @@ const (
 	tokenBeforeKey = 'B' // The payload is a ring token. The listing continues before the tenant's keys with that token.
 	tokenBehindKey = 'E' // The payload is a ring token. The listing continues after the tenant's keys with that token.
 	tokenName      = 'N' // The payload is a checksum of the request's range, and a key. The listing by name continues after the key.
+	tokenFolder    = 'F' // The payload is that of tokenName. The listing continues after the key's folder.
 	tokenExport    = 'V' // The payload is the keyspace's length, the keyspace, and a page token of a key listing.
 )
 
@@ -58,13 +59,18 @@ func ForKeys(r *coord.KeysRequest, next *coord.Cursor) string {
 	case next.Order == coord.ByToken:
 		return base64.RawURLEncoding.EncodeToString(appendPosition(nil, r.Tenant, &next.Position))
 	}
-	return base64.RawURLEncoding.EncodeToString(append(rangeOf(r), next.Key...))
+	return base64.RawURLEncoding.EncodeToString(append(rangeOf(r, next.PastFolder), next.Key...))
 }
 
-// rangeOf returns the bytes with which all page tokens of a request's listing by name begin.
-func rangeOf(r *coord.KeysRequest) []byte {
+// rangeOf returns the bytes before the key in a page token of a request's listing by name.
+func rangeOf(r *coord.KeysRequest, pastFolder bool) []byte {
 	text := fmt.Appendf(nil, "%q %q %q %q %t %t", r.Tenant, r.Prefix, r.Start, r.End, r.Reverse, r.Leases)
-	return binary.BigEndian.AppendUint32([]byte{tokenName}, crc32.ChecksumIEEE(text))
+	text = append(text, r.Delimiter...) // Without a delimiter, the token is that of release 0.2.0.
+	kind := byte(tokenName)
+	if pastFolder {
+		kind = tokenFolder
+	}
+	return binary.BigEndian.AppendUint32([]byte{kind}, crc32.ChecksumIEEE(text))
 }
 
 // appendPosition appends a page token's form of the position after which a tenant's or keyspace's listing continues.
@@ -100,11 +106,14 @@ func ParseKeys(r *coord.KeysRequest, token string) (*coord.Cursor, error) {
 		}
 		return &coord.Cursor{Position: *position}, nil
 	}
-	key, same := bytes.CutPrefix(raw, rangeOf(r))
+	pastFolder := raw[0] == tokenFolder
+	key, same := bytes.CutPrefix(raw, rangeOf(r, pastFolder))
 	if !same || check.Text("key", string(key), 1, keyname.MaxBytes) != nil {
-		return nil, check.Invalid("the page token is not from a listing with the same prefix, start, end and reverse")
+		return nil, check.Invalid(
+			"the page token is not from a listing with the same prefix, start, end and reverse, and the same delimiter")
 	}
 	after := &coord.Cursor{Order: coord.ByName, Position: coord.Position{Keyspace: r.Tenant, Key: string(key)}}
+	after.PastFolder = pastFolder
 	if r.Reverse {
 		after.Order = coord.ByNameReversed
 	}

@@ -9,12 +9,11 @@
 package storagepb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1549,6 +1548,8 @@ type ScanRequest struct {
 	Start         string   `protobuf:"bytes,14,opt,name=start,proto3" json:"start,omitempty"`
 	End           string   `protobuf:"bytes,15,opt,name=end,proto3" json:"end,omitempty"`
 	Skip          []string `protobuf:"bytes,16,rep,name=skip,proto3" json:"skip,omitempty"`
+	Brief         bool     `protobuf:"varint,18,opt,name=brief,proto3" json:"brief,omitempty"`                             // The response may have brief instead of items.
+	Delimiter     string   `protobuf:"bytes,19,opt,name=delimiter,proto3" json:"delimiter,omitempty"`                      // With brief, the node may leave a folder after its first live key.
 	ReceiptTtl    int64    `protobuf:"varint,17,opt,name=receipt_ttl,json=receiptTtl,proto3" json:"receipt_ttl,omitempty"` // With dead_for, the scan also lists the receipts without an expiry that are this many nanoseconds old.
 	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // as in coord.ScanRequest
 	ClaimFor      int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds
@@ -1698,6 +1699,20 @@ func (x *ScanRequest) GetSkip() []string {
 	return nil
 }
 
+func (x *ScanRequest) GetBrief() bool {
+	if x != nil {
+		return x.Brief
+	}
+	return false
+}
+
+func (x *ScanRequest) GetDelimiter() string {
+	if x != nil {
+		return x.Delimiter
+	}
+	return ""
+}
+
 func (x *ScanRequest) GetReceiptTtl() int64 {
 	if x != nil {
 		return x.ReceiptTtl
@@ -1832,6 +1847,7 @@ type ScanResponse struct {
 	StaleEpoch     uint64                 `protobuf:"varint,3,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"`             // not 0: rejected, because the epoch of the request is below this one, that of the node
 	At             *Moment                `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`                                                // when the node had last stored something as the scan began
 	OldestUnlisted int64                  `protobuf:"varint,5,opt,name=oldest_unlisted,json=oldestUnlisted,proto3" json:"oldest_unlisted,omitempty"` // with dead_for: the highest ScanItem.dead of the records that are left out
+	Brief          *BriefItems            `protobuf:"bytes,6,opt,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1901,6 +1917,98 @@ func (x *ScanResponse) GetOldestUnlisted() int64 {
 	return 0
 }
 
+func (x *ScanResponse) GetBrief() *BriefItems {
+	if x != nil {
+		return x.Brief
+	}
+	return nil
+}
+
+// BriefItems has the items of a scan by name as columns, which need fewer bytes and allocations than a ScanItem each.
+type BriefItems struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          []string               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"` // without the prefix of the request
+	Tokens        []uint64               `protobuf:"fixed64,2,rep,packed,name=tokens,proto3" json:"tokens,omitempty"`
+	Heads         []byte                 `protobuf:"bytes,3,opt,name=heads,proto3" json:"heads,omitempty"`         // one after the other, as headcodec.AppendHead encodes them, without their clocks
+	Sizes         []int32                `protobuf:"varint,4,rep,packed,name=sizes,proto3" json:"sizes,omitempty"` // of the values
+	EndsFolder    []bool                 `protobuf:"varint,5,rep,packed,name=ends_folder,json=endsFolder,proto3" json:"ends_folder,omitempty"`
+	Values        [][]byte               `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"` // only with value_bytes; a value that is shorter than its size is omitted
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BriefItems) Reset() {
+	*x = BriefItems{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BriefItems) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BriefItems) ProtoMessage() {}
+
+func (x *BriefItems) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BriefItems.ProtoReflect.Descriptor instead.
+func (*BriefItems) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *BriefItems) GetKeys() []string {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *BriefItems) GetTokens() []uint64 {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+func (x *BriefItems) GetHeads() []byte {
+	if x != nil {
+		return x.Heads
+	}
+	return nil
+}
+
+func (x *BriefItems) GetSizes() []int32 {
+	if x != nil {
+		return x.Sizes
+	}
+	return nil
+}
+
+func (x *BriefItems) GetEndsFolder() []bool {
+	if x != nil {
+		return x.EndsFolder
+	}
+	return nil
+}
+
+func (x *BriefItems) GetValues() [][]byte {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
 type ScanItem struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Position      *Position              `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
@@ -1916,7 +2024,7 @@ type ScanItem struct {
 
 func (x *ScanItem) Reset() {
 	*x = ScanItem{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1928,7 +2036,7 @@ func (x *ScanItem) String() string {
 func (*ScanItem) ProtoMessage() {}
 
 func (x *ScanItem) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1941,7 +2049,7 @@ func (x *ScanItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanItem.ProtoReflect.Descriptor instead.
 func (*ScanItem) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ScanItem) GetPosition() *Position {
@@ -2005,7 +2113,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2017,7 +2125,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2030,7 +2138,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Lease) GetHolder() string {
@@ -2072,7 +2180,7 @@ type ChecksumsRequest struct {
 
 func (x *ChecksumsRequest) Reset() {
 	*x = ChecksumsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2084,7 +2192,7 @@ func (x *ChecksumsRequest) String() string {
 func (*ChecksumsRequest) ProtoMessage() {}
 
 func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2097,7 +2205,7 @@ func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ChecksumsRequest) GetEpoch() uint64 {
@@ -2132,7 +2240,7 @@ type ChecksumsResponse struct {
 
 func (x *ChecksumsResponse) Reset() {
 	*x = ChecksumsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2252,7 @@ func (x *ChecksumsResponse) String() string {
 func (*ChecksumsResponse) ProtoMessage() {}
 
 func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2265,7 @@ func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsResponse.ProtoReflect.Descriptor instead.
 func (*ChecksumsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ChecksumsResponse) GetKeyspaces() []string {
@@ -2193,7 +2301,7 @@ type SpanChecksums struct {
 
 func (x *SpanChecksums) Reset() {
 	*x = SpanChecksums{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2205,7 +2313,7 @@ func (x *SpanChecksums) String() string {
 func (*SpanChecksums) ProtoMessage() {}
 
 func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2218,7 +2326,7 @@ func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpanChecksums.ProtoReflect.Descriptor instead.
 func (*SpanChecksums) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SpanChecksums) GetKeyspace() []uint32 {
@@ -2255,7 +2363,7 @@ type TopologyStamp struct {
 
 func (x *TopologyStamp) Reset() {
 	*x = TopologyStamp{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2375,7 @@ func (x *TopologyStamp) String() string {
 func (*TopologyStamp) ProtoMessage() {}
 
 func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2388,7 @@ func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyStamp.ProtoReflect.Descriptor instead.
 func (*TopologyStamp) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TopologyStamp) GetCluster() string {
@@ -2331,7 +2439,7 @@ type TenantRecord struct {
 
 func (x *TenantRecord) Reset() {
 	*x = TenantRecord{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2343,7 +2451,7 @@ func (x *TenantRecord) String() string {
 func (*TenantRecord) ProtoMessage() {}
 
 func (x *TenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2356,7 +2464,7 @@ func (x *TenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRecord.ProtoReflect.Descriptor instead.
 func (*TenantRecord) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TenantRecord) GetId() string {
@@ -2451,7 +2559,7 @@ type CatalogRequest struct {
 
 func (x *CatalogRequest) Reset() {
 	*x = CatalogRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2463,7 +2571,7 @@ func (x *CatalogRequest) String() string {
 func (*CatalogRequest) ProtoMessage() {}
 
 func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2476,7 +2584,7 @@ func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRequest.ProtoReflect.Descriptor instead.
 func (*CatalogRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CatalogRequest) GetNodeId() string {
@@ -2544,7 +2652,7 @@ type CatalogResponse struct {
 
 func (x *CatalogResponse) Reset() {
 	*x = CatalogResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2664,7 @@ func (x *CatalogResponse) String() string {
 func (*CatalogResponse) ProtoMessage() {}
 
 func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2569,7 +2677,7 @@ func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogResponse.ProtoReflect.Descriptor instead.
 func (*CatalogResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CatalogResponse) GetNodeId() string {
@@ -2641,7 +2749,7 @@ type LowWaterMark struct {
 
 func (x *LowWaterMark) Reset() {
 	*x = LowWaterMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2653,7 +2761,7 @@ func (x *LowWaterMark) String() string {
 func (*LowWaterMark) ProtoMessage() {}
 
 func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2666,7 +2774,7 @@ func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LowWaterMark.ProtoReflect.Descriptor instead.
 func (*LowWaterMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LowWaterMark) GetRange() uint32 {
@@ -2694,7 +2802,7 @@ type FloorsRequest struct {
 
 func (x *FloorsRequest) Reset() {
 	*x = FloorsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2706,7 +2814,7 @@ func (x *FloorsRequest) String() string {
 func (*FloorsRequest) ProtoMessage() {}
 
 func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2719,7 +2827,7 @@ func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsRequest.ProtoReflect.Descriptor instead.
 func (*FloorsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FloorsRequest) GetEpoch() uint64 {
@@ -2753,7 +2861,7 @@ type FloorsResponse struct {
 
 func (x *FloorsResponse) Reset() {
 	*x = FloorsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +2873,7 @@ func (x *FloorsResponse) String() string {
 func (*FloorsResponse) ProtoMessage() {}
 
 func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2778,7 +2886,7 @@ func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsResponse.ProtoReflect.Descriptor instead.
 func (*FloorsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FloorsResponse) GetLowWaterMarks() []*LowWaterMark {
@@ -2805,7 +2913,7 @@ type AdvanceRequest struct {
 
 func (x *AdvanceRequest) Reset() {
 	*x = AdvanceRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2817,7 +2925,7 @@ func (x *AdvanceRequest) String() string {
 func (*AdvanceRequest) ProtoMessage() {}
 
 func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2830,7 +2938,7 @@ func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AdvanceRequest) GetKnown() uint64 {
@@ -2856,7 +2964,7 @@ type AdvanceResponse struct {
 
 func (x *AdvanceResponse) Reset() {
 	*x = AdvanceResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2868,7 +2976,7 @@ func (x *AdvanceResponse) String() string {
 func (*AdvanceResponse) ProtoMessage() {}
 
 func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2881,7 +2989,7 @@ func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *AdvanceResponse) GetGeneration() uint64 {
@@ -2906,7 +3014,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2918,7 +3026,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2931,7 +3039,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ChangesRequest) GetKeyspace() string {
@@ -2989,7 +3097,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3001,7 +3109,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3014,7 +3122,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -3066,7 +3174,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3078,7 +3186,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3091,7 +3199,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -3139,7 +3247,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3151,7 +3259,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3164,7 +3272,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -3190,7 +3298,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3202,7 +3310,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3215,7 +3323,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -3235,7 +3343,7 @@ type DiscardRequest struct {
 
 func (x *DiscardRequest) Reset() {
 	*x = DiscardRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3247,7 +3355,7 @@ func (x *DiscardRequest) String() string {
 func (*DiscardRequest) ProtoMessage() {}
 
 func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3260,7 +3368,7 @@ func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRequest.ProtoReflect.Descriptor instead.
 func (*DiscardRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DiscardRequest) GetEpoch() uint64 {
@@ -3285,7 +3393,7 @@ type DiscardResponse struct {
 
 func (x *DiscardResponse) Reset() {
 	*x = DiscardResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3297,7 +3405,7 @@ func (x *DiscardResponse) String() string {
 func (*DiscardResponse) ProtoMessage() {}
 
 func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3310,7 +3418,7 @@ func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardResponse.ProtoReflect.Descriptor instead.
 func (*DiscardResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
 }
 
 // ForgetRequest is a coord.ForgetRequest.
@@ -3327,7 +3435,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3447,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3460,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ForgetRequest) GetEpoch() uint64 {
@@ -3402,7 +3510,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3414,7 +3522,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3427,7 +3535,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ForgetResponse) GetHorizon() int64 {
@@ -3464,7 +3572,7 @@ type HoldRequest struct {
 
 func (x *HoldRequest) Reset() {
 	*x = HoldRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3476,7 +3584,7 @@ func (x *HoldRequest) String() string {
 func (*HoldRequest) ProtoMessage() {}
 
 func (x *HoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3489,7 +3597,7 @@ func (x *HoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
 func (*HoldRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *HoldRequest) GetSnapshot() uint64 {
@@ -3530,7 +3638,7 @@ type HoldResponse struct {
 
 func (x *HoldResponse) Reset() {
 	*x = HoldResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3542,7 +3650,7 @@ func (x *HoldResponse) String() string {
 func (*HoldResponse) ProtoMessage() {}
 
 func (x *HoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3555,7 +3663,7 @@ func (x *HoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldResponse.ProtoReflect.Descriptor instead.
 func (*HoldResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *HoldResponse) GetAt() *Moment {
@@ -3583,7 +3691,7 @@ type NodeMark struct {
 
 func (x *NodeMark) Reset() {
 	*x = NodeMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3703,7 @@ func (x *NodeMark) String() string {
 func (*NodeMark) ProtoMessage() {}
 
 func (x *NodeMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3716,7 @@ func (x *NodeMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMark.ProtoReflect.Descriptor instead.
 func (*NodeMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *NodeMark) GetSnapshot() uint64 {
@@ -3635,7 +3743,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3647,7 +3755,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3660,7 +3768,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReleaseRequest) GetSnapshot() uint64 {
@@ -3686,7 +3794,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3698,7 +3806,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3711,7 +3819,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ReleaseResponse) GetLineage() uint32 {
@@ -3731,7 +3839,7 @@ type CloseSnapshotRequest struct {
 
 func (x *CloseSnapshotRequest) Reset() {
 	*x = CloseSnapshotRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3743,7 +3851,7 @@ func (x *CloseSnapshotRequest) String() string {
 func (*CloseSnapshotRequest) ProtoMessage() {}
 
 func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3756,7 +3864,7 @@ func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CloseSnapshotRequest) GetMark() *NodeMark {
@@ -3781,7 +3889,7 @@ type CloseSnapshotResponse struct {
 
 func (x *CloseSnapshotResponse) Reset() {
 	*x = CloseSnapshotResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +3901,7 @@ func (x *CloseSnapshotResponse) String() string {
 func (*CloseSnapshotResponse) ProtoMessage() {}
 
 func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +3914,7 @@ func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
 }
 
 var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
@@ -3937,7 +4045,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xba\x04\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xee\x04\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -3958,7 +4066,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05order\x18\r \x01(\rR\x05order\x12\x14\n" +
 	"\x05start\x18\x0e \x01(\tR\x05start\x12\x10\n" +
 	"\x03end\x18\x0f \x01(\tR\x03end\x12\x12\n" +
-	"\x04skip\x18\x10 \x03(\tR\x04skip\x12\x1f\n" +
+	"\x04skip\x18\x10 \x03(\tR\x04skip\x12\x14\n" +
+	"\x05brief\x18\x12 \x01(\bR\x05brief\x12\x1c\n" +
+	"\tdelimiter\x18\x13 \x01(\tR\tdelimiter\x12\x1f\n" +
 	"\vreceipt_ttl\x18\x11 \x01(\x03R\n" +
 	"receiptTtl\x12\x14\n" +
 	"\x05claim\x18\x1e \x01(\x03R\x05claim\x12\x1b\n" +
@@ -3968,14 +4078,24 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +
 	"\x04Span\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x06R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x06R\x04last\"\xe7\x01\n" +
+	"\x04last\x18\x02 \x01(\x06R\x04last\"\x9c\x02\n" +
 	"\fScanResponse\x121\n" +
 	"\x05items\x18\x01 \x03(\v2\x1b.pairdb.storage.v1.ScanItemR\x05items\x12/\n" +
 	"\x04next\x18\x02 \x01(\v2\x1b.pairdb.storage.v1.PositionR\x04next\x12\x1f\n" +
 	"\vstale_epoch\x18\x03 \x01(\x04R\n" +
 	"staleEpoch\x12)\n" +
 	"\x02at\x18\x04 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\x12'\n" +
-	"\x0foldest_unlisted\x18\x05 \x01(\x03R\x0eoldestUnlisted\"\x87\x02\n" +
+	"\x0foldest_unlisted\x18\x05 \x01(\x03R\x0eoldestUnlisted\x123\n" +
+	"\x05brief\x18\x06 \x01(\v2\x1d.pairdb.storage.v1.BriefItemsR\x05brief\"\x9d\x01\n" +
+	"\n" +
+	"BriefItems\x12\x12\n" +
+	"\x04keys\x18\x01 \x03(\tR\x04keys\x12\x16\n" +
+	"\x06tokens\x18\x02 \x03(\x06R\x06tokens\x12\x14\n" +
+	"\x05heads\x18\x03 \x01(\fR\x05heads\x12\x14\n" +
+	"\x05sizes\x18\x04 \x03(\x05R\x05sizes\x12\x1f\n" +
+	"\vends_folder\x18\x05 \x03(\bR\n" +
+	"endsFolder\x12\x16\n" +
+	"\x06values\x18\x06 \x03(\fR\x06values\"\x87\x02\n" +
 	"\bScanItem\x127\n" +
 	"\bposition\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.PositionR\bposition\x12.\n" +
 	"\x04head\x18\x02 \x01(\v2\x1a.pairdb.storage.v1.VersionR\x04head\x12\x1c\n" +
@@ -4185,7 +4305,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                     // 0: pairdb.storage.v1.Kind
 	(Intent)(0),                   // 1: pairdb.storage.v1.Intent
@@ -4210,36 +4330,37 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*Moment)(nil),                // 20: pairdb.storage.v1.Moment
 	(*Span)(nil),                  // 21: pairdb.storage.v1.Span
 	(*ScanResponse)(nil),          // 22: pairdb.storage.v1.ScanResponse
-	(*ScanItem)(nil),              // 23: pairdb.storage.v1.ScanItem
-	(*Lease)(nil),                 // 24: pairdb.storage.v1.Lease
-	(*ChecksumsRequest)(nil),      // 25: pairdb.storage.v1.ChecksumsRequest
-	(*ChecksumsResponse)(nil),     // 26: pairdb.storage.v1.ChecksumsResponse
-	(*SpanChecksums)(nil),         // 27: pairdb.storage.v1.SpanChecksums
-	(*TopologyStamp)(nil),         // 28: pairdb.storage.v1.TopologyStamp
-	(*TenantRecord)(nil),          // 29: pairdb.storage.v1.TenantRecord
-	(*CatalogRequest)(nil),        // 30: pairdb.storage.v1.CatalogRequest
-	(*CatalogResponse)(nil),       // 31: pairdb.storage.v1.CatalogResponse
-	(*LowWaterMark)(nil),          // 32: pairdb.storage.v1.LowWaterMark
-	(*FloorsRequest)(nil),         // 33: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),        // 34: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),        // 35: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),       // 36: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),        // 37: pairdb.storage.v1.ChangesRequest
-	(*ChangesResponse)(nil),       // 38: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),             // 39: pairdb.storage.v1.KeyChange
-	(*ClearRequest)(nil),          // 40: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),         // 41: pairdb.storage.v1.ClearResponse
-	(*DiscardRequest)(nil),        // 42: pairdb.storage.v1.DiscardRequest
-	(*DiscardResponse)(nil),       // 43: pairdb.storage.v1.DiscardResponse
-	(*ForgetRequest)(nil),         // 44: pairdb.storage.v1.ForgetRequest
-	(*ForgetResponse)(nil),        // 45: pairdb.storage.v1.ForgetResponse
-	(*HoldRequest)(nil),           // 46: pairdb.storage.v1.HoldRequest
-	(*HoldResponse)(nil),          // 47: pairdb.storage.v1.HoldResponse
-	(*NodeMark)(nil),              // 48: pairdb.storage.v1.NodeMark
-	(*ReleaseRequest)(nil),        // 49: pairdb.storage.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 50: pairdb.storage.v1.ReleaseResponse
-	(*CloseSnapshotRequest)(nil),  // 51: pairdb.storage.v1.CloseSnapshotRequest
-	(*CloseSnapshotResponse)(nil), // 52: pairdb.storage.v1.CloseSnapshotResponse
+	(*BriefItems)(nil),            // 23: pairdb.storage.v1.BriefItems
+	(*ScanItem)(nil),              // 24: pairdb.storage.v1.ScanItem
+	(*Lease)(nil),                 // 25: pairdb.storage.v1.Lease
+	(*ChecksumsRequest)(nil),      // 26: pairdb.storage.v1.ChecksumsRequest
+	(*ChecksumsResponse)(nil),     // 27: pairdb.storage.v1.ChecksumsResponse
+	(*SpanChecksums)(nil),         // 28: pairdb.storage.v1.SpanChecksums
+	(*TopologyStamp)(nil),         // 29: pairdb.storage.v1.TopologyStamp
+	(*TenantRecord)(nil),          // 30: pairdb.storage.v1.TenantRecord
+	(*CatalogRequest)(nil),        // 31: pairdb.storage.v1.CatalogRequest
+	(*CatalogResponse)(nil),       // 32: pairdb.storage.v1.CatalogResponse
+	(*LowWaterMark)(nil),          // 33: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),         // 34: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),        // 35: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),        // 36: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),       // 37: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),        // 38: pairdb.storage.v1.ChangesRequest
+	(*ChangesResponse)(nil),       // 39: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),             // 40: pairdb.storage.v1.KeyChange
+	(*ClearRequest)(nil),          // 41: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),         // 42: pairdb.storage.v1.ClearResponse
+	(*DiscardRequest)(nil),        // 43: pairdb.storage.v1.DiscardRequest
+	(*DiscardResponse)(nil),       // 44: pairdb.storage.v1.DiscardResponse
+	(*ForgetRequest)(nil),         // 45: pairdb.storage.v1.ForgetRequest
+	(*ForgetResponse)(nil),        // 46: pairdb.storage.v1.ForgetResponse
+	(*HoldRequest)(nil),           // 47: pairdb.storage.v1.HoldRequest
+	(*HoldResponse)(nil),          // 48: pairdb.storage.v1.HoldResponse
+	(*NodeMark)(nil),              // 49: pairdb.storage.v1.NodeMark
+	(*ReleaseRequest)(nil),        // 50: pairdb.storage.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 51: pairdb.storage.v1.ReleaseResponse
+	(*CloseSnapshotRequest)(nil),  // 52: pairdb.storage.v1.CloseSnapshotRequest
+	(*CloseSnapshotResponse)(nil), // 53: pairdb.storage.v1.CloseSnapshotResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	5,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
@@ -4257,63 +4378,64 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	18, // 12: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
 	21, // 13: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
 	20, // 14: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
-	23, // 15: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
+	24, // 15: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
 	18, // 16: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
 	20, // 17: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
-	18, // 18: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
-	9,  // 19: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	24, // 20: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
-	21, // 21: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	27, // 22: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	28, // 23: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	29, // 24: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	28, // 25: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	29, // 26: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	32, // 27: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	32, // 28: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	39, // 29: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	21, // 30: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	20, // 31: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
-	20, // 32: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
-	48, // 33: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
-	48, // 34: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
-	3,  // 35: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	11, // 36: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	13, // 37: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	16, // 38: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	19, // 39: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	25, // 40: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	30, // 41: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	33, // 42: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	35, // 43: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	37, // 44: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	40, // 45: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	42, // 46: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	44, // 47: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
-	46, // 48: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
-	49, // 49: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
-	51, // 50: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
-	4,  // 51: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	12, // 52: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	14, // 53: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	17, // 54: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	22, // 55: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	26, // 56: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	31, // 57: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	34, // 58: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	36, // 59: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	38, // 60: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	41, // 61: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	43, // 62: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	45, // 63: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
-	47, // 64: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
-	50, // 65: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
-	52, // 66: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
-	51, // [51:67] is the sub-list for method output_type
-	35, // [35:51] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	23, // 18: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
+	18, // 19: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
+	9,  // 20: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
+	25, // 21: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
+	21, // 22: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	28, // 23: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	29, // 24: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	30, // 25: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	29, // 26: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	30, // 27: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	33, // 28: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	33, // 29: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	40, // 30: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	21, // 31: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	20, // 32: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	20, // 33: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	49, // 34: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	49, // 35: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	3,  // 36: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	11, // 37: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	13, // 38: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	16, // 39: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	19, // 40: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	26, // 41: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	31, // 42: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	34, // 43: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	36, // 44: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	38, // 45: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	41, // 46: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	43, // 47: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	45, // 48: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
+	47, // 49: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	50, // 50: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	52, // 51: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	4,  // 52: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	12, // 53: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	14, // 54: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	17, // 55: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	22, // 56: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	27, // 57: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	32, // 58: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	35, // 59: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	37, // 60: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	39, // 61: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	42, // 62: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	44, // 63: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	46, // 64: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
+	48, // 65: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	51, // 66: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	53, // 67: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	52, // [52:68] is the sub-list for method output_type
+	36, // [36:52] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -4327,7 +4449,7 @@ func file_internal_storagepb_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   50,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -153,6 +153,7 @@ func bounds(req *coord.ScanRequest) (lower, upper []byte) {
 }
 
 // Walk passes the positions of a scan by name to visit, in order, until visit returns false or fails.
+// A prefix that visit adds to req.Skip applies from the next key on.
 // Walk fails with coord.ErrIndexIncomplete unless the index is complete.
 func (x *Index) Walk(r pebble.Reader, req *coord.ScanRequest, visit func(coord.Position) (more bool, err error)) error {
 	if !x.Complete() {

@@ -25,6 +25,10 @@ type listedPage struct {
 	Types   []string
 	Next    string `json:"next_page_token"`
 	Ordered bool
+
+	Prefixes         []string
+	Metadata         []*pb.KeyMetadata
+	Delimiter, After string
 }
 
 // lister is a client of a protocol that lists ranges.
@@ -36,6 +40,8 @@ func (c *grpcClient) page(r *pb.ListKeysRequest) (listedPage, result) {
 	r.TenantId = cluster.Tenant
 	a, err := c.stub.ListKeys(c.ctx, r)
 	page := listedPage{Keys: a.GetKeys(), Next: a.GetNextPageToken(), Ordered: a.GetOrdered()}
+	page.Prefixes, page.Metadata = a.GetPrefixes(), a.GetMetadata()
+	page.Delimiter, page.After = a.GetDelimiter(), a.GetAfter()
 	for i, v := range a.GetValues() {
 		if int(v.Index) != i {
 			c.site.t.Errorf("value %d has the index %d", i, v.Index)
@@ -49,6 +55,7 @@ func (c *httpClient) page(r *pb.ListKeysRequest) (page listedPage, _ result) {
 	query := url.Values{
 		"prefix": {r.Prefix}, "start": {r.Start}, "end": {r.End}, "reverse": {fmt.Sprint(r.Reverse)},
 		"page_size": {fmt.Sprint(r.PageSize)}, "page_token": {r.PageToken}, "include_values": {fmt.Sprint(r.IncludeValues)},
+		"delimiter": {r.Delimiter}, "after": {r.After}, "include_metadata": {fmt.Sprint(r.IncludeMetadata)},
 	}
 	failed, body, _ := c.do(http.MethodGet, "/v1/tenants/"+cluster.Tenant+"/keys?"+query.Encode(), "")
 	if failed.reason == "" {
@@ -115,6 +122,8 @@ func TestListRanges(t *testing.T) {
 			{Start: "b", End: "a"}, {Start: "b", End: "a", Reverse: true},
 			{PageToken: first.Next}, {PageToken: first.Next, Start: "b"}, {PageToken: first.Next, Start: "a", End: "z"},
 			{PageToken: first.Next, Start: "a", Reverse: true}, {PageToken: first.Next, Start: "a", Prefix: "a"},
+			{PageToken: first.Next, Start: "a", Delimiter: "/"}, {PageToken: first.Next, Start: "a", After: "b"},
+			{After: "\x00"}, {Delimiter: "\x00"},
 		} {
 			if _, failed := c.page(r); failed.reason != "INVALID_REQUEST" {
 				s.t.Errorf("%v: %+v", r, failed)
@@ -123,10 +132,77 @@ func TestListRanges(t *testing.T) {
 	})
 }
 
+func TestListFoldersAndAfter(t *testing.T) {
+	withListers(t, coord.ClusterVersion2, func(s *site, c lister) {
+		for _, key := range strings.Fields("a b/ b/1 b/2/x c d/1 e f/1 gone/1") {
+			s.Put(key, "v")
+		}
+		s.Put("gone/1", "")
+		s.Put("c", strings.Repeat("v", 2<<20))
+		s.Put("e", strings.Repeat("v", 2<<20))
+		for want, r := range map[string]*pb.ListKeysRequest{
+			"[a] [b/];[c] [d/];[e] [f/];[] [];": {Delimiter: "/", PageSize: 2},
+			"[e] [f/ d/];[c a] [b/];":           {Delimiter: "/", PageSize: 3, Reverse: true},
+			"[a c] [b/];[e] [d/ f/];":           {Delimiter: "/", IncludeValues: true},
+			"[e] [f/];[c a] [d/ b/];":           {Delimiter: "/", IncludeValues: true, Reverse: true},
+			"[b/ b/1] [b/2/];":                  {Delimiter: "/", Prefix: "b/"},
+			"[c e] [d/ f/];":                    {Delimiter: "/", After: "b/"},
+			"[c] [];":                           {Delimiter: "/", After: "b/1", End: "d"},
+			"[c a] [b/];":                       {Delimiter: "/", After: "d/", Reverse: true},
+			"[a] [b/];":                         {Delimiter: "/", After: "b/1", Reverse: true},
+			"[b/1] [];[b/2/x] [];":              {After: "b/", Prefix: "b", PageSize: 1},
+			"[b/] [];[a] [];":                   {After: "b/1", Reverse: true, PageSize: 1},
+			"[] [];":                            {After: "z", End: "c"},
+		} {
+			got := ""
+			for _, page := range pagesOf(s, c, r) {
+				got += fmt.Sprint(page.Keys, page.Prefixes, ";")
+				if page.Delimiter != r.Delimiter || page.After != r.After {
+					s.t.Errorf("%v: the response confirms %q and %q", r, page.Delimiter, page.After)
+				}
+			}
+			if got != want {
+				s.t.Errorf("%v: got %s, want %s", r, got, want)
+			}
+		}
+	})
+}
+
+// In a listing by token, the nodes report no sizes.
+func TestListedMetadataIsThatOfARead(t *testing.T) {
+	for _, version := range []coord.ClusterVersion{coord.OldestClusterVersion, coord.ClusterVersion2} {
+		t.Run(fmt.Sprint(version), func(t *testing.T) {
+			withListers(t, version, func(s *site, c lister) {
+				redis, reader := connectRedis(s, "").(*redisClient), connectGRPC(s, "").(*grpcClient)
+				redis.expect("HSET hash f v -> 1")
+				redis.expect("INCR counter -> 1")
+				redis.expect("EXPIRE counter 100 -> 1")
+				s.Put("large", strings.Repeat("v", 5000))
+				for _, values := range []bool{false, true} {
+					page, failed := c.page(&pb.ListKeysRequest{IncludeMetadata: true, IncludeValues: values})
+					if len(page.Metadata) != 3 || (page.Values != nil) != values {
+						s.t.Fatalf("%+v, %+v", page, failed)
+					}
+					for i, m := range page.Metadata {
+						req := &pb.ReadKeyValueRequest{TenantId: cluster.Tenant, Key: page.Keys[i]}
+						a, err := reader.stub.ReadKeyValue(reader.ctx, req)
+						must(s.t, err)
+						if m.Version != a.Version || int(m.Size) != len(a.Value) || m.ExpiresAtMs != a.ExpiresAtMs {
+							s.t.Errorf("listed %v, read %v", m, a)
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
 func TestRangesNeedAFinishedUpgrade(t *testing.T) {
 	withListers(t, coord.OldestClusterVersion, func(s *site, c lister) {
 		s.Put("k", "v")
-		for _, r := range []*pb.ListKeysRequest{{Start: "a"}, {End: "z"}, {Reverse: true}} {
+		for _, r := range []*pb.ListKeysRequest{
+			{Start: "a"}, {End: "z"}, {Reverse: true}, {After: "a"}, {Delimiter: "/"},
+		} {
 			if _, failed := c.page(r); failed.reason != "UPGRADE_UNFINISHED" {
 				s.t.Errorf("%v: %+v", r, failed)
 			}

@@ -1,0 +1,142 @@
+package engine_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// storeOn writes a version of a key to the given nodes, without a coordinator.
+func storeOn(t *testing.T, key string, v coord.Version, nodes ...*cluster.Node) {
+	for _, n := range nodes {
+		mustAsk(t, n, coord.Call{Kind: coord.CallApply, Intent: coord.IntentWrite, Key: key, Version: v})
+	}
+}
+
+func deletionAt(timestamp int64) coord.Version {
+	v := versionAt(timestamp, "")
+	v.Tombstone, v.Value = true, nil
+	return v
+}
+
+// Each key's last change has missed one node. Some of the nodes ignore the options that release 0.2.0 lacks.
+func TestFoldersDespiteStaleAndOldNodes(t *testing.T) {
+	for old := range 4 {
+		t.Run(fmt.Sprint(old), func(t *testing.T) { testFolders(t, old) })
+	}
+}
+
+func testFolders(t *testing.T, old int) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		e := start(c, nil)
+		for _, n := range c.Nodes()[:old] {
+			store := n.Store()
+			n.Intercept(scanner{store, func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
+				r.Brief, r.Delimiter = false, ""
+				return store.Scan(ctx, r)
+			}})
+		}
+		random := rand.New(rand.NewPCG(1, uint64(old)))
+		name := func(length int) (s string) {
+			for range length {
+				s += []string{"/", "a", "é", "-"}[random.IntN(4)]
+			}
+			return s
+		}
+		live, at := map[string]bool{}, time.Now().Add(-time.Second).UnixNano()
+		for range 150 {
+			at += 10
+			key, expired := name(1+random.IntN(4)), versionAt(at+1, "v")
+			expired.Expires = at + 2
+			last := []coord.Version{versionAt(at+1, key), deletionAt(at + 1), expired}[random.IntN(3)]
+			storeOn(t, key, []coord.Version{versionAt(at, ""), deletionAt(at)}[random.IntN(2)], c.Nodes()...)
+			i := random.IntN(3)
+			storeOn(t, key, last, c.Nodes()[i], c.Nodes()[(i+1)%3])
+			live[key] = last.Live(time.Now())
+		}
+		for round := range 120 {
+			if round == 100 {
+				c.Node("n2").SetReach(cluster.Rejected)
+			}
+			req := coord.KeysRequest{
+				Prefix: name(random.IntN(2)), Start: name(random.IntN(2) * 2), Delimiter: name(1 + round%4/3),
+				Reverse: random.IntN(2) == 0, Limit: 1 + random.IntN(9), Metadata: true,
+			}
+			var got, want []string
+			for key := range live {
+				if rest, ok := strings.CutPrefix(key, req.Prefix); ok && live[key] && key >= req.Start {
+					want = append(want, req.Prefix+strings.SplitAfter(rest, req.Delimiter)[0])
+				}
+			}
+			for more := true; more; more = req.After != nil {
+				page := listPage(t, e, req)
+				names := slices.Concat(page.Keys, page.Prefixes)
+				if len(names) > req.Limit || page.Next != nil && len(names) < req.Limit {
+					t.Fatalf("%+v: the page has %q", req, names)
+				}
+				for i, key := range page.Keys {
+					if size := page.Metadata[i].Size; size != len(key) && (size != coord.UnknownSize || old == 0) {
+						t.Errorf("%d old nodes: %s has the size %d", old, key, size)
+					}
+				}
+				got, req.After = append(got, names...), page.Next
+			}
+			slices.Sort(got)
+			slices.Sort(want)
+			if want = slices.Compact(want); !slices.Equal(got, want) {
+				t.Fatalf("%d old nodes, %+v: got %q, want %q", old, req, got, want)
+			}
+		}
+	})
+}
+
+func TestFoldersCostOneKeyEach(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		cost := countScans(c, nil)
+		e := start(c, nil)
+		at := time.Now().UnixNano()
+		for _, folders := range []int{10, 500} {
+			prefix := fmt.Sprint(folders, ":")
+			for i := range 1000 {
+				storeOn(t, fmt.Sprint(prefix, i%folders, "/", i), versionAt(at, "v"), c.Nodes()...)
+			}
+			for _, reverse := range []bool{false, true} {
+				page := listPage(t, e, coord.KeysRequest{Prefix: prefix, Delimiter: "/", Reverse: reverse, Limit: 1000})
+				if calls, keys := cost.take(); len(page.Prefixes) != folders || calls != 3 || keys != 3*folders {
+					t.Errorf("%d of %d folders took %d scans with %d keys", len(page.Prefixes), folders, calls, keys)
+				}
+			}
+		}
+		for i := range 999 {
+			storeOn(t, fmt.Sprint("500:", i%500, "/", i), deletionAt(at+1), c.Nodes()[1:]...)
+		}
+		page := listPage(t, e, coord.KeysRequest{Prefix: "500:", Delimiter: "/", Limit: 1000})
+		if calls, _ := cost.take(); !slices.Equal(page.Prefixes, []string{"500:499/"}) || calls != 6 {
+			t.Errorf("beside a node that has missed the deletions, %q took %d scans", page.Prefixes, calls)
+		}
+	})
+}
+
+func TestListingOfOneKeyAsksOnlyItsReplicas(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 7)
+		cost := countScans(c, nil)
+		e := start(c, nil)
+		for _, key := range []string{"aaa", "aa", "a"} {
+			put(t, e, key, key, coord.All)
+			page := listPage(t, e, coord.KeysRequest{Prefix: key, End: key + "\x01", Metadata: true, Limit: 1})
+			if calls, _ := cost.take(); len(page.Keys) != 1 || page.Metadata[0].Size != len(key) || calls != 3 {
+				t.Errorf("%s: %+v took %d scans", key, page, calls)
+			}
+		}
+	})
+}

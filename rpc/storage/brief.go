@@ -1,0 +1,70 @@
+package storage
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
+	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/internal/storagepb"
+)
+
+// briefMessage encodes the first items of a brief scan, until they exceed scanPageBytes.
+func briefMessage(req *storagepb.ScanRequest, items []coord.ScanItem) *storagepb.BriefItems {
+	const usualHeadBytes, maxFixedBytes = 32, 20
+	n, size := len(items), 0
+	m := &storagepb.BriefItems{
+		Keys: make([]string, 0, n), Tokens: make([]uint64, 0, n), Heads: make([]byte, 0, n*usualHeadBytes),
+		Sizes: make([]int32, 0, n), EndsFolder: make([]bool, 0, n),
+	}
+	for i := 0; i < n && size+len(m.Heads) <= scanPageBytes; i++ {
+		item := &items[i]
+		head := item.Head
+		head.Clock = nil
+		m.Keys = append(m.Keys, strings.TrimPrefix(item.Position.Key, req.Prefix))
+		m.Tokens = append(m.Tokens, uint64(item.Position.Token))
+		m.Heads = headcodec.AppendHead(m.Heads, &head)
+		m.Sizes = append(m.Sizes, item.Size)
+		m.EndsFolder = append(m.EndsFolder, item.EndsFolder)
+		if req.ValueBytes > 0 {
+			m.Values = append(m.Values, item.Value)
+		}
+		size += len(item.Position.Key) + len(item.Value) + maxFixedBytes
+	}
+	return m
+}
+
+// readBrief decodes the items of a brief scan. Only their values share memory with the message.
+func readBrief(req *coord.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanItem, error) {
+	n := len(m.Keys)
+	if n > req.Limit || len(m.Tokens) != n || len(m.Sizes) != n || len(m.EndsFolder) != n {
+		return nil, fmt.Errorf("%w: %d keys, want at most %d, and as many entries in each column",
+			coord.ErrCorrupt, n, req.Limit)
+	}
+	writer := "" // Neighbouring keys often have the same writer, and then share this string.
+	intern := func(id []byte) string {
+		if writer != string(id) {
+			writer = string(id)
+		}
+		return writer
+	}
+	items, heads := make([]coord.ScanItem, n), m.Heads
+	var names strings.Builder
+	for i := range items {
+		item := &items[i]
+		var err error
+		if item.Head, heads, err = headcodec.DecodeHead(heads, intern); err != nil {
+			return nil, fmt.Errorf("item %d: %w", i, err)
+		}
+		at := names.Len()
+		names.WriteString(req.Prefix)
+		names.WriteString(m.Keys[i])
+		item.Position = coord.Position{Token: ring.Token(m.Tokens[i]), Keyspace: req.Keyspace, Key: names.String()[at:]}
+		item.Size, item.Sized, item.EndsFolder = m.Sizes[i], true, m.EndsFolder[i]
+		if i < len(m.Values) && len(m.Values[i]) == int(item.Size) {
+			item.Value, item.Valued = m.Values[i], true
+		}
+	}
+	return items, nil
+}
