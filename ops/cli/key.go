@@ -231,12 +231,17 @@ func (g *keyCommands) keysCommand() *cli.Command {
 	return &cli.Command{
 		Name: "keys", Aliases: []string{"ls"}, Usage: "Print the keys of a tenant, one per line",
 		Description: `Keys are listed in the order of their bytes. With -values, a tab and the value
-follow each key. What is not printable text is quoted, except that a pipe gets
-keys unchanged without -values. Programs should use -json: it prints one JSON
-string per line, or with -values one object.`,
+follow each key. -metadata puts the version, the size in bytes and the expiry
+before the value. What is not printable text is quoted, except that a pipe gets
+keys unchanged without these two flags. Programs should use -json: it prints one
+JSON string per line, or with either flag one object.`,
 		Flags: g.conn.flags("tenant", prefixFlag(&r.Prefix),
 			&cli.StringFlag{Name: "start", Destination: &r.Start, Usage: "only this `KEY` and higher keys"},
 			&cli.StringFlag{Name: "end", Destination: &r.End, Usage: "only keys below this `KEY`"},
+			&cli.StringFlag{Name: "after", Destination: &r.After, Usage: "only what would be listed after this `KEY`"},
+			&cli.StringFlag{Name: "delimiter", Destination: &r.Delimiter,
+				Usage: "list folders, which end with this `TEXT`, instead of their keys"},
+			&cli.BoolFlag{Name: "metadata", Destination: &r.Metadata, Usage: "print versions, sizes and expiries, too"},
 			&cli.BoolFlag{Name: "reverse", Destination: &r.Reverse, Usage: "list the same keys from the highest"},
 			&cli.BoolFlag{Name: "values", Destination: &r.Values, Usage: "print values, too"},
 			&cli.IntFlag{Name: "limit", Destination: &r.Limit, HideDefault: true,
@@ -274,22 +279,55 @@ func (g *keyCommands) list(ctx context.Context, _ *cli.Command) error {
 
 // printEntry prints a listed key in one line.
 func (g *keyCommands) printEntry(w io.Writer, e *client.Entry) (err error) {
-	switch values := g.listRequest.Values; {
-	case g.out.json && values:
-		err = json.NewEncoder(w).Encode(struct {
-			Key     string `json:"key"`
-			Value   []byte `json:"value"`
-			Type    string `json:"type,omitempty"`
-			Expires int64  `json:"expires_at_ms"`
-		}{e.Key, e.Value, e.Type, max(e.ExpiresAt.UnixMilli(), 0)}) // The zero Time is negative in Unix milliseconds.
+	r := &g.listRequest
+	switch detailed := r.Values || r.Metadata; {
+	case g.out.json && detailed:
+		err = json.NewEncoder(w).Encode(entryObject(r, e))
 	case g.out.json:
 		err = json.NewEncoder(w).Encode(e.Key)
-	case values:
-		_, err = fmt.Fprintf(w, "%s\t%s\n", human.Text(e.Key), human.Text(string(e.Value)))
+	case detailed:
+		_, err = fmt.Fprintln(w, entryLine(r, e))
 	case g.out.isTerminal(g.out.stdout):
 		_, err = fmt.Fprintln(w, human.Text(e.Key))
 	default: // Scripts pass these keys to other commands.
 		_, err = fmt.Fprintln(w, e.Key)
 	}
 	return err
+}
+
+func entryObject(r *client.ListRequest, e *client.Entry) any {
+	if e.Folder {
+		return map[string]string{"prefix": e.Key}
+	}
+	object := struct {
+		Key     string `json:"key"`
+		Value   []byte `json:"value,omitzero"`
+		Type    string `json:"type,omitempty"`
+		Version string `json:"version,omitempty"`
+		Size    *int   `json:"size,omitempty"`
+		Expires int64  `json:"expires_at_ms"`
+	}{Key: e.Key, Type: e.Type, Version: e.Version}
+	object.Expires = max(e.ExpiresAt.UnixMilli(), 0) // The zero Time is negative in Unix milliseconds.
+	if r.Values {
+		object.Value = append([]byte{}, e.Value...)
+	}
+	if r.Metadata {
+		object.Size = &e.Size
+	}
+	return object
+}
+
+func entryLine(r *client.ListRequest, e *client.Entry) string {
+	line := human.Text(e.Key)
+	if r.Metadata && !e.Folder {
+		expires := "never"
+		if !e.ExpiresAt.IsZero() {
+			expires = e.ExpiresAt.UTC().Format(time.RFC3339)
+		}
+		line += fmt.Sprintf("\t%s\t%d\t%s", e.Version, e.Size, expires)
+	}
+	if r.Values && !e.Folder {
+		line += "\t" + human.Text(string(e.Value))
+	}
+	return line
 }

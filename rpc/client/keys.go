@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -13,8 +14,12 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// keysPerPage is the largest page of keys that a coordinator returns.
-const keysPerPage = 1000
+// A listing begins with a small page, because its caller may want only the first keys.
+const (
+	firstPageKeys = 16
+	pageGrowth    = 8
+	keysPerPage   = 1000 // keysPerPage is the largest page of keys that a coordinator returns.
+)
 
 // ListRequest selects a range of keys of Options.Tenant. The zero ListRequest selects all keys.
 type ListRequest struct {
@@ -23,14 +28,36 @@ type ListRequest struct {
 	Reverse    bool   // Reverse lists the same range from its end.
 	Limit      int    // Limit is the maximum number of keys; 0 means no limit.
 	Values     bool   // Values asks for each key's value, as a read at quorum would return it.
+	Metadata   bool   // Metadata asks for each key's version, size and expiry.
+	After      string // After leaves out the keys and folders up to this name, in the direction of the listing.
+	// Delimiter replaces the keys that contain it after Prefix by one entry for each folder. The name of a folder ends
+	// with the first such delimiter. A folder counts as one key towards Limit.
+	Delimiter string
 }
 
-// Entry is a listed key. The other fields need ListRequest.Values, and are as in ReadResult.
+// Entry is a listed key or folder. Its fields are as in ReadResult. Value and Type need ListRequest.Values, Version and
+// Size need ListRequest.Metadata, and ExpiresAt needs either.
 type Entry struct {
 	Key       string
 	Value     []byte
 	Type      string
 	ExpiresAt time.Time
+	Version   string
+	Size      int  // Size is the length of the value in bytes.
+	Folder    bool // Folder is set if Key names a folder. The other fields are then empty.
+}
+
+// Stat returns a key's version, size and expiry at quorum, without its value. The error for an absent key is
+// ErrKeyNotFound.
+func (c *Client) Stat(ctx context.Context, key string) (Entry, error) {
+	if key == "" {
+		return Entry{}, invalid(false, "the key is empty")
+	}
+	// No key contains NUL, so the range has only this key.
+	for e, err := range c.List(ctx, ListRequest{Prefix: key, End: key + "\x01", Metadata: true}) {
+		return e, err
+	}
+	return Entry{}, errNotFound
 }
 
 // Keys is like List with only a prefix.
@@ -44,21 +71,19 @@ func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, erro
 // the iteration may be included or not. Options.Timeout applies to each page of keys.
 //
 // Until an upgrade from release 0.1.0 is complete, the order is undefined, and a request with Start, End, Reverse or
-// Limit fails, normally with ErrUpgradeUnfinished.
+// Limit fails, normally with ErrUpgradeUnfinished. So do After, Delimiter and Metadata at a coordinator before 0.3.0.
 func (c *Client) List(ctx context.Context, req ListRequest) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
-		page := keysPage{request: req}
+		page := keysPage{request: req, size: firstPageKeys}
+		if req.Limit > 0 && req.Limit <= keysPerPage {
+			page.size = req.Limit
+		}
 		for {
 			if err := page.fetch(ctx, c); err != nil {
 				yield(Entry{}, err)
 				return
 			}
-			for i, key := range page.response.Keys {
-				e := Entry{Key: key}
-				if req.Values {
-					v := page.response.Values[i]
-					e.Value, e.Type, e.ExpiresAt = append([]byte{}, v.Value...), v.Type, expiry(v.ExpiresAtMs)
-				}
+			for _, e := range page.entries() {
 				if page.listed++; !yield(e, nil) || page.listed == req.Limit {
 					return
 				}
@@ -66,6 +91,7 @@ func (c *Client) List(ctx context.Context, req ListRequest) iter.Seq2[Entry, err
 			if page.response.NextPageToken == "" {
 				return
 			}
+			page.size = min(pageGrowth*page.size, keysPerPage)
 		}
 	}
 }
@@ -75,9 +101,38 @@ type keysPage struct {
 	request  ListRequest
 	response *coordinatorpb.ListKeysResponse
 	listed   int // listed counts the keys of the earlier pages.
+	size     int // size is the most keys to ask for.
 }
 
-// fetch gets the next page. Every page is checked, because a coordinator of release 0.1.0 ignores the fields that are
+// entries returns the keys and folders of the latest page, in the order of the listing.
+func (p *keysPage) entries() []Entry {
+	entries := make([]Entry, len(p.response.Keys))
+	for i, key := range p.response.Keys {
+		e := &entries[i]
+		e.Key = key
+		if p.request.Values {
+			v := p.response.Values[i]
+			e.Value, e.Type, e.ExpiresAt = append([]byte{}, v.Value...), v.Type, expiry(v.ExpiresAtMs)
+		}
+		if p.request.Metadata {
+			m := p.response.Metadata[i]
+			e.Version, e.Size, e.ExpiresAt = m.Version, int(m.Size), expiry(m.ExpiresAtMs)
+		}
+	}
+	if len(p.response.Prefixes) == 0 {
+		return entries
+	}
+	for _, folder := range p.response.Prefixes {
+		entries = append(entries, Entry{Key: folder, Folder: true})
+	}
+	slices.SortFunc(entries, func(a, b Entry) int { return cmp.Compare(a.Key, b.Key) })
+	if p.request.Reverse {
+		slices.Reverse(entries)
+	}
+	return entries
+}
+
+// fetch gets the next page. Every page is checked, because an older coordinator ignores the fields that are
 // new, and each page may come from another coordinator, even behind one address.
 func (p *keysPage) fetch(ctx context.Context, c *Client) *Error {
 	r := &p.request
@@ -95,6 +150,11 @@ func (p *keysPage) fetch(ctx context.Context, c *Client) *Error {
 		return &Error{Code: codes.FailedPrecondition, Reason: "UPGRADE_UNFINISHED",
 			Message: "the cluster cannot list a range or values yet; an operator must complete the upgrade from release 0.1.0"}
 	}
+	a := p.response
+	if a.After != r.After || a.Delimiter != r.Delimiter || r.Metadata && len(a.Metadata) != len(a.Keys) {
+		return &Error{Code: codes.FailedPrecondition, Reason: "UPGRADE_UNFINISHED",
+			Message: "after, delimiter and metadata need coordinators of release 0.3.0 or later"}
+	}
 	return nil
 }
 
@@ -102,9 +162,10 @@ func (p *keysPage) send(
 	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption,
 ) error {
 	r := &p.request
-	size := min(cmp.Or(max(r.Limit-p.listed, 0), keysPerPage), keysPerPage)
+	size := min(cmp.Or(max(r.Limit-p.listed, 0), p.size), p.size)
 	a, err := stub.ListKeys(ctx, &coordinatorpb.ListKeysRequest{
 		TenantId: c.tenant, Prefix: r.Prefix, Start: r.Start, End: r.End, Reverse: r.Reverse, IncludeValues: r.Values,
+		After: r.After, Delimiter: r.Delimiter, IncludeMetadata: r.Metadata,
 		PageSize: int32(size), PageToken: p.response.GetNextPageToken(),
 	}, options...)
 	if err == nil {

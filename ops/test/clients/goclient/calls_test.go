@@ -17,6 +17,7 @@ import (
 // tableCall is a call in testdata/calls.json, which describes its format.
 type tableCall struct {
 	Call, Key, Value, Prefix, Start, End string
+	After, Delimiter                     string
 	Save, Error                          string
 	Outcome                              client.Outcome
 	Want                                 map[string]any
@@ -94,6 +95,12 @@ func (c *tableCall) run(ctx context.Context, db *client.Client, versions map[str
 			return nil, nil
 		}
 		return map[string]any{"value": string(r.Value), "version": r.Version, "expires": !r.ExpiresAt.IsZero()}, err
+	case "stat":
+		e, err := db.Stat(ctx, c.Key)
+		if errors.Is(err, client.ErrKeyNotFound) {
+			return nil, nil
+		}
+		return map[string]any{"size": float64(e.Size), "version": e.Version, "expires": !e.ExpiresAt.IsZero()}, err
 	case "put", "delete":
 		r, err := c.write(ctx, db, versions[strings.Trim(string(c.IfVersion), `"`)])
 		versions["$"+c.Save] = r.Version
@@ -110,6 +117,7 @@ func (c *tableCall) run(ctx context.Context, db *client.Client, versions map[str
 	case "keys":
 		keys := []any{}
 		r := client.ListRequest{Prefix: c.Prefix, Start: c.Start, End: c.End, Reverse: c.Reverse, Limit: c.Limit}
+		r.After, r.Delimiter = c.After, c.Delimiter
 		for e, err := range db.List(ctx, r) {
 			if err != nil {
 				return nil, err

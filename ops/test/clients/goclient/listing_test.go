@@ -96,6 +96,14 @@ func TestList(t *testing.T) {
 			}
 		}
 
+		l.reset(func(_ int, r *coord.KeysRequest) error { r.Limit = min(r.Limit, 40); return nil })
+		if _, err := collect(ctx, c, client.ListRequest{}); err != nil {
+			t.Error(err)
+		}
+		if asked := l.reset(nil); asked[0].Limit != 16 || asked[1].Limit != 128 || asked[3].Limit != 1000 {
+			t.Errorf("the pages do not grow from a small one: %+v", asked)
+		}
+
 		// More pages are rejected than the budget for retries permits.
 		l.reset(func(n int, r *coord.KeysRequest) error {
 			if r.Limit = 1; n%2 == 0 {
@@ -215,6 +223,38 @@ func TestKeysCommand(t *testing.T) {
 	for _, flags := range []string{"-start b", "-end b", "-reverse", "-limit 1"} {
 		run("keys "+flags, "", 1, "", "UPGRADE_UNFINISHED")
 	}
+}
+
+func TestStatOfTheShortestAndLongestKey(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		key := strings.Repeat("k", coord.MaxKeyBytes)
+		e.put(t, key, strings.Repeat("v", 5000))
+		unread := inMemory(t, &slowReads{e, func(string) { t.Error("the value was read") }})
+		if found, err := unread.Stat(t.Context(), key); found.Size != 5000 || err != nil {
+			t.Errorf("%+v, %v", found, err)
+		}
+		if _, err := c.Stat(t.Context(), ""); !errors.Is(err, client.ErrInvalidRequest) {
+			t.Errorf("the empty key: %v", err)
+		}
+	})
+}
+
+func TestKeysCommandWithFoldersAndMetadata(t *testing.T) {
+	t.Parallel()
+	e := newEngine(t)
+	for _, key := range []string{"a", "b/1", "b/2", "c"} {
+		e.put(t, key, "vv")
+	}
+	read, err := e.Read(t.Context(), coord.ReadRequest{Key: "c", Level: coord.Quorum})
+	if err != nil {
+		t.Fatal(err)
+	}
+	run, version := commandLine(t, e), read.Change.String()
+	const list = "keys -delimiter / -after a"
+	run(list, "", 0, "b/\nc\n", "")
+	run(list+" -metadata -values", "", 0, "b/\nc\t"+version+"\t2\tnever\tvv\n", "")
+	run(list+" -metadata -json", "", 0,
+		`{"prefix":"b/"}`+"\n"+`{"key":"c","version":"`+version+`","size":2,"expires_at_ms":0}`+"\n", "")
 }
 
 func TestDeletePrefixCommand(t *testing.T) {

@@ -18,6 +18,8 @@ import (
 //	close                                       one
 //	increment  Key                              one, with the new number as Value
 //	create     Key, Value                       one; the write requires an absent key
+//	keys       Key (after), Value (delimiter)   one, with the names as Value, separated by spaces
+//	stat       Key                              one, with the size as Value
 //	watch      Key, which is the prefix         one for each change, with Key, and Value or Deleted
 //	lease      Key, Millis, which is the TTL    one with the fencing token as Value, and one when the lease is lost
 //	held                                        one, with Held for the client's last lease

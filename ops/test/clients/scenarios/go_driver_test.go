@@ -69,6 +69,18 @@ func (d *goDriver) run(ctx context.Context, r request, send func(reply)) (reply,
 	case "create":
 		_, err := db.Create(ctx, r.Key, []byte(r.Value))
 		return reply{}, err
+	case "keys":
+		var names []string
+		for e, err := range db.List(ctx, client.ListRequest{After: r.Key, Delimiter: r.Value}) {
+			if err != nil {
+				return reply{}, err
+			}
+			names = append(names, e.Key)
+		}
+		return reply{Value: strings.Join(names, " ")}, nil
+	case "stat":
+		e, err := db.Stat(ctx, r.Key)
+		return reply{Value: fmt.Sprint(e.Size)}, err
 	case "watch":
 		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: r.Key, Values: true}) {
 			if err != nil {

@@ -58,6 +58,35 @@ func TestCallsBesideAnOldCoordinator(t *testing.T) {
 	})
 }
 
+// A coordinator of release 0.2.0 fails the new options of listings. Its storage nodes serve them through a new one.
+func TestListingsBesideTheOldRelease(t *testing.T) {
+	t.Parallel()
+	drivers := startDrivers(t)
+	c := harness.StartCluster(t, harness.Shape{Coordinators: 2, Nodes: 3, HTTP: true, Program: buildOldRelease(t)})
+	c.Coordinators[1].Launcher = []string{harness.Program()}
+	c.Coordinators[1].Restart()
+	newGroup(t, c, drivers, "listings").each(t, func(t *testing.T, s *session) {
+		for i := range 40 {
+			s.do(t, request{Op: "create", Key: fmt.Sprint("z", i%2, "/", i), Value: "abc"})
+		}
+		for i, address := range s.addresses {
+			s.addresses = []string{address}
+			s.reconnect(t)
+			s.do(t, request{Op: "keys"})
+			for ending, r := range map[string]request{
+				"z0/ z1/":   {Op: "keys", Value: "/"},
+				"z1/7 z1/9": {Op: "keys", Key: "z1/5"},
+				"3":         {Op: "stat", Key: "z1/1"},
+			} {
+				got := next(s.start(r, 1))
+				if i == 0 && got.Reason != "UPGRADE_UNFINISHED" || i == 1 && !strings.HasSuffix(got.Value, ending) {
+					t.Errorf("coordinator %d, %+v: %+v", i, r, got)
+				}
+			}
+		}
+	})
+}
+
 // compete creates a key several times at once beside increments, and loses the responses once the key exists.
 // Without its condition, more than one call would succeed. Without its idempotency key, none would.
 func (s *session) compete(t *testing.T, key string) {

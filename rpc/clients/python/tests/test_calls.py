@@ -18,7 +18,7 @@ ROWS = json.loads((TESTDATA / "calls.json").read_text())["rows"]
 def arguments(call: dict[str, Any], prefix: str) -> dict[str, Any]:
     converted: dict[str, Any] = {}
     for name, value in call.items():
-        if name in ("key", "prefix", "start", "end", "idempotency_key"):
+        if name in ("key", "prefix", "start", "end", "after", "idempotency_key"):
             converted[name] = prefix + value
         elif name in ("by", "initial", "min", "max"):
             converted[name.replace("by", "delta")] = int(value)
@@ -38,6 +38,8 @@ async def perform(db: Client | AsyncClient, call: dict[str, Any], prefix: str) -
     match call["call"]:
         case "get" if result:
             return {"value": result.text, "version": result.version, "expires": result.expires_at is not None}
+        case "stat" if result:
+            return {"size": result.size, "version": result.version, "expires": result.expires_at is not None}
         case "put":
             return {"version": result.version, "duplicate": result.duplicate}
         case "keys":

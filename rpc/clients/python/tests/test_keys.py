@@ -124,6 +124,23 @@ def test_batches_and_pages(db: Client) -> None:
     assert (list(db.keys(limit=0)), db.put_many({}), db.get_many([])) == ([], {}, {})
 
 
+def test_listed_metadata(db: Client) -> None:
+    db.put("a/1", "v")
+    version = db.put("b", "vv").version
+    assert list(db.stats(delimiter="/")) == [pairdb.Stat("a/", folder=True), pairdb.Stat("b", version, 2)]
+    assert list(db.range(after="a/1", metadata=True)) == [db.get("b")]
+    with pytest.raises(pairdb.InvalidRequest):
+        db.stat("")
+
+
+def test_first_page_is_small(db: Client) -> None:
+    db.put_many({f"{i:02}": i for i in range(17)})
+    keys = db.keys()
+    assert next(keys) == "00"
+    db.delete("16")
+    assert list(keys)[-1] == "15"
+
+
 def test_large_values(db: Client) -> None:
     values = {key: key.encode() * (4 << 20) for key in "abc"}
     db.put_many(values)

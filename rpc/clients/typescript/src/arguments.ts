@@ -36,6 +36,7 @@ const idempotencyKey = optional(["printable text without outer spaces", (v) => n
 const yes: Rule = ["true", (v) => v === true];
 
 const call = { signal: optional(["an AbortSignal", (v) => typeof v?.aborted === "boolean"]), timeout };
+const listing = { ...call, prefix: text, start: text, end: text, after: text, reverse: flag, limit };
 const transact = { ...call, idempotent: flag };
 const commit = { ...transact, idempotencyKey };
 const remove = { ...commit, consistency, ifPresent: flag, ifVersion: version };
@@ -54,7 +55,8 @@ const FIELDS = {
   commit,
   transact,
   expiry,
-  range: { ...call, prefix: text, start: text, end: text, reverse: flag, limit },
+  range: { ...listing, metadata: flag },
+  keys: { ...listing, delimiter: text },
   watch: { ...call, fromNow: flag, resumeToken: name },
   mirror: { ...call, onChange: callback },
   lease: { ...call, ttl, margin, holder: name, value: text, wait: flag },

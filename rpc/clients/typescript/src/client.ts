@@ -2,8 +2,8 @@ import { checked, expect, FUNCTION } from "./arguments.js";
 import { getMany, putMany, type PutManyOptions } from "./batch.js";
 import { commit, type Committed, type IncrementOptions, type Program } from "./commit.js";
 import { isData } from "./json.js";
-import { get, list, put, remove } from "./keys.js";
-import type { DeleteOptions, PutOptions, RangeOptions, Written } from "./keys.js";
+import { get, list, put, remove, stat, stats } from "./keys.js";
+import type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Written } from "./keys.js";
 import { followLease, type Lease, leaseHolder, type LeaseHolder, type LeaseOptions, withLease } from "./lease.js";
 import { Mirror, type MirrorOptions } from "./mirror.js";
 import type { CallOptions, ClientOptions, KeyOptions, WriteOptions } from "./options.js";
@@ -109,13 +109,29 @@ export class Client implements Disposable {
   }
 
   /** Yields keys with their values in the order of the keys, and fetches pages as needed. A range is no snapshot. */
-  async *range(options: RangeOptions = {}): AsyncGenerator<Item, void> {
-    yield* list(this.#transport, checked("range", options, arguments[1]), true);
+  range(options?: RangeOptions & { metadata?: false }): AsyncGenerator<Item, void>;
+  /** With `metadata`, each key also has its version and expiry. */
+  range(options: RangeOptions & { metadata: true }): AsyncGenerator<Entry, void>;
+  async *range(options: RangeOptions & { metadata?: boolean } = {}): AsyncGenerator<Item, void> {
+    const { metadata, ...range } = checked("range", options, arguments[1]);
+    const { values } = this.#transport;
+    for await (const row of list(this.#transport, range, { values: true, metadata }))
+      yield metadata ? values.entry(row.key, row) : values.item(row.key, row);
   }
 
   /** Is like `range`, without the values. */
-  async *keys(options: RangeOptions = {}): AsyncGenerator<string, void> {
-    for await (const { key } of list(this.#transport, checked("range", options, arguments[1]), false)) yield key;
+  async *keys(options: KeysOptions = {}): AsyncGenerator<string, void> {
+    for await (const { key } of list(this.#transport, checked("keys", options, arguments[1]))) yield key;
+  }
+
+  /** Is like `keys`, with the version, size and expiry of each key. */
+  async *stats(options: KeysOptions = {}): AsyncGenerator<Stat, void> {
+    yield* stats(this.#transport, checked("keys", options, arguments[1]));
+  }
+
+  /** Returns the version, size and expiry of a key at quorum, or `undefined` if the key has no value. */
+  async stat(key: string, options: CallOptions = {}): Promise<Stat | undefined> {
+    return stat(this.#transport, key, checked("call", options, arguments[2]));
   }
 
   /**

@@ -4,7 +4,7 @@ export type { PutManyOptions } from "./batch.js";
 export { Client } from "./client.js";
 export type { Comparison, Committed, IncrementOptions, Program, Step, StepResult } from "./commit.js";
 export { BatchError, PairDBError, type Outcome, type Reason } from "./errors.js";
-export type { DeleteOptions, PutOptions, RangeOptions, Written } from "./keys.js";
+export type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Written } from "./keys.js";
 export type { Lease, LeaseHolder, LeaseOptions } from "./lease.js";
 export type { Mirror, MirrorOptions } from "./mirror.js";
 export type * from "./options.js";

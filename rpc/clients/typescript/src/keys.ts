@@ -1,9 +1,9 @@
 import { expect } from "./arguments.js";
-import { hasReason, invalid } from "./errors.js";
+import { hasReason, invalid, PairDBError } from "./errors.js";
 import { readJson, type Reply, requireNoContent, versioned } from "./http.js";
 import type { CallOptions, Expiry, KeyOptions, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
-import type { Entry, Item, Value } from "./value.js";
+import type { Entry, EntryBody, Item, Value } from "./value.js";
 
 /** A condition that does not hold fails the call with `CONDITION_NOT_MET`. */
 export interface DeleteOptions extends KeyOptions, WriteOptions {
@@ -28,12 +28,44 @@ export interface RangeOptions extends CallOptions {
   start?: string | undefined;
   /** Only keys below this one. */
   end?: string | undefined;
+  /** Leaves out the names up to this one, in the direction of the listing. */
+  after?: string | undefined;
   /** Lists the same range from its end. */
   reverse?: boolean | undefined;
   /** The most keys to list. The default is all. */
   limit?: number | undefined;
 }
 
+export interface KeysOptions extends RangeOptions {
+  /** Keys that contain this text after the prefix are replaced by their folder, which ends with that text. */
+  delimiter?: string | undefined;
+}
+
+/** A key without its value, or a folder, which has only a name. */
+export interface Stat {
+  key: string;
+  folder: boolean;
+  version: string;
+  /** The length of the value in bytes. */
+  size: number;
+  expiresAt: Date | undefined;
+}
+
+/** What a page says about a key or folder. */
+type Row = EntryBody & { key: string; size?: number; folder?: boolean };
+
+interface Page extends Pick<KeysOptions, "after" | "delimiter"> {
+  keys: string[];
+  prefixes?: string[];
+  values?: string[];
+  types?: Item["type"][];
+  metadata?: Pick<Row, "version" | "size" | "expires_at_ms">[];
+  next_page_token?: string;
+}
+
+/** The first page is small, because the caller may want only the first keys. */
+const FIRST_PAGE_SIZE = 16;
+const PAGE_GROWTH = 8;
 const PAGE_SIZE = 1000;
 /** The key goes into the query, because libraries and proxies rewrite the paths of keys such as `..`. */
 const PATH = "keys/";
@@ -60,20 +92,50 @@ export async function remove(transport: Transport, key: string, options: DeleteO
   return transport.send({ method: "DELETE", ...change(transport, key, options), read: requireNoContent }, options);
 }
 
-/** Lists a range page by page. Without `values`, the items are empty. */
-export async function* list(transport: Transport, options: RangeOptions, values: boolean): AsyncGenerator<Item, void> {
-  type Page = { keys: string[]; values?: string[]; types?: Item["type"][]; next_page_token?: string };
+/** Lists a range page by page. */
+export async function* list(
+  transport: Transport,
+  options: KeysOptions,
+  wanted: { values?: boolean; metadata?: boolean | undefined } = {},
+): AsyncGenerator<Row, void> {
   const { prefix, start, end, reverse, limit = Infinity } = options;
+  const [after, delimiter] = [options.after || undefined, options.delimiter || undefined];
+  const include = { include_values: wanted.values, include_metadata: wanted.metadata || undefined };
   let page_token: string | undefined;
-  for (let left = limit; left > 0;) {
-    const page_size = Math.min(left, PAGE_SIZE);
-    const query = { prefix, start, end, reverse, include_values: values, page_size, page_token };
+  let size = limit <= PAGE_SIZE ? limit : FIRST_PAGE_SIZE;
+  for (let left = limit; left > 0; size = Math.min(PAGE_GROWTH * size, PAGE_SIZE, left)) {
+    const query = { prefix, start, end, reverse, after, delimiter, ...include, page_size: size, page_token };
     const page = await transport.send({ method: "GET", path: "keys", query, read: readJson<Page> }, options);
-    for (const [i, key] of page.keys.entries())
-      yield transport.values.item(key, { value: page.values?.[i], type: page.types?.[i] });
-    left -= page.keys.length;
+    // An older coordinator ignores the options that it lacks, and each page may come from another coordinator.
+    if (page.after !== after || page.delimiter !== delimiter || (wanted.metadata && page.keys[0] && !page.metadata))
+      throw new PairDBError("UPGRADE_UNFINISHED", "after, delimiter and metadata need coordinators of release 0.3.0");
+    const rows = rowsOf(page, reverse);
+    yield* rows;
+    left -= rows.length;
     if (!(page_token = page.next_page_token)) return;
   }
+}
+
+/** Returns the keys and folders of a page, in the order of the listing. */
+function rowsOf({ keys, prefixes, values, types, metadata }: Page, reverse = false): Row[] {
+  const rows: Row[] = keys.map((key, i) => ({ key, value: values?.[i], type: types?.[i], ...metadata?.[i] }));
+  if (!prefixes) return rows;
+  rows.push(...prefixes.map((key) => ({ key, folder: true })));
+  return rows.sort((a, b) => (reverse ? -1 : 1) * Buffer.compare(Buffer.from(a.key), Buffer.from(b.key)));
+}
+
+export async function* stats(transport: Transport, options: KeysOptions): AsyncGenerator<Stat, void> {
+  for await (const row of list(transport, options, { metadata: true })) {
+    const { key, folder = false, version = "", size = 0, expires_at_ms } = row;
+    yield { key, folder, version, size, expiresAt: expires_at_ms ? new Date(expires_at_ms) : undefined };
+  }
+}
+
+export async function stat(transport: Transport, key: string, options: CallOptions): Promise<Stat | undefined> {
+  if (!expect("the key", key)) throw invalid("the key is empty");
+  // No key contains NUL, so the range has only this key.
+  for await (const found of stats(transport, { ...options, prefix: key, end: `${key}\x01` })) return found;
+  return undefined;
 }
 
 /** Describes a put or, without a body, a delete. */

@@ -109,6 +109,27 @@ test("counters are exact at the ends of 64 bits", async () => {
   await assert.rejects(db.increment("zero", { by: -1, min: 0 }), { reason: "OUT_OF_BOUNDS" });
 });
 
+test("listings have metadata", async () => {
+  const tenant = await cluster.newTenant();
+  await tenant.put("a/1", "v");
+  const { version } = await tenant.put("b", "vv");
+  assert.deepEqual(await collect(tenant.stats({ delimiter: "/" })), [
+    { key: "a/", folder: true, version: "", size: 0, expiresAt: undefined },
+    { key: "b", folder: false, version, size: 2, expiresAt: undefined },
+  ]);
+  assert.deepEqual(await collect(tenant.range({ after: "a/1", metadata: true })), [await tenant.get("b")]);
+  await assert.rejects(tenant.stat(""), { reason: "INVALID_REQUEST" });
+});
+
+test("the first page of a listing is small", async () => {
+  const tenant = await cluster.newTenant();
+  await tenant.putMany(Array.from({ length: 17 }, (_, i) => [`${100 + i}`, i]));
+  const keys = tenant.keys();
+  await keys.next();
+  await tenant.delete("116");
+  assert.equal((await collect(keys)).at(-1), "115");
+});
+
 test("batches and ranges exceed one request", async (t) => {
   clocks(t);
   const tenant = await cluster.newTenant();

@@ -12,7 +12,7 @@ async function run(db: Client, row: Row): Promise<void> {
   const resolve = (value: any) => saved.get(value) ?? value ?? undefined;
   function option([field, value]: [string, any]) {
     const name = field.replace(/_ms$/, "").replace(/_(.)/g, (_, letter) => letter.toUpperCase());
-    if (["prefix", "start", "end", "idempotencyKey"].includes(name)) return [name, own + value];
+    if (["prefix", "start", "end", "after", "idempotencyKey"].includes(name)) return [name, own + value];
     if (["by", "initial", "min", "max"].includes(name)) return [name, BigInt(value)];
     return [name, name === "expiresAt" ? new Date(value) : resolve(value)];
   }
@@ -22,6 +22,10 @@ async function run(db: Client, row: Row): Promise<void> {
       async get() {
         const entry = await db.get(own + key, options);
         return { value: entry?.text(), version: entry?.version, expires: entry?.expiresAt !== undefined };
+      },
+      async stat() {
+        const stat = await db.stat(own + key, options);
+        return { size: stat?.size, version: stat?.version, expires: stat?.expiresAt !== undefined };
       },
       put: () => db.put(own + key, value, options),
       delete: () => db.delete(own + key, options),

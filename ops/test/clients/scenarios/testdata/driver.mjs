@@ -21,6 +21,13 @@ async function run(r, send) {
       return { value: String(await db.increment(r.key)) };
     case "create":
       return void (await db.put(r.key, r.value, { ifAbsent: true }));
+    case "keys": {
+      const names = [];
+      for await (const name of db.keys({ after: r.key, delimiter: r.value })) names.push(name);
+      return { value: names.join(" ") };
+    }
+    case "stat":
+      return { value: String((await db.stat(r.key)).size) };
     case "watch":
       for await (const { changes } of db.watch(r.key)) {
         for (const { key, entry } of changes) send({ key, value: entry?.text(), deleted: !entry });

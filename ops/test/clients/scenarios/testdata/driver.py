@@ -52,6 +52,10 @@ def run_blocking(r):
                 result["value"] = str(db.increment(r["key"]))
             case "create":
                 db.put(r["key"], r["value"], if_absent=True)
+            case "keys":
+                result["value"] = " ".join(db.keys(after=r["key"], delimiter=r["value"]))
+            case "stat":
+                result["value"] = str(db.stat(r["key"]).size)
             case "watch":
                 for update in db.watch(r["key"]):
                     send_changes(r, update)
@@ -78,6 +82,10 @@ async def run_async(r):
                 result["value"] = str(await db.increment(r["key"]))
             case "create":
                 await db.put(r["key"], r["value"], if_absent=True)
+            case "keys":
+                result["value"] = " ".join([name async for name in db.keys(after=r["key"], delimiter=r["value"])])
+            case "stat":
+                result["value"] = str((await db.stat(r["key"])).size)
             case "watch":
                 async for update in db.watch(r["key"]):
                     send_changes(r, update)

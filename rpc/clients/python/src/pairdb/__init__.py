@@ -44,7 +44,7 @@ from ._errors import (
     Unauthenticated,
     Unavailable,
 )
-from ._keys import WriteResult
+from ._keys import Stat, WriteResult
 from ._lease import AsyncLease, LeaseHolder
 from ._session import Consistency
 from ._transact import AsyncTransaction
@@ -90,6 +90,7 @@ __all__ = [
     "Put",
     "QuotaExceeded",
     "RateLimited",
+    "Stat",
     "Step",
     "TenantNotFound",
     "Transaction",

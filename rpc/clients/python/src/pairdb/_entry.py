@@ -26,9 +26,9 @@ class Entry:
     key: str
     _value: bytes | None
     version: str = ""
-    """The version, for `if_version`. It is empty in a range, and for a change that a transaction itself has made."""
+    """The version, for `if_version`. It is empty in a range without `metadata`, and for a transaction's own change."""
     expires_at: datetime | None = None
-    """When the value expires. None means never, except in a range, which does not report the time."""
+    """When the value expires. None means never, except in a range without `metadata`."""
     type: str = "string"
     """Either "string", or a collection of the Redis protocol, shown as JSON: "hash", "set", "zset" or "list"."""
     _codec: Codec = field(default_factory=Codec, compare=False)
