@@ -79,6 +79,11 @@ func (m *Mutation) State() State {
 // result is the response for the caller. The function must be pure: only the last of several runs counts.
 type UpdateFunc func(found State, now time.Time) (Mutation, any)
 
+// Invitation names the requests that may join a Paxos round whose first phase has begun, which saves them a round trip.
+// The zero Invitation names none. A request that joins finds a state from before its own start. Its change still fails
+// after another conditional change, but it may miss a finished plain write, and its refusal may be out of date.
+type Invitation [16]byte
+
 // UpdateRequest asks the engine to change a key depending on the current value. The UpdateFunc sees the newest
 // value, and nothing else changes the key between the read and the change.
 type UpdateRequest struct {
@@ -106,6 +111,9 @@ type UpdateRequest struct {
 	// A nonzero Fence is the end of the stamped key Key (see Stamp.End). The request fails with ErrLateStamp instead of
 	// using a ballot above Fence, or more than twice StampLife below.
 	Fence int64
+	// A request may share the running round of an earlier request, if its Joins equals that request's Invites.
+	// Neither request may have a Scheduler, an IdempotencyKey or the level All.
+	Invites, Joins Invitation
 	// Level is Quorum or All. Other levels mean Quorum.
 	Level Level
 	// IdempotencyKey makes the operation take effect at most once, as in WriteRequest. Every repetition gets the

@@ -305,7 +305,8 @@ func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall tim
 		ch.after.held, ch.value = c.node.records.own(call), call.Version.Value
 		ch.applied = true
 		ch.reported = ch.reported || call.Intent.Reported()
-		if lock := current.head.Lock; lock != nil && call.Version.Lock == nil && call.Intent == coord.IntentPropose {
+		lock, next := current.head.Lock, call.Version.Lock
+		if lock != nil && (next == nil || next.Since != lock.Since) && call.Intent == coord.IntentPropose {
 			c.node.claims.End(&current.key, lock.Since) // The transaction has unlocked the key.
 		}
 	} else if current.head.Tombstone || current.head.Expired(wall) || coord.EndsByAge(current.key.Key, &current.head) {

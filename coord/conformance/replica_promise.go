@@ -32,6 +32,7 @@ var promiseCases = []struct {
 	{"a conditional version comes back with its history", historyKept},
 	{"a lock comes back with its version", lockKept},
 	{"the oldest claim is reported", oldestClaim},
+	{"a claim ends when the next lock replaces its lock", claimEnds},
 }
 
 func (c *replicaCase) prepare(key string, timestamp int64, writer string, hold time.Duration) *coord.Call {
@@ -356,6 +357,22 @@ func oldestClaim(c *replicaCase) {
 	// A replica may end a claim after a second.
 	if got != [...]coord.Priority{old, old, {}} && time.Since(began) < time.Second {
 		c.t.Errorf("the claims are %+v", got)
+	}
+}
+
+func claimEnds(c *replicaCase) {
+	c.open()
+	first := changed(coord.Version{}, now(), "c1", "value")
+	first.Lock = &coord.Lock{ID: coord.TransactionID{1}, Record: "c1/0", Since: 5}
+	second := changed(first, first.Timestamp+1, "c1", "value")
+	second.Lock = &coord.Lock{ID: coord.TransactionID{2}, Record: "c1/1", Since: 6}
+	c.do(&coord.Call{
+		Kind: coord.CallHead, Keyspace: "t", Key: "k", Priority: coord.Priority{Since: 5}, Hold: time.Minute,
+	})
+	c.send(coord.IntentPropose, "k", first)
+	c.send(coord.IntentPropose, "k", second)
+	if left := c.do(&coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: "k"}).OldestPriority; left.Since != 0 {
+		c.t.Errorf("the claim %+v is left", left)
 	}
 }
 

@@ -96,9 +96,10 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	}
 	// The steps on records have their own Executor, which shares no queue with requests, and charges no tenant.
 	steps, receipts := kv.New(state, hints, keys), receipt.Lifetime{TTL: o.IdempotencyTTL, Version: c.ClusterVersion}
-	c.Records = receipt.NewStore(steps, receipts)
+	records := receipt.NewStore(steps, receipts)
+	c.Records = records
 	c.horizon = horizon.New(state, o.checkStamps())
-	c.Idempotency = storename.New(state, o.stores(c.Records, c.horizon))
+	c.Idempotency = storename.New(state, o.stores(records, c.horizon))
 	keys.Reserve, keys.Nested = c.Idempotency.Reserve, false
 	c.KV = kv.New(state, hints, keys)
 	c.Transactions = txn.New(c.KV, txn.Options{

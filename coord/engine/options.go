@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/horizon"
 	"github.com/pairdb/coordinator/coord/internal/ownership"
+	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/internal/storename"
 )
 
@@ -138,7 +139,7 @@ func (o *Options) checkStamps() error {
 }
 
 // stores returns the configured idempotency stores, given the store on the storage nodes.
-func (o *Options) stores(onNodes coord.Idempotency, stamps *horizon.Collector) storename.Options {
+func (o *Options) stores(onNodes *receipt.Store, stamps *horizon.Collector) storename.Options {
 	at := func(store coord.Idempotency, place string) *storename.Store {
 		if store == nil {
 			store, place = onNodes, coord.ClusterStore
@@ -147,7 +148,7 @@ func (o *Options) stores(onNodes coord.Idempotency, stamps *horizon.Collector) s
 	}
 	stores := storename.Options{
 		Store: at(o.Idempotency, o.IdempotencyPlace), Overlap: o.IdempotencyTTL + o.WriteTimeout,
-		Stamped: onNodes, AdmitStamp: stamps.Admit,
+		Stamped: onNodes, AdmitStamp: stamps.Admit, Prepare: onNodes.Prepare,
 	}
 	if o.PreviousPlace != "" {
 		stores.Previous = at(o.PreviousIdempotency, o.PreviousPlace)

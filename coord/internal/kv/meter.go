@@ -16,6 +16,14 @@ type meter struct {
 	fetched, proposed coord.Ballot
 }
 
+// add counts a request that shares an update.
+func (m *meter) add(req *coord.UpdateRequest) {
+	m.prepaid += req.Prepaid
+	if !req.Uncharged {
+		m.requests++
+	}
+}
+
 // chargeFetch bills the tenant for the bytes of a value that a replica has returned. The caller holds mu.
 func (o *operation) chargeFetch(v *coord.Version) {
 	if m := &o.meter; len(v.Value) > 0 && v.Ballot() != m.fetched {

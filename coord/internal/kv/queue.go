@@ -11,41 +11,51 @@ import (
 // Queue makes conditional operations on the same key wait for each other, so that this coordinator has one proposal in
 // flight for each key. The next update runs the waiting operations together.
 type Queue struct {
-	shards [queueShards]struct {
-		mu sync.Mutex
-		// keys maps each key with an update in progress to the requests that wait for their turn.
-		keys map[queueKey][]*protocol.UpdateRequest
-	}
+	shards [queueShards]queueShard
+}
+
+type queueShard struct {
+	mu   sync.Mutex
+	keys map[queueKey]*line // keys has the keys with an update in progress.
 }
 
 type queueKey struct{ tenant, key string }
 
-func (k *queueKey) shard() int {
+// line holds the requests that wait for their turn on one key.
+type line struct {
+	waiting []*protocol.UpdateRequest
+	host    *operation // host is the running update if it invites a request, and nil otherwise.
+}
+
+// lock returns the shard of a key, which the caller must unlock.
+func (q *Queue) lock(k queueKey) *queueShard {
 	sum := uint32(2166136261)
 	for i := range k.key {
 		sum = (sum ^ uint32(k.key[i])) * 16777619
 	}
-	return int(sum % queueShards)
+	s := &q.shards[sum%queueShards]
+	s.mu.Lock()
+	if s.keys == nil {
+		s.keys = map[queueKey]*line{}
+	}
+	return s
 }
 
 // Join adds a request. If first is set, the key was free, and the caller must start an update with the request.
+// A gated request is of no use later, and is dropped if the key is busy.
 func (q *Queue) Join(t *protocol.UpdateRequest) (first bool, err error) {
 	k := queueKey{t.Request.Tenant, t.Request.Key}
-	s := &q.shards[k.shard()]
-	s.mu.Lock()
+	s := q.lock(k)
 	defer s.mu.Unlock()
-	waiting, busy := s.keys[k]
-	switch {
-	case !busy:
-		if s.keys == nil {
-			s.keys = map[queueKey][]*protocol.UpdateRequest{}
-		}
-		s.keys[k] = nil
+	switch l := s.keys[k]; {
+	case l == nil:
+		s.keys[k] = new(line)
 		return true, nil
-	case len(waiting) >= maxWaiting:
-		return false, fmt.Errorf("%w: %d conditional operations wait for the key", coord.ErrOverloaded, len(waiting))
+	case len(l.waiting) >= maxWaiting:
+		return false, fmt.Errorf("%w: %d conditional operations wait for the key", coord.ErrOverloaded, len(l.waiting))
+	case !t.Gated:
+		l.waiting = append(l.waiting, t)
 	}
-	s.keys[k] = append(waiting, t)
 	return false, nil
 }
 
@@ -53,20 +63,29 @@ func (q *Queue) Join(t *protocol.UpdateRequest) (first bool, err error) {
 // free again.
 func (q *Queue) Next(tenant, key string) []*protocol.UpdateRequest {
 	k := queueKey{tenant, key}
-	s := &q.shards[k.shard()]
-	s.mu.Lock()
+	s := q.lock(k)
 	defer s.mu.Unlock()
-	waiting := s.keys[k]
-	if len(waiting) == 0 {
+	l := s.keys[k]
+	if l == nil || len(l.waiting) == 0 {
 		delete(s.keys, k)
 		return nil
 	}
-	n := 1
+	waiting, n := l.waiting, 1
 	for n < min(len(waiting), maxBatch) && !waiting[0].Alone() && !waiting[n].Alone() {
 		n++
 	}
-	s.keys[k] = waiting[n:]
+	*l = line{waiting: waiting[n:]}
 	return waiting[:n:n]
+}
+
+// visit calls f with the locked line of a request's key, unless the key is free.
+func (q *Queue) visit(req *coord.UpdateRequest, f func(*line)) {
+	k := queueKey{req.Tenant, req.Key}
+	s := q.lock(k)
+	defer s.mu.Unlock()
+	if l := s.keys[k]; l != nil {
+		f(l)
+	}
 }
 
 const (

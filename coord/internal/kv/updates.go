@@ -57,8 +57,12 @@ func (x *Executor) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 		t.Leave(err)
 	case first:
 		x.startBatch([]*protocol.UpdateRequest{t})
-	case !req.Locking: // A lock often queues behind the unlock of a transaction that has already responded.
-		x.options.Conflict(req.Tenant, req.Key, false)
+	default:
+		x.offerNext(&req)
+		// The steps of one client often queue behind each other, which is no conflict.
+		if !req.Locking && req.Joins == (coord.Invitation{}) {
+			x.options.Conflict(req.Tenant, req.Key, false)
+		}
 	}
 }
 
@@ -96,18 +100,22 @@ func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 }
 
 func (x *Executor) runBatch(v *cluster.View, t *coord.Tenant, requests []*protocol.UpdateRequest) {
-	level, prepaid, charged := coord.Quorum, 0, 0
+	level, bill := coord.Quorum, meter{}
 	for _, waiting := range requests {
-		level, prepaid = max(level, waiting.Request.Level), prepaid+waiting.Request.Prepaid
-		if !waiting.Request.Uncharged {
-			charged++
-		}
+		level = max(level, waiting.Request.Level)
+		bill.add(&waiting.Request)
 	}
 	o := x.open(opUpdate, v, t, requests[0].Request.Key, level, time.Time{})
-	o.queued, o.meter = requests[0], meter{requests: charged, prepaid: prepaid}
+	o.queued, o.meter = requests[0], bill
 	o.takeFunctions(requests)
 	first := &requests[0].Request
 	o.traceFrom(first.Trace)
 	o.update.Prepare(x.env, o.deadline, requests, o.newAttempt(first.IdempotencyKey, first.Stamp))
+	if len(requests) > 1 || first.Invites == (coord.Invitation{}) {
+		o.start()
+		return
+	}
+	x.queue.visit(first, func(l *line) { l.host = o })
 	o.start()
+	x.offerNext(first) // A request may have arrived before the queue knew the operation.
 }

@@ -90,6 +90,7 @@ const (
 	proposerIdle proposerStage = iota
 	proposerPaused
 	proposerPreparing
+	proposerAtGate
 	proposerFetching
 	proposerProposing
 	proposerDecided // The proposer waits until the idempotency record has stored the chosen result.
@@ -163,7 +164,7 @@ func (c *proposer) reply(p Phase, i int, a Response, now Instant, fx *Effects) {
 		c.prepares.tally.ack(i)
 		c.waiting = c.waiting.With(i)
 		if c.prepares.tally.verdict() == won {
-			c.decide(now, fx)
+			c.promised(now, fx)
 		}
 	case p == phaseFound:
 		c.fetchReply(i, held, err, now, fx)

@@ -13,6 +13,9 @@ type Update struct {
 	adds       bool                   // adds is set if an UpdateFunc of the last Paxos round stores data that a full disk rejects.
 	done       bool
 	idempotent *idempotentUpdate // idempotent is nil without an idempotency key.
+
+	invitesUntil Instant // invitesUntil is when it is too late for a request to join.
+	gated        bool    // gated is set while a round that has its promises must wait for OpenGate.
 }
 
 // Plan implements Machine.
@@ -60,6 +63,7 @@ func (e *Update) Start(now Instant, fx *Effects) {
 		fx.Store = StepReserve
 		return
 	}
+	e.invite(now)
 	e.proposer.begin(now, fx)
 	e.settle(fx)
 }
@@ -81,7 +85,7 @@ func (e *Update) WakeAt() Instant {
 	if e.idempotent != nil && !e.done {
 		return min(e.proposer.wakeAt(), e.idempotent.retryAt)
 	}
-	return e.proposer.wakeAt()
+	return min(e.proposer.wakeAt(), e.givesUpAt())
 }
 
 // Wake implements Machine.
@@ -89,6 +93,10 @@ func (e *Update) Wake(now Instant, fx *Effects) {
 	if e.idempotent != nil && now >= e.idempotent.retryAt && !e.done {
 		e.idempotent.retryAt = Never
 		fx.Store = StepReserve
+		return
+	}
+	if now >= e.givesUpAt() {
+		e.giveUp(fx)
 		return
 	}
 	e.proposer.wake(now, fx)

@@ -15,6 +15,8 @@ type UpdateRequest struct {
 	// Turn is set if the request is only a placeholder in the key's queue, for an update that has already begun.
 	// Turn is closed when that update may continue.
 	Turn chan struct{}
+	// Gated is set if the request only prepares a round for a later request (see Update.Join).
+	Gated bool
 }
 
 const (

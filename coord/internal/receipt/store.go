@@ -18,6 +18,7 @@ import (
 type Keys interface {
 	Read(context.Context, coord.ReadRequest, protocol.ReadOptions) (coord.ReadResult, error)
 	Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error)
+	Prepare(coord.UpdateRequest)
 }
 
 // Store implements coord.Idempotency on the storage nodes, for any number of coordinators. Every step needs a quorum
@@ -74,6 +75,15 @@ func (s *Store) find(ctx context.Context, request *coord.IdempotentRequest) (coo
 	}
 }
 
+// Prepare starts the first phase of an attempt's AssignVersion, and returns at once. The assignment then finds what a
+// Reserve in place of Prepare would have found, and takes effect only if the record has not changed since.
+func (s *Store) Prepare(request coord.IdempotentRequest, attempt coord.AttemptID) {
+	s.keys.Prepare(coord.UpdateRequest{
+		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: Key(&request), Fence: request.Stamp.End(),
+		Invites: coord.Invitation(attempt),
+	})
+}
+
 // AssignVersion implements coord.Idempotency with a write if absent.
 func (s *Store) AssignVersion(
 	ctx context.Context, request coord.IdempotentRequest, fp coord.Fingerprint,
@@ -82,7 +92,7 @@ func (s *Store) AssignVersion(
 	if _, err := idempotency.EncodeAssigned(&version, response); err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
-	return s.change(ctx, &request, func(record *coord.IdempotencyRecord) bool {
+	return s.changeIn(ctx, coord.Invitation(attempt), &request, func(record *coord.IdempotencyRecord) bool {
 		if record.State != 0 || attempt == (coord.AttemptID{}) {
 			return false
 		}
@@ -139,9 +149,18 @@ func (*Store) Close() error { return nil }
 func (s *Store) change(
 	ctx context.Context, request *coord.IdempotentRequest, step func(*coord.IdempotencyRecord) bool,
 ) (coord.IdempotencyRecord, error) {
+	return s.changeIn(ctx, coord.Invitation{}, request, step)
+}
+
+// changeIn is like change, but uses the round that Prepare has started, if that still waits.
+func (s *Store) changeIn(
+	ctx context.Context, round coord.Invitation, request *coord.IdempotentRequest,
+	step func(*coord.IdempotencyRecord) bool,
+) (coord.IdempotencyRecord, error) {
 	lifetime := s.lifetime.Of(request.Stamp)
 	result, err := s.keys.Update(ctx, coord.UpdateRequest{
 		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: Key(request), NeedsValue: true, Fence: request.Stamp.End(),
+		Joins: round,
 		Update: func(found coord.State, now time.Time) (coord.Mutation, any) {
 			var record coord.IdempotencyRecord
 			holds := lifetime.Holds(&found)

@@ -21,6 +21,8 @@ type Options struct {
 	// Stamped is the store on the storage nodes. It decides all requests with a stamp that AdmitStamp accepts.
 	Stamped    coord.Idempotency
 	AdmitStamp func(context.Context, coord.Stamp) error
+	// Prepare announces an assignment to the store on the storage nodes, and does not block.
+	Prepare func(coord.IdempotentRequest, coord.AttemptID)
 }
 
 // Selector leads each request to the store that decides the request. A Selector is safe for concurrent use.
@@ -97,7 +99,7 @@ const sealWriter = "(moved)"
 // Reserve is coord.Idempotency.Reserve in the store that decides the request. The attempt must take all further steps
 // in the returned store. Reserve fails with coord.ErrOtherIdempotencyStore if this coordinator lacks a store that the
 // topology names. Outside a change of the store, Reserve makes one call on the store. A blind attempt, whose
-// assignment will find any record, makes no call on the cluster store, which keeps no reservations.
+// assignment will find any record, only prepares it in the cluster store, which keeps no reservations.
 func (s *Selector) Reserve(
 	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,
 	attempt coord.AttemptID, lease time.Duration, blind bool,
@@ -105,7 +107,9 @@ func (s *Selector) Reserve(
 	reserved := coord.IdempotencyRecord{State: coord.RecordReserved, Fingerprint: fp, Attempt: attempt}
 	if key.Stamp != 0 {
 		err := s.options.AdmitStamp(ctx, key.Stamp)
-		if err == nil && !blind {
+		if err == nil && blind {
+			s.options.Prepare(key, attempt)
+		} else if err == nil {
 			reserved, err = s.options.Stamped.Reserve(ctx, key, fp, attempt, lease)
 		}
 		return reserved, s.options.Stamped, err
@@ -118,6 +122,7 @@ func (s *Selector) Reserve(
 			return coord.IdempotencyRecord{}, nil, err
 		}
 		if blind && previous == nil && store.place == coord.ClusterStore {
+			s.options.Prepare(key, attempt)
 			return reserved, &binding{store.records, s.cluster, since}, nil
 		}
 		sealing := previous != nil && sealedAt != since

@@ -141,6 +141,7 @@ func (g *group) startLock(k *key, to chan<- finding) {
 	lock := g.record.lock
 	g.m.store.StartUpdate(context.Background(), coord.UpdateRequest{
 		Tenant: g.tenant, Key: k.name, Locking: true, NeedsValue: true, Fence: coord.StampOf(k.name).End(),
+		Joins: anyLock(),
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if found.Lock != nil || found.Priority.Before(lock.Since) {
 				return coord.Mutation{}, found

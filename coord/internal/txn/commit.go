@@ -32,8 +32,35 @@ func (g *group) open() error {
 			return g.distrustRecord(err)
 		}
 	}
+	g.m.openSpare(r)
 	r.lock = &coord.Lock{ID: r.id, Record: r.name, Since: g.since}
 	return nil
+}
+
+// openSpare opens another record in the background if the pool has none left besides the one taken. A record returns
+// to the pool four round trips after its commit, which is too late for the client's next transaction.
+func (m *Manager) openSpare(taken *record) {
+	if !m.pools.needsSpare(taken.pool) {
+		return
+	}
+	m.active.Go(func() {
+		r, err := m.pools.take(m.life, taken.tenant, m.options.NodeID)
+		if err != nil {
+			return
+		}
+		if !r.open {
+			r.failure = m.open(m.life, r)
+		}
+		m.pools.put(r)
+	})
+}
+
+// prepareCommit runs the first phase of the commit beside the check. Only conditional operations change a record, so an
+// abort in between has a higher ballot, and the commit then finds it in a second round.
+func (g *group) prepareCommit() {
+	if r := g.record; r != nil {
+		g.m.store.Prepare(coord.UpdateRequest{Tenant: g.tenant, Key: r.key, Invites: coord.Invitation(r.id)})
+	}
 }
 
 // recordDeadline returns the deadline of an operation on the transaction record. Half of the remaining time is kept
@@ -71,7 +98,7 @@ func (g *group) commit(d *decision) (committed bool, err error) {
 	ctx, cancel := context.WithDeadline(context.Background(), g.latest())
 	defer cancel()
 	result, err := m.store.Update(ctx, coord.UpdateRequest{
-		Tenant: g.tenant, Key: r.key, NeedsValue: true, Prepaid: prepaid,
+		Tenant: g.tenant, Key: r.key, NeedsValue: true, Prepaid: prepaid, Joins: coord.Invitation(id),
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if held, _ := decodeEntry(&found); !held.openFor(id) {
 				return coord.Mutation{}, false
@@ -132,7 +159,11 @@ func (g *group) release(changes map[string]coord.Mutation) {
 		m.recycle(r, false, nil) // recycle does no I/O for a transaction record that has failed.
 		return
 	}
-	unlocks := m.startUnlocks(r.tenant, r.id, keys, changes)
+	unlocks := &unlocks{store: m.store, tenant: r.tenant, id: r.id, changes: changes}
+	if !g.claimed { // A claim ends only with the unlock, and would turn away a lock in the same round.
+		unlocks.invites = anyLock()
+	}
+	unlocks.startAll(keys)
 	unlocked := make(chan struct{})
 	g.unlocked = unlocked
 	m.active.Go(func() {

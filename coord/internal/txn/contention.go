@@ -142,6 +142,7 @@ func (g *group) claiming(options protocol.ReadOptions) protocol.ReadOptions {
 		return options
 	}
 	if trip := g.trip(); age >= graceTrips*trip || g.wary {
+		g.claimed = true
 		options.Priority = coord.Priority{Since: g.since, Exclusive: true}
 		options.PriorityFor = max(claimTrips*trip, 2*(g.collectTook+g.checkTook))
 	}

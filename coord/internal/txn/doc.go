@@ -10,6 +10,9 @@
 //     internal key) with one conditional operation, and responds.
 //  4. Unlock. In the background, the coordinator applies each change and removes each lock.
 //
+// The response takes four round trips: the commit's first phase of Paxos runs beside the check, and a lock may share
+// the round of the previous transaction's unlock (coord.Invitation).
+//
 // Locks that point to one record come from Percolator (Peng and Dabek, "Large-scale Incremental Processing Using
 // Distributed Transactions and Notifications", 2010). The check replaces Percolator's timestamps, and is the double
 // collect of Afek et al. ("Atomic Snapshots of Shared Memory", 1993).

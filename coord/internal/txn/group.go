@@ -41,6 +41,7 @@ type group struct {
 	// wary is set if an earlier group had to wait for the keys. The group then takes its place in line before it locks
 	// any key, because the locks of several groups at once would only cancel each other.
 	wary     bool
+	claimed  bool          // claimed is set once the group has claimed its keys.
 	hot      bool          // hot is set once the group has committed changes of several members to one key.
 	unlocked chan struct{} // unlocked is closed once the last attempt has unlocked its keys.
 	// These durations are how long it last took to lock and read the keys, to verify them, and to commit.
@@ -208,6 +209,7 @@ func (g *group) invite(collected bool) {
 
 // conclude verifies that no key has changed, runs the members' functions, and commits the changes.
 func (g *group) conclude() error {
+	g.prepareCommit()
 	g.invite(true)
 	// The time is taken before the keys are read again. With a later time, a value that is renewed just after that
 	// read would count as expired.

@@ -20,6 +20,8 @@ type Store interface {
 	// Update and StartUpdate run the operations on one key in the order of their calls.
 	Update(context.Context, coord.UpdateRequest) (coord.UpdateResult, error)
 	StartUpdate(context.Context, coord.UpdateRequest, func(coord.UpdateResult, error))
+	// Prepare starts a round for the update that will join the invitation.
+	Prepare(coord.UpdateRequest)
 	Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error)
 	// Trip returns the usual round trip to the replicas of a key.
 	Trip(tenant, key string) time.Duration

@@ -17,6 +17,8 @@ import (
 const (
 	// maxRecords limits a coordinator's transaction records for one tenant. Further transactions wait.
 	maxRecords = 256
+	// maxSpares is the size from which a pool grows only on demand.
+	maxSpares = 3 * usualGroups
 	// restTime is how long a transaction record is not reused after an operation on it has failed.
 	restTime = time.Minute
 	// poolLifetime is how long a tenant's unused pool of transaction records is kept. Sweep deletes the records later.
@@ -98,6 +100,13 @@ func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) 
 	}
 	r.failure = nil
 	return r, nil
+}
+
+// needsSpare reports whether the next transaction would have to open a record, and the pool is still small.
+func (ps *pools) needsSpare(p *pool) bool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return len(p.ready) == 0 && p.made < maxSpares
 }
 
 func (ps *pools) join(tenant string) *pool {

@@ -14,12 +14,17 @@ import (
 // unlockTries is how often the unlock of a key is tried. Repeats are safe: an unlock affects only one transaction's lock.
 const unlockTries = 2
 
+// anyLock lets the next lock of a key join the round of an unlock. The lock may miss a finished write, but the check
+// then fails. No other operation has such a check.
+func anyLock() coord.Invitation { return coord.Invitation{1} }
+
 // unlocks tracks the running operations that remove one transaction's locks from its keys.
 type unlocks struct {
 	store   Store
 	tenant  string
 	id      coord.TransactionID
 	changes map[string]coord.Mutation
+	invites coord.Invitation
 	results chan unlockResult // results receives the outcome of unlocking each key, and has room for all.
 }
 
@@ -33,7 +38,12 @@ type unlockResult struct {
 func (m *Manager) startUnlocks(
 	tenant string, id coord.TransactionID, keys []string, changes map[string]coord.Mutation,
 ) *unlocks {
-	u := &unlocks{m.store, tenant, id, changes, make(chan unlockResult, len(keys))}
+	u := &unlocks{store: m.store, tenant: tenant, id: id, changes: changes}
+	return u.startAll(keys)
+}
+
+func (u *unlocks) startAll(keys []string) *unlocks {
+	u.results = make(chan unlockResult, len(keys))
 	for _, key := range keys {
 		u.start(key, 1)
 	}
@@ -44,7 +54,7 @@ func (u *unlocks) start(key string, try int) {
 	change := u.changes[key]
 	change.Unlock = true
 	u.store.StartUpdate(context.Background(), coord.UpdateRequest{
-		Tenant: u.tenant, Key: key, Locking: true,
+		Tenant: u.tenant, Key: key, Locking: true, Invites: u.invites,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if found.Lock != nil && found.Lock.ID == u.id {
 				return change, nil

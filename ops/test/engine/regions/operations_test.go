@@ -25,11 +25,11 @@ var operations = []operation{
 	{name: "write", trips: 2, send: write(coord.Quorum)},
 	{name: "conditional write", trips: 2, send: writeIfAbsent},
 	{name: "transaction that only reads", trips: 2, send: snapshot},
-	{name: "transaction", trips: 5, send: transfer},
+	{name: "transaction", trips: 4, send: transfer},
 	{name: "keyed write at one", trips: 3, send: write(coord.One), keyed: true},
-	{name: "keyed write", trips: 4, send: write(coord.Quorum), keyed: true},
+	{name: "keyed write", trips: 3, send: write(coord.Quorum), keyed: true},
 	{name: "keyed conditional write", trips: 5, send: writeIfAbsent, keyed: true},
-	{name: "keyed transaction", trips: 5, send: transfer, keyed: true},
+	{name: "keyed transaction", trips: 4, send: transfer, keyed: true},
 }
 
 type request struct {

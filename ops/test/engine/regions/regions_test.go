@@ -27,12 +27,15 @@ func (w world) expectUsualCosts(t *testing.T, when string) {
 
 func TestRoundTrips(t *testing.T) {
 	run(t, func(t *testing.T, w world) {
-		expect(t, "transaction that must open a record", w.trips(transfer, w.request()), 7, 7)
+		expect(t, "transaction that must open a record", w.trips(transfer, w.request()), 6, 6)
+		expect(t, "transaction that takes the spare record", w.trips(transfer, w.request()), 4, 4)
 		w.expectUsualCosts(t, "")
 		// A transaction unlocks its keys after the response.
 		r := w.request()
 		w.Must(transfer(r))
-		expect(t, "transaction on the keys of the last one", w.trips(transfer, r), 7, 7)
+		for range 10 {
+			expect(t, "transaction on the keys of the last one", w.trips(transfer, r), 4, 4)
+		}
 		r.key += "a"
 		expect(t, "read of a key of the last transaction", w.trips(read(coord.Quorum), r), 1, 4)
 	})

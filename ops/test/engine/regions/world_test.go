@@ -80,8 +80,7 @@ func (w world) trips(send func(request) error, r request) float64 {
 	return float64(time.Since(began).Round(roundTrip/10)) / float64(roundTrip)
 }
 
-// openRecords leaves two open transaction records in the coordinator's pool. One client needs two, because a record
-// is opened again after the response.
+// openRecords leaves open transaction records in the coordinator's pool, also in place of those with a former name.
 func (w world) openRecords() {
 	for range 2 {
 		w.Must(transfer(w.request()))

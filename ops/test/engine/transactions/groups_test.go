@@ -123,7 +123,7 @@ var groupScenarios = []scenario{
 			x, _ := view.Get("x")
 			return nil, nil, fmt.Errorf("%w-%s", errRefused, x.Value)
 		}
-		replies := together(w, afterCheck(transfer(), func() { w.a.reject(onRecord) }), snapshot("x"), refusing)
+		replies := together(w, afterCheck(transfer(), func() { w.preventCommit(onRecord) }), snapshot("x"), refusing)
 		w.expectFailure("the transfer", replies[0].err, coord.ErrNoQuorum, coord.NotApplied)
 		w.expectX("10", replies[1])
 		expect(w, "the refusal names 10", strings.Contains(replies[2].x(), "refused-10"), true)

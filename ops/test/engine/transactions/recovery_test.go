@@ -118,7 +118,7 @@ var recoveryScenarios = []scenario{
 		w.a.mustTransact(transfer())
 		time.Sleep(cluster.TombstoneGrace + 10*time.Second)
 		w.a.mustTransact(transfer())
-		expect(w, "attempts", w.a.stats().Attempts, 3)
+		expect(w, "attempts, with one on the deleted spare", w.a.stats().Attempts, 4)
 		w.expectValues(values{"x": "8", "y": "12"})
 	}},
 }

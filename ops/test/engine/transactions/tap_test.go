@@ -146,6 +146,26 @@ func (l loser) Done(call *coord.Call) {
 	l.Caller.Done(call)
 }
 
+// holdResponses lets calls take effect, and delays their responses until the rule is lifted.
+func (t *tap) holdResponses(m match) *rule {
+	return t.add(m, func(r *rule, call *coord.Call, send func()) {
+		call.Caller = holder{call.Caller, r.lifted}
+		send()
+	})
+}
+
+type holder struct {
+	coord.Caller
+	lifted <-chan struct{}
+}
+
+func (h holder) Done(call *coord.Call) {
+	go func() {
+		<-h.lifted
+		h.Caller.Done(call)
+	}()
+}
+
 // stall sends calls, but stops the goroutine that sends the nth until the rule is lifted.
 func (t *tap) stall(m match, nth int64) *rule {
 	return t.add(m, func(r *rule, _ *coord.Call, send func()) {

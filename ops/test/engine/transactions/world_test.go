@@ -26,7 +26,7 @@ type scenario struct {
 func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
 
 func scenarios() (all []scenario) {
-	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios, recordScenarios, stampScenarios} {
+	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios, recordScenarios, stampScenarios} {
 		all = append(all, of...)
 	}
 	return all
@@ -184,9 +184,15 @@ func afterCheck(req coord.TransactionRequest, f func()) coord.TransactionRequest
 	return req
 }
 
+// preventCommit rejects calls of a, and waits until its prepared round has ended, so that no commit is proposed.
+func (w *world) preventCommit(m match) {
+	w.a.reject(m)
+	time.Sleep(moment)
+}
+
 // dieBeforeCommit leaves the locks of a transaction and its open record. No call of a arrives until heal.
 func (w *world) dieBeforeCommit(req coord.TransactionRequest) {
-	_, err := w.a.transact(afterCheck(req, func() { w.a.reject(anyCall) }))
+	_, err := w.a.transact(afterCheck(req, func() { w.preventCommit(anyCall) }))
 	w.expectFailure("transaction without a commit", err, coord.ErrNoQuorum, coord.NotApplied)
 	time.Sleep(moment)
 }

@@ -147,6 +147,7 @@ const (
 	NowAfterCheck
 	ChecksLate
 	CommitsAnyway
+	AnyoneJoins
 	RetriesInDoubt
 	RollsBackInDoubt
 	UnlocksAny
