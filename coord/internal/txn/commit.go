@@ -159,7 +159,7 @@ func (g *group) release(changes map[string]coord.Mutation) {
 		m.recycle(r, false, nil) // recycle does no I/O for a transaction record that has failed.
 		return
 	}
-	unlocks := &unlocks{store: m.store, tenant: r.tenant, id: r.id, changes: changes}
+	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes}
 	if !g.claimed { // A claim ends only with the unlock, and would turn away a lock in the same round.
 		unlocks.invites = anyLock()
 	}

@@ -20,7 +20,7 @@ func anyLock() coord.Invitation { return coord.Invitation{1} }
 
 // unlocks tracks the running operations that remove one transaction's locks from its keys.
 type unlocks struct {
-	store   Store
+	m       *Manager
 	tenant  string
 	id      coord.TransactionID
 	changes map[string]coord.Mutation
@@ -38,7 +38,7 @@ type unlockResult struct {
 func (m *Manager) startUnlocks(
 	tenant string, id coord.TransactionID, keys []string, changes map[string]coord.Mutation,
 ) *unlocks {
-	u := &unlocks{store: m.store, tenant: tenant, id: id, changes: changes}
+	u := &unlocks{m: m, tenant: tenant, id: id, changes: changes}
 	return u.startAll(keys)
 }
 
@@ -53,7 +53,7 @@ func (u *unlocks) startAll(keys []string) *unlocks {
 func (u *unlocks) start(key string, try int) {
 	change := u.changes[key]
 	change.Unlock = true
-	u.store.StartUpdate(context.Background(), coord.UpdateRequest{
+	u.m.store.StartUpdate(context.Background(), coord.UpdateRequest{
 		Tenant: u.tenant, Key: key, Locking: true, Invites: u.invites,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if found.Lock != nil && found.Lock.ID == u.id {
