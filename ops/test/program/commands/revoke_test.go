@@ -57,14 +57,10 @@ func TestRevocation(t *testing.T) {
 		elsewhere  int // elsewhere is the exit code of a write to the token's other tenant.
 	}{{"-subject", "app", 1}, {"-tenant", "shop", 0}} {
 		old := as(app)
-		open := openConnections(p, old)
+		expectEnded := openConnections(p, old)
 		admin.Expect(0, warning, "revoke", c.flag, c.name)
 		as(app).Run("put", "-tenant", "shop", "k", "v")
-		for kind, result := range open {
-			if got := fmt.Sprint(result()); !strings.Contains(got, "revoked") {
-				t.Errorf("%s after revoke %s: %s", kind, c.flag, got)
-			}
-		}
+		expectEnded()
 		old.Expect(c.elsewhere, "", "put", "k", "v")
 		admin.Expect(0, c.name, "revoke", "-list")
 	}
@@ -81,8 +77,8 @@ func TestRevocation(t *testing.T) {
 	later.Run("put", "-tenant", "shop", "k", "v")
 }
 
-// openConnections opens one connection of each kind to the tenant shop. Each function returns how its connection ends.
-func openConnections(p *harness.Process, e harness.Endpoint) map[string]func() any {
+// openConnections opens one connection of each kind to the tenant shop. The result checks that they have lost it.
+func openConnections(p *harness.Process, e harness.Endpoint) (expectEnded func()) {
 	t, api := e.T, e.Dial()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second) // The wait for the lease would last longer.
 	t.Cleanup(cancel)
@@ -132,30 +128,28 @@ func openConnections(p *harness.Process, e harness.Endpoint) map[string]func() a
 	_, err = read()
 	must(t, err)
 
-	return map[string]func() any{
-		"lease wait": func() any { return <-acquired },
-		"Redis":      func() any { return ask("DBSIZE") },
-		"watch": func() any {
-			for {
-				if _, err := watch.Recv(); err != nil {
-					return err
-				}
-			}
-		},
-		"events": func() any {
-			defer events.Body.Close()
-			text, _ := io.ReadAll(events.Body)
-			return string(text)
-		},
-		"pipeline": func() any {
-			first, _ := read()
-			if _, err := read(); !errors.Is(err, io.EOF) {
-				return "the stream goes on with its old token"
-			}
-			if first == nil {
-				return "revoked" // A stream whose whole token is revoked ends without a response.
-			}
-			return first
-		},
+	return func() {
+		if err := <-acquired; harness.ReasonOf(err) != "UNAUTHENTICATED" {
+			t.Errorf("wait for a lease: %v", err)
+		}
+		var ended error
+		for ended == nil {
+			_, ended = watch.Recv()
+		}
+		if harness.ReasonOf(ended) != "UNAUTHENTICATED" {
+			t.Errorf("watch: %v", ended)
+		}
+		defer events.Body.Close()
+		if _, err := io.ReadAll(events.Body); err != nil {
+			t.Errorf("server-sent events: %v", err)
+		}
+		if got := ask("DBSIZE"); !strings.HasPrefix(got, "-NOAUTH") {
+			t.Errorf("Redis: %s", got)
+		}
+		first, _ := read() // Only a token with further tenants gets a response.
+		_, err := read()
+		if first != nil && !strings.Contains(first.String(), "revoked") || !errors.Is(err, io.EOF) {
+			t.Errorf("pipeline: %v, and then %v", first, err)
+		}
 	}
 }
