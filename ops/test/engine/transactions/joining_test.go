@@ -34,10 +34,12 @@ var joiningScenarios = []scenario{
 			return err
 		})
 		locking.await()
-		w.a.hold(on(firstRecord(), coord.CallPrepare))
+		w.a.add(on(firstRecord(), coord.CallPrepare), func(_ *rule, call *coord.Call, _ func()) {
+			// The failure comes after the commit has joined.
+			time.AfterFunc(5*time.Millisecond, func() { call.Finish(coord.ErrReplicaRejected) })
+		})
 		locking.lift()
-		err := done() // Several timers end at the deadline, so only the outcome is certain.
-		w.expectFailure("the transfer", err, err, coord.NotApplied)
+		w.expectFailure("the transfer", done(), coord.ErrNoQuorum, coord.NotApplied)
 		w.expectValues(values{"x": "10", "y": "10"})
 	}},
 	{"a prepared commit without a quorum is in doubt", nil, func(w *world) {
