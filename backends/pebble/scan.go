@@ -25,6 +25,12 @@ const (
 	maxScanBytes  = 4 << 20
 )
 
+// A listing that has found longScan keys gets room for up to usualPage keys at once, which saves copying the items.
+const (
+	longScan  = 64
+	usualPage = 1024
+)
+
 // checkEvery is the number of records that a scan reads between two checks whether its context has ended.
 const checkEvery = 256
 
@@ -193,6 +199,9 @@ func (n *Node) scan(
 			} else {
 				page.OldestUnlisted = max(page.OldestUnlisted, item.Dead)
 			}
+		}
+		if req.Brief && len(page.Items) == longScan {
+			page.Items = slices.Grow(page.Items, min(req.Limit, usualPage)-longScan)
 		}
 		if visits++; visits == maxScanVisits {
 			page.Next = new(at)

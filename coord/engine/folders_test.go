@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -111,7 +112,7 @@ func TestFoldersCostOneKeyEach(t *testing.T) {
 			}
 			for _, reverse := range []bool{false, true} {
 				page := listPage(t, e, coord.KeysRequest{Prefix: prefix, Delimiter: "/", Reverse: reverse, Limit: 1000})
-				if calls, keys := cost.take(); len(page.Prefixes) != folders || calls != 3 || keys != 3*folders {
+				if calls, keys := cost.take(); len(page.Prefixes) != folders || calls != 2 || keys != 2*folders {
 					t.Errorf("%d of %d folders took %d scans with %d keys", len(page.Prefixes), folders, calls, keys)
 				}
 			}
@@ -120,8 +121,45 @@ func TestFoldersCostOneKeyEach(t *testing.T) {
 			storeOn(t, fmt.Sprint("500:", i%500, "/", i), deletionAt(at+1), c.Nodes()[1:]...)
 		}
 		page := listPage(t, e, coord.KeysRequest{Prefix: "500:", Delimiter: "/", Limit: 1000})
-		if calls, _ := cost.take(); !slices.Equal(page.Prefixes, []string{"500:499/"}) || calls != 6 {
+		if calls, _ := cost.take(); !slices.Equal(page.Prefixes, []string{"500:499/"}) || calls > 6 {
 			t.Errorf("beside a node that has missed the deletions, %q took %d scans", page.Prefixes, calls)
+		}
+	})
+}
+
+func TestLargePageAsksAMajorityFirst(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		var failNext atomic.Bool
+		cost := countScans(c, func(coord.ScanRequest) bool { return failNext.Swap(false) })
+		e := start(c, nil)
+		at := time.Now().UnixNano()
+		storeOn(t, "same", versionAt(at, "v"), c.Nodes()...)
+		for i, n := range c.Nodes() { // Each node lacks one key.
+			storeOn(t, fmt.Sprint("differs", i), versionAt(at, "v"), n, c.Nodes()[(i+1)%3])
+		}
+		expect := func(prefix string, keys, scans int) {
+			t.Helper()
+			began := time.Now()
+			page := listPage(t, e, coord.KeysRequest{Prefix: prefix, Limit: 1000})
+			if calls, _ := cost.take(); len(page.Keys) != keys || calls != scans {
+				t.Fatalf("%q took %d scans, want %d keys and %d scans", page.Keys, calls, keys, scans)
+			}
+			if took := time.Since(began); took > 50*time.Millisecond {
+				t.Fatalf("%q took %v of virtual time", page.Keys, took)
+			}
+		}
+		expect("same", 1, 2)
+		expect("differs", 3, 3)
+		failNext.Store(true)
+		expect("same", 1, 2)
+		for _, n := range c.Nodes() {
+			n.SetReach(cluster.Silent)
+			if got := listAll(t, e, coord.KeysRequest{}); len(got) != 4 {
+				t.Fatalf("beside a silent node: %q", got)
+			}
+			n.SetReach(cluster.Up)
+			listAll(t, e, coord.KeysRequest{}) // A response makes the node healthy again.
 		}
 	})
 }

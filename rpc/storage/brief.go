@@ -51,6 +51,11 @@ func readBrief(req *coord.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanIte
 	}
 	items, heads := make([]coord.ScanItem, n), m.Heads
 	var names strings.Builder
+	size := n * len(req.Prefix)
+	for _, key := range m.Keys {
+		size += len(key)
+	}
+	names.Grow(size)
 	for i := range items {
 		item := &items[i]
 		var err error

@@ -71,6 +71,9 @@ func (s *MemberScan) Page(ctx context.Context, req coord.ScanRequest) ([]ScanRes
 	}
 }
 
+// largePage is the number of keys from which sparing a node's work is worth the risk of a second round trip.
+const largePage = 256
+
 func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResponse, error) {
 	// Each node is asked for twice an average node's share of the page, which is enough for most nodes.
 	shareOf := func(all int) int { return min(2*all*s.ReplicationFactor/max(len(s.Nodes), 1)+1, all) }
@@ -82,14 +85,17 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	share := shareOf(req.Limit)
 	var fallBack atomic.Bool
 	covered := func(responded []*Peer) bool { return fallBack.Load() || s.View.Covers(s.ReplicationFactor, responded) }
-	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter,
-		func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-			page, err := scan(ctx, p, req.After, share)
-			if s.CanFallBack && errors.Is(err, coord.ErrIndexIncomplete) {
-				fallBack.Store(true)
-			}
-			return page, err
-		})
+	ask := func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+		page, err := scan(ctx, p, req.After, share)
+		if s.CanFallBack && errors.Is(err, coord.ErrIndexIncomplete) {
+			fallBack.Store(true)
+		}
+		return page, err
+	}
+	if req.Brief && req.Claim == 0 && req.Limit >= largePage {
+		ask = s.sparing(&req, ask)
+	}
+	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter, ask)
 	var responses []ScanResponse
 	for i, err := range errs {
 		if stale := (*coord.StaleRingError)(nil); errors.As(err, &stale) {

@@ -76,6 +76,8 @@ func MergeInOrder(order coord.Order, responses []ScanResponse) (found []FoundKey
 		longest = max(longest, len(responses[i].Page.Items))
 	}
 	found = make([]FoundKey, 0, longest)
+	var holders []*Peer // The Holders of many keys share one allocation.
+	width := min(len(responses), protocol.MaxTargets)
 	for {
 		var least *coord.Position
 		for i := range responses {
@@ -88,14 +90,18 @@ func MergeInOrder(order coord.Order, responses []ScanResponse) (found []FoundKey
 		if least == nil || next != nil && order.Compare(*least, *next) > 0 {
 			return found, next
 		}
-		k := FoundKey{Position: *least, Holders: make([]*Peer, 0, min(len(responses), protocol.MaxTargets))}
+		if len(holders) == 0 {
+			holders = make([]*Peer, width*longest)
+		}
+		found = append(found, FoundKey{Position: *least, Holders: holders[:0:width]})
+		holders = holders[width:]
+		k := &found[len(found)-1]
 		for i := range responses {
 			if items := responses[i].Page.Items; at[i] < len(items) && items[at[i]].Position == k.Position {
 				k.Add(&items[at[i]], responses[i].Peer)
 				at[i]++
 			}
 		}
-		found = append(found, k)
 	}
 }
 

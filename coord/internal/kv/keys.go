@@ -22,9 +22,9 @@ type Locks interface {
 }
 
 // Keys lists a page of a tenant's keys or leases, in the order that coord.KeysRequest.After describes. Deleted and
-// expired keys are omitted. Keys asks every node, and works as long as every majority of each key's replicas includes
-// a node that responds. A key that is written or deleted at the same time may or may not be listed. A key that the
-// responses leave undecided is read at quorum, so that no later request contradicts the page.
+// expired keys are omitted. Keys may ask every node, and works as long as every majority of each key's replicas
+// includes a node that responds. A key that is written or deleted at the same time may or may not be listed. A key that
+// the responses leave undecided is read at quorum, so that no later request contradicts the page.
 func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks) (coord.KeysPage, error) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		return coord.KeysPage{}, err
@@ -168,7 +168,13 @@ func (l *listing) selects(key *cluster.FoundKey) bool {
 
 // undecided reports whether the key's newest version is locked, or may belong to a write that never takes effect.
 func (l *listing) undecided(key *cluster.FoundKey) bool {
-	return key.Newest.Lock != nil || !key.Committed(l.view, l.tenant)
+	return key.Newest.Lock != nil || !l.committed(key)
+}
+
+// committed is key.Committed, but needs no search of the ring if any majority will do.
+func (l *listing) committed(key *cluster.FoundKey) bool {
+	rf := l.tenant.ReplicationFactor
+	return l.view.FullyReplicated(rf) && len(key.Holders) >= coord.Majority(rf) || key.Committed(l.view, l.tenant)
 }
 
 // needsRead reports whether the key must be read at quorum before the page lists or omits the key.
@@ -277,7 +283,7 @@ func (l *listing) add(
 }
 
 func (l *listing) addKey(key *cluster.FoundKey) {
-	if key.Valued && l.bytes < maxListedBytes && key.Committed(l.view, l.tenant) {
+	if key.Valued && l.bytes < maxListedBytes && l.committed(key) {
 		l.bytes += len(key.Value)
 		l.page.Values = append(l.page.Values, coord.ListedValue{
 			Index: len(l.page.Keys), Value: key.Value, Expires: key.Newest.Expires,

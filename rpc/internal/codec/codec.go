@@ -9,6 +9,9 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
+// pool has more sizes than gRPC's default pool, which clears a buffer of 1 MiB for each message above 32 KiB.
+var pool = mem.NewTieredBufferPool(256, 4<<10, 16<<10, 32<<10, 64<<10, 256<<10, 1<<20)
+
 // Message is a message with generated code. The strings and bytes of a decoded message refer to the input.
 type Message interface {
 	SizeVT() int
@@ -68,7 +71,7 @@ func New() Codec { return Codec{standard: encoding.GetCodecV2(proto.Name)} }
 // Name returns the content subtype, which is the same as for gRPC's own codec.
 func (Codec) Name() string { return proto.Name }
 
-// Marshal encodes v into one buffer. Large buffers are from gRPC's pool.
+// Marshal encodes v into one buffer. Large buffers are from a pool.
 func (c Codec) Marshal(v any) (mem.BufferSlice, error) {
 	switch m := v.(type) {
 	case *Encoded:
@@ -94,7 +97,6 @@ func marshal(m Message) (mem.Buffer, error) {
 		}
 		return mem.SliceBuffer(buf), nil
 	}
-	pool := mem.DefaultBufferPool()
 	buf := pool.Get(size)
 	if _, err := m.MarshalToSizedBufferVT((*buf)[:size]); err != nil {
 		pool.Put(buf)
@@ -119,7 +121,7 @@ func (c Codec) unmarshal(data mem.BufferSlice, v any, check func([]byte) error) 
 	switch m := v.(type) {
 	case *Inbound:
 		m.Free()
-		m.buffer = data.MaterializeToBuffer(mem.DefaultBufferPool())
+		m.buffer = data.MaterializeToBuffer(pool)
 		raw, message = m.buffer.ReadOnlyData(), m.Message
 	case Message:
 		raw, message = own(data), m

@@ -69,6 +69,10 @@ func TestListingsBesideTheOldRelease(t *testing.T) {
 		for i := range 40 {
 			s.do(t, request{Op: "create", Key: fmt.Sprint("z", i%2, "/", i), Value: "abc"})
 		}
+		refusal := "INVALID_REQUEST" // The HTTP API refuses unknown query parameters.
+		if s.driver.grpc {
+			refusal = "UPGRADE_UNFINISHED"
+		}
 		for i, address := range s.addresses {
 			s.addresses = []string{address}
 			s.reconnect(t)
@@ -79,7 +83,7 @@ func TestListingsBesideTheOldRelease(t *testing.T) {
 				"3":         {Op: "stat", Key: "z1/1"},
 			} {
 				got := next(s.start(r, 1))
-				if i == 0 && got.Reason != "UPGRADE_UNFINISHED" || i == 1 && !strings.HasSuffix(got.Value, ending) {
+				if i == 0 && got.Reason != refusal || i == 1 && !strings.HasSuffix(got.Value, ending) {
 					t.Errorf("coordinator %d, %+v: %+v", i, r, got)
 				}
 			}

@@ -168,6 +168,34 @@ func TestListFoldersAndAfter(t *testing.T) {
 	})
 }
 
+func TestScanFoldersWithMetadata(t *testing.T) {
+	t.Parallel()
+	cluster.InVirtualTime(t, func(t *testing.T) {
+		nodes := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond}, 1)
+		s := newSite(t, nodes, nodes.Engine(), settings{})
+		for _, key := range strings.Fields("a b/1 b/2 c") {
+			s.Put(key, "vv")
+		}
+		c := connectGRPC(s, "").(*grpcClient)
+		r := &pb.ScanKeysRequest{
+			TenantId: cluster.Tenant, Delimiter: "/", After: "a", IncludeMetadata: true, AnyOrder: true,
+		}
+		stream, err := c.stub.ScanKeys(c.ctx, r)
+		must(t, err)
+		a, err := stream.Recv()
+		must(t, err)
+		if fmt.Sprint(a.Keys, a.Prefixes, a.Delimiter, a.After) != "[c] [b/]/a" || a.Metadata[0].Size != 2 {
+			t.Errorf("got %v", a)
+		}
+		r.Raw = true
+		stream, err = c.stub.ScanKeys(c.ctx, r)
+		must(t, err)
+		if _, err := stream.Recv(); grpcResult(err).reason != "INVALID_REQUEST" {
+			t.Errorf("with raw: %v", err)
+		}
+	})
+}
+
 // In a listing by token, the nodes report no sizes.
 func TestListedMetadataIsThatOfARead(t *testing.T) {
 	for _, version := range []coord.ClusterVersion{coord.OldestClusterVersion, coord.ClusterVersion2} {

@@ -1,0 +1,88 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
+)
+
+// errSpared is the result of a node whose scan was not needed.
+var errSpared = errors.New("not asked, because a majority agrees")
+
+// scanFunc asks one node for a page.
+type scanFunc func(context.Context, *Peer) (coord.ScanPage, error)
+
+// reserve holds back the scans of a minority, in a cluster where every node has every key. If the nodes of a majority
+// send the same versions, those versions are committed, and further pages would change nothing that was acknowledged at
+// quorum. The minority is asked after a difference, a failure, or a delay.
+type reserve struct {
+	scan     scanFunc
+	majority []*Peer
+	delay    time.Duration
+	decided  chan struct{} // decided is closed once the majority agrees, or cannot agree any more.
+
+	mu      sync.Mutex
+	page    coord.ScanPage
+	agreed  int // agreed counts the nodes that have sent page.
+	differs bool
+}
+
+// FullyReplicated reports whether every member is a replica of every key, and no key moves.
+func (v *View) FullyReplicated(rf int) bool { return len(v.Members) == rf && v.Migration == nil }
+
+// sparing wraps the scans of one page in a reserve, if all nodes are healthy replicas of every key.
+func (s *MemberScan) sparing(req *coord.ScanRequest, scan scanFunc) scanFunc {
+	troubled := func(p *Peer) bool { return p.Unavailable() != nil || p.Behind.Load() || p.queries.Waited() > 0 }
+	if !s.View.FullyReplicated(s.ReplicationFactor) || slices.ContainsFunc(s.Nodes, troubled) {
+		return scan
+	}
+	// Listings are spread over the nodes by their range, as reads are by their key.
+	ranked := s.View.Natural(ring.KeyToken(req.Keyspace, req.Prefix+req.Start), s.ReplicationFactor)
+	Rank(ranked, ranked[0].clock.Now(), coord.Quorum, make([]error, len(ranked)))
+	r := &reserve{
+		scan: scan, majority: ranked[:coord.Majority(len(ranked))],
+		delay: s.SilentAfter / 2, decided: make(chan struct{}),
+	}
+	return r.ask
+}
+
+func (r *reserve) ask(ctx context.Context, p *Peer) (coord.ScanPage, error) {
+	if Contains(r.majority, p) {
+		page, err := r.scan(ctx, p)
+		r.count(page, err)
+		return page, err
+	}
+	select {
+	case <-r.decided:
+		if !r.differs {
+			return coord.ScanPage{}, errSpared
+		}
+	case <-time.After(r.delay):
+	case <-ctx.Done():
+	}
+	return r.scan(ctx, p)
+}
+
+// count compares the response of a node of the majority with the earlier ones.
+func (r *reserve) count(page coord.ScanPage, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.differs {
+		return
+	}
+	r.differs = err != nil || r.agreed > 0 && !slices.EqualFunc(page.Items, r.page.Items, sameVersion)
+	r.page = page
+	r.agreed++
+	if r.differs || r.agreed == len(r.majority) {
+		close(r.decided)
+	}
+}
+
+func sameVersion(a, b coord.ScanItem) bool {
+	return a.Position.Key == b.Position.Key && a.Head.Compare(&b.Head) == 0
+}
