@@ -401,7 +401,7 @@ metrics {
   enabled = true
 
   # HOST:PORT. Port 0 picks a free port. Flag: -ops-listen. On a non-loopback address,
-  # health and metrics are public. The console and profiles need an administrator's
+  # health and metrics are public. The console and profiles need a
   # token, so without authentication they are not available there.
   listen = "127.0.0.1:9090"
 
@@ -409,6 +409,13 @@ metrics {
 
   # Whether to serve /debug/pprof.
   pprof = false
+
+  # As in server. Recommended on a non-loopback address, because the console sends tokens
+  # and values. With client_ca_file, probes and scrapers need a certificate too.
+  # tls {
+  #   cert_file = "/etc/pairdb/host.pem"
+  #   key_file  = "/etc/pairdb/host-key.pem"
+  # }
 }
 
 logging {

@@ -70,25 +70,13 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 			Name: "token-file", Category: group, Destination: &c.endpoint.TokenFile,
 			Usage: "`FILE` with the bearer token; default: the token in $COORDINATOR_TOKEN",
 		},
-		&cli.StringFlag{
-			Name: "ca", Category: group, Destination: &c.endpoint.CA, Sources: fromEnv("COORDINATOR_CA"),
-			Usage: "PEM `FILE`: use TLS and trust these certificate authorities",
-		},
-		&cli.StringFlag{
-			Name: "cert", Category: group, Destination: &c.endpoint.Cert, Sources: fromEnv("COORDINATOR_CERT"),
-			Usage: "PEM `FILE`: client certificate; needs -key",
-		},
-		&cli.StringFlag{
-			Name: "key", Category: group, Destination: &c.endpoint.Key, Sources: fromEnv("COORDINATOR_KEY"),
-			Usage: "PEM `FILE`: private key of -cert",
-		},
 		&cli.BoolFlag{
 			Name: "tls", Category: group, Destination: &c.endpoint.SystemTLS,
 			Usage: "use TLS; without -ca, trust the system's certificate authorities",
 		},
 	}
 	flags := own
-	for _, f := range common {
+	for _, f := range append(common, tlsFlags(group, &c.endpoint.CA, &c.endpoint.Cert, &c.endpoint.Key)...) {
 		name := f.Names()[0]
 		if slices.ContainsFunc(own, func(o cli.Flag) bool { return o.Names()[0] == name }) {
 			continue
@@ -102,6 +90,24 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 		flags = append(flags, f)
 	}
 	return flags
+}
+
+// tlsFlags returns the flags for the PEM files of a client.
+func tlsFlags(group string, ca, cert, key *string) []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{
+			Name: "ca", Category: group, Destination: ca, Sources: fromEnv("COORDINATOR_CA"),
+			Usage: "PEM `FILE`: use TLS and trust these certificate authorities",
+		},
+		&cli.StringFlag{
+			Name: "cert", Category: group, Destination: cert, Sources: fromEnv("COORDINATOR_CERT"),
+			Usage: "PEM `FILE`: client certificate; needs -key",
+		},
+		&cli.StringFlag{
+			Name: "key", Category: group, Destination: key, Sources: fromEnv("COORDINATOR_KEY"),
+			Usage: "PEM `FILE`: private key of -cert",
+		},
+	}
 }
 
 // atMostQuorum rejects "-consistency all" for a command that always works at quorum.

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
 // healthCommand is the command "health".
@@ -23,6 +24,7 @@ type healthCommand struct {
 	base        string // base is the URL of the HTTP server for health checks and metrics.
 	live, quiet bool
 	timeout     time.Duration
+	tls         certs.Files
 }
 
 func (g *healthCommand) command() *cli.Command {
@@ -32,7 +34,7 @@ func (g *healthCommand) command() *cli.Command {
 for requests, otherwise 1. Use it as the health check of a container, whose
 image contains no other program. The ops server has a port of its own, so
 $COORDINATOR_ADDR does not apply.`,
-		Flags: []cli.Flag{
+		Flags: append([]cli.Flag{
 			&cli.StringFlag{
 				Name: "ops", Destination: &g.base, Value: defaultOps, Sources: fromEnv("COORDINATOR_OPS"),
 				Usage: "`URL` of the ops server",
@@ -44,7 +46,7 @@ $COORDINATOR_ADDR does not apply.`,
 				Name: "timeout", Destination: &g.timeout, Value: 3 * time.Second,
 				Usage: "maximum `TIME` to wait for the response",
 			},
-		},
+		}, tlsFlags("With an https URL", &g.tls.CA, &g.tls.Cert, &g.tls.Key)...),
 		Action: func(ctx context.Context, _ *cli.Command) error {
 			if g.timeout <= 0 {
 				return wrongUsage("-timeout must be positive")
@@ -89,6 +91,13 @@ func (g *healthCommand) check(ctx context.Context, endpoint string) error {
 	}
 	// A private transport closes the connection with the command, and ignores the environment's proxy settings.
 	transport := &http.Transport{DisableKeepAlives: true}
+	if request.URL.Scheme == "https" {
+		credentials, err := certs.NewClient(g.tls)
+		if err != nil {
+			return fmt.Errorf("read -ca, -cert and -key: %w", err)
+		}
+		transport.DialTLSContext = credentials.DialTLS
+	}
 	response, err := (&http.Client{Transport: transport}).Do(request)
 	if err != nil {
 		var wrapped *url.Error // The text of a url.Error would repeat the method and the address.
@@ -101,6 +110,9 @@ func (g *healthCommand) check(ctx context.Context, endpoint string) error {
 	body, err := io.ReadAll(io.LimitReader(response.Body, maxHealthBytes))
 	if err != nil {
 		return fmt.Errorf("read the response of %s: %w", endpoint, err)
+	}
+	if response.StatusCode == http.StatusBadRequest && strings.Contains(string(body), "HTTPS") {
+		return fmt.Errorf("the ops server uses TLS; give -ops https://%s and -ca", request.URL.Host)
 	}
 	var health healthResponse
 	if err := json.Unmarshal(body, &health); err != nil || health.Status == "" {

@@ -112,7 +112,8 @@ type Metrics struct {
 	Enabled bool // Enabled serves the metrics at Path. Health checks are served in either case.
 	Listen  string
 	Path    string
-	PProf   bool // PProf serves /debug/pprof.
+	PProf   bool         // PProf serves /debug/pprof.
+	TLS     *certs.Files // Connections are plain text if TLS is nil.
 }
 
 // Defaults that flags and storage nodes share with the configuration file.

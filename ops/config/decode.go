@@ -256,6 +256,7 @@ func (b *block) metrics(c *Metrics) {
 		b.text(&c.Listen, "listen", checkListen)
 		b.text(&c.Path, "path", checkMetricsPath)
 		b.boolean(&c.PProf, "pprof")
+		b.serverTLS(&c.TLS)
 	})
 }
 

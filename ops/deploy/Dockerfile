@@ -18,7 +18,7 @@ VOLUME /var/lib/pairdb
 # gRPC of coordinators, gRPC of storage nodes, health and metrics.
 EXPOSE 50051 7000 9090
 
-# Set COORDINATOR_OPS if the ops port differs.
+# Set COORDINATOR_OPS if the ops port differs, and COORDINATOR_CA too if it has TLS.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=30s --retries=3 \
     CMD ["/coordinator", "health", "-live", "-quiet"]
 

@@ -263,7 +263,7 @@ func (c *coordinator) opsOptions() opsserver.Options {
 		Title: "PairDB coordinator " + c.cfg.NodeID, Console: c.console,
 		OnShutdown: c.console.Close, PProf: c.cfg.Metrics.PProf,
 		Browsers:   opsPolicy(c.cfg.Metrics.Listen, c.cfg.Metrics.Path, c.cfg.AllowedHosts),
-		Rejections: c.gate.Rejections(),
+		Rejections: c.gate.Rejections(), Secure: c.guard.Ops,
 	}
 	if !config.IsLoopback(c.cfg.Metrics.Listen) {
 		o.AuthorizePProf = c.authorizeOperator()

@@ -26,6 +26,7 @@ type guard struct {
 	Node    credentials.TransportCredentials // Node secures incoming connections to the storage node of -storage-node.
 	Redis   func(net.Conn) net.Conn          // Redis secures connections from Redis clients.
 	HTTP    func(net.Conn) net.Conn          // HTTP secures connections to the HTTP API.
+	Ops     func(net.Conn) net.Conn          // Ops secures connections to the ops port.
 	Traces  credentials.TransportCredentials // Traces secures connections to the trace collector.
 	// DialRedis connects with TLS to the Redis servers that store idempotency records, by the name of their block.
 	DialRedis map[string]func(ctx context.Context, network, address string) (net.Conn, error)
@@ -58,7 +59,10 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 		name   string
 		tls    *certs.Files
 		secure *func(net.Conn) net.Conn
-	}{{"redis.tls", cfg.Redis.TLS, &g.Redis}, {"http.tls", cfg.HTTP.TLS, &g.HTTP}} {
+	}{
+		{"redis.tls", cfg.Redis.TLS, &g.Redis}, {"http.tls", cfg.HTTP.TLS, &g.HTTP},
+		{"metrics.tls", cfg.Metrics.TLS, &g.Ops},
+	} {
 		if l.tls == nil {
 			continue
 		}

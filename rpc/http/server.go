@@ -146,28 +146,11 @@ func (s *Server) Connections() int { return s.connections.Open() }
 
 // Serve accepts connections until Stop is called, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
-	limited := s.connections.Listener(l)
-	if s.opts.Secure != nil {
-		limited = &secured{limited, s.opts.Secure}
-	}
+	limited := web.Secured(s.connections.Listener(l), s.opts.Secure)
 	if err := s.http.Serve(limited); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve HTTP on %s: %w", l.Addr(), err)
 	}
 	return nil
-}
-
-// secured is a listener whose connections use TLS.
-type secured struct {
-	net.Listener
-	secure func(net.Conn) net.Conn
-}
-
-func (l *secured) Accept() (net.Conn, error) {
-	conn, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return l.secure(conn), nil
 }
 
 // Stop waits for the requests in flight. If ctx ends first, Stop closes the remaining connections.

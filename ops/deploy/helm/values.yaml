@@ -168,6 +168,9 @@ tls:
   #   secret coordinator pairdb-coordinator/host
   #   secret storage pairdb-storage/storage
   certManager: true
+  # TLS on the coordinators' ops port, where the console sends tokens. Probes and the ServiceMonitor
+  # follow. Separate storage nodes have no console, and stay plain.
+  ops: false
   # An existing issuer, as {name: ..., kind: ClusterIssuer}. It must provide ca.crt, which ACME
   # issuers do not. Storage nodes trust everybody who can get a certificate from it.
   # Empty: the chart creates an authority.

@@ -45,6 +45,8 @@ type Options struct {
 	// Connections limits the server's connections. Only a connection with a request in flight counts.
 	// The default limit is MaxConnections.
 	Connections *admission.Pool
+	// Secure adds TLS to an accepted connection. If Secure is nil, connections are plaintext.
+	Secure func(net.Conn) net.Conn
 }
 
 // Server is the HTTP server for operators: health, metrics, profiles and the
@@ -52,6 +54,7 @@ type Options struct {
 type Server struct {
 	http        *http.Server
 	connections *admission.Pool
+	secure      func(net.Conn) net.Conn
 }
 
 // New returns a server that is not listening yet.
@@ -75,7 +78,7 @@ func New(o Options) *Server {
 	if o.OnShutdown != nil {
 		server.RegisterOnShutdown(o.OnShutdown)
 	}
-	return &Server{server, o.Connections}
+	return &Server{server, o.Connections, o.Secure}
 }
 
 // admitOperators counts a connection against the limit for the duration of a request. At the limit,
@@ -159,7 +162,7 @@ func indexPage(title string, paths []string) string {
 
 // Serve accepts connections on l until Shutdown, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
-	err := s.http.Serve(s.connections.Listener(l))
+	err := s.http.Serve(web.Secured(s.connections.Listener(l), s.secure))
 	if err != nil && !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve HTTP on %s: %w", l.Addr(), err)
 	}

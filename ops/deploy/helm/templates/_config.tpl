@@ -63,6 +63,13 @@ idempotency "{{ include "pairdb.idempotency" . }}" {}
 
 metrics {
   listen = "0.0.0.0:9090"
+  {{- if .Values.tls.ops }}
+
+  tls {
+    cert_file = "/run/secrets/pairdb/server.pem"
+    key_file  = "/run/secrets/pairdb/server-key.pem"
+  }
+  {{- end }}
 }
 {{- end }}
 {{- with .Values.extraConfig }}

@@ -3,6 +3,8 @@
 {{- $selector := include "pairdb.selector" (list . "coordinator") }}
 {{- $pod := include "pairdb.pod" (list . "coordinator" .Values.coordinator) | fromYaml }}
 {{- $_ := merge $pod.annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9090") }}
+{{- $https := .Values.tls.ops }}
+{{- if $https }}{{ $_ := set $pod.annotations "prometheus.io/scheme" "https" }}{{ end }}
 {{- /* A changed configuration restarts the coordinators. */}}
 {{- $_ = set $pod.annotations "checksum/config" (include "pairdb.config" . | sha256sum) }}
 apiVersion: apps/v1
@@ -50,12 +52,12 @@ spec:
             {{- include "pairdb.env" (list (include "pairdb.coordinatorEnv" . | fromYaml) .Values.env) | nindent 12 }}
           # At start, the process waits for stores that are down. It needs no restart.
           livenessProbe:
-            httpGet: {path: /health/live, port: ops}
+            httpGet: {path: /health/live, port: ops{{ if $https }}, scheme: HTTPS{{ end }}}
             periodSeconds: 10
             timeoutSeconds: 3
             failureThreshold: 3
           readinessProbe:
-            httpGet: {path: /health/ready, port: ops}
+            httpGet: {path: /health/ready, port: ops{{ if $https }}, scheme: HTTPS{{ end }}}
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 1

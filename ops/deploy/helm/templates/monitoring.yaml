@@ -30,6 +30,16 @@ spec:
     - port: ops
       relabelings:
         - {action: replace, targetLabel: pairdb, replacement: {{ quote $cluster }}}
+    {{- if .Values.tls.ops }}
+    - port: ops-tls
+      scheme: https
+      tlsConfig:
+        serverName: {{ include "pairdb.name" . }}-coordinator
+        ca:
+          secret: {name: {{ include "pairdb.tlsSecret" (list . "server") }}, key: ca.crt}
+      relabelings:
+        - {action: replace, targetLabel: pairdb, replacement: {{ quote $cluster }}}
+    {{- end }}
 {{- end }}
 
 {{- if $monitoring.alerts }}

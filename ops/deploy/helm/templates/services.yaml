@@ -37,7 +37,11 @@ spec:
     {{- range $name, $port := $ports }}
     - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}, appProtocol: tcp}
     {{- end }}
+    {{- if .Values.tls.ops }}
+    - {name: ops-tls, port: 9090, targetPort: ops, appProtocol: tcp}
+    {{- else }}
     - {name: ops, port: 9090, targetPort: ops}
+    {{- end }}
 ---
 # Gives each storage node a permanent name. Nodes must be reachable before they are
 # ready, because the coordinator calls them when they register.

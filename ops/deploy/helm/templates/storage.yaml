@@ -2,6 +2,8 @@
 {{- $selector := include "pairdb.selector" (list . "storage") }}
 {{- $pod := include "pairdb.pod" (list . "storage" .Values.storage) | fromYaml }}
 {{- $_ := merge $pod.annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9090") }}
+{{- $https := and .Values.tls.ops .Values.combined }}
+{{- if $https }}{{ $_ := set $pod.annotations "prometheus.io/scheme" "https" }}{{ end }}
 {{- $combined := .Values.combined | default false }}
 {{- if $combined }}
 {{- /* A changed configuration restarts the pods. */}}
@@ -118,16 +120,16 @@ spec:
             {{- include "pairdb.env" (list $env $given) | nindent 12 }}
           # A node is not ready while it opens its store or is rebuilt. A restart would not help.
           startupProbe:
-            httpGet: {path: /health/live, port: ops}
+            httpGet: {path: /health/live, port: ops{{ if $https }}, scheme: HTTPS{{ end }}}
             periodSeconds: 2
             failureThreshold: 150
           livenessProbe:
-            httpGet: {path: /health/live, port: ops}
+            httpGet: {path: /health/live, port: ops{{ if $https }}, scheme: HTTPS{{ end }}}
             periodSeconds: 10
             timeoutSeconds: 3
             failureThreshold: 3
           readinessProbe:
-            httpGet: {path: /health/ready, port: ops}
+            httpGet: {path: /health/ready, port: ops{{ if $https }}, scheme: HTTPS{{ end }}}
             periodSeconds: {{ $combined | ternary 2 5 }}
             timeoutSeconds: 3
           {{- if $combined }}

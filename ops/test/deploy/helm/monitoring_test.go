@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/yaml"
 )
@@ -93,6 +94,38 @@ func TestDashboardShowsOnlyItsRelease(t *testing.T) {
 			if n := strings.Count(query, "{"); n == 0 || n != strings.Count(query, `{pairdb=\"pairdb/db\"`) {
 				t.Errorf("got %s", query)
 			}
+		}
+	}
+}
+
+// Coordinators are probed and scraped over TLS, and separate storage nodes are not.
+func TestOpsPortWithTLS(t *testing.T) {
+	for _, combined := range []bool{false, true} {
+		all := render(t, fmt.Sprintf("%s\ntls: {ops: true}\ncombined: %t", allMonitoring, combined))
+		expect := func(pod corev1.PodTemplateSpec, https bool) {
+			c := pod.Spec.Containers[0]
+			for _, probe := range []*corev1.Probe{c.StartupProbe, c.LivenessProbe, c.ReadinessProbe} {
+				if probe != nil && (probe.HTTPGet.Scheme == corev1.URISchemeHTTPS) != https {
+					t.Errorf("%v has the probe %v", pod.Labels, probe)
+				}
+			}
+			if (pod.Annotations["prometheus.io/scheme"] == "https") != https {
+				t.Errorf("%v has the annotations %v", pod.Labels, pod.Annotations)
+			}
+		}
+		expect(get[*appsv1.StatefulSet](t, all, "StatefulSet/storage").Spec.Template, combined)
+		if !combined {
+			expect(get[*appsv1.Deployment](t, all, "Deployment/coordinator").Spec.Template, true)
+		}
+		config := fmt.Sprint(get[*corev1.ConfigMap](t, all, "ConfigMap/coordinator").Data)
+		if !strings.Contains(config, ":9090\"\n\n  tls {") {
+			t.Errorf("the ops port has no TLS:\n%s", config)
+		}
+		ports := get[*corev1.Service](t, all, "Service/coordinator-pods").Spec.Ports
+		e := get[*monitoringv1.ServiceMonitor](t, all, "ServiceMonitor/monitoring").Spec.Endpoints[1]
+		if e.Port != ports[len(ports)-1].Name || *e.TLSConfig.ServerName != "db-coordinator" ||
+			e.TLSConfig.CA.Secret.Name != "db-server-tls" || len(e.RelabelConfigs) != 1 {
+			t.Errorf("%+v scrapes %+v", e, ports)
 		}
 	}
 }

@@ -2,6 +2,8 @@ package commands
 
 import (
 	"fmt"
+	"io"
+	"net/http"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -91,5 +93,52 @@ storage {
 	harness.Eventually(t, harness.StartTimeout, c.Logged("configuration reloaded"))
 	if err := client("get", "k"); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestOpsPortWithTLS(t *testing.T) {
+	t.Parallel()
+	cert := harness.MakeCerts(t)
+	p := harness.StartFromText(t, fmt.Sprintf(`
+data_dir = %q
+server { listen = "127.0.0.1:0" }
+metadata "sqlite" {}
+idempotency "cluster" {}
+storage { embedded = 1 }
+metrics {
+  listen = "127.0.0.1:0"
+  tls {
+    cert_file = %q
+    key_file  = %q
+  }
+}`, t.TempDir(), cert("server"), cert("server-key")))
+	for _, c := range []struct {
+		flags []string
+		code  int
+		says  string
+	}{
+		{[]string{"https://" + p.Ops, "-ca", cert("ca")}, 0, "ready"},
+		{[]string{"https://" + p.Ops}, 1, "certificate"},
+		{[]string{"http://" + p.Ops}, 1, "give -ops https://"},
+	} {
+		out, said, code := harness.RunCommand(t, nil, append([]string{"health", "-timeout=1m", "-ops"}, c.flags...)...)
+		if code != c.code || !strings.Contains(out+said, c.says) {
+			t.Errorf("%v: exit %d: %s%s", c.flags, code, out, said)
+		}
+	}
+	for path, want := range map[string]string{"/metrics": cert("server"), "/": "<title>PairDB"} {
+		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+p.Ops+path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response, err := harness.Endpoint{T: t, CA: cert("ca")}.HTTPS(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, err := io.ReadAll(response.Body)
+		response.Body.Close()
+		if err != nil || !strings.Contains(string(body), want) {
+			t.Errorf("%s lacks %q: %s, %v", path, want, response.Status, err)
+		}
 	}
 }
