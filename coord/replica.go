@@ -250,6 +250,7 @@ type NodeDescription struct {
 	Version          string // Version is the node's software release.
 	Supports         ClusterVersions
 	Keys             int64 // Keys is an estimate that includes tombstones.
+	InternalKeys     int64 // InternalKeys is a part of Keys; see IsInternalKey. Nodes before 0.3.0 report 0.
 	Bytes            int64 // Bytes is the estimated size of all keys and values.
 	DiskUsedFraction float64
 	DiskFull         bool   // DiskFull is set while the node rejects writes for lack of space.

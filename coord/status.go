@@ -54,7 +54,7 @@ type NodeState struct {
 	StorageNode
 	Version          string // Version is the software release.
 	Supports         ClusterVersions
-	Keys             int64 // Keys includes tombstones.
+	Keys             int64 // Keys includes tombstones, but no internal keys.
 	DiskUsedFraction float64
 	Unavailable      error         // Unavailable is why the node cannot be used now, or nil.
 	Latency          time.Duration // Latency is the mean of the node's recent response times, or 0.

@@ -307,7 +307,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		Keys: n.records.count.Load(), Bytes: size, DiskUsedFraction: n.space.UsedFraction(),
 		Generation: disk.Generation, Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(n.records.count.Load()),
 		Damaged: n.scrubber.DamagedSpans(), Stalled: n.committer.stalled(),
-		LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(),
+		LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(), InternalKeys: n.tree.InternalKeys(),
 	}, nil
 }
 

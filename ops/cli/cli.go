@@ -93,11 +93,13 @@ func (in *invocation) root() *cli.Command {
 	credentials := &credentialCommands{out: out}
 
 	root := processes.coordinatorCommand()
+	usage := &usageCommands{conn: conn, out: out}
 	root.Commands = slices.Concat(
 		category("Cluster", cluster.statusCommand(), tenants.command(), nodes.command(), cluster.migrationCommand(),
 			cluster.repairCommand(), nodes.recoverCommand(), cluster.upgradeCommand(), cluster.idempotencyCommand()),
 		category("Data", keys.putCommand(), keys.getCommand(), keys.deleteCommand(), keys.incrementCommand(),
-			keys.transactCommand(), keys.keysCommand(), keys.watchCommand(), keys.explainCommand(), leases.command()),
+			keys.transactCommand(), keys.keysCommand(), keys.watchCommand(), keys.explainCommand(), leases.command(),
+			usage.topCommand(), usage.duCommand()),
 		category("Files", files.dumpCommand(), files.loadCommand(), backups.backupCommand(),
 			backups.restoreCommand(), files.importCommand()),
 		category("Processes", processes.storageCommand(), processes.validateCommand(), health.command()),
@@ -254,7 +256,7 @@ func (in *invocation) rejectEmptyFlags(c *cli.Command) error {
 func mayBeEmpty(command, flag string) bool {
 	switch flag {
 	case "prefix": // An empty prefix selects all keys, which is harmless for commands that only read.
-		return slices.Contains([]string{"keys", "watch", "dump", "list"}, command)
+		return slices.Contains([]string{"keys", "watch", "dump", "list", "top", "du"}, command)
 	case "start", "end":
 		return command == "keys"
 	case "zone": // Kubernetes passes an empty zone for a machine without a zone.

@@ -646,9 +646,9 @@ func TestAdministration(t *testing.T) {
 			`tenant_id:"t"`, "created tenant t, replication factor 3\n"},
 		{"tenant get t", tenant, `tenant_id:"t"`, "TENANT  REPLICAS  CREATED               UPDATED\n" +
 			"t       3         2026-01-01T00:00:00Z  2026-01-01T00:00:01Z\n"},
-		{"tenant list", &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{tenant}}, `page_size:500`,
-			"TENANT  REPLICAS  CREATED               UPDATED\n" +
-				"t       3         2026-01-01T00:00:00Z  2026-01-01T00:00:01Z\n"},
+		{"tenant list", &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{tenant}}, `page_size:500 include_sizes:true`,
+			"TENANT  REPLICAS  CREATED               UPDATED               SIZE\n" +
+				"t       3         2026-01-01T00:00:00Z  2026-01-01T00:00:01Z  -\n"},
 		{"tenant set-rf t 2", &pb.UpdateReplicationFactorResponse{TenantId: "t", OldReplicationFactor: 3, NewReplicationFactor: 2, MigrationId: "m1"},
 			`tenant_id:"t" new_replication_factor:2`, "tenant t: replication factor 2, was 3; migration m1\n"},
 		{"put k v -if-absent -ttl 1m", &pb.WriteKeyValueResponse{Key: "k", Consistency: "quorum", ReplicaCount: 2},

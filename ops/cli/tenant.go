@@ -91,7 +91,7 @@ func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
 func (g *tenantCommands) list(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
 	all := &pb.ListTenantsResponse{}
 	for token := ""; ; {
-		page, err := conn.TenantPage(ctx, token)
+		page, err := conn.TenantPage(ctx, token, true)
 		if err != nil {
 			return err
 		}
@@ -100,7 +100,16 @@ func (g *tenantCommands) list(ctx context.Context, _ *cli.Command, conn *remote.
 			break
 		}
 	}
-	return g.out.message(all, func(w io.Writer) error { return table(w, tenantRows(all.GetTenants())) })
+	rows := tenantRows(all.Tenants)
+	rows[0] = append(rows[0], "SIZE")
+	for i, t := range all.Tenants {
+		size := "-"
+		if t.StoredBytes != nil {
+			size = human.Size(*t.StoredBytes)
+		}
+		rows[i+1] = append(rows[i+1], size)
+	}
+	return g.out.message(all, func(w io.Writer) error { return table(w, rows) })
 }
 
 func (g *tenantCommands) setReplicationFactor(ctx context.Context, cmd *cli.Command) error {

@@ -52,6 +52,7 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"AcquireLease":            {tenant: true},
 	"GetLease":                {tenant: true},
 	"WatchLease":              {tenant: true},
+	"ListHotKeys":             {tenant: true},
 	"ListLeases":              {tenant: true},
 	"ReleaseLease":            {tenant: true},
 	"DeleteKeyValue":          {tenant: true},

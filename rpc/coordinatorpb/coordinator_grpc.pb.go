@@ -45,6 +45,7 @@ const (
 	CoordinatorService_BatchWrite_FullMethodName              = "/pairdb.coordinator.v1.CoordinatorService/BatchWrite"
 	CoordinatorService_BatchRead_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/BatchRead"
 	CoordinatorService_ListKeys_FullMethodName                = "/pairdb.coordinator.v1.CoordinatorService/ListKeys"
+	CoordinatorService_ListHotKeys_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/ListHotKeys"
 	CoordinatorService_ScanKeys_FullMethodName                = "/pairdb.coordinator.v1.CoordinatorService/ScanKeys"
 	CoordinatorService_WatchKeys_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/WatchKeys"
 	CoordinatorService_CreateTenant_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/CreateTenant"
@@ -133,6 +134,8 @@ type CoordinatorServiceClient interface {
 	BatchRead(ctx context.Context, in *BatchReadRequest, opts ...grpc.CallOption) (*BatchReadResponse, error)
 	// ListKeys lists a page of a tenant's keys, in the order of their bytes.
 	ListKeys(ctx context.Context, in *ListKeysRequest, opts ...grpc.CallOption) (*ListKeysResponse, error)
+	// ListHotKeys estimates from a sample which keys of a tenant this coordinator has recently served most often.
+	ListHotKeys(ctx context.Context, in *ListHotKeysRequest, opts ...grpc.CallOption) (*ListHotKeysResponse, error)
 	// ScanKeys lists all of a tenant's keys, in the order of their bytes. If the
 	// stream breaks, continue with the resume_token of the last message.
 	ScanKeys(ctx context.Context, in *ScanKeysRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanKeysResponse], error)
@@ -378,6 +381,16 @@ func (c *coordinatorServiceClient) ListKeys(ctx context.Context, in *ListKeysReq
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListKeysResponse)
 	err := c.cc.Invoke(ctx, CoordinatorService_ListKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) ListHotKeys(ctx context.Context, in *ListHotKeysRequest, opts ...grpc.CallOption) (*ListHotKeysResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListHotKeysResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_ListHotKeys_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -803,6 +816,8 @@ type CoordinatorServiceServer interface {
 	BatchRead(context.Context, *BatchReadRequest) (*BatchReadResponse, error)
 	// ListKeys lists a page of a tenant's keys, in the order of their bytes.
 	ListKeys(context.Context, *ListKeysRequest) (*ListKeysResponse, error)
+	// ListHotKeys estimates from a sample which keys of a tenant this coordinator has recently served most often.
+	ListHotKeys(context.Context, *ListHotKeysRequest) (*ListHotKeysResponse, error)
 	// ScanKeys lists all of a tenant's keys, in the order of their bytes. If the
 	// stream breaks, continue with the resume_token of the last message.
 	ScanKeys(*ScanKeysRequest, grpc.ServerStreamingServer[ScanKeysResponse]) error
@@ -942,6 +957,9 @@ func (UnimplementedCoordinatorServiceServer) BatchRead(context.Context, *BatchRe
 }
 func (UnimplementedCoordinatorServiceServer) ListKeys(context.Context, *ListKeysRequest) (*ListKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListKeys not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) ListHotKeys(context.Context, *ListHotKeysRequest) (*ListHotKeysResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListHotKeys not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) ScanKeys(*ScanKeysRequest, grpc.ServerStreamingServer[ScanKeysResponse]) error {
 	return status.Error(codes.Unimplemented, "method ScanKeys not implemented")
@@ -1292,6 +1310,24 @@ func _CoordinatorService_ListKeys_Handler(srv interface{}, ctx context.Context, 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CoordinatorServiceServer).ListKeys(ctx, req.(*ListKeysRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_ListHotKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListHotKeysRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).ListHotKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_ListHotKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).ListHotKeys(ctx, req.(*ListHotKeysRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1916,6 +1952,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListKeys",
 			Handler:    _CoordinatorService_ListKeys_Handler,
+		},
+		{
+			MethodName: "ListHotKeys",
+			Handler:    _CoordinatorService_ListHotKeys_Handler,
 		},
 		{
 			MethodName: "CreateTenant",

@@ -17,6 +17,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/entry/sample"
 	"github.com/pairdb/coordinator/rpc/entry/scriptstore"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -106,6 +107,7 @@ type Gate struct {
 	Listings *listing.Lister
 	Scripts  *scriptstore.Store
 	Leases   *lease.Service
+	Sample   sample.Keys
 
 	opts          Options
 	opened        atomic.Pointer[Engine]

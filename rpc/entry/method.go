@@ -78,7 +78,7 @@ var methods = slices.Concat(
 		{Name: "AddStorageNode", Operation: OperationAdmin, access: accessJoin},
 	},
 	Method{Operation: OperationRead, access: accessTenant, readOnly: true}.named(
-		"ListLeases", "ListKeys"),
+		"ListLeases", "ListKeys", "ListHotKeys"),
 	Method{Operation: OperationRead, access: accessTenant, readOnly: true, long: true}.named(
 		"WatchLease", "ScanKeys"),
 	Method{Operation: OperationAdmin, access: accessAdmin}.named(

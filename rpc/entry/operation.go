@@ -102,6 +102,9 @@ func (g *Gate) start(
 		return false
 	}
 	o.gate, o.waiter, o.Tenant, o.Key, o.Trace = g, w, r.Tenant, r.Key, r.Trace
+	if r.space == ofKeys {
+		g.Sample.Add(r.Tenant, r.Key, !o.Method.readOnly, o.Began)
+	}
 	o.keyed = r.IdempotencyKey != ""
 	o.sample(ctx, parent, level)
 	if o.blocking != nil {

@@ -35,6 +35,10 @@ func (g *Gate) addParts() {
 		Update: g.updateInternal, ClusterVersion: g.clusterVersion, Resume: resume, NewHolder: RandomID,
 		Traffic: g.Traffic, Limiter: g.limiter, ReadTimeout: g.opts.ReadTimeout, WriteTimeout: g.opts.WriteTimeout,
 	})
+	g.Sample.Keyspace = func(id string) string {
+		t, _ := g.engine().Tenants.KnownTenant(id)
+		return t.Keyspace
+	}
 	g.Scripts = &scriptstore.Store{
 		MayWrite: func(ctx context.Context, tenant string) (some bool, all error) {
 			s := g.Checker.scopeOf(ctx, tenant)

@@ -93,6 +93,9 @@ func (g *Gate) transact(
 	if err != nil {
 		return coord.TransactionResult{}, err
 	}
+	for i, key := range slices.Concat(t.Writes, t.Reads) {
+		g.Sample.Add(t.Tenant, key, i < len(t.Writes), began)
+	}
 	req := t.TransactionRequest
 	req.IdempotencyKey = t.scope.receiptName(t)
 	req.Deadline = limit.Earlier(ctx, deadline(began, g.opts.WriteTimeout, t.Timeout))

@@ -84,6 +84,7 @@ func goodRequests() map[string]proto.Message {
 		"ReleaseLease":            &coordinatorpb.ReleaseLeaseRequest{TenantId: "t", Name: "n", FencingToken: 1},
 		"GetLease":                &coordinatorpb.GetLeaseRequest{TenantId: "t", Name: "l"},
 		"WatchLease":              &coordinatorpb.GetLeaseRequest{TenantId: "t", Name: "l"},
+		"ListHotKeys":             &coordinatorpb.ListHotKeysRequest{TenantId: "t"},
 		"ListLeases":              &coordinatorpb.ListLeasesRequest{TenantId: "t"},
 		"BatchWrite":              &coordinatorpb.BatchWriteRequest{TenantId: "t", Items: []*coordinatorpb.BatchWriteItem{{Key: "k"}}},
 		"BatchRead":               &coordinatorpb.BatchReadRequest{TenantId: "t", Keys: []string{"k"}},

@@ -5,7 +5,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
 func (s *service) CreateTenant(
@@ -61,7 +61,20 @@ func (s *service) ListTenants(
 	for i := range tenants {
 		resp.Tenants = append(resp.Tenants, tenantMessage(&tenants[i]))
 	}
+	if req.IncludeSizes {
+		// Tenants can be listed while the storage nodes are down.
+		sizes, _ := s.admin.Engine().Cluster.StoredSizes(ctx, tenants)
+		for i, u := range sizes.Usage {
+			resp.Tenants[i].StoredBytes = &u.Live
+		}
+	}
 	return resp, nil
+}
+
+func (s *service) ListHotKeys(
+	ctx context.Context, req *coordinatorpb.ListHotKeysRequest,
+) (*coordinatorpb.ListHotKeysResponse, error) {
+	return s.admin.HotKeys(ctx, req.TenantId, req.Prefix)
 }
 
 func (s *service) DeleteTenant(
@@ -88,25 +101,7 @@ func tenantMessage(t *coord.Tenant) *coordinatorpb.GetTenantResponse {
 func (s *service) GetTenantLimits(
 	ctx context.Context, req *coordinatorpb.GetTenantLimitsRequest,
 ) (*coordinatorpb.GetTenantLimitsResponse, error) {
-	t, err := s.admin.Tenant(ctx, req.TenantId)
-	if err != nil {
-		return nil, err
-	}
-	resp := &coordinatorpb.GetTenantLimitsResponse{
-		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits),
-		InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
-	}
-	if !entry.SeesUsage(ctx, t.ID) {
-		return resp, nil
-	}
-	if stored, err := s.admin.Engine().Cluster.StoredSizes(ctx, []coord.Tenant{t}); err == nil {
-		u := stored.Usage[0]
-		resp.StoredBytes = &u.Live
-		resp.LeaseAndReceiptBytes = u.LeasesAndReceipts
-		resp.TombstoneBytes = u.Tombstones
-		resp.TransientBytes = u.Transient
-	}
-	return resp, nil
+	return s.admin.Limits(ctx, req.TenantId)
 }
 
 func (s *service) SetTenantLimits(
@@ -120,14 +115,7 @@ func (s *service) SetTenantLimits(
 		return nil, err
 	}
 	return &coordinatorpb.SetTenantLimitsResponse{
-		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits),
-		InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
+		Success: true, TenantId: t.ID, Set: admin.LimitsMessage(t.Limits),
+		InForce: admin.LimitsMessage(s.gate.Limiter().InForce(t.Limits)),
 	}, nil
-}
-
-func limitsMessage(l coord.TenantLimits) *coordinatorpb.TenantLimits {
-	return &coordinatorpb.TenantLimits{
-		OperationsPerSecond: l.OperationsPerSecond, BytesPerSecond: l.BytesPerSecond,
-		Concurrency: l.Concurrency, StoredBytes: l.StoredBytes,
-	}
 }

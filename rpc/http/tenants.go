@@ -7,6 +7,7 @@ import (
 	"github.com/danielgtaylor/huma/v2"
 
 	"github.com/pairdb/coordinator/coord"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 type tenantBody struct {
@@ -57,7 +58,38 @@ type setFactorOutput struct {
 	}
 }
 
+type limitsOutput struct{ Body *pb.GetTenantLimitsResponse }
+
+func (s *service) limits(ctx context.Context, in *TenantInput) (*limitsOutput, error) {
+	out := new(limitsOutput)
+	return out, s.serve(ctx, &in.Request, "GetTenantLimits", about{tenant: in.Tenant},
+		func(ctx context.Context) (err error) {
+			out.Body, err = s.admin.Limits(ctx, in.Tenant)
+			return err
+		})
+}
+
+type hotKeysInput struct {
+	TenantInput
+	Prefix string `query:"prefix"`
+}
+
+type hotKeysOutput struct{ Body *pb.ListHotKeysResponse }
+
+func (s *service) hotKeys(ctx context.Context, in *hotKeysInput) (*hotKeysOutput, error) {
+	out := new(hotKeysOutput)
+	return out, s.serve(ctx, &in.Request, "ListHotKeys", about{tenant: in.Tenant},
+		func(ctx context.Context) (err error) {
+			out.Body, err = s.admin.HotKeys(ctx, in.Tenant, in.Prefix)
+			return err
+		})
+}
+
 func (s *service) tenants(api huma.API) {
+	huma.Register(api, route("get-limits", http.MethodGet, "/v1/tenants/{tenant}/limits",
+		"Get the limits and the usage of a tenant", 0), s.limits)
+	huma.Register(api, route("list-hot-keys", http.MethodGet, "/v1/tenants/{tenant}/hot-keys",
+		"Estimate the busiest keys at this coordinator", 0), s.hotKeys)
 	huma.Register(api, route("create-tenant", http.MethodPost, "/v1/tenants", "Create a tenant", http.StatusCreated),
 		func(ctx context.Context, in *createTenantInput) (*tenantOutput, error) {
 			out := new(tenantOutput)

@@ -237,6 +237,7 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 			Newest: coord.ClusterVersion(resp.NewestClusterVersion),
 		},
 		Keys:             resp.Keys,
+		InternalKeys:     resp.InternalKeys,
 		Bytes:            resp.Bytes,
 		DiskUsedFraction: resp.DiskUsedFraction,
 		Generation:       resp.Generation,

@@ -210,7 +210,8 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 	}
 	return &storagepb.DescribeResponse{
 		Id: d.ID, Uuid: d.UUID, Keys: d.Keys, Bytes: d.Bytes, DiskUsedFraction: d.DiskUsedFraction,
-		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
+		InternalKeys: d.InternalKeys,
+		Generation:   d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
 		Damaged: spanMessages(d.Damaged), Stalled: int64(d.Stalled),
 		Forfeited: d.LostGeneration, DiskFull: d.DiskFull, Version: d.Version,
 		OldestClusterVersion: uint32(d.Supports.Oldest), NewestClusterVersion: uint32(d.Supports.Newest),

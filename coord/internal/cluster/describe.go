@@ -147,7 +147,8 @@ func addDescription(s *coord.NodeState, who *coord.NodeDescription, t *coord.Top
 	if s.Unavailable == nil {
 		s.Unavailable = who.Supports.CheckEpoch(t.Epoch)
 	}
-	s.Keys, s.DiskUsedFraction, s.DamagedShare = who.Keys, who.DiskUsedFraction, ring.Share(who.Damaged)
+	s.Keys = max(who.Keys-who.InternalKeys, 0)
+	s.DiskUsedFraction, s.DamagedShare = who.DiskUsedFraction, ring.Share(who.Damaged)
 	if s.Unavailable == nil && who.Stalled > 0 {
 		s.Unavailable = coord.StalledError(who.Stalled)
 	}

@@ -25,7 +25,7 @@ func (b *backupJob) pinKeyspaces(ctx context.Context) error {
 		return err
 	}
 	for token := ""; ; {
-		page, err := b.conn.TenantPage(ctx, token)
+		page, err := b.conn.TenantPage(ctx, token, false)
 		if err != nil {
 			return err
 		}

@@ -12,10 +12,10 @@ import (
 const tenantPageSize = 500
 
 // TenantPage returns one page of tenants. The token of the first page is empty.
-func (c *Conn) TenantPage(ctx context.Context, token string) (*pb.ListTenantsResponse, error) {
+func (c *Conn) TenantPage(ctx context.Context, token string, sizes bool) (*pb.ListTenantsResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	return c.ListTenants(ctx, &pb.ListTenantsRequest{PageSize: tenantPageSize, PageToken: token})
+	return c.ListTenants(ctx, &pb.ListTenantsRequest{PageSize: tenantPageSize, PageToken: token, IncludeSizes: sizes})
 }
 
 // leasePageSize is the number of leases requested at once.

@@ -28,7 +28,7 @@ var File_coordinatorpb_legacypb_legacy_proto protoreflect.FileDescriptor
 
 const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\n" +
-	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\xcd'\n" +
+	"#coordinatorpb/legacypb/legacy.proto\x12\x05proto\x1a\x1fcoordinatorpb/coordinator.proto2\xb3(\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -46,7 +46,8 @@ const file_coordinatorpb_legacypb_legacy_proto_rawDesc = "" +
 	"\n" +
 	"BatchWrite\x12(.pairdb.coordinator.v1.BatchWriteRequest\x1a).pairdb.coordinator.v1.BatchWriteResponse\x12^\n" +
 	"\tBatchRead\x12'.pairdb.coordinator.v1.BatchReadRequest\x1a(.pairdb.coordinator.v1.BatchReadResponse\x12[\n" +
-	"\bListKeys\x12&.pairdb.coordinator.v1.ListKeysRequest\x1a'.pairdb.coordinator.v1.ListKeysResponse\x12]\n" +
+	"\bListKeys\x12&.pairdb.coordinator.v1.ListKeysRequest\x1a'.pairdb.coordinator.v1.ListKeysResponse\x12d\n" +
+	"\vListHotKeys\x12).pairdb.coordinator.v1.ListHotKeysRequest\x1a*.pairdb.coordinator.v1.ListHotKeysResponse\x12]\n" +
 	"\bScanKeys\x12&.pairdb.coordinator.v1.ScanKeysRequest\x1a'.pairdb.coordinator.v1.ScanKeysResponse0\x01\x12`\n" +
 	"\tWatchKeys\x12'.pairdb.coordinator.v1.WatchKeysRequest\x1a(.pairdb.coordinator.v1.WatchKeysResponse0\x01\x12g\n" +
 	"\fCreateTenant\x12*.pairdb.coordinator.v1.CreateTenantRequest\x1a+.pairdb.coordinator.v1.CreateTenantResponse\x12\x88\x01\n" +
@@ -96,85 +97,87 @@ var file_coordinatorpb_legacypb_legacy_proto_goTypes = []any{
 	(*coordinatorpb.BatchWriteRequest)(nil),               // 10: pairdb.coordinator.v1.BatchWriteRequest
 	(*coordinatorpb.BatchReadRequest)(nil),                // 11: pairdb.coordinator.v1.BatchReadRequest
 	(*coordinatorpb.ListKeysRequest)(nil),                 // 12: pairdb.coordinator.v1.ListKeysRequest
-	(*coordinatorpb.ScanKeysRequest)(nil),                 // 13: pairdb.coordinator.v1.ScanKeysRequest
-	(*coordinatorpb.WatchKeysRequest)(nil),                // 14: pairdb.coordinator.v1.WatchKeysRequest
-	(*coordinatorpb.CreateTenantRequest)(nil),             // 15: pairdb.coordinator.v1.CreateTenantRequest
-	(*coordinatorpb.UpdateReplicationFactorRequest)(nil),  // 16: pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	(*coordinatorpb.GetTenantRequest)(nil),                // 17: pairdb.coordinator.v1.GetTenantRequest
-	(*coordinatorpb.ListTenantsRequest)(nil),              // 18: pairdb.coordinator.v1.ListTenantsRequest
-	(*coordinatorpb.DeleteTenantRequest)(nil),             // 19: pairdb.coordinator.v1.DeleteTenantRequest
-	(*coordinatorpb.RevokeTokensRequest)(nil),             // 20: pairdb.coordinator.v1.RevokeTokensRequest
-	(*coordinatorpb.ListRevocationsRequest)(nil),          // 21: pairdb.coordinator.v1.ListRevocationsRequest
-	(*coordinatorpb.GetTenantLimitsRequest)(nil),          // 22: pairdb.coordinator.v1.GetTenantLimitsRequest
-	(*coordinatorpb.SetTenantLimitsRequest)(nil),          // 23: pairdb.coordinator.v1.SetTenantLimitsRequest
-	(*coordinatorpb.AddStorageNodeRequest)(nil),           // 24: pairdb.coordinator.v1.AddStorageNodeRequest
-	(*coordinatorpb.RemoveStorageNodeRequest)(nil),        // 25: pairdb.coordinator.v1.RemoveStorageNodeRequest
-	(*coordinatorpb.RecoverMetadataRequest)(nil),          // 26: pairdb.coordinator.v1.RecoverMetadataRequest
-	(*coordinatorpb.AcceptOlderDisksRequest)(nil),         // 27: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*coordinatorpb.ApplyZonesRequest)(nil),               // 28: pairdb.coordinator.v1.ApplyZonesRequest
-	(*coordinatorpb.ListStorageNodesRequest)(nil),         // 29: pairdb.coordinator.v1.ListStorageNodesRequest
-	(*coordinatorpb.GetMigrationStatusRequest)(nil),       // 30: pairdb.coordinator.v1.GetMigrationStatusRequest
-	(*coordinatorpb.ListMigrationsRequest)(nil),           // 31: pairdb.coordinator.v1.ListMigrationsRequest
-	(*coordinatorpb.CancelMigrationRequest)(nil),          // 32: pairdb.coordinator.v1.CancelMigrationRequest
-	(*coordinatorpb.PlanNodeChangeRequest)(nil),           // 33: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*coordinatorpb.RepairReplicasRequest)(nil),           // 34: pairdb.coordinator.v1.RepairReplicasRequest
-	(*coordinatorpb.GetStatusRequest)(nil),                // 35: pairdb.coordinator.v1.GetStatusRequest
-	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 36: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*coordinatorpb.GetUpgradeStatusRequest)(nil),         // 37: pairdb.coordinator.v1.GetUpgradeStatusRequest
-	(*coordinatorpb.FinishUpgradeRequest)(nil),            // 38: pairdb.coordinator.v1.FinishUpgradeRequest
-	(*coordinatorpb.SwitchIdempotencyStoreRequest)(nil),   // 39: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	(*coordinatorpb.ExplainRequest)(nil),                  // 40: pairdb.coordinator.v1.ExplainRequest
-	(*coordinatorpb.BeginBackupRequest)(nil),              // 41: pairdb.coordinator.v1.BeginBackupRequest
-	(*coordinatorpb.EndBackupRequest)(nil),                // 42: pairdb.coordinator.v1.EndBackupRequest
-	(*coordinatorpb.RecordBackupRequest)(nil),             // 43: pairdb.coordinator.v1.RecordBackupRequest
-	(*coordinatorpb.ExportVersionsRequest)(nil),           // 44: pairdb.coordinator.v1.ExportVersionsRequest
-	(*coordinatorpb.ImportVersionsRequest)(nil),           // 45: pairdb.coordinator.v1.ImportVersionsRequest
-	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 46: pairdb.coordinator.v1.WriteKeyValueResponse
-	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 47: pairdb.coordinator.v1.ReadKeyValueResponse
-	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 48: pairdb.coordinator.v1.DeleteKeyValueResponse
-	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 49: pairdb.coordinator.v1.IncrementKeyValueResponse
-	(*coordinatorpb.TransactResponse)(nil),                // 50: pairdb.coordinator.v1.TransactResponse
-	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 51: pairdb.coordinator.v1.AcquireLeaseResponse
-	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 52: pairdb.coordinator.v1.ReleaseLeaseResponse
-	(*coordinatorpb.ListLeasesResponse)(nil),              // 53: pairdb.coordinator.v1.ListLeasesResponse
-	(*coordinatorpb.GetLeaseResponse)(nil),                // 54: pairdb.coordinator.v1.GetLeaseResponse
-	(*coordinatorpb.PipelineResponse)(nil),                // 55: pairdb.coordinator.v1.PipelineResponse
-	(*coordinatorpb.BatchWriteResponse)(nil),              // 56: pairdb.coordinator.v1.BatchWriteResponse
-	(*coordinatorpb.BatchReadResponse)(nil),               // 57: pairdb.coordinator.v1.BatchReadResponse
-	(*coordinatorpb.ListKeysResponse)(nil),                // 58: pairdb.coordinator.v1.ListKeysResponse
-	(*coordinatorpb.ScanKeysResponse)(nil),                // 59: pairdb.coordinator.v1.ScanKeysResponse
-	(*coordinatorpb.WatchKeysResponse)(nil),               // 60: pairdb.coordinator.v1.WatchKeysResponse
-	(*coordinatorpb.CreateTenantResponse)(nil),            // 61: pairdb.coordinator.v1.CreateTenantResponse
-	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 62: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*coordinatorpb.GetTenantResponse)(nil),               // 63: pairdb.coordinator.v1.GetTenantResponse
-	(*coordinatorpb.ListTenantsResponse)(nil),             // 64: pairdb.coordinator.v1.ListTenantsResponse
-	(*coordinatorpb.DeleteTenantResponse)(nil),            // 65: pairdb.coordinator.v1.DeleteTenantResponse
-	(*coordinatorpb.RevokeTokensResponse)(nil),            // 66: pairdb.coordinator.v1.RevokeTokensResponse
-	(*coordinatorpb.ListRevocationsResponse)(nil),         // 67: pairdb.coordinator.v1.ListRevocationsResponse
-	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 68: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 69: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 70: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 71: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 72: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 73: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*coordinatorpb.ApplyZonesResponse)(nil),              // 74: pairdb.coordinator.v1.ApplyZonesResponse
-	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 75: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 76: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*coordinatorpb.ListMigrationsResponse)(nil),          // 77: pairdb.coordinator.v1.ListMigrationsResponse
-	(*coordinatorpb.CancelMigrationResponse)(nil),         // 78: pairdb.coordinator.v1.CancelMigrationResponse
-	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 79: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*coordinatorpb.RepairReplicasResponse)(nil),          // 80: pairdb.coordinator.v1.RepairReplicasResponse
-	(*coordinatorpb.GetStatusResponse)(nil),               // 81: pairdb.coordinator.v1.GetStatusResponse
-	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 82: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*coordinatorpb.GetUpgradeStatusResponse)(nil),        // 83: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*coordinatorpb.FinishUpgradeResponse)(nil),           // 84: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*coordinatorpb.SwitchIdempotencyStoreResponse)(nil),  // 85: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	(*coordinatorpb.ExplainResponse)(nil),                 // 86: pairdb.coordinator.v1.ExplainResponse
-	(*coordinatorpb.BeginBackupResponse)(nil),             // 87: pairdb.coordinator.v1.BeginBackupResponse
-	(*coordinatorpb.EndBackupResponse)(nil),               // 88: pairdb.coordinator.v1.EndBackupResponse
-	(*coordinatorpb.RecordBackupResponse)(nil),            // 89: pairdb.coordinator.v1.RecordBackupResponse
-	(*coordinatorpb.ExportVersionsResponse)(nil),          // 90: pairdb.coordinator.v1.ExportVersionsResponse
-	(*coordinatorpb.ImportVersionsResponse)(nil),          // 91: pairdb.coordinator.v1.ImportVersionsResponse
+	(*coordinatorpb.ListHotKeysRequest)(nil),              // 13: pairdb.coordinator.v1.ListHotKeysRequest
+	(*coordinatorpb.ScanKeysRequest)(nil),                 // 14: pairdb.coordinator.v1.ScanKeysRequest
+	(*coordinatorpb.WatchKeysRequest)(nil),                // 15: pairdb.coordinator.v1.WatchKeysRequest
+	(*coordinatorpb.CreateTenantRequest)(nil),             // 16: pairdb.coordinator.v1.CreateTenantRequest
+	(*coordinatorpb.UpdateReplicationFactorRequest)(nil),  // 17: pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	(*coordinatorpb.GetTenantRequest)(nil),                // 18: pairdb.coordinator.v1.GetTenantRequest
+	(*coordinatorpb.ListTenantsRequest)(nil),              // 19: pairdb.coordinator.v1.ListTenantsRequest
+	(*coordinatorpb.DeleteTenantRequest)(nil),             // 20: pairdb.coordinator.v1.DeleteTenantRequest
+	(*coordinatorpb.RevokeTokensRequest)(nil),             // 21: pairdb.coordinator.v1.RevokeTokensRequest
+	(*coordinatorpb.ListRevocationsRequest)(nil),          // 22: pairdb.coordinator.v1.ListRevocationsRequest
+	(*coordinatorpb.GetTenantLimitsRequest)(nil),          // 23: pairdb.coordinator.v1.GetTenantLimitsRequest
+	(*coordinatorpb.SetTenantLimitsRequest)(nil),          // 24: pairdb.coordinator.v1.SetTenantLimitsRequest
+	(*coordinatorpb.AddStorageNodeRequest)(nil),           // 25: pairdb.coordinator.v1.AddStorageNodeRequest
+	(*coordinatorpb.RemoveStorageNodeRequest)(nil),        // 26: pairdb.coordinator.v1.RemoveStorageNodeRequest
+	(*coordinatorpb.RecoverMetadataRequest)(nil),          // 27: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*coordinatorpb.AcceptOlderDisksRequest)(nil),         // 28: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*coordinatorpb.ApplyZonesRequest)(nil),               // 29: pairdb.coordinator.v1.ApplyZonesRequest
+	(*coordinatorpb.ListStorageNodesRequest)(nil),         // 30: pairdb.coordinator.v1.ListStorageNodesRequest
+	(*coordinatorpb.GetMigrationStatusRequest)(nil),       // 31: pairdb.coordinator.v1.GetMigrationStatusRequest
+	(*coordinatorpb.ListMigrationsRequest)(nil),           // 32: pairdb.coordinator.v1.ListMigrationsRequest
+	(*coordinatorpb.CancelMigrationRequest)(nil),          // 33: pairdb.coordinator.v1.CancelMigrationRequest
+	(*coordinatorpb.PlanNodeChangeRequest)(nil),           // 34: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*coordinatorpb.RepairReplicasRequest)(nil),           // 35: pairdb.coordinator.v1.RepairReplicasRequest
+	(*coordinatorpb.GetStatusRequest)(nil),                // 36: pairdb.coordinator.v1.GetStatusRequest
+	(*coordinatorpb.ListCoordinatorsRequest)(nil),         // 37: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*coordinatorpb.GetUpgradeStatusRequest)(nil),         // 38: pairdb.coordinator.v1.GetUpgradeStatusRequest
+	(*coordinatorpb.FinishUpgradeRequest)(nil),            // 39: pairdb.coordinator.v1.FinishUpgradeRequest
+	(*coordinatorpb.SwitchIdempotencyStoreRequest)(nil),   // 40: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	(*coordinatorpb.ExplainRequest)(nil),                  // 41: pairdb.coordinator.v1.ExplainRequest
+	(*coordinatorpb.BeginBackupRequest)(nil),              // 42: pairdb.coordinator.v1.BeginBackupRequest
+	(*coordinatorpb.EndBackupRequest)(nil),                // 43: pairdb.coordinator.v1.EndBackupRequest
+	(*coordinatorpb.RecordBackupRequest)(nil),             // 44: pairdb.coordinator.v1.RecordBackupRequest
+	(*coordinatorpb.ExportVersionsRequest)(nil),           // 45: pairdb.coordinator.v1.ExportVersionsRequest
+	(*coordinatorpb.ImportVersionsRequest)(nil),           // 46: pairdb.coordinator.v1.ImportVersionsRequest
+	(*coordinatorpb.WriteKeyValueResponse)(nil),           // 47: pairdb.coordinator.v1.WriteKeyValueResponse
+	(*coordinatorpb.ReadKeyValueResponse)(nil),            // 48: pairdb.coordinator.v1.ReadKeyValueResponse
+	(*coordinatorpb.DeleteKeyValueResponse)(nil),          // 49: pairdb.coordinator.v1.DeleteKeyValueResponse
+	(*coordinatorpb.IncrementKeyValueResponse)(nil),       // 50: pairdb.coordinator.v1.IncrementKeyValueResponse
+	(*coordinatorpb.TransactResponse)(nil),                // 51: pairdb.coordinator.v1.TransactResponse
+	(*coordinatorpb.AcquireLeaseResponse)(nil),            // 52: pairdb.coordinator.v1.AcquireLeaseResponse
+	(*coordinatorpb.ReleaseLeaseResponse)(nil),            // 53: pairdb.coordinator.v1.ReleaseLeaseResponse
+	(*coordinatorpb.ListLeasesResponse)(nil),              // 54: pairdb.coordinator.v1.ListLeasesResponse
+	(*coordinatorpb.GetLeaseResponse)(nil),                // 55: pairdb.coordinator.v1.GetLeaseResponse
+	(*coordinatorpb.PipelineResponse)(nil),                // 56: pairdb.coordinator.v1.PipelineResponse
+	(*coordinatorpb.BatchWriteResponse)(nil),              // 57: pairdb.coordinator.v1.BatchWriteResponse
+	(*coordinatorpb.BatchReadResponse)(nil),               // 58: pairdb.coordinator.v1.BatchReadResponse
+	(*coordinatorpb.ListKeysResponse)(nil),                // 59: pairdb.coordinator.v1.ListKeysResponse
+	(*coordinatorpb.ListHotKeysResponse)(nil),             // 60: pairdb.coordinator.v1.ListHotKeysResponse
+	(*coordinatorpb.ScanKeysResponse)(nil),                // 61: pairdb.coordinator.v1.ScanKeysResponse
+	(*coordinatorpb.WatchKeysResponse)(nil),               // 62: pairdb.coordinator.v1.WatchKeysResponse
+	(*coordinatorpb.CreateTenantResponse)(nil),            // 63: pairdb.coordinator.v1.CreateTenantResponse
+	(*coordinatorpb.UpdateReplicationFactorResponse)(nil), // 64: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*coordinatorpb.GetTenantResponse)(nil),               // 65: pairdb.coordinator.v1.GetTenantResponse
+	(*coordinatorpb.ListTenantsResponse)(nil),             // 66: pairdb.coordinator.v1.ListTenantsResponse
+	(*coordinatorpb.DeleteTenantResponse)(nil),            // 67: pairdb.coordinator.v1.DeleteTenantResponse
+	(*coordinatorpb.RevokeTokensResponse)(nil),            // 68: pairdb.coordinator.v1.RevokeTokensResponse
+	(*coordinatorpb.ListRevocationsResponse)(nil),         // 69: pairdb.coordinator.v1.ListRevocationsResponse
+	(*coordinatorpb.GetTenantLimitsResponse)(nil),         // 70: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*coordinatorpb.SetTenantLimitsResponse)(nil),         // 71: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*coordinatorpb.AddStorageNodeResponse)(nil),          // 72: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*coordinatorpb.RemoveStorageNodeResponse)(nil),       // 73: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*coordinatorpb.RecoverMetadataResponse)(nil),         // 74: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*coordinatorpb.AcceptOlderDisksResponse)(nil),        // 75: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*coordinatorpb.ApplyZonesResponse)(nil),              // 76: pairdb.coordinator.v1.ApplyZonesResponse
+	(*coordinatorpb.ListStorageNodesResponse)(nil),        // 77: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*coordinatorpb.GetMigrationStatusResponse)(nil),      // 78: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*coordinatorpb.ListMigrationsResponse)(nil),          // 79: pairdb.coordinator.v1.ListMigrationsResponse
+	(*coordinatorpb.CancelMigrationResponse)(nil),         // 80: pairdb.coordinator.v1.CancelMigrationResponse
+	(*coordinatorpb.PlanNodeChangeResponse)(nil),          // 81: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*coordinatorpb.RepairReplicasResponse)(nil),          // 82: pairdb.coordinator.v1.RepairReplicasResponse
+	(*coordinatorpb.GetStatusResponse)(nil),               // 83: pairdb.coordinator.v1.GetStatusResponse
+	(*coordinatorpb.ListCoordinatorsResponse)(nil),        // 84: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*coordinatorpb.GetUpgradeStatusResponse)(nil),        // 85: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*coordinatorpb.FinishUpgradeResponse)(nil),           // 86: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*coordinatorpb.SwitchIdempotencyStoreResponse)(nil),  // 87: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	(*coordinatorpb.ExplainResponse)(nil),                 // 88: pairdb.coordinator.v1.ExplainResponse
+	(*coordinatorpb.BeginBackupResponse)(nil),             // 89: pairdb.coordinator.v1.BeginBackupResponse
+	(*coordinatorpb.EndBackupResponse)(nil),               // 90: pairdb.coordinator.v1.EndBackupResponse
+	(*coordinatorpb.RecordBackupResponse)(nil),            // 91: pairdb.coordinator.v1.RecordBackupResponse
+	(*coordinatorpb.ExportVersionsResponse)(nil),          // 92: pairdb.coordinator.v1.ExportVersionsResponse
+	(*coordinatorpb.ImportVersionsResponse)(nil),          // 93: pairdb.coordinator.v1.ImportVersionsResponse
 }
 var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	0,  // 0: proto.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
@@ -191,88 +194,90 @@ var file_coordinatorpb_legacypb_legacy_proto_depIdxs = []int32{
 	10, // 11: proto.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
 	11, // 12: proto.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
 	12, // 13: proto.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	13, // 14: proto.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	14, // 15: proto.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	15, // 16: proto.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	16, // 17: proto.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	17, // 18: proto.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	18, // 19: proto.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	19, // 20: proto.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	20, // 21: proto.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
-	21, // 22: proto.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
-	22, // 23: proto.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	23, // 24: proto.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	24, // 25: proto.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	25, // 26: proto.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	26, // 27: proto.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	27, // 28: proto.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	28, // 29: proto.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	29, // 30: proto.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	30, // 31: proto.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	31, // 32: proto.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	32, // 33: proto.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	33, // 34: proto.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	34, // 35: proto.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	35, // 36: proto.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	36, // 37: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	37, // 38: proto.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	38, // 39: proto.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	39, // 40: proto.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	40, // 41: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	41, // 42: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	42, // 43: proto.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	43, // 44: proto.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	44, // 45: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	45, // 46: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	46, // 47: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	47, // 48: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	48, // 49: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	49, // 50: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	50, // 51: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	51, // 52: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	52, // 53: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	53, // 54: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	54, // 55: proto.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	54, // 56: proto.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	55, // 57: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	56, // 58: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	57, // 59: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	58, // 60: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	59, // 61: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	60, // 62: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	61, // 63: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	62, // 64: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	63, // 65: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	64, // 66: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	65, // 67: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	66, // 68: proto.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	67, // 69: proto.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	68, // 70: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	69, // 71: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	70, // 72: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	71, // 73: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	72, // 74: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	73, // 75: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	74, // 76: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	75, // 77: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	76, // 78: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	77, // 79: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	78, // 80: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	79, // 81: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	80, // 82: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	81, // 83: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	82, // 84: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	83, // 85: proto.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	84, // 86: proto.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	85, // 87: proto.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	86, // 88: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	87, // 89: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	88, // 90: proto.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	89, // 91: proto.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	90, // 92: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	91, // 93: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	47, // [47:94] is the sub-list for method output_type
-	0,  // [0:47] is the sub-list for method input_type
+	13, // 14: proto.CoordinatorService.ListHotKeys:input_type -> pairdb.coordinator.v1.ListHotKeysRequest
+	14, // 15: proto.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	15, // 16: proto.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	16, // 17: proto.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	17, // 18: proto.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	18, // 19: proto.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	19, // 20: proto.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	20, // 21: proto.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	21, // 22: proto.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
+	22, // 23: proto.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
+	23, // 24: proto.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	24, // 25: proto.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	25, // 26: proto.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	26, // 27: proto.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	27, // 28: proto.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	28, // 29: proto.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	29, // 30: proto.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	30, // 31: proto.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	31, // 32: proto.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	32, // 33: proto.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	33, // 34: proto.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	34, // 35: proto.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	35, // 36: proto.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	36, // 37: proto.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	37, // 38: proto.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	38, // 39: proto.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	39, // 40: proto.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	40, // 41: proto.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	41, // 42: proto.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	42, // 43: proto.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	43, // 44: proto.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	44, // 45: proto.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	45, // 46: proto.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	46, // 47: proto.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	47, // 48: proto.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	48, // 49: proto.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	49, // 50: proto.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	50, // 51: proto.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	51, // 52: proto.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	52, // 53: proto.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	53, // 54: proto.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	54, // 55: proto.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	55, // 56: proto.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	55, // 57: proto.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	56, // 58: proto.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	57, // 59: proto.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	58, // 60: proto.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	59, // 61: proto.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	60, // 62: proto.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
+	61, // 63: proto.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	62, // 64: proto.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	63, // 65: proto.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	64, // 66: proto.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	65, // 67: proto.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	66, // 68: proto.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	67, // 69: proto.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	68, // 70: proto.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	69, // 71: proto.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	70, // 72: proto.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	71, // 73: proto.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	72, // 74: proto.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	73, // 75: proto.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	74, // 76: proto.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	75, // 77: proto.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	76, // 78: proto.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	77, // 79: proto.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	78, // 80: proto.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	79, // 81: proto.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	80, // 82: proto.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	81, // 83: proto.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	82, // 84: proto.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	83, // 85: proto.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	84, // 86: proto.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	85, // 87: proto.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	86, // 88: proto.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	87, // 89: proto.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	88, // 90: proto.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	89, // 91: proto.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	90, // 92: proto.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	91, // 93: proto.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	92, // 94: proto.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	93, // 95: proto.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	48, // [48:96] is the sub-list for method output_type
+	0,  // [0:48] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

@@ -37,6 +37,7 @@ const (
 	CoordinatorService_BatchWrite_FullMethodName              = "/proto.CoordinatorService/BatchWrite"
 	CoordinatorService_BatchRead_FullMethodName               = "/proto.CoordinatorService/BatchRead"
 	CoordinatorService_ListKeys_FullMethodName                = "/proto.CoordinatorService/ListKeys"
+	CoordinatorService_ListHotKeys_FullMethodName             = "/proto.CoordinatorService/ListHotKeys"
 	CoordinatorService_ScanKeys_FullMethodName                = "/proto.CoordinatorService/ScanKeys"
 	CoordinatorService_WatchKeys_FullMethodName               = "/proto.CoordinatorService/WatchKeys"
 	CoordinatorService_CreateTenant_FullMethodName            = "/proto.CoordinatorService/CreateTenant"
@@ -90,6 +91,7 @@ type CoordinatorServiceClient interface {
 	BatchWrite(ctx context.Context, in *coordinatorpb.BatchWriteRequest, opts ...grpc.CallOption) (*coordinatorpb.BatchWriteResponse, error)
 	BatchRead(ctx context.Context, in *coordinatorpb.BatchReadRequest, opts ...grpc.CallOption) (*coordinatorpb.BatchReadResponse, error)
 	ListKeys(ctx context.Context, in *coordinatorpb.ListKeysRequest, opts ...grpc.CallOption) (*coordinatorpb.ListKeysResponse, error)
+	ListHotKeys(ctx context.Context, in *coordinatorpb.ListHotKeysRequest, opts ...grpc.CallOption) (*coordinatorpb.ListHotKeysResponse, error)
 	ScanKeys(ctx context.Context, in *coordinatorpb.ScanKeysRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.ScanKeysResponse], error)
 	WatchKeys(ctx context.Context, in *coordinatorpb.WatchKeysRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[coordinatorpb.WatchKeysResponse], error)
 	CreateTenant(ctx context.Context, in *coordinatorpb.CreateTenantRequest, opts ...grpc.CallOption) (*coordinatorpb.CreateTenantResponse, error)
@@ -279,6 +281,16 @@ func (c *coordinatorServiceClient) ListKeys(ctx context.Context, in *coordinator
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(coordinatorpb.ListKeysResponse)
 	err := c.cc.Invoke(ctx, CoordinatorService_ListKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) ListHotKeys(ctx context.Context, in *coordinatorpb.ListHotKeysRequest, opts ...grpc.CallOption) (*coordinatorpb.ListHotKeysResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(coordinatorpb.ListHotKeysResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_ListHotKeys_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -669,6 +681,7 @@ type CoordinatorServiceServer interface {
 	BatchWrite(context.Context, *coordinatorpb.BatchWriteRequest) (*coordinatorpb.BatchWriteResponse, error)
 	BatchRead(context.Context, *coordinatorpb.BatchReadRequest) (*coordinatorpb.BatchReadResponse, error)
 	ListKeys(context.Context, *coordinatorpb.ListKeysRequest) (*coordinatorpb.ListKeysResponse, error)
+	ListHotKeys(context.Context, *coordinatorpb.ListHotKeysRequest) (*coordinatorpb.ListHotKeysResponse, error)
 	ScanKeys(*coordinatorpb.ScanKeysRequest, grpc.ServerStreamingServer[coordinatorpb.ScanKeysResponse]) error
 	WatchKeys(*coordinatorpb.WatchKeysRequest, grpc.ServerStreamingServer[coordinatorpb.WatchKeysResponse]) error
 	CreateTenant(context.Context, *coordinatorpb.CreateTenantRequest) (*coordinatorpb.CreateTenantResponse, error)
@@ -752,6 +765,9 @@ func (UnimplementedCoordinatorServiceServer) BatchRead(context.Context, *coordin
 }
 func (UnimplementedCoordinatorServiceServer) ListKeys(context.Context, *coordinatorpb.ListKeysRequest) (*coordinatorpb.ListKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListKeys not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) ListHotKeys(context.Context, *coordinatorpb.ListHotKeysRequest) (*coordinatorpb.ListHotKeysResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListHotKeys not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) ScanKeys(*coordinatorpb.ScanKeysRequest, grpc.ServerStreamingServer[coordinatorpb.ScanKeysResponse]) error {
 	return status.Error(codes.Unimplemented, "method ScanKeys not implemented")
@@ -1102,6 +1118,24 @@ func _CoordinatorService_ListKeys_Handler(srv interface{}, ctx context.Context, 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CoordinatorServiceServer).ListKeys(ctx, req.(*coordinatorpb.ListKeysRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_ListHotKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(coordinatorpb.ListHotKeysRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).ListHotKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_ListHotKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).ListHotKeys(ctx, req.(*coordinatorpb.ListHotKeysRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1726,6 +1760,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListKeys",
 			Handler:    _CoordinatorService_ListKeys_Handler,
+		},
+		{
+			MethodName: "ListHotKeys",
+			Handler:    _CoordinatorService_ListHotKeys_Handler,
 		},
 		{
 			MethodName: "CreateTenant",

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 )
@@ -62,6 +64,19 @@ func (s *Service) Tenants(
 	return tenants[:limit], pagetoken.ForTenants(tenants[limit-1].ID), nil
 }
 
+// HotKeys returns the keys with a prefix that this coordinator has recently served most often.
+// The context must come from entry.Gate.Serve.
+func (s *Service) HotKeys(ctx context.Context, id, prefix string) (*coordinatorpb.ListHotKeysResponse, error) {
+	if err := entry.CallOf(ctx).Caller.MayRead(id, prefix); err != nil {
+		return nil, err
+	}
+	t, err := s.Tenant(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return s.gate.Sample.Hot(&t, prefix, time.Now())
+}
+
 // DeleteTenant revokes the tokens that name a tenant, and deletes the tenant. In that order, no failure lets a token
 // outlive its tenant. The tenant's data is removed in the background. The warnings are for the operator.
 func (s *Service) DeleteTenant(ctx context.Context, id string) (warnings []string, _ error) {
@@ -97,4 +112,35 @@ func (s *Service) SetTenantLimits(ctx context.Context, id string, change coord.L
 		return coord.Tenant{}, err
 	}
 	return s.Engine().Tenants.SetTenantLimits(ctx, id, change)
+}
+
+// Limits returns a tenant's limits, and its usage if the caller may see it and enough storage nodes respond.
+func (s *Service) Limits(ctx context.Context, id string) (*coordinatorpb.GetTenantLimitsResponse, error) {
+	t, err := s.Tenant(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	resp := &coordinatorpb.GetTenantLimitsResponse{
+		Success: true, TenantId: t.ID, Set: LimitsMessage(t.Limits),
+		InForce: LimitsMessage(s.gate.Limiter().InForce(t.Limits)),
+	}
+	if !entry.SeesUsage(ctx, t.ID) {
+		return resp, nil
+	}
+	if stored, err := s.Engine().Cluster.StoredSizes(ctx, []coord.Tenant{t}); err == nil {
+		u := stored.Usage[0]
+		resp.StoredBytes = &u.Live
+		resp.LeaseAndReceiptBytes = u.LeasesAndReceipts
+		resp.TombstoneBytes = u.Tombstones
+		resp.TransientBytes = u.Transient
+	}
+	return resp, nil
+}
+
+// LimitsMessage converts limits for a response.
+func LimitsMessage(l coord.TenantLimits) *coordinatorpb.TenantLimits {
+	return &coordinatorpb.TenantLimits{
+		OperationsPerSecond: l.OperationsPerSecond, BytesPerSecond: l.BytesPerSecond,
+		Concurrency: l.Concurrency, StoredBytes: l.StoredBytes,
+	}
 }

@@ -799,6 +799,13 @@ func (m *DescribeResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.InternalKeys != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.InternalKeys))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xb0
+	}
 	if m.DiskFull {
 		i--
 		if m.DiskFull {
@@ -3911,6 +3918,9 @@ func (m *DescribeResponse) SizeVT() (n int) {
 	}
 	if m.DiskFull {
 		n += 3
+	}
+	if m.InternalKeys != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.InternalKeys))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -7074,6 +7084,25 @@ func (m *DescribeResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.DiskFull = bool(v != 0)
+		case 22:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field InternalKeys", wireType)
+			}
+			m.InternalKeys = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.InternalKeys |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

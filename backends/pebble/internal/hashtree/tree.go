@@ -35,6 +35,7 @@ type Tree struct {
 	horizon   expiry.Position         // Values that expire before this position in the expiry index do not count as live bytes.
 
 	receipts int64 // receipts counts the keys for which coord.IsReceiptKey holds.
+	internal int64 // internal counts the keys for which coord.IsInternalKey holds.
 
 	since    time.Duration // since is the node's uptime at the last commit in the snapshot that the tree is built from.
 	snapshot *Tree         // snapshot is a second tree, which adds up a database snapshot during a rebuild.
@@ -65,7 +66,7 @@ func New(bits uint8, maxEntries int) *Tree {
 
 // clear removes all entries and makes the tree incomplete. The caller holds t.mu.
 func (t *Tree) clear() {
-	t.receipts = 0
+	t.receipts, t.internal = 0, 0
 	t.leaves = make([][]leafEntry, 1<<t.bits)
 	t.keyspaces = make(map[string]*treeKeyspace)
 	t.sizes = make(map[string]*coord.Usage)
@@ -258,6 +259,9 @@ func (t *Tree) apply(c *Change) {
 	if coord.IsReceiptKey(c.Key.Key) {
 		t.receipts += keys
 	}
+	if coord.IsInternalKey(c.Key.Key) {
+		t.internal += keys
+	}
 }
 
 // Begin starts to rebuild the tree from a database snapshot, given the node's running time at the snapshot's last commit.
@@ -289,6 +293,7 @@ func (t *Tree) Complete(counted *Tree) {
 	}
 	t.snapshot = nil
 	t.receipts += counted.receipts
+	t.internal += counted.internal
 	for t.bits > counted.bits {
 		t.widen()
 	}
@@ -318,6 +323,13 @@ func (t *Tree) Keys() (keys int64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.keys, t.counted
+}
+
+// InternalKeys returns the number of internal keys, which is too low while the tree is being built.
+func (t *Tree) InternalKeys() int64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return max(t.internal, 0)
 }
 
 // LiveKeyspaces returns the keyspaces that have live keys. Keyspaces may be missing while the tree is being built.

@@ -1,0 +1,81 @@
+package bulk
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+const maxFolders = 1000
+
+// Folder is the size of the keys with a prefix.
+type Folder struct {
+	Prefix  string   `json:"prefix"`
+	Keys    int64    `json:"keys"`
+	Bytes   int64    `json:"bytes"`             // Bytes counts names and values, like a quota.
+	Folders []Folder `json:"folders,omitempty"` // Folders are the largest folders one level down, by size.
+}
+
+// Measure lists the keys with a prefix, and adds up their sizes by folder.
+func Measure(
+	ctx context.Context, conn *remote.Conn, out progress.Reporter, tenant, prefix, delimiter string,
+) (Folder, error) {
+	total, tally := Folder{Prefix: prefix}, progress.Tally{Start: time.Now()}
+	defer out.Show(&tally)()
+	req := &pb.ListKeysRequest{TenantId: tenant, Prefix: prefix, PageSize: 1000, IncludeMetadata: true}
+	err := conn.Resume(ctx, client.Temporary, func() (progressed bool, _ error) {
+		for ; !progressed || req.PageToken != ""; progressed = true {
+			bounded, cancel := context.WithTimeout(ctx, conn.Timeout)
+			page, err := conn.ListKeys(bounded, req)
+			cancel()
+			if err != nil {
+				return progressed, err
+			}
+			if !page.Ordered || len(page.Metadata) != len(page.Keys) {
+				return progressed, errors.New("the cluster cannot list sizes in order yet; finish its upgrade")
+			}
+			for i, key := range page.Keys {
+				total.add(key, delimiter, int64(len(key))+page.Metadata[i].Size)
+			}
+			tally.Records.Store(total.Keys)
+			tally.Bytes.Store(total.Bytes)
+			req.PageToken = page.NextPageToken
+		}
+		return true, nil
+	})
+	total.keepLargest()
+	return total, err
+}
+
+// add counts a key. Keys must come in order, so that a folder is complete when the next one begins.
+func (f *Folder) add(key, delimiter string, bytes int64) {
+	f.Keys++
+	f.Bytes += bytes
+	name, _, found := strings.Cut(strings.TrimPrefix(key, f.Prefix), delimiter)
+	if !found {
+		return
+	}
+	name = f.Prefix + name + delimiter
+	if n := len(f.Folders); n == 0 || f.Folders[n-1].Prefix != name {
+		if n == 2*maxFolders {
+			f.keepLargest()
+		}
+		f.Folders = append(f.Folders, Folder{Prefix: name})
+	}
+	last := &f.Folders[len(f.Folders)-1]
+	last.Keys++
+	last.Bytes += bytes
+}
+
+func (f *Folder) keepLargest() {
+	slices.SortStableFunc(f.Folders, func(a, b Folder) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	f.Folders = f.Folders[:min(len(f.Folders), maxFolders)]
+}

@@ -1,0 +1,45 @@
+package commands
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+)
+
+func TestWhatIsHotAndWhatIsLarge(t *testing.T) {
+	t.Parallel()
+	p := harness.StartDev(t)
+	shows := func(pattern string, args ...string) {
+		t.Helper()
+		harness.Eventually(t, harness.StartTimeout, func() error {
+			out, said, _ := p.Command(args...)
+			if !regexp.MustCompile(pattern).MatchString(strings.Join(strings.Fields(out), " ")) {
+				return fmt.Errorf("%v lacks %s: %.1000s%s", args, pattern, out, said)
+			}
+			return nil
+		})
+	}
+	p.Run("put", "a/b/1", "12345")
+	p.Run("lease", "acquire", "a/lease", "-ttl", "1h")
+	p.Run("get", "a/b/1")
+	p.Feed(strings.NewReader(`{"then": [{"kind": "write", "key": "a/2", "text": "x"}]}`),
+		"transact", "-", "-idempotency-key", "once")
+	shows(`WRITES a/b/1 0 1 1 a/2 0 0 1$`, "top")
+	shows(`WRITES a/2 0 0 1$`, "top", "-prefix", "a/2")
+	p.Via(p.GRPC+","+p.GRPC).Expect(0, `"reads": 2`, "top", "-json")
+	shows(`SIZE default .* 14 B$`, "tenant", "list")
+	shows(`("keys_count": 2,.*){3}`, "node", "list", "-json") // The lease and the receipt are internal keys.
+
+	// The listing has several pages, and more folders than are kept.
+	var keys strings.Builder
+	for i := range 2100 {
+		fmt.Fprintf(&keys, `{"key":"f%04d/k","value":""}`+"\n", i)
+	}
+	p.Feed(strings.NewReader(keys.String()), "load", "-")
+	p.Run("put", "z/last", "larger than a")
+	shows(`SIZE z/ 1 19 B a/ 2 14 B f0000/ 1 7 B .* f0997/ 1 7 B total 2103 `, "du")
+	shows(`SIZE a/b/ 1 10 B total 2 14 B$`, "du", "-prefix", "a/")
+}
