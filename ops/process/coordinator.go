@@ -21,6 +21,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/tracing"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
+	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/web"
@@ -177,19 +178,21 @@ func (c *coordinator) start(ctx context.Context) error {
 	if c.dev {
 		stopped = controls{c}.stopped
 	}
+	connections := c.maxConnections(c.cfg.MaxConnections, 1+others.count())
+	api, stop, err := c.serveOthers(others, connections)
+	if err != nil {
+		return err
+	}
+	c.stopOthers = stop
 	c.console = console.New(console.Options{
 		Version: Version(), Metrics: c.metrics, Observer: &c.judge.Observer, Requests: c.requests.recent,
 		Rejections: &c.rejections, Collections: &c.collections,
 		TenantLimits: c.cfg.Gate.TenantLimits, TraceMessage: grpcapi.TraceMessage,
-		Authorize: c.authorizeOperator(), ShowKeys: c.dev,
+		Authorize: c.authorizeOperator(), ShowKeys: c.dev, API: api.Handler(),
 		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped,
 	})
 	c.serveOps(operators, c.opsOptions())
-	connections := c.maxConnections(c.cfg.MaxConnections, 1+others.count())
 	if c.server, err = c.serveClients(clients, connections); err != nil {
-		return err
-	}
-	if c.stopOthers, err = c.serveOthers(others, connections); err != nil {
 		return err
 	}
 	if err := c.openOwnNode(); err != nil {
@@ -242,10 +245,10 @@ func (c *coordinator) makeDataDir() error {
 
 // authorizeOperator returns the middleware that protects the console and the profiles, or nil if everyone has access.
 // Without authentication, access needs a loopback address or the setting insecure.
-func (c *coordinator) authorizeOperator() func(http.Handler) http.Handler {
+func (c *coordinator) authorizeOperator() func(role string, next http.Handler) http.Handler {
 	switch {
 	case c.gate.NeedsTokens():
-		return func(next http.Handler) http.Handler { return web.Operators(c.gate, next) }
+		return func(role string, next http.Handler) http.Handler { return web.Operators(c.gate, role, next) }
 	case c.cfg.Insecure || config.IsLoopback(c.cfg.Metrics.Listen):
 		return nil
 	}
@@ -253,7 +256,7 @@ func (c *coordinator) authorizeOperator() func(http.Handler) http.Handler {
 		Code:    entry.PermissionDenied,
 		Message: "forbidden: a non-loopback address requires a token; configure auth, or listen on 127.0.0.1",
 	}
-	return func(http.Handler) http.Handler {
+	return func(string, http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { web.RejectOperator(w, r, closed) })
 	}
 }
@@ -272,7 +275,7 @@ func (c *coordinator) opsOptions() opsserver.Options {
 	if c.dev {
 		o.Dev = faults.Routes(controls{c})
 		if authorize := c.authorizeOperator(); authorize != nil {
-			o.Dev = authorize(o.Dev)
+			o.Dev = authorize(auth.AdminRole, o.Dev)
 		}
 	}
 	if c.node != nil { // Orchestrators probe this port, and must not stop a second node before this one votes again.

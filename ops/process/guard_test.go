@@ -51,7 +51,7 @@ func TestAuthorizeAdmin(t *testing.T) {
 			want = http.StatusForbidden
 		}
 		w, served := httptest.NewRecorder(), false
-		web.Operators(gate, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true })).ServeHTTP(w, r)
+		web.Operators(gate, auth.AdminRole, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true })).ServeHTTP(w, r)
 		if w.Code != want || served != k.admin {
 			t.Errorf("%s: %d %s, served: %v; want %d", k.name, w.Code, w.Body, served, want)
 		}

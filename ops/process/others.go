@@ -44,8 +44,11 @@ func (c *coordinator) listenOther(address, dev, flag string) (net.Listener, erro
 }
 
 // serveOthers starts the Redis and HTTP servers, which share one entry.Gate with gRPC. The returned function stops
-// both servers, and is to be called after the requests in flight have ended.
-func (c *coordinator) serveOthers(o others, connections int) (stop func(context.Context) error, err error) {
+// both servers, and is to be called after the requests in flight have ended. The HTTP API exists even without a
+// listener, because the console needs it.
+func (c *coordinator) serveOthers(
+	o others, connections int,
+) (api *http.Server, stop func(context.Context) error, err error) {
 	var stops []func(context.Context) error
 	if o.redis != nil {
 		server, err := redis.New(redis.Options{
@@ -53,30 +56,29 @@ func (c *coordinator) serveOthers(o others, connections int) (stop func(context.
 			MaxMembers: c.cfg.Gate.MaxMembers, NoScripts: !c.cfg.RedisScripts,
 		})
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		measureRedis(c.metrics, server)
 		c.serve(func() error { return server.Serve(o.redis) })
 		stops = append(stops, server.Stop)
 	}
-	if o.http != nil {
-		options := http.Options{
-			Gate: c.gate, Admin: c.admin, Version: Version(), Secure: c.guard.HTTP, MaxConnections: connections,
-			Live: c.health.ServeLive, Ready: c.health.ServeReady,
-			Hosts: c.cfg.AllowedHosts, Exposed: !config.IsLoopback(c.cfg.HTTP.Listen),
-		}
-		if c.traces != nil {
-			options.Tracing = c.traces
-		}
-		server, err := http.New(options)
-		if err != nil {
-			return nil, err
-		}
-		measureHTTP(c.metrics, server)
-		c.serve(func() error { return server.Serve(o.http) })
-		stops = append(stops, server.Stop)
+	options := http.Options{
+		Gate: c.gate, Admin: c.admin, Version: Version(), Secure: c.guard.HTTP, MaxConnections: connections,
+		Live: c.health.ServeLive, Ready: c.health.ServeReady,
+		Hosts: c.cfg.AllowedHosts, Exposed: !config.IsLoopback(c.cfg.HTTP.Listen),
 	}
-	return func(ctx context.Context) error {
+	if c.traces != nil {
+		options.Tracing = c.traces
+	}
+	if api, err = http.New(options); err != nil {
+		return nil, nil, err
+	}
+	if o.http != nil {
+		measureHTTP(c.metrics, api)
+		c.serve(func() error { return api.Serve(o.http) })
+		stops = append(stops, api.Stop)
+	}
+	return api, func(ctx context.Context) error {
 		var errs []error
 		for _, stop := range stops {
 			errs = append(errs, stop(ctx))

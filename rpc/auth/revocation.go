@@ -35,8 +35,8 @@ func (v *Verifier) lossOf(p *Principal) loss {
 	}
 	l := &loss{source: source, changes: changes}
 	for _, g := range p.grants {
-		if p.issued < r.Before("", g.tenant) && !p.Covers(AllTenants, g.prefix, g.write) {
-			l.tenants = append(l.tenants, g.tenant)
+		if p.issued < r.Before("", g.Tenant) && !p.Covers(AllTenants, g.Prefix, g.Write) {
+			l.tenants = append(l.tenants, g.Tenant)
 		}
 	}
 	l.all = p.issued < r.Before(p.Subject, "") || len(l.tenants) > 0 && len(l.tenants) == len(p.grants)

@@ -29,31 +29,32 @@ const (
 // Roles returns the roles that permit something, the most powerful first.
 func Roles() []string { return []string{AdminRole, StorageRole, BackupRole, MonitorRole} }
 
-// grant permits reading, and perhaps writing, the keys and leases of a tenant whose names begin with a prefix.
-type grant struct {
-	tenant, prefix string
-	write          bool
+// Grant permits reading, and perhaps writing, the keys and leases of a tenant whose names begin with a prefix.
+type Grant struct {
+	Tenant string `json:"tenant"`
+	Prefix string `json:"prefix"`
+	Write  bool   `json:"write"`
 }
 
-func parseGrant(text string) (grant, error) {
+func parseGrant(text string) (Grant, error) {
 	parts := strings.SplitN(text, ":", 3)
 	if len(parts) < 3 || parts[1] != "read" && parts[1] != "write" {
-		return grant{}, errors.New("want TENANT:read:PREFIX or TENANT:write:PREFIX")
+		return Grant{}, errors.New("want TENANT:read:PREFIX or TENANT:write:PREFIX")
 	}
-	g := grant{tenant: parts[0], write: parts[1] == "write", prefix: parts[2]}
+	g := Grant{Tenant: parts[0], Write: parts[1] == "write", Prefix: parts[2]}
 	// Without this byte, a prefix matches the escaped name of a key exactly if it matches the key.
-	if strings.IndexByte(g.prefix, keyname.MarkByte) >= 0 {
-		return grant{}, errors.New("the prefix holds U+0001, want none")
+	if strings.IndexByte(g.Prefix, keyname.MarkByte) >= 0 {
+		return Grant{}, errors.New("the prefix holds U+0001, want none")
 	}
-	return g, cmp.Or(check.Tenant(g.tenant), check.Text("prefix", g.prefix, 0, coord.MaxKeyBytes))
+	return g, cmp.Or(check.Tenant(g.Tenant), check.Text("prefix", g.Prefix, 0, coord.MaxKeyBytes))
 }
 
-func (g grant) names(tenant string) bool { return g.tenant == tenant || g.tenant == AllTenants }
+func (g Grant) names(tenant string) bool { return g.Tenant == tenant || g.Tenant == AllTenants }
 
 // Rights say what a caller may do. The zero value permits nothing. Rights never change, so they are safe
 // for concurrent use.
 type Rights struct {
-	grants  []grant
+	grants  []Grant
 	tenants []string // tenants are those of the grants, each once.
 	roles   []string
 }
@@ -66,7 +67,7 @@ func NewRights(tenants, grants, roles []string) (Rights, error) {
 		return Rights{}, fmt.Errorf("grants cannot be combined with a tenant claim or the role %s", AdminRole)
 	}
 	for _, tenant := range tenants {
-		r.add(grant{tenant: tenant, write: true})
+		r.add(Grant{Tenant: tenant, Write: true})
 	}
 	for _, text := range grants {
 		g, err := parseGrant(text)
@@ -78,30 +79,33 @@ func NewRights(tenants, grants, roles []string) (Rights, error) {
 	return r, nil
 }
 
-func (r *Rights) add(g grant) {
+func (r *Rights) add(g Grant) {
 	r.grants = append(r.grants, g)
-	if !slices.Contains(r.tenants, g.tenant) {
-		r.tenants = append(r.tenants, g.tenant)
+	if !slices.Contains(r.tenants, g.Tenant) {
+		r.tenants = append(r.tenants, g.Tenant)
 	}
 }
+
+// Grants returns the grants, including one for each tenant of the tenant claim.
+func (r *Rights) Grants() []Grant { return slices.Clone(r.grants) }
 
 // Has reports whether the rights name a role.
 func (r *Rights) Has(role string) bool { return slices.Contains(r.roles, role) }
 
 // May reports whether the rights include any of a tenant's keys.
 func (r *Rights) May(tenant string) bool {
-	return slices.ContainsFunc(r.grants, func(g grant) bool { return g.names(tenant) })
+	return slices.ContainsFunc(r.grants, func(g Grant) bool { return g.names(tenant) })
 }
 
 // MayChange reports whether the rights include writing any of a tenant's keys.
 func (r *Rights) MayChange(tenant string) bool {
-	return slices.ContainsFunc(r.grants, func(g grant) bool { return g.write && g.names(tenant) })
+	return slices.ContainsFunc(r.grants, func(g Grant) bool { return g.Write && g.names(tenant) })
 }
 
 // Covers reports whether one grant permits reading, or writing, a name and all names that begin with it.
 func (r *Rights) Covers(tenant, name string, write bool) bool {
 	for _, g := range r.grants {
-		if (g.write || !write) && g.names(tenant) && strings.HasPrefix(name, g.prefix) {
+		if (g.Write || !write) && g.names(tenant) && strings.HasPrefix(name, g.Prefix) {
 			return true
 		}
 	}

@@ -222,14 +222,23 @@ func (c *Caller) MayTrace() error {
 
 func (g *Gate) NeedsTokens() bool { return g.opts.Auth != nil }
 
-// ServeOperator calls handle if the token has the role admin, or if no token is needed. The context of handle ends
-// when the token becomes invalid. ServeOperator also works while the coordinator rejects other requests, as during
-// startup, when operators need the web console most. The result is the Failure for the client, or nil.
-func (g *Gate) ServeOperator(ctx context.Context, token Token, handle func(context.Context)) *Failure {
-	caller, err := g.Authenticate(token)
-	if err == nil && !caller.admin() {
-		err = ErrNoAdmin
+// Grants returns the keys that the caller's token names.
+func (c *Caller) Grants() []auth.Grant {
+	if c == nil {
+		return []auth.Grant{{Tenant: auth.AllTenants, Write: true}}
 	}
+	return c.principal.Grants()
+}
+
+// ServeOperator calls handle if the token is valid and has the role, which may be empty. The context of handle names
+// the caller (see CallOf), and ends when the token becomes invalid. ServeOperator also works while the coordinator
+// rejects other requests, as during startup, when operators need the console most. The result is nil after a success.
+func (g *Gate) ServeOperator(ctx context.Context, role string, token Token, handle func(context.Context)) *Failure {
+	caller, err := g.Authenticate(token)
+	if err == nil && role != "" && !caller.Has(role) {
+		err = fmt.Errorf("%w: the token lacks the role %s", errForbidden, role)
+	}
+	ctx = context.WithValue(ctx, callKey{}, &Call{Caller: caller})
 	switch {
 	case err != nil:
 		failure := Explain(err, "")

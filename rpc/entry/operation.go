@@ -102,9 +102,6 @@ func (g *Gate) start(
 		return false
 	}
 	o.gate, o.waiter, o.Tenant, o.Key, o.Trace = g, w, r.Tenant, r.Key, r.Trace
-	if r.space == ofKeys {
-		g.Sample.Add(r.Tenant, r.Key, !o.Method.readOnly, o.Began)
-	}
 	o.keyed = r.IdempotencyKey != ""
 	o.sample(ctx, parent, level)
 	if o.blocking != nil {
@@ -120,6 +117,8 @@ func (g *Gate) start(
 	}
 	if err != nil {
 		o.end(err)
+	} else if r.space == ofKeys {
+		g.Sample.Add(r.Tenant, r.Key, !o.Method.readOnly, o.Began)
 	}
 	return err == nil
 }

@@ -93,9 +93,6 @@ func (g *Gate) transact(
 	if err != nil {
 		return coord.TransactionResult{}, err
 	}
-	for i, key := range slices.Concat(t.Writes, t.Reads) {
-		g.Sample.Add(t.Tenant, key, i < len(t.Writes), began)
-	}
 	req := t.TransactionRequest
 	req.IdempotencyKey = t.scope.receiptName(t)
 	req.Deadline = limit.Earlier(ctx, deadline(began, g.opts.WriteTimeout, t.Timeout))
@@ -129,6 +126,9 @@ func (g *Gate) transact(
 	result, err := g.engine().Transactions.Transact(ctx, req)
 	memory.Release()
 	failure = err
+	for i, key := range slices.Concat(t.Writes, t.Reads) {
+		g.Sample.Add(t.Tenant, key, i < len(t.Writes), began)
+	}
 	t.Follow = g.engine().Follow(t.Tenant, keys...)
 	if err == nil && !t.MayWrite() && !g.limiter.AccountOf(pass).MayKeep(meter.found+meter.scannedBytes) {
 		return coord.TransactionResult{}, limit.ErrNoMemory

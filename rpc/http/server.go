@@ -141,6 +141,9 @@ func protect(opts *Options, next http.Handler) http.Handler {
 	return guard.Protect(next)
 }
 
+// Handler returns the API for another server, whose ConnContext must be admission.Context.
+func (s *Server) Handler() http.Handler { return s.http.Handler }
+
 // Connections returns the number of open connections.
 func (s *Server) Connections() int { return s.connections.Open() }
 

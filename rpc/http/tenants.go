@@ -86,7 +86,7 @@ func (s *service) hotKeys(ctx context.Context, in *hotKeysInput) (*hotKeysOutput
 }
 
 func (s *service) tenants(api huma.API) {
-	huma.Register(api, route("get-limits", http.MethodGet, "/v1/tenants/{tenant}/limits",
+	huma.Register(api, route("get-tenant-limits", http.MethodGet, "/v1/tenants/{tenant}/limits",
 		"Get the limits and the usage of a tenant", 0), s.limits)
 	huma.Register(api, route("list-hot-keys", http.MethodGet, "/v1/tenants/{tenant}/hot-keys",
 		"Estimate the busiest keys at this coordinator", 0), s.hotKeys)

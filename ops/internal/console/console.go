@@ -1,6 +1,5 @@
-// Package console serves a web page for operators. The page begins with a summary of the cluster's health, and
-// shows the nodes, the load, recent events, keys, leases and the replicas of a key. The page loads no external
-// resources, and reads a stream of server-sent events from this process.
+// Package console serves a web page for operators and tenants. The page loads no external resources. It reads the
+// state of the cluster from a stream of server-sent events, and reaches keys through the HTTP API, like any client.
 package console
 
 import (
@@ -39,7 +38,6 @@ type Engine struct {
 	Cluster    Cluster
 	Migrations Migrations
 	Read       func(context.Context, coord.ReadRequest) (coord.ReadResult, error)
-	Keys       func(context.Context, coord.KeysRequest) (coord.KeysPage, error)
 	Watch      func(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
 	Tenants    func(ctx context.Context, after string, limit int) ([]coord.Tenant, error)
 }
@@ -83,10 +81,12 @@ type Options struct {
 	// TraceMessage converts a trace to the message that clients get.
 	TraceMessage func(*coord.Trace) *pb.Trace
 
-	// Authorize wraps the handlers that show data. After status 401 or 403, the page asks for a token and
-	// sends "Authorization: Bearer TOKEN". A stream ends with the request's context.
+	// API is the handler of the HTTP API.
+	API http.Handler
+	// Authorize wraps a handler that shows data, so that it needs a token, with the role unless that is empty.
+	// The request's context has the entry.Call, and a stream ends with that context.
 	// If Authorize is nil, no token is needed, and keys are shown only with ShowKeys.
-	Authorize func(http.Handler) http.Handler
+	Authorize func(role string, next http.Handler) http.Handler
 	ShowKeys  bool
 
 	// Redis and HTTP are the listen addresses of the two protocols, or empty for a disabled protocol.
@@ -118,10 +118,13 @@ var page embed.FS
 var files = map[string]string{
 	"/{$}":               "index.html",
 	"/console/app.js":    "app.js",
-	"/console/browse.js": "browse.js",
+	"/console/api.js":    "api.js",
+	"/console/data.js":   "data.js",
+	"/console/json.js":   "json.js",
+	"/console/value.js":  "value.js",
+	"/console/views.js":  "views.js",
 	"/console/chart.js":  "chart.js",
 	"/console/key.js":    "key.js",
-	"/console/login.js":  "login.js",
 	"/console/ring.js":   "ring.js",
 	"/console/trace.js":  "trace.js",
 	"/console/faults.js": "faults.js",
@@ -147,11 +150,13 @@ func New(o Options) *Console {
 	for path, file := range files {
 		c.mux.HandleFunc("GET "+path, serveFile(file))
 	}
-	c.mux.HandleFunc("GET /console/events", c.authorized(c.serveEvents))
-	c.mux.HandleFunc("POST /console/key", c.authorized(c.withEngine(c.serveKey)))
-	c.mux.HandleFunc("POST /console/changes", c.authorized(c.withEngine(c.serveChanges)))
-	c.mux.HandleFunc("POST /console/trace", c.authorized(c.withEngine(c.serveTrace)))
-	c.mux.HandleFunc("POST /console/keys", c.authorized(c.withEngine(c.serveKeys)))
+	for pattern, r := range c.routes() {
+		var handler http.Handler = r.serve
+		if o.Authorize != nil {
+			handler = o.Authorize(r.role, handler)
+		}
+		c.mux.Handle(pattern, handler)
+	}
 	go c.watcher.run(c.closed)
 	go c.watcher.readCatalogue(c.closed)
 	return c
@@ -209,14 +214,6 @@ func (c *Console) withEngine(h func(http.ResponseWriter, *http.Request, *Engine)
 		}
 		h(w, r, engine)
 	}
-}
-
-// authorized wraps h in Options.Authorize, if set.
-func (c *Console) authorized(h http.HandlerFunc) http.HandlerFunc {
-	if c.options.Authorize == nil {
-		return h
-	}
-	return c.options.Authorize(h).ServeHTTP
 }
 
 // showsKeys reports whether keys and values may be shown.

@@ -201,7 +201,7 @@ func TestStreamReportsTheState(t *testing.T) {
 	base, _ := serve(t, o, e)
 	next := follow(t, base, "")
 	s := next()
-	if s.NodeID != "coordinator-1" || s.Version != "1.2.3" || s.InFlight != 2 || !s.ShowsKeys || s.Repairs.Delivered != 3 || s.Repairs.Dropped != 4 {
+	if s.NodeID != "coordinator-1" || s.Version != "1.2.3" || s.InFlight != 2 || s.Repairs.Delivered != 3 || s.Repairs.Dropped != 4 {
 		t.Errorf("got %+v", s)
 	}
 	down := s.Nodes[1]
@@ -357,25 +357,28 @@ func TestKeysAreHiddenFromStrangers(t *testing.T) {
 	o, e := options(), threeNodes()
 	o.ShowKeys = false
 	o.Requests.Add(Request{Operation: "read", Tenant: "shop", Key: "secret-key", Code: "Unavailable", Err: errors.New("read secret-key: no quorum")})
-	base, _ := serve(t, o, e)
-	if status, text := ask(t, base, "application/json", `{"tenant":"shop","key":"cart"}`); status != http.StatusForbidden {
-		t.Errorf("a key: %d %s", status, text)
-	}
-	for _, body := range []string{`{"tenant":"shop"}`, `{"tenant":"shop","leases":true}`} {
-		if status, text := askAt(t, base+"/console/keys", "application/json", body); status != http.StatusForbidden {
-			t.Errorf("%s: %d %s", body, status, text)
+	base, c := serve(t, o, e)
+	for _, pattern := range Routes() {
+		if pattern == "GET /console/events" || pattern == "GET /console/session" {
+			continue
+		}
+		method, path, _ := strings.Cut(pattern, " ")
+		w := httptest.NewRecorder()
+		c.ServeHTTP(w, httptest.NewRequest(method, path, nil))
+		if w.Code != http.StatusForbidden {
+			t.Errorf("%s: %d %s", pattern, w.Code, w.Body)
 		}
 	}
 	s := follow(t, base, "")()
-	if s.ShowsKeys || len(s.Requests) != 1 || s.Requests[0].Key != "" || s.Requests[0].Error != "" || s.Requests[0].Tenant != "shop" {
-		t.Errorf("shows keys: %t, requests %+v", s.ShowsKeys, s.Requests)
+	if len(s.Requests) != 1 || s.Requests[0].Key != "" || s.Requests[0].Error != "" || s.Requests[0].Tenant != "shop" {
+		t.Errorf("requests %+v", s.Requests)
 	}
 }
 
 func TestAuthorization(t *testing.T) {
 	o := options()
 	o.ShowKeys = false
-	o.Authorize = func(next http.Handler) http.Handler {
+	o.Authorize = func(_ string, next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch r.Header.Get("Authorization") {
 			case "Bearer admin":
@@ -389,7 +392,7 @@ func TestAuthorization(t *testing.T) {
 	}
 	base, _ := serve(t, o, threeNodes())
 	for token, want := range map[string]int{"": 401, "user": 403} {
-		for _, path := range []string{"GET /console/events", "POST /console/key", "POST /console/changes", "POST /console/trace", "POST /console/keys"} {
+		for _, path := range Routes() {
 			method, path, _ := strings.Cut(path, " ")
 			request, err := http.NewRequestWithContext(t.Context(), method, base+path, nil)
 			if err != nil {
@@ -406,9 +409,7 @@ func TestAuthorization(t *testing.T) {
 			}
 		}
 	}
-	if s := follow(t, base, "admin")(); !s.ShowsKeys {
-		t.Error("an administrator sees no keys")
-	}
+	follow(t, base, "admin")()
 	// The page itself contains no data, and asks for the token.
 	response, err := http.Get(base + "/")
 	if err != nil {

@@ -16,7 +16,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/entry/listing"
 )
 
 const (
@@ -25,10 +24,10 @@ const (
 	maxShownBytes = 4 << 10
 )
 
-// keyRequest is the page's request for a key, or for a listing. Only a listing uses more of Range than the tenant.
+// keyRequest is the page's request for a key.
 type keyRequest struct {
-	listing.Range
-	Key string `json:"key"`
+	Tenant string `json:"tenant"`
+	Key    string `json:"key"`
 	// Consistency is the level of a traced read; empty means the default.
 	Consistency string `json:"consistency"`
 }
@@ -67,13 +66,8 @@ type shownCopy struct {
 	Relation   string  `json:"relation"` // Relation compares this replica's version with the other replicas': "highest", "outdated" or "concurrent".
 }
 
-// readKeyRequest decodes the page's request for a key, or for a listing if listing is true. If the
-// request is forbidden or invalid, the error response is sent and ok is false.
-func (c *Console) readKeyRequest(w http.ResponseWriter, r *http.Request, listing bool) (q keyRequest, ok bool) {
-	if !c.options.showsKeys() {
-		writeError(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")
-		return q, false
-	}
+// readKeyRequest decodes the page's request for a key. If the request is invalid, the error response is sent.
+func readKeyRequest(w http.ResponseWriter, r *http.Request) (q keyRequest, ok bool) {
 	// Requiring JSON prevents cross-site request forgery, because HTML forms cannot send this content type.
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
 		writeError(w, http.StatusUnsupportedMediaType, "want application/json")
@@ -84,7 +78,7 @@ func (c *Console) readKeyRequest(w http.ResponseWriter, r *http.Request, listing
 			fmt.Sprintf("the request is not valid JSON of at most %d bytes: %v", maxRequestBytes, err))
 		return q, false
 	}
-	if q.Tenant == "" || q.Key == "" && !listing || strings.Contains(q.Tenant, ":") {
+	if q.Tenant == "" || q.Key == "" || strings.Contains(q.Tenant, ":") {
 		writeError(w, http.StatusBadRequest, "a tenant without a colon and a key are required")
 		return q, false
 	}
@@ -98,7 +92,7 @@ func writeJSON(w http.ResponseWriter, a any) {
 
 // serveKey reads one key from all replicas.
 func (c *Console) serveKey(w http.ResponseWriter, r *http.Request, engine *Engine) {
-	q, ok := c.readKeyRequest(w, r, false)
+	q, ok := readKeyRequest(w, r)
 	if !ok {
 		return
 	}
@@ -201,7 +195,7 @@ func writeEngineError(w http.ResponseWriter, err error) {
 	switch {
 	case errors.Is(err, coord.ErrTenantNotFound):
 		status = http.StatusNotFound
-	case errors.Is(err, coord.ErrInvalidRequest), errors.Is(err, coord.ErrUpgradeUnfinished):
+	case errors.Is(err, coord.ErrInvalidRequest):
 		status = http.StatusBadRequest
 	}
 	writeError(w, status, err.Error())

@@ -19,7 +19,6 @@ type state struct {
 	StartedMillis int64              `json:"started_at"`
 	BackupMillis  int64              `json:"backup_at"` // BackupMillis is when the last verified backup began, or 0.
 	InFlight      int                `json:"in_flight"`
-	ShowsKeys     bool               `json:"shows_keys"`
 	Redis         string             `json:"redis"`
 	HTTP          string             `json:"http"`
 	Stopped       map[string]bool    `json:"stopped,omitempty"` // Stopped is the result of Options.Stopped.
@@ -121,6 +120,7 @@ type shownTransactions struct {
 // received counts the chart points, events and slow or failed requests that one open page has received.
 type received struct {
 	console        *Console
+	showsKeys      bool
 	points, events int
 	requests       uint64
 }
@@ -129,7 +129,7 @@ type received struct {
 // disconnects or the console is closed.
 func (c *Console) serveEvents(w http.ResponseWriter, r *http.Request) {
 	c.stream(w, r, func(send func(string, any) error) {
-		page := received{console: c}
+		page := received{console: c, showsKeys: c.sessionOf(r).Replicas}
 		tick := time.NewTicker(interval)
 		defer tick.Stop()
 		for send("state", page.next(time.Now())) == nil {
@@ -149,14 +149,17 @@ func (s *received) next(now time.Time) state {
 	c := s.console
 	recent := c.watcher.look(now)
 	e := describeState(recent, c.watcher.known(), &c.options)
-	e.ShowsKeys, e.Redis, e.HTTP = c.options.showsKeys(), c.options.Redis, c.options.HTTP
+	e.Redis, e.HTTP = c.options.Redis, c.options.HTTP
+	if c.options.Collections != nil && s.showsKeys {
+		e.Collections = c.options.Collections.Large()
+	}
 	if c.options.Stopped != nil {
 		e.Stopped = c.options.Stopped()
 	}
 	e.Points, s.points, e.Events, s.events = c.watcher.since(s.points, s.events)
 	if c.options.Requests != nil {
 		s.requests, e.Requests = c.options.Requests.since(s.requests)
-		if !e.ShowsKeys {
+		if !s.showsKeys {
 			for i := range e.Requests {
 				e.Requests[i].Key, e.Requests[i].Error = "", "" // The error may contain the key.
 			}
@@ -180,9 +183,6 @@ func describeState(s span, known catalogue, o *Options) state {
 	t := &to.counters.Transactions
 	e.Transactions = shownTransactions{
 		t.Committed + t.Unchanged, t.NotApplied + t.InDoubt, t.Attempts, t.Waits, t.Aborts,
-	}
-	if o.Collections != nil {
-		e.Collections = o.Collections.Large()
 	}
 	if o.Rejections != nil {
 		e.Rejections = describeRejections(o.Rejections)

@@ -49,6 +49,7 @@ type eventWriter struct {
 
 func (p *eventWriter) send(event []byte) error {
 	p.w.Header().Set("Content-Type", "text/event-stream")
+	p.w.Header().Set("X-Accel-Buffering", "no") // nginx would hold the events back.
 	if p.plain {
 		_, err := p.w.Write(event)
 		return errors.Join(err, p.flush())

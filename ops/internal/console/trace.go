@@ -35,7 +35,7 @@ type traceRow struct {
 
 // serveTrace reads a key like a client, and responds with a timeline of what the coordinator and the replicas did.
 func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Engine) {
-	q, ok := c.readKeyRequest(w, r, false)
+	q, ok := readKeyRequest(w, r)
 	if !ok {
 		return
 	}

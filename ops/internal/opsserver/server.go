@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/entry/web"
@@ -37,7 +38,7 @@ type Options struct {
 	Browsers   web.Policy
 	Rejections *rejections.Counter // Rejections may be nil.
 	// AuthorizePProf wraps the handlers of profiles. If AuthorizePProf is nil, everyone gets profiles.
-	AuthorizePProf func(http.Handler) http.Handler
+	AuthorizePProf func(role string, next http.Handler) http.Handler
 	Console        http.Handler // Console serves / and /console/. Without Console, / is a page of links.
 	Dev            http.Handler // Dev serves /dev/, and may be nil.
 	OnShutdown     func()       // OnShutdown ends streams when Shutdown begins, and may be nil.
@@ -118,7 +119,7 @@ func routes(o Options) http.Handler {
 			"symbol": pprof.Symbol, "trace": pprof.Trace,
 		} {
 			if o.AuthorizePProf != nil {
-				profile = o.AuthorizePProf(profile).ServeHTTP
+				profile = o.AuthorizePProf(auth.AdminRole, profile).ServeHTTP
 			}
 			mux.HandleFunc("GET /debug/pprof/"+path, profile)
 		}

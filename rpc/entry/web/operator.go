@@ -18,11 +18,11 @@ func Token(authorization string) entry.Token {
 	return token
 }
 
-// Operators returns a handler that calls next only for administrators. The context of the request
-// ends when the token is no longer valid.
-func Operators(gate *entry.Gate, next http.Handler) http.Handler {
+// Operators returns a handler that calls next only for callers with a role; see entry.Gate.ServeOperator.
+func Operators(gate *entry.Gate, role string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		failure := gate.ServeOperator(r.Context(), Token(r.Header.Get("Authorization")), func(ctx context.Context) {
+		token := Token(r.Header.Get("Authorization"))
+		failure := gate.ServeOperator(r.Context(), role, token, func(ctx context.Context) {
 			next.ServeHTTP(w, r.WithContext(ctx))
 		})
 		if failure != nil {

@@ -1,13 +1,16 @@
 // The console reads a stream of states and shows them.
-import { $, bytes, clock, duration, element, line, number, row, visible } from '/console/dom.js';
-import { showTenantNames } from '/console/browse.js';
-import { addPoints } from '/console/chart.js';
-import { showFaults } from '/console/faults.js';
-import { askForToken, headers } from '/console/login.js';
+import { $, bytes, clock, duration, element, limits, line, number, row, visible } from './dom.js';
+import { offerTenants, showData, useSession } from './data.js';
+import { showReplicas } from './key.js';
+import { link, offer } from './views.js';
+import { addPoints } from './chart.js';
+import { showFaults } from './faults.js';
+import { askForToken, read, request, signedOut } from './api.js';
 
 const severities = ['good', 'warn', 'bad'];
 const rest = 15; // rows that a table shows at most
-let requests = [], fresh = true;
+const maxTenants = 100; // tenants that the coordinator sends at most
+let session, requests = [], fresh = true;
 
 // once calls show if its data differs from that of the last call. So the elements stay in
 // place for somebody who reads, selects or has the focus there.
@@ -20,16 +23,13 @@ function once(show, data) {
 }
 
 function show(s) {
-  document.title = `PairDB ${s.node_id}`;
-  $('browse-card').hidden = $('key-form').hidden = !s.shows_keys;
-  $('key-off').hidden = s.shows_keys;
   $('node').textContent = s.node_id;
   once(showFindings, s.findings);
   $('about').textContent = [s.version, s.started_at > 0 && `up ${duration((s.at - s.started_at) / 1000)}`,
     s.backup_at > 0 && `backup ${duration(Math.max(s.at - s.backup_at, 0) / 1000)} ago`,
     ...s.stores.map((d) => `${d.name} ${d.up ? duration(d.took_ms / 1000) : 'down'}`)].filter(Boolean).join(' · ');
   once(showAddresses, [['gRPC', s.coordinators?.find((c) => c.id === s.node_id)?.grpc], ['Redis', s.redis], ['HTTP', s.http]]);
-  once(showFaults, s.stopped || {});
+  once(showFaults, (session.replicas && s.stopped) || {});
   showTiles(s);
   if (fresh || s.points) addPoints(s.points || [], fresh);
   if (fresh) $('events').replaceChildren();
@@ -53,6 +53,7 @@ function show(s) {
 const withCommands = (text) => text.split('`').map((part, i) => (i % 2 ? element('code', {}, part) : part));
 
 function showFindings(findings) {
+  $('views').dataset.verdict = severities[findings[0].severity];
   $('verdict').replaceChildren(...findings.map((f) => element('div', { class: `finding ${severities[f.severity]}` },
     element('h2', {}, f.what), element('p', {}, f.means), f.do && element('p', { class: 'do' }, ...withCommands(f.do)))));
 }
@@ -82,7 +83,7 @@ function showMigration(m) {
   $('migration').hidden = !m?.of;
   if (!m?.of) return;
   $('migration').firstElementChild.value = m.part;
-  $('migration').lastElementChild.textContent = `${m.what}: ${number(m.keys)} of about ${number(m.of)} keys`;
+  $('migration').lastElementChild.textContent = `${m.what}: ${number(m.keys)} of about ${number(m.of)} records, including internal ones`;
 }
 
 function showNodes(nodes) {
@@ -106,18 +107,18 @@ function showCoordinators(coordinators) {
   if (!coordinators.length) table.tBodies[0].append(line(table, 'not known yet', 'dim'));
 }
 
-function limits(l) {
-  return [l.operations && `${number(l.operations)} requests/s`, l.bytes && `${bytes(l.bytes)}/s`, l.concurrency && `${number(l.concurrency)} at once`, l.stored && `${bytes(l.stored)} stored`].filter(Boolean).join(', ') || 'none';
-}
-
 function showTenants(tenants) {
   const table = $('tenants');
-  showTenantNames(tenants.map((t) => t.id));
+  once(offerTenants, tenants.map((t) => t.id).sort());
+  const focused = table.contains(document.activeElement) && document.activeElement.textContent;
+  const name = (tenant) => (session.grants.some((g) => g.tenant === tenant || g.tenant === '*')
+    ? element('a', { href: link('data', { tenant }) }, tenant) : tenant);
   tenants.sort((a, b) => (b.reads + b.writes) - (a.reads + a.writes) || a.id.localeCompare(b.id));
-  table.tBodies[0].replaceChildren(...tenants.slice(0, rest).map((t) => row(table, [t.id, ...[t.stored, t.overhead].map((size) => t.stored < 0 ? '–' : bytes(size)), t.replication_factor || '–', number(t.reads), number(t.writes),
+  table.tBodies[0].replaceChildren(...tenants.map((t) => row(table, [name(t.id), ...[t.stored, t.overhead].map((size) => t.stored < 0 ? '–' : bytes(size)), t.replication_factor || '–', number(t.reads), number(t.writes),
     [number(t.failed), t.failed ? 'bad' : ''], [number(t.rejected), t.rejected ? 'warn' : ''], t.replication_factor ? limits(t.limits) : '–'])));
   if (!tenants.length) table.tBodies[0].append(line(table, 'none yet; create one with: coordinator tenant create NAME', 'dim'));
-  if (tenants.length > rest) table.tBodies[0].append(line(table, `and ${tenants.length - rest} more`, 'dim'));
+  if (tenants.length >= maxTenants) table.tBodies[0].append(line(table, 'for all tenants: coordinator tenant list', 'dim'));
+  [...table.querySelectorAll('a')].find((a) => a.textContent === focused)?.focus({ preventScroll: true });
 }
 
 function showRejections(rejections) {
@@ -149,14 +150,9 @@ $('requests-tenant').addEventListener('change', showRequests);
 
 // follow reads the stream, and reconnects when it ends.
 async function follow() {
-  for (let backoff = 500; ; backoff = Math.min(backoff * 2, 5000)) {
+  for (let backoff = 500; !signedOut(); backoff = Math.min(backoff * 2, 5000)) {
     try {
-      const response = await fetch('/console/events', { headers: headers() });
-      if (response.status === 401 || response.status === 403) {
-        askForToken((await response.json()).error, follow);
-        return;
-      }
-      if (!response.ok) throw new Error((await response.json()).error);
+      const response = await request('console/events');
       const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
       let text = '';
       fresh = true;
@@ -182,5 +178,32 @@ async function follow() {
   }
 }
 
+// begin asks what the token permits, and offers those views.
+async function begin() {
+  try {
+    session = await read('console/session');
+  } catch (error) {
+    if (error.status === 403) askForToken(error.message);
+    showFindings([{ severity: 2, what: error.message, means: 'This page tries again.' }]);
+    if (!signedOut()) setTimeout(begin, 2000);
+    return;
+  }
+  session.grants ??= [];
+  if (!session.status && !session.grants.length) {
+    askForToken('This token names no tenant, and has neither the role admin nor monitor.');
+    return;
+  }
+  useSession(session);
+  $('verdict').hidden = $('footer').hidden = !session.status;
+  $('key-card').hidden = !session.replicas;
+  $('no-data').hidden = session.grants.length > 0;
+  const streamed = () => {};
+  offer({
+    ...(session.status && { overview: streamed, tenants: streamed, diagnosis: session.replicas ? showReplicas : streamed }),
+    ...(session.grants.length && { data: showData }),
+  });
+  if (session.status) follow();
+}
+
 showRequests();
-follow();
+begin();

@@ -1,5 +1,5 @@
 // The charts. uPlot draws them; see uplot/README.md.
-import { $, clock, duration, number } from '/console/dom.js';
+import { $, clock, duration, number } from './dom.js';
 
 const style = (name) => getComputedStyle(document.documentElement).getPropertyValue(name);
 const points = []; // as the server sends them: seconds, then the values of all lines
@@ -23,7 +23,7 @@ function data(chart) {
 }
 
 const text = (chart, value) => (typeof value === 'number' ? (value ? chart.format(value) : '0') : '–');
-const size = (target) => ({ width: target.clientWidth, height: 200 });
+const size = (target) => ({ width: target.clientWidth || 300, height: 200 });
 
 // alone returns the points without a neighbour, which no line shows.
 function alone(plot, line) {
@@ -46,7 +46,7 @@ function create(chart) {
       value: (plot, v, line, at) => text(chart, at === null ? plot.data[line].at(-1) : v),
     }))],
   }, data(chart), chart.target);
-  new ResizeObserver(() => chart.plot.setSize(size(chart.target))).observe(chart.target);
+  new ResizeObserver(() => chart.target.clientWidth && chart.plot.setSize(size(chart.target))).observe(chart.target);
   // The arrow keys move the cursor from point to point.
   chart.target.tabIndex = 0;
   chart.target.setAttribute('role', 'group');

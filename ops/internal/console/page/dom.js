@@ -54,3 +54,11 @@ export function duration(seconds) {
 
 export const clock = (millis, seconds = true) =>
   new Date(millis).toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit', ...(seconds && { second: '2-digit' }) });
+
+// timeLeft formats the time until an expiry, by the clock of the browser.
+export const timeLeft = (millis) => (millis ? duration(Math.max((millis - Date.now()) / 1000, 1)) : '–');
+
+export const limits = (l) => [
+  l.operations > 0 && `${number(l.operations)} requests/s`, l.bytes > 0 && `${bytes(l.bytes)}/s`,
+  l.concurrency > 0 && `${number(l.concurrency)} at once`, l.stored > 0 && `${bytes(l.stored)} stored`,
+].filter(Boolean).join(', ') || 'none';

@@ -1,6 +1,6 @@
 // The buttons of -dev that stop and start storage nodes.
-import { $, element } from '/console/dom.js';
-import { headers } from '/console/login.js';
+import { $, element } from './dom.js';
+import { request } from './api.js';
 
 const buttons = new Map(); // they stay in place, so that they keep the focus
 
@@ -22,8 +22,8 @@ export function showFaults(stopped) {
 
 async function press({ dataset: { node, action } }) {
   try {
-    const response = await fetch(`/dev/nodes/${encodeURIComponent(node)}/${action}`, { method: 'POST', headers: headers() });
-    $('fault-error').textContent = response.ok ? '' : (await response.json()).error;
+    await request(`dev/nodes/${encodeURIComponent(node)}/${action}`, { method: 'POST' });
+    $('fault-error').textContent = '';
   } catch (error) {
     $('fault-error').textContent = error.message;
   }

@@ -1,24 +1,19 @@
 // "Look at a key": what each replica holds, and the steps of a read.
-import { $, duration, element, fromVisible, visible } from '/console/dom.js';
-import { headers } from '/console/login.js';
-import { drawRing, nodeColor } from '/console/ring.js';
-import { drawTrace } from '/console/trace.js';
+import { $, duration, element, fromVisible } from './dom.js';
+import { request } from './api.js';
+import { drawRing, nodeColor } from './ring.js';
+import { drawTrace } from './trace.js';
+import { go, link } from './views.js';
 
 const post = (path, question, signal) =>
-  fetch(path, { method: 'POST', headers: headers({ 'Content-Type': 'application/json' }), body: JSON.stringify(question), signal });
-
-// ask returns the response to a question, or throws the coordinator's error.
-export async function ask(path, question) {
-  const response = await post(path, question).catch(() => { throw new Error('The coordinator does not respond.'); });
-  const body = await response.json();
-  if (!response.ok) throw new Error(body.error);
-  return body;
-}
+  request(path, { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(question), signal });
+const ask = async (path, question) => (await post(path, question)).json();
 
 let shown, watch; // the question whose response is shown, and what ends the watch of its key
 
-// lookAt shows a key, whose name is in visible form. An empty name closes the view.
-export async function lookAt(tenant, name) {
+// showReplicas shows a key, whose name is in visible form. An empty name closes the view.
+export async function showReplicas({ tenant = 'default', key: name = '' } = {}) {
+  $('key-tenant').value = tenant;
   watch?.abort();
   $('key-key').value = name;
   $('key-error').textContent = $('trace').textContent = '';
@@ -32,7 +27,7 @@ export async function lookAt(tenant, name) {
 async function showAgain() {
   const question = shown;
   try {
-    const body = await ask('/console/key', question);
+    const body = await ask('console/key', question);
     if (question !== shown) return;
     $('key-error').textContent = '';
     showKey(body);
@@ -49,11 +44,12 @@ async function watchKey() {
   const { signal } = watch = new AbortController();
   while (!signal.aborted) {
     try {
-      const response = await post('/console/changes', shown, signal);
-      if (response.status >= 400 && response.status < 500) return;
+      const response = await post('console/changes', shown, signal);
       const reader = response.body.getReader();
-      while (!(await reader.read()).done) if (response.ok) await showAgain();
-    } catch { /* the connection is gone */ }
+      while (!(await reader.read()).done) await showAgain();
+    } catch (error) {
+      if (error.status < 500) return;
+    }
     await new Promise((resume) => setTimeout(resume, 2000));
   }
 }
@@ -64,12 +60,17 @@ document.addEventListener('visibilitychange', () => {
   else if (shown) watchKey();
 });
 
+$('key-form').addEventListener('submit', (event) => {
+  event.preventDefault();
+  go(link('diagnosis', { tenant: $('key-tenant').value, key: $('key-key').value }));
+});
+
 $('key-trace').addEventListener('click', async () => {
   if (!$('key-form').reportValidity()) return;
   $('key-error').textContent = '';
   try {
-    const level = $('key-level').value, question = { tenant: $('tenant').value, key: fromVisible($('key-key').value), consistency: level };
-    drawTrace($('trace'), await ask('/console/trace', question), level);
+    const level = $('key-level').value, question = { tenant: $('key-tenant').value, key: fromVisible($('key-key').value), consistency: level };
+    drawTrace($('trace'), await ask('console/trace', question), level);
   } catch (error) {
     $('key-error').textContent = error.message;
     $('trace').replaceChildren();

@@ -1,5 +1,5 @@
 // The steps of a read over time.
-import { duration, element } from '/console/dom.js';
+import { duration, element } from './dom.js';
 
 // drawTrace draws a response of /console/trace.
 export function drawTrace(target, a, level) {

@@ -22,16 +22,19 @@ func TestWhatIsHotAndWhatIsLarge(t *testing.T) {
 			return nil
 		})
 	}
-	p.Run("put", "a/b/1", "12345")
-	p.Run("lease", "acquire", "a/lease", "-ttl", "1h")
-	p.Run("get", "a/b/1")
-	p.Feed(strings.NewReader(`{"then": [{"kind": "write", "key": "a/2", "text": "x"}]}`),
-		"transact", "-", "-idempotency-key", "once")
-	shows(`WRITES a/b/1 0 1 1 a/2 0 0 1$`, "top")
-	shows(`WRITES a/2 0 0 1$`, "top", "-prefix", "a/2")
-	p.Via(p.GRPC+","+p.GRPC).Expect(0, `"reads": 2`, "top", "-json")
+	// The sample misses a request for which the tenant was not cached, so each request is repeated.
+	for i := range 5 {
+		p.Run("put", "a/b/1", "12345")
+		p.Run("lease", "acquire", fmt.Sprint("a/lease", i), "-ttl", "1h")
+		p.Run("get", "a/b/1")
+		p.Feed(strings.NewReader(`{"then": [{"kind": "write", "key": "a/2", "text": "x"}]}`),
+			"transact", "-", "-idempotency-key", "once")
+	}
+	shows(`WRITES a/b/1 0 [1-5] [1-5] a/2 0 0 [1-5]$`, "top")
+	shows(`WRITES a/2 0 0 [1-5]$`, "top", "-prefix", "a/2")
+	p.Via(p.GRPC+",127.0.0.1:1").Expect(1, "a/b/1", "top")
 	shows(`SIZE default .* 14 B$`, "tenant", "list")
-	shows(`("keys_count": 2,.*){3}`, "node", "list", "-json") // The lease and the receipt are internal keys.
+	shows(`("keys_count": 2,.*){3}`, "node", "list", "-json") // The leases and the receipt are internal keys.
 
 	// The listing has several pages, and more folders than are kept.
 	var keys strings.Builder

@@ -23,6 +23,8 @@ func do(t *testing.T, ctx context.Context, actions ...chromedp.Action) {
 
 func click(selector string) chromedp.Action { return chromedp.Click(selector, chromedp.ByQuery) }
 
+func view(name string) chromedp.Action { return click("a[data-view=" + name + "]") }
+
 func enter(field, text string) chromedp.Action {
 	return chromedp.SendKeys("#browse [name="+field+"]", text, chromedp.ByQuery)
 }
@@ -36,12 +38,12 @@ func says(t *testing.T, ctx context.Context, selector, text string) {
 // listsOrders waits until the listing has exactly the orders from first to last, which may descend.
 func listsOrders(t *testing.T, ctx context.Context, first, last int) {
 	t.Helper()
-	want := fmt.Sprintf("order/%02d", first)
+	want := fmt.Sprintf("%02d", first)
 	for i := first; i != last; {
 		i += min(max(last-i, -1), 1)
-		want += fmt.Sprintf(",order/%02d", i)
+		want += fmt.Sprintf(",%02d", i)
 	}
-	waitFor(t, ctx, fmt.Sprintf(`[...document.querySelectorAll('#browse-card:not([aria-busy=true]) #keys button')].map((b) => b.textContent).join() === %q`, want))
+	waitFor(t, ctx, fmt.Sprintf(`[...document.querySelectorAll('#browse-card:not([aria-busy=true]) #keys a')].map((b) => b.textContent).join() === %q`, want))
 }
 
 func TestKeyBrowser(t *testing.T) {
@@ -54,7 +56,7 @@ func TestKeyBrowser(t *testing.T) {
 {"key":"large","value":%q}
 {"key":%q,"value":%[3]q}
 `, markup, strings.Repeat("x", 5000), "long"+strings.Repeat("g", 1000))
-	for i := range 45 {
+	for i := range 60 {
 		keys += fmt.Sprintf(`{"key":"order/%02d","value":"%[1]d items"}`+"\n", i)
 	}
 	file := filepath.Join(t.TempDir(), "keys.jsonl")
@@ -63,46 +65,33 @@ func TestKeyBrowser(t *testing.T) {
 	}
 	client(t, "load", "-addr", grpc, file)
 	client(t, "keys", "-addr", grpc, "-reverse") // This command fails until the nodes have their index.
-	ctx := browse(t, "http://"+ops+"/", 1280, 1500, "light")
+	ctx := browse(t, "http://"+ops+"/#data", 1280, 1500, "light")
 	noMarkup := func() {
 		t.Helper()
 		if evaluate[bool](t, ctx, `!!document.getElementById('markup')`) {
 			t.Error("a name or a value has become markup")
 		}
 	}
-	for _, row := range []string{
-		markup + "\tstring\t19 B\t" + markup, "binary\tstring\t2 B\thexadecimal 00ff", `{"name":"Ada"}`, "large\tstring\t–\tover 4 KiB", "\t1004 B\tlong" + strings.Repeat("g", 116) + "…",
-	} {
-		says(t, ctx, "#keys tr", row)
+	for key, text := range map[string]string{"binary": "00 ff", "hash": `"name": "Ada"`} {
+		do(t, ctx, click("#keys [data-key="+key+"]"))
+		says(t, ctx, "#value", text)
+		waitFor(t, ctx, `document.getElementById('edit').hidden`)
 	}
-	do(t, ctx, click("#keys button"), chromedp.Reload())
-	says(t, ctx, "#copies pre", markup)
+	says(t, ctx, "#keys tr", "5000 B")
+	do(t, ctx, click("#keys [data-key]"), chromedp.Reload())
+	says(t, ctx, "#value", markup)
 	noMarkup()
 	inspect(t, ctx, "keys")
 
-	// Pages follow each other in both directions, also after a reload and in the browser's history.
-	do(t, ctx, enter("prefix", "order/\r"))
-	listsOrders(t, ctx, 0, 19)
-	do(t, ctx, click("#next"))
-	listsOrders(t, ctx, 20, 39)
-	link := evaluate[string](t, ctx, `location.href`)
-	do(t, ctx, click("#next"), chromedp.Reload())
-	listsOrders(t, ctx, 40, 44)
-	waitFor(t, ctx, `document.getElementById('next').disabled`)
-	do(t, ctx, click("#back"))
-	listsOrders(t, ctx, 20, 39)
+	do(t, ctx, click("#keys .folder"))
+	listsOrders(t, ctx, 0, 49)
+	do(t, ctx, click("#more"))
+	listsOrders(t, ctx, 0, 59)
 	do(t, ctx, chromedp.Evaluate(`history.back()`, nil))
-	listsOrders(t, ctx, 40, 44)
-	do(t, ctx, chromedp.Navigate("about:blank"), chromedp.Navigate(link))
-	listsOrders(t, ctx, 20, 39)
-	says(t, ctx, "#back", "First page")
-
+	says(t, ctx, "#value", markup)
+	do(t, ctx, enter("prefix", "order/\r"), click("#range summary"))
 	do(t, ctx, enter("start", "order/10"), enter("end", "order/35"), click("#reverse input"))
-	listsOrders(t, ctx, 34, 15)
-	do(t, ctx, click("#next"))
-	listsOrders(t, ctx, 14, 10)
-	do(t, ctx, click("#keys button"))
-	says(t, ctx, "#copies pre", "14 items")
+	listsOrders(t, ctx, 34, 10)
 	do(t, ctx, enter("prefix", "none"))
 	says(t, ctx, "#browse-empty", "No keys match.")
 
@@ -136,10 +125,10 @@ func TestKeyBrowserBeforeAnUpgrade(t *testing.T) {
 	client(t, "get", "-addr", grpc, "-tenant", "shop", "plain")
 	ctx := launch(t) // The function visit would fail on the responses with errors.
 	do(t, ctx, chromedp.EmulateViewport(1280, 1500), chromedp.Navigate("http://"+ops+"/#tenant=shop"))
-	says(t, ctx, "#keys tr", `\x01db\x023plain`)
-	says(t, ctx, "#unordered", "not in order")
+	says(t, ctx, "#keys tr", "plain")
+	says(t, ctx, "#unordered", "upgrade finish")
 	picture(t, ctx, "unordered")
-	do(t, ctx, click("#reverse input"))
+	do(t, ctx, click("#range summary"), click("#reverse input"))
 	says(t, ctx, "#browse-error", "coordinator upgrade finish")
 	waitFor(t, ctx, `!document.getElementById('keys').checkVisibility()`)
 	do(t, ctx, enter("tenant", "x"))

@@ -117,7 +117,7 @@ func profile(t *testing.T) string {
 func browse(t *testing.T, url string, width, height int64, colours string) context.Context {
 	t.Helper()
 	return visit(t, url, chromedp.EmulateViewport(width, height), scheme(colours), chromedp.Navigate(url),
-		chromedp.WaitVisible("#verdict .good, #verdict .warn, #verdict .bad", chromedp.ByQuery))
+		chromedp.WaitReady("#verdict .good, #verdict .warn, #verdict .bad", chromedp.ByQuery))
 }
 
 // launch starts a browser.
@@ -197,11 +197,11 @@ func scheme(name string) chromedp.Action {
 }
 
 // picture saves a screenshot of the first view in the directory CONSOLE_PICTURES, if
-// it is set. Those in ops/docs/console were made in this way.
+// it is set. Those in ops/docs/console were made in this way. Those of phones need CONSOLE_NARROW too.
 func picture(t *testing.T, ctx context.Context, name string) {
 	t.Helper()
 	dir := os.Getenv("CONSOLE_PICTURES")
-	if dir == "" {
+	if dir == "" || strings.HasSuffix(name, "-narrow") && os.Getenv("CONSOLE_NARROW") == "" {
 		return
 	}
 	var shot []byte

@@ -29,6 +29,7 @@ func TestButtonStopsAndStartsANode(t *testing.T) {
 	press("start")
 	allIsWell(t, ctx)
 	waitFor(t, ctx, `document.querySelector('[data-total="delivered"]').textContent === '1'`)
+	do(t, ctx, view("diagnosis"))
 	if !evaluate[bool](t, ctx, `[...document.querySelectorAll('.totals dt')].every((e) => e.offsetTop === e.nextElementSibling.offsetTop)`) {
 		t.Error("a total is not next to its name")
 	}

@@ -58,10 +58,11 @@ func inspect(t *testing.T, ctx context.Context, state string) {
 			t.Errorf("%s, %s: axe finds\n%s", state, colours, found)
 		}
 	}
-	if err := chromedp.Run(ctx, chromedp.EmulateViewport(390, 844)); err != nil {
+	if err := chromedp.Run(ctx, chromedp.EmulateViewport(400, 844)); err != nil {
 		t.Fatal(err)
 	}
 	checkWidth(t, ctx)
+	picture(t, ctx, state+"-narrow")
 	if err := chromedp.Run(ctx, chromedp.EmulateViewport(1280, 800)); err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ func TestKeyOnThreeReplicas(t *testing.T) {
 		scheme        string
 	}{{"light-wide", 1400, 1000, "light"}, {"dark-wide", 1400, 1000, "dark"}, {"light-narrow", 390, 844, "light"}, {"dark-narrow", 390, 844, "dark"}} {
 		t.Run(look.name, func(t *testing.T) {
-			ctx := browse(t, "http://"+ops+"/", look.width, look.height, look.scheme)
+			ctx := browse(t, "http://"+ops+"/#diagnosis", look.width, look.height, look.scheme)
 			// Like an operator.
 			if err := chromedp.Run(ctx, chromedp.SendKeys("#key-key", "cart\r", chromedp.ByQuery), chromedp.WaitVisible("#copies .copy", chromedp.ByQuery)); err != nil {
 				t.Fatal(err)
@@ -76,7 +76,7 @@ func TestShownKeyIsUpdated(t *testing.T) {
 	grpc, ops := freeAddress(t), freeAddress(t)
 	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops)
 	client(t, "put", "-addr", grpc, "cart", "first")
-	ctx := browse(t, "http://"+ops+"/", 1400, 1000, "light")
+	ctx := browse(t, "http://"+ops+"/#diagnosis", 1400, 1000, "light")
 	shows := func(value string) {
 		t.Helper()
 		waitFor(t, ctx, fmt.Sprintf(`[...document.querySelectorAll('#copies pre')].filter((e) => e.textContent === %q).length === 3`, value))
@@ -107,7 +107,7 @@ func TestUnusualKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	client(t, "load", "-addr", grpc, file)
-	ctx := browse(t, "http://"+ops+"/", 1280, 800, "light")
+	ctx := browse(t, "http://"+ops+"/#data", 1280, 800, "light")
 	for label, want := range map[string][]string{
 		`\x01%\x02%FF`:  {"not text"},
 		`a\x0ab`:        {"line break"},
@@ -116,8 +116,12 @@ func TestUnusualKeys(t *testing.T) {
 		`a\x5cu{202e}b`: {"its escape"},
 		`user`:          {"hash", `{"name":"Ada"}`, "2100-01-01 00:00:00Z"},
 	} {
-		button := fmt.Sprintf(`[...document.querySelectorAll('#keys button')].find((b) => b.textContent === %q)`, label)
-		waitFor(t, ctx, button+`?.dispatchEvent(new Event('click')) === true`)
+		button := fmt.Sprintf(`[...document.querySelectorAll('#keys a')].find((b) => b.textContent === %q)`, label)
+		do(t, ctx, view("data"))
+		waitFor(t, ctx, "!!"+button)
+		do(t, ctx, chromedp.Evaluate(button+".click()", nil))
+		says(t, ctx, "#value-card", want[0])
+		do(t, ctx, click("#replicas"))
 		for _, text := range want {
 			waitFor(t, ctx, fmt.Sprintf(`document.getElementById('copies').textContent.includes(%q)`, text))
 		}

@@ -42,6 +42,8 @@ const attempts = `(async (addresses) => {
       send(at + '/v1/tenants', { mode: 'no-cors', method: 'POST', body: JSON.stringify({ tenant_id: 'created' }) }),
       send(at + '/console/key', { method: 'POST', body: JSON.stringify({ tenant: 'default', key: 'secret' }) }),
       send(key + 'secret', { method: 'DELETE' }),
+      ...['GET', 'PUT', 'DELETE'].map((method) => send(at + '/console/v1/tenants/default/keys/secret', { method })),
+      embed('script', at + '/console/v1/tenants/default/keys/secret'),
       embed('script', key + 'secret'))
   }
   await Promise.all(all)

@@ -75,7 +75,7 @@ maintenance { bytes_per_second = 4000 }
 	waitFor(t, ctx, `['p95', 'hints'].every((name) => [...document.querySelectorAll('#nodes th')].some((th) => th.textContent === name))`)
 	waitFor(t, ctx, `document.getElementById('coordinators').textContent.includes('coordinator-1 (this one)')`)
 	waitFor(t, ctx, `/^[1-9].* kB$/.test(document.querySelector("#tenants td:nth-child(2)").textContent)`)
-	if !evaluate[bool](t, ctx, `document.getElementById('key-form').hidden && document.getElementById('browse-card').hidden`) {
+	if !evaluate[bool](t, ctx, `document.getElementById('key-card').hidden && document.querySelector('a[data-view=data]').hidden`) {
 		t.Error("keys are shown without a token")
 	}
 	inspect(t, ctx, "healthy")
@@ -91,12 +91,21 @@ maintenance { bytes_per_second = 4000 }
 	if err := exec.Command(binary, "put", "-addr", grpc, "-tenant", "bank", "-consistency", "all", "account", "7").Run(); err == nil {
 		t.Error("a write to all nodes succeeds")
 	}
+	do(t, ctx, view("diagnosis"))
 	tenants := `[...new Set([...document.querySelectorAll('#requests td[data-title=tenant]')].map((e) => e.textContent))].join()`
 	waitFor(t, ctx, tenants+`.includes('bank')`)
 	if err := chromedp.Run(ctx, chromedp.Focus("#requests-tenant", chromedp.ByQuery), chromedp.SendKeys("#requests-tenant", "bank", chromedp.ByQuery)); err != nil {
 		t.Fatal(err)
 	}
 	waitFor(t, ctx, tenants+` === 'bank'`)
+	inspect(t, ctx, "diagnosis")
+	// No word of the short columns is broken.
+	waitFor(t, ctx, `[...document.querySelectorAll('#requests :is(th, td):not(.long)')].every((cell) => {
+		const range = new Range();
+		range.selectNodeContents(cell);
+		return range.getClientRects().length === 1;
+	})`)
+	do(t, ctx, view("overview"))
 	inspect(t, ctx, "node-down")
 	storage(2)
 	allIsWell(t, ctx)

@@ -85,7 +85,8 @@ func (c *grpcClient) requests() (all []request) {
 		switch {
 		case name == "ListCoordinators":
 			r.scope = ofSession
-		case name == "GetTenant", name == "GetTenantLimits", name == "WatchKeys", name == "Explain":
+		case name == "GetTenant", name == "GetTenantLimits", name == "WatchKeys", name == "Explain",
+			name == "ListHotKeys":
 			r.scope = ofTenant
 		case operation == entry.OperationAdmin:
 			r.scope = ofCluster

@@ -111,6 +111,8 @@ var httpExamples = map[string]struct {
 	"list-leases":            {ofKeys, "?prefix={key}", ""},
 	"watch-keys":             {ofTenant, "?prefix={key}", ""},
 	"get-tenant":             {ofTenant, "", ""},
+	"get-tenant-limits":      {ofTenant, "", ""},
+	"list-hot-keys":          {ofTenant, "?prefix={key}", ""},
 	"create-tenant":          {ofCluster, "", `{"tenant_id":"{tenant}"}`},
 	"set-replication-factor": {ofCluster, "", `{"replication_factor":3}`},
 	"add-storage-node":       {ofCluster, "", `{"node_id":"n1","host":"n1","port":1}`},

@@ -1,0 +1,28 @@
+// JSON with indentation and colours. The text is never decoded and encoded again, which would round large numbers.
+import { element } from './dom.js';
+
+const maxDepth = 40;
+
+// formatJSON returns the formatted text as elements, or undefined unless it is a JSON object or array.
+export function formatJSON(text) {
+  try {
+    if (!(JSON.parse(text) instanceof Object)) return undefined;
+  } catch {
+    return undefined;
+  }
+  const out = new DocumentFragment(), tokens = text.match(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[\w.+-]+|\S/g);
+  let depth = 0;
+  const newLine = (by) => {
+    depth += by;
+    return `\n${'  '.repeat(Math.min(depth, maxDepth))}`;
+  };
+  tokens.forEach((token, i) => {
+    const kind = tokens[i + 1] === ':' ? 'name' : token[0] === '"' ? 'string' : 'literal';
+    if (token === '{' || token === '[') out.append(token + newLine(1));
+    else if (token === '}' || token === ']') out.append(newLine(-1) + token);
+    else if (token === ',') out.append(token + newLine(0));
+    else if (token === ':') out.append(': ');
+    else out.append(element('span', { class: `json-${kind}` }, token));
+  });
+  return out;
+}

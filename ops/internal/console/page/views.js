@@ -1,0 +1,40 @@
+// Views and their links. The state is in the fragment of the URL, as in #data?tenant=shop&key=cart.
+import { query } from './api.js';
+import { $ } from './dom.js';
+
+let views = {};
+
+export const state = () => Object.fromEntries(new URLSearchParams(location.hash.replace(/^#(\w+(\?|$))?/, '')));
+export const link = (view, parameters) => `#${view}?${query(parameters)}`;
+
+export function currentView() {
+  const name = location.hash.match(/^#(\w+)(\?|$)/)?.[1] ?? (location.hash && 'data'); // Links of 0.2.0 name no view.
+  return Object.hasOwn(views, name) ? name : Object.keys(views)[0];
+}
+
+export function go(hash, replace) {
+  history[replace || hash === location.hash ? 'replaceState' : 'pushState'](null, '', hash);
+  show();
+}
+
+function show() {
+  const view = currentView();
+  document.title = `PairDB ${view}`;
+  document.body.dataset.view = view;
+  for (const a of $('views').children) {
+    const name = a.dataset.view;
+    a.hidden = !views[name];
+    a.ariaCurrent = name === view ? 'page' : null;
+    $(`${name}-view`).hidden = name !== view;
+    if (name === view) a.href = link(view, state()); // A view opens as it was left.
+  }
+  for (const [name, update] of Object.entries(views)) update(name === view ? state() : undefined);
+}
+
+// offer shows the views that the token permits. Each has a function that gets its state, or nothing while it is hidden.
+export function offer(permitted) {
+  views = permitted;
+  $('views').hidden = false;
+  addEventListener('hashchange', show);
+  show();
+}

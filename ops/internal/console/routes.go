@@ -1,0 +1,71 @@
+package console
+
+import (
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/pairdb/coordinator/rpc/auth"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// route is a handler with the role that its caller needs.
+type route struct {
+	role  string
+	serve http.HandlerFunc
+}
+
+// anyRole admits every valid token.
+const anyRole = ""
+
+// routes returns all routes but those of the page's files, by pattern.
+func (c *Console) routes() map[string]route {
+	// The HTTP API applies its own rules. The ops port gets only those of its routes that the page uses.
+	api := route{anyRole, c.withKeys(http.StripPrefix("/console", c.options.API).ServeHTTP)}
+	return map[string]route{
+		"GET /console/session":  {anyRole, c.serveSession},
+		"GET /console/events":   {auth.MonitorRole, c.serveEvents},
+		"POST /console/key":     {auth.AdminRole, c.withKeys(c.withEngine(c.serveKey))},
+		"POST /console/changes": {auth.AdminRole, c.withKeys(c.withEngine(c.serveChanges))},
+		"POST /console/trace":   {auth.AdminRole, c.withKeys(c.withEngine(c.serveTrace))},
+
+		"GET /console/v1/tenants/{tenant}/limits":           api,
+		"GET /console/v1/tenants/{tenant}/hot-keys":         api,
+		"GET /console/v1/tenants/{tenant}/leases":           api,
+		"GET /console/v1/tenants/{tenant}/keys":             api,
+		"GET /console/v1/tenants/{tenant}/keys/{key...}":    api,
+		"PUT /console/v1/tenants/{tenant}/keys/{key...}":    api,
+		"DELETE /console/v1/tenants/{tenant}/keys/{key...}": api,
+	}
+}
+
+// Routes returns the patterns of all routes that show or change data, as http.ServeMux takes them.
+func Routes() []string { return slices.Sorted(maps.Keys(new(Console).routes())) }
+
+// withKeys calls h only where the console may show keys.
+func (c *Console) withKeys(h http.HandlerFunc) http.HandlerFunc {
+	if c.options.showsKeys() {
+		return h
+	}
+	return func(w http.ResponseWriter, _ *http.Request) {
+		writeError(w, http.StatusForbidden, "keys are shown only with authentication, or with -dev")
+	}
+}
+
+// session tells the page what to offer to its user.
+type session struct {
+	Status   bool         `json:"status"`
+	Replicas bool         `json:"replicas"` // Replicas is set if the diagnosis may show the keys of all tenants.
+	Grants   []auth.Grant `json:"grants"`
+}
+
+func (c *Console) sessionOf(r *http.Request) session {
+	caller := entry.CallOf(r.Context()).Caller
+	s := session{Status: caller.Has(auth.MonitorRole)}
+	if c.options.showsKeys() {
+		s.Replicas, s.Grants = caller.Has(auth.AdminRole), caller.Grants()
+	}
+	return s
+}
+
+func (c *Console) serveSession(w http.ResponseWriter, r *http.Request) { writeJSON(w, c.sessionOf(r)) }

@@ -1,0 +1,160 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/cdproto/runtime"
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+)
+
+// tabTo presses Tab until an element has the focus, and types there.
+func tabTo(t *testing.T, ctx context.Context, selector, keys string) {
+	t.Helper()
+	says(t, ctx, selector, "")
+	for range 100 {
+		if evaluate[bool](t, ctx, fmt.Sprintf(`document.activeElement.matches(%q)`, selector)) {
+			do(t, ctx, chromedp.KeyEvent(keys))
+			return
+		}
+		do(t, ctx, chromedp.KeyEvent(kb.Tab))
+	}
+	t.Fatalf("the keyboard does not reach %s", selector)
+}
+
+// People with different tokens use the console behind a path prefix, with the keyboard alone.
+func TestTokensAndEditsByKeyboard(t *testing.T) {
+	dir, grpc, ops := t.TempDir(), freeAddress(t), freeAddress(t)
+	var settings strings.Builder
+	token := func(flags ...string) string {
+		settings.Reset()
+		cmd := exec.Command(binary, append([]string{"token", "-dev", dir}, flags...)...)
+		cmd.Stderr = &settings
+		out, err := cmd.Output()
+		if err != nil {
+			t.Fatal(err, &settings)
+		}
+		return strings.TrimSpace(string(out))
+	}
+	file := func(name, text string) string {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return filepath.Join(dir, name)
+	}
+	admin := token("-role", "admin", "-tenant", "*")
+	_, auth, _ := strings.Cut(settings.String(), "in the configuration:\n")
+	start(t, "-listen", grpc, "-ops-listen", ops, "-config", file("c.hcl", fmt.Sprintf(`data_dir = %q
+metadata "sqlite" {}
+idempotency "cluster" {}
+storage { embedded = 3 }
+%s`, t.TempDir(), auth)))
+	run := func(args ...string) {
+		t.Helper()
+		client(t, append(args, "-addr", grpc, "-tenant", "shop", "-token-file", file("admin", admin))...)
+	}
+	run("tenant", "create", "shop")
+	run("tenant", "create", "bank")
+	run("tenant", "set-limits", "shop", "-stored-bytes", "1000000")
+	run("load", file("keys", `{"key":"secret/queue","type":"list","members":[`+strings.Repeat(`"x",`, 5000)+`"x"]}`))
+	run("put", "config/mode", "live")
+	for i, name := range strings.Fields("guests/1 saved/1 ada alan barbara donald edsger grace ken leslie radia") {
+		run("put", "carts/"+name, "-ttl", fmt.Sprint(10*i+10, "h"),
+			`{"id":9007199254740993,"customer":"`+name+`","items":["tea","scones"],"paid":false}`)
+	}
+	proxy := httptest.NewServer(http.StripPrefix("/tools/db",
+		httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: ops})))
+	t.Cleanup(proxy.Close)
+	ctx := launch(t)
+	chromedp.ListenTarget(ctx, func(event any) {
+		if e, ok := event.(*runtime.EventExceptionThrown); ok {
+			t.Errorf("the page threw: %v", e.ExceptionDetails)
+		}
+	})
+	do(t, ctx, chromedp.EmulateViewport(1280, 800), chromedp.Navigate(proxy.URL+"/tools/db/"))
+	reloadBy := func(selector string) {
+		tabTo(t, ctx, selector, "")
+		if _, err := chromedp.RunResponse(ctx, chromedp.KeyEvent("\r")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	signIn := func(token, views string) {
+		t.Helper()
+		do(t, ctx, chromedp.SetValue("#token", token, chromedp.ByQuery))
+		reloadBy("#token")
+		waitFor(t, ctx, `[...document.querySelectorAll('#views a')].filter((a) => a.checkVisibility())
+			.map((a) => a.text).join() === '`+views+`'`)
+	}
+	lacks := func(words ...string) {
+		t.Helper()
+		for _, word := range words {
+			if strings.Contains(evaluate[string](t, ctx, `document.body.innerHTML`), word) {
+				t.Errorf("the page has %q", word)
+			}
+		}
+	}
+
+	signIn(token("-tenant", "shop", "-write", "carts/", "-read", "config/"), "Data")
+	says(t, ctx, "#stored", "– of 1.0 MB")
+	tabTo(t, ctx, "#keys .folder", kb.ArrowDown+"\r")
+	tabTo(t, ctx, "#keys [data-key]", "\r")
+	says(t, ctx, "#facts", "read only")
+	says(t, ctx, "#hot", "config/mode")
+	lacks("secret/", "bank", "storage-1", "coordinator-1")
+	tabTo(t, ctx, "#path a:first-child", "\r")
+	tabTo(t, ctx, "#keys .folder", "\r")
+	says(t, ctx, "#keys", "ada")
+
+	// A new key replaces none, and an edit keeps the expiry.
+	tabTo(t, ctx, "#new", "\rada\tone\t100h\r")
+	says(t, ctx, "#value-error", "exists already")
+	tabTo(t, ctx, "#editor [name=key]", kb.End+"?..\r")
+	says(t, ctx, "#value", "one")
+	tabTo(t, ctx, "#edit", "\r two\t\r")
+	says(t, ctx, "#value", "one two")
+	says(t, ctx, "#facts", "expires in 4.2 d")
+	says(t, ctx, "#keys tr:has([aria-current])", "7 B\t4.2 d")
+
+	// Neither an edit nor a deletion touches a version that was not shown.
+	run("put", "carts/ada?..", "theirs")
+	tabTo(t, ctx, "#edit", "\r three\t\r")
+	says(t, ctx, "#value-error", "has changed")
+	tabTo(t, ctx, "#cancel", "\r")
+	says(t, ctx, "#value", "theirs")
+	run("put", "carts/ada?..", "again")
+	tabTo(t, ctx, "#delete", "\r\t\r")
+	says(t, ctx, "#value-error", "has changed")
+	tabTo(t, ctx, "#reload", "\r")
+	says(t, ctx, "#value", "again")
+	tabTo(t, ctx, "#delete", "\r\t\r")
+	waitFor(t, ctx, `!document.getElementById('keys').textContent.includes('?..')`)
+	tabTo(t, ctx, "#new", "\r")
+	inspect(t, ctx, "editor")
+
+	reloadBy("#logout")
+	signIn(token("-role", "monitor"), "Overview,Tenants,Diagnosis")
+	tabTo(t, ctx, "a[data-view=tenants]", "\r")
+	says(t, ctx, "#tenants", "bank")
+	lacks("secret/")
+
+	reloadBy("#logout")
+	signIn(admin, "Overview,Data,Tenants,Diagnosis")
+	says(t, ctx, "#collections", "secret/queue")
+	inspect(t, ctx, "tenants")
+	tabTo(t, ctx, "#tenants a[href$=shop]", "\r")
+	tabTo(t, ctx, "#keys .folder", "\r")
+	tabTo(t, ctx, "#keys [data-key]", "\r")
+	says(t, ctx, "#value", "{\n  \"id\": 9007199254740993,\n")
+	says(t, ctx, "#stored", "kB of 1.0 MB")
+	picture(t, ctx, "data")
+}
