@@ -44,8 +44,9 @@ from ._errors import (
     Unauthenticated,
     Unavailable,
 )
-from ._keys import Stat, WriteResult
+from ._keys import WriteResult
 from ._lease import AsyncLease, LeaseHolder
+from ._listing import Stat
 from ._session import Consistency
 from ._transact import AsyncTransaction
 from ._watch import Change, Mirror, WatchUpdate

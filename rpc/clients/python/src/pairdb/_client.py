@@ -9,7 +9,7 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, cont
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from . import _batches, _commit, _keys, _lease, _transact, _watch
+from . import _batches, _commit, _keys, _lease, _listing, _transact, _watch
 from ._addresses import TLS, Address, File
 from ._arguments import check
 from ._blocking_driver import BlockingDriver, run
@@ -127,10 +127,10 @@ class AsyncClient(_Base):
     put_many = _awaiting(_batches.put_many)
     commit = _awaiting(_commit.commit)
     transact = _awaiting(_transact.transact)
-    range = _method(_keys.range_)
-    keys = _method(_keys.keys)
-    stats = _method(_keys.stats)
-    stat = _awaiting(_keys.stat)
+    range = _method(_listing.range_)
+    keys = _method(_listing.keys)
+    stats = _method(_listing.stats)
+    stat = _awaiting(_listing.stat)
     watch = _method(_watch.watch)
     mirror = _method(_watch.mirror)
     lease = _method(_lease.lease)
@@ -219,10 +219,10 @@ class Client(_Base):
     get_many = _blocking(_batches.get_many)
     put_many = _blocking(_batches.put_many)
     commit = _blocking(_commit.commit)
-    range = _adapted(_keys.range_, _iterate)
-    keys = _adapted(_keys.keys, _iterate)
-    stats = _adapted(_keys.stats, _iterate)
-    stat = _blocking(_keys.stat)
+    range = _adapted(_listing.range_, _iterate)
+    keys = _adapted(_listing.keys, _iterate)
+    stats = _adapted(_listing.stats, _iterate)
+    stat = _blocking(_listing.stat)
     watch = _adapted(_watch.watch, _iterate)
     mirror = _entering(_watch.mirror, lambda mirror: mirror)
     lease = _entering(_lease.lease, Lease)

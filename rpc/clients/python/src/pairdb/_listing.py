@@ -1,0 +1,142 @@
+"""Listings of keys, values and metadata."""
+
+import math
+from collections.abc import AsyncGenerator, Callable
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from typing import Any
+
+from ._codec import T
+from ._entry import Duration, Entry, decode_entry, expiry
+from ._errors import InvalidRequest, error_for
+from ._http import Request, Response
+from ._session import Session
+
+_FIRST_PAGE_SIZE, _PAGE_GROWTH, _PAGE_SIZE = 16, 8, 1000
+_Item = Callable[[str, Any], T]
+
+
+@dataclass(frozen=True, slots=True)
+class Stat:
+    """A key without its value, or a folder, which has only a name."""
+
+    key: str
+    version: str = ""
+    size: int = 0
+    """The length of the value in bytes."""
+    expires_at: datetime | None = None
+    folder: bool = False
+
+
+def range_(
+    session: Session,
+    prefix: str = "",
+    *,
+    start: str = "",
+    end: str = "",
+    after: str = "",
+    reverse: bool = False,
+    limit: int | None = None,
+    metadata: bool = False,
+    timeout: Duration | None = None,
+) -> AsyncGenerator[Entry, None]:
+    """Iterate over the entries with a prefix, from `start` up to but excluding `end`, in the order of the keys' bytes.
+
+    `reverse` lists the same range from its end. Pages are fetched as needed, each within `timeout`, so a range is
+    not a snapshot. `after` leaves out the keys up to that one, in the direction of the listing. The entries have a
+    version and an expiry time only with `metadata`.
+    """
+    query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse, "include_values": True}
+    query |= {"after": after or None, "include_metadata": metadata or None}
+    return _list(session, query, limit, timeout, partial(decode_entry, session.codec))
+
+
+def keys(
+    session: Session,
+    prefix: str = "",
+    *,
+    start: str = "",
+    end: str = "",
+    after: str = "",
+    delimiter: str = "",
+    reverse: bool = False,
+    limit: int | None = None,
+    timeout: Duration | None = None,
+) -> AsyncGenerator[str, None]:
+    """Iterate like `range`, but over the keys alone.
+
+    Keys that contain `delimiter` after the prefix are replaced by their folder, which ends with that delimiter.
+    """
+    query: dict[str, object] = {"prefix": prefix, "start": start, "end": end, "reverse": reverse}
+    query |= {"after": after or None, "delimiter": delimiter or None}
+    return _list(session, query, limit, timeout, lambda name, _: name)
+
+
+def stats(
+    session: Session,
+    prefix: str = "",
+    *,
+    start: str = "",
+    end: str = "",
+    after: str = "",
+    delimiter: str = "",
+    reverse: bool = False,
+    limit: int | None = None,
+    timeout: Duration | None = None,
+) -> AsyncGenerator[Stat, None]:
+    """Iterate like `keys`, but with the version, size and expiry time of each key."""
+    query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse, "include_metadata": True}
+    query |= {"after": after or None, "delimiter": delimiter or None}
+    return _list(session, query, limit, timeout, _stat)
+
+
+async def stat(session: Session, key: str, *, timeout: Duration | None = None) -> Stat | None:
+    """Return the version, size and expiry time of a key at quorum, or None if the key has no value."""
+    if not key:
+        raise InvalidRequest("the key is empty")
+    # No key contains NUL, so the range has only this key.
+    found = [item async for item in stats(session, key, end=key + "\x01", timeout=timeout)]
+    return found[0] if found else None
+
+
+def _stat(name: str, body: Any) -> Stat:
+    return Stat(name, body["version"], body["size"], expiry(body["expires_at_ms"])) if body else Stat(name, folder=True)
+
+
+def _rows(query: dict[str, object], page: Any) -> list[tuple[str, Any]]:
+    """Return the keys and folders of a page in order, each with what the page says about it."""
+    # An older coordinator ignores the options that it lacks, and each page may come from another coordinator.
+    ignored = any(page.get(name) != query.get(name) for name in ("after", "delimiter"))
+    if ignored or (query.get("include_metadata") and page["keys"] and "metadata" not in page):
+        raise error_for("UPGRADE_UNFINISHED", "after, delimiter and metadata need coordinators of release 0.3.0")
+    bodies = page.get("metadata") or [{} for _ in page["keys"]]
+    if query.get("include_values"):
+        for i, body in enumerate(bodies):
+            body["value"], body["type"] = page["values"][i], page["types"][i] if page.get("types") else None
+    rows = list(zip(page["keys"], bodies, strict=True))
+    if page.get("prefixes"):
+        rows += [(name, None) for name in page["prefixes"]]
+        rows.sort(key=lambda row: row[0], reverse=bool(query["reverse"]))
+    return rows
+
+
+async def _list(
+    session: Session, query: dict[str, object], limit: int | None, timeout: Duration | None, item: _Item[T]
+) -> AsyncGenerator[T, None]:
+    async def parse(response: Response) -> tuple[list[T], str | None]:
+        page = response.json()
+        if not page["ordered"] and (query["start"] or query["end"] or query["reverse"] or limit):
+            raise error_for("UPGRADE_UNFINISHED", "listings have no order until `coordinator upgrade finish`")
+        return [item(*row) for row in _rows(query, page)], page.get("next_page_token")
+
+    left, token = math.inf if limit is None else limit, None
+    # The first page is small, because the caller may want only the first keys.
+    size = left if left <= _PAGE_SIZE else _FIRST_PAGE_SIZE
+    while left > 0:
+        page = {**query, "page_size": int(min(left, size)), "page_token": token}
+        entries, token = await session.call(Request("GET", "keys", page), session.due(timeout), parse)
+        for entry in entries:
+            yield entry
+        left = left - len(entries) if token else 0
+        size = min(_PAGE_GROWTH * size, _PAGE_SIZE)
