@@ -121,7 +121,7 @@ func (g *benchCommand) run(ctx context.Context, _ *cli.Command) error {
 
 // deleteKeys deletes the keys of this run.
 func (g *benchCommand) deleteKeys(ctx context.Context, conn *remote.Conn) error {
-	_, err := bulk.DeletePrefix(ctx, conn, g.load.Prefix, client.WriteRequest{Tenant: g.load.Tenant}, g.out)
+	_, err := bulk.Delete(ctx, conn, g.load.Prefix, nil, client.WriteRequest{Tenant: g.load.Tenant}, g.out)
 	if err == nil || status.Code(err) == codes.NotFound { // A tenant that does not exist has no keys.
 		return nil
 	}

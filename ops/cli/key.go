@@ -130,8 +130,8 @@ func (g *keyCommands) get(ctx context.Context, cmd *cli.Command) error {
 
 func (g *keyCommands) deleteCommand() *cli.Command {
 	return &cli.Command{
-		Name: "delete", Aliases: []string{"del"}, ArgsUsage: "[KEY]", Usage: "Delete a key, or all keys with a prefix",
-		Description: `Succeeds if nothing exists. With -prefix, the keys are deleted one by one, after
+		Name: "delete", Aliases: []string{"del"}, ArgsUsage: "[KEY]...", Usage: "Delete keys, or all keys with a prefix",
+		Description: `Succeeds if nothing exists. Keys are deleted one by one, and with -prefix after
 a confirmation. If that was interrupted, run the command again to continue it.`,
 		Flags: g.conn.flags("tenant consistency idempotency-key", versionFlag(&g.version),
 			g.conn.traceFlag(), yesFlag(&g.yes),
@@ -146,8 +146,8 @@ func (g *keyCommands) delete(ctx context.Context, cmd *cli.Command) error {
 	if (g.prefix == "") == (len(args(cmd)) == 0) {
 		return wrongUsage("delete takes either the argument KEY or -prefix")
 	}
-	if g.prefix != "" {
-		return g.conn.connected(g.deletePrefix)(ctx, cmd)
+	if len(args(cmd)) != 1 {
+		return g.conn.connected(g.deleteMany)(ctx, cmd)
 	}
 	a, err := callTraced(ctx, g.conn, pb.CoordinatorServiceClient.DeleteKeyValue, &pb.DeleteKeyValueRequest{
 		TenantId: g.conn.tenant, Key: args(cmd)[0], Consistency: g.conn.consistency,
@@ -160,21 +160,22 @@ func (g *keyCommands) delete(ctx context.Context, cmd *cli.Command) error {
 		human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
 }
 
-func (g *keyCommands) deletePrefix(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
+func (g *keyCommands) deleteMany(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
+	confirmed := g.yes || g.prefix == ""
 	switch {
 	case g.version != "" || g.conn.trace:
-		return wrongUsage("-if-version and -trace need KEY instead of -prefix")
-	case !g.yes && !g.out.isTerminal(g.out.stdin):
+		return wrongUsage("-if-version and -trace need KEY instead of -prefix or several keys")
+	case !confirmed && !g.out.isTerminal(g.out.stdin):
 		return wrongUsage("-prefix needs -yes if there is no terminal for a confirmation")
 	}
-	if err := g.out.confirm(ctx, g.yes,
+	if err := g.out.confirm(ctx, confirmed,
 		fmt.Sprintf("Delete all keys of tenant %s that begin with %q?", g.conn.tenant, g.prefix)); err != nil {
 		return err
 	}
 	each := client.WriteRequest{
 		Tenant: g.conn.tenant, Level: client.Level(g.conn.consistency), IdempotencyKey: g.conn.idempotencyKey,
 	}
-	n, err := bulk.DeletePrefix(ctx, conn, g.prefix, each, g.out)
+	n, err := bulk.Delete(ctx, conn, g.prefix, args(cmd), each, g.out)
 	if err != nil {
 		return err
 	}
@@ -243,6 +244,7 @@ JSON string per line, or with either flag one object.`,
 				Usage: "list folders, which end with this `TEXT`, instead of their keys"},
 			&cli.BoolFlag{Name: "metadata", Destination: &r.Metadata, Usage: "print versions, sizes and expiries, too"},
 			&cli.BoolFlag{Name: "reverse", Destination: &r.Reverse, Usage: "list the same keys from the highest"},
+			&cli.BoolFlag{Name: "atomic", Destination: &r.Atomic, Usage: "list at one moment; fail beyond 10,000 keys"},
 			&cli.BoolFlag{Name: "values", Destination: &r.Values, Usage: "print values, too"},
 			&cli.IntFlag{Name: "limit", Destination: &r.Limit, HideDefault: true,
 				Usage: "at most this `NUMBER` of keys", Validator: func(n int) error {

@@ -37,7 +37,11 @@ printed for each step that has run. Only -json prints versions and expiry times.
           {"kind": "write", "key": "order", "text": "sent"}]}
 
 The kinds are write, delete, read and increment. A comparison has one of absent,
-present, version and text. For any bytes, use "value" in base64 instead of text.`,
+present, version and text. For any bytes, use "value" in base64 instead of text.
+
+Instead of "key", comparisons and the kinds read_range and delete_range take
+"range" with prefix, start, end, reverse and limit. read_range also takes
+include_values. {"lease": "NAME", "fencing_token": "N"} compares a lease.`,
 		Flags: g.conn.flags("tenant idempotency-key", g.conn.traceFlag()), Action: g.transact,
 	}
 }
@@ -74,19 +78,13 @@ func (g *keyCommands) transact(ctx context.Context, cmd *cli.Command) error {
 	return &exit{code: ExitCondition}
 }
 
-// printSteps prints one line for each step of a transaction.
+// printSteps prints one line for each step of a transaction, and for each key of a range that was read.
 func printSteps(w io.Writer, steps []*pb.Step, results []*pb.StepResult) error {
 	var b strings.Builder
 	for i, r := range results[:min(len(results), len(steps))] {
-		verb, value := "read", " = "+human.Text(string(r.GetValue()))
-		switch {
-		case r.GetAbsent():
+		verb, subject, value := "read", human.Word(steps[i].GetKey()), showValue(r.Value, r.Type, r.ValueOmitted)
+		if r.GetAbsent() {
 			value = " (not found)"
-		case r.GetValueOmitted():
-			value = " (the value does not fit into the response)"
-		}
-		if r.GetType() != "" {
-			value = " (" + r.GetType() + ")" + value
 		}
 		switch steps[i].GetKind() {
 		case pb.Step_KIND_WRITE:
@@ -95,11 +93,35 @@ func printSteps(w io.Writer, steps []*pb.Step, results []*pb.StepResult) error {
 			verb, value = "deleted", ""
 		case pb.Step_KIND_INCREMENT:
 			verb = "incremented"
+		case pb.Step_KIND_READ_RANGE:
+			subject, value = human.Count(int64(len(r.Entries)), "key"), ""
+		case pb.Step_KIND_DELETE_RANGE:
+			verb, subject, value = "deleted", human.Count(int64(r.Deleted), "key"), ""
+			if r.Deleted > 0 {
+				value = ", up to " + human.Word(r.LastKey)
+			}
 		}
-		fmt.Fprintf(&b, "%s %s%s\n", verb, human.Word(steps[i].GetKey()), value)
+		fmt.Fprintf(&b, "%s %s%s\n", verb, subject, value)
+		for _, e := range r.Entries {
+			if steps[i].IncludeValues {
+				value = showValue(e.Value, e.Type, e.ValueOmitted)
+			}
+			fmt.Fprintf(&b, "  %s%s\n", human.Word(e.Key), value)
+		}
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+func showValue(value []byte, collection string, omitted bool) string {
+	text := " = " + human.Text(string(value))
+	if omitted {
+		text = " (the value does not fit into the response)"
+	}
+	if collection != "" {
+		text = " (" + collection + ")" + text
+	}
+	return text
 }
 
 // readTransaction parses the file at path, or stdin if the path is "-".

@@ -38,6 +38,7 @@ type Cache struct {
 
 	mu       sync.Mutex
 	syncedAt time.Time                // The watch has reported all changes made before syncedAt.
+	staleAt  time.Time                // staleAt is when this client last deleted a range that may have cached keys.
 	listed   bool                     // listed is set once the watch has reported all existing keys.
 	evicted  bool                     // evicted is set once an existing key was evicted, so a key missing from entries may exist.
 	entries  map[string]*list.Element // Each element holds a *cached.
@@ -94,7 +95,8 @@ func (c *Cache) Age() time.Duration {
 
 // Get returns the value of a key, as Client.Get does. The caller must not change the value. Get fails with
 // ErrKeyNotFound if the key is absent. A missing or stale entry is read from a quorum. Get never
-// returns a value that is older than an earlier write of the same Client.
+// returns a value that is older than an earlier write of the same Client. So after a StepDeleteRange whose
+// Prefix overlaps that of the Cache, Get reads from a quorum until the watch confirms that no change is missing.
 func (c *Cache) Get(ctx context.Context, key string) ([]byte, error) {
 	value, read := c.lookup(key)
 	if read == nil {
@@ -115,7 +117,8 @@ func (c *Cache) Get(ctx context.Context, key string) ([]byte, error) {
 func (c *Cache) lookup(key string) (value []byte, read *cached) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.syncedAt) <= c.opts.MaxAge && strings.HasPrefix(key, c.opts.Prefix) {
+	if time.Since(c.syncedAt) <= c.opts.MaxAge && c.syncedAt.After(c.staleAt) &&
+		strings.HasPrefix(key, c.opts.Prefix) {
 		at := c.entries[key]
 		if at == nil && c.listed && !c.evicted {
 			return nil, nil
@@ -231,6 +234,15 @@ func (c *Cache) wrote(key, version string) {
 	}
 	c.recent.MoveToFront(c.store(e))
 	c.evict()
+}
+
+// deletedRange records a StepDeleteRange by this client, whose response does not name the keys.
+func (c *Cache) deletedRange(r Range) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if strings.HasPrefix(r.Prefix, c.opts.Prefix) || strings.HasPrefix(c.opts.Prefix, r.Prefix) {
+		c.staleAt = time.Now()
+	}
 }
 
 // store replaces the entry of a key.

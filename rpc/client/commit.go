@@ -23,7 +23,7 @@ type TransactRequest struct {
 	IdempotencyKey string
 }
 
-// Comparison tests a key before a transaction's operations run. IfAbsent, IfPresent, IfVersion and IfValue create one.
+// Comparison tests a key, a range or a lease before a transaction's steps run. The functions named If... create one.
 type Comparison struct{ message *coordinatorpb.Comparison }
 
 // IfAbsent holds if the key has no value.
@@ -46,6 +46,11 @@ func IfValue(key string, value []byte) Comparison {
 	return Comparison{&coordinatorpb.Comparison{Key: key, Test: &coordinatorpb.Comparison_Value{Value: value}}}
 }
 
+// IfLease holds if the lease still has this fencing token: the lease was neither released nor given to another holder.
+func IfLease(name string, token int64) Comparison {
+	return Comparison{&coordinatorpb.Comparison{Lease: name, FencingToken: token}}
+}
+
 // StepKind says what one operation of a transaction (a Step) does.
 type StepKind int32
 
@@ -55,6 +60,9 @@ const (
 	StepDelete    = StepKind(coordinatorpb.Step_KIND_DELETE)
 	StepRead      = StepKind(coordinatorpb.Step_KIND_READ)
 	StepIncrement = StepKind(coordinatorpb.Step_KIND_INCREMENT)
+
+	StepReadRange   = StepKind(coordinatorpb.Step_KIND_READ_RANGE)
+	StepDeleteRange = StepKind(coordinatorpb.Step_KIND_DELETE_RANGE)
 )
 
 // Step is one operation of a transaction. A step sees the changes of earlier steps. The fields have the same
@@ -73,7 +81,13 @@ type Step struct {
 	Delta    int64
 	Min, Max *int64
 	Initial  int64
+
+	// Range replaces Key in StepReadRange, and in StepDeleteRange, which needs a Prefix, a Start or an End.
+	Range  Range
+	Values bool // Values asks StepReadRange for the values.
 }
+
+func (s Step) writes() bool { return s.Kind != StepRead && s.Kind != StepReadRange }
 
 // TransactResult is the response to a transaction.
 type TransactResult struct {
@@ -87,9 +101,29 @@ type StepResult struct {
 	Absent    bool
 	Value     []byte
 	Omitted   bool      // Omitted means that Value exceeded the response's limit: 4 MiB, or 64 KiB with an idempotency key.
-	Version   string    // Version is empty if the transaction changed the key before this read.
+	Version   string    // Version is empty if the transaction changed the key or the range before this read.
 	ExpiresAt time.Time // ExpiresAt is zero if the value never expires.
 	Type      string    // Type is empty for a string, or else hash, set, zset or list.
+
+	Entries []Entry // Entries is what StepReadRange has found, in the range's order.
+	Deleted int     // Deleted counts the keys of StepDeleteRange.
+	LastKey string  // LastKey is the last key that was read or deleted. The next higher key is LastKey + "\x01".
+}
+
+func (s Step) result(m *coordinatorpb.StepResult) StepResult {
+	entries := slices.Grow([]Entry(nil), len(m.Entries))
+	for _, e := range m.Entries {
+		if s.Values && !e.ValueOmitted && e.Value == nil {
+			e.Value = []byte{}
+		}
+		entries = append(entries, Entry{
+			Key: e.Key, Value: e.Value, Omitted: e.ValueOmitted,
+			Version: e.Version, ExpiresAt: expiry(e.ExpiresAtMs), Type: e.Type,
+		})
+	}
+	return StepResult{
+		m.Absent, m.Value, m.ValueOmitted, m.Version, expiry(m.ExpiresAtMs), m.Type, entries, int(m.Deleted), m.LastKey,
+	}
 }
 
 // Commit runs a transaction atomically: either all steps take effect at one moment, or no step does.
@@ -101,7 +135,7 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 		},
 	}
 	kind := coordinatorpb.PipelineOperation_KIND_READ
-	if slices.ContainsFunc(slices.Concat(req.Then, req.Otherwise), func(s Step) bool { return s.Kind != StepRead }) {
+	if slices.ContainsFunc(slices.Concat(req.Then, req.Otherwise), Step.writes) {
 		kind = coordinatorpb.PipelineOperation_KIND_UNSPECIFIED
 	}
 	key, failed := req.fill(rpc.request)
@@ -120,14 +154,16 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 	if result.Matched {
 		ran = req.Then
 	}
-	for _, r := range rpc.response.Results {
-		result.Results = append(result.Results, StepResult{
-			r.Absent, r.Value, r.ValueOmitted, r.Version, expiry(r.ExpiresAtMs), r.Type,
-		})
+	for i, r := range rpc.response.Results[:min(len(rpc.response.Results), len(ran))] {
+		result.Results = append(result.Results, ran[i].result(r))
 	}
 	for _, cache := range *c.caches.Load() {
 		for _, s := range ran {
-			if cache.opts.Tenant == rpc.request.TenantId && s.Kind != StepRead {
+			switch {
+			case cache.opts.Tenant != rpc.request.TenantId:
+			case s.Kind == StepDeleteRange:
+				cache.deletedRange(s.Range)
+			case s.writes():
 				cache.wrote(s.Key, "")
 			}
 		}
@@ -140,7 +176,7 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 	for i, c := range r.Compare {
 		if c.message == nil {
 			return "", invalid(true,
-				fmt.Sprintf("Compare[%d] is empty, want a result of IfAbsent, IfPresent, IfVersion or IfValue", i))
+				fmt.Sprintf("Compare[%d] is empty, want a result of IfAbsent, IfEmpty, IfLease or the like", i))
 		}
 		m.Compare, key = append(m.Compare, c.message), c.message.Key
 	}
@@ -149,7 +185,10 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 			step := &coordinatorpb.Step{
 				Kind: coordinatorpb.Step_Kind(s.Kind), Key: s.Key, Value: s.Value,
 				TtlSeconds: seconds(s.TTL), KeepTtl: s.KeepTTL,
-				Delta: s.Delta, Min: s.Min, Max: s.Max, Initial: s.Initial,
+				Delta: s.Delta, Min: s.Min, Max: s.Max, Initial: s.Initial, IncludeValues: s.Values,
+			}
+			if s.Kind == StepReadRange || s.Kind == StepDeleteRange || s.Range != (Range{}) {
+				step.Range = s.Range.message()
 			}
 			if !s.ExpiresAt.IsZero() {
 				step.ExpiresAtMs = s.ExpiresAt.UnixMilli()
@@ -173,7 +212,7 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 // firstKeys returns up to maxFollowedOfCall distinct keys of a valid transaction.
 func (r *TransactRequest) firstKeys() (keys []string) {
 	add := func(key string) {
-		if len(keys) < maxFollowedOfCall && !slices.Contains(keys, key) {
+		if key != "" && len(keys) < maxFollowedOfCall && !slices.Contains(keys, key) {
 			keys = append(keys, key)
 		}
 	}

@@ -33,6 +33,9 @@ type ListRequest struct {
 	// Delimiter replaces the keys that contain it after Prefix by one entry for each folder. The name of a folder ends
 	// with the first such delimiter. A folder counts as one key towards Limit.
 	Delimiter string
+	// Atomic lists the keys at one moment, as a transaction does, and so fails beyond 10,000 keys. Atomic excludes
+	// Delimiter, and fetches the values for Metadata.
+	Atomic bool
 }
 
 // Entry is a listed key or folder. Its fields are as in ReadResult. Value and Type need ListRequest.Values, Version and
@@ -43,6 +46,7 @@ type Entry struct {
 	Type      string
 	ExpiresAt time.Time
 	Version   string
+	Omitted   bool // Omitted is as in StepResult. Only Commit omits values.
 	Size      int  // Size is the length of the value in bytes.
 	Folder    bool // Folder is set if Key names a folder. The other fields are then empty.
 }
@@ -74,6 +78,15 @@ func (c *Client) Keys(ctx context.Context, prefix string) iter.Seq2[string, erro
 // Limit fails, normally with ErrUpgradeUnfinished. So do After, Delimiter and Metadata at a coordinator before 0.3.0.
 func (c *Client) List(ctx context.Context, req ListRequest) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
+		if req.Atomic {
+			entries, err := c.listAtomically(ctx, req)
+			if err != nil {
+				yield(Entry{}, err)
+				return
+			}
+			slices.Values(entries)(func(e Entry) bool { return yield(e, nil) })
+			return
+		}
 		page := keysPage{request: req, size: firstPageKeys}
 		if req.Limit > 0 && req.Limit <= keysPerPage {
 			page.size = req.Limit

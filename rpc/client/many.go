@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +11,7 @@ import (
 	"sync"
 )
 
-// manyAtOnce is how many operations of GetMany or PutMany are in flight.
+// manyAtOnce is how many operations of GetMany, PutMany or DeleteMany are in flight.
 const manyAtOnce = 256
 
 // GetMany reads many keys at once. The result does not contain absent keys. If some reads
@@ -41,6 +42,41 @@ func (c *Client) PutMany(ctx context.Context, values map[string][]byte) error {
 		failed.written = len(values) - len(failed.Failed)
 	}
 	return err
+}
+
+// DeleteMany deletes many keys at once. Like PutMany, DeleteMany is not a transaction.
+func (c *Client) DeleteMany(ctx context.Context, keys []string) error {
+	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
+	err := many(slices.Values(keys), len(keys), func(key string) error { return c.Delete(ctx, key) })
+	if failed, ok := errors.AsType[*ManyError](err); ok {
+		failed.written = len(keys) - len(failed.Failed)
+	}
+	return err
+}
+
+// DeleteRange lists and deletes a range of any size, and returns the number of keys. The range needs a Prefix, a Start
+// or an End. Unlike StepDeleteRange, DeleteRange is not atomic: keys that are written meanwhile may stay.
+// After an error, more keys than counted may be gone, and another call continues the work.
+func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err error) {
+	if r.Prefix == "" && r.Start == "" && r.End == "" {
+		return 0, invalid(true, "the range has all keys, want a Prefix, a Start or an End")
+	}
+	list := ListRequest{Prefix: r.Prefix, Start: r.Start, End: r.End, Reverse: r.Reverse, Limit: r.Limit}
+	for page := (keysPage{request: list, size: keysPerPage}); ; {
+		failed := page.fetch(ctx, c)
+		if failed != nil || errors.As(c.DeleteMany(ctx, page.response.Keys), &failed) {
+			whole := *failed
+			whole.Outcome = cmp.Or(whole.Outcome, NotApplied)
+			if page.listed > 0 {
+				whole.Outcome = InDoubt
+			}
+			return page.listed, &whole
+		}
+		page.listed += len(page.response.Keys)
+		if page.response.NextPageToken == "" || r.Limit > 0 && page.listed >= r.Limit {
+			return page.listed, nil
+		}
+	}
 }
 
 // ManyError is the error of several operations. errors.Is examines each. errors.As finds an

@@ -2,13 +2,16 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
-	"slices"
+	"fmt"
 	"time"
+
+	"google.golang.org/grpc/codes"
 )
 
-// Transact runs f as an optimistic transaction: the changes take effect together, and only if no key that f
+// Transact runs f as an optimistic transaction: the changes take effect together, and only if nothing that f
 // read has changed since. Otherwise f runs again, so f must have no other effects.
 //
 // After a conflict, the calls of one Client that read and change the same key take turns, in the order of arrival.
@@ -29,7 +32,8 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 	call := c.queues.contend(ctx, c.opts.Tenant)
 	defer func() { call.leave() }()
 	for {
-		tx := &Tx{client: c, ctx: ctx, values: map[string][]byte{}, types: map[string]string{}}
+		tx := &Tx{client: c, ctx: ctx, read: map[string]Entry{}, changed: map[string]Entry{}}
+		tx.scanned = map[Range][]Entry{}
 		mixed, rejection := tx.run(f)
 		switch {
 		case mixed && call.await(ctx, tx.readKeys(call.rounds > 0)):
@@ -90,10 +94,12 @@ func (tx *Tx) outdated() bool {
 }
 
 // readKeys returns the keys that the run has read: all of these keys, or only those that the run changes.
+// A prefix stands for its range.
 func (tx *Tx) readKeys(all bool) (keys []string) {
 	for _, c := range tx.request.Compare {
-		if all || slices.ContainsFunc(tx.request.Then, func(s Step) bool { return s.Key == c.message.Key }) {
-			keys = append(keys, c.message.Key)
+		key := cmp.Or(c.message.Key, c.message.Range.GetPrefix())
+		if _, changed := tx.changed[key]; key != "" && (all || changed) {
+			keys = append(keys, key)
 		}
 	}
 	return keys
@@ -104,8 +110,9 @@ func (tx *Tx) readKeys(all bool) (keys []string) {
 type Tx struct {
 	client  *Client
 	ctx     context.Context
-	values  map[string][]byte // values holds what this attempt of the transaction has read or written. Nil is an absent key.
-	types   map[string]string // types holds the type of each value that the transaction has read and not deleted.
+	read    map[string]Entry // In read and changed, a nil Value that is not Omitted is an absent key.
+	changed map[string]Entry
+	scanned map[Range][]Entry
 	request TransactRequest
 	failure *Error // failure is the error of a failed read or a rejected write.
 }
@@ -113,34 +120,68 @@ type Tx struct {
 // Get returns the value of a key, including the transaction's own changes. Get fails with
 // ErrKeyNotFound if the key is absent. Any other error also ends the transaction.
 func (tx *Tx) Get(key string) ([]byte, error) {
-	value, known := tx.values[key]
-	if !known {
+	e, err := tx.entry(key)
+	return bytes.Clone(e.Value), err
+}
+
+func (tx *Tx) known(key string) (Entry, bool) {
+	e, ok := tx.changed[key]
+	if !ok {
+		e, ok = tx.read[key]
+	}
+	return e, ok
+}
+
+func (tx *Tx) entry(key string) (Entry, error) {
+	e, known := tx.known(key)
+	if !known || e.Omitted {
 		found, err := tx.client.Read(tx.ctx, ReadRequest{Key: key, Level: Quorum})
-		failed, _ := errors.AsType[*Error](err)
 		switch {
 		case errors.Is(err, ErrKeyNotFound):
 			tx.request.Compare = append(tx.request.Compare, IfAbsent(key))
-		case failed != nil:
-			tx.failure = new(*failed)
-			tx.failure.Outcome = NotApplied
-			return nil, tx.failure
-		default:
-			tx.request.Compare, value = append(tx.request.Compare, IfVersion(key, found.Version)), found.Value
-			tx.types[key] = found.Type
+		case err != nil:
+			return Entry{}, tx.fail(err)
+		case !known || found.Version != e.Version: // The comparison of a range covers the versions that it has listed.
+			tx.request.Compare = append(tx.request.Compare, IfVersion(key, found.Version))
 		}
-		tx.values[key] = value
+		e = Entry{Key: key, Value: found.Value, Type: found.Type, ExpiresAt: found.ExpiresAt, Version: found.Version}
+		tx.read[key] = e
 	}
-	if value == nil {
-		return nil, errNotFound
+	if e.Value == nil {
+		return Entry{}, errNotFound
 	}
-	return bytes.Clone(value), nil
+	return e, nil
 }
 
-// Put writes a value when the transaction commits. After a Get of the key, Put works like Client.Update: the expiry
+// RequireLease makes the transaction commit only while IfLease holds. Otherwise RequireLease and Transact fail with
+// ErrLeaseLost. Any other error also ends the transaction.
+func (tx *Tx) RequireLease(name string, token int64) error {
+	held := IfLease(name, token)
+	done, err := tx.client.Commit(tx.ctx, TransactRequest{Compare: []Comparison{held}})
+	if err != nil {
+		return tx.fail(err)
+	}
+	if !done.Matched {
+		text := fmt.Sprintf("the lease %q does not have the fencing token %d", name, token)
+		return tx.fail(&Error{Code: codes.FailedPrecondition, Reason: "LEASE_LOST", Message: text, kind: ErrLeaseLost})
+	}
+	tx.request.Compare = append(tx.request.Compare, held)
+	return nil
+}
+
+// fail ends the transaction with the error of a read, which is always an *Error.
+func (tx *Tx) fail(err error) error {
+	failed, _ := errors.AsType[*Error](err)
+	tx.failure = new(*failed)
+	tx.failure.Outcome = NotApplied
+	return tx.failure
+}
+
+// Put writes a value when the transaction commits. After a Get or List, Put works like Client.Update: the expiry
 // time is kept, and a collection makes Transact fail with ErrInvalidRequest. A key that the transaction has not used
 // before is replaced as by Client.Put, and does not expire.
 func (tx *Tx) Put(key string, value []byte) {
-	_, known := tx.values[key]
+	_, known := tx.known(key)
 	tx.write(Step{Key: key, Value: value, KeepTTL: known})
 }
 
@@ -150,15 +191,16 @@ func (tx *Tx) PutTTL(key string, value []byte, ttl time.Duration) {
 }
 
 func (tx *Tx) write(s Step) {
-	if t := tx.types[s.Key]; t != "" && tx.failure == nil {
-		tx.failure = notAString(s.Key, t)
+	if old, _ := tx.known(s.Key); old.Type != "" && tx.failure == nil {
+		tx.failure = notAString(s.Key, old.Type)
 	}
 	s.Kind, s.Value = StepWrite, append([]byte{}, s.Value...)
-	tx.values[s.Key], tx.request.Then = s.Value, append(tx.request.Then, s)
+	tx.changed[s.Key] = Entry{Key: s.Key, Value: s.Value}
+	tx.request.Then = append(tx.request.Then, s)
 }
 
 // Delete deletes a key when the transaction commits.
 func (tx *Tx) Delete(key string) {
-	tx.values[key], tx.types[key] = nil, ""
+	tx.changed[key] = Entry{}
 	tx.request.Then = append(tx.request.Then, Step{Kind: StepDelete, Key: key})
 }

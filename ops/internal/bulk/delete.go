@@ -15,26 +15,31 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// deletePage is how many keys DeletePrefix lists, and then deletes concurrently.
+// deletePage is how many keys Delete lists, and then deletes concurrently.
 const deletePage = 1000
 
-// DeletePrefix deletes the keys with a prefix, and returns their number. The argument each is the template of the deletes.
+// Delete deletes the given keys, or without any those with the prefix, and returns their number.
+// The argument each is the template of the deletes.
 // A page is listed only after the deletes of the previous page, so that both do not compete for the tenant's rate.
-func DeletePrefix(
-	ctx context.Context, conn *remote.Conn, prefix string, each client.WriteRequest, reporter progress.Reporter,
+func Delete(
+	ctx context.Context, conn *remote.Conn, prefix string, keys []string,
+each client.WriteRequest, reporter progress.Reporter,
 ) (int64, error) {
 	var deleted atomic.Int64
 	count := func() string { return "deleted " + human.Count(deleted.Load(), "key") }
 	defer reporter.Show(progress.Func(count))()
 	w, begun := newWriter(conn, deletePage), false
 	for req := (&pb.ListKeysRequest{TenantId: each.Tenant, Prefix: prefix, PageSize: deletePage}); ; {
-		var page *pb.ListKeysResponse
+		page := &pb.ListKeysResponse{Keys: keys}
 		err := conn.Retry(ctx, func(ctx context.Context) (err error) {
-			page, err = conn.ListKeys(ctx, req)
+			if len(keys) == 0 {
+page, err = conn.ListKeys(ctx, req)
+}
 			return err
 		})
 		if err == nil {
 			deletes, ctx := errgroup.WithContext(ctx)
+deletes.SetLimit(deletePage)
 			for _, key := range page.Keys {
 				request := each
 				request.Key, request.Delete, begun = key, true, true

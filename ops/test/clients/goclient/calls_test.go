@@ -1,6 +1,7 @@
 package goclient
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -34,6 +35,10 @@ type tableCall struct {
 	IdempotencyKey string          `json:"idempotency_key"`
 	By, Min, Max   *int64          `json:",string"`
 	Initial        int64           `json:",string"`
+
+	Keys, Puts, Deletes []string
+	Test                string
+	Atomic              bool
 }
 
 func TestTableOfCalls(t *testing.T) {
@@ -117,7 +122,7 @@ func (c *tableCall) run(ctx context.Context, db *client.Client, versions map[str
 	case "keys":
 		keys := []any{}
 		r := client.ListRequest{Prefix: c.Prefix, Start: c.Start, End: c.End, Reverse: c.Reverse, Limit: c.Limit}
-		r.After, r.Delimiter = c.After, c.Delimiter
+		r.After, r.Delimiter, r.Atomic = c.After, c.Delimiter, c.Atomic
 		for e, err := range db.List(ctx, r) {
 			if err != nil {
 				return nil, err
@@ -126,7 +131,55 @@ func (c *tableCall) run(ctx context.Context, db *client.Client, versions map[str
 		}
 		return map[string]any{"keys": keys}, nil
 	}
-	return nil, fmt.Errorf("unknown call %q", c.Call)
+	return c.onRange(ctx, db, versions)
+}
+
+func (c *tableCall) onRange(ctx context.Context, db *client.Client, saved map[string]string) (map[string]any, error) {
+	r := client.Range{Prefix: c.Prefix, Start: c.Start, End: c.End, Reverse: c.Reverse, Limit: c.Limit}
+	request := client.TransactRequest{IdempotencyKey: c.IdempotencyKey}
+	var found client.StepResult
+	var done client.TransactResult
+	var err error
+	switch c.Call {
+	case "delete_many":
+		err = db.DeleteMany(ctx, c.Keys)
+	case "delete_range":
+		found.Deleted, err = db.DeleteRange(ctx, r)
+	case "tx_range":
+		err = db.Transact(ctx, func(tx *client.Tx) (err error) {
+			for _, key := range c.Puts {
+				tx.Put(key, []byte("own"))
+			}
+			for _, key := range c.Deletes {
+				tx.Delete(key)
+			}
+			found.Entries, err = tx.List(r)
+			return err
+		})
+	case "compare_range":
+		tests := map[string]client.Comparison{"empty": client.IfEmpty(r), "not_empty": client.IfNotEmpty(r)}
+		request.Compare = []client.Comparison{cmp.Or(tests[c.Test], client.IfRangeVersion(r, saved[c.Test]))}
+		done, err = db.Commit(ctx, request)
+	case "get_range":
+		request.Then = []client.Step{{Kind: client.StepReadRange, Range: r, Values: true}}
+		done, err = db.Commit(ctx, request)
+	case "step_delete_range":
+		request.Then = []client.Step{{Kind: client.StepDeleteRange, Range: r}}
+		done, err = db.Commit(ctx, request)
+	default:
+		err = fmt.Errorf("unknown call %q", c.Call)
+	}
+	if len(done.Results) > 0 {
+		found = done.Results[0]
+	}
+	saved["$"+c.Save] = found.Version
+	entries := []any{}
+	for _, e := range found.Entries {
+		entries = append(entries, e.Key+"="+string(e.Value))
+	}
+	return map[string]any{
+		"matched": done.Matched, "entries": entries, "deleted": float64(found.Deleted), "last_key": found.LastKey,
+	}, err
 }
 
 func (c *tableCall) write(ctx context.Context, db *client.Client, version string) (client.WriteResult, error) {

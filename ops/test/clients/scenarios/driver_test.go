@@ -20,6 +20,8 @@ import (
 //	create     Key, Value                       one; the write requires an absent key
 //	keys       Key (after), Value (delimiter)   one, with the names as Value, separated by spaces
 //	stat       Key                              one, with the size as Value
+//	list       Key, which is the prefix         one, with the keys of an atomic listing as Value, joined by spaces
+//	commit     Key, Value                       one; Value names a transaction: "if empty", "if lease" or "clear"
 //	watch      Key, which is the prefix         one for each change, with Key, and Value or Deleted
 //	lease      Key, Millis, which is the TTL    one with the fencing token as Value, and one when the lease is lost
 //	held                                        one, with Held for the client's last lease

@@ -81,6 +81,23 @@ func (d *goDriver) run(ctx context.Context, r request, send func(reply)) (reply,
 	case "stat":
 		e, err := db.Stat(ctx, r.Key)
 		return reply{Value: fmt.Sprint(e.Size)}, err
+	case "list":
+		var keys []string
+		for e, err := range db.List(ctx, client.ListRequest{Prefix: r.Key, Atomic: true}) {
+			if err != nil {
+				return reply{}, err
+			}
+			keys = append(keys, e.Key)
+		}
+		return reply{Value: strings.Join(keys, " ")}, nil
+	case "commit":
+		keys, remove := client.Range{Prefix: r.Key}, []client.Step{{Kind: client.StepDelete, Key: r.Key}}
+		_, err := db.Commit(ctx, map[string]client.TransactRequest{
+			"if empty": {Compare: []client.Comparison{client.IfEmpty(keys)}, Then: remove},
+			"if lease": {Compare: []client.Comparison{client.IfLease(r.Key, 1)}, Then: remove},
+			"clear":    {Then: []client.Step{{Kind: client.StepDeleteRange, Range: keys}}},
+		}[r.Value])
+		return reply{}, err
 	case "watch":
 		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: r.Key, Values: true}) {
 			if err != nil {

@@ -91,6 +91,31 @@ func TestListingsBesideTheOldRelease(t *testing.T) {
 	})
 }
 
+// Release 0.2.0 refuses ranges and lease comparisons, and the error says why.
+func TestRangesAtAnOldCoordinator(t *testing.T) {
+	t.Parallel()
+	drivers := startDrivers(t)
+	c := harness.StartCluster(t, harness.Shape{Coordinators: 2, Nodes: 3, HTTP: true, Program: buildOldRelease(t)})
+	newGroup(t, c, drivers, "ranges").each(t, func(t *testing.T, s *session) {
+		for r, lacks := range map[*request]string{
+			{Op: "list", Key: counter}:                      "range",
+			{Op: "commit", Key: counter, Value: "if empty"}: "range",
+			{Op: "commit", Key: counter, Value: "if lease"}: "lease",
+			{Op: "commit", Key: counter, Value: "clear"}:    "range",
+		} {
+			if s.driver.grpc {
+				lacks = "upgrade the coordinator"
+			}
+			got := next(s.start(*r, 1))
+			refused := got.rejected("INVALID_REQUEST") || r.Op == "list" && got.Reason == "INVALID_REQUEST"
+			if !refused || !strings.Contains(strings.ToLower(got.Error), lacks) {
+				t.Errorf("%s %s: %+v", r.Op, r.Value, got)
+			}
+		}
+		s.checkCounters(t)
+	})
+}
+
 // compete creates a key several times at once beside increments, and loses the responses once the key exists.
 // Without its condition, more than one call would succeed. Without its idempotency key, none would.
 func (s *session) compete(t *testing.T, key string) {

@@ -47,6 +47,7 @@ func playAll(t *testing.T, c *harness.Cluster, drivers []*driver, proxied bool) 
 		"rate limit":    rateLimit,
 		"full quota":    fullQuota,
 		"lost lease":    lostLease,
+		"renamed key":   renamedKey,
 	} {
 		all.Go(func() { play(name, func(t *testing.T, g *group) { g.each(t, scenario) }) })
 	}
@@ -84,6 +85,31 @@ func lostResponse(t *testing.T, s *session) {
 	s.checkCounters(t)
 	// A second execution would find the key, and fail.
 	lose("order", func() reply { return next(s.start(request{Op: "create", Key: "order", Value: "apples"}, 1)) })
+}
+
+// Every atomic listing shows a key exactly once while transactions rename the key.
+func renamedKey(t *testing.T, s *session) {
+	names := [2]string{"file/a", "file/z"}
+	s.do(t, request{Op: "create", Key: names[0]})
+	const perRename = 4
+	for i := range atomicListings / perRename {
+		var rename sync.WaitGroup
+		rename.Go(func() {
+			then := []client.Step{
+				{Kind: client.StepDelete, Key: names[i%2]}, {Kind: client.StepWrite, Key: names[1-i%2]},
+			}
+			_, err := s.observer.Commit(t.Context(), client.TransactRequest{Tenant: s.tenant, Then: then})
+			if err != nil {
+				t.Error(err)
+			}
+		})
+		for range perRename {
+			if r := next(s.start(request{Op: "list", Key: "file/"}, 1)); r.Value != names[0] && r.Value != names[1] {
+				t.Errorf("a listing shows %q, %v", r.Value, r.err())
+			}
+		}
+		rename.Wait()
+	}
 }
 
 // Only a client with a short timeout stamps its keys, and only after a response has told it the time.

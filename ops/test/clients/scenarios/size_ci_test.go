@@ -7,3 +7,5 @@ const withNewestPython = false
 const defaultIncrements = 200
 
 const incrementsBehindNginx = false
+
+const atomicListings = 20

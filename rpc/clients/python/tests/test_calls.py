@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from conftest import TESTDATA
 
+import pairdb
 from pairdb import AsyncClient, Client, PairDBError
 from pairdb.testing import Cluster
 
@@ -22,6 +23,8 @@ def arguments(call: dict[str, Any], prefix: str) -> dict[str, Any]:
             converted[name] = prefix + value
         elif name in ("by", "initial", "min", "max"):
             converted[name.replace("by", "delta")] = int(value)
+        elif name in ("keys", "puts", "deletes"):
+            converted[name] = [prefix + key for key in value]
         elif name == "ttl_ms":
             converted["ttl"] = value / 1000
         elif name == "expires_at_ms":
@@ -31,7 +34,37 @@ def arguments(call: dict[str, Any], prefix: str) -> dict[str, Any]:
     return converted
 
 
+async def transaction(db: Any, name: str, given: dict[str, Any], prefix: str) -> dict[str, Any]:
+    test, key, puts, deletes = (given.pop(each, None) for each in ("test", "idempotency_key", "puts", "deletes"))
+    r = pairdb.Range(**given)
+
+    def function(tx: Any) -> Any:
+        for each in puts or []:
+            tx.put(each, "own")
+        for each in deletes or []:
+            tx.delete(each)
+        return tx.range(**given)
+
+    def show(entries: list[pairdb.Entry]) -> dict[str, Any]:
+        return {"entries": [f"{entry.key.removeprefix(prefix)}={entry.text}" for entry in entries]}
+
+    async def wait(result: Any) -> Any:
+        return await result if inspect.isawaitable(result) else result
+
+    if name == "tx_range":
+        return show(await wait(db.transact(function)))
+    if name == "compare_range":
+        tests = {"empty": pairdb.IfEmpty(r), "not_empty": pairdb.IfNotEmpty(r)}
+        return {"matched": (await wait(db.commit(compare=[tests.get(test, pairdb.IfRangeVersion(r, test))]))).matched}
+    step = pairdb.GetRange(r) if name == "get_range" else pairdb.DeleteRange(r)
+    (found,) = (await wait(db.commit(then=[step], idempotency_key=key))).results
+    last_key = found.last_key.removeprefix(prefix)
+    return show(found.entries) | {"version": found.version, "deleted": found.deleted, "last_key": last_key}
+
+
 async def perform(db: Client | AsyncClient, call: dict[str, Any], prefix: str) -> dict[str, Any]:
+    if call["call"] in ("tx_range", "compare_range", "get_range", "step_delete_range"):
+        return await transaction(db, call["call"], arguments(call, prefix), prefix)
     result = getattr(db, call["call"])(**arguments(call, prefix))
     if inspect.isawaitable(result):
         result = await result
@@ -40,6 +73,8 @@ async def perform(db: Client | AsyncClient, call: dict[str, Any], prefix: str) -
             return {"value": result.text, "version": result.version, "expires": result.expires_at is not None}
         case "stat" if result:
             return {"size": result.size, "version": result.version, "expires": result.expires_at is not None}
+        case "delete_range":
+            return {"deleted": result}
         case "put":
             return {"version": result.version, "duplicate": result.duplicate}
         case "keys":

@@ -36,7 +36,8 @@ const idempotencyKey = optional(["printable text without outer spaces", (v) => n
 const yes: Rule = ["true", (v) => v === true];
 
 const call = { signal: optional(["an AbortSignal", (v) => typeof v?.aborted === "boolean"]), timeout };
-const listing = { ...call, prefix: text, start: text, end: text, after: text, reverse: flag, limit };
+const bounds = { prefix: text, start: text, end: text, reverse: flag, limit };
+const listing = { ...call, ...bounds, after: text };
 const transact = { ...call, idempotent: flag };
 const commit = { ...transact, idempotencyKey };
 const remove = { ...commit, consistency, ifPresent: flag, ifVersion: version };
@@ -51,17 +52,24 @@ const FIELDS = {
   put: { ...remove, ...expiry, ifAbsent: flag },
   putMany: { ...transact, ...expiry, consistency },
   delete: remove,
+  deleteMany: { ...transact, consistency },
+  "key range": bounds,
   increment: { ...commit, ...counter },
   commit,
   transact,
   expiry,
-  range: { ...listing, metadata: flag },
-  keys: { ...listing, delimiter: text },
+  range: { ...listing, metadata: flag, atomic: flag },
+  keys: { ...listing, delimiter: text, atomic: flag },
+  stats: { ...listing, delimiter: text },
   watch: { ...call, fromNow: flag, resumeToken: name },
   mirror: { ...call, onChange: callback },
   lease: { ...call, ttl, margin, holder: name, value: text, wait: flag },
   program: { compare: list, then: list, otherwise: list },
   comparison: { key: TEXT, absent: yes, present: yes, version, value },
+  "range comparison": { range: value, absent: yes, present: yes, version },
+  "lease comparison": { lease: TEXT, fencingToken: int64 },
+  "getRange step": { getRange: value, values: flag },
+  "deleteRange step": { deleteRange: value },
   "get step": { get: TEXT },
   "put step": { put: TEXT, value, ...expiry },
   "delete step": { delete: TEXT },

@@ -1,12 +1,16 @@
 import { expect, ITERABLE, PAIR } from "./arguments.js";
 import { amend, BatchError, hasReason, PairDBError } from "./errors.js";
+import { readJson, rejectionOf, type Reply, type Request } from "./http.js";
 import { get, put } from "./keys.js";
 import type { Expiry, Idempotence, KeyOptions } from "./options.js";
 import type { Transport } from "./transport.js";
 import type { Entry, Value } from "./value.js";
 
 export type PutManyOptions = KeyOptions & Expiry & Idempotence;
+export type DeleteManyOptions = KeyOptions & Idempotence;
 
+/** The keys in one request. With the longest keys, the request stays below the default limit of nginx. */
+const DELETES = 500;
 /** The most keys in flight. Their calls share requests, and leave room for other calls. */
 const WORKERS = 128;
 
@@ -26,6 +30,43 @@ export async function putMany(transport: Transport, pairs: Iterable<[string, Val
   }
   const failed = await forEach([...values.keys()], (key) => put(transport, key, values.get(key)!, options));
   if (failed.size > 0) throw new BatchError(failed, values.size);
+}
+
+/** Deletes keys in batches, and returns their number. The first lasting failure ends the call. */
+export async function deleteMany(
+  transport: Transport,
+  keys: Iterable<string> | AsyncIterable<string>,
+  options: DeleteManyOptions,
+) {
+  const { consistency = transport.consistency } = options;
+  let deleted = 0;
+  let pending: string[] = [];
+  function flush(): Promise<void> {
+    const guard = transport.guard(options, consistency);
+    const encode = () =>
+      JSON.stringify({ consistency, items: pending.map((key) => ({ key, delete: true, ...guard })) });
+    const read: Request<void>["read"] = (reply, { coordinator }) => {
+      const { results } = readJson<{ results: Reply[] }>(reply);
+      pending = pending.filter((_, i) => results[i]!.error);
+      deleted += results.length - pending.length;
+      request.body = encode(); // The transport's next attempt repeats only the keys that have failed.
+      const failures = results.filter(({ error }) => error);
+      const worst = failures.find(({ error }) => error!.outcome !== "not_applied") ?? failures[0];
+      if (worst) throw rejectionOf(worst, coordinator);
+    };
+    // The items carry the idempotency key. Without one, the empty guard forbids a retry while in doubt.
+    const safety = { write: true, guard: guard.idempotency_key ? undefined : guard };
+    const request = { method: "POST" as const, path: "batch/write", body: encode(), read, ...safety };
+    return transport.send(request, options);
+  }
+  try {
+    for await (const key of keys) if (pending.push(key) === DELETES) await flush();
+    if (pending.length > 0) await flush();
+    return deleted;
+  } catch (error) {
+    if (!(error instanceof PairDBError)) throw error;
+    throw amend(error, { outcome: deleted > 0 ? "in_doubt" : (error.outcome ?? "not_applied") });
+  }
 }
 
 /** Makes a call for each key, and returns the errors. The timeout limits only the time without any success. */

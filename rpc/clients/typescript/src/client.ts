@@ -1,6 +1,7 @@
-import { checked, expect, FUNCTION } from "./arguments.js";
-import { getMany, putMany, type PutManyOptions } from "./batch.js";
-import { commit, type Committed, type IncrementOptions, type Program } from "./commit.js";
+import { checked, expect, FUNCTION, ITERABLE } from "./arguments.js";
+import { deleteMany, type DeleteManyOptions, getMany, putMany, type PutManyOptions } from "./batch.js";
+import { commit, type Committed, type IncrementOptions, type KeyRange, type Program } from "./commit.js";
+import { invalid } from "./errors.js";
 import { isData } from "./json.js";
 import { get, list, put, remove, stat, stats } from "./keys.js";
 import type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Written } from "./keys.js";
@@ -85,6 +86,25 @@ export class Client implements Disposable {
     return putMany(this.#transport, pairs as Iterable<[string, Value]>, checked("putMany", options, arguments[2]));
   }
 
+  /** Deletes any number of keys, not atomically. After an error, some keys may be gone. */
+  async deleteMany(keys: Iterable<string> & object, options: DeleteManyOptions = {}): Promise<void> {
+    const distinct = new Set(Array.from(expect("keys", keys, ITERABLE), (key) => expect("a key", key)));
+    await deleteMany(this.#transport, distinct, checked("deleteMany", options, arguments[2]));
+  }
+
+  /**
+   * Lists and deletes a range of any size, and returns the number of keys. Unlike the step `deleteRange`, this is not
+   * atomic: keys that are written meanwhile may stay. After an error, another call continues the work.
+   */
+  async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
+    const bounds = checked("key range", range);
+    const rest = checked("deleteMany", options, arguments[2]);
+    if (!(bounds.prefix || bounds.start || bounds.end) || bounds.limit === 0) {
+      throw invalid("deleteRange needs a prefix, a start or an end, and no limit of 0");
+    }
+    return deleteMany(this.#transport, this.keys({ ...bounds, signal: rest.signal, timeout: rest.timeout }), rest);
+  }
+
   /**
    * Runs a declared transaction in one request. A comparison that does not hold is no error.
    *
@@ -108,12 +128,13 @@ export class Client implements Disposable {
     return this.#transactor.transact(expect("fn", fn, FUNCTION), checked("transact", options));
   }
 
-  /** Yields keys with their values in the order of the keys, and fetches pages as needed. A range is no snapshot. */
+  /** Yields keys with their values in order, and fetches pages as needed. Only `atomic` is a snapshot. */
   range(options?: RangeOptions & { metadata?: false }): AsyncGenerator<Item, void>;
   /** With `metadata`, each key also has its version and expiry. */
   range(options: RangeOptions & { metadata: true }): AsyncGenerator<Entry, void>;
   async *range(options: RangeOptions & { metadata?: boolean } = {}): AsyncGenerator<Item, void> {
     const { metadata, ...range } = checked("range", options, arguments[1]);
+    if (range.atomic) return yield* await this.#transactor.list(range, true);
     const { values } = this.#transport;
     for await (const row of list(this.#transport, range, { values: true, metadata }))
       yield metadata ? values.entry(row.key, row) : values.item(row.key, row);
@@ -121,12 +142,14 @@ export class Client implements Disposable {
 
   /** Is like `range`, without the values. */
   async *keys(options: KeysOptions = {}): AsyncGenerator<string, void> {
-    for await (const { key } of list(this.#transport, checked("keys", options, arguments[1]))) yield key;
+    const range = checked("keys", options, arguments[1]);
+    const rows = range.atomic ? await this.#transactor.list(range, false) : list(this.#transport, range);
+    for await (const { key } of rows) yield key;
   }
 
   /** Is like `keys`, with the version, size and expiry of each key. */
-  async *stats(options: KeysOptions = {}): AsyncGenerator<Stat, void> {
-    yield* stats(this.#transport, checked("keys", options, arguments[1]));
+  async *stats(options: Omit<KeysOptions, "atomic"> = {}): AsyncGenerator<Stat, void> {
+    yield* stats(this.#transport, checked("stats", options, arguments[1]));
   }
 
   /** Returns the version, size and expiry of a key at quorum, or `undefined` if the key has no value. */

@@ -1,6 +1,7 @@
 import { checked } from "./arguments.js";
 import { invalid } from "./errors.js";
 import { readJson, type Reply } from "./http.js";
+import type { RangeOptions } from "./keys.js";
 import type { Expiry, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
 import type { Entry, EntryBody, Value, Values } from "./value.js";
@@ -12,14 +13,23 @@ export interface Program {
   otherwise?: readonly Step[];
 }
 
-export type Comparison = { key: string } & (
-  { absent: true } | { present: true } | { version: string } | { value: Value }
-);
+/** The keys that `Client.range` would list. Without a limit, or with 0: all keys or an error, never a part. */
+export type KeyRange = Pick<RangeOptions, "prefix" | "start" | "end" | "reverse" | "limit">;
+
+type Test = { absent: true } | { present: true } | { version: string };
+
+/** A range is absent if it has no key. A lease has its token until it is released, or given to another holder. */
+export type Comparison =
+  | ({ key: string } & (Test | { value: Value }))
+  | ({ range: KeyRange } & Test)
+  | { lease: string; fencingToken: bigint };
 
 export type Step =
   | { get: string }
   | ({ put: string; value: Value } & Expiry)
   | { delete: string }
+  | { getRange: KeyRange; values?: boolean | undefined }
+  | { deleteRange: KeyRange }
   | ({ increment: string } & IncrementOptions);
 
 /** All numbers are 64-bit integers. A result outside `min` and `max` fails with `OUT_OF_BOUNDS`. */
@@ -48,11 +58,28 @@ export interface StepResult {
   entry: Entry | undefined;
   /** The key has a value, but the response had no room for it: 4 MiB, or 64 KiB if the transaction writes. */
   omitted: boolean;
+  /** What a `getRange` has found. Only the steps of ranges have this field and the following ones. */
+  entries?: RangeEntry[];
+  /** The range's version, for a comparison. It is empty if an earlier step has changed the range. */
+  version?: string;
+  deleted?: number;
+  /** The last key that was read or deleted. The next higher key is `lastKey + "\x01"`. */
+  lastKey?: string;
+}
+
+/** A value is omitted if the response had no room for it, or with `values: false`. Using such a value throws. */
+export type RangeEntry = Entry & { omitted: boolean };
+
+interface RangeBody {
+  entries?: (EntryBody & { key: string; value_omitted?: boolean })[];
+  version?: string;
+  deleted?: number;
+  last_key?: string;
 }
 
 interface CommittedBody {
   matched: boolean;
-  results: (EntryBody & { absent: boolean; value_omitted: boolean })[];
+  results: (EntryBody & RangeBody & { absent: boolean; value_omitted: boolean })[];
   is_duplicate: boolean;
 }
 
@@ -61,13 +88,14 @@ export async function commit(transport: Transport, program: Program, options: Wr
   const compare = Array.from(program.compare ?? [], (comparison) => encodeComparison(values, comparison));
   const then = Array.from(program.then ?? [], (step) => encodeStep(values, step));
   const otherwise = Array.from(program.otherwise ?? [], (step) => encodeStep(values, step));
-  const write = [...then, ...otherwise].some((step) => step.kind !== "KIND_READ");
+  const write = [...then, ...otherwise].some((step) => !step.kind.startsWith("KIND_READ"));
   const guard = write ? transport.guard(options) : undefined;
-  const contends = [...new Set([...then, ...otherwise, ...compare].map(({ key }) => key))];
+  const contends = [...new Set([...then, ...otherwise, ...compare].flatMap(({ key }) => key ?? []))];
 
   function read(response: Reply): Committed {
     const { matched, results, is_duplicate: duplicate } = readJson<CommittedBody>(response);
-    const decode = ({ kind, key }: EncodedStep, i: number): StepResult => {
+    const decode = ({ kind, key, include_values }: EncodedStep, i: number): StepResult => {
+      if (key === undefined) return decodeRange(values, results[i]!, !include_values);
       const { absent, value_omitted: omitted, ...body } = results[i]!;
       const hasValue = (kind === "KIND_READ" || kind === "KIND_INCREMENT") && !absent && !omitted;
       return { entry: hasValue ? values.entry(key, body) : undefined, omitted };
@@ -80,20 +108,46 @@ export async function commit(transport: Transport, program: Program, options: Wr
   return transport.send({ method: "POST", path: "transactions", guard, contends, body, call, write, read }, options);
 }
 
-function encodeComparison(values: Values, given: Comparison) {
-  const { key, ...test } = checked("comparison", given);
+function decodeRange(values: Values, body: RangeBody, namesOnly: boolean): StepResult {
+  const entries = (body.entries ?? []).map(({ key, value_omitted = false, ...rest }) => {
+    const entry = Object.assign(values.entry(key, rest), { omitted: namesOnly || value_omitted });
+    const get = () => {
+      throw invalid(`the response did not include the value of ${JSON.stringify(key)}: get the key`);
+    };
+    return entry.omitted ? Object.defineProperty(entry, "bytes", { get, enumerable: false }) : entry;
+  });
+  const { version, deleted = 0, last_key: lastKey = "" } = body;
+  return { entry: undefined, omitted: false, entries, version, deleted, lastKey };
+}
+
+type Encoded = { key?: string; [field: string]: unknown };
+
+function encodeComparison(values: Values, given: Comparison): Encoded {
+  const subject = (["range", "lease"] as const).find((each) => each in Object(given));
+  const comparison = checked(subject ? `${subject} comparison` : "comparison", given);
+  if ("lease" in comparison) return { lease: comparison.lease, fencing_token: comparison.fencingToken?.toString() };
+  if ("range" in comparison) return { ...comparison, range: checked("key range", comparison.range) };
+  const { key, ...test } = comparison;
   if (Object.keys(test).length !== 1) throw invalid("a comparison needs one of absent, present, version and value");
   return "value" in test ? { key, value: values.encode(key, test.value).toString("base64") } : { key, ...test };
 }
 
-type EncodedStep = { kind: `KIND_${"READ" | "WRITE" | "DELETE" | "INCREMENT"}`; key: string; [field: string]: unknown };
+type EncodedStep = Encoded & {
+  kind: `KIND_${"READ" | "WRITE" | "DELETE" | "INCREMENT" | `${"READ" | "DELETE"}_RANGE`}`;
+};
+
+const VERBS = ["get", "put", "delete", "increment", "getRange", "deleteRange"] as const;
 
 function encodeStep(values: Values, given: Step): EncodedStep {
-  const verb = (["get", "put", "delete", "increment"] as const).find((each) => each in Object(given));
-  if (!verb) throw invalid("a step has none of get, put, delete and increment");
+  const verb = VERBS.find((each) => each in Object(given));
+  if (!verb) throw invalid(`a step has none of ${VERBS.join(", ")}`);
   const step = checked(`${verb} step`, given);
   if ("get" in step) return { kind: "KIND_READ", key: step.get };
   if ("delete" in step) return { kind: "KIND_DELETE", key: step.delete };
+  if ("deleteRange" in step) return { kind: "KIND_DELETE_RANGE", range: checked("key range", step.deleteRange) };
+  if ("getRange" in step) {
+    return { kind: "KIND_READ_RANGE", range: checked("key range", step.getRange), include_values: step.values ?? true };
+  }
   const { ttl, expiresAt, keepTtl }: Expiry = step;
   const expiry = { ttl_seconds: ttl && Math.ceil(ttl / 1000), expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl };
   if ("put" in step) {

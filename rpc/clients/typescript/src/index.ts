@@ -1,8 +1,17 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-export type { PutManyOptions } from "./batch.js";
+export type { DeleteManyOptions, PutManyOptions } from "./batch.js";
 export { Client } from "./client.js";
-export type { Comparison, Committed, IncrementOptions, Program, Step, StepResult } from "./commit.js";
+export type {
+  Comparison,
+  Committed,
+  IncrementOptions,
+  KeyRange,
+  Program,
+  RangeEntry,
+  Step,
+  StepResult,
+} from "./commit.js";
 export { BatchError, PairDBError, type Outcome, type Reason } from "./errors.js";
 export type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Written } from "./keys.js";
 export type { Lease, LeaseHolder, LeaseOptions } from "./lease.js";

@@ -34,6 +34,8 @@ export interface RangeOptions extends CallOptions {
   reverse?: boolean | undefined;
   /** The most keys to list. The default is all. */
   limit?: number | undefined;
+  /** Lists at one moment, as a transaction does, and so fails beyond 10,000 keys. It excludes a delimiter. */
+  atomic?: boolean | undefined;
 }
 
 export interface KeysOptions extends RangeOptions {
@@ -121,7 +123,12 @@ function rowsOf({ keys, prefixes, values, types, metadata }: Page, reverse = fal
   const rows: Row[] = keys.map((key, i) => ({ key, value: values?.[i], type: types?.[i], ...metadata?.[i] }));
   if (!prefixes) return rows;
   rows.push(...prefixes.map((key) => ({ key, folder: true })));
-  return rows.sort((a, b) => (reverse ? -1 : 1) * Buffer.compare(Buffer.from(a.key), Buffer.from(b.key)));
+  return rows.sort((a, b) => (reverse ? -1 : 1) * order(a.key, b.key));
+}
+
+/** Compares keys by their UTF-8 bytes. JavaScript's own order is that of UTF-16. */
+export function order(a: string, b: string): number {
+  return Buffer.compare(Buffer.from(a), Buffer.from(b));
 }
 
 export async function* stats(transport: Transport, options: KeysOptions): AsyncGenerator<Stat, void> {

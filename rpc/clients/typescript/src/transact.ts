@@ -1,7 +1,15 @@
 import { checked, expect } from "./arguments.js";
-import { commit, type Comparison, type Step } from "./commit.js";
+import {
+  commit,
+  type Committed,
+  type Comparison,
+  type KeyRange,
+  type Program,
+  type RangeEntry,
+  type Step,
+} from "./commit.js";
 import { amend, hasReason, invalid, PairDBError } from "./errors.js";
-import { get } from "./keys.js";
+import { get, type KeysOptions, order } from "./keys.js";
 import type { CallOptions, Expiry, Idempotence } from "./options.js";
 import { backoff, type Scope } from "./scope.js";
 import { Semaphore } from "./semaphore.js";
@@ -17,6 +25,13 @@ const MAX_TURN = 1000;
 export interface Transaction {
   /** Reads a key, including this run's own changes. An error ends the transaction even if the function catches it. */
   get(key: string): Promise<Item | undefined>;
+  /**
+   * Reads a range as `get` reads a key. The transaction commits only if no key has entered, left or changed in the
+   * listed part of the range.
+   */
+  range(range: KeyRange): Promise<Item[]>;
+  /** Commits only while the lease has this fencing token. Otherwise this call and `transact` fail with `LEASE_LOST`. */
+  requireLease(name: string, fencingToken: bigint): Promise<void>;
   /** Writes a value at the commit. Without `expiry`, a key that this run has used before keeps its expiry. */
   put(key: string, value: Value, expiry?: Expiry): void;
   /** Deletes a key at the commit. */
@@ -29,20 +44,76 @@ class Run implements Transaction {
   refusal: PairDBError | undefined;
   readonly #reads = new Map<string, Promise<Entry | undefined>>();
   readonly #changes = new Map<string, Item | undefined>();
+  readonly #scans = new Map<string, Promise<RangeEntry[]>>();
+  /** The entries whose versions the comparison of a range covers. */
+  readonly #listed = new Map<string, RangeEntry>();
+  /** All reads of keys, ranges and leases. */
+  readonly #pending: Promise<unknown>[] = [];
+  readonly #compare: Comparison[] = [];
+  #prefix: string | undefined;
   #ended = false;
 
   constructor(
     private readonly values: Values,
     private readonly fetch: (key: string) => Promise<Entry | undefined>,
+    private readonly ask: (program: Program) => Promise<Committed>,
   ) {}
 
   get(key: string, ...surplus: unknown[]): Promise<Item | undefined> {
     this.#check(surplus);
     if (this.#changes.has(key)) return Promise.resolve(this.#changes.get(key));
-    const read = this.#reads.get(key) ?? this.fetch(key);
+    return this.#read(key);
+  }
+
+  range(range: KeyRange, ...surplus: unknown[]): Promise<Item[]> {
+    this.#check(surplus);
+    return this.#track(this.#merge(checked("key range", range)));
+  }
+
+  requireLease(lease: string, fencingToken: bigint, ...surplus: unknown[]): Promise<void> {
+    this.#check(surplus);
+    const held = { lease, fencingToken };
+    const note = ({ matched }: Committed) => {
+      const text = `the lease ${JSON.stringify(lease)} does not have the fencing token ${fencingToken}`;
+      if (!matched) notApplied(new PairDBError("LEASE_LOST", text));
+      this.#compare.push(held);
+    };
+    return this.#track(this.ask({ compare: [held] }).then(note));
+  }
+
+  #track<T>(read: Promise<T>): Promise<T> {
     read.catch(() => {}); // The function need not await the read, because end reports the error.
-    this.#reads.set(key, read);
+    this.#pending.push(read);
     return read;
+  }
+
+  async #merge(range: KeyRange): Promise<Item[]> {
+    const { prefix = "", start = "", end, reverse, limit } = range;
+    this.#prefix ||= range.prefix;
+    const covers = (key: string) => key.startsWith(prefix) && order(key, start) >= 0 && (!end || order(key, end) < 0);
+    const own = new Map([...this.#changes].filter(([key]) => covers(key)));
+    const written = [...own.keys()].filter((key) => own.get(key));
+    const wider = { ...range, limit: limit && limit + own.size - written.length };
+    const id = JSON.stringify(wider);
+    if (!this.#scans.has(id)) this.#scans.set(id, this.#scan(wider));
+    const stored = (await this.#scans.get(id)!).map(({ key }) => key).filter((key) => !own.has(key));
+    const keys = [...stored, ...written].sort((a, b) => (reverse ? order(b, a) : order(a, b)));
+    const items = await Promise.all(keys.slice(0, limit || Infinity).map((key) => own.get(key) ?? this.#read(key)));
+    return items.filter((item) => item !== undefined);
+  }
+
+  async #scan(range: KeyRange): Promise<RangeEntry[]> {
+    const { entries, version } = (await this.ask({ then: [{ getRange: range }] })).results[0]!;
+    this.#compare.push({ range, version: version! });
+    for (const entry of entries!) this.#listed.set(entry.key, entry);
+    return entries!;
+  }
+
+  #read(key: string): Promise<Entry | undefined> {
+    const listed = this.#listed.get(key);
+    const read = this.#reads.get(key) ?? (listed && !listed.omitted ? Promise.resolve(listed) : this.fetch(key));
+    this.#reads.set(key, read);
+    return this.#track(read);
   }
 
   put(key: string, value: Value, expiry?: Expiry, ...surplus: unknown[]): void {
@@ -59,16 +130,17 @@ class Run implements Transaction {
     this.#changes.set(key, undefined);
   }
 
-  /** Returns the first key that the run has read and changed, or else the first that it has read. */
+  /** Returns the first prefix that the run has listed, or the first key that it has read and changed, or only read. */
   get contendedKey(): string | undefined {
     const keys = [...this.#reads.keys()];
-    return keys.find((key) => this.#changes.has(key)) ?? keys[0];
+    return this.#prefix ?? keys.find((key) => this.#changes.has(key)) ?? keys[0];
   }
 
   /** Ends the run, and returns the comparisons that hold as long as no key that it has read changes. */
   async end(): Promise<Comparison[]> {
     this.#ended = true;
-    const compare: Comparison[] = [];
+    for (const read of this.#pending) await read.catch((error) => this.refuse(error));
+    const compare = this.#compare;
     for (const [key, read] of this.#reads) {
       const entry = await read.catch((error) => this.refuse(error));
       if (entry === null) continue;
@@ -76,6 +148,7 @@ class Run implements Transaction {
       if (entry && entry.type !== "string" && this.#changes.get(key) && !deleted()) {
         this.refusal ??= invalid(`${JSON.stringify(key)} is a ${entry.type}, so delete it before a put`);
       }
+      if (entry && entry.version === this.#listed.get(key)?.version) continue;
       compare.push(entry ? { key, version: entry.version } : { key, absent: true });
     }
     return compare;
@@ -118,7 +191,8 @@ export class Transactor {
     try {
       for (;;) {
         const read = (key: string) => get(this.transport, key, { ...rest(), consistency: "quorum" }).catch(notApplied);
-        const run = new Run(this.transport.values, read);
+        const ask = (program: Program) => commit(this.transport, program, rest()).catch(notApplied);
+        const run = new Run(this.transport.values, read, ask);
         const [result] = await scope.race(Promise.allSettled([(async () => fn(run))()])).catch(notApplied);
         const compare = await run.end();
         // The function may have failed because it saw keys at different moments, so its reads are verified even then.
@@ -145,6 +219,21 @@ export class Transactor {
     } finally {
       endTurn?.();
     }
+  }
+
+  /** Lists a range at one moment. */
+  async list(options: KeysOptions, values: boolean): Promise<Item[]> {
+    const { prefix, start = "", end, after, reverse, limit, signal, timeout } = options;
+    if (options.delimiter) throw invalid("an atomic listing has a delimiter, want none");
+    if (limit === 0) return [];
+    const range = { prefix, start, end, reverse, limit };
+    if (after) {
+      const bound = reverse ? after : `${after}\x01`;
+      range[reverse ? "end" : "start"] = order(bound, start) < 0 ? start : end && order(bound, end) > 0 ? end : bound;
+    }
+    if (values) return this.transact((tx) => tx.range(range), { signal, timeout });
+    const { results } = await commit(this.transport, { then: [{ getRange: range, values }] }, { signal, timeout });
+    return results[0]!.entries!;
   }
 
   /** Waits for the turn on a key, and returns the function that passes it on. */

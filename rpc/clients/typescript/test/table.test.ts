@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import type { Client, Consistency } from "../src/index.js";
+import type { Client, Consistency, Item, Step } from "../src/index.js";
 import { cluster, collect, testdata } from "./support.js";
 
 type Row = { name: string; consistency?: Consistency; calls: Record<string, any>[] };
@@ -14,11 +14,32 @@ async function run(db: Client, row: Row): Promise<void> {
     const name = field.replace(/_ms$/, "").replace(/_(.)/g, (_, letter) => letter.toUpperCase());
     if (["prefix", "start", "end", "after", "idempotencyKey"].includes(name)) return [name, own + value];
     if (["by", "initial", "min", "max"].includes(name)) return [name, BigInt(value)];
+    if (Array.isArray(value)) return [name, value.map((key) => own + key)];
     return [name, name === "expiresAt" ? new Date(value) : resolve(value)];
   }
   for (const [i, { call, key, value, save, want = {}, error, outcome, ...fields }] of row.calls.entries()) {
     const options = Object.fromEntries(Object.entries(fields).map(option));
+    const { test, idempotencyKey, puts = [], deletes = [], ...range } = options;
+    const show = (items: Item[]) => items.map((item) => `${item.key.slice(own.length)}=${item.text()}`);
+    async function step(only: Step) {
+      const found = (await db.commit({ then: [only] }, { idempotencyKey })).results[0]!;
+      return { ...found, entries: show(found.entries!), last_key: found.lastKey!.slice(own.length) };
+    }
     const calls: Record<string, () => Promise<any>> = {
+      delete_many: () => db.deleteMany(options.keys),
+      delete_range: async () => ({ deleted: await db.deleteRange(range) }),
+      get_range: () => step({ getRange: range }),
+      step_delete_range: () => step({ deleteRange: range }),
+      compare_range() {
+        const named = ({ empty: { absent: true }, not_empty: { present: true } } as const)[test as string];
+        return db.commit({ compare: [{ range, ...(named ?? { version: test }) }] });
+      },
+      tx_range: () =>
+        db.transact(async (tx) => {
+          for (const key of puts) tx.put(key, "own");
+          for (const key of deletes) tx.delete(key);
+          return { entries: show(await tx.range(range)) };
+        }),
       async get() {
         const entry = await db.get(own + key, options);
         return { value: entry?.text(), version: entry?.version, expires: entry?.expiresAt !== undefined };

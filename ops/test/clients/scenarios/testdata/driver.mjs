@@ -28,6 +28,20 @@ async function run(r, send) {
     }
     case "stat":
       return { value: String((await db.stat(r.key)).size) };
+    case "list": {
+      const keys = [];
+      for await (const key of db.keys({ prefix: r.key, atomic: true })) keys.push(key);
+      return { value: keys.join(" ") };
+    }
+    case "commit": {
+      const [range, then] = [{ prefix: r.key }, [{ delete: r.key }]];
+      const programs = {
+        "if empty": { compare: [{ range, absent: true }], then },
+        "if lease": { compare: [{ lease: r.key, fencingToken: 1n }], then },
+        clear: { then: [{ deleteRange: range }] },
+      };
+      return void (await db.commit(programs[r.value]));
+    }
     case "watch":
       for await (const { changes } of db.watch(r.key)) {
         for (const { key, entry } of changes) send({ key, value: entry?.text(), deleted: !entry });

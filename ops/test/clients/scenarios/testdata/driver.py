@@ -40,6 +40,15 @@ def send_changes(r, update):
         send(r, key=change.key, value=change.entry and change.entry.text, deleted=change.entry is None)
 
 
+def transaction(r):
+    keys, remove = pairdb.Range(r["key"]), [pairdb.Delete(r["key"])]
+    return {
+        "if empty": {"compare": [pairdb.IfEmpty(keys)], "then": remove},
+        "if lease": {"compare": [pairdb.IfLease(r["key"], 1)], "then": remove},
+        "clear": {"then": [pairdb.DeleteRange(keys)]},
+    }[r["value"]]
+
+
 def run_blocking(r):
     db, result = clients.get(r["tenant"]), {}
     with reporting(r):
@@ -56,6 +65,10 @@ def run_blocking(r):
                 result["value"] = " ".join(db.keys(after=r["key"], delimiter=r["value"]))
             case "stat":
                 result["value"] = str(db.stat(r["key"]).size)
+            case "list":
+                result["value"] = " ".join(db.keys(r["key"], atomic=True))
+            case "commit":
+                db.commit(**transaction(r))
             case "watch":
                 for update in db.watch(r["key"]):
                     send_changes(r, update)
@@ -86,6 +99,10 @@ async def run_async(r):
                 result["value"] = " ".join([name async for name in db.keys(after=r["key"], delimiter=r["value"])])
             case "stat":
                 result["value"] = str((await db.stat(r["key"])).size)
+            case "list":
+                result["value"] = " ".join([key async for key in db.keys(r["key"], atomic=True)])
+            case "commit":
+                await db.commit(**transaction(r))
             case "watch":
                 async for update in db.watch(r["key"]):
                     send_changes(r, update)

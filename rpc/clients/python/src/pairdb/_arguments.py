@@ -20,11 +20,11 @@ def _integer(value: object) -> bool:
 # A question mark allows None. Durations and values are checked when they are converted.
 _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
     ("key prefix start end after delimiter name lease_value resume_token?", "a string of valid Unicode", _text),
-    ("tenant? holder? idempotency_key?", "a string that is not empty", lambda v: _text(v) and v),
+    ("lease tenant? holder? idempotency_key?", "a string that is not empty", lambda v: _text(v) and v),
     ("version if_version", "the version of an entry", lambda v: _text(v) and re.fullmatch("[!#-~]+", v)),
     ("if_absent if_present keep_ttl reverse from_now wait idempotent?", "a bool", lambda v: isinstance(v, bool)),
-    ("metadata", "a bool", lambda v: isinstance(v, bool)),
-    ("delta initial min? max?", "an int", _integer),
+    ("metadata atomic include_values", "a bool", lambda v: isinstance(v, bool)),
+    ("delta initial fencing_token min? max?", "an int", _integer),
     ("limit?", "an int of at least 0", lambda v: _integer(v) and v >= 0),
     ("consistency?", '"one", "quorum" or "all"', lambda v: v in ("one", "quorum", "all")),
     ("expires_at?", "a datetime after 1970", lambda v: isinstance(v, datetime) and v.year > 1970),

@@ -11,9 +11,10 @@ from ._arguments import check
 from ._codec import base64, to_json
 from ._driver import T
 from ._entry import Duration, Entry, decode_entry, whole_seconds
-from ._errors import ManyError, PairDBError, decode_error, final_outcome
+from ._errors import InvalidRequest, ManyError, PairDBError, decode_error, final_outcome
 from ._http import Request, Response, split
 from ._keys import WriteResult
+from ._listing import keys as list_keys
 from ._session import Session, backoff, reserve
 
 _MAX_ITEMS = 1000
@@ -49,6 +50,51 @@ async def put_many(
     items = {key: {"key": key, "value": base64(session.codec, value), **common} for key, value in values.items()}
     request = Request("POST", "batch/write", writes=True, repeatable=bool(identity))
     return await _run(session, request, items, lambda _, r: WriteResult(r["version"], bool(r.get("is_duplicate"))), due)
+
+
+async def delete_many(
+    session: Session, keys: Iterable[str], *, idempotent: bool | None = None, timeout: Duration | None = None
+) -> None:
+    """Delete many keys. As with `put_many`, that is not a transaction, and ManyError tells which keys failed."""
+    due = session.due(timeout)
+    identity = session.identify(None, idempotent, session.consistency, due)
+    items = {key: {"key": key, "delete": True, **identity} for key in keys}
+    request = Request("POST", "batch/write", writes=True, repeatable=bool(identity))
+    await _run(session, request, items, lambda *_: None, due)
+
+
+async def delete_range(
+    session: Session,
+    prefix: str = "",
+    *,
+    start: str = "",
+    end: str = "",
+    reverse: bool = False,
+    limit: int | None = None,
+    idempotent: bool | None = None,
+    timeout: Duration | None = None,
+) -> int:
+    """Delete any number of keys that `keys` lists, each 1,000 within `timeout`, and return their number.
+
+    Unlike the step DeleteRange, this is not atomic: keys that are written meanwhile may stay. After an error, another
+    call continues the work.
+    """
+    if not (prefix or start or end) or limit == 0:
+        raise InvalidRequest("want a prefix, a start or an end, and no limit of 0")
+    deleted, page = 0, []
+    try:
+        async for key in list_keys(
+            session, prefix, start=start, end=end, reverse=reverse, limit=limit, timeout=timeout
+        ):
+            page.append(key)
+            if len(page) == _MAX_ITEMS:
+                await delete_many(session, page, idempotent=idempotent, timeout=timeout)
+                deleted, page = deleted + len(page), []
+        await delete_many(session, page, idempotent=idempotent, timeout=timeout)
+    except PairDBError as error:
+        error.outcome = "in_doubt" if deleted else error.outcome or "not_applied"
+        raise
+    return deleted + len(page)
 
 
 async def _run(

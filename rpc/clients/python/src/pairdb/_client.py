@@ -125,6 +125,8 @@ class AsyncClient(_Base):
     update = _awaiting(_transact.update)
     get_many = _awaiting(_batches.get_many)
     put_many = _awaiting(_batches.put_many)
+    delete_many = _awaiting(_batches.delete_many)
+    delete_range = _awaiting(_batches.delete_range)
     commit = _awaiting(_commit.commit)
     transact = _awaiting(_transact.transact)
     range = _method(_listing.range_)
@@ -179,11 +181,16 @@ def _entering(
     return method
 
 
+def _waiting(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
+    return wraps(method)(lambda *args, **kwargs: run(method(*args, **kwargs)))
+
+
 class Transaction:
     """One run of the function of `transact`. Do not use it after the function has returned."""
 
     def __init__(self, tx: AsyncTransaction) -> None:
         self._tx, self.put, self.delete = tx, tx.put, tx.delete
+        self.range, self.require_lease = _waiting(tx.range), _waiting(tx.require_lease)
 
     def get(self, key: str) -> Entry | None:
         """Return the entry of a key, or None. The result includes the changes of this transaction."""
@@ -218,6 +225,8 @@ class Client(_Base):
     update = _blocking(_transact.update)
     get_many = _blocking(_batches.get_many)
     put_many = _blocking(_batches.put_many)
+    delete_many = _blocking(_batches.delete_many)
+    delete_range = _blocking(_batches.delete_range)
     commit = _blocking(_commit.commit)
     range = _adapted(_listing.range_, _iterate)
     keys = _adapted(_listing.keys, _iterate)

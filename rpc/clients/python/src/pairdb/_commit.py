@@ -45,6 +45,56 @@ class IfValue:
 
 
 @dataclass(frozen=True)
+class Range:
+    """The keys that `range` would list. A limit of None or 0 means all keys or an error, never a part."""
+
+    prefix: str = ""
+    _: KW_ONLY
+    start: str = ""
+    end: str = ""
+    reverse: bool = False
+    limit: int | None = None
+
+    def __post_init__(self) -> None:
+        check(vars(self).items())
+
+    def _covers(self, key: str) -> bool:
+        return key.startswith(self.prefix) and key >= self.start and (not self.end or key < self.end)
+
+
+@dataclass(frozen=True)
+class IfEmpty:
+    """Holds if the range has no key."""
+
+    _tag = "absent", True
+    range: Range
+
+
+@dataclass(frozen=True)
+class IfNotEmpty:
+    """Holds if the range has a key."""
+
+    _tag = "present", True
+    range: Range
+
+
+@dataclass(frozen=True)
+class IfRangeVersion:
+    """Holds if the range has the same keys and versions as when a GetRange returned this version."""
+
+    range: Range
+    version: str
+
+
+@dataclass(frozen=True)
+class IfLease:
+    """Holds if the lease still has this fencing token: it was neither released nor given to another holder."""
+
+    lease: str
+    fencing_token: int
+
+
+@dataclass(frozen=True)
 class Get:
     """Reads a key. The result is its Entry, or None."""
 
@@ -86,8 +136,38 @@ class Increment:
     ttl: Duration | None = None
 
 
-Comparison = IfAbsent | IfPresent | IfVersion | IfValue
-Step = Get | Put | Delete | Increment
+@dataclass(frozen=True)
+class GetRange:
+    """Reads a range of at most 10,000 keys. The result is a RangeResult."""
+
+    _tag = "kind", "KIND_READ_RANGE"
+    range: Range
+    _: KW_ONLY
+    include_values: bool = True
+
+
+@dataclass(frozen=True)
+class DeleteRange:
+    """Deletes a range of at most 1,000 keys, which needs a prefix, a start or an end. The result is a RangeResult."""
+
+    _tag = "kind", "KIND_DELETE_RANGE"
+    range: Range
+
+
+Comparison = IfAbsent | IfPresent | IfVersion | IfValue | IfEmpty | IfNotEmpty | IfRangeVersion | IfLease
+Step = Get | Put | Delete | Increment | GetRange | DeleteRange
+
+
+@dataclass(frozen=True, slots=True)
+class RangeResult:
+    """The result of GetRange or DeleteRange."""
+
+    entries: list[Entry]
+    version: str
+    """The version for IfRangeVersion. It is empty if an earlier step has changed the range."""
+    deleted: int
+    last_key: str
+    """The last key that was read or deleted. The next higher key is `last_key + chr(1)`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +176,7 @@ class CommitResult:
 
     matched: bool
     """Whether all comparisons held, so that `then` ran and not `otherwise`."""
-    results: list[Entry | None]
+    results: list[Entry | Any | None]  # With Any for RangeResult, code without ranges needs no isinstance.
     """One result for each step that ran. Values beyond 4 MiB in all, or 64 KiB if a step writes, are left out."""
     duplicate: bool
     """Whether an earlier request with the same idempotency key ran the steps, possibly an attempt of this call."""
@@ -120,12 +200,8 @@ async def commit(
 
     async def parse(response: Response) -> CommitResult:
         body = response.json()
-        results = [
-            None
-            if isinstance(step, Put | Delete) or result["absent"]
-            else decode_entry(session.codec, step.key, result)
-            for step, result in zip(then if body["matched"] else otherwise, body["results"], strict=True)
-        ]
+        pairs = zip(then if body["matched"] else otherwise, body["results"], strict=True)
+        results = [_decode(session.codec, step, result) for step, result in pairs]
         return CommitResult(body["matched"], results, body["is_duplicate"])
 
     parts = {
@@ -133,12 +209,20 @@ async def commit(
         "then": [_encode(session.codec, part, Step) for part in then],
         "otherwise": [_encode(session.codec, part, Step) for part in otherwise],
     }
-    writes = not all(isinstance(step, Get) for step in then + otherwise)
+    writes = not all(isinstance(step, Get | GetRange) for step in then + otherwise)
     identity = session.identify(idempotency_key, idempotent if writes else False, None, due)
     request = Request("POST", "transactions", body=to_json(parts | identity), writes=writes)
-    request.contends = list(dict.fromkeys(part.key for part in compare + then + otherwise))
+    request.contends = list(dict.fromkeys(part.key for part in compare + then + otherwise if hasattr(part, "key")))
     request.repeatable = bool(identity) or not writes
     return await session.call(request, due, parse)
+
+
+def _decode(codec: Codec, step: Step, result: Any) -> Entry | RangeResult | None:
+    if isinstance(step, GetRange | DeleteRange):
+        unasked = {} if isinstance(step, GetRange) and step.include_values else {"value_omitted": True}
+        entries = [decode_entry(codec, entry["key"], entry | unasked) for entry in result.get("entries") or []]
+        return RangeResult(entries, result["version"], result.get("deleted", 0), result.get("last_key", ""))
+    return None if isinstance(step, Put | Delete) or result["absent"] else decode_entry(codec, step.key, result)
 
 
 def _encode(codec: Codec, part: Comparison | Step, allowed: Any) -> dict[str, object]:
@@ -149,10 +233,14 @@ def _encode(codec: Codec, part: Comparison | Step, allowed: Any) -> dict[str, ob
     for name, value in vars(part).items():
         if name == "value":
             wire[name] = base64(codec, value)
+        elif name == "range":
+            if not isinstance(value, Range):
+                raise InvalidRequest(f"the range is {value!r:.80}, want a Range")
+            wire[name] = vars(value)
         elif name == "ttl":
             wire["ttl_seconds"] = whole_seconds(value)
         elif value is not None:
-            wire[name] = f"{value:d}" if name in ("delta", "initial", "min", "max") else value
+            wire[name] = f"{value:d}" if name in ("delta", "initial", "min", "max", "fencing_token") else value
     return wire
 
 
@@ -177,5 +265,5 @@ async def increment(
     step = Increment(key, delta, initial=initial, min=min, max=max, ttl=ttl)
     done = await commit(session, then=[step], idempotency_key=idempotency_key, idempotent=idempotent, timeout=timeout)
     (number,) = done.results
-    assert number is not None
+    assert isinstance(number, Entry)
     return int(number.value)

@@ -146,7 +146,7 @@ class ClientClosed(PairDBError):
 
 
 class ManyError(PairDBError):
-    """Some keys of `get_many` or `put_many` failed. The outcome is "not_applied" only if no key changes."""
+    """Some keys of a call such as `put_many` failed. The outcome is "not_applied" only if no key changes."""
 
     failed: Mapping[str, PairDBError]
     """The error of each key that failed, with its own outcome."""

@@ -2,16 +2,18 @@
 
 import math
 from collections.abc import AsyncGenerator, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
 from typing import Any
 
 from ._codec import T
+from ._commit import GetRange, Range, RangeResult, commit
 from ._entry import Duration, Entry, decode_entry, expiry
 from ._errors import InvalidRequest, error_for
 from ._http import Request, Response
 from ._session import Session
+from ._transact import transact
 
 _FIRST_PAGE_SIZE, _PAGE_GROWTH, _PAGE_SIZE = 16, 8, 1000
 _Item = Callable[[str, Any], T]
@@ -39,14 +41,20 @@ def range_(
     reverse: bool = False,
     limit: int | None = None,
     metadata: bool = False,
+    atomic: bool = False,
     timeout: Duration | None = None,
 ) -> AsyncGenerator[Entry, None]:
     """Iterate over the entries with a prefix, from `start` up to but excluding `end`, in the order of the keys' bytes.
 
     `reverse` lists the same range from its end. Pages are fetched as needed, each within `timeout`, so a range is
     not a snapshot. `after` leaves out the keys up to that one, in the direction of the listing. The entries have a
-    version and an expiry time only with `metadata`.
+    version and an expiry time only with `metadata` or `atomic`.
+
+    `atomic` lists the entries at one moment, as a transaction does, and so raises InvalidRequest beyond 10,000 keys.
     """
+    if atomic and limit != 0:
+        bounds = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
+        return _atomic_entries(session, _after(bounds, after), timeout)
     query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse, "include_values": True}
     query |= {"after": after or None, "include_metadata": metadata or None}
     return _list(session, query, limit, timeout, partial(decode_entry, session.codec))
@@ -62,12 +70,18 @@ def keys(
     delimiter: str = "",
     reverse: bool = False,
     limit: int | None = None,
+    atomic: bool = False,
     timeout: Duration | None = None,
 ) -> AsyncGenerator[str, None]:
     """Iterate like `range`, but over the keys alone.
 
     Keys that contain `delimiter` after the prefix are replaced by their folder, which ends with that delimiter.
     """
+    if atomic and delimiter:
+        raise InvalidRequest("an atomic listing has a delimiter, want none")
+    if atomic and limit != 0:
+        bounds = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
+        return _atomic_keys(session, _after(bounds, after), timeout)
     query: dict[str, object] = {"prefix": prefix, "start": start, "end": end, "reverse": reverse}
     query |= {"after": after or None, "delimiter": delimiter or None}
     return _list(session, query, limit, timeout, lambda name, _: name)
@@ -98,6 +112,27 @@ async def stat(session: Session, key: str, *, timeout: Duration | None = None) -
     # No key contains NUL, so the range has only this key.
     found = [item async for item in stats(session, key, end=key + "\x01", timeout=timeout)]
     return found[0] if found else None
+
+
+def _after(r: Range, key: str) -> Range:
+    """Return the part of a range that is listed after a key."""
+    if not key:
+        return r
+    bound = max(key if r.reverse else key + "\x01", r.start)
+    bound = min(bound, r.end or bound)
+    return replace(r, end=bound) if r.reverse else replace(r, start=bound)
+
+
+async def _atomic_entries(session: Session, r: Range, timeout: Duration | None) -> AsyncGenerator[Entry, None]:
+    for entry in await transact(session, lambda tx: tx.range(**vars(r)), timeout=timeout):
+        yield entry
+
+
+async def _atomic_keys(session: Session, r: Range, timeout: Duration | None) -> AsyncGenerator[str, None]:
+    (found,) = (await commit(session, then=[GetRange(r, include_values=False)], timeout=timeout)).results
+    assert isinstance(found, RangeResult)
+    for entry in found.entries:
+        yield entry.key
 
 
 def _stat(name: str, body: Any) -> Stat:

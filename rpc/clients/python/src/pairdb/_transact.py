@@ -1,15 +1,30 @@
 """Optimistic transactions: a function runs again until nothing that it has read has changed."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import ExitStack
+from dataclasses import replace
 from time import monotonic
 
 from ._arguments import check
 from ._codec import encode
-from ._commit import Comparison, Delete, IfAbsent, IfVersion, Put, Step, commit
+from ._commit import (
+    CommitResult,
+    Comparison,
+    Delete,
+    GetRange,
+    IfAbsent,
+    IfLease,
+    IfRangeVersion,
+    IfVersion,
+    Put,
+    Range,
+    RangeResult,
+    Step,
+    commit,
+)
 from ._driver import T
 from ._entry import Duration, Entry
-from ._errors import Contention, Forbidden, InvalidRequest, PairDBError
+from ._errors import Contention, Forbidden, InvalidRequest, LeaseLost, PairDBError
 from ._keys import read
 from ._session import Session, backoff, reserve
 
@@ -21,6 +36,8 @@ class AsyncTransaction:
         self._session, self._due, self._idempotent = session, due, idempotent
         self._read: dict[str, Entry | None] = {}
         self._changed: dict[str, Entry | None] = {}
+        self._scanned: dict[Range, list[Entry]] = {}
+        self._compare: list[Comparison] = []
         self._steps: list[Step] = []
         self._failure: PairDBError | None = None
         self._ended = False
@@ -30,13 +47,54 @@ class AsyncTransaction:
         check([("key", key)])
         if key in self._changed:
             return self._changed[key]
-        if key not in self._read:
-            try:
-                self._read.setdefault(key, await read(self._session, key, "quorum", self._due))
-            except PairDBError as error:
-                error.outcome, self._failure = "not_applied", error  # Catching the error does not allow a commit.
-                raise
+        listed = self._read.get(key)
+        if key not in self._read or (listed and listed._value is None):
+            found = self._read[key] = await self._guard(read(self._session, key, "quorum", self._due))
+            if not (found and listed and found.version == listed.version):  # A range covers its listed versions.
+                self._compare.append(IfVersion(key, found.version) if found else IfAbsent(key))
         return self._read[key]
+
+    async def range(
+        self, prefix: str = "", *, start: str = "", end: str = "", reverse: bool = False, limit: int | None = None
+    ) -> list[Entry]:
+        """Return the entries of a Range, including the changes of this transaction.
+
+        The transaction commits only if no key has entered, left or changed in the listed part of the range.
+        """
+        wanted = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
+        own = {key: entry for key, entry in self._changed.items() if wanted._covers(key)}
+        stored = await self._scan(replace(wanted, limit=limit and limit + list(own.values()).count(None)))
+        keys = [key for key in own.keys() | {entry.key for entry in stored} if own.get(key, True)]
+        return [entry for key in sorted(keys, reverse=reverse)[: limit or None] if (entry := await self.get(key))]
+
+    def require_lease(self, name: str, token: int) -> Coroutine[object, None, None]:
+        """Commit only while the lease has this fencing token. Otherwise this call and `transact` raise LeaseLost."""
+        held = IfLease(name, token)
+        self._compare.append(held)  # A forgotten await must not drop the condition.
+
+        async def verify() -> None:
+            if not (await self._guard(self._request([held], []))).matched:
+                self._failure = LeaseLost(f"the lease {name!r} does not have the fencing token {token}", "not_applied")
+                raise self._failure
+
+        return verify()
+
+    async def _scan(self, keys: Range) -> list[Entry]:
+        if keys not in self._scanned:
+            (found,) = (await self._guard(self._request([], [GetRange(keys)]))).results
+            assert isinstance(found, RangeResult)
+            self._compare.append(IfRangeVersion(keys, found.version))
+            self._scanned[keys] = found.entries
+            for entry in found.entries:
+                self._read.setdefault(entry.key, entry)
+        return self._scanned[keys]
+
+    async def _guard(self, reading: Awaitable[T]) -> T:
+        try:
+            return await reading
+        except PairDBError as error:
+            error.outcome, self._failure = "not_applied", error  # Catching the error does not allow a commit.
+            raise
 
     def put(self, key: str, value: object, *, ttl: Duration | None = None) -> None:
         """Write a value at the commit. Without `ttl`, a key that the transaction has used keeps its expiry time."""
@@ -50,7 +108,7 @@ class AsyncTransaction:
         """Delete a key at the commit."""
         self._change(Delete(key), None)
 
-    def _change(self, step: Step, entry: Entry | None) -> None:
+    def _change(self, step: Put | Delete, entry: Entry | None) -> None:
         if self._ended:
             raise InvalidRequest("the function of the transaction has returned, so the change would be lost")
         self._steps.append(step)
@@ -69,12 +127,11 @@ class AsyncTransaction:
             return False
 
     async def _send(self, steps: list[Step]) -> bool:
-        compare: list[Comparison] = [IfVersion(k, e.version) if e else IfAbsent(k) for k, e in self._read.items()]
-        if not steps and len(compare) <= 1:
-            return True
+        return (not steps and len(self._compare) <= 1) or (await self._request(self._compare, steps)).matched
+
+    async def _request(self, compare: list[Comparison], steps: list[Step]) -> CommitResult:
         left = max(self._due - monotonic(), 1e-9)  # A late commit fails as a timeout, not as a wrong argument.
-        done = await commit(self._session, compare=compare, then=steps, idempotent=self._idempotent, timeout=left)
-        return done.matched
+        return await commit(self._session, compare=compare, then=steps, idempotent=self._idempotent, timeout=left)
 
 
 async def transact(
@@ -86,7 +143,7 @@ async def transact(
 ) -> T:
     """Run a function as a transaction, and return its result.
 
-    The changes take effect together, and only if no key that the function has read has changed since. Otherwise
+    The changes take effect together, and only if nothing that the function has read has changed since. Otherwise
     the function runs again, so it must have no other effects. An exception discards the changes, and propagates
     only if the reads were consistent. Raises Contention if others keep changing the keys until the timeout.
     """
@@ -118,7 +175,8 @@ async def transact(
 
 
 def _contended_key(tx: AsyncTransaction) -> str:
-    return min(tx._read.keys() & tx._changed.keys(), default="")
+    prefixes = (r.prefix for r in tx._scanned if any(map(r._covers, tx._changed)))
+    return next(prefixes, "") or min(tx._read.keys() & tx._changed.keys(), default="")
 
 
 async def update(

@@ -1,0 +1,133 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// Range selects keys as ListRequest does. In a transaction, a Limit of 0 means all keys or an error, never a part.
+// A transaction has at most 16 ranges, with 10,000 entries.
+type Range struct {
+	Prefix     string
+	Start, End string
+	Reverse    bool
+	Limit      int
+}
+
+func (r Range) message() *coordinatorpb.KeyRange {
+	limit := int32(min(max(r.Limit, math.MinInt32), math.MaxInt32))
+	return &coordinatorpb.KeyRange{Prefix: r.Prefix, Start: r.Start, End: r.End, Reverse: r.Reverse, Limit: limit}
+}
+
+func (r Range) contains(key string) bool {
+	return strings.HasPrefix(key, r.Prefix) && key >= r.Start && (r.End == "" || key < r.End)
+}
+
+// IfEmpty holds if the range has no key.
+func IfEmpty(r Range) Comparison { return IfAbsent("").of(r) }
+
+// IfNotEmpty holds if the range has a key.
+func IfNotEmpty(r Range) Comparison { return IfPresent("").of(r) }
+
+// IfRangeVersion holds if the range has the same keys and versions as when a StepReadRange returned this version.
+func IfRangeVersion(r Range, version string) Comparison { return IfVersion("", version).of(r) }
+
+func (c Comparison) of(r Range) Comparison {
+	c.message.Range = r.message()
+	return c
+}
+
+// List returns the entries of a range with their values, including the transaction's own changes, which have no
+// version or expiry yet. The transaction commits only if no key has entered, left or changed in the listed part of
+// the range. An error ends the transaction.
+func (tx *Tx) List(r Range) ([]Entry, error) {
+	var keys []string
+	wider := r
+	for key, e := range tx.changed {
+		switch {
+		case !r.contains(key):
+		case e.Value != nil:
+			keys = append(keys, key)
+		case r.Limit > 0 && wider.Limit < math.MaxInt32:
+			wider.Limit++
+		}
+	}
+	stored, err := tx.scan(wider)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range stored {
+		keys = append(keys, e.Key)
+	}
+	slices.Sort(keys)
+	if r.Reverse {
+		slices.Reverse(keys)
+	}
+	var entries []Entry
+	for _, key := range slices.Compact(keys) {
+		e, err := tx.entry(key)
+		if errors.Is(err, ErrKeyNotFound) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		e.Value, e.Size = bytes.Clone(e.Value), len(e.Value)
+		entries = append(entries, e)
+		if len(entries) == r.Limit {
+			break
+		}
+	}
+	return entries, nil
+}
+
+// scan reads a range from the cluster, once in each run.
+func (tx *Tx) scan(r Range) ([]Entry, error) {
+	if entries, known := tx.scanned[r]; known {
+		return entries, nil
+	}
+	done, err := tx.client.Commit(tx.ctx, TransactRequest{Then: []Step{{Kind: StepReadRange, Range: r, Values: true}}})
+	if err != nil {
+		return nil, tx.fail(err)
+	}
+	found := done.Results[0]
+	tx.request.Compare = append(tx.request.Compare, IfRangeVersion(r, found.Version))
+	tx.scanned[r] = found.Entries
+	for _, e := range found.Entries {
+		if _, known := tx.read[e.Key]; !known {
+			tx.read[e.Key] = e
+		}
+	}
+	return found.Entries, nil
+}
+
+func (c *Client) listAtomically(ctx context.Context, req ListRequest) (entries []Entry, err error) {
+	r := Range{req.Prefix, req.Start, req.End, req.Reverse, req.Limit}
+	end := cmp.Or(r.End, "\xff") // Keys are UTF-8 without NUL.
+	switch {
+	case req.Delimiter != "":
+		return nil, invalid(false, "an atomic listing has a delimiter, want none")
+	case req.After != "" && r.Reverse:
+		r.End = min(end, max(req.After, r.Start))
+	case req.After != "":
+		r.Start = max(r.Start, min(req.After+"\x01", end))
+	}
+	if req.Values || req.Metadata {
+		err = c.Transact(ctx, func(tx *Tx) error {
+			entries, err = tx.List(r)
+			return err
+		})
+		return entries, err
+	}
+	done, err := c.Commit(ctx, TransactRequest{Then: []Step{{Kind: StepReadRange, Range: r}}})
+	if err != nil {
+		return nil, err
+	}
+	return done.Results[0].Entries, nil
+}

@@ -1,0 +1,70 @@
+"""What the shared table of calls cannot say about ranges."""
+
+import asyncio
+
+import pytest
+
+from pairdb import (
+    AsyncTransaction,
+    Client,
+    Delete,
+    GetRange,
+    InvalidRequest,
+    PairDBError,
+    Put,
+    Range,
+    RangeResult,
+    Step,
+    Transaction,
+)
+from pairdb.testing import Cluster
+
+
+def test_change_in_the_listed_part_runs_the_function_again(pairdb_client: Client) -> None:
+    db = pairdb_client
+    db.put("d/2", "")
+    changes: list[Step] = [Put("d/1", "x"), Put("d/1", "y"), Delete("d/1"), Put("d/3", "")]
+    seen = []
+
+    def run(tx: Transaction) -> None:
+        for _ in range(20):  # A repeated range counts once towards the limit.
+            (first,) = tx.range("d/", limit=1)
+        seen.append(first.key + first.text)
+        db.commit(then=[changes.pop(0)])
+        tx.put("first", first.key)
+
+    db.transact(run)
+    assert seen == ["d/2", "d/1x", "d/1y", "d/2"]
+
+
+def test_atomic_listing_fetches_omitted_values(db: Client) -> None:
+    db.put_many(dict.fromkeys("ab", bytes(2 << 20)))
+    for found in db.commit(then=[GetRange(Range()), GetRange(Range(), include_values=False)]).results:
+        assert isinstance(found, RangeResult)
+        with pytest.raises(LookupError):
+            found.entries[1].json()
+    assert [len(entry.value) for entry in db.range(atomic=True)] == [2 << 20] * 2
+
+
+def test_delete_range_exceeds_a_transaction(cluster: Cluster, db: Client) -> None:
+    db.put_many({f"k{i}": "" for i in range(1010)} | {"l": ""}, timeout=60)
+    for prefix, limit in [("", 1), ("k", 0)]:
+        with pytest.raises(InvalidRequest):
+            db.delete_range(prefix, limit=limit)
+    cluster.lose_responses(3)
+    assert db.delete_range("k", timeout=60) == 1010
+    assert list(db.keys()) == ["l"]
+
+
+def test_lease_is_required_even_without_an_await(cluster: Cluster, tenant: str) -> None:
+    async def forget(tx: AsyncTransaction) -> None:
+        tx.require_lease("nobody's", 7).close()
+        tx.put("k", "v")
+
+    async def main() -> None:
+        async with cluster.async_client(tenant=tenant) as db:
+            with pytest.raises(PairDBError):
+                await db.transact(forget, timeout=0.3)
+            assert await db.get("k") is None
+
+    asyncio.run(main())

@@ -1,0 +1,54 @@
+import assert from "node:assert/strict";
+import test from "node:test";
+import type { Step } from "../src/index.js";
+import { cluster, collect } from "./support.js";
+
+const db = cluster.client;
+
+test("a change in the listed part of a range runs the function again", async () => {
+  await db.put("d/2", "");
+  const changes: Step[] = [
+    { put: "d/1", value: "x" },
+    { put: "d/1", value: "y" },
+    { delete: "d/1" },
+    { put: "d/3", value: "" },
+  ];
+  const seen: string[] = [];
+  await db.transact(async (tx) => {
+    const range = { prefix: "d/", limit: 1 };
+    for (let i = 0; i < 20; i++) await tx.range(range); // A repeated range counts once towards the limit.
+    const [first] = await tx.range(range);
+    seen.push(first!.key + first!.text());
+    await db.commit({ then: [changes.shift()!] });
+    tx.put("first", first!.key);
+  });
+  assert.deepEqual(seen, ["d/2", "d/1x", "d/1y", "d/2"]);
+});
+
+test("an atomic listing fetches omitted values", async () => {
+  const large = new Uint8Array(2 << 20);
+  await db.putMany({ a: large, b: large });
+  const { results } = await db.commit({ then: [{ getRange: {} }, { getRange: {}, values: false }] });
+  for (const { entries } of results) assert.throws(() => entries![1]!.text(), /did not include/);
+  const sizes = (await collect(db.range({ atomic: true }))).map(({ bytes }) => bytes.length);
+  assert.deepEqual(sizes, [large.length, large.length]);
+});
+
+test("a lease is required even without an await", async () => {
+  const write = db.transact((tx) => {
+    void tx.requireLease("nobody's", 7n);
+    tx.put("k", "v");
+  });
+  await assert.rejects(write, { reason: "LEASE_LOST", outcome: "not_applied" });
+});
+
+test("deleteRange exceeds a transaction, and repeats failed keys", async () => {
+  await db.putMany(Array.from({ length: 1011 }, (_, i) => [i ? `k${i}` : "l", ""] as const));
+  for (const range of [{ limit: 1 }, { prefix: "k", limit: 0 }, { start: "k", edn: "l" }]) {
+    await assert.rejects(db.deleteRange(range), { reason: "INVALID_REQUEST", outcome: "not_applied" });
+  }
+  await cluster.loseResponses(3);
+  assert.equal(await db.deleteRange({ prefix: "k" }, { timeout: 60_000 }), 1010);
+  assert.deepEqual(await collect(db.keys()), ["l"]);
+  await assert.rejects(db.deleteMany(["l", ""]), { reason: "INVALID_REQUEST", outcome: "in_doubt" });
+});
