@@ -7,6 +7,7 @@ rm -rf dist test/readme test/recipes
 trap 'rm -rf test/readme test/recipes' EXIT
 recipes=../../../ops/docs/recipes/typescript
 cp -R "$recipes" test/recipes # Here, "pairdb" resolves through package.json.
+rm test/recipes/checkpointer.ts # Only the soak installs LangGraph.
 mkdir test/readme
 awk '/^```$/ { file = "" } file { print > file } /^```ts$/ { file = "test/readme/" ++n ".ts" }' README.md
 

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -158,16 +159,21 @@ func TestLeader(t *testing.T) {
 	}
 	err := Lead(ctx, db, "billing", "a:80", func(_ context.Context, old int64) error {
 		must(t, report(old, "a"))
-		cluster.Advance(time.Minute) // The first leader is paused, and its lease expires.
+		err := Fenced(ctx, db, "billing", old, func(tx *client.Tx) error {
+			tx.Put("paused", nil)
+			cluster.Advance(time.Minute) // The first leader is paused before its commit, and its lease expires.
+			return Lead(ctx, db, "billing", "c:80", func(context.Context, int64) error { return nil })
+		})
+		equal(t, errors.Is(err, client.ErrLeaseLost), true)
 		must(t, Lead(ctx, db, "billing", "b:80", func(_ context.Context, token int64) error {
 			equal(t, leader(), "b:80")
-			equal(t, report(old, "late"), ErrDeposed)
+			equal(t, errors.Is(report(old, "late"), client.ErrLeaseLost), true)
 			return report(token, "b")
 		}))
 		return report(old, "late")
 	})
-	equal(t, errors.Is(err, ErrDeposed), true)
-	equal(t, stored(t, db, "report"), []string{"report=b"})
+	equal(t, errors.Is(err, client.ErrLeaseLost), true)
+	equal(t, stored(t, db, ""), []string{"report=b"})
 	equal(t, leader(), "")
 }
 
@@ -206,4 +212,34 @@ func TestConfig(t *testing.T) {
 	equal(t, next(), Config{5, "Sale"})
 	must(t, db.Delete(ctx, "config/shop"))
 	equal(t, next(), Config{MaxItems: 10})
+}
+
+func TestBooking(t *testing.T) {
+	cluster, _, ctx := start(t)
+	db := cluster.Dial(client.Options{Timeout: time.Minute})
+	book := func(b Booking) bool {
+		booked, err := Book(ctx, db, "blue", b)
+		if err != nil {
+			t.Error(err)
+		}
+		return booked
+	}
+	var guests sync.WaitGroup
+	var winners atomic.Int64
+	for i := range int64(64) {
+		guests.Go(func() {
+			if book(Booking{fmt.Sprint(i), 100 + i, 200 + i}) {
+				winners.Add(1)
+			}
+		})
+	}
+	guests.Wait()
+	equal(t, winners.Load(), 1)
+	equal(t, len(stored(t, db, "booking/")), 1)
+	cluster.LoseResponses(1)
+	_, err := Book(ctx, db, "blue", Booking{"a", 10, 20})
+	inDoubt(t, err)
+	equal(t, book(Booking{"a", 10, 20}), true)
+	equal(t, book(Booking{"b", 10, 20}) || book(Booking{"b", 19, 21}) || book(Booking{"b", 0, 11}), false)
+	equal(t, book(Booking{"b", 20, 30}) && book(Booking{"c", 0, 10}), true)
 }

@@ -6,13 +6,14 @@ from contextlib import closing
 from threading import Event
 
 import pytest
-from pairdb import Client
+from pairdb import Client, LeaseLost, Transaction
 from pairdb.testing import Cluster
 
+from booking import book
 from config import follow_config, set_config
 from discovery import discover, register
 from index import delete_user, save_user, users_in
-from leader import Deposed, fenced, find_leader, lead
+from leader import fenced, find_leader, lead
 from outbox import place_order, relay
 from payments import pay
 
@@ -88,20 +89,26 @@ def test_leader(pairdb_cluster: Cluster, db: Client) -> None:
     def report(token: int, text: str) -> None:
         fenced(db, "billing", token, lambda tx: tx.put("report", text))
 
+    def pause(tx: Transaction) -> None:
+        pairdb_cluster.advance(60)  # The first leader is paused before its commit, and its lease expires.
+        with lead(db, "billing", "c:80"):
+            tx.put("paused", "")
+
     def first_term() -> None:
         with lead(db, "billing", "a:80") as old:
             report(old.token, "a")
-            pairdb_cluster.advance(60)  # The first leader is paused, and its lease expires.
+            with pytest.raises(LeaseLost):
+                fenced(db, "billing", old.token, pause)
             with lead(db, "billing", "b:80") as new:
                 assert find_leader(db, "billing") == "b:80"
-                with pytest.raises(Deposed):
+                with pytest.raises(LeaseLost):
                     report(old.token, "late")
                 report(new.token, "b")
             report(old.token, "late")
 
-    with pytest.raises(Deposed):
+    with pytest.raises(LeaseLost):
         first_term()
-    assert stored(db, "report") == {"report": "b"}
+    assert stored(db, "") == {"report": "b"}
     assert find_leader(db, "billing") is None
 
 
@@ -134,3 +141,13 @@ def test_config(pairdb_cluster: Cluster, db: Client) -> None:
         assert next(configs) == {"max_items": 5, "banner": "Sale"}
         db.delete("config/shop")
         assert next(configs) == {"max_items": 10, "banner": ""}
+
+
+def test_booking(pairdb_cluster: Cluster, db: Client) -> None:
+    with pairdb_cluster.client(timeout=60) as patient, ThreadPoolExecutor(64) as pool:
+        assert sum(pool.map(lambda i: book(patient, "blue", str(i), 100 + i, 200 + i), range(64))) == 1
+    assert len(stored(db, "booking/")) == 1
+    pairdb_cluster.lose_responses(1)
+    assert all(book(db, "blue", "a", 10, 20) for _ in range(2))
+    assert not any(book(db, "blue", "b", *times) for times in [(10, 20), (19, 21), (0, 11)])
+    assert all(book(db, "blue", "b", *times) for times in [(20, 30), (0, 10)])

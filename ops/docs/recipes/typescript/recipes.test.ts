@@ -3,10 +3,11 @@ import assert from "node:assert/strict";
 import test, { after, beforeEach } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import { startCluster } from "pairdb/testing";
+import { book } from "./booking.js";
 import { followConfig, setConfig } from "./config.js";
 import { discover, register } from "./discovery.js";
 import { deleteUser, saveUser, usersIn } from "./index.js";
-import { Deposed, fenced, findLeader, lead } from "./leader.js";
+import { fenced, findLeader, lead } from "./leader.js";
 import { placeOrder, relay } from "./outbox.js";
 import { pay } from "./payments.js";
 
@@ -76,18 +77,23 @@ test("outbox", async () => {
 
 test("leader", async () => {
   const report = (token: bigint, text: string) => fenced(db, "billing", token, (tx) => tx.put("report", text));
+  const lost = { reason: "LEASE_LOST" };
   const firstTerm = lead(db, "billing", "a:80", async (old) => {
     await report(old.token, "a");
-    await cluster.advance(60_000); // The first leader is paused, and its lease expires.
+    const paused = fenced(db, "billing", old.token, async (tx) => {
+      await cluster.advance(60_000); // The first leader is paused before its commit, and its lease expires.
+      await lead(db, "billing", "c:80", async () => tx.put("paused", ""));
+    });
+    await assert.rejects(paused, { ...lost, outcome: "not_applied" });
     await lead(db, "billing", "b:80", async ({ token }) => {
       assert.equal(await findLeader(db, "billing"), "b:80");
-      await assert.rejects(report(old.token, "late"), Deposed);
+      await assert.rejects(report(old.token, "late"), lost);
       await report(token, "b");
     });
     await report(old.token, "late");
   });
-  await assert.rejects(firstTerm, Deposed);
-  assert.deepEqual(await stored("report"), ["report=b"]);
+  await assert.rejects(firstTerm, lost);
+  assert.deepEqual(await stored(""), ["report=b"]);
   assert.equal(await findLeader(db, "billing"), undefined);
 });
 
@@ -123,4 +129,16 @@ test("config", async () => {
   await db.delete("config/shop");
   assert.deepEqual((await configs.next()).value, { max_items: 10, banner: "" });
   await configs.return();
+});
+
+test("booking", async () => {
+  const patient = cluster.connect({ timeout: 60_000 });
+  const blue = (id: string, start: number, end: number) => book(patient, "blue", { id, start, end });
+  const booked = await Promise.all(Array.from({ length: 64 }, (_, i) => blue(`${i}`, 100 + i, 200 + i)));
+  assert.equal(booked.filter(Boolean).length, 1);
+  assert.equal((await stored("booking/")).length, 1);
+  await cluster.loseResponses(1);
+  assert.ok((await blue("a", 10, 20)) && (await blue("a", 10, 20)));
+  assert.deepEqual([await blue("b", 10, 20), await blue("b", 19, 21), await blue("b", 0, 11)], [false, false, false]);
+  assert.ok((await blue("b", 20, 30)) && (await blue("c", 0, 10)));
 });
