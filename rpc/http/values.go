@@ -228,10 +228,8 @@ type listOutput struct {
 		NextPageToken string   `json:"next_page_token,omitempty" doc:"absent on the last page"`
 		Ordered       bool     `json:"ordered" doc:"the keys are in the order of bytes; false until the upgrade from 0.1.0 is complete"`
 
-		Prefixes  []string      `json:"prefixes,omitempty" doc:"with delimiter: the folders, each with its delimiter"`
-		Metadata  []keyMetadata `json:"metadata,omitempty" doc:"with include_metadata: in the order of keys"`
-		Delimiter string        `json:"delimiter,omitempty" doc:"as in the request; absent before release 0.3.0"`
-		After     string        `json:"after,omitempty" doc:"as in the request; absent before release 0.3.0"`
+		Prefixes []string      `json:"prefixes,omitempty" doc:"with delimiter: the folders, each with its delimiter"`
+		Metadata []keyMetadata `json:"metadata,omitempty" doc:"with include_metadata: in the order of keys"`
 	}
 }
 
@@ -248,7 +246,7 @@ func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) 
 			return err
 		}
 		out.Body.Keys, out.Body.NextPageToken, out.Body.Ordered = append([]string{}, page.Keys...), next, page.Ordered
-		out.Body.Prefixes, out.Body.Delimiter, out.Body.After = page.Prefixes, in.Delimiter, in.After
+		out.Body.Prefixes = page.Prefixes
 		for _, m := range page.Metadata {
 			out.Body.Metadata = append(out.Body.Metadata, keyMetadata{
 				Version: m.Change.String(), Size: m.Size, ExpiresAtMs: m.Expires / int64(time.Millisecond),

@@ -26,9 +26,8 @@ type listedPage struct {
 	Next    string `json:"next_page_token"`
 	Ordered bool
 
-	Prefixes         []string
-	Metadata         []*pb.KeyMetadata
-	Delimiter, After string
+	Prefixes []string
+	Metadata []*pb.KeyMetadata
 }
 
 // lister is a client of a protocol that lists ranges.
@@ -41,7 +40,6 @@ func (c *grpcClient) page(r *pb.ListKeysRequest) (listedPage, result) {
 	a, err := c.stub.ListKeys(c.ctx, r)
 	page := listedPage{Keys: a.GetKeys(), Next: a.GetNextPageToken(), Ordered: a.GetOrdered()}
 	page.Prefixes, page.Metadata = a.GetPrefixes(), a.GetMetadata()
-	page.Delimiter, page.After = a.GetDelimiter(), a.GetAfter()
 	for i, v := range a.GetValues() {
 		if int(v.Index) != i {
 			c.site.t.Errorf("value %d has the index %d", i, v.Index)
@@ -157,9 +155,6 @@ func TestListFoldersAndAfter(t *testing.T) {
 			got := ""
 			for _, page := range pagesOf(s, c, r) {
 				got += fmt.Sprint(page.Keys, page.Prefixes, ";")
-				if page.Delimiter != r.Delimiter || page.After != r.After {
-					s.t.Errorf("%v: the response confirms %q and %q", r, page.Delimiter, page.After)
-				}
 			}
 			if got != want {
 				s.t.Errorf("%v: got %s, want %s", r, got, want)

@@ -1,5 +1,5 @@
 import { expect } from "./arguments.js";
-import { hasReason, invalid, PairDBError } from "./errors.js";
+import { hasReason, invalid } from "./errors.js";
 import { readJson, type Reply, requireNoContent, versioned } from "./http.js";
 import type { CallOptions, Expiry, KeyOptions, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
@@ -56,7 +56,7 @@ export interface Stat {
 /** What a page says about a key or folder. */
 type Row = EntryBody & { key: string; size?: number; folder?: boolean };
 
-interface Page extends Pick<KeysOptions, "after" | "delimiter"> {
+interface Page {
   keys: string[];
   prefixes?: string[];
   values?: string[];
@@ -101,6 +101,7 @@ export async function* list(
   wanted: { values?: boolean; metadata?: boolean | undefined } = {},
 ): AsyncGenerator<Row, void> {
   const { prefix, start, end, reverse, limit = Infinity } = options;
+  // Release 0.2.0 refuses the parameters that it lacks, so they are sent only if set.
   const [after, delimiter] = [options.after || undefined, options.delimiter || undefined];
   const include = { include_values: wanted.values, include_metadata: wanted.metadata || undefined };
   let page_token: string | undefined;
@@ -108,9 +109,6 @@ export async function* list(
   for (let left = limit; left > 0; size = Math.min(PAGE_GROWTH * size, PAGE_SIZE, left)) {
     const query = { prefix, start, end, reverse, after, delimiter, ...include, page_size: size, page_token };
     const page = await transport.send({ method: "GET", path: "keys", query, read: readJson<Page> }, options);
-    // An older coordinator ignores the options that it lacks, and each page may come from another coordinator.
-    if (page.after !== after || page.delimiter !== delimiter || (wanted.metadata && page.keys[0] && !page.metadata))
-      throw new PairDBError("UPGRADE_UNFINISHED", "after, delimiter and metadata need coordinators of release 0.3.0");
     const rows = rowsOf(page, reverse);
     yield* rows;
     left -= rows.length;

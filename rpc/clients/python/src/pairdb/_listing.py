@@ -141,10 +141,6 @@ def _stat(name: str, body: Any) -> Stat:
 
 def _rows(query: dict[str, object], page: Any) -> list[tuple[str, Any]]:
     """Return the keys and folders of a page in order, each with what the page says about it."""
-    # An older coordinator ignores the options that it lacks, and each page may come from another coordinator.
-    ignored = any(page.get(name) != query.get(name) for name in ("after", "delimiter"))
-    if ignored or (query.get("include_metadata") and page["keys"] and "metadata" not in page):
-        raise error_for("UPGRADE_UNFINISHED", "after, delimiter and metadata need coordinators of release 0.3.0")
     bodies = page.get("metadata") or [{} for _ in page["keys"]]
     if query.get("include_values"):
         for i, body in enumerate(bodies):
