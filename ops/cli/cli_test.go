@@ -412,7 +412,8 @@ func TestWrongUsage(t *testing.T) {
 
 // TestEmptyFlagsAreRejected gives every flag of every command an empty value, in each way.
 func TestEmptyFlagsAreRejected(t *testing.T) {
-	harmless := []string{"zone", "storage zone", "storage ops-listen", "storage trace-endpoint", "keys prefix", "keys start", "keys end", "watch prefix", "dump prefix", "lease list prefix"}
+	harmless := []string{"zone", "storage zone", "storage ops-listen", "storage trace-endpoint", "keys prefix", "keys start", "keys end", "watch prefix", "dump prefix", "lease list prefix",
+		"top prefix", "du prefix"}
 	// The command lines are parsed and checked, but do nothing.
 	parse := func(args ...string) error {
 		in := newInvocation(args, Env{Stdout: io.Discard, Stderr: io.Discard})

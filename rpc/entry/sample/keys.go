@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unique"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
@@ -48,8 +49,9 @@ type window struct {
 }
 
 type operation struct {
-	keyspace, key string
-	write         bool
+	keyspace string
+	key      unique.Handle[string]
+	write    bool
 }
 
 func (k *Keys) shard(tenant string) *shard {
@@ -80,8 +82,8 @@ func (k *Keys) Add(tenant, key string, write bool, at time.Time) {
 		slot = rand.Int64N(w.seen)
 	}
 	if slot < reservoirSize {
-		// The key is copied, because it may be a part of a large request.
-		w.reservoir[slot] = operation{k.Keyspace(tenant), strings.Clone(key), write}
+		// Interning copies each distinct key once, so that no key keeps a large request in memory.
+		w.reservoir[slot] = operation{k.Keyspace(tenant), unique.Make(key), write}
 	}
 }
 
@@ -98,7 +100,7 @@ func (k *Keys) Hot(tenant *coord.Tenant, prefix string, now time.Time) (*pb.List
 			continue
 		}
 		for i, o := range w.reservoir {
-			db, key, _ := keyname.Parse(o.key)
+			db, key, _ := keyname.Parse(o.key.Value())
 			if o.keyspace != tenant.Keyspace || !strings.HasPrefix(key, prefix) {
 				continue
 			}

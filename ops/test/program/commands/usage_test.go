@@ -33,7 +33,7 @@ func TestWhatIsHotAndWhatIsLarge(t *testing.T) {
 	shows(`WRITES a/b/1 0 [1-5] [1-5] a/2 0 0 [1-5]$`, "top")
 	shows(`WRITES a/2 0 0 [1-5]$`, "top", "-prefix", "a/2")
 	p.Via(p.GRPC+",127.0.0.1:1").Expect(1, "a/b/1", "top")
-	shows(`SIZE default .* 14 B$`, "tenant", "list")
+	shows(`SIZE default .* 14 bytes$`, "tenant", "list")
 	shows(`("keys_count": 2,.*){3}`, "node", "list", "-json") // The leases and the receipt are internal keys.
 
 	// The listing has several pages, and more folders than are kept.
@@ -43,6 +43,6 @@ func TestWhatIsHotAndWhatIsLarge(t *testing.T) {
 	}
 	p.Feed(strings.NewReader(keys.String()), "load", "-")
 	p.Run("put", "z/last", "larger than a")
-	shows(`SIZE z/ 1 19 B a/ 2 14 B f0000/ 1 7 B .* f0997/ 1 7 B total 2103 `, "du")
-	shows(`SIZE a/b/ 1 10 B total 2 14 B$`, "du", "-prefix", "a/")
+	shows(`SIZE z/ 1 19 bytes a/ 2 14 bytes f0000/ 1 7 bytes .* f0997/ 1 7 bytes total 2103 `, "du")
+	shows(`SIZE a/b/ 1 10 bytes total 2 14 bytes$`, "du", "-prefix", "a/")
 }

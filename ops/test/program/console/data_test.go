@@ -118,7 +118,7 @@ storage { embedded = 3 }
 	// A new key replaces none, and an edit keeps the expiry.
 	tabTo(t, ctx, "#new", "\rada\tone\t100h\r")
 	says(t, ctx, "#value-error", "exists already")
-	tabTo(t, ctx, "#editor [name=key]", kb.End+"?..\r")
+	tabTo(t, ctx, "#editor [name=key]", kb.End+"m\r")
 	says(t, ctx, "#value", "one")
 	tabTo(t, ctx, "#edit", "\r two\t\r")
 	says(t, ctx, "#value", "one two")
@@ -126,18 +126,18 @@ storage { embedded = 3 }
 	says(t, ctx, "#keys tr:has([aria-current])", "7 B\t4.2 d")
 
 	// Neither an edit nor a deletion touches a version that was not shown.
-	run("put", "carts/ada?..", "theirs")
+	run("put", "carts/adam", "theirs")
 	tabTo(t, ctx, "#edit", "\r three\t\r")
 	says(t, ctx, "#value-error", "has changed")
 	tabTo(t, ctx, "#cancel", "\r")
 	says(t, ctx, "#value", "theirs")
-	run("put", "carts/ada?..", "again")
+	run("put", "carts/adam", "again")
 	tabTo(t, ctx, "#delete", "\r\t\r")
 	says(t, ctx, "#value-error", "has changed")
 	tabTo(t, ctx, "#reload", "\r")
 	says(t, ctx, "#value", "again")
 	tabTo(t, ctx, "#delete", "\r\t\r")
-	waitFor(t, ctx, `!document.getElementById('keys').textContent.includes('?..')`)
+	waitFor(t, ctx, `!document.getElementById('keys').textContent.includes('adam')`)
 	tabTo(t, ctx, "#new", "\r")
 	inspect(t, ctx, "editor")
 
