@@ -31,6 +31,8 @@ const (
 	disputedWindows = 5
 	undisputed      = 1 << 63
 	maxKeys         = 8192
+	// A token has too few bits of the hash to identify the key, which may lie outside the client's grants.
+	tokenBits = 8
 )
 
 // Tracker counts the conflicts of a bounded number of keys. A Tracker is safe for concurrent use.
@@ -138,7 +140,7 @@ func (t *Tracker) Follow(tenant string, keys ...string) string {
 		s.lead = lead.or(s.lead, now)
 	}
 	t.reports.Add(1)
-	return fmt.Sprintf("%016x", lead.rank&^undisputed)
+	return fmt.Sprintf("%02x", lead.rank&^undisputed>>(63-tokenBits))
 }
 
 // find follows the labels from a hot key to the last one, as in union-find, so that one transaction joins two whole

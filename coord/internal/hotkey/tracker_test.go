@@ -112,3 +112,16 @@ func TestMemoryIsBounded(t *testing.T) {
 		}
 	})
 }
+
+func TestTokensDoNotIdentifyKeys(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		tr, tokens := New(), map[string]bool{}
+		for i := range 5000 {
+			tr.heat(fmt.Sprint(i))
+			tokens[tr.Follow("t", fmt.Sprint(i))] = true
+		}
+		if len(tokens) != 256 {
+			t.Errorf("5000 keys have %d tokens, want 256", len(tokens))
+		}
+	})
+}
