@@ -18,7 +18,8 @@ imagePullSecrets: []
 #   DATABASE_PASSWORD, REDIS_PASSWORD  may be missing
 #   token.pem                          verifies the tokens of clients
 #   storage.token                      a token with the role storage, with which storage nodes join; not with combined
-#   admin.token                        an administrator's token; only Jobs get it
+#   backup.token, monitor.token        tokens with these roles, for the backup and the check before a scale-down
+#   admin.token                        replaces a missing one of these two, but only if Helm can read the Secret
 secret: ""
 
 # Environment variables of coordinators. They override the configuration, and the chart's own

@@ -83,16 +83,24 @@ The chart's come first, so that the others can refer to them as $(NAME).
 {{- toYaml $list }}
 {{- end }}
 
-{{/* The flags with which Jobs reach a coordinator, and the sources of their files. */}}
-{{- define "pairdb.adminFlags" -}}
-- -addr={{ include "pairdb.name" . }}-coordinator:50051
-- -ca=/run/secrets/pairdb/ca.pem
-- -token-file=/run/secrets/pairdb/admin.token
+{{/* Takes the root and a role, and gives the Secret's key with a Job's token. A Secret of 0.2.0 has only admin.token. */}}
+{{- define "pairdb.jobToken" -}}
+{{- $ := first . }}
+{{- $own := print (last .) ".token" }}
+{{- $keys := lookup "v1" "Secret" $.Release.Namespace (include "pairdb.secret" $ | trimAll "\"") | dig "data" dict }}
+{{- and (hasKey $keys "admin.token") (not (hasKey $keys $own)) | ternary "admin.token" $own }}
 {{- end }}
 
-{{- define "pairdb.adminFiles" -}}
-{{ include "pairdb.authority" (list . "server") }}
-{{ include "pairdb.files" (list . "admin.token") }}
+{{/* The flags with which Jobs reach a coordinator, and the sources of their files. Both take the root and a role. */}}
+{{- define "pairdb.jobFlags" -}}
+- -addr={{ include "pairdb.name" (first .) }}-coordinator:50051
+- -ca=/run/secrets/pairdb/ca.pem
+- -token-file=/run/secrets/pairdb/{{ include "pairdb.jobToken" . }}
+{{- end }}
+
+{{- define "pairdb.jobFiles" -}}
+{{ include "pairdb.authority" (list (first .) "server") }}
+{{ include "pairdb.files" (list (first .) (include "pairdb.jobToken" .)) }}
 {{- end }}
 
 {{/* The source of a variable with the pod's zone. Kubernetes copies this label from the machine since 1.35. Before, it is empty. */}}

@@ -28,7 +28,7 @@ spec:
             - name: backup
               args:
                 - backup
-                {{- include "pairdb.adminFlags" . | nindent 16 }}
+                {{- include "pairdb.jobFlags" (list . "backup") | nindent 16 }}
                 - {{ print "-out=" $backup.url | quote }}
                 {{- with $backup.keep }}
                 - -keep={{ . }}
@@ -54,7 +54,7 @@ spec:
             - name: tmp
               emptyDir: {}
             {{- include "pairdb.volumes" $pod | nindent 12 }}
-                  {{- include "pairdb.adminFiles" . | nindent 18 }}
+                  {{- include "pairdb.jobFiles" (list . "backup") | nindent 18 }}
 ---
 apiVersion: v1
 kind: ServiceAccount

@@ -39,10 +39,10 @@ spec:
             - node
             - scale-down
             - -check
-            {{- include "pairdb.adminFlags" . | nindent 12 }}
+            {{- include "pairdb.jobFlags" (list . "monitor") | nindent 12 }}
             - {{ $name }}-storage
             - {{ quote $replicas }}
           {{- include "pairdb.container" $pod | nindent 10 }}
       volumes:
         {{- include "pairdb.volumes" $pod | nindent 8 }}
-              {{- include "pairdb.adminFiles" . | nindent 14 }}
+              {{- include "pairdb.jobFiles" (list . "monitor") | nindent 14 }}

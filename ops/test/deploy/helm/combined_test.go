@@ -74,7 +74,7 @@ func TestProgramAcceptsCombinedConfigurations(t *testing.T) {
 }
 
 // Combined pods found a cluster, and a fourth pod joins while the others keep running. The credentials are made as
-// kubernetes.md says.
+// kubernetes.md says, except that the Secret is one of 0.2.0, with admin.token for the Jobs.
 func testCombined(n *namespace) {
 	t, dir := n.t, n.t.TempDir()
 	authority, admin := filepath.Join(dir, "authority"), filepath.Join(dir, "admin.token")

@@ -157,10 +157,10 @@ func testConfinement(t *testing.T, all objects) {
 
 // Each pod gets only the secrets that it needs.
 func TestPodsGetTheirSecrets(t *testing.T) {
-	const job = "admin.token ca.pem"
 	want := map[string]string{
 		"coordinator": "ca.pem coordinator-key.pem coordinator.pem server-key.pem server.pem stores.pem",
-		"storage":     "ca.pem storage-key.pem storage.pem storage.token", "backup": job, "scale-down-check": job,
+		"storage":     "ca.pem storage-key.pem storage.pem storage.token",
+		"backup":      "backup.token ca.pem", "scale-down-check": "ca.pem monitor.token",
 	}
 	for app, pod := range allTemplates(t, render(t, `{backup: {url: "s3://b/"}, coordinator: {files: []}, stores: {postgresCA: stores.pem, redisCA: stores.pem}}`)) {
 		var files []string

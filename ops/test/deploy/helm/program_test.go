@@ -78,7 +78,8 @@ func startRelease(n *namespace) *running {
 	admin, file := token("-role", "admin", "-tenant", "*", "-ttl", "240h"), filepath.Join(t.TempDir(), "admin.token")
 	check(t, os.WriteFile(file, []byte(admin), 0o600))
 	n.createSecret("db", map[string]string{
-		"token.pem": read("token"), "admin.token": admin, "storage.token": token("-role", "storage", "-ttl", "480h"),
+		"token.pem": read("token"), "storage.token": token("-role", "storage", "-ttl", "480h"),
+		"backup.token": token("-role", "backup"), "monitor.token": token("-role", "monitor"),
 		"DATABASE_PASSWORD": password, "REDIS_PASSWORD": harness.RedisPassword,
 	})
 	for _, name := range []string{"server", "coordinator", "storage"} { // as cert-manager would
