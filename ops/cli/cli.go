@@ -259,6 +259,8 @@ func mayBeEmpty(command, flag string) bool {
 		return slices.Contains([]string{"keys", "watch", "dump", "list", "top", "du"}, command)
 	case "start", "end":
 		return command == "keys"
+	case "read", "write": // An empty prefix grants no more than -tenant alone.
+		return command == "token"
 	case "zone": // Kubernetes passes an empty zone for a machine without a zone.
 		return command == "coordinator" || command == "storage"
 	case "ops-listen", "trace-endpoint": // An empty address turns the feature off.

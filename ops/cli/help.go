@@ -51,6 +51,7 @@ func printHelp(w io.Writer, _ string, data any) {
 	}
 	for _, f := range c.VisibleFlags() {
 		name, text, _ := strings.Cut(strings.TrimPrefix(cli.FlagStringer(f), "-"), "\t")
+		name, _, _ = strings.Cut(name, " [") // The library names a repeatable flag twice.
 		if of, ok := f.(cli.CategorizableFlag); ok && f.Names()[0] != "help" {
 			line(of.GetCategory(), "Flags, before or after the arguments; -- ends them", name, text, flagTextWidth)
 		}

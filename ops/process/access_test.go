@@ -68,7 +68,7 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"GetTenant":               {tenant: true, admin: true},
 	"ListTenants":             {admin: true},
 	"DeleteTenant":            {admin: true},
-	"GetTenantLimits":         {admin: true},
+	"GetTenantLimits":         {tenant: true, admin: true},
 	"SetTenantLimits":         {admin: true},
 	"AddStorageNode":          {admin: true, storage: true},
 	"RemoveStorageNode":       {admin: true},
@@ -328,6 +328,7 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		case d.Name() == "AcquireLeaseRequest" && f.Name() == "fencing_token": // not a renewal
 		case f.ContainingOneof() != nil && d.Name() == "Comparison":
 			m.Set(d.Fields().ByName("absent"), protoreflect.ValueOfBool(true))
+		case f.Name() == "range", d.Name() == "Comparison" && f.Name() == "fencing_token": // a key instead
 		case f.Name() == "verdicts": // none
 		case f.Name() == "snapshot" && f.Kind() == protoreflect.BytesKind:
 			m.Set(f, protoreflect.ValueOfBytes([]byte(`{"mark":{"snapshot":1},"ring":[{}]}`)))

@@ -15,24 +15,26 @@ import (
 // missing here follows from its example and its flags.
 var accessRules = map[string]string{
 	"read": "ReadKeyValue BatchRead ListKeys ScanKeys WatchKeys GetLease WatchLease ListLeases ListHotKeys " +
-		"load-key-value get-value head-value batch-read list-keys watch-keys get-lease list-leases list-hot-keys",
+		"load-key-value get-value head-value batch-read list-keys watch-keys get-lease list-leases list-hot-keys " +
+		"GET:keys GET:keys/{key...} GET:leases GET:hot-keys",
 	"write": "WriteKeyValue DeleteKeyValue IncrementKeyValue BatchWrite Pipeline Transact AcquireLease ReleaseLease " +
 		"store-key-value put-value delete-value transact batch-write batch-calls " +
-		"acquire-lease renew-lease release-lease transaction",
+		"acquire-lease renew-lease release-lease transaction PUT:keys/{key...} DELETE:keys/{key...}",
 	"read-all":  "scan dbsize randomkey",
 	"write-all": "flushdb flushall",
 	"tenant": "multi exec discard unwatch ping info time readonly readwrite select echo client command config " +
 		"script evalsha evalsha_ro",
-	"admin monitor backup tenant": "GetTenant GetTenantLimits get-tenant get-tenant-limits",
+	"admin monitor backup tenant": "GetTenant GetTenantLimits get-tenant get-tenant-limits GET:limits",
 	"admin monitor backup":        "GetStatus ListTenants",
 	"admin monitor": "ListStorageNodes ListCoordinators ListMigrations GetMigrationStatus GetUpgradeStatus " +
-		"list-storage-nodes get-migration",
+		"list-storage-nodes get-migration GET:events",
 	"admin backup":  "BeginBackup ExportVersions EndBackup RecordBackup",
 	"admin storage": "AddStorageNode add-storage-node",
 	"admin": "CreateTenant UpdateReplicationFactor DeleteTenant SetTenantLimits RemoveStorageNode PlanNodeChange " +
 		"AcceptOlderDisks RecoverMetadata ApplyZones CancelMigration FinishUpgrade SwitchIdempotencyStore " +
 		"RepairReplicas ImportVersions Explain RevokeTokens ListRevocations " +
-		"create-tenant set-replication-factor remove-storage-node",
+		"create-tenant set-replication-factor remove-storage-node POST:key POST:changes POST:trace",
+	"anyone": "GET:session",
 }
 
 // tokenKinds has each kind of token, with its abilities for the names under "in/" and for those under "out/".
@@ -90,7 +92,7 @@ func (t *trial) ruleOf(r request) []string {
 
 // checkForbidden sends the requests that the abilities do not permit, and returns the others.
 func (t *trial) checkForbidden(requests []request, keys []string, abilities string) (permitted []request) {
-	has := func(ability string) bool { return slices.Contains(strings.Fields(abilities), ability) }
+	has := func(ability string) bool { return slices.Contains(strings.Fields("anyone "+abilities), ability) }
 	refusal := "FORBIDDEN"
 	if t.name == rejections.Redis && !has("tenant") {
 		refusal = "UNAUTHENTICATED" // AUTH has failed.
@@ -128,9 +130,12 @@ func TestEveryOperationWithEveryKindOfToken(t *testing.T) {
 			t.Parallel()
 			cluster.InVirtualTime(t, func(t *testing.T) {
 				s := newGuardedSite(t)
+				console := s.consoleRequests(s.sign(kind.claims))
 				// The permitted requests come last, because they change the keys and delete the tenant.
 				for prefix, abilities := range map[string]string{"in/": kind.in, "out/": kind.out} {
 					keys := s.Fill(prefix, 2, oldValue)
+					ops := &trial{site: s, protocol: protocol{name: rejections.Ops}}
+					defer ops.checkPermitted(ops.checkForbidden(console, keys, abilities), keys)
 					for _, p := range protocols {
 						trial := &trial{site: s, protocol: p}
 						permitted := trial.checkForbidden(trial.requests(s.sign(kind.claims), all), keys, abilities)

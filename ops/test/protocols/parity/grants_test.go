@@ -176,6 +176,10 @@ func TestListingLiesWithinOneGrant(t *testing.T) {
 		c := connectGRPC(s, token).(*grpcClient)
 		byToken := pagetoken.ForKeys(&coord.KeysRequest{Tenant: cluster.Tenant}, new(coord.Cursor))
 		for r, reason := range map[*pb.ListKeysRequest]string{
+			{Prefix: "in/", After: "z", Reverse: true, Delimiter: "/", IncludeMetadata: true}: "",
+
+			{Delimiter: "/"}:                               forbidden,
+			{After: "in/"}:                                 forbidden,
 			{Prefix: "in/", Start: "a", End: "z"}:          "",
 			{Prefix: "in/", PageToken: byToken}:            "",
 			{Start: "in/", End: "in0"}:                     "",

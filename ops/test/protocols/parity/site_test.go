@@ -5,6 +5,7 @@ import (
 	"errors"
 	"go/build"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -118,6 +119,7 @@ type site struct {
 	listeners map[rejections.Protocol]*bufconn.Listener
 	keys      string // the directory of the key that signs tokens
 	verifier  *auth.Verifier
+	api       http.Handler
 }
 
 // settings describe a site.
@@ -209,6 +211,9 @@ func newSite(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, set settin
 	for _, p := range protocols {
 		server, err := p.server(s.gate, service, set.maxConnections)
 		must(t, err)
+		if h, ok := server.(interface{ Handler() http.Handler }); ok {
+			s.api = h.Handler()
+		}
 		listener := bufconn.Listen(socketBytes)
 		s.listeners[p.name], servers = listener, append(servers, server)
 		serving.Go(func() { _ = server.Serve(closable{listener}) })
