@@ -26,7 +26,7 @@ var (
 const maxSkew = 90 * time.Second
 
 func TestRandomFaults(t *testing.T) {
-	eachSeed(t, cluster.Listings(12), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
+	eachSeed(t, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {

@@ -105,7 +105,7 @@ func burst(c *Cluster, keys []string, send func(coordinator int)) {
 // transact sends a transaction, with an idempotency key for half of those that write. Some do not declare all their
 // keys, lock late, oversleep between their check and their commit, have little time, are canceled, or are sent twice at once.
 func (c *Cluster) transact(coordinator int, req coord.TransactionRequest) (found Values, a attempt) {
-	if len(req.Writes) > 0 {
+	if req.MayWrite() {
 		req.IdempotencyKey = c.idempotencyKey(c.uniqueID())
 		req.Stamp = c.stamp(req.IdempotencyKey)
 	}
@@ -226,24 +226,18 @@ type jointOperation struct {
 	attempt
 	expected, written Values // it writes only if it finds what it expects
 	found             Values // if it has succeeded
+	deleted           *coord.RangeAccess
 }
 
 func (o jointOperation) String() string {
-	return fmt.Sprintf("expected=%q written=%q found=%q %v", o.expected, o.written, o.found, o.attempt)
+	return fmt.Sprintf("expected=%q written=%q deleted=%+v found=%q %v", o.expected, o.written, o.deleted, o.found, o.attempt)
 }
 
-// Transactions runs transactions, plain reads and writes, and compare-and-swaps on the same keys.
+// Transactions runs transactions, some with ranges, plain reads and writes, and compare-and-swaps on the same keys.
 // Their one history must be strictly serializable, and each value must have one version.
 func Transactions(clients int) Workload {
-	return func(c *Cluster) func() {
-		names := numbered("joint/", jointKeys)
+	return jointly("joint/", func(c *Cluster, names []string, record func(jointOperation)) {
 		var mu sync.Mutex
-		var history []jointOperation
-		record := func(o jointOperation) {
-			mu.Lock()
-			defer mu.Unlock()
-			history = append(history, o)
-		}
 		versions := new(sync.Map)
 		for range clients {
 			latest := Values{}
@@ -259,6 +253,21 @@ func Transactions(clients int) Workload {
 				})
 			})
 		}
+	})
+}
+
+// jointly starts clients on a few keys with a prefix, and checks the history that they record.
+func jointly(prefix string, start func(c *Cluster, names []string, record func(jointOperation))) Workload {
+	return func(c *Cluster) func() {
+		names := numbered(prefix, jointKeys)
+		var mu sync.Mutex
+		var history []jointOperation
+		record := func(o jointOperation) {
+			mu.Lock()
+			defer mu.Unlock()
+			history = append(history, o)
+		}
+		start(c, names, record)
 		c.checkBackups(func(moment time.Duration, values Values) error {
 			var cut []jointOperation
 			for _, o := range history {
@@ -304,7 +313,9 @@ func (c *Cluster) operateJointly(coordinator int, names []string, known Values, 
 	}
 	key, o := keys[0], jointOperation{written: Values{}}
 	writes := keys[:1+c.Rand.IntN(len(keys))]
-	switch n := c.Rand.IntN(18); {
+	switch n := c.Rand.IntN(19); {
+	case n == 18:
+		return c.operateOnRanges(coordinator, names)
 	case n < 2:
 		r := c.readRegister(key)
 		return jointOperation{attempt: r.attempt, found: Values{key: r.found}}
@@ -313,7 +324,7 @@ func (c *Cluster) operateJointly(coordinator int, names []string, known Values, 
 		return jointOperation{attempt: r.attempt, written: Values{key: r.written}}
 	case n < 5:
 		r := c.swapRegister(key, known[key])
-		return jointOperation{r.attempt, Values{key: r.expected}, Values{key: r.written}, Values{key: r.found}}
+		return jointOperation{r.attempt, Values{key: r.expected}, Values{key: r.written}, Values{key: r.found}, nil}
 	case n < 7:
 		writes = nil
 	case n < 10:
@@ -405,6 +416,7 @@ func serializable(names []string, ops []jointOperation) bool {
 		if o.outcome == inDoubt {
 			// It may take effect at any later time, but has done so once one of its values was found.
 			returned, o.found = math.MaxInt64, nil
+			matters = o.deleted != nil
 			for _, value := range o.written {
 				if at, ok := seen[value]; ok {
 					returned, matters = max(min(returned, at), o.called), true
@@ -422,6 +434,11 @@ func serializable(names []string, ops []jointOperation) bool {
 			o, next, now := input.(jointOperation), before.(state), Values{}
 			for i, name := range names {
 				now[name] = next[i]
+			}
+			if o.deleted != nil {
+				for _, key := range spanOf(o.deleted, names, now) {
+					next[slices.Index(names, key)] = ""
+				}
 			}
 			if now.contains(o.expected) {
 				for key, value := range o.written {

@@ -3,6 +3,7 @@ package claims
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -51,6 +52,34 @@ func TestClaimsAreBounded(t *testing.T) {
 		time.Sleep(2 * maxHold)
 		if table.Meet(&coord.Position{}, coord.Priority{}, 0); full != maxClaims || len(table.byKey) != 0 {
 			t.Errorf("%d claims, and %d after their end", full, len(table.byKey))
+		}
+	})
+}
+
+func TestIntervals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var table Table
+		expect := func(keyspace, key string, want coord.Since) {
+			t.Helper()
+			if got := table.Meet(&coord.Position{Keyspace: keyspace, Key: key}, coord.Priority{}, 0); got.Since != want {
+				t.Errorf("%q of %s has the claim %v, want %d", key, keyspace, got, want)
+			}
+		}
+		for i := range coord.Since(maxIntervals) {
+			table.ClaimInterval("t", coord.IntervalOf("", "", "").Through("m", false), 100-i, time.Hour)
+		}
+		table.ClaimInterval("t", coord.IntervalOf("y", "", ""), 1, time.Millisecond)
+		table.ClaimInterval("t", coord.IntervalOf("z", "", ""), 200, time.Hour)
+		expect("t", "m", 101-maxIntervals)
+		expect("t", "ma", 0)
+		expect("t", "y1", 1)
+		expect("t", "z1", 0)
+		expect("t", coord.RecordKey("r"), 0)
+		expect("u", "m", 0)
+		time.Sleep(2 * maxHold)
+		expect("t", "m", 0)
+		if table.size.Load() != 0 {
+			t.Error("ended claims are kept")
 		}
 	})
 }

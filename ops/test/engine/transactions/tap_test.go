@@ -14,6 +14,10 @@ import (
 type tap struct {
 	mu    sync.Mutex
 	rules []*rule
+
+	turns    atomic.Pointer[map[string]chan struct{}] // See tapped.Scan.
+	ignorant atomic.Bool                              // See tapped.Catalog.
+	catalogs sync.Map
 }
 
 type rule struct {

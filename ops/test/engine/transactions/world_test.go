@@ -29,7 +29,7 @@ func scenarios() (all []scenario) {
 	for _, of := range [][]scenario{lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios, contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios, backupScenarios, recordScenarios, stampScenarios} {
 		all = append(all, of...)
 	}
-	return all
+	return append(all, rangeScenarios...)
 }
 
 func TestScenarios(t *testing.T) {

@@ -62,6 +62,7 @@ type round struct {
 	uncertain int64             // those in doubt
 	leader    *client.Lease     // the last one that was acquired
 	bank      bank
+	relay     relay
 }
 
 const (
@@ -110,6 +111,11 @@ func (r *round) run(ctx context.Context) {
 	for i, s := range r.coordinators() {
 		rng := rand.New(rand.NewPCG(r.seed, uint64(lanes+faultClients+i)))
 		r.load.Run(1, pause*burstLength/4, judgedLater(func(_, _ int) { r.bankThrough(ctx, s, rng) }))
+	}
+	r.relay.renames = map[int]bool{}
+	for i := range r.coordinators() {
+		api, rng := r.api(i), rand.New(rand.NewPCG(uint64(i), r.seed))
+		r.load.Run(1, 10*pause, judgedLater(func(_, _ int) { r.passBaton(api, rng) }))
 	}
 	for i := range libraryClients {
 		rng := rand.New(rand.NewPCG(^r.seed, uint64(i)))
@@ -414,6 +420,7 @@ func (r *round) judge() {
 	}
 	r.load.History.Check(r.t)
 	r.judgeBank()
+	r.judgeRelay()
 	r.judgeLibraries()
 	if r.counted > 0 {
 		var value []byte
