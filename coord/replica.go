@@ -319,7 +319,7 @@ type ScanRequest struct {
 	// Skip has the prefixes of keys that are not listed. Nodes before release 0.3.0 ignore Skip in a scan by token.
 	Skip []string
 	// Brief asks a scan by name for what a listing of keys needs: the items have a Size, and may lack everything but
-	// Position, Value, EndsFolder, and Head without its Clock. Nodes before release 0.3.0 ignore Brief and Delimiter.
+	// Position, Value, EndsFolder, Decided, and Head without its Clock. Nodes before 0.3.0 ignore Brief and Delimiter.
 	Brief bool
 	// Delimiter lets a brief scan leave out the rest of a folder (see Folder) after the folder's first live key.
 	Delimiter string

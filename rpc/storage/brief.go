@@ -16,7 +16,7 @@ func briefMessage(req *storagepb.ScanRequest, items []coord.ScanItem) *storagepb
 	n, size := len(items), 0
 	m := &storagepb.BriefItems{
 		Keys: make([]string, 0, n), Tokens: make([]uint64, 0, n), Heads: make([]byte, 0, n*usualHeadBytes),
-		Sizes: make([]int32, 0, n), EndsFolder: make([]bool, 0, n),
+		Sizes: make([]int32, 0, n), EndsFolder: make([]bool, 0, n), Decided: make([]bool, 0, n),
 	}
 	for i := 0; i < n && size+len(m.Heads) <= scanPageBytes; i++ {
 		item := &items[i]
@@ -27,6 +27,7 @@ func briefMessage(req *storagepb.ScanRequest, items []coord.ScanItem) *storagepb
 		m.Heads = headcodec.AppendHead(m.Heads, &head)
 		m.Sizes = append(m.Sizes, item.Size)
 		m.EndsFolder = append(m.EndsFolder, item.EndsFolder)
+		m.Decided = append(m.Decided, item.Decided)
 		if req.ValueBytes > 0 {
 			m.Values = append(m.Values, item.Value)
 		}
@@ -67,6 +68,7 @@ func readBrief(req *coord.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanIte
 		names.WriteString(m.Keys[i])
 		item.Position = coord.Position{Token: ring.Token(m.Tokens[i]), Keyspace: req.Keyspace, Key: names.String()[at:]}
 		item.Size, item.Sized, item.EndsFolder = m.Sizes[i], true, m.EndsFolder[i]
+		item.Decided = i < len(m.Decided) && m.Decided[i]
 		if i < len(m.Values) && len(m.Values[i]) == int(item.Size) {
 			item.Value, item.Valued = m.Values[i], true
 		}

@@ -120,7 +120,7 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 
 func (s *scan) firstPage() coord.ScanRequest {
 	page := coord.ScanRequest{
-		Span: ring.Everything(), Order: coord.ByName, Prefix: s.Prefix, Start: s.Start, End: s.End,
+		Span: ring.Everything(), Order: coord.ByName, Prefix: s.Prefix, Start: s.Start, End: s.End, Brief: true,
 		Skip:  append(coord.InternalPrefixes(), keyname.OtherDatabases),
 		Limit: min(s.Limit, maxPage), Claim: s.Priority.Since, ClaimFor: s.PriorityFor,
 	}

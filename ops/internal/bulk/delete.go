@@ -23,7 +23,7 @@ const deletePage = 1000
 // A page is listed only after the deletes of the previous page, so that both do not compete for the tenant's rate.
 func Delete(
 	ctx context.Context, conn *remote.Conn, prefix string, keys []string,
-each client.WriteRequest, reporter progress.Reporter,
+	each client.WriteRequest, reporter progress.Reporter,
 ) (int64, error) {
 	var deleted atomic.Int64
 	count := func() string { return "deleted " + human.Count(deleted.Load(), "key") }
@@ -33,13 +33,13 @@ each client.WriteRequest, reporter progress.Reporter,
 		page := &pb.ListKeysResponse{Keys: keys}
 		err := conn.Retry(ctx, func(ctx context.Context) (err error) {
 			if len(keys) == 0 {
-page, err = conn.ListKeys(ctx, req)
-}
+				page, err = conn.ListKeys(ctx, req)
+			}
 			return err
 		})
 		if err == nil {
 			deletes, ctx := errgroup.WithContext(ctx)
-deletes.SetLimit(deletePage)
+			deletes.SetLimit(deletePage)
 			for _, key := range page.Keys {
 				request := each
 				request.Key, request.Delete, begun = key, true, true

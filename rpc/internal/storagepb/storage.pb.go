@@ -1940,7 +1940,8 @@ type BriefItems struct {
 	Heads         []byte                 `protobuf:"bytes,3,opt,name=heads,proto3" json:"heads,omitempty"`         // one after the other, as headcodec.AppendHead encodes them, without their clocks
 	Sizes         []int32                `protobuf:"varint,4,rep,packed,name=sizes,proto3" json:"sizes,omitempty"` // of the values
 	EndsFolder    []bool                 `protobuf:"varint,5,rep,packed,name=ends_folder,json=endsFolder,proto3" json:"ends_folder,omitempty"`
-	Values        [][]byte               `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"` // only with value_bytes; a value that is shorter than its size is omitted
+	Values        [][]byte               `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"`            // only with value_bytes; a value that is shorter than its size is omitted
+	Decided       []bool                 `protobuf:"varint,15,rep,packed,name=decided,proto3" json:"decided,omitempty"` // as in ScanItem
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2013,6 +2014,13 @@ func (x *BriefItems) GetEndsFolder() []bool {
 func (x *BriefItems) GetValues() [][]byte {
 	if x != nil {
 		return x.Values
+	}
+	return nil
+}
+
+func (x *BriefItems) GetDecided() []bool {
+	if x != nil {
+		return x.Decided
 	}
 	return nil
 }
@@ -4095,7 +4103,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"staleEpoch\x12)\n" +
 	"\x02at\x18\x04 \x01(\v2\x19.pairdb.storage.v1.MomentR\x02at\x12'\n" +
 	"\x0foldest_unlisted\x18\x05 \x01(\x03R\x0eoldestUnlisted\x123\n" +
-	"\x05brief\x18\x06 \x01(\v2\x1d.pairdb.storage.v1.BriefItemsR\x05brief\"\x9d\x01\n" +
+	"\x05brief\x18\x06 \x01(\v2\x1d.pairdb.storage.v1.BriefItemsR\x05brief\"\xb7\x01\n" +
 	"\n" +
 	"BriefItems\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12\x16\n" +
@@ -4104,7 +4112,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05sizes\x18\x04 \x03(\x05R\x05sizes\x12\x1f\n" +
 	"\vends_folder\x18\x05 \x03(\bR\n" +
 	"endsFolder\x12\x16\n" +
-	"\x06values\x18\x06 \x03(\fR\x06values\"\x87\x02\n" +
+	"\x06values\x18\x06 \x03(\fR\x06values\x12\x18\n" +
+	"\adecided\x18\x0f \x03(\bR\adecided\"\x87\x02\n" +
 	"\bScanItem\x127\n" +
 	"\bposition\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.PositionR\bposition\x12.\n" +
 	"\x04head\x18\x02 \x01(\v2\x1a.pairdb.storage.v1.VersionR\x04head\x12\x1c\n" +

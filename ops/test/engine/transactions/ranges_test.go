@@ -40,6 +40,7 @@ var rangeScenarios = []scenario{
 			w.b.put(fmt.Sprint("d/", i), "")
 		}
 		w.b.put("d/9", "a")
+		w.a.short.Store(true)
 		expect(w, "the first key", fmt.Sprint(w.a.list(folder(1))), "map[d/9:a]")
 	}},
 	{"a scan notices a new ring", finds(mutant.ScansOldRing), func(w *world) {
@@ -66,17 +67,14 @@ var rangeScenarios = []scenario{
 	{"a listed write lasts", finds(mutant.TrustsMinority), func(w *world) { listMinority(w, "new") }},
 	{"a listed deletion lasts", finds(mutant.TrustsTombstone), func(w *world) { listMinority(w, "") }},
 	{"a listed expiry lasts", finds(mutant.TrustsExpired), func(w *world) {
-		w.Must(w.b.write("d/1", "a", moment))
-		time.Sleep(moment / 2)
-		held := w.b.hold(on("d/1", coord.CallApply))
-		extended := start(w, func() error { return w.b.update(appending("d/1")) })
-		time.Sleep(moment)
+		w.Must(w.b.write("d/1", "a", time.Second))
+		holder := onMinority(w, func() error { return w.b.update(appending("d/1")) })
+		holder.SetReach(cluster.Rejected)
+		time.Sleep(time.Second)
 		listed := w.a.list(folder(1))
-		held.lift()
-		_ = extended()
-		if len(listed) == 0 && w.b.get("d/1") == "a+" {
-			w.Errorf("the value has expired, and was extended afterwards")
-		}
+		holder.SetReach(cluster.Up)
+		found, _ := w.a.read("d/1", coord.All, time.Second)
+		expect(w, "the value after the listing", string(found.Value), listed["d/1"])
 	}},
 	{"dead keys and short values need no reads", nil, func(w *world) {
 		w.Must(w.b.write("d/1", "a", moment))
@@ -246,15 +244,22 @@ func fenced(token int64) coord.TransactionRequest {
 	return req
 }
 
+// onMinority lets b's change of d/1 reach only one replica, and returns that replica.
+func onMinority(w *world, change func() error) *cluster.Node {
+	time.Sleep(moment)
+	var applies atomic.Int64
+	w.b.reject(func(c *coord.Call) bool {
+		return c.Key == "d/1" && (applies.Load() > 0 || c.Kind == coord.CallApply && applies.Add(1) > 1)
+	})
+	_ = change()
+	time.Sleep(moment)
+	return slices.MaxFunc(w.Nodes(), func(m, n *cluster.Node) int { return new(m.Head("d/1")).Compare(new(n.Head("d/1"))) })
+}
+
 // listMinority lists a key whose write has reached one replica, and then reads the key without that replica.
 func listMinority(w *world, value string) {
 	w.b.put("d/1", "old")
-	time.Sleep(moment)
-	var applies atomic.Int64
-	w.b.reject(func(c *coord.Call) bool { return on("d/1", coord.CallApply)(c) && applies.Add(1) > 1 })
-	_ = w.b.write("d/1", value, 0)
-	time.Sleep(moment)
-	holder := slices.MaxFunc(w.Nodes(), func(m, n *cluster.Node) int { return new(m.Head("d/1")).Compare(new(n.Head("d/1"))) })
+	holder := onMinority(w, func() error { return w.b.write("d/1", value, 0) })
 	listed := w.a.list(folder(1))
 	holder.SetReach(cluster.Rejected)
 	expect(w, "the value after the listing", w.a.get("d/1"), listed["d/1"])
@@ -296,6 +301,9 @@ func (r tapped) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage
 		case <-(*turns)[req.Prefix]:
 		case <-ctx.Done():
 		}
+	}
+	if req.Order == coord.ByName && r.tap.short.Load() {
+		req.Limit = 1
 	}
 	page, err := r.Replica.Scan(ctx, req)
 	if req.Order == coord.ByName && errors.As(err, new(*coord.StaleRingError)) {
