@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"time"
 
@@ -162,7 +163,10 @@ func (g *keyCommands) delete(ctx context.Context, cmd *cli.Command) error {
 
 func (g *keyCommands) deleteMany(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 	confirmed := g.yes || g.prefix == ""
+	keys := slices.Compact(slices.Sorted(slices.Values(args(cmd))))
 	switch {
+	case slices.Contains(keys, ""):
+		return wrongUsage("one KEY is empty, so no key was deleted")
 	case g.version != "" || g.conn.trace:
 		return wrongUsage("-if-version and -trace need KEY instead of -prefix or several keys")
 	case !confirmed && !g.out.isTerminal(g.out.stdin):
@@ -175,7 +179,7 @@ func (g *keyCommands) deleteMany(ctx context.Context, cmd *cli.Command, conn *re
 	each := client.WriteRequest{
 		Tenant: g.conn.tenant, Level: client.Level(g.conn.consistency), IdempotencyKey: g.conn.idempotencyKey,
 	}
-	n, err := bulk.Delete(ctx, conn, g.prefix, args(cmd), each, g.out)
+	n, err := bulk.Delete(ctx, conn, g.prefix, keys, each, g.out)
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,7 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 			var result TransactResult
 			if err := call.commit(ctx, func() (err error) {
 				result, err = c.Commit(ctx, tx.request)
-				if errors.Is(err, ErrInvalidRequest) && tx.outdated() {
+				if refusesArgument(err) && tx.outdated() {
 					return nil // The invalid step may stem from mixed reads, so the run counts as a conflict.
 				}
 				return err
@@ -70,6 +70,12 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 	}
 }
 
+// refusesArgument reports whether a request had no effect because of a key or value, which a run may have computed.
+func refusesArgument(err error) bool {
+	failed, ok := errors.AsType[*Error](err)
+	return ok && failed.Outcome != InDoubt && (errors.Is(err, ErrInvalidRequest) || errors.Is(err, ErrForbidden))
+}
+
 // run calls f, and reports whether a panic or an invalid request may stem from reads at different moments.
 // Any other panic continues with its own stack.
 func (tx *Tx) run(f func(*Tx) error) (mixed bool, rejection error) {
@@ -80,7 +86,7 @@ func (tx *Tx) run(f func(*Tx) error) (mixed bool, rejection error) {
 		}
 	}()
 	rejection = f(tx)
-	suspect = errors.Is(asError(tx.failure), ErrInvalidRequest)
+	suspect = refusesArgument(asError(tx.failure))
 	return false, rejection
 }
 

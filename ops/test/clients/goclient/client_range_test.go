@@ -109,6 +109,7 @@ func TestRangesOnTheCommandLine(t *testing.T) {
 	run("transact -", `{"compare": [{"lease": "l", "fencing_token": "7"}]}`, 4, "", "does not hold")
 	run("transact -", `{"compare": [{"lease": "l", "key": "b", "present": true}]}`, 1, "", "INVALID_REQUEST")
 	run("delete b d -if-version 1-1", "", 2, "", "several keys")
-	run("delete b d", "", 0, "deleted 2 keys\n", "")
+	run("delete c ''", "", 2, "", "is empty")
+	run("delete b d b", "", 0, "deleted 2 keys\n", "")
 	run("keys -atomic", "", 0, "c\n", "")
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/collection"
+	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 func writeStep(key, value string) client.Step {
@@ -313,7 +314,9 @@ func TestReplayedRefusalIsADuplicate(t *testing.T) {
 
 func TestTransactRunsAgainAfterAFailureOnMixedReads(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		e.before = func(_, _ bool, key string) error { return map[string]error{"dir/": entry.ErrNoAdmin}[key] }
 		for name, use := range map[string]func(*client.Tx, []byte){
+			"forbidden":     func(tx *client.Tx, v []byte) { _, _ = tx.Get("dir/" + string(v)) },
 			"panic":         func(_ *client.Tx, v []byte) { _ = v[0] },
 			"invalid read":  func(tx *client.Tx, v []byte) { _, _ = tx.Get(string(v)) },
 			"invalid write": func(tx *client.Tx, v []byte) { tx.Put(string(v), nil) },

@@ -183,7 +183,11 @@ func commandLine(t *testing.T, e served) func(line, typed string, code int, stdo
 		t.Helper()
 		var out, errs bytes.Buffer
 		stdin := strings.NewReader(typed)
-		got := cli.Run(testContext(t), append(strings.Fields(line), "-addr", address), cli.Env{
+		words := strings.Fields(line)
+		for i := range words {
+			words[i] = strings.TrimPrefix(words[i], "''")
+		}
+		got := cli.Run(testContext(t), append(words, "-addr", address), cli.Env{
 			Stdin: stdin, Stdout: &out, Stderr: &errs, IsTerminal: func(s any) bool { return typed != "" && s == any(stdin) },
 		})
 		if got != code || out.String() != stdout || !strings.Contains(errs.String(), stderr) {

@@ -68,3 +68,8 @@ def test_lease_is_required_even_without_an_await(cluster: Cluster, tenant: str) 
             assert await db.get("k") is None
 
     asyncio.run(main())
+
+
+def test_limit_beyond_32_bits(pairdb_client: Client) -> None:
+    pairdb_client.put("a", "")
+    assert list(pairdb_client.keys(atomic=True, limit=2**63 - 1)) == ["a"]

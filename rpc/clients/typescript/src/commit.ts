@@ -122,11 +122,16 @@ function decodeRange(values: Values, body: RangeBody, namesOnly: boolean): StepR
 
 type Encoded = { key?: string; [field: string]: unknown };
 
+function encodeRange(given: KeyRange): KeyRange {
+  const range = checked("key range", given);
+  return { ...range, limit: range.limit && Math.min(range.limit, 2 ** 31 - 1) }; // The field has 32 bits.
+}
+
 function encodeComparison(values: Values, given: Comparison): Encoded {
   const subject = (["range", "lease"] as const).find((each) => each in Object(given));
   const comparison = checked(subject ? `${subject} comparison` : "comparison", given);
   if ("lease" in comparison) return { lease: comparison.lease, fencing_token: comparison.fencingToken?.toString() };
-  if ("range" in comparison) return { ...comparison, range: checked("key range", comparison.range) };
+  if ("range" in comparison) return { ...comparison, range: encodeRange(comparison.range) };
   const { key, ...test } = comparison;
   if (Object.keys(test).length !== 1) throw invalid("a comparison needs one of absent, present, version and value");
   return "value" in test ? { key, value: values.encode(key, test.value).toString("base64") } : { key, ...test };
@@ -144,9 +149,9 @@ function encodeStep(values: Values, given: Step): EncodedStep {
   const step = checked(`${verb} step`, given);
   if ("get" in step) return { kind: "KIND_READ", key: step.get };
   if ("delete" in step) return { kind: "KIND_DELETE", key: step.delete };
-  if ("deleteRange" in step) return { kind: "KIND_DELETE_RANGE", range: checked("key range", step.deleteRange) };
+  if ("deleteRange" in step) return { kind: "KIND_DELETE_RANGE", range: encodeRange(step.deleteRange) };
   if ("getRange" in step) {
-    return { kind: "KIND_READ_RANGE", range: checked("key range", step.getRange), include_values: step.values ?? true };
+    return { kind: "KIND_READ_RANGE", range: encodeRange(step.getRange), include_values: step.values ?? true };
   }
   const { ttl, expiresAt, keepTtl }: Expiry = step;
   const expiry = { ttl_seconds: ttl && Math.ceil(ttl / 1000), expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl };

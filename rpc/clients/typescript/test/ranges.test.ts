@@ -52,3 +52,8 @@ test("deleteRange exceeds a transaction, and repeats failed keys", async () => {
   assert.deepEqual(await collect(db.keys()), ["l"]);
   await assert.rejects(db.deleteMany(["l", ""]), { reason: "INVALID_REQUEST", outcome: "in_doubt" });
 });
+
+test("the limit of a range may exceed 32 bits", async () => {
+  await db.put("a", "");
+  assert.deepEqual(await collect(db.keys({ atomic: true, limit: Number.MAX_SAFE_INTEGER })), ["a"]);
+});

@@ -236,7 +236,7 @@ def _encode(codec: Codec, part: Comparison | Step, allowed: Any) -> dict[str, ob
         elif name == "range":
             if not isinstance(value, Range):
                 raise InvalidRequest(f"the range is {value!r:.80}, want a Range")
-            wire[name] = vars(value)
+            wire[name] = vars(value) | {"limit": min(value.limit or 0, 2**31 - 1)}  # The field has 32 bits.
         elif name == "ttl":
             wire["ttl_seconds"] = whole_seconds(value)
         elif value is not None:
