@@ -76,7 +76,8 @@ func TestNameIndexChangesOnlyWithCreationAndRemoval(t *testing.T) {
 	mustApply(t, n, "k", testVersion(2, make([]byte, 2*inlineBytes)))
 	mustApply(t, n, "k", deletion(3))
 	wantEntry("after an overwrite and a deletion", []byte("mark"))
-	if _, err := n.Scan(t.Context(), byName()); !errors.Is(err, coord.ErrCorrupt) {
+	if _, err := n.Scan(t.Context(), byName()); !errors.Is(err, coord.ErrCorrupt) ||
+		strings.Contains(err.Error(), `"k"`) {
 		t.Errorf("a scan of a malformed entry: got error %v", err)
 	}
 	do(n, &coord.Call{Kind: coord.CallDrop, Keyspace: "t", Key: "k", Version: deletion(3)})

@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // records reads the durable records of a node, from the cache or the database.
@@ -54,9 +55,14 @@ func (s *records) load(e *entry, buffer *[]byte, wanted int) error {
 		err = s.loadLong(e, *buffer, stamp)
 	}
 	if err != nil {
-		return fmt.Errorf("read key %q of tenant %q: %w", e.key.Key, e.key.Keyspace, err)
+		return readError(e.key.Token, e.key.Keyspace, err)
 	}
 	return nil
+}
+
+// readError identifies a key by its ring token, because a node's errors reach callers who may see no key.
+func readError(token ring.Token, keyspace string, err error) error {
+	return fmt.Errorf("read the key at token %016x of tenant %q: %w", uint64(token), keyspace, err)
 }
 
 // loadRecord is like load, but omits a value that is too long to be stored in the record.

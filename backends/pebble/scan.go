@@ -79,7 +79,7 @@ func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []b
 			err = s.awaitDurable(rec.stored)
 		}
 		if err != nil {
-			return fmt.Errorf("read key %q of tenant %q: %w", key, tenant, err)
+			return readError(token, last, err)
 		}
 		if more, err := each(coord.Position{Token: token, Keyspace: last, Key: string(key)}, &rec); err != nil ||
 			!more {

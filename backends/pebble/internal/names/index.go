@@ -179,7 +179,7 @@ func (x *Index) Walk(r pebble.Reader, req *coord.ScanRequest, visit func(coord.P
 			continue
 		}
 		if len(it.Value()) != 8 {
-			return fmt.Errorf("decode the index entry of key %q: %w", key, coord.ErrCorrupt)
+			return fmt.Errorf("decode an index entry of tenant %q: %w", req.Keyspace, coord.ErrCorrupt)
 		}
 		if more, err := visit(coord.Position{
 			Token: ring.Token(binary.BigEndian.Uint64(it.Value())), Keyspace: req.Keyspace, Key: key,
