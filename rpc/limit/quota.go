@@ -105,8 +105,9 @@ func (q *quota) lacks(quota int64, need Need) int {
 	return -1
 }
 
-// rejection returns the error that tells a client which part of the quota is full.
-func (q *quota) rejection(quota int64, resource int) error {
+// quotaRejection returns the error that tells a client which part of the quota is full. It leaves out the usage, which
+// depends on keys that the client may not see.
+func quotaRejection(quota int64, resource int) error {
 	what, advice := "scripts and receipts for idempotency keys", "wait for receipts to expire"
 	switch resource {
 	case Data:
@@ -121,8 +122,8 @@ func (q *quota) rejection(quota int64, resource int) error {
 		what, advice = "records for automatic idempotency keys", "wait two minutes"
 	}
 	return &Rejection{Kind: ErrQuota,
-		Text: fmt.Sprintf("%v: the tenant may store %d bytes of %s and stores about %d; %s or raise the limit",
-			ErrQuota, bounds(quota)[resource], what, q.estimate(resource), advice)}
+		Text: fmt.Sprintf("%v: the tenant may store %d bytes of %s; %s or raise the limit",
+			ErrQuota, bounds(quota)[resource], what, advice)}
 }
 
 // parts returns how much of each part of a quota is in use.
@@ -170,7 +171,7 @@ func (l *Limiter) Store(id string, need Need) error {
 	if full := l.charge(t, id, need, now); full >= 0 {
 		l.limited.Add(1)
 		t.quota.refused, t.quota.refusedAt = need, now
-		return t.quota.rejection(t.limits.StoredBytes, full)
+		return quotaRejection(t.limits.StoredBytes, full)
 	}
 	return nil
 }

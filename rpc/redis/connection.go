@@ -247,6 +247,10 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 		return reject(limit.ErrNoMemory), false
 	case c.session.closed != nil:
 		return command.Replied(postponement(c.session.fail(c.session.closed, !cmd.Is(command.Write)))), false
+	case c.transaction.open && t.Serial != nil && cmd.Is(command.Write): // A flush runs after its block has committed.
+		if refusal := c.session.refuseFlush(); refusal != nil {
+			return command.Replied(*refusal), false
+		}
 	}
 	return t, t.Fault < command.MultiFault && !t.Reply.IsRefusal()
 }

@@ -104,6 +104,16 @@ func (s *session) compute(began time.Time, work func()) *resp.Reply {
 	return nil
 }
 
+// refuseFlush returns nil if the caller may flush. Otherwise it reports the attempt, and returns the error reply.
+func (s *session) refuseFlush() *resp.Reply {
+	err := s.caller.MayWrite(s.tenant, "")
+	if err == nil {
+		return nil
+	}
+	call := entry.Call{Method: entry.FlushKeys, Target: s.tenant, NoEffect: true}
+	return s.serveCall(&call, walkTimeout, func(context.Context) error { return err })
+}
+
 // Flush implements command.Keyspace.
 func (s *session) Flush(db int) resp.Reply {
 	call := entry.Call{Method: entry.FlushKeys, Target: s.tenant, NoEffect: true}

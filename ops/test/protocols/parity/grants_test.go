@@ -62,7 +62,8 @@ func TestGrantsOverRedis(t *testing.T) {
 			{"MULTI; SET in/never 1; GET out/k; EXEC", forbidden},
 			{"WATCH ro/k; MULTI; SET in/k 1; GET ro/k; EXEC", "[OK public]"},
 			{"WATCH out/k; MULTI; SET in/never 1; EXEC", "EXECABORT"},
-			{"MULTI; FLUSHALL; EXEC", forbidden},
+			{"MULTI; SET in/never 1; FLUSHALL", forbidden},
+			{"EXEC", "EXECABORT"},
 			{"EVAL return(redis.call('get',KEYS[1])) 1 ro/k", "public"},
 			{"EVAL return(redis.pcall('get',redis.call('get','in/pointer'))) 0", forbidden},
 			{"EVAL redis.call('set','ro/k',redis.call('get','ro/k')..'!') 0", forbidden},
@@ -297,6 +298,17 @@ func TestOnlyReadersOfAllKeysSeeTheUsage(t *testing.T) {
 			if err != nil || (limits.StoredBytes != nil) != want {
 				s.t.Errorf("%s: %v, %v", kind, limits, err)
 			}
+		}
+	})
+}
+
+func TestQuotaErrorHidesTheUsage(t *testing.T) {
+	attack(t, func(s *site, token string) {
+		s.limit(coord.LimitsChange{StoredBytes: new(int64(1))})
+		reply := fmt.Sprint(connectRedis(s, token).(*redisClient).do("SET", "in/never", "1"))
+		_, rest, found := strings.Cut(reply, "may store 1 bytes")
+		if !found || strings.ContainsAny(rest, "0123456789") {
+			s.t.Errorf("got %s, want the limit and no other number", reply)
 		}
 	})
 }
