@@ -52,6 +52,14 @@ func (d *decoder) exposed(c *Config, src Source) {
 	}
 }
 
+// OpsSkipsClientCertificates reports whether other machines reach the ops port without a client certificate, although
+// the gRPC port requires one.
+func (c *Config) OpsSkipsClientCertificates() bool {
+	required := c.Server.TLS != nil && c.Server.TLS.CA != ""
+	checked := c.Metrics.TLS != nil && c.Metrics.TLS.CA != ""
+	return required && !checked && !IsLoopback(c.Metrics.Listen)
+}
+
 // ParseAllowedHosts returns the names in the value of the flag -allowed-hosts.
 func ParseAllowedHosts(flag string) ([]string, error) {
 	if flag == "" {

@@ -188,7 +188,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		Version: Version(), Metrics: c.metrics, Observer: &c.judge.Observer, Requests: c.requests.recent,
 		Rejections: &c.rejections, Collections: &c.collections,
 		TenantLimits: c.cfg.Gate.TenantLimits, TraceMessage: grpcapi.TraceMessage,
-		Authorize: c.authorizeOperator(), ShowKeys: c.dev, API: api.Handler(),
+		Authorize: c.authorizeOperator(), ShowKeys: c.dev, API: consoleAPI(c.cfg, api.Handler()),
 		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped,
 	})
 	c.serveOps(operators, c.opsOptions())

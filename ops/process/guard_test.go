@@ -8,9 +8,11 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/web"
@@ -36,7 +38,18 @@ func TestAuthorizeAdmin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, k := range makeTokens(t, key, revoked) {
+	tokens := makeTokens(t, key, revoked)
+	admin := tokens[slices.IndexFunc(tokens, func(k tokenKind) bool { return k.admin })]
+	for role, want := range map[string]int{auth.MonitorRole: 200, auth.AdminRole: 503} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)
+		r.Header.Set("Authorization", admin.header[0])
+		web.Operators(gate, role, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})).ServeHTTP(w, r)
+		if w.Code != want {
+			t.Errorf("a route for %s, before the revocations are known: %d, want %d", role, w.Code, want)
+		}
+	}
+	gate.Open(new(entry.Engine))
+	for _, k := range tokens {
 		if len(k.header) > 1 {
 			continue // net/http shows the first of two
 		}
@@ -54,6 +67,30 @@ func TestAuthorizeAdmin(t *testing.T) {
 		web.Operators(gate, auth.AdminRole, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served = true })).ServeHTTP(w, r)
 		if w.Code != want || served != k.admin {
 			t.Errorf("%s: %d %s, served: %v; want %d", k.name, w.Code, w.Body, served, want)
+		}
+	}
+}
+
+func TestDataViewIsNoWayAroundClientCertificates(t *testing.T) {
+	plain, mutual := new(certs.Files), &certs.Files{CA: "ca.pem"}
+	for _, c := range []struct {
+		listen      string
+		server, ops *certs.Files
+		want        int
+	}{
+		{":9090", mutual, nil, 403},
+		{":9090", mutual, plain, 403},
+		{":9090", mutual, mutual, 200},
+		{":9090", plain, nil, 200},
+		{"127.0.0.1:9090", mutual, nil, 200},
+	} {
+		var cfg config.Config
+		cfg.Server.TLS, cfg.Metrics.TLS, cfg.Metrics.Listen = c.server, c.ops, c.listen
+		api := consoleAPI(&cfg, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+		w := httptest.NewRecorder()
+		api.ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
+		if w.Code != c.want {
+			t.Errorf("%+v: status %d", c, w.Code)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 	"net"
+	"net/http"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -11,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/opsserver"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
+	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/entry/web"
@@ -43,6 +45,18 @@ func opsPolicy(listen, metricsPath string, hosts []string) web.Policy {
 		policy.Public = []string{"/health/live", "/health/ready", metricsPath}
 	}
 	return policy
+}
+
+// consoleAPI returns the HTTP API for the console's data view, unless that would be a way around client certificates.
+func consoleAPI(cfg *config.Config, api http.Handler) http.Handler {
+	if !cfg.OpsSkipsClientCertificates() {
+		return api
+	}
+	closed := &entry.Failure{
+		Code:    entry.PermissionDenied,
+		Message: "forbidden: server.tls requires client certificates; set client_ca_file in metrics.tls, too",
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { web.RejectOperator(w, r, closed) })
 }
 
 // protect keeps certificates and keys current until the process ends.

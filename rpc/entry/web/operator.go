@@ -31,10 +31,13 @@ func Operators(gate *entry.Gate, role string, next http.Handler) http.Handler {
 	})
 }
 
-// RejectOperator responds to an unauthenticated or forbidden request, in the format of the console's errors.
+// RejectOperator responds to a request that is not admitted, in the format of the console's errors.
 func RejectOperator(w http.ResponseWriter, _ *http.Request, f *entry.Failure) {
 	status := http.StatusForbidden
-	if f.Code == entry.Unauthenticated {
+	switch f.Code {
+	case entry.Unavailable:
+		status = http.StatusServiceUnavailable
+	case entry.Unauthenticated:
 		status = http.StatusUnauthorized
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
