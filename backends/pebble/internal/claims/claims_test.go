@@ -3,7 +3,6 @@ package claims
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -57,7 +56,7 @@ func TestClaimsAreBounded(t *testing.T) {
 }
 
 func TestIntervals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var table Table
 		expect := func(keyspace, key string, want coord.Since) {
 			t.Helper()
