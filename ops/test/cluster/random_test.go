@@ -19,13 +19,17 @@ var (
 	runs      = flag.Int("cluster.runs", 12, "number of runs of each test with random faults")
 	firstSeed = flag.Uint64("cluster.seed", 1, "seed of the directed tests, and of the first run of TestRandomFaults")
 
-	onlyTransactions = flag.Bool("cluster.only-transactions", false, "leave watches, backups and damaged files, which cost most, out of TestRandomFaultsWithTransactions")
+	onlyTransactions = flag.Bool("cluster.only-transactions", false, "leave out damaged files and the workloads without transactions, which cost most")
 )
 
 // maxSkew is how far a random fault sets a clock ahead or back.
 const maxSkew = 90 * time.Second
 
 func TestRandomFaults(t *testing.T) {
+	if *onlyTransactions {
+		eachSeed(t, cluster.Ranges())
+		return
+	}
 	eachSeed(t, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants())
 }
 
