@@ -27,9 +27,11 @@ CLIENTS = ./ops/test/clients/thirdparty
 # stops the linker from dropping unused methods. The third tag omits pgx's table from Go types to Postgres types, which
 # only statements without a description need. The tested program and the released programs have the same tags.
 BUILD = $(GO) build -buildvcs=true -trimpath -tags grpcnotrace,urfave_cli_no_template,nopgxregisterdefaulttypes
+# Functions are aligned as on arm64. The default of amd64 is twice that, and pads the program.
+LINK  = -funcalign=16
 
 build: ## one static binary, ./coordinator
-	$(BUILD) -o coordinator .
+	$(BUILD) -ldflags=$(LINK) -o coordinator .
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z][a-z0-9-]*:.*## / { printf "%-13s %s\n", $$1, $$2 }' Makefile
@@ -42,7 +44,7 @@ release: ## programs for all platforms, with checksums, in dist; a commit and a 
 	rm -rf "$(DIST)"
 	for platform in $(PLATFORMS); do \
 		export GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
-		$(BUILD) -ldflags='-s -w' -o "$(DIST)"/coordinator_$(VERSION)_$${GOOS}_$$GOARCH$$($(GO) env GOEXE) . || exit 1; \
+		$(BUILD) -ldflags='-s -w $(LINK)' -o "$(DIST)"/coordinator_$(VERSION)_$${GOOS}_$$GOARCH$$($(GO) env GOEXE) . || exit 1; \
 	done
 	cd "$(DIST)" && $(or $(shell command -v sha256sum),shasum -a 256) coordinator_* > SHA256SUMS
 
