@@ -247,15 +247,18 @@ func Transient(err error) bool {
 }
 
 // Retry calls try again while its error is Transient, until ctx ends.
-// waiting gets each failure.
+// waiting gets each failure. After an error the result is zero, so an interface never holds a nil pointer.
 func Retry[T any](
 	ctx context.Context, waiting func(doing string, err error), doing string, try func() (T, error),
-) (T, error) {
+) (none T, _ error) {
 	retry := backoff.Backoff{First: retryMin, Limit: retryMax}
 	for {
 		value, err := try()
+		if err == nil {
+			return value, nil
+		}
 		if !Transient(err) || ctx.Err() != nil {
-			return value, err
+			return none, err
 		}
 		waiting(doing, err)
 		backoff.Sleep(ctx, retry.Next())
@@ -265,33 +268,19 @@ func Retry[T any](
 // ErrNoStore means that the options do not choose a store.
 var ErrNoStore = errors.New("no store is configured")
 
-// openMetadata opens the chosen metadata store. After an error the interface is nil, and never holds a nil pointer.
 func (o *Options) openMetadata(ctx context.Context) (Metadata, error) {
-	var err error
 	switch {
 	case o.SQLite != nil && o.InMemory:
-		var store *sqlite.Memory
-		if store, err = sqlite.OpenMemory(ctx); err == nil {
-			return store, nil
-		}
+		return sqlite.OpenMemory(ctx)
 	case o.SQLite != nil:
-		var store *sqlite.Store
-		if store, err = sqlite.Open(ctx, *o.SQLite); err == nil {
-			return store, nil
-		}
+		return sqlite.Open(ctx, *o.SQLite)
 	case o.Postgres != nil:
-		var store *postgres.Store
-		if store, err = postgres.Open(ctx, o.impatient(*o.Postgres)); err == nil {
-			return store, nil
-		}
-	default:
-		err = ErrNoStore
+		return postgres.Open(ctx, o.impatient(*o.Postgres))
 	}
-	return nil, err
+	return nil, ErrNoStore
 }
 
 func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord.Idempotency, error) {
-	var err error
 	switch {
 	case o.Badger != nil:
 		options := *o.Badger
@@ -299,31 +288,18 @@ func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord
 		if !o.InMemory {
 			options.Checkpoints = metadata
 		}
-		var store *badger.Idempotency
-		if store, err = badger.OpenIdempotency(options); err == nil {
-			return store, nil
-		}
+		return badger.OpenIdempotency(options)
 	case o.Redis != nil:
-		var store *redis.Store
-		if store, err = redis.Open(*o.Redis); err == nil {
-			return store, nil
-		}
-	case o.PostgresIdempotency != nil:
-		var store *postgres.Idempotency
-		if shared, ok := metadata.(*postgres.Store); ok && o.IdempotencyDatabase == nil {
-			store, err = shared.Idempotency(*o.PostgresIdempotency)
-		} else if o.IdempotencyDatabase == nil {
-			return nil, fmt.Errorf("%w: idempotency records in Postgres need a database", ErrNoStore)
-		} else {
-			store, err = postgres.OpenIdempotency(ctx, o.impatient(*o.IdempotencyDatabase), *o.PostgresIdempotency)
-		}
-		if err == nil {
-			return store, nil
-		}
-	default:
-		err = ErrNoStore
+		return redis.Open(*o.Redis)
+	case o.PostgresIdempotency == nil:
+		return nil, ErrNoStore
+	case o.IdempotencyDatabase != nil:
+		return postgres.OpenIdempotency(ctx, o.impatient(*o.IdempotencyDatabase), *o.PostgresIdempotency)
 	}
-	return nil, err
+	if shared, ok := metadata.(*postgres.Store); ok {
+		return shared.Idempotency(*o.PostgresIdempotency)
+	}
+	return nil, fmt.Errorf("%w: idempotency records in Postgres need a database", ErrNoStore)
 }
 
 var errNotOpen = errors.New("not open yet")

@@ -39,10 +39,10 @@ func (d deferred) get(key recordKey) (storedRecord, bool) {
 // reports false, and the caller must commit the record to disk.
 func (d deferred) put(key recordKey, r storedRecord) bool {
 	d.remove(key)
-	switch {
-	case r.State == coord.RecordReserved:
+	switch r.State {
+	case coord.RecordReserved:
 		d.reserved[key] = r
-	case r.State == coord.RecordDone:
+	case coord.RecordDone:
 		d.completed[key] = r
 	default:
 		return false

@@ -3,18 +3,21 @@ package badger
 import (
 	"fmt"
 	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// DiskSpace is the space of a file system in bytes. Free is what a process without privileges may still use.
-type DiskSpace struct {
-	Free, Total uint64
+// freeBytes returns how much of a directory's file system a process without privileges may still use.
+func freeBytes(dir string) (uint64, error) {
+	usage, err := vfs.Default.GetDiskUsage(dir)
+	return usage.AvailBytes, err
 }
 
 // diskGuard watches the free space under a directory, so that writes stop before the disk is full. Badger writes
 // through memory maps, and on a full disk such a write ends the process with a signal.
 type diskGuard struct {
 	dir     string
-	probe   func(dir string) (DiskSpace, error)
+	probe   func(dir string) (uint64, error)
 	minFree uint64
 
 	free  atomic.Uint64
@@ -23,12 +26,12 @@ type diskGuard struct {
 
 // poll measures the free space. After an error, the previous measurement stays.
 func (g *diskGuard) poll() error {
-	space, err := g.probe(g.dir)
+	free, err := g.probe(g.dir)
 	if err != nil {
 		return fmt.Errorf("measure free space of %s: %w", g.dir, err)
 	}
 	g.spent.Store(0)
-	g.free.Store(space.Free)
+	g.free.Store(free)
 	return nil
 }
 

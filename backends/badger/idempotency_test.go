@@ -94,8 +94,8 @@ func reserve(t *testing.T, c *Idempotency, attempt coord.AttemptID) (coord.Idemp
 func TestIdempotencyDiskFull(t *testing.T) {
 	var free atomic.Uint64
 	free.Store(900 << 20)
-	c := openTestIdempotency(t, IdempotencyOptions{MinFreeBytes: 100 << 20, Space: func(string) (DiskSpace, error) {
-		return DiskSpace{Free: free.Load(), Total: 1 << 30}, nil
+	c := openTestIdempotency(t, IdempotencyOptions{MinFreeBytes: 100 << 20, Space: func(string) (uint64, error) {
+		return free.Load(), nil
 	}})
 	if _, err := reserve(t, c, coord.AttemptID{1}); err != nil {
 		t.Fatal(err)
@@ -132,8 +132,8 @@ func TestIdempotencyDiskFullAtStartAndEnd(t *testing.T) {
 	var free atomic.Uint64
 	free.Store(20 << 20)
 	dir, warnings := t.TempDir(), make(chan string, 100)
-	o := IdempotencyOptions{Dir: dir, Warn: func(m string) { warnings <- m }, Space: func(string) (DiskSpace, error) {
-		return DiskSpace{Free: free.Load(), Total: 1 << 30}, nil
+	o := IdempotencyOptions{Dir: dir, Warn: func(m string) { warnings <- m }, Space: func(string) (uint64, error) {
+		return free.Load(), nil
 	}}
 	_, err := OpenIdempotency(o)
 	if err == nil || !strings.Contains(err.Error(), dir+": disk full: 20 MiB are free, and 128 MiB are needed") || strings.Contains(err.Error(), "\n") {
@@ -219,5 +219,11 @@ func TestIdempotencyAfterClose(t *testing.T) {
 	}
 	if err := c.Ping(t.Context()); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
 		t.Errorf("ping after close: got error %v", err)
+	}
+}
+
+func TestInvalidOptions(t *testing.T) {
+	if _, err := OpenIdempotency(IdempotencyOptions{}); err == nil {
+		t.Error("a store without a directory has opened")
 	}
 }

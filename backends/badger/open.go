@@ -1,6 +1,7 @@
 package badger
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -24,9 +25,9 @@ type IdempotencyOptions struct {
 	// Wall is the clock by which reservations and records expire. The default is time.Now.
 	Wall func() time.Time
 	// MinFreeBytes (default 128 MiB) is the free space below which changes and OpenIdempotency fail.
-	// Space measures the file system, by default with statfs.
+	// Space returns the free bytes, by default those of the file system.
 	MinFreeBytes uint64
-	Space        func(dir string) (DiskSpace, error)
+	Space        func(dir string) (uint64, error)
 	// Checkpoints keeps a counter outside the directory, which exposes a directory restored from an outdated copy.
 	// Nil disables the check. With AcceptOlder, an outdated copy is used as if nothing were missing.
 	Checkpoints coord.Checkpoints
@@ -47,22 +48,15 @@ const (
 	idempotencyFormat = 2
 )
 
-// newIdempotency creates the data directory and returns a store whose database is not open yet.
+// newIdempotency creates the data directory and returns a store whose database is not open yet, also with an error.
 func newIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
-	if opts.TTL == 0 {
-		opts.TTL = coord.DefaultIdempotencyTTL
-	}
+	opts.TTL = cmp.Or(opts.TTL, coord.DefaultIdempotencyTTL)
+	opts.MinFreeBytes = cmp.Or(opts.MinFreeBytes, 128<<20)
 	if opts.Wall == nil {
 		opts.Wall = time.Now
 	}
-	if opts.MinFreeBytes == 0 {
-		opts.MinFreeBytes = 128 << 20
-	}
 	if opts.Space == nil {
-		opts.Space = diskSpace
-	}
-	if opts.Dir == "" && !opts.InMemory || opts.TTL < 0 {
-		return nil, errors.New("want a data directory, and a TTL that is not negative")
+		opts.Space = freeBytes
 	}
 	c := &Idempotency{
 		opts:     opts,
@@ -72,6 +66,9 @@ func newIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 		calls:    make(chan *recordCall, maxWaitingCalls),
 		ended:    make(chan error, 1),
 	}
+	if opts.Dir == "" && !opts.InMemory || opts.TTL < 0 {
+		return c, errors.New("want a data directory, and a TTL that is not negative")
+	}
 	if opts.InMemory {
 		c.maxBatch, c.disk.probe = maxCallBatch/inMemoryDivisor, c.memorySpace
 		return c, nil
@@ -79,14 +76,14 @@ func newIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 	return c, os.MkdirAll(opts.Dir, 0o700)
 }
 
-func (c *Idempotency) memorySpace(string) (DiskSpace, error) {
+func (c *Idempotency) memorySpace(string) (uint64, error) {
 	used := int64(0)
 	if c.db != nil {
 		for _, level := range c.db.Levels() {
 			used += level.Size
 		}
 	}
-	return DiskSpace{Free: uint64(max(inMemoryBytes-used, 0)), Total: inMemoryBytes}, nil
+	return uint64(max(inMemoryBytes-used, 0)), nil
 }
 
 // CheckSpace fails if the disk has too little space for OpenIdempotency.
@@ -169,9 +166,7 @@ func (c *Idempotency) end() error {
 		err = c.disk.want(closingBytes)
 	}
 	if err != nil {
-		if c.opts.Warn != nil {
-			c.opts.Warn("idempotency records were not flushed from the log to tables: " + err.Error())
-		}
+		c.warn(fmt.Errorf("idempotency records were not flushed from the log to tables: %w", err))
 		return nil
 	}
 	return c.closeDB()

@@ -83,19 +83,14 @@ func isRefusal(err error) bool {
 
 // isAbsent reports whether connecting has failed, and another attempt to connect may succeed.
 func isAbsent(err error) bool {
-	var connect *pgconn.ConnectError
-	return errors.As(err, &connect) && !isMisdirected(err)
+	return errors.As(err, new(*pgconn.ConnectError)) && !isMisdirected(err)
 }
 
 // isBroken reports whether an established connection broke, so that a new connection may work.
 func isBroken(err error) bool {
-	if err == nil || sqlstore.IsResponse(err) || noRows(err) ||
+	if err == nil || sqlstore.IsResponse(err) || noRows(err) || errors.As(err, new(*pgconn.ConnectError)) ||
 		errors.Is(err, puddle.ErrClosedPool) || errors.Is(err, errDisconnected) ||
 		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
-		return false
-	}
-	var connect *pgconn.ConnectError
-	if errors.As(err, &connect) {
 		return false
 	}
 	return code(err) == "" || hasClass(err, classConnection, classShutdown, codeReadOnly)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
@@ -236,14 +237,7 @@ func (c *Idempotency) PoolStats() coord.PoolStats { return c.db.stats() }
 
 // cleanUp removes expired records until ctx ends. Concurrent coordinators skip each other's rows.
 func (c *Idempotency) cleanUp(ctx context.Context) {
-	for {
-		again := time.NewTimer(cleanupInterval/2 + rand.N(cleanupInterval))
-		select {
-		case <-ctx.Done():
-			again.Stop()
-			return
-		case <-again.C:
-		}
+	for backoff.Sleep(ctx, cleanupInterval/2+rand.N(cleanupInterval)) {
 		for more := true; more; {
 			removed, err := c.cleanUpBatch(ctx)
 			if err != nil && ctx.Err() == nil {

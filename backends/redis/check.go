@@ -30,7 +30,8 @@ func (s *Store) Check(ctx context.Context) ([]string, error) {
 		if err != nil {
 			return fmt.Errorf("ask for INFO: %w", err)
 		}
-		risks := s.risks(parseInfo(text), appendfsync(ctx, server))
+		config := server.ConfigGet(ctx, "appendfsync").Val() // Hosted servers reject CONFIG, which leaves this empty.
+		risks := s.risks(parseInfo(text), config["appendfsync"])
 		mu.Lock()
 		defer mu.Unlock()
 		for _, risk := range risks {
@@ -46,15 +47,6 @@ func (s *Store) Check(ctx context.Context) ([]string, error) {
 	}
 	slices.Sort(all)
 	return all, nil
-}
-
-// appendfsync returns the server's appendfsync setting, or "" if the server rejects CONFIG, as hosted servers do.
-func appendfsync(ctx context.Context, server driver.Cmdable) string {
-	config, err := server.ConfigGet(ctx, "appendfsync").Result()
-	if err != nil {
-		return ""
-	}
-	return config["appendfsync"]
 }
 
 // risks describes how a server may lose records, given the server's INFO and appendfsync setting.

@@ -80,7 +80,7 @@ func (d *Detector) AssignVersion(
 	// Round drops the monotonic reading, which stops while a machine sleeps.
 	until := d.opts.Wall().Round(0).Add(d.opts.TTL - d.opts.TTL/10)
 	record, err := d.Idempotency.AssignVersion(ctx, key, fp, attempt, version, response)
-	s := (sample{key: key, attempt: attempt, confirmed: time.Now(), until: until})
+	s := sample{key: key, attempt: attempt, confirmed: time.Now(), until: until}
 	if err == nil && s.matches(&record) {
 		d.samples.assigned(s, &version)
 	}

@@ -69,7 +69,7 @@ func rewriteLeases(path string, change func(leases map[string]lease, now time.Ti
 		return err
 	}
 	// A power cut may leave garbage in the file of leases, so a file that cannot be parsed counts as empty.
-	leases := map[string]lease{}
+	var leases map[string]lease
 	if err := json.Unmarshal(text, &leases); err != nil || leases == nil {
 		leases = map[string]lease{}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Memory keeps metadata and hints in an SQLite database without a file. Memory serves one coordinator, which
+// Memory keeps metadata in an SQLite database without a file. Memory serves one coordinator, which
 // therefore gets every node id and every lease. Memory is safe for concurrent use.
 type Memory struct {
 	*sqlstore.Store

@@ -3,6 +3,7 @@
 package sqlite
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,9 +70,7 @@ func open(ctx context.Context, opts Options) (*Store, error) {
 	if opts.BusyTimeout < 0 {
 		return nil, fmt.Errorf("busy timeout %v is negative", opts.BusyTimeout)
 	}
-	if opts.BusyTimeout == 0 {
-		opts.BusyTimeout = defaultBusyTimeout
-	}
+	opts.BusyTimeout = cmp.Or(opts.BusyTimeout, defaultBusyTimeout)
 	path, err := locate(opts.Path)
 	if err != nil {
 		return nil, err

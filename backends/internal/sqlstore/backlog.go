@@ -129,12 +129,9 @@ func (s *Store) DirtyRanges(ctx context.Context, node string) ([]uint16, error) 
 }
 
 // Backlogs implements coord.BacklogStore.
-func (s *Store) Backlogs(ctx context.Context) (backlogs []coord.HintBacklog, err error) {
-	err = s.read(ctx, "list hint backlogs", func(tx Tx) (err error) {
-		backlogs, err = list(tx, scanBacklog, "SELECT node, hints, ranges FROM backlogs ORDER BY node")
-		return err
-	})
-	return backlogs, err
+func (s *Store) Backlogs(ctx context.Context) ([]coord.HintBacklog, error) {
+	return readList(ctx, s, "list hint backlogs", scanBacklog,
+		"SELECT node, hints, ranges FROM backlogs ORDER BY node")
 }
 
 func scanBacklog(r Row) (found coord.HintBacklog, err error) {

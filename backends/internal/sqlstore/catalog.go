@@ -30,12 +30,9 @@ func scanTenantRecord(row Row) (r coord.TenantRecord, err error) {
 }
 
 // TenantRecords implements coord.Metadata.
-func (s *Store) TenantRecords(ctx context.Context, from string, limit int) (records []coord.TenantRecord, err error) {
-	err = s.read(ctx, "list tenant records", func(tx Tx) (err error) {
-		records, err = list(tx, scanTenantRecord, tenantRecords(max(limit, 0)), from)
-		return err
-	})
-	return records, err
+func (s *Store) TenantRecords(ctx context.Context, from string, limit int) ([]coord.TenantRecord, error) {
+	return readList(ctx, s, "list tenant records", scanTenantRecord,
+		tenantRecords(max(limit, 0)), from)
 }
 
 // Revoke implements coord.Metadata. The lock keeps a concurrent Restore from writing an earlier revocation over r.

@@ -35,15 +35,11 @@ func (s *Store) Announce(ctx context.Context, self coord.RunningCoordinator, ttl
 }
 
 // Coordinators implements coord.Metadata.
-func (s *Store) Coordinators(ctx context.Context) (running []coord.RunningCoordinator, err error) {
-	err = s.read(ctx, "list coordinators", func(tx Tx) (err error) {
-		running, err = list(tx, scanCoordinator,
-			`SELECT node_id, incarnation, version, started_at, grpc_address, ops_address,
+func (s *Store) Coordinators(ctx context.Context) ([]coord.RunningCoordinator, error) {
+	return readList(ctx, s, "list coordinators", scanCoordinator,
+		`SELECT node_id, incarnation, version, started_at, grpc_address, ops_address,
 			oldest_cluster_version, newest_cluster_version FROM coordinators WHERE ends > `+
-				s.dialect.Now+` ORDER BY node_id`)
-		return err
-	})
-	return running, err
+			s.dialect.Now+` ORDER BY node_id`)
 }
 
 func scanCoordinator(r Row) (coord.RunningCoordinator, error) {

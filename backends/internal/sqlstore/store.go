@@ -1,6 +1,5 @@
 // Package sqlstore keeps tenants, the topology, checkpoints and dirty ranges in an SQL database. Packages postgres and
-// sqlite connect to the database, define the Schema, and add what needs more than SQL: node ids, leases and
-// notifications.
+// sqlite connect to the database, define the Schema, and add what needs more than SQL: node ids and leases.
 //
 // The command "go test ./backends/sqlite ./backends/postgres" tests this package.
 package sqlstore
@@ -46,6 +45,17 @@ func list[T any](tx Tx, scan func(Row) (T, error), query string, args ...any) (i
 	err = tx(query, [][]any{args}, func(_ int, r Row) error {
 		item, err := scan(r)
 		items = append(items, item)
+		return err
+	})
+	return items, err
+}
+
+// readList runs a query in a transaction of its own.
+func readList[T any](
+	ctx context.Context, s *Store, doing string, scan func(Row) (T, error), query string, args ...any,
+) (items []T, err error) {
+	err = s.read(ctx, doing, func(tx Tx) (err error) {
+		items, err = list(tx, scan, query, args...)
 		return err
 	})
 	return items, err

@@ -119,14 +119,10 @@ func (s *Store) DeleteTenant(ctx context.Context, id string) error {
 }
 
 // DeletedKeyspaces implements coord.Metadata.
-func (s *Store) DeletedKeyspaces(ctx context.Context, after string, limit int) (keyspaces []string, err error) {
-	err = s.read(ctx, "list keyspaces of deleted tenants", func(tx Tx) (err error) {
-		keyspaces, err = list(tx, scanValue[string],
-			"SELECT keyspace FROM deleted_keyspaces WHERE keyspace > $1 ORDER BY keyspace LIMIT $2",
-			after, max(limit, 0))
-		return err
-	})
-	return keyspaces, err
+func (s *Store) DeletedKeyspaces(ctx context.Context, after string, limit int) ([]string, error) {
+	return readList(ctx, s, "list keyspaces of deleted tenants", scanValue[string],
+		"SELECT keyspace FROM deleted_keyspaces WHERE keyspace > $1 ORDER BY keyspace LIMIT $2",
+		after, max(limit, 0))
 }
 
 // ForgetKeyspace implements coord.Metadata.
@@ -137,24 +133,18 @@ func (s *Store) ForgetKeyspace(ctx context.Context, keyspace string) error {
 }
 
 // Tenants implements coord.Metadata.
-func (s *Store) Tenants(ctx context.Context, after string, limit int) (tenants []coord.Tenant, err error) {
-	err = s.read(ctx, "list tenants", func(tx Tx) (err error) {
-		tenants, err = list(tx, scanTenant, "SELECT "+tenantColumns+" FROM tenants WHERE id > $1 ORDER BY id LIMIT $2",
-			after, max(limit, 0))
-		return err
-	})
-	return tenants, err
+func (s *Store) Tenants(ctx context.Context, after string, limit int) ([]coord.Tenant, error) {
+	return readList(ctx, s, "list tenants", scanTenant,
+		"SELECT "+tenantColumns+" FROM tenants WHERE id > $1 ORDER BY id LIMIT $2",
+		after, max(limit, 0))
 }
 
 // ReplicationFactors implements coord.Metadata. The query is a loose index scan, because DISTINCT reads every tenant.
-func (s *Store) ReplicationFactors(ctx context.Context) (factors []int, err error) {
-	err = s.read(ctx, "list replication factors", func(tx Tx) (err error) {
-		factors, err = list(tx, scanValue[int], `WITH RECURSIVE factors (factor) AS (
+func (s *Store) ReplicationFactors(ctx context.Context) ([]int, error) {
+	return readList(ctx, s, "list replication factors", scanValue[int],
+		`WITH RECURSIVE factors (factor) AS (
 			SELECT min(replication_factor) FROM tenants UNION ALL
 			SELECT (SELECT min(replication_factor) FROM tenants WHERE replication_factor > factor)
 			FROM factors WHERE factor IS NOT NULL
 		) SELECT factor FROM factors WHERE factor IS NOT NULL ORDER BY factor`)
-		return err
-	})
-	return factors, err
 }
