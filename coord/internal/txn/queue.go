@@ -27,7 +27,8 @@ const (
 
 // queue orders the transactions of one tenant on one coordinator, so that they do not fight for their keys on the
 // storage nodes. No two groups of a queue conflict, and no member overtakes an earlier member that it conflicts with.
-// Members wait only while a group is running.
+// Both rules hold up to maxFootprintRanges, and only progress depends on them. Members wait only while
+// a group is running.
 type queue struct {
 	m      *Manager
 	tenant string
