@@ -54,7 +54,9 @@ IMAGE   ?= pairdb-coordinator:latest
 image: build ## the container image; without Docker, set BUILDER=buildah
 	$(BUILDER) build $(if $(findstring buildah,$(BUILDER)),--format docker) -f ops/deploy/Dockerfile -t $(IMAGE) .
 
-dev: build ## a whole cluster in one process, on your machine
+dev: ## a whole cluster in one process, on your machine
+	@echo "Building ./coordinator. The first build takes a few minutes."
+	@$(MAKE) --no-print-directory build
 	./coordinator -dev
 
 # ops/docs/testing.md describes the tiers. A file belongs to a higher tier if it starts with
@@ -86,7 +88,7 @@ redis-suite: build ## Redis's own tests on the Redis port; first run `ops/test/c
 
 # Each step that passes leaves a stamp with its seconds, so an interrupted soak continues with the
 # next one. The stamps belong to the last commit that changed the program.
-PRODUCT = go.mod main.go backends coord ring rpc ops/cli ops/config ops/internal ops/pairdbtest ops/process \
+PRODUCT = go.mod main.go backends coord ring rpc ops/cli ops/config ops/deploy/systemd ops/internal ops/pairdbtest ops/process \
 	':!*_test.go' ':!*/testdata/*' ':!rpc/clients'
 STAMPS  = .soak/$(shell git log -1 --format=%h -- $(PRODUCT))
 SOAK    = test-soak applications redis-suite sim $(addprefix cluster-,$(shell seq 1 100 500)) month planted fuzz scale hostile \

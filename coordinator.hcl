@@ -6,7 +6,8 @@
 #
 # Flags override environment variables, and these override this file. Durations
 # are strings with a unit: "250ms", "2s", "5m", "24h". An empty environment
-# variable of this file counts as unset.
+# variable of this file counts as unset. Certificates, keys and password files with
+# a relative path are looked for in the working directory, and then beside this file.
 
 # The name of this coordinator in vector clocks. Each running coordinator needs
 # its own name. Starting a second one with the same name fails. "auto" takes the

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -12,10 +13,11 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/scaffold"
 	"github.com/pairdb/coordinator/rpc/auth"
 )
 
-// credentialCommands are the commands "certs" and "token".
+// credentialCommands are the commands "init", "certs" and "token".
 type credentialCommands struct {
 	out *terminal
 
@@ -24,6 +26,45 @@ type credentialCommands struct {
 	tenant, role   string
 	ttl            time.Duration
 	token          certs.Token
+}
+
+func (g *credentialCommands) initCommand() *cli.Command {
+	return &cli.Command{
+		Name: "init", ArgsUsage: "HOST...", Usage: "Write the files of a new cluster",
+		Description: `Writes an authority, an administrator's token, a folder for each HOST (a name or
+an address) and pairdb.env into the current directory, and prints the next
+commands. It contacts nothing, and overwrites nothing.
+
+  coordinator init -postgres postgres://coordinator@db.example.net/pairdb \
+    a.example.net b.example.net c.example.net
+
+For a trial on this machine, name the hosts 127.0.0.2 127.0.0.3 127.0.0.4.`,
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "postgres", Usage: "`URL` of Postgres; the password comes from $DATABASE_PASSWORD"},
+		},
+		Action: g.writeCluster,
+	}
+}
+
+func (g *credentialCommands) writeCluster(_ context.Context, cmd *cli.Command) error {
+	dir, err := os.Getwd()
+	if err != nil {
+		return err
+	}
+	cluster := scaffold.Cluster{
+		Dir: dir, Postgres: cmd.String("postgres"), Password: os.Getenv("DATABASE_PASSWORD"), Hosts: args(cmd),
+	}
+	if err := cluster.Check(); err != nil {
+		return wrongUsage("%v", err)
+	}
+	if err := cluster.Write(); err != nil {
+		return err
+	}
+	if len(cluster.Hosts) < scaffold.Replicas {
+		fmt.Fprintln(g.out.stderr, "warning: with fewer than three hosts, requests fail while any host is down")
+	}
+	_, err = fmt.Fprint(g.out.stdout, cluster.NextSteps())
+	return err
 }
 
 func (g *credentialCommands) certsCommand() *cli.Command {

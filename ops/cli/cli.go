@@ -103,7 +103,7 @@ func (in *invocation) root() *cli.Command {
 		category("Files", files.dumpCommand(), files.loadCommand(), backups.backupCommand(),
 			backups.restoreCommand(), files.importCommand()),
 		category("Processes", processes.storageCommand(), processes.validateCommand(), health.command()),
-		category("Tools", bench.command(), credentials.certsCommand(),
+		category("Tools", credentials.initCommand(), bench.command(), credentials.certsCommand(),
 			credentials.tokenCommand(), revoke.command(), processes.versionCommand()),
 	)
 	root.Writer, root.ErrWriter = out.stdout, out.stderr

@@ -17,7 +17,7 @@ type Provider struct {
 
 func (p *Provider) decode(b *block, o *auth.Options) {
 	b.text(&p.URL, "jwks_url", checkKeysURL)
-	b.text(&p.CAFile, "jwks_ca_file", checkPath)
+	b.inputFile(&p.CAFile, "jwks_ca_file")
 	if p.URL != "" && (o.Issuer == "" || o.Audience == "") {
 		b.report(b.at, "Missing issuer or audience",
 			"jwks_url needs issuer and audience, because the provider also signs tokens for other services.")

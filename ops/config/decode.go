@@ -88,9 +88,9 @@ func (b *block) listeners(c *Config) {
 func (b *block) serverTLS(dst **certs.Files) {
 	b.single("tls", func(b *block) {
 		c := &certs.Files{}
-		b.text(&c.Cert, "cert_file", checkPath)
-		b.text(&c.Key, "key_file", checkPath)
-		b.text(&c.CA, "client_ca_file", checkPath)
+		b.inputFile(&c.Cert, "cert_file")
+		b.inputFile(&c.Key, "key_file")
+		b.inputFile(&c.CA, "client_ca_file")
 		b.texts(&c.Names, "client_names", checkHost)
 		if names := b.attr("client_names"); names != nil && b.attr("client_ca_file") == nil {
 			b.report(names.Range, "Names without authority", b.path+".client_names needs "+b.path+".client_ca_file.")
@@ -152,9 +152,9 @@ func storageNodes(c *Config, blocks []*block) {
 func (b *block) clientTLS(dst **certs.Files) []*block {
 	return b.single("tls", func(b *block) {
 		c := &certs.Files{}
-		b.text(&c.CA, "ca_file", checkPath)
-		b.text(&c.Cert, "cert_file", checkPath)
-		b.text(&c.Key, "key_file", checkPath)
+		b.inputFile(&c.CA, "ca_file")
+		b.inputFile(&c.Cert, "cert_file")
+		b.inputFile(&c.Key, "key_file")
 		b.pair()
 		*dst = c
 	})
@@ -211,7 +211,7 @@ func (b *block) jwt(c *auth.Options) {
 	b.text(&c.Issuer, "issuer", nil)
 	b.text(&c.Audience, "audience", nil)
 	b.duration(&c.Leeway, "leeway", 0, maxTimeout)
-	b.text(&c.JWKSFile, "jwks_file", checkPath)
+	b.inputFile(&c.JWKSFile, "jwks_file")
 	b.text(&c.TenantClaim, "tenant_claim", checkID)
 	b.text(&c.RolesClaim, "roles_claim", checkID)
 	keys := b.blocks("key", "kid")
@@ -227,7 +227,7 @@ func (b *block) jwt(c *auth.Options) {
 		ids[key.label] = true
 		key.text(&out.Algorithm, "algorithm", oneOf("HS256", "HS384", "HS512", "RS256", "RS384", "RS512",
 			"PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"))
-		key.text(&out.File, "file", checkPath)
+		key.inputFile(&out.File, "file")
 		if key.attr("algorithm") == nil || key.attr("file") == nil {
 			key.report(key.at, "Incomplete key", "auth.jwt.key needs algorithm and file.")
 		}

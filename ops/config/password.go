@@ -8,7 +8,7 @@ import (
 
 // passwordFile decodes password_file, which excludes a password in the same block.
 func (b *block) passwordFile(dst *string, password secret.Value) {
-	b.text(dst, "password_file", checkPath)
+	b.inputFile(dst, "password_file")
 	if *dst != "" && !password.Empty() {
 		b.report(b.attr("password_file").Range, "Password given twice",
 			fmt.Sprintf("Keep one of %s and %s.", b.qualify("password"), b.qualify("password_file")))

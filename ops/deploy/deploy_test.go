@@ -121,7 +121,7 @@ func TestCoordinatorsStartWithFlagsThatExist(t *testing.T) {
 	}
 }
 
-// The combined unit names its node, and loads the files that "coordinator certs" writes for a machine.
+// The combined unit names its node. Package scaffold tests the files that the unit loads.
 func TestCombinedUnit(t *testing.T) {
 	unit := read(t, "systemd/pairdb.service")
 	line := regexp.MustCompile(`(?m)^ExecStart=\S+/coordinator (.*)$`).FindStringSubmatch(unit)
@@ -138,21 +138,6 @@ func TestCombinedUnit(t *testing.T) {
 		code := cli.Run(t.Context(), args, cli.Env{Stderr: &said, Coordinator: func(_ context.Context, s config.Source) error { source = s; return nil }})
 		if code != want || source.Flags.StorageNode != value {
 			t.Errorf("%q: exit %d with %+v: %s", args, code, source.Flags, &said)
-		}
-	}
-
-	dir := t.TempDir()
-	var said strings.Builder
-	if cli.Run(t.Context(), []string{"certs", "-authority", filepath.Join(dir, "authority"), "-out", dir, "a"}, cli.Env{Stdout: &said, Stderr: &said}) != cli.ExitDone {
-		t.Fatal(&said)
-	}
-	files, err := os.ReadDir(filepath.Join(dir, "a"))
-	if err != nil || len(files) != strings.Count(unit, "\nLoadCredential=") {
-		t.Errorf("a machine has the files %v: %v", files, err)
-	}
-	for _, f := range files {
-		if !strings.Contains(unit, "\nLoadCredential="+f.Name()+":/etc/pairdb/certs/"+f.Name()+"\n") {
-			t.Errorf("the unit does not load %s", f.Name())
 		}
 	}
 }

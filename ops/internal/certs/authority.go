@@ -66,7 +66,7 @@ func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P25
 
 // certify reads the authority's own certificate, which is created if the file is missing.
 func (a *Authority) certify(path string, ttl time.Duration) error {
-	der, err := readOrCreate(path, "CERTIFICATE", publicFile, func() ([]byte, error) {
+	der, err := readOrCreate(path, "CERTIFICATE", PublicFile, func() ([]byte, error) {
 		template := &x509.Certificate{
 			Subject: pkix.Name{CommonName: "PairDB authority"}, NotBefore: time.Now().Add(-time.Hour),
 			NotAfter: time.Now().Add(ttl),
@@ -96,12 +96,15 @@ type Issued struct {
 
 var dnsName = regexp.MustCompile(`^(\*\.)?\w[\w.-]*$`)
 
+// ValidName reports whether a certificate can have the name: an IP address, a DNS name, or a wildcard.
+func ValidName(name string) bool { return net.ParseIP(name) != nil || dnsName.MatchString(name) }
+
 // Issue writes the files of one holder to the directory out/names[0]: a certificate that lasts ttl, its key, and the
 // authority's public files. An existing certificate is renewed. It keeps its role, its names and its key, so a
 // process never finds a certificate and a key that do not match. The default role of a new certificate is HostRole.
 func (a *Authority) Issue(out string, names []string, role string, ttl time.Duration) (Issued, error) {
 	for _, name := range names {
-		if net.ParseIP(name) == nil && !dnsName.MatchString(name) {
+		if !ValidName(name) {
 			return Issued{}, fmt.Errorf("%q is neither a DNS name nor an IP address", name)
 		}
 	}
@@ -141,7 +144,7 @@ func (a *Authority) Issue(out string, names []string, role string, ttl time.Dura
 	for _, name := range public {
 		text, err := readFile(filepath.Join(a.dir, name))
 		if err == nil {
-			err = write(filepath.Join(dir, name), text, publicFile, os.Rename)
+			err = write(filepath.Join(dir, name), text, PublicFile, os.Rename)
 		}
 		if err != nil {
 			return issued, err
@@ -177,5 +180,5 @@ func (a *Authority) sign(
 		return time.Time{}, fmt.Errorf("sign %s.pem: %w", base, err)
 	}
 	return template.NotAfter, write(base+".pem", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
-		publicFile, os.Rename)
+		PublicFile, os.Rename)
 }

@@ -13,8 +13,8 @@ import (
 
 // These are the modes of the files that this package writes.
 const (
-	publicFile os.FileMode = 0o644
-	secretFile os.FileMode = 0o600
+	PublicFile os.FileMode = 0o644
+	SecretFile os.FileMode = 0o600
 )
 
 // write stores a whole file or nothing, also if the machine fails. The function place gives the file its name:
@@ -60,7 +60,7 @@ func readOrCreate(path, kind string, mode os.FileMode, create func() ([]byte, er
 
 // privateKey returns the key in a file. A missing file is created with the result of generate.
 func privateKey[K crypto.Signer](path string, generate func() (K, error)) (key K, err error) {
-	der, err := readOrCreate(path, "PRIVATE KEY", secretFile, func() ([]byte, error) {
+	der, err := readOrCreate(path, "PRIVATE KEY", SecretFile, func() ([]byte, error) {
 		key, err := generate()
 		if err != nil {
 			return nil, err
@@ -89,5 +89,10 @@ func SavePublic(path string, text []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return write(path, text, publicFile, os.Rename)
+	return write(path, text, PublicFile, os.Rename)
+}
+
+// Create writes a new file in dir, in one step. The error for an existing file wraps fs.ErrExist.
+func Create(dir, name, text string, mode os.FileMode) error {
+	return write(filepath.Join(dir, name), []byte(text), mode, os.Link)
 }

@@ -88,7 +88,7 @@ func SaveToken(path, token string) error {
 	if old, _ := os.ReadFile(path); bytes.Contains(old, []byte("-----BEGIN ")) { // A missing file holds no key.
 		return fmt.Errorf("%s contains a key or a certificate; choose another file for the token", path)
 	}
-	return write(path, []byte(token+"\n"), secretFile, os.Rename)
+	return write(path, []byte(token+"\n"), SecretFile, os.Rename)
 }
 
 // tokenKey returns the signing key in dir, and creates missing key files.
@@ -102,7 +102,7 @@ func tokenKey(dir string) (ed25519.PrivateKey, error) {
 		return key, err
 	})
 	if err == nil {
-		_, err = readOrCreate(public, "PUBLIC KEY", publicFile, func() ([]byte, error) {
+		_, err = readOrCreate(public, "PUBLIC KEY", PublicFile, func() ([]byte, error) {
 			return x509.MarshalPKIXPublicKey(key.Public())
 		})
 	}

@@ -44,6 +44,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"ops/process", contract + " coord/engine rpc backends ops/config ops/internal"},
 		{"ops/config", tools + " coord/engine rpc/limit backends"}, // settings are decoded into the options of their users
 		{"ops/internal/wiring", "coord/engine rpc/entry"},
+		{"ops/internal/scaffold", "rpc/auth ops/internal/certs ops/deploy/systemd"},
 		{"ops/internal/verdict", tools + " rpc/limit"},
 		{"ops/pairdbtest", "ops/process rpc/client rpc/coordinatorpb"},
 		{"ops/cli", tools + " ops/config ops/cli"},

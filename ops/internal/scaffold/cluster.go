@@ -1,0 +1,67 @@
+// Package scaffold writes the files of a new cluster, for "coordinator init": an authority, an administrator's token,
+// a folder for each host, and the environment of clients.
+//
+// The package uses no network, resolves no name, and replaces no file. A write that fails leaves nothing behind.
+package scaffold
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"strings"
+
+	"github.com/pairdb/coordinator/ops/internal/certs"
+)
+
+// Replicas is the replication factor of the first tenant, unless the cluster has fewer hosts.
+const Replicas = 3
+
+// Cluster describes a new cluster, in which each host runs a coordinator and a storage node in one process.
+type Cluster struct {
+	Dir      string // Dir is the absolute path of the existing directory that gets the files.
+	Postgres string // Postgres is the URL of the metadata store, without a password.
+	Password string // Password is that of Postgres.
+	// Hosts are DNS names or IP addresses. Loopback addresses make a trial on this machine, with its data in Dir.
+	Hosts []string
+}
+
+// Check returns the first mistake in the description. The error quotes neither the URL nor the password.
+func (c Cluster) Check() error {
+	u, err := url.Parse(c.Postgres)
+	if err != nil || u.Opaque != "" || u.Scheme != "postgres" && u.Scheme != "postgresql" {
+		return errors.New("-postgres must have the form postgres://USER@HOST:PORT/DATABASE, without a password")
+	}
+	_, hasPassword := u.User.Password()
+	switch {
+	case hasPassword || u.Query().Has("password"):
+		return errors.New("-postgres contains a password; remove it there, and set $DATABASE_PASSWORD")
+	case c.Password == "" || strings.ContainsAny(c.Password, "\r\n"):
+		return errors.New("$DATABASE_PASSWORD must hold the password of Postgres, in one line")
+	case len(c.Hosts) == 0:
+		return errors.New("a cluster needs a host")
+	}
+	seen := map[string]bool{}
+	for _, host := range c.Hosts {
+		canonical := strings.ToLower(strings.TrimSuffix(host, "."))
+		ip := net.ParseIP(host)
+		if ip != nil {
+			canonical = ip.String()
+		}
+		switch {
+		case !certs.ValidName(host) || strings.HasPrefix(host, "*") || ip.IsUnspecified():
+			return fmt.Errorf("%q is no host; want one DNS name or IP address, without a port or brackets", host)
+		case seen[canonical]:
+			return fmt.Errorf("the host %s is given twice; for a trial, use 127.0.0.2 127.0.0.3 127.0.0.4", host)
+		case isLoopback(host) != isLoopback(c.Hosts[0]):
+			return fmt.Errorf("%s and %s cannot reach each other: only one is a loopback address", c.Hosts[0], host)
+		}
+		seen[canonical] = true
+	}
+	return nil
+}
+
+func isLoopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
+
+// nodeID returns the id of the storage node on the host with an index in Cluster.Hosts.
+func nodeID(index int) string { return fmt.Sprint("storage-", index+1) }
