@@ -2,6 +2,7 @@ package pebble
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -130,9 +131,9 @@ func (n *Node) reclaim() {
 			continue
 		}
 		start, end := []byte{layout.Expiry}, []byte{layout.Value + 1}
-		err := compaction.InSteps(n.background, n.db.DB, start, end, n.space.Free()/4)
-		if n.background.Err() != nil {
-			return // The count of deleted bytes stays, so that the node compacts again after a restart.
+		err := compaction.InSteps(n.background, n.db.DB, start, end, n.space.Free()/4, n.calls.pause)
+		if n.Unavailable() != nil || errors.Is(err, errQueueFull) {
+			continue // The count of deleted bytes stays, so that the node compacts later, or after a restart.
 		}
 		n.space.Deleted.Add(-deleted)
 		if err != nil {

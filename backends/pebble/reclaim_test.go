@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -9,7 +10,9 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
@@ -68,4 +71,47 @@ func TestFullDiskFreesASmallShareWithinItsReserve(t *testing.T) {
 			t.Errorf("the tables had %d MiB, then up to %d, and now %d", before/mib, peak/mib, after/mib)
 		}
 	})
+}
+
+// A large commit and a manual compaction both replace the log under a mutex of Pebble. If one of them waited for that
+// mutex while the disk hangs, virtual time would stop, and so would this test.
+func TestReclaimOnHangingDisk(t *testing.T) {
+	for name, tc := range map[string]struct {
+		file                 string
+		largeCommit, commits bool
+	}{
+		"a commit replaces the log":       {file: ".log", largeCommit: true},
+		"the compaction replaces the log": {file: ".log"},
+		"the compaction writes a table":   {file: ".sst", commits: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				disk, hang := testDisk(900*mib), newHang()
+				hang.suffix = tc.file
+				n := openTestNode(t, NodeOptions{FS: errorfs.Wrap(disk, hang), MemoryBytes: MinMemoryBytes})
+				mustApply(t, n, "small", testVersion(1, nil))
+				hang.armed.Store(true)
+				if tc.largeCommit {
+					go apply(n, "large", testVersion(1, make([]byte, mib)))
+					<-hang.reached
+				}
+				setFree(disk, mib) // A full disk gets no periodic commits.
+				n.space.Deleted.Store(100 * mib)
+				time.Sleep(2 * reclaimEvery)
+				<-hang.reached
+
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				_, err := n.LowWaterMarks(ctx, 0, 0, []coord.LowWaterMark{{Timestamp: 1}})
+				if (err == nil) != tc.commits {
+					t.Errorf("a commit during the hang: got error %v, want success %t", err, tc.commits)
+				}
+				close(hang.release)
+				time.Sleep(reclaimEvery)
+				if left := n.space.Deleted.Load(); left != 0 {
+					t.Errorf("%d deleted bytes were not reclaimed after the hang", left)
+				}
+			})
+		})
+	}
 }
