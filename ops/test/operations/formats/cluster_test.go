@@ -2,6 +2,7 @@ package formats
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -51,6 +52,9 @@ func testCluster(t *testing.T, kind string, except ...string) {
 			t.Errorf("a repeated increment returns %v", got)
 		}
 		wantTokens(t, client, was)
+		if was.RevokedBefore != 0 {
+			wantRevocations(t, client, was)
+		}
 		if filepath.Base(release) != firstRelease {
 			if got := must(client.Transact(t.Context(), transactOnce()))(t); !got.IsDuplicate || string(got.Results[1].Value) != "5" {
 				t.Errorf("a repeated transaction returns %v", got)
@@ -102,6 +106,37 @@ func wantTokens(t *testing.T, client pb.CoordinatorServiceClient, was observed) 
 	}
 }
 
+// wantRevocations checks the revocation of a subject, and the one that the deletion of the tenant has made.
+func wantRevocations(t *testing.T, client pb.CoordinatorServiceClient, was observed) {
+	got := must(client.ListRevocations(t.Context(), &pb.ListRevocationsRequest{}))(t).Revocations
+	if len(got) != 2 || got[0].Subject != revokedSubject || got[1].TenantId != tenant {
+		t.Fatalf("the revocations are %v", got)
+	}
+	if got[0].IssuedBefore != was.RevokedBefore {
+		t.Errorf("tokens before %d are revoked, want %d", got[0].IssuedBefore, was.RevokedBefore)
+	}
+}
+
+// wantStampedKeys checks that a node has its horizon, and still knows which keys it must drop.
+func wantStampedKeys(t *testing.T, node coord.Replica, was observed) {
+	stamped := 0
+	for key := range headsOf(t, node) {
+		if coord.StampOf(key) == coord.Stamp(was.Stamp) {
+			stamped++
+		}
+	}
+	if stamped != 2 {
+		t.Errorf("the node has %d stamped keys, want a record and a receipt", stamped)
+	}
+	harness.Eventually(t, harness.StartTimeout, func() error { // The node finds the keyspaces in the background.
+		got := must(node.Forget(t.Context(), coord.ForgetRequest{}))(t)
+		if got.Horizon < was.Horizon || len(got.Keyspaces) != 1 {
+			return fmt.Errorf("got %+v, want one keyspace and the horizon %d", got, was.Horizon)
+		}
+		return nil
+	})
+}
+
 // TestDataDirectory checks what clients cannot see.
 func TestDataDirectory(t *testing.T) {
 	t.Parallel()
@@ -113,6 +148,9 @@ func TestDataDirectory(t *testing.T) {
 		lock := heads[locked].Lock
 		if !heads["deleted"].Tombstone || heads[expired].Expires == 0 || lock == nil || heads[coord.RecordKey(lock.Record)].Timestamp == 0 {
 			t.Fatalf("a tombstone, an expired value, a lock or its record is missing: %v", heads)
+		}
+		if was := readJSON[observed](t, filepath.Join(dir, observedFile)); was.Stamp != 0 {
+			wantStampedKeys(t, node, was)
 		}
 		// The node has promised the ballot of the lock. After a crash, that holds for every key.
 		done := make(caller, 1)

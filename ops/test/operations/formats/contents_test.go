@@ -97,9 +97,17 @@ type observed struct {
 	FencingToken int64
 	PageToken    string // of ListKeys, after one key with the prefix "page/"
 	ResumeToken  string // of WatchKeys
+
+	// The following fields are 0 before cluster version 3.
+	RevokedBefore int64 // for the subject revokedSubject
+	Stamp         int64 // of one write and one transaction
+	Horizon       int64 // of storage-1
 }
 
-const observedFile = "observed.json"
+const (
+	observedFile   = "observed.json"
+	revokedSubject = "former-employee"
+)
 
 // wantEntries checks all keys as of a stage.
 func wantEntries(t *testing.T, client pb.CoordinatorServiceClient, last stage) (versions map[string]string) {

@@ -18,6 +18,7 @@ import (
 	"filippo.io/age"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/storage"
@@ -71,6 +72,8 @@ func (r *recording) record(backups string) {
 	keyspace := r.createTenant()
 	r.write(inFullBackup)
 	r.writeOthers()
+	revocation := &pb.RevokeTokensRequest{Subject: revokedSubject}
+	r.observed.RevokedBefore = must(r.client.RevokeTokens(r.Context(), revocation))(r.T).IssuedBefore
 
 	// A restart moves all that from the logs to tables.
 	for _, p := range append([]*harness.Process{r.coordinator}, r.nodes...) {
@@ -88,6 +91,7 @@ func (r *recording) record(backups string) {
 		r.takeTokens()
 		r.write(inIncrementalBackup)
 	})
+	r.writeStamped()
 
 	r.nodes[2].Kill()
 	r.write(atCrash)
@@ -134,6 +138,27 @@ func (r *recording) writeOthers() {
 	must(r.client.IncrementKeyValue(r.Context(), incrementOnce()))(r.T)
 	must(r.client.Transact(r.Context(), transactOnce()))(r.T)
 	must(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{TenantId: tenant, Key: expired, Value: []byte("gone"), TtlSeconds: 1}))(r.T)
+}
+
+// writeStamped leaves a stamped record and a stamped receipt, and waits for the horizon that they cause.
+func (r *recording) writeStamped() {
+	r.observed.Stamp = time.Now().UnixMilli()
+	must(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{
+		TenantId: tenant, Key: "stamped", Value: []byte("1"), IdempotencyKey: "write-2", StampMs: r.observed.Stamp,
+	}))(r.T)
+	must(r.client.Transact(r.Context(), &pb.TransactRequest{
+		TenantId: tenant, IdempotencyKey: "transaction-2", StampMs: r.observed.Stamp,
+		Then: []*pb.Step{{Kind: pb.Step_KIND_INCREMENT, Key: "stamped", Delta: 1}},
+	}))(r.T)
+	node := must(storage.Dial(storage.Options{Address: r.nodes[0].GRPC}))(r.T)
+	defer node.Close()
+	harness.Eventually(r.T, harness.StartTimeout, func() error {
+		r.observed.Horizon = must(node.Forget(r.Context(), coord.ForgetRequest{}))(r.T).Horizon
+		if r.observed.Horizon == 0 {
+			return errors.New("the node has no horizon")
+		}
+		return nil
+	})
 }
 
 // backUp writes full backups before a change, and incremental ones after it.
