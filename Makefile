@@ -40,13 +40,31 @@ VERSION    = $(shell sed -n 's/^const version = "\(.*\)"/\1/p' ops/process/versi
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 DIST       = dist
 
-release: ## programs for all platforms, with checksums, in dist; a commit and a Go version always give the same bytes
+# Go is enough for a release without TAG: it leaves out the packages that cannot be built.
+PACKAGES ?= wheel npm chart
+left_out  = { echo "the package '$(1)' was not built; .github/CONTRIBUTING.md names its tools"; test -z "$(TAG)"; }
+
+# Without an installed Hatchling, pip downloads one.
+build_wheel   = $(if $(shell command -v hatchling),hatchling build -t wheel -d,python3 -m pip wheel . --no-deps -w)
+package_wheel = (cd rpc/clients/python && $(build_wheel) "$$work") && install -m 644 "$$work"/*.whl "$(DIST)"
+# The build runs in a copy, so that no file of an earlier build gets into the package.
+package_npm   = (cd rpc/clients/typescript && cp -R README.md *.json src "$$work") && \
+	(cd "$$work" && npm ci --include=dev --ignore-scripts --no-audit --no-fund && \
+	npm pack --ignore-scripts=false --loglevel=warn) && mv "$$work"/pairdb-$(VERSION).tgz "$(DIST)"
+# Helm gives the chart the same file name as npm gives the client.
+package_chart = helm package ops/deploy/helm --destination "$$work" && \
+	mv "$$work"/pairdb-$(VERSION).tgz "$(DIST)"/pairdb-chart-$(VERSION).tgz
+
+release: ## programs for all PLATFORMS, the wheel, the npm package, the chart and checksums, in dist; TAG=vX.Y.Z checks a tag
+	@test -z "$(TAG)" -o "$(TAG)" = v$(VERSION) || { echo "the tag is $(TAG), but this version needs v$(VERSION)"; exit 1; }
 	rm -rf "$(DIST)"
 	for platform in $(PLATFORMS); do \
 		export GOOS=$${platform%/*} GOARCH=$${platform#*/}; \
 		$(BUILD) -ldflags='-s -w $(LINK)' -o "$(DIST)"/coordinator_$(VERSION)_$${GOOS}_$$GOARCH$$($(GO) env GOEXE) . || exit 1; \
 	done
-	cd "$(DIST)" && $(or $(shell command -v sha256sum),shasum -a 256) coordinator_* > SHA256SUMS
+	work=$$(mktemp -d) && trap 'rm -rf "$$work"' EXIT \
+		$(foreach name,$(PACKAGES),&& { $(package_$(name)) || $(call left_out,$(name)); })
+	cd "$(DIST)" && $(or $(shell command -v sha256sum),shasum -a 256) * > SHA256SUMS
 
 BUILDER ?= docker
 IMAGE   ?= pairdb-coordinator:latest

@@ -9,12 +9,29 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/pairdb/coordinator/ops/process"
 )
 
-// TestRelease runs "make release" for this platform. The release has build tags, and this test has none.
+// makeRelease returns the command "make release" for this platform.
+func makeRelease(t *testing.T, dist string, variables ...string) *exec.Cmd {
+	args := []string{"-C", "../..", "release", "DIST=" + dist, "PLATFORMS=" + runtime.GOOS + "/" + runtime.GOARCH}
+	return exec.CommandContext(t.Context(), "make", append(args, variables...)...)
+}
+
+func TestReleaseRefusesAnotherTag(t *testing.T) {
+	for _, tag := range []string{"v0.0.1", process.Version()} {
+		out, err := makeRelease(t, t.TempDir(), "TAG="+tag).CombinedOutput()
+		if err == nil || !strings.Contains(string(out), "needs v"+process.Version()) {
+			t.Errorf("the tag %s: %v\n%s", tag, err, out)
+		}
+	}
+}
+
+// TestRelease builds only the program. The release has build tags, and this test has none.
 func TestRelease(t *testing.T) {
 	dist := filepath.Join(t.TempDir(), "dist")
-	build := exec.CommandContext(t.Context(), "make", "-C", "../..", "release", "DIST="+dist, "PLATFORMS="+runtime.GOOS+"/"+runtime.GOARCH)
+	build := makeRelease(t, dist, "PACKAGES=", "TAG=v"+process.Version())
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
