@@ -2,8 +2,8 @@ package process
 
 import "runtime/debug"
 
-// version is the number of the release. `make release` reads this line, and the Helm chart repeats the number.
-const version = "0.2.0"
+// version is the number of the release. `make release` reads this line, and the chart and the clients repeat it.
+const version = "0.3.0"
 
 // Version returns the number of the release.
 func Version() string { return version }

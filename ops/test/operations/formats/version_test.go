@@ -2,6 +2,7 @@ package formats
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -18,12 +19,28 @@ func programVersion(t *testing.T) string {
 	return words[1]
 }
 
-func TestChartHasTheVersionOfTheProgram(t *testing.T) {
+func TestVersionsAgree(t *testing.T) {
 	version := programVersion(t)
-	chart := strings.ReplaceAll(string(must(os.ReadFile("../../../deploy/helm/Chart.yaml"))(t)), `"`, "")
-	for _, field := range []string{"version", "appVersion"} {
-		if line := field + ": " + version; !strings.Contains(chart, "\n"+line+"\n") {
-			t.Errorf("Chart.yaml lacks %q", line)
+	for _, place := range []struct{ file, pattern string }{
+		{"CHANGELOG.md", `(?s)\A.*?\n## ([\d.]+) - \d{4}-\d\d-\d\d\n`},
+		{"README.md", `latest release is \[(.*?)\]`},
+		{"ops/deploy/helm/Chart.yaml", `\nversion: (.*)`},
+		{"ops/deploy/helm/Chart.yaml", `\nappVersion: "(.*)"`},
+		{"ops/docs/operations/kubernetes.md", `/pairdb:(\S+)`},
+		{"rpc/clients/python/pyproject.toml", `\nversion = "(.*)"`},
+		{"rpc/clients/typescript/README.md", `pairdb-(\S+)\.tgz`},
+		{"rpc/clients/typescript/package.json", `"version": "(.*)"`},
+		{"rpc/clients/typescript/package-lock.json", `"name": "pairdb",\s+"version": "(.*)"`},
+	} {
+		text := string(must(os.ReadFile("../../../../" + place.file))(t))
+		matches := regexp.MustCompile(place.pattern).FindAllStringSubmatch(text, -1)
+		if len(matches) == 0 {
+			t.Errorf("%s lacks %s", place.file, place.pattern)
+		}
+		for _, match := range matches {
+			if match[1] != version {
+				t.Errorf("%s has the version %s, and the program %s", place.file, match[1], version)
+			}
 		}
 	}
 }
