@@ -129,8 +129,8 @@ func keepCacheComplete(n *Node) {
 		case <-time.After(reloadEvery + rest):
 		}
 		began := time.Now()
-		receipts, counted := n.tree.Receipts() // Counting the tree loads the cache too.
-		if counted && n.records.cache.HasRoom(n.records.count.Load()-receipts, receipts) {
+		totals := n.tree.Totals() // Counting the tree loads the cache too.
+		if totals.Counted && n.records.cache.HasRoom(n.records.count.Load()-totals.Receipts, totals.Receipts) {
 			n.records.cache.DropAbsent()
 			err := loadCache(n, func() {}, func(coord.Position, *record) {})
 			if err != nil && n.Unavailable() == nil {

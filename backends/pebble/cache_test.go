@@ -175,7 +175,7 @@ func TestCacheBecomesCompleteAgain(t *testing.T) {
 	for _, key := range []func(int) string{userKey, receiptKey} {
 		withSmallCache(t, func(t *testing.T, n *Node) {
 			callEach(t, n, coord.CallApply, key, 0, 2000)
-			receipts, _ := n.tree.Receipts()
+			receipts := n.tree.Totals().Receipts
 			if n.records.cache.HasRoom(2000-receipts, receipts) || callEach(t, n, coord.CallHead, key, -1, 0) == 0 {
 				t.Fatalf("the cache claims room for all keys like %q", key(0))
 			}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
 	"github.com/pairdb/coordinator/coord"
@@ -189,18 +188,15 @@ func (n *Node) saveState(b *layout.Batch) {
 
 // correctCount takes the number of keys from the hash tree, because dropDamaged cannot count the keys of
 // an unreadable range. Only the committer calls correctCount.
-func (s *records) correctCount(tree *hashtree.Tree) error {
-	keys, known := tree.Keys()
-	if !known {
-		return nil // The hash tree, which supplies the number of keys, is still being rebuilt.
-	}
-	if s.count.Swap(keys) == keys {
+func (n *Node) correctCount() error {
+	totals := n.tree.Totals()
+	if !totals.Counted || n.records.count.Swap(totals.Keys) == totals.Keys {
 		return nil
 	}
-	b := s.db.newBatch()
+	b := n.db.newBatch()
 	defer b.Close()
-	b.PutNumber(layout.KeyCountKey, uint64(keys))
-	return s.db.commit(b)
+	b.PutNumber(layout.KeyCountKey, uint64(totals.Keys))
+	return n.db.commit(b)
 }
 
 // reindexPage limits the work of one commit while the node rebuilds damaged indexes, in entries.

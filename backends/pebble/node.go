@@ -295,19 +295,19 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	if err := n.Unavailable(); err != nil {
 		return coord.NodeDescription{}, err
 	}
-	size, known := n.tree.Size()
-	if !known {
-		size = int64(n.Stats().FileBytes)
+	totals := n.tree.Totals()
+	if !totals.Counted {
+		totals.Bytes = int64(n.Stats().FileBytes)
 	}
 	n.content.RLock()
 	defer n.content.RUnlock()
 	disk := n.disk.State()
 	return coord.NodeDescription{
 		ID: n.opts.ID, UUID: disk.UUID, Version: n.opts.Version, Supports: n.opts.Supports,
-		Keys: n.records.count.Load(), Bytes: size, DiskUsedFraction: n.space.UsedFraction(),
+		Keys: n.records.count.Load(), Bytes: totals.Bytes, DiskUsedFraction: n.space.UsedFraction(),
 		Generation: disk.Generation, Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(n.records.count.Load()),
 		Damaged: n.scrubber.DamagedSpans(), Stalled: n.committer.stalled(),
-		LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(), InternalKeys: n.tree.InternalKeys(),
+		LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(), InternalKeys: max(totals.Internal, 0),
 	}, nil
 }
 

@@ -18,7 +18,7 @@ func TestTreeIsCompletedDuringWrites(t *testing.T) {
 		mustApply(t, n, fmt.Sprint("k", i), testVersion(1, []byte("v")))
 	}
 	n = reopen(t, n)
-	complete := func() bool { _, known := n.tree.Size(); return known }
+	complete := func() bool { return n.tree.Totals().Counted }
 	for i := 0; i < 300 || !complete(); i++ {
 		mustApply(t, n, fmt.Sprint("k", i*7%4000), testVersion(int64(i+2), []byte("longer")))
 	}

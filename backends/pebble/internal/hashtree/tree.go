@@ -8,11 +8,11 @@
 package hashtree
 
 import (
-	"maps"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+	"unique"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
 	"github.com/pairdb/coordinator/coord"
@@ -23,33 +23,30 @@ import (
 type Tree struct {
 	maxEntries int
 
-	mu        sync.Mutex
-	bits      uint8 // bits is the length of the prefix that the tokens of a leaf share.
-	leaves    [][]leafEntry
-	spare     []leafEntry // spare is preallocated room, from which each empty leaf takes its first entry.
-	entries   int
-	keyspaces map[string]*treeKeyspace
-	keys      int64
-	bytes     int64                   // bytes estimates the disk space of all keys with their values and metadata (see KeyBytes).
-	sizes     map[string]*coord.Usage // sizes holds what each keyspace stores, as counted for quotas. Zero totals have no entry.
-	horizon   expiry.Position         // Values that expire before this position in the expiry index do not count as live bytes.
-
-	receipts int64 // receipts counts the keys for which coord.IsReceiptKey holds.
-	internal int64 // internal counts the keys for which coord.IsInternalKey holds.
+	mu      sync.Mutex
+	bits    uint8 // bits is the length of the prefix that the tokens of a leaf share.
+	leaves  [][]leafEntry
+	spare   []leafEntry // spare is preallocated room, from which each empty leaf takes its first entry.
+	entries int
+	totals  Totals
+	sizes   map[string]*coord.Usage // sizes holds what each keyspace stores, as counted for quotas. Zero totals have no entry.
+	horizon expiry.Position         // Values that expire before this position in the expiry index do not count as live bytes.
 
 	since    time.Duration // since is the node's uptime at the last commit in the snapshot that the tree is built from.
 	snapshot *Tree         // snapshot is a second tree, which adds up a database snapshot during a rebuild.
-	counted  bool          // counted is set once the tree covers all keys of the database.
 }
 
-// treeKeyspace is a keyspace that has keys in at least one leaf.
-type treeKeyspace struct {
-	name    string
-	entries int
+// Totals describes all keys of a node. The numbers are too low, or even negative, while the tree is being built.
+type Totals struct {
+	Counted  bool // Counted is set once the tree covers all keys of the database.
+	Keys     int64
+	Bytes    int64 // Bytes estimates the disk space of the keys with their values and metadata (see KeyBytes).
+	Receipts int64 // Receipts counts the keys for which coord.IsReceiptKey holds.
+	Internal int64 // Internal counts the keys for which coord.IsInternalKey holds.
 }
 
 type leafEntry struct {
-	keyspace *treeKeyspace
+	keyspace unique.Handle[string]
 	keys     int64
 	sum      uint64
 }
@@ -66,12 +63,10 @@ func New(bits uint8, maxEntries int) *Tree {
 
 // clear removes all entries and makes the tree incomplete. The caller holds t.mu.
 func (t *Tree) clear() {
-	t.receipts, t.internal = 0, 0
+	t.totals = Totals{}
 	t.leaves = make([][]leafEntry, 1<<t.bits)
-	t.keyspaces = make(map[string]*treeKeyspace)
 	t.sizes = make(map[string]*coord.Usage)
-	t.spare, t.entries, t.counted = nil, 0, false
-	t.keys, t.bytes = 0, 0
+	t.spare, t.entries = nil, 0
 }
 
 // KeyBytes estimates the disk space of a key with its metadata and a value of the given length.
@@ -120,34 +115,28 @@ func (t *Tree) resize(name string, by coord.Usage) {
 
 // add adds keys and a checksum to a keyspace's entry in the leaf of a token. The caller holds t.mu.
 func (t *Tree) add(token ring.Token, name string, keys int64, sum uint64) {
-	at := t.leaf(token)
+	t.addToLeaf(t.leaf(token), name, keys, sum)
+	for t.entries > t.maxEntries && t.bits > 0 {
+		t.widen()
+	}
+}
+
+func (t *Tree) addToLeaf(at int, name string, keys int64, sum uint64) {
 	leaf := t.leaves[at]
 	i, found := find(leaf, name)
 	if !found {
-		if keys == 0 && sum == 0 {
-			return
-		}
-		k := t.keyspaces[name]
-		if k == nil {
-			k = &treeKeyspace{name: strings.Clone(name)}
-			t.keyspaces[k.name] = k
-		}
-		k.entries++
-		t.entries++
 		if cap(leaf) == 0 {
 			leaf = t.firstEntry()
 		}
-		t.leaves[at] = slices.Insert(leaf, i, leafEntry{keyspace: k, keys: keys, sum: sum})
-		for t.entries > t.maxEntries && t.bits > 0 {
-			t.widen()
-		}
-		return
+		leaf = slices.Insert(leaf, i, leafEntry{keyspace: unique.Make(name)})
+		t.leaves[at] = leaf
+		t.entries++
 	}
 	e := &leaf[i]
 	e.keys += keys
 	e.sum ^= sum
 	if e.keys == 0 && e.sum == 0 {
-		t.drop(e.keyspace)
+		t.entries--
 		t.leaves[at] = slices.Delete(leaf, i, i+1)
 	}
 }
@@ -160,14 +149,6 @@ func (t *Tree) firstEntry() []leafEntry {
 	room := t.spare[:0:1]
 	t.spare = t.spare[1:]
 	return room
-}
-
-// drop lowers the entry counts after a keyspace was removed from a leaf, and forgets a keyspace that is in no leaf.
-func (t *Tree) drop(k *treeKeyspace) {
-	t.entries--
-	if k.entries--; k.entries == 0 {
-		delete(t.keyspaces, k.name)
-	}
 }
 
 func (t *Tree) leaf(token ring.Token) int { return int(uint64(token) >> (64 - t.bits)) }
@@ -185,30 +166,12 @@ func (t *Tree) widen() {
 	t.bits--
 	t.leaves = make([][]leafEntry, 1<<t.bits)
 	for i := range t.leaves {
-		t.leaves[i] = t.merge(narrow[2*i], narrow[2*i+1])
-	}
-}
-
-// merge adds up two leaves whose entries are sorted by keyspace.
-func (t *Tree) merge(a, b []leafEntry) []leafEntry {
-	if len(a) == 0 {
-		return b
-	}
-	for _, e := range b {
-		i, found := find(a, e.keyspace.name)
-		if !found {
-			a = slices.Insert(a, i, e)
-			continue
-		}
-		a[i].keys += e.keys
-		a[i].sum ^= e.sum
-		t.drop(e.keyspace)
-		if a[i].keys == 0 && a[i].sum == 0 {
-			t.drop(a[i].keyspace)
-			a = slices.Delete(a, i, i+1)
+		t.leaves[i] = narrow[2*i]
+		for _, e := range narrow[2*i+1] {
+			t.entries--
+			t.addToLeaf(i, e.keyspace.Value(), e.keys, e.sum)
 		}
 	}
-	return a
 }
 
 // Change is what a commit does to one key. A zero coord.Head stands for an absent key. The sizes are lengths of values.
@@ -242,14 +205,14 @@ func (t *Tree) apply(c *Change) {
 	if c.Before.Exists() {
 		keys--
 		sum ^= coord.VersionChecksum(c.Key.Key, c.Before)
-		t.bytes -= KeyBytes(c.Key, c.SizeBefore)
+		t.totals.Bytes -= KeyBytes(c.Key, c.SizeBefore)
 	}
 	if c.After.Exists() {
 		keys++
 		sum ^= coord.VersionChecksum(c.Key.Key, c.After)
-		t.bytes += KeyBytes(c.Key, c.SizeAfter)
+		t.totals.Bytes += KeyBytes(c.Key, c.SizeAfter)
 	}
-	t.keys += keys
+	t.totals.Keys += keys
 	if !coord.IsStampedKey(c.Key.Key) { // Replicas drop stamped keys at different times, and need no repair for that.
 		t.add(c.Key.Token, c.Key.Keyspace, keys, sum)
 	}
@@ -257,10 +220,10 @@ func (t *Tree) apply(c *Change) {
 	growth.Add(t.usage(c.Key, c.Before, c.SizeBefore), -1)
 	t.resize(c.Key.Keyspace, growth)
 	if coord.IsReceiptKey(c.Key.Key) {
-		t.receipts += keys
+		t.totals.Receipts += keys
 	}
 	if coord.IsInternalKey(c.Key.Key) {
-		t.internal += keys
+		t.totals.Internal += keys
 	}
 }
 
@@ -281,7 +244,7 @@ func (t *Tree) Empty() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.clear()
-	t.snapshot, t.counted = nil, true
+	t.snapshot, t.totals.Counted = nil, true
 }
 
 // Complete ends a rebuild by adding the tree that Begin has returned, unless Begin or Empty has been called since.
@@ -292,60 +255,42 @@ func (t *Tree) Complete(counted *Tree) {
 		return
 	}
 	t.snapshot = nil
-	t.receipts += counted.receipts
-	t.internal += counted.internal
 	for t.bits > counted.bits {
 		t.widen()
 	}
 	for at, leaf := range counted.leaves {
 		first := counted.span(at).First
 		for _, e := range leaf {
-			t.add(first, e.keyspace.name, e.keys, e.sum)
+			t.add(first, e.keyspace.Value(), e.keys, e.sum)
 		}
 	}
 	for name, size := range counted.sizes {
 		t.resize(name, *size)
 	}
-	t.keys += counted.keys
-	t.bytes += counted.bytes
-	t.counted = true
+	t.totals.Keys += counted.totals.Keys
+	t.totals.Bytes += counted.totals.Bytes
+	t.totals.Receipts += counted.totals.Receipts
+	t.totals.Internal += counted.totals.Internal
+	t.totals.Counted = true
 }
 
-// Size estimates the disk space of all keys, values and metadata, or reports false while the tree is being built.
-func (t *Tree) Size() (bytes int64, known bool) {
+// Totals returns the current totals.
+func (t *Tree) Totals() Totals {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.bytes, t.counted
-}
-
-// Keys returns the number of all keys, or reports false while the tree is being built.
-func (t *Tree) Keys() (keys int64, known bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.keys, t.counted
-}
-
-// InternalKeys returns the number of internal keys, which is too low while the tree is being built.
-func (t *Tree) InternalKeys() int64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return max(t.internal, 0)
+	return t.totals
 }
 
 // LiveKeyspaces returns the keyspaces that have live keys. Keyspaces may be missing while the tree is being built.
-func (t *Tree) LiveKeyspaces() []string {
+func (t *Tree) LiveKeyspaces() (names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Keys(t.sizes)), func(name string) bool {
-		return t.sizes[name].Live == 0
-	})
-}
-
-// Receipts returns the number of receipts and idempotency records, or reports false while the tree is being built.
-func (t *Tree) Receipts() (keys int64, known bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.receipts, t.counted
+	for name, size := range t.sizes {
+		if size.Live != 0 {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // Sizes returns what each keyspace holds, or false while the tree is being built.
@@ -358,7 +303,7 @@ func (t *Tree) Sizes(keyspaces []string) (sizes []coord.Usage, known bool) {
 			sizes[i] = *size
 		}
 	}
-	return sizes, t.counted
+	return sizes, t.totals.Counted
 }
 
 // Checksums adds the leaves that lie wholly within a token range to a Table, and returns the uncovered ends of the
@@ -377,7 +322,7 @@ const leavesAtOnce = 1024
 func (t *Tree) addLeaves(from, last ring.Token, into *Table, rest []ring.Span) (ring.Token, []ring.Span, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.counted {
+	if !t.totals.Counted {
 		return 0, append(rest, ring.Span{First: from, Last: last}), false
 	}
 	for range leavesAtOnce {
@@ -387,7 +332,7 @@ func (t *Tree) addLeaves(from, last ring.Token, into *Table, rest []ring.Span) (
 			rest = append(rest, ring.Span{First: from, Last: min(leaf.Last, last)})
 		} else {
 			for _, e := range t.leaves[at] {
-				into.Add(e.keyspace.name, e.keys, e.sum)
+				into.Add(e.keyspace.Value(), e.keys, e.sum)
 			}
 		}
 		if leaf.Last >= last {
@@ -400,11 +345,11 @@ func (t *Tree) addLeaves(from, last ring.Token, into *Table, rest []ring.Span) (
 
 // find returns the index of a keyspace in a leaf, or the index at which to insert the keyspace.
 func find(leaf []leafEntry, name string) (int, bool) {
-	if len(leaf) == 1 && leaf[0].keyspace.name == name {
+	if len(leaf) == 1 && leaf[0].keyspace.Value() == name {
 		return 0, true // Most leaves have a single entry.
 	}
 	return slices.BinarySearchFunc(leaf, name, func(e leafEntry, name string) int {
-		return strings.Compare(e.keyspace.name, name)
+		return strings.Compare(e.keyspace.Value(), name)
 	})
 }
 

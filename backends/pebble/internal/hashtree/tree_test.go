@@ -120,22 +120,22 @@ func TestTreeAgainstNaive(t *testing.T) {
 			if got, known := live.Sizes(names); !known || !slices.EqualFunc(names, got, func(name string, size coord.Usage) bool { return size.Live == want[name] }) {
 				t.Errorf("the keyspaces %q have the sizes %d, want %v", names, got, want)
 			}
-			if got, known := live.Size(); got != bytes || !known {
-				t.Errorf("%d bytes are counted, want %d", got, bytes)
+			if got := live.Totals(); got.Bytes != bytes || !got.Counted {
+				t.Errorf("%d bytes are counted, want %d", got.Bytes, bytes)
 			}
 			entries := 0
 			for _, leaf := range live.leaves {
 				entries += len(leaf)
 			}
-			if entries != live.entries || entries > max(maxEntries, len(live.keyspaces)) {
-				t.Errorf("%d entries, %d are counted, of %d keyspaces, at most %d are wanted", entries, live.entries, len(live.keyspaces), maxEntries)
+			if entries != live.entries || entries > max(maxEntries, len(live.sizes)) {
+				t.Errorf("%d entries, %d are counted, of %d keyspaces, at most %d are wanted", entries, live.entries, len(live.sizes), maxEntries)
 			}
 			for p, h := range all {
 				at++
 				live.Apply([]Change{keyChange(p, h, coord.Head{})}, at)
 			}
-			if len(live.keyspaces) != 0 || live.entries != 0 || live.bytes != 0 || len(live.sizes) != 0 {
-				t.Errorf("without keys there are %d keyspaces, %d entries, %d bytes and %d sizes", len(live.keyspaces), live.entries, live.bytes, len(live.sizes))
+			if live.entries != 0 || live.totals.Bytes != 0 || len(live.sizes) != 0 {
+				t.Errorf("without keys there are %d entries, %d bytes and %d sizes", live.entries, live.totals.Bytes, len(live.sizes))
 			}
 		})
 	}
