@@ -9,7 +9,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -21,16 +20,16 @@ import (
 // Log holds the change logs of one node. Ask and Read may be called from any goroutine.
 // Only the node's one writing goroutine may call the other methods.
 type Log struct {
-	db       *pebble.DB
-	opened   time.Time
-	limit    int64        // limit is the approximate maximum size of all keyspaces' change logs together, in bytes.
-	watching atomic.Int32 // watching is len(keyspaces), so that writes can skip the mutex while no keyspace is watched.
+	db      *pebble.DB
+	opened  time.Time
+	limit   int64              // limit is the approximate maximum size of all keyspaces' change logs together, in bytes.
+	last    uint64             // last is the highest sequence number that a change has been given.
+	fresh   []*watchedKeyspace // fresh lists the keyspaces whose change logs have entries that are not committed yet.
+	periods []period           // periods divides the logs into time slices, oldest first. The last slice is the current one.
 
+	// mu guards what Ask uses. The writing goroutine alone changes the map, and so reads it without the lock.
 	mu        sync.Mutex
 	keyspaces map[string]*watchedKeyspace
-	last      uint64             // last is the highest sequence number that a change has been given.
-	fresh     []*watchedKeyspace // fresh lists the keyspaces whose change logs have entries that are not committed yet.
-	periods   []period           // periods divides the logs into time slices, oldest first. The last slice is the current one.
 }
 
 // watchedKeyspace is the change log of one keyspace. The log contains the changes numbered above since.
@@ -62,7 +61,7 @@ func changeKey(keyspace string, at uint64) []byte {
 
 func positionOf(key []byte) uint64 { return binary.BigEndian.Uint64(key[len(key)-8:]) }
 
-func watchKey(keyspace string) []byte { return append([]byte{layout.Watch}, keyspace...) }
+func watchKey(keyspace string) string { return string(layout.Watch) + keyspace }
 
 // appendChange appends the stored form of a change:
 //
@@ -106,7 +105,6 @@ func Open(db *pebble.DB, incarnation uint64, limit int64) (*Log, error) {
 		l.keyspaces[string(keyspace)] = &watchedKeyspace{since: since, written: last, durable: last, asked: time.Now()}
 		return err
 	})
-	l.watching.Store(int32(len(l.keyspaces)))
 	return l, err
 }
 
@@ -126,22 +124,13 @@ func (l *Log) lastChange(keyspace string, since, upTo uint64) (uint64, error) {
 }
 
 // Watching reports whether any keyspace has a log.
-func (l *Log) Watching() bool { return l.watching.Load() != 0 }
+func (l *Log) Watching() bool { return len(l.keyspaces) > 0 }
 
 // Watches reports whether a keyspace has a log.
-func (l *Log) Watches(keyspace string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.keyspaces[keyspace] != nil
-}
+func (l *Log) Watches(keyspace string) bool { return l.keyspaces[keyspace] != nil }
 
 // Add makes a batch append a change to the log of the key's keyspace, if the keyspace is watched.
 func (l *Log) Add(b *layout.Batch, key *coord.Position, head *coord.Head) {
-	if l.watching.Load() == 0 {
-		return
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	k := l.keyspaces[key.Keyspace]
 	if k == nil {
 		return
@@ -161,7 +150,7 @@ func (l *Log) Add(b *layout.Batch, key *coord.Position, head *coord.Head) {
 
 // Publish lets watchers read the key changes that Add has logged. The batch with those changes must be durable.
 func (l *Log) Publish() {
-	if l.watching.Load() == 0 {
+	if !l.Watching() {
 		return
 	}
 	l.mu.Lock()
@@ -192,7 +181,7 @@ func (l *Log) WakeAll() {
 
 // Trim makes a batch remove old changes, and the logs that nobody has asked for within coord.ChangeMemory.
 func (l *Log) Trim(b *layout.Batch) {
-	if l.watching.Load() == 0 {
+	if !l.Watching() {
 		return
 	}
 	l.mu.Lock()
@@ -213,7 +202,7 @@ func (l *Log) Trim(b *layout.Batch) {
 	}
 	for keyspace, k := range l.keyspaces {
 		if time.Since(k.asked) > coord.ChangeMemory {
-			b.Remove(watchKey(keyspace))
+			b.Remove([]byte(watchKey(keyspace)))
 			k.dropUpTo(b, keyspace, k.written)
 			delete(l.keyspaces, keyspace)
 			k.notify()
@@ -223,7 +212,6 @@ func (l *Log) Trim(b *layout.Batch) {
 			l.forget(b, keyspace, k, forgotten)
 		}
 	}
-	l.watching.Store(int32(len(l.keyspaces)))
 }
 
 // forget makes a batch remove a keyspace's changes up to a sequence number. Read can still continue after the last
@@ -234,7 +222,7 @@ func (l *Log) forget(b *layout.Batch, keyspace string, k *watchedKeyspace, upTo 
 		b.Keep(err)
 		return
 	}
-	b.Put(watchKey(keyspace), binary.BigEndian.AppendUint64(nil, since))
+	b.PutNumber(watchKey(keyspace), since)
 	k.dropUpTo(b, keyspace, since)
 }
 
@@ -255,25 +243,23 @@ func (l *Log) Clear() {
 		k.notify()
 	}
 	clear(l.keyspaces)
-	l.watching.Store(0)
 }
 
 // Watch starts the change log of a keyspace, and makes the starting point durable through the callback commit.
 func (l *Log) Watch(keyspace string, commit func(*layout.Batch) error) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.keyspaces[keyspace] != nil {
+	if l.Watches(keyspace) {
 		return nil
 	}
 	l.last++
 	b := layout.NewBatch(l.db)
 	defer b.Close()
-	b.Put(watchKey(keyspace), binary.BigEndian.AppendUint64(nil, l.last))
+	b.PutNumber(watchKey(keyspace), l.last)
 	if err := commit(b); err != nil {
 		return err
 	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.keyspaces[keyspace] = &watchedKeyspace{since: l.last, written: l.last, durable: l.last, asked: time.Now()}
-	l.watching.Store(int32(len(l.keyspaces)))
 	return nil
 }
 
