@@ -3,6 +3,7 @@ package pebble
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -198,9 +199,7 @@ func (q *queue) take(dst []*coord.Call, maxCalls int, maxBytes int64) []*coord.C
 		dst = append(dst, c)
 	}
 	if q.head > len(q.calls)/2 {
-		n := copy(q.calls, q.calls[q.head:])
-		clear(q.calls[n:])
-		q.calls, q.head = q.calls[:n], 0
+		q.calls, q.head = slices.Delete(q.calls, 0, q.head), 0
 	}
 	return dst
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -45,7 +46,7 @@ type cache struct {
 type scratch [128]byte
 
 func (s *scratch) key(p *coord.Position) []byte {
-	return layout.AppendKey(s[:0], layout.Record, p.Token, p.Keyspace, p.Key)[1:]
+	return layout.AppendKey(s[:0], layout.Record, p)[1:]
 }
 
 // rank makes receipts and idempotency records guests of the cache, given a result of scratch.key. A new stamped key
@@ -122,12 +123,7 @@ const (
 
 // keepCacheComplete reloads a cache that has evicted keys whenever all keys fit again, until the node is closed.
 func keepCacheComplete(n *Node) {
-	for rest := time.Duration(0); ; {
-		select {
-		case <-n.background.Done():
-			return
-		case <-time.After(reloadEvery + rest):
-		}
+	for rest := time.Duration(0); backoff.Sleep(n.background, reloadEvery+rest); {
 		began := time.Now()
 		totals := n.tree.Totals() // Counting the tree loads the cache too.
 		if totals.Counted && n.records.cache.HasRoom(n.records.count.Load()-totals.Receipts, totals.Receipts) {

@@ -23,7 +23,6 @@ type committer struct {
 	node     *Node
 	maxBytes int64 // maxBytes limits the total size of the calls in one batch, unless a single call is larger.
 	inFlight inFlight
-	calls    []*coord.Call
 
 	changes       []change
 	byKey         map[coord.Position]int // byKey maps each key that the batch changes to an index in the slice changes.
@@ -31,7 +30,7 @@ type committer struct {
 	responses     []response             // responses[i] is what the call waiting[i] receives after the commit.
 	promise       int64                  // promise is a timestamp that the batch must store as the upper bound of all promised Paxos ballots, or 0.
 	lowWaterMarks []coord.LowWaterMark   // lowWaterMarks make Paxos promises durable, as timestamps that a range's new versions must exceed.
-	now           moment                 // now is the node's run number and uptime (not wall time), stored in each record of the batch.
+	now           coord.Moment           // now is the node's run number and uptime (not wall time), stored in each record of the batch.
 
 	key, record []byte // key and record are reusable buffers.
 	treeChanges []hashtree.Change
@@ -51,7 +50,7 @@ type change struct {
 	reported      bool   // reported is set if watchers must be told of the change, through the change log.
 	// stored, if not zero, is written as the record's time of storing instead of the batch's time. The field is set
 	// when only an expired value is removed, which must not make the record look new.
-	stored moment
+	stored coord.Moment
 }
 
 // response is what a call receives once the batch is durable.
@@ -66,22 +65,23 @@ type response struct {
 func newCommitter(n *Node, maxBytes int64) *committer {
 	return &committer{
 		node: n, opened: time.Now(), maxBytes: maxBytes, byKey: make(map[coord.Position]int),
-		now: moment{incarnation: n.clock.incarnation},
+		now: coord.Moment{Incarnation: n.clock.incarnation},
 	}
 }
 
 func (c *committer) run() {
+	var calls []*coord.Call
 	for {
-		c.calls = c.node.calls.writes.take(c.calls[:0], maxBatchCalls, c.maxBytes)
-		if len(c.calls) == 0 {
+		calls = c.node.calls.writes.take(calls[:0], maxBatchCalls, c.maxBytes)
+		if len(calls) == 0 {
 			return
 		}
-		for rest := c.calls; len(rest) > 0; {
+		for rest := calls; len(rest) > 0; {
 			c.progress()
 			rest = c.step(rest)
 		}
 		c.lastProgress.Store(0)
-		clear(c.calls)
+		clear(calls)
 	}
 }
 
@@ -163,7 +163,7 @@ func (c *committer) process(calls []*coord.Call) {
 }
 
 // tick advances the uptime that is stored in the next batch's records, to a value above that of every earlier batch.
-func (c *committer) tick() { c.now.clock = max(c.node.clock.now(), c.now.clock+1) }
+func (c *committer) tick() { c.now.Clock = max(c.node.clock.now(), c.now.Clock+1) }
 
 // decide finishes a call that changes nothing, and adds any other call to the batch.
 // If decide returns an error, the caller must finish the call.
@@ -172,7 +172,7 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 	if err := n.epoch.check(call.Epoch); err != nil {
 		return err
 	}
-	if err := c.now.checkAge(call); err != nil {
+	if err := checkAge(call, c.now); err != nil {
 		return err
 	}
 	if err := checkMutation(call); err != nil {
@@ -216,10 +216,10 @@ func (c *committer) decide(call *coord.Call, wall time.Time) error {
 		if err := n.space.Admit(call, &current.head); err != nil && store {
 			return err
 		}
-		c.cover(&key, n.promises.Accept(&key, &call.Version.Head, store, c.now.clock))
+		c.cover(&key, n.promises.Accept(&key, &call.Version.Head, store, c.now.Clock))
 	}
 	if !store && !staged {
-		call.Held, call.Age = coord.Version{Head: current.head}, max(c.now.clock-current.changed, 1)
+		call.Held, call.Age = coord.Version{Head: current.head}, max(c.now.Clock-current.changed, 1)
 		call.Finish(nil)
 		return nil
 	}
@@ -244,7 +244,7 @@ func (c *committer) prepare(call *coord.Call, key *coord.Position, found respons
 	n := c.node
 	_, found.undecided = n.promises.Report(key, &found.found.head, lowWater)
 	cover, err := n.promises.Prepare(key, call.Version.Ballot(), call.Intent, call.Repeats,
-		&found.found.head, lowWater, c.now.clock, call.Hold)
+		&found.found.head, lowWater, c.now.Clock, call.Hold)
 	if err != nil {
 		return err
 	}
@@ -281,13 +281,13 @@ func checkMutation(call *coord.Call) error {
 
 // checkAge rejects a mutation that was sent too long ago, or before the node's last restart. Such a
 // mutation could bring back a key whose tombstone has been dropped in the meantime.
-func (m moment) checkAge(call *coord.Call) error {
-	switch age := m.clock - call.NodeClock; {
+func checkAge(call *coord.Call, now coord.Moment) error {
+	switch age := now.Clock - call.NodeClock; {
 	case call.Incarnation == 0:
 		return nil
-	case call.Incarnation != m.incarnation:
+	case call.Incarnation != now.Incarnation:
 		return fmt.Errorf("%w, %w: the message was sent to incarnation %d of the node, this is incarnation %d",
-			coord.ErrReplicaRejected, coord.ErrReplicaUnavailable, call.Incarnation, m.incarnation)
+			coord.ErrReplicaRejected, coord.ErrReplicaUnavailable, call.Incarnation, now.Incarnation)
 	case age > coord.MessageLifetime:
 		return fmt.Errorf("%w: the message is %v old", coord.ErrReplicaRejected, age.Round(time.Millisecond))
 	}
@@ -296,7 +296,7 @@ func (m moment) checkAge(call *coord.Call) error {
 
 // stage records in ch the state that the key will have after a call that writes or removes the key.
 func (c *committer) stage(ch *change, current *entry, call *coord.Call, wall time.Time) {
-	ch.after = &entry{key: current.key, changed: c.now.clock}
+	ch.after = &entry{key: current.key, changed: c.now.Clock}
 	if call.Version.History != nil && call.Version.Change() == current.head.Change() {
 		ch.after.changed = current.changed // Paxos has only proposed the stored value again, so the key does not count as changed now.
 	}
@@ -340,7 +340,7 @@ func (c *committer) commit() {
 	}
 	if err == nil {
 		n.records.count.Add(created)
-		n.tree.Apply(c.treeChanges, c.now.clock)
+		n.tree.Apply(c.treeChanges, c.now.Clock)
 		n.changes.Publish()
 	}
 	for i, a := range c.responses {
@@ -355,7 +355,7 @@ func (c *committer) commit() {
 			if a.valued {
 				call.Held.Value = bytes.Clone(a.value)
 			}
-			call.LowWaterMark, call.Age = n.lowWaterMarks.of(call.Token), c.now.clock-a.found.changed
+			call.LowWaterMark, call.Age = n.lowWaterMarks.of(call.Token), c.now.Clock-a.found.changed
 			call.OldestPriority = n.claims.Meet(&a.found.key, coord.Priority{}, 0)
 		}
 		call.Finish(err)
@@ -390,7 +390,7 @@ func (c *committer) makeDurable(b *layout.Batch) error {
 	for i := range c.changes {
 		n.records.cache.commit(c.changes[i].after)
 	}
-	n.records.committed.Store(int64(c.now.clock))
+	n.records.committed.Store(int64(c.now.Clock))
 	c.commits.Add(1)
 	c.commitNanos.Add(int64(time.Since(began)))
 	return nil
@@ -403,7 +403,7 @@ func (c *committer) write(b *layout.Batch, ch *change) (created int64) {
 	c.treeChanges = append(c.treeChanges, hashtree.Change{
 		Key: key, Before: &before.head, After: &after.head, SizeBefore: before.size, SizeAfter: after.size,
 	})
-	c.key = layout.AppendKey(c.key[:0], layout.Record, key.Token, key.Keyspace, key.Key)
+	c.key = layout.AppendKey(c.key[:0], layout.Record, key)
 	if ch.lowWater != 0 {
 		n.lowWaterMarks.raise(coord.RangeOf(key.Token), ch.lowWater, b)
 		c.noteDrop(b, ch)

@@ -1,7 +1,6 @@
 package pebble
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scrub"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -48,10 +48,8 @@ func (n *Node) scrub() {
 		}
 		if err != nil && n.Unavailable() == nil {
 			n.warn(fmt.Errorf("repair damaged tables: %w", err))
-			select { // The pause prevents a busy loop, because the failure may have triggered another check.
-			case <-ctx.Done():
-			case <-time.After(warnEvery):
-			}
+			// The pause prevents a busy loop, because the failure may have triggered another check.
+			backoff.Sleep(ctx, warnEvery)
 		}
 		select {
 		case <-ctx.Done():
@@ -207,29 +205,19 @@ func (n *Node) reindex() error {
 	if err := n.space.Check(); err != nil {
 		return err
 	}
-	records, err := n.db.NewIter(layout.Bounds(layout.Record))
-	if err != nil {
-		return layout.Explain(err)
-	}
-	defer records.Close()
 	b := n.db.newBatch()
 	defer b.Close()
-	for records.SeekGE(n.records.reindexFrom); records.Valid() && b.Count() < reindexPage; records.Next() {
-		token, keyspace, key, err := layout.SplitKey(records.Key())
-		if err != nil {
-			return err
-		}
-		at := coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}
+	next, err := b.IndexRecords(n.db, n.records.reindexFrom, reindexPage, func(at coord.Position, stored []byte) {
 		b.Put(layout.AppendIndexKey(nil, &at), nil)
-		if rec, err := decodeRecord(records.Value(), n.records.ids.bytes); err == nil {
+		if rec, err := decodeRecord(stored, n.records.ids.bytes); err == nil {
 			n.expiries.Update(b, &at, &coord.Head{}, &rec.head, rec.size)
 		}
+	})
+	if err != nil {
+		return err
 	}
-	if err := records.Error(); err != nil {
-		return layout.Explain(err)
-	}
-	if records.Valid() {
-		n.records.reindexFrom = bytes.Clone(records.Key())
+	if len(next) > 0 {
+		n.records.reindexFrom = next
 		return n.db.commit(b)
 	}
 	b.Remove([]byte(layout.UnindexedKey))

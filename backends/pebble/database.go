@@ -58,7 +58,7 @@ func openDatabase(dir string, fs *files, o *pebble.Options, log *logger) (*datab
 		return nil, layout.ErrUnreleased
 	}
 	lock, err := pebble.LockDirectory(dir, fs)
-	if path := (*iofs.PathError)(nil); errors.As(err, &path) {
+	if _, ok := errors.AsType[*iofs.PathError](err); ok {
 		return nil, err // The lock file cannot be created, so the error does not mean that the directory is in use.
 	} else if err != nil {
 		return nil, fmt.Errorf("%w (%w)", ErrInUse, err)

@@ -2,11 +2,8 @@ package pebble
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
@@ -118,15 +115,8 @@ func (c *committer) strip(end expiry.Position) (more bool, err error) {
 // deletes the index entry, and so logs an expiry that reportExpired has not reached.
 func (c *committer) stageStrip(e expiry.Position) error {
 	n := c.node
-	c.key = layout.AppendKey(c.key[:0], layout.Record, e.Key.Token, e.Key.Keyspace, e.Key.Key)
-	stored, closer, err := n.db.Get(c.key)
-	if errors.Is(err, pebble.ErrNotFound) {
-		return nil
-	} else if err != nil {
-		return layout.Explain(err)
-	}
-	defer closer.Close()
-	rec, err := decodeRecord(stored, n.records.ids.bytes)
+	c.key = layout.AppendKey(c.key[:0], layout.Record, &e.Key)
+	rec, err := n.records.get(n.db, c.key)
 	if err != nil || !expiry.Indexed(&rec.head) || rec.head.Expires != e.At || rec.head.Lock != nil {
 		return err // A value that a transaction has locked is visited again after the write that unlocks the key.
 	}

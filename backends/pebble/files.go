@@ -82,7 +82,7 @@ func (fs *files) change(name string, do func() error) {
 		if err == nil {
 			return
 		}
-		if path := (*iofs.PathError)(nil); errors.As(err, &path) {
+		if path, ok := errors.AsType[*iofs.PathError](err); ok {
 			err = path.Err
 		}
 		err = fmt.Errorf("write %s: %w", name, err)

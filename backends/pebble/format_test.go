@@ -36,14 +36,14 @@ func TestFormats(t *testing.T) {
 	tombstone.Tombstone = true
 	stripped := expires
 	stripped.Stripped = true
-	now := moment{incarnation: 3, clock: time.Hour}
+	now := coord.Moment{Incarnation: 3, Clock: time.Hour}
 	var text strings.Builder
 	for _, stored := range []struct {
 		name  string
 		bytes []byte
 	}{
-		{"record key", layout.AppendKey(nil, layout.Record, 0x0102030405060708, "tenant", "key")},
-		{"value key", layout.AppendKey(nil, layout.Value, ^ring.Token(0), "t", "")},
+		{"record key", layout.AppendKey(nil, layout.Record, &coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"})},
+		{"value key", layout.AppendKey(nil, layout.Value, &coord.Position{Token: ^ring.Token(0), Keyspace: "t", Key: ""})},
 		{"index key", layout.AppendIndexKey(nil, &coord.Position{Token: 0x0102030405060708, Keyspace: "tenant", Key: "key"})},
 		{"floor key", layout.LowWaterKey(0x0a0b)},
 		{"record with a short value", appendRecord(nil, &held{head: version.Head, size: 5}, []byte("value"), now)},
@@ -79,7 +79,7 @@ func TestKeyOrderIsPositionOrder(t *testing.T) {
 			}
 		}
 	}
-	stored := func(p coord.Position) []byte { return layout.AppendKey(nil, layout.Record, p.Token, p.Keyspace, p.Key) }
+	stored := func(p coord.Position) []byte { return layout.AppendKey(nil, layout.Record, &p) }
 	for _, p := range positions {
 		for _, q := range positions {
 			if got, want := bytes.Compare(stored(p), stored(q)), p.Compare(q); got != want {
@@ -106,17 +106,17 @@ func TestKeyOrderIsPositionOrder(t *testing.T) {
 
 func FuzzDecodeRecord(f *testing.F) {
 	head := testVersion(1_700_000_000_000_000_000, nil).Head
-	f.Add(appendRecord(nil, &held{head: head, size: 5}, []byte("value"), moment{}))
-	f.Add(appendRecord(nil, &held{head: head, size: 10 << 20}, nil, moment{incarnation: 3, clock: time.Hour}))
+	f.Add(appendRecord(nil, &held{head: head, size: 5}, []byte("value"), coord.Moment{}))
+	f.Add(appendRecord(nil, &held{head: head, size: 10 << 20}, nil, coord.Moment{Incarnation: 3, Clock: time.Hour}))
 	head.Tombstone = true
-	f.Add(appendRecord(nil, &held{head: head}, nil, moment{incarnation: 3, clock: time.Hour}))
+	f.Add(appendRecord(nil, &held{head: head}, nil, coord.Moment{Incarnation: 3, Clock: time.Hour}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := decodeRecord(b, nil)
 		if err != nil {
 			return
 		}
-		again, err := decodeRecord(appendRecord(nil, &held{head: r.head, size: r.size}, r.inline, r.stored), nil)
-		if err != nil || again.head.Compare(&r.head) != 0 || again.stored != r.stored || again.size != r.size || !bytes.Equal(again.inline, r.inline) {
+		again, err := decodeRecord(appendRecord(nil, &held{head: r.head, size: r.size}, r.value, r.stored), nil)
+		if err != nil || again.head.Compare(&r.head) != 0 || again.stored != r.stored || again.size != r.size || !bytes.Equal(again.value, r.value) {
 			t.Fatalf("decoded %+v, encoded and decoded again %+v, error %v", r, again, err)
 		}
 	})
@@ -124,14 +124,14 @@ func FuzzDecodeRecord(f *testing.F) {
 
 // FuzzSplitKey checks that a key that can be split is the one that its parts make.
 func FuzzSplitKey(f *testing.F) {
-	f.Add(layout.AppendKey(nil, layout.Record, ring.KeyToken("t", "k"), "t", "k"))
+	f.Add(layout.AppendKey(nil, layout.Record, &coord.Position{Token: ring.KeyToken("t", "k"), Keyspace: "t", Key: "k"}))
 	f.Add([]byte{layout.Record})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		token, tenant, key, err := layout.SplitKey(b)
 		if err != nil {
 			return
 		}
-		if again := layout.AppendKey(nil, b[0], token, string(tenant), string(key)); !bytes.Equal(again, b) {
+		if again := layout.AppendKey(nil, b[0], &coord.Position{Token: token, Keyspace: string(tenant), Key: string(key)}); !bytes.Equal(again, b) {
 			t.Errorf("%x comes back as %x", b, again)
 		}
 	})

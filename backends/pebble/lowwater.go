@@ -25,7 +25,7 @@ func (f *lowWaterMarks) of(t ring.Token) int64 { return f[coord.RangeOf(t)].Load
 func (f *lowWaterMarks) raise(at uint16, timestamp int64, b *layout.Batch) {
 	if timestamp > f[at].Load() {
 		f[at].Store(timestamp)
-		b.Put(layout.LowWaterKey(at), binary.BigEndian.AppendUint64(nil, uint64(timestamp)))
+		b.PutNumber(string(layout.LowWaterKey(at)), uint64(timestamp))
 	}
 }
 

@@ -69,11 +69,11 @@ type nodeClock struct {
 func (c *nodeClock) now() time.Duration { return c.ranBefore + c.sinceOpen() }
 
 // heldSince returns the node's total uptime, across restarts, at which a record was stored, for computing its age.
-func (c *nodeClock) heldSince(stored moment) time.Duration {
-	if stored.incarnation == c.incarnation {
-		return stored.clock
+func (c *nodeClock) heldSince(stored coord.Moment) time.Duration {
+	if stored.Incarnation == c.incarnation {
+		return stored.Clock
 	}
-	return min(stored.clock, c.ranBefore) // A crash may have lost the last seconds of the node's recorded uptime.
+	return min(stored.Clock, c.ranBefore) // A crash may have lost the last seconds of the node's recorded uptime.
 }
 
 // saveEvery is how often the node stores its total uptime. A crash loses at most this much of the count.

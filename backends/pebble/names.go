@@ -92,7 +92,7 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ScanRequest, each visit
 		if err := n.records.load(&e, &buffer, wanted); err != nil {
 			return false, err
 		}
-		rec = record{stored: moment{n.clock.incarnation, e.changed}, size: e.size, head: e.head, inline: e.value}
+		rec = record{e.held, coord.Moment{Incarnation: n.clock.incarnation, Clock: e.changed}}
 		return each(at, &rec)
 	})
 }

@@ -198,10 +198,9 @@ func (n *Node) start(m memory) {
 		n.calls.inFlight = append(n.calls.inFlight, &r.inFlight)
 		n.running.Go(r.run)
 	}
-	c := newCommitter(n, int64(m.memTable/4))
-	n.calls.inFlight = append(n.calls.inFlight, &c.inFlight)
-	n.committer = c
-	n.running.Go(c.run)
+	n.committer = newCommitter(n, int64(m.memTable/4))
+	n.calls.inFlight = append(n.calls.inFlight, &n.committer.inFlight)
+	n.running.Go(n.committer.run)
 	n.running.Go(n.keepTime)
 	n.running.Go(n.maintain)
 	n.running.Go(n.countTree)
@@ -223,11 +222,7 @@ var (
 
 // Do implements coord.Replica. Reads of cached keys complete before Do returns.
 func (n *Node) Do(call *coord.Call) {
-	if err := n.Unavailable(); err != nil {
-		call.Finish(err)
-		return
-	}
-	if err := n.disk.Check(call.Generation); err != nil {
+	if err := cmp.Or(n.Unavailable(), n.disk.Check(call.Generation)); err != nil {
 		call.Finish(err)
 		return
 	}
@@ -383,9 +378,7 @@ func (n *Node) Stats() coord.NodeStats {
 		s.TableBytes += level.TablesSize
 		s.TableBytesWritten += level.TableBytesFlushed + level.TableBytesCompacted // Pebble's total would include the write-ahead log.
 	}
-	cached := n.records.cache.Stats()
-	s.KeyCache.Bytes = cached.Bytes
-	s.KeyCache.Complete = cached.Complete
+	s.KeyCache = n.records.cache.Stats()
 	s.KeyCache.Hits = n.records.cache.hits.Load()
 	s.KeyCache.Misses = n.records.cache.misses.Load()
 	s.DiskStalled = n.committer.stalled()

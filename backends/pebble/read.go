@@ -46,7 +46,7 @@ func (s *records) load(e *entry, buffer *[]byte, wanted int) error {
 	if cached {
 		return nil
 	}
-	*buffer = layout.AppendKey((*buffer)[:0], layout.Record, e.key.Token, e.key.Keyspace, e.key.Key)
+	*buffer = layout.AppendKey((*buffer)[:0], layout.Record, &e.key)
 	var err error
 	if e.size <= inlineBytes { // A value that the cache knows to be stored separately makes this read of the record useless.
 		err = s.loadRecord(s.db, e, *buffer, wanted, stamp)
@@ -95,11 +95,7 @@ func (s *records) loadRecord(r pebble.Reader, e *entry, key []byte, wanted int, 
 
 // entryOf converts a key's decoded database record to the form that the cache takes, without copying the value.
 func (s *records) entryOf(key coord.Position, rec *record) entry {
-	e := entry{key, held{head: rec.head, size: rec.size, known: rec.size <= inlineBytes}, s.clock.heldSince(rec.stored)}
-	if len(rec.inline) > 0 {
-		e.value = rec.inline
-	}
-	return e
+	return entry{key, rec.held, s.clock.heldSince(rec.stored)}
 }
 
 // loadLong reads a record and the separately stored value from one snapshot.
@@ -135,13 +131,13 @@ func (s *records) get(r pebble.Reader, key []byte) (record, error) {
 }
 
 // awaitDurable waits until the commit that stored a record is durable, because Pebble shows records earlier.
-func (s *records) awaitDurable(stored moment) error {
-	if stored.incarnation != s.clock.incarnation || int64(stored.clock) <= s.committed.Load() {
+func (s *records) awaitDurable(stored coord.Moment) error {
+	if stored.Incarnation != s.clock.incarnation || int64(stored.Clock) <= s.committed.Load() {
 		return nil
 	}
 	s.committing.RLock()
 	defer s.committing.RUnlock()
-	if int64(stored.clock) > s.committed.Load() {
+	if int64(stored.Clock) > s.committed.Load() {
 		return errors.New("the commit that wrote it failed")
 	}
 	return nil
@@ -172,7 +168,6 @@ const readBatch = 64
 type reader struct {
 	node     *Node
 	inFlight inFlight
-	calls    []*coord.Call
 	key      []byte // key is a reusable buffer.
 }
 
@@ -203,15 +198,16 @@ func wantedBytes(call *coord.Call) int {
 
 func (r *reader) run() {
 	q := r.node.calls.reads
+	var calls []*coord.Call
 	for {
-		r.calls = q.take(r.calls[:0], readBatch, q.maxBytes)
-		if len(r.calls) == 0 {
+		calls = q.take(calls[:0], readBatch, q.maxBytes)
+		if len(calls) == 0 {
 			return
 		}
-		r.inFlight.set(r.calls)
+		r.inFlight.set(calls)
 		now := time.Now()
 		r.node.content.RLock()
-		for i := range r.calls {
+		for i := range calls {
 			r.read(i, now)
 		}
 		r.node.content.RUnlock()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,8 +17,8 @@ import (
 //
 //	format (1 byte) | incarnation, clock | size of the value | coord.Head | value, if at most inlineBytes
 //
-// Integers are unsigned varints. Incarnation and clock say when the node stored the record (see moment). A larger value
-// is stored under a separate key, so that reading the metadata stays cheap. A new format gets a new first byte.
+// Integers are unsigned varints. Incarnation and clock say when the node stored the record. A larger value is stored
+// under a separate key, so that reading the metadata stays cheap. A new format gets a new first byte.
 const (
 	recordFormat  = 1
 	inlineBytes   = 4 << 10
@@ -27,27 +26,16 @@ const (
 	maxIDBytes    = 256
 )
 
-// moment is a time stamp of the node: the number of the node's current run, and the node's total running time.
-type moment struct {
-	incarnation uint64
-	clock       time.Duration
-}
-
-func (m moment) exported() coord.Moment {
-	return coord.Moment{Incarnation: m.incarnation, Clock: m.clock}
-}
-
+// record is a decoded record. Its value is known if at most inlineBytes, and points into the buffer that was decoded.
 type record struct {
-	stored moment
-	size   int
-	head   coord.Head
-	inline []byte // inline is the value if at most inlineBytes, and points into the buffer that was decoded.
+	held
+	stored coord.Moment
 }
 
-func appendRecord(dst []byte, h *held, value []byte, now moment) []byte {
+func appendRecord(dst []byte, h *held, value []byte, now coord.Moment) []byte {
 	dst = append(dst, recordFormat)
-	dst = binary.AppendUvarint(dst, now.incarnation)
-	dst = binary.AppendUvarint(dst, uint64(now.clock))
+	dst = binary.AppendUvarint(dst, now.Incarnation)
+	dst = binary.AppendUvarint(dst, uint64(now.Clock))
 	dst = binary.AppendUvarint(dst, uint64(h.size))
 	dst = headcodec.AppendHead(dst, &h.head)
 	if h.size <= inlineBytes {
@@ -72,16 +60,16 @@ func decodeRecord(b []byte, intern func([]byte) string) (r record, err error) {
 	if fields[2] > maxValueBytes {
 		return r, fmt.Errorf("decode record: %w: a value of %d bytes", coord.ErrCorrupt, fields[2])
 	}
-	r.stored, r.size = moment{fields[0], time.Duration(fields[1])}, int(fields[2])
-	if r.head, r.inline, err = headcodec.DecodeHead(b, intern); err != nil {
+	r.stored, r.size = coord.Moment{Incarnation: fields[0], Clock: time.Duration(fields[1])}, int(fields[2])
+	r.known = r.size <= inlineBytes
+	if r.head, b, err = headcodec.DecodeHead(b, intern); err != nil {
 		return r, err
 	}
-	inline := r.size
-	if r.size > inlineBytes {
-		inline = 0
+	if r.known && len(b) != r.size || !r.known && len(b) > 0 {
+		return r, fmt.Errorf("decode record: %w: %d bytes of a value of %d", coord.ErrCorrupt, len(b), r.size)
 	}
-	if len(r.inline) != inline {
-		return r, fmt.Errorf("decode record: %w: %d bytes of a value of %d", coord.ErrCorrupt, len(r.inline), r.size)
+	if len(b) > 0 {
+		r.value = b
 	}
 	return r, nil
 }
@@ -126,7 +114,6 @@ const maxInterned = 512
 // internTable shares one copy of frequent strings, such as the IDs of coordinators and the names of keyspaces.
 type internTable struct {
 	known atomic.Pointer[map[string]string] // The map is replaced and never changed, so lookups need no lock.
-	mu    sync.Mutex                        // mu serialises the replacements of known.
 }
 
 func newInternTable() *internTable {
@@ -150,17 +137,12 @@ func (t *internTable) string(s string) string {
 	return t.add(strings.Clone(s))
 }
 
+// add remembers s. If a concurrent call replaces the map first, a later use of s adds it.
 func (t *internTable) add(s string) string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	known := *t.known.Load()
-	if k, ok := known[s]; ok {
-		return k
-	}
-	if len(known) < maxInterned {
-		next := maps.Clone(known)
+	if known := t.known.Load(); len(*known) < maxInterned {
+		next := maps.Clone(*known)
 		next[s] = s
-		t.known.Store(&next)
+		t.known.CompareAndSwap(known, &next)
 	}
 	return s
 }

@@ -41,9 +41,9 @@ type visitor func(coord.Position, *record) (more bool, err error)
 // If req has a keyspace, the walk leaves out most records of other keyspaces, and most of those that req skips.
 func (s *records) walk(ctx context.Context, r pebble.Reader, req coord.ScanRequest, each visitor) error {
 	first, end := recordsOf(req.Span, req.After)
-	it, err := r.NewIter(&pebble.IterOptions{LowerBound: first, UpperBound: end})
+	it, err := layout.NewIter(r, first, end)
 	if err != nil {
-		return layout.Explain(err)
+		return err
 	}
 	defer it.Close()
 	return s.visitKeyspace(ctx, it, &req, first, end, each)
@@ -51,9 +51,9 @@ func (s *records) walk(ctx context.Context, r pebble.Reader, req coord.ScanReque
 
 // recordsOf returns the Pebble keys at which the records of a token range begin and end.
 func recordsOf(span ring.Span, after *coord.Position) (first, end []byte) {
-	first = layout.AppendKey(nil, layout.Record, span.First, "", "")[:9]
+	first = binary.BigEndian.AppendUint64([]byte{layout.Record}, uint64(span.First))
 	if after != nil && after.Token >= span.First {
-		first = append(layout.AppendKey(nil, layout.Record, after.Token, after.Keyspace, after.Key), 0)
+		first = append(layout.AppendKey(nil, layout.Record, after), 0)
 	}
 	if span.Last == ^ring.Token(0) {
 		return first, []byte{layout.Record + 1}
@@ -166,14 +166,14 @@ func (n *Node) scan(
 			page.Next = &page.Items[len(page.Items)-1].Position
 			return false, nil
 		}
-		unchanged := !rec.stored.exported().After(req.Since) && rec.head.Lock == nil
+		unchanged := !rec.stored.After(req.Since) && rec.head.Lock == nil
 		if rec.head.Exists() && (req.Keyspace == "" || at.Keyspace == req.Keyspace) &&
 			strings.HasPrefix(at.Key, req.Prefix) && !req.Skips(at.Key) && (!unchanged || req.Unchanged) {
 			item, listed := coord.ScanItem{Position: at, Head: rec.head, Unchanged: unchanged}, true
 			held := max(now-n.clock.heldSince(rec.stored), 0)
 			if coord.IsLeaseKey(at.Key) && !rec.head.Tombstone {
 				// A lease that cannot be decoded does not fail the scan. A client gets the error when acquiring that lease.
-				item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.inline}, held)
+				item.Lease, _ = coord.ReadLease(&coord.Version{Head: rec.head, Value: rec.value}, held)
 			}
 			if req.Brief {
 				item.Size, item.Sized = int32(rec.size), true
@@ -188,9 +188,9 @@ func (n *Node) scan(
 			}
 			item.Valued = req.ValueBytes > 0 && !unchanged && rec.size <= min(inlineBytes, coord.ShortValueBytes)
 			if item.Valued && rec.size > 0 {
-				item.Value = rec.inline
+				item.Value = rec.value
 				if req.Order == coord.ByToken { // A scan by name has copied the value already.
-					item.Value = bytes.Clone(rec.inline)
+					item.Value = bytes.Clone(rec.value)
 				}
 			}
 			if listed {
@@ -308,7 +308,7 @@ func nextRecord(index *pebble.Iterator, req *coord.ScanRequest, after coord.Posi
 			continue
 		}
 		if p := (coord.Position{Token: ring.Token(token), Keyspace: keyspace, Key: string(key)}); p.Compare(after) > 0 {
-			return layout.AppendKey(nil, layout.Record, p.Token, p.Keyspace, p.Key), nil
+			return layout.AppendKey(nil, layout.Record, &p), nil
 		}
 	}
 	return nil, layout.Explain(index.Error())

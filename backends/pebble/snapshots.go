@@ -19,7 +19,7 @@ func (n *Node) HoldCommits(ctx context.Context, req coord.HoldRequest) (coord.Mo
 			return err
 		}
 		n.committer.tick() // The snapshot's moment lies between those of the previous commit and the next commit.
-		mark := coord.NodeMark{Snapshot: req.Snapshot, At: n.committer.now.exported()}
+		mark := coord.NodeMark{Snapshot: req.Snapshot, At: n.committer.now}
 		held := &snapshot.Snapshot{
 			Snapshot: n.db.NewSnapshot(), Mark: mark, Indexed: !n.records.unindexed.Load(),
 			MinFree: n.space.SnapshotFloor(),
@@ -84,7 +84,7 @@ func (n *Node) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remember 
 // loadHeld is like load, but reads from a snapshot, and neither reads nor fills the cache.
 func (s *records) loadHeld(snapshots *snapshot.Table, id coord.SnapshotID, e *entry, wanted int) error {
 	return snapshots.Read(id, func(held *snapshot.Snapshot) error {
-		key := layout.AppendKey(nil, layout.Record, e.key.Token, e.key.Keyspace, e.key.Key)
+		key := layout.AppendKey(nil, layout.Record, &e.key)
 		rec, err := s.get(held, key)
 		if err != nil {
 			return err
@@ -93,7 +93,7 @@ func (s *records) loadHeld(snapshots *snapshot.Table, id coord.SnapshotID, e *en
 		if e.known && rec.size > inlineBytes {
 			e.value, err = longValue(held, key, rec.size)
 		} else if e.known {
-			e.value = rec.inline
+			e.value = rec.value
 		}
 		return err
 	})
@@ -118,5 +118,5 @@ func (c *committer) noteDrop(b *layout.Batch, ch *change) {
 	if rec, err := n.records.get(n.db, c.key); err == nil && !ch.applied {
 		stored = rec.stored
 	}
-	n.history.Drop(b, stored.exported())
+	n.history.Drop(b, stored)
 }

@@ -110,11 +110,9 @@ func Open(db *pebble.DB, incarnation uint64, limit int64) (*Log, error) {
 
 // lastChange returns the sequence number of a keyspace's newest change in (since, upTo], or since if there is none.
 func (l *Log) lastChange(keyspace string, since, upTo uint64) (uint64, error) {
-	it, err := l.db.NewIter(&pebble.IterOptions{
-		LowerBound: changeKey(keyspace, since+1), UpperBound: changeKey(keyspace, max(since, upTo)+1),
-	})
+	it, err := layout.NewIter(l.db, changeKey(keyspace, since+1), changeKey(keyspace, max(since, upTo)+1))
 	if err != nil {
-		return 0, fmt.Errorf("read the change log: %w", layout.Explain(err))
+		return 0, fmt.Errorf("read the change log: %w", err)
 	}
 	defer it.Close()
 	if !it.Last() {
@@ -286,11 +284,9 @@ func (l *Log) Read(req *coord.ChangesRequest, end, epoch uint64) (page coord.Cha
 	if req.After > end {
 		return page, forgotten
 	}
-	it, err := l.db.NewIter(&pebble.IterOptions{
-		LowerBound: changeKey(req.Keyspace, req.After), UpperBound: changeKey(req.Keyspace, end+1),
-	})
+	it, err := layout.NewIter(l.db, changeKey(req.Keyspace, req.After), changeKey(req.Keyspace, end+1))
 	if err != nil {
-		return page, fmt.Errorf("%w: read the change log: %w", coord.ErrReplicaUnavailable, layout.Explain(err))
+		return page, fmt.Errorf("%w: read the change log: %w", coord.ErrReplicaUnavailable, err)
 	}
 	defer it.Close()
 	// The log's start is looked up after the iterator was opened, so the iterator sees every change after that start.

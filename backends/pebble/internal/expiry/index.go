@@ -44,10 +44,7 @@ func After(wall time.Time) Position { return Position{At: max(wall.UnixNano()+1,
 
 // Compare orders positions like their keys in Pebble: by expiry time first.
 func (p Position) Compare(q Position) int {
-	if p.At != q.At {
-		return cmp.Compare(p.At, q.At)
-	}
-	return p.Key.Compare(q.Key)
+	return cmp.Or(cmp.Compare(p.At, q.At), p.Key.Compare(q.Key))
 }
 
 // Append appends the Pebble key of the index entry at this position.
@@ -168,9 +165,9 @@ func (x *Index) Move(from, to Position) (reached Position, growth map[string]coo
 		lower, upper, sign = to, from, 1
 		first, next = (*pebble.Iterator).Last, (*pebble.Iterator).Prev
 	}
-	it, err := x.db.NewIter(&pebble.IterOptions{LowerBound: lower.Append(nil), UpperBound: upper.Append(nil)})
+	it, err := layout.NewIter(x.db, lower.Append(nil), upper.Append(nil))
 	if err != nil {
-		return from, nil, layout.Explain(err)
+		return from, nil, err
 	}
 	defer it.Close()
 	growth = map[string]coord.Usage{}
@@ -205,9 +202,9 @@ func (x *Index) Visit(cursor *Position, end Position, visit func(Position) error
 	if cursor.Compare(end) >= 0 {
 		return false, nil
 	}
-	it, err := x.db.NewIter(&pebble.IterOptions{LowerBound: cursor.Append(nil), UpperBound: end.Append(nil)})
+	it, err := layout.NewIter(x.db, cursor.Append(nil), end.Append(nil))
 	if err != nil {
-		return false, layout.Explain(err)
+		return false, err
 	}
 	defer it.Close()
 	for valid, passed := it.First(), 0; valid; valid, passed = it.Next(), passed+1 {

@@ -1,6 +1,7 @@
 package layout
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
@@ -25,11 +26,7 @@ type Batch struct {
 func NewBatch(db *pebble.DB) *Batch { return &Batch{Batch: db.NewBatch()} }
 
 // Keep remembers err unless the batch has an earlier error.
-func (b *Batch) Keep(err error) {
-	if b.Err == nil {
-		b.Err = err
-	}
-}
+func (b *Batch) Keep(err error) { b.Err = cmp.Or(b.Err, err) }
 
 // Put sets a key.
 func (b *Batch) Put(key, value []byte) { b.Keep(b.Set(key, value, nil)) }
@@ -59,6 +56,35 @@ func (b *Batch) RemoveAll(namespaces ...byte) {
 // Bounds returns the options of an iterator over the keys whose first byte is ns.
 func Bounds(ns byte) *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: []byte{ns}, UpperBound: []byte{ns + 1}}
+}
+
+// NewIter returns an iterator over the keys from lower up to but not including upper, which the caller must close.
+func NewIter(r pebble.Reader, lower, upper []byte) (*pebble.Iterator, error) {
+	it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
+	return it, Explain(err)
+}
+
+// IndexRecords passes the records from a Pebble key on to add, until add has filled the batch with limit entries.
+// The result is the key at which to continue, and is empty but not nil after the last record.
+func (b *Batch) IndexRecords(
+	r pebble.Reader, from []byte, limit uint32, add func(at coord.Position, record []byte),
+) (next []byte, err error) {
+	it, err := r.NewIter(Bounds(Record))
+	if err != nil {
+		return nil, Explain(err)
+	}
+	defer it.Close()
+	for it.SeekGE(from); it.Valid(); it.Next() {
+		if b.Count() >= limit {
+			return bytes.Clone(it.Key()), nil
+		}
+		token, keyspace, key, err := SplitKey(it.Key())
+		if err != nil {
+			return nil, err
+		}
+		add(coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}, it.Value())
+	}
+	return []byte{}, Explain(it.Error())
 }
 
 // Each calls visit with every key whose first byte is ns, in order, until visit fails. The keys lack that first byte.

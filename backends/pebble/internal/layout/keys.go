@@ -63,12 +63,12 @@ const maxKeyBytes = 16 << 10
 //	namespace | token (8 bytes, big-endian) | tenant | NUL | key
 //
 // These Pebble keys have the order of coord.Position, because a tenant contains no NUL.
-func AppendKey(dst []byte, ns byte, token ring.Token, tenant, key string) []byte {
+func AppendKey(dst []byte, ns byte, p *coord.Position) []byte {
 	dst = append(dst, ns)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(token))
-	dst = append(dst, tenant...)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(p.Token))
+	dst = append(dst, p.Keyspace...)
 	dst = append(dst, 0)
-	return append(dst, key...)
+	return append(dst, p.Key...)
 }
 
 // LowWaterKey returns the Pebble key of a token range's low-water mark, the timestamp that new versions must exceed.

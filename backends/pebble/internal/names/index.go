@@ -86,25 +86,11 @@ func (x *Index) Rebuild(b *layout.Batch) {
 
 // Build adds the entries of the next records to a batch.
 func (x *Index) Build(r pebble.Reader, b *layout.Batch) error {
-	records, err := r.NewIter(layout.Bounds(layout.Record))
+	next, err := b.IndexRecords(r, x.next, buildStep, func(at coord.Position, _ []byte) { x.Update(b, &at, true) })
 	if err != nil {
-		return layout.Explain(err)
+		return err
 	}
-	defer records.Close()
-	for records.SeekGE(x.next); records.Valid() && b.Count() < buildStep; records.Next() {
-		token, keyspace, key, err := layout.SplitKey(records.Key())
-		if err != nil {
-			return err
-		}
-		x.Update(b, &coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)}, true)
-	}
-	if err := records.Error(); err != nil {
-		return layout.Explain(err)
-	}
-	x.next = []byte{}
-	if records.Valid() {
-		x.next = bytes.Clone(records.Key())
-	}
+	x.next = next
 	x.Save(b)
 	return nil
 }
@@ -163,9 +149,9 @@ func (x *Index) Walk(r pebble.Reader, req *coord.ScanRequest, visit func(coord.P
 	if bytes.Compare(lower, upper) >= 0 {
 		return nil
 	}
-	it, err := r.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
+	it, err := layout.NewIter(r, lower, upper)
 	if err != nil {
-		return layout.Explain(err)
+		return err
 	}
 	defer it.Close()
 	first, next, pass := it.First, it.Next, func(prefix []byte) bool { return it.SeekGE(above(prefix)) }

@@ -16,6 +16,8 @@ package resident
 import (
 	"hash/maphash"
 	"sync/atomic"
+
+	"github.com/pairdb/coordinator/coord"
 )
 
 // Record is what the cache holds for a key: the encoded metadata of the key's version, and possibly the value.
@@ -113,14 +115,8 @@ func (c *Cache) Reset(empty bool) {
 	})
 }
 
-// Stats describes a cache.
-type Stats struct {
-	Bytes    int64   // Bytes is the allocated memory.
-	Complete float64 // Complete is the share of the shards that hold the heads of all ordinary keys, from 0 to 1.
-}
-
-// Stats returns the current figures.
-func (c *Cache) Stats() (stats Stats) {
+// Stats returns the allocated memory, and the share of the shards that hold the heads of all ordinary keys.
+func (c *Cache) Stats() (stats coord.KeyCacheStats) {
 	complete := 0
 	c.each(func(s *shard) {
 		stats.Bytes += int64(cap(s.cells) + slotBytes*len(s.slots))

@@ -10,6 +10,7 @@ package scrub
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -54,7 +55,7 @@ func New(dir string, options *pebble.Options, period time.Duration) *Scrubber {
 // Suspect asks for a check of a file, and does not block.
 func (s *Scrubber) Suspect(path string) {
 	name := s.options.FS.PathBase(path)
-	if slices.ContainsFunc(*s.damaged.Load(), func(d damage) bool { return d.table.name == name }) {
+	if s.isDamaged(name) {
 		return // The file is already known to be damaged, and every Check reads such files.
 	}
 	s.mu.Lock()
@@ -64,6 +65,10 @@ func (s *Scrubber) Suspect(path string) {
 	case s.wake <- struct{}{}:
 	default:
 	}
+}
+
+func (s *Scrubber) isDamaged(name string) bool {
+	return slices.ContainsFunc(*s.damaged.Load(), func(d damage) bool { return d.table.name == name })
 }
 
 // Suspected returns a channel that receives when a file may be damaged, so that Check should run at once.
@@ -77,10 +82,6 @@ func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time,
 	suspects := s.suspects
 	s.suspects = map[string]bool{}
 	s.mu.Unlock()
-	known := map[string]bool{}
-	for _, d := range *s.damaged.Load() {
-		known[d.table.name] = true
-	}
 	tables, err := list(db)
 	if err != nil {
 		report(err)
@@ -88,7 +89,7 @@ func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time,
 	}
 	var found []damage
 	for _, t := range tables {
-		if !known[t.name] && !suspects[t.name] && !t.due(from, to, s.period) {
+		if !s.isDamaged(t.name) && !suspects[t.name] && !t.due(from, to, s.period) {
 			continue
 		}
 		keys, err := s.check(ctx, t)
@@ -101,7 +102,7 @@ func (s *Scrubber) Check(ctx context.Context, db *pebble.DB, from, to time.Time,
 			report(fmt.Errorf("check table %s: %w", t.name, err))
 		default:
 			found = append(found, damage{t, keys})
-			if !known[t.name] {
+			if !s.isDamaged(t.name) {
 				report(fmt.Errorf("table %s is corrupt: %w", t.name, err))
 			}
 		}
@@ -200,8 +201,5 @@ func (s *Scrubber) writeTable(path string, b *pebble.Batch, keys pebble.KeyRange
 	for ; it.Valid() && err == nil; it.Next() {
 		err = w.Set(it.Key(), it.Value())
 	}
-	if closed := w.Close(); err == nil {
-		err = closed
-	}
-	return true, err
+	return true, cmp.Or(err, w.Close())
 }

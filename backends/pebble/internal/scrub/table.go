@@ -92,17 +92,11 @@ func (s *Scrubber) read(t table, use func(*sstable.Reader, sstable.Iterator) err
 // check reads a whole table. On failure, check returns the range between the last key that is readable from
 // the start and the last key that is readable from the end.
 func (s *Scrubber) check(ctx context.Context, t table) (pebble.KeyRange, error) {
-	var first, last []byte
-	failure := s.read(t, func(_ *sstable.Reader, it sstable.Iterator) (err error) {
-		first, err = walk(ctx, it, t, true)
-		return err
-	})
+	var last []byte
+	first, failure := s.walk(ctx, t, true)
 	keys := t.keys
 	if failure != nil {
-		_ = s.read(t, func(_ *sstable.Reader, it sstable.Iterator) (err error) { // Reading backwards is expected to fail too, at the damaged block or a later one.
-			last, err = walk(ctx, it, t, false)
-			return err
-		})
+		last, _ = s.walk(ctx, t, false) // Reading backwards fails too, at the damaged block or a later one.
 		if first != nil {
 			keys.Start = first
 		}
@@ -131,18 +125,21 @@ func (s *Scrubber) check(ctx context.Context, t table) (pebble.KeyRange, error) 
 }
 
 // walk reads a table from one end, and returns the last readable key, or nil.
-func walk(ctx context.Context, it sstable.Iterator, t table, forward bool) (reached []byte, err error) {
-	begin, step := it.SeekGE(t.keys.Start, 0), it.Next
-	if !forward {
-		begin, step = it.SeekLT(t.keys.End, 0), it.Prev
-	}
-	for kv := begin; kv != nil && ctx.Err() == nil; kv = step() {
-		if _, _, err := kv.Value(nil); err != nil {
-			return reached, err
+func (s *Scrubber) walk(ctx context.Context, t table, forward bool) (reached []byte, err error) {
+	err = s.read(t, func(_ *sstable.Reader, it sstable.Iterator) error {
+		begin, step := it.SeekGE(t.keys.Start, 0), it.Next
+		if !forward {
+			begin, step = it.SeekLT(t.keys.End, 0), it.Prev
 		}
-		reached = append(reached[:0], kv.K.UserKey...)
-	}
-	return reached, it.Error()
+		for kv := begin; kv != nil && ctx.Err() == nil; kv = step() {
+			if _, _, err := kv.Value(nil); err != nil {
+				return err
+			}
+			reached = append(reached[:0], kv.K.UserKey...)
+		}
+		return it.Error()
+	})
+	return reached, err
 }
 
 // checkCuts reads the keys of a table that lie directly before and after a range.

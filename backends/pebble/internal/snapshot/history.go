@@ -64,9 +64,9 @@ func (h *History) Clear(b *layout.Batch) {
 // Remember adds a mark to a batch, and the removal of the marks that are too old.
 func Remember(r pebble.Reader, b *layout.Batch, mark coord.NodeMark) error {
 	end := appendNumbers([]byte(markPrefix), uint64(max(mark.At.Clock-markLifetime, 1)))
-	old, err := r.NewIter(&pebble.IterOptions{LowerBound: []byte(markPrefix), UpperBound: end})
+	old, err := layout.NewIter(r, []byte(markPrefix), end)
 	if err != nil {
-		return layout.Explain(err)
+		return err
 	}
 	for old.First(); old.Valid(); old.Next() {
 		b.Remove(old.Key())

@@ -5,6 +5,7 @@
 package space
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -170,10 +171,7 @@ func (b *Ballast) Renew() error {
 	}
 	f, err := b.fs.Create(b.path, vfs.WriteCategoryUnspecified)
 	if err == nil {
-		err = f.Preallocate(0, ballastBytes)
-		if closed := f.Close(); err == nil {
-			err = closed
-		}
+		err = cmp.Or(f.Preallocate(0, ballastBytes), f.Close())
 	}
 	if IsFull(err) {
 		return nil
