@@ -73,7 +73,7 @@ func (n *Node) countTree() {
 	})
 	if err == nil {
 		n.tree.Complete(counted)
-		n.calls.post(n.correctCount)
+		n.calls.post(n.committer.correctCount)
 	} else if n.Unavailable() == nil {
 		n.warn(fmt.Errorf("count the hash tree: %w", err))
 	}

@@ -186,7 +186,8 @@ func (n *Node) saveState(b *layout.Batch) {
 
 // correctCount takes the number of keys from the hash tree, because dropDamaged cannot count the keys of
 // an unreadable range. Only the committer calls correctCount.
-func (n *Node) correctCount() error {
+func (c *committer) correctCount() error {
+	n := c.node
 	totals := n.tree.Totals()
 	if !totals.Counted || n.records.count.Swap(totals.Keys) == totals.Keys {
 		return nil
