@@ -26,7 +26,7 @@ const startWithSystemd = `start the hosts, which need the program as /usr/local/
 func (c Cluster) NextSteps() string {
 	start := startWithSystemd
 	if isLoopback(c.Hosts[0]) {
-		start = "start the hosts on this machine, without systemd; the data stays in their folders:"
+		start = "start the hosts on this machine, without systemd; their folders get the data and the logs:"
 		for i, host := range c.Hosts {
 			start += fmt.Sprintf(
 				"\n  coordinator -config hosts/%s/pairdb.hcl -storage-node %s >>hosts/%[1]s/log 2>&1 &",

@@ -1,4 +1,4 @@
-# A coordinator and a storage node in one process; pairdb.service has the command.
+# One host of a PairDB cluster. pairdb.service has the command that starts it.
 # The files named here are in this folder. PairDB's coordinator.hcl explains all settings.
 node_id  = "auto"
 data_dir = ${DATA_DIR}
@@ -10,7 +10,7 @@ metadata "postgres" {
   max_connections = 15 # By default, Postgres allows 100 for all hosts together.
 }
 
-# The records that make retries safe are on the storage nodes too.
+# The records that make retries safe. "cluster" keeps them on the storage nodes.
 idempotency "cluster" {}
 
 # gRPC, for Go and the command line.

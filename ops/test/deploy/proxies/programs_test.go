@@ -71,15 +71,20 @@ type proxy struct {
 	cmd     *exec.Cmd
 }
 
-// start runs the program in front of a coordinator. It does not wait until it listens.
-func (p program) start(t *testing.T, cert func(string) string, coordinator string) *proxy {
+// snippetUnder returns the first snippet after a heading of the page.
+func snippetUnder(t *testing.T, heading string) string {
 	text, err := os.ReadFile(page)
 	must(t, err)
-	section := regexp.MustCompile("(?s)\n## " + p.heading + "\n.*?```[a-z]+\n(.*?)```").FindSubmatch(text)
+	section := regexp.MustCompile("(?s)\n## " + heading + "\n.*?```[a-z]+\n(.*?)```").FindSubmatch(text)
 	if section == nil {
-		t.Fatalf("%s has no snippet for %s", page, p.heading)
+		t.Fatalf("%s has no snippet for %s", page, heading)
 	}
-	x := &proxy{program: p, t: t, address: harness.FreeAddress(t), dir: t.TempDir(), snippet: string(section[1])}
+	return string(section[1])
+}
+
+// start runs the program in front of a coordinator. It does not wait until it listens.
+func (p program) start(t *testing.T, snippet string, cert func(string) string, coordinator string) *proxy {
+	x := &proxy{program: p, t: t, address: harness.FreeAddress(t), dir: t.TempDir(), snippet: snippet}
 	for name, from := range map[string]string{"ca.pem": "ca", "proxy.pem": "host", "proxy-key.pem": "host-key", "proxy.pem.key": "host-key"} {
 		harness.CopyFile(t, cert(from), filepath.Join(x.dir, name))
 	}
@@ -111,7 +116,8 @@ func (x *proxy) localize(text, coordinator string) string {
 	_, port, _ := strings.Cut(x.address, ":")
 	return strings.NewReplacer(
 		"listen 8443", "listen "+x.address, "bind :8443", "bind "+x.address, "=:8443", "="+x.address, ":8443 {", ":"+port+" {\nbind 127.0.0.1",
-		"10.0.0.11:50051", coordinator, "coordinator.example.com", "localhost", "/etc/pairdb", x.dir,
+		"10.0.0.11:50051", coordinator, "10.0.0.11:50080", coordinator,
+		"coordinator.example.com", "localhost", "/etc/pairdb", x.dir,
 	).Replace(text)
 }
 

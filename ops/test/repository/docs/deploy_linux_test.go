@@ -3,93 +3,135 @@
 package docs
 
 import (
-	"context"
+	"cmp"
 	"fmt"
+	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
+	"github.com/pairdb/coordinator/backends/redistest"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
-// machines replaces ssh and scp. A machine is a loopback address and a directory of that name. The machines share
-// their ports, so each process gets flags that keep the process on the machine's address.
-const machines = `
-scp() { local to=${!#}; mkdir -p "${to%:}"; cp "${@:1:$#-1}" "${to%:}"; }
-ssh() (
-  machine=$1
-  coordinator() {
-    [ "$1" = storage ] || set -- "$@" -listen $machine:50051
-    command coordinator "$@" -ops-listen $machine:0
-  }
-  cd $machine
-  eval "$2"
-)
-members() { until [ "$(coordinator node list | grep -c 'storage-.* active')" = $1 ]; do sleep 0.1; done; }
-`
-
-// The commands of deploy.md start a cluster with TLS and tokens, and add machines of each kind.
-func TestDocumentedCluster(t *testing.T) {
-	t.Parallel()
-	page, err := os.ReadFile("../../../docs/operations/deploy.md")
-	must(t, err)
-	commands := func(heading string) string {
-		_, section, found := strings.Cut(string(page), "## "+heading+"\n")
-		if !found {
-			t.Fatalf("deploy.md has no section %q", heading)
-		}
-		section, _, _ = strings.Cut(section, "\n#")
-		var text strings.Builder
-		for line := range strings.Lines(section) {
-			if command, ok := strings.CutPrefix(line, "    "); ok {
-				text.WriteString(command)
-			}
-		}
-		return text.String()
+// deploySection returns the lines of code under a heading of deploy.md.
+func deploySection(t *testing.T, heading string) (lines []string) {
+	_, section, found := strings.Cut(readText(t, "../../../docs/operations/deploy.md"), "## "+heading+"\n")
+	if !found {
+		t.Fatalf("deploy.md has no section %q", heading)
 	}
-	const read = `[ "$(coordinator get -tenant shop -token-file shop.token cart -addr %s:50051)" = apples ]` + "\n"
-	script := machines + commands("A cluster with TLS and tokens") +
-		commands("A fourth machine") + "members 4\n" + fmt.Sprintf(read, "10.0.0.4") +
-		commands("Separate coordinators and Redis") + "members 5\n" + fmt.Sprintf(read, "10.0.0.5")
+	section, _, _ = strings.Cut(section, "\n#")
+	for line := range strings.SplitSeq(section, "\n") {
+		if command, ok := strings.CutPrefix(line, "    "); ok {
+			lines = append(lines, command)
+		}
+	}
+	return lines
+}
 
-	_, api := harness.SplitAddress(t, harness.FreeAddress(t))
-	_, nodes := harness.SplitAddress(t, harness.FreeAddress(t))
-	script = strings.NewReplacer(
-		"postgres://coordinator:PASSWORD@10.0.0.9/pairdb_metadata", postgrestest.Start(t).Database(t),
-		"10.0.0.", "127.0.0.", ":50051", fmt.Sprint(":", api), ":7000", fmt.Sprint(":", nodes),
-	).Replace(script)
+// firstCommands returns the commands that lead to a Python call: those up to init, and the others.
+func firstCommands(t *testing.T) (prepare, start []string) {
+	all := deploySection(t, "A cluster with TLS and tokens")
+	if len(all) > 7 || !strings.HasPrefix(all[len(all)-1], "python3 ") {
+		t.Fatalf("want at most 7 commands that end with a Python call, got %q", all)
+	}
+	return all[:2], all[2:]
+}
+
+// deploy runs commands with a new Postgres, and returns their output and the logs of the machines.
+// The hosts get loopback addresses that no other test has, so they can keep the ports that init chooses.
+func deploy(t *testing.T, commands ...[]string) string {
+	need(t, "psql", "--version")
+	need(t, cmp.Or(os.Getenv("PAIRDB_TEST_PYTHON"), "python3"), "-c", "import aiohttp")
+	clone, err := filepath.Abs("../../../..")
+	must(t, err)
+	postgres := postgrestest.Start(t).Address()
+	host, port := harness.SplitAddress(t, postgres)
+	_, ops := harness.SplitAddress(t, harness.FreeAddress(t)) // Prometheus may have 9090 on all addresses.
+	names := []string{"db.example.net", postgres, "CLONE", clone, ":9090", ":$OPS_PORT"}
+	network := fmt.Sprintf("127.%d.%d.", 1+rand.N(254), rand.N(256))
+	for i, name := range "abcdef" {
+		names = append(names, string(name)+".example.net", fmt.Sprint(network, i+1))
+	}
+	script := fmt.Sprintf("psql() { PGPASSWORD='%s' command psql -X -h %s -p %d -U postgres \"$@\"; }\nOPS_PORT=%d\n",
+		postgrestest.Password, host, port, ops)
+	script += "psql -c 'DROP USER coordinator'\n" // The page creates this user.
+	script += readText(t, "testdata/machines.sh")
+	script += strings.NewReplacer(names...).Replace(strings.Join(slices.Concat(commands...), "\n"))
 
 	dir := t.TempDir()
-	output, err := os.Create(filepath.Join(dir, "output"))
-	must(t, err)
-	defer output.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.StartTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-e", "-c", script)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, output, output // Run would wait for the servers to close a pipe.
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(harness.Program())+":"+os.Getenv("PATH"))
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	err = cmd.Run()
-	if cmd.Process != nil {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // The servers are in the process group of the shell.
-	}
-	var logs strings.Builder
-	files, _ := filepath.Glob(filepath.Join(dir, "*", "log"))
-	for _, file := range append(files, output.Name()) {
-		text, _ := os.ReadFile(file)
-		fmt.Fprintf(&logs, "%s:\n%s", file, text)
+	shell := startShell(t, dir, script)
+	err = shell.Wait()
+	output := shell.output()
+	logs, _ := filepath.Glob(filepath.Join(dir, "*", "*", "log"))
+	for _, file := range logs {
+		output += file + ":\n" + readText(t, file)
 	}
 	if err != nil {
-		t.Fatalf("%v\n%s", err, &logs)
+		t.Fatalf("%v\n%s", err, output)
 	}
-	for subject, operation := range map[string]string{"ada": "CreateTenant", "storage-6": "AddStorageNode"} {
-		if !regexp.MustCompile(`"operation":"` + operation + `","outcome":"ok".*"subject":"` + subject + `"`).MatchString(logs.String()) {
-			t.Errorf("the audit log does not show %s by %s:\n%s", operation, subject, &logs)
+	return output
+}
+
+func expectMatches(t *testing.T, output string, patterns ...string) {
+	t.Helper()
+	for _, pattern := range patterns {
+		if !regexp.MustCompile("(?m)" + pattern).MatchString(output) {
+			t.Errorf("nothing matches %s:\n%s", pattern, output)
 		}
 	}
+}
+
+// The commands of deploy.md reach a Python call, add a machine, and renew the certificates.
+func TestDocumentedCluster(t *testing.T) {
+	t.Parallel()
+	prepare, start := firstCommands(t)
+	output := deploy(t, prepare, start, deploySection(t, "A fourth machine"), start[:1],
+		[]string{`until coordinator node list | grep 'storage-4 .* active'; do sleep 0.2; done`},
+		deploySection(t, "Renew the certificates"),
+		[]string{
+			`for h in $(ls hosts); do cmp hosts/$h/host.pem machines/$h/credentials/host.pem; done`,
+			`echo "visits: $(coordinator get visits -addr d.example.net:50051)"`,
+		})
+	expectMatches(t, output, `^1$`, `^renewed `, `^visits: 1$`, `"CreateTenant","outcome":"ok".*"subject":"admin"`)
+}
+
+func TestDocumentedClusterWithRedis(t *testing.T) {
+	t.Parallel()
+	redis := redistest.Start(t, redistest.Options{Password: "PASSWORD", AppendOnly: true})
+	separate := strings.Join(deploySection(t, "Separate coordinators and Redis"), "\n")
+	separate = strings.ReplaceAll(separate, "redis.example.net:6379", redis.Addr())
+	prepare, start := firstCommands(t)
+	output := deploy(t, prepare, []string{separate}, start,
+		[]string{`echo "nodes: $(coordinator node list | grep -c :7000)"`})
+	expectMatches(t, output, `^1$`, `^nodes: 3$`, `"AddStorageNode","outcome":"ok".*"subject":"127\.`)
+	if keys, err := redis.Do(t.Context(), "DBSIZE"); err != nil || keys == int64(0) {
+		t.Errorf("Redis has %v keys: %v", keys, err)
+	}
+}
+
+// The commands that init prints start a trial on one machine, in which every port has TLS.
+func TestCommandsThatInitPrints(t *testing.T) {
+	t.Parallel()
+	need(t, "curl", "--version")
+	need(t, "redis-cli", "--version")
+	prepare, _ := firstCommands(t)
+	output := deploy(t, []string{
+		prepare[0], prepare[1] + " > printed",
+		`sed -i s/9090\"/$OPS_PORT\"/ hosts/*/pairdb.hcl`,
+		`eval "$(sed -n '/^start/,$s/^  //p' printed | grep -v ' put ')"`,
+		// A person types the last command later than a script, which may find a coordinator still starting.
+		`for h in $(ls hosts); do until coordinator health -ops https://$h:9090; do sleep 0.2; done; done`,
+		`eval "$(grep ' put ' printed)"`,
+		`get() { curl -fsS --noproxy '*' --cacert "$COORDINATOR_CA" --oauth2-bearer $COORDINATOR_TOKEN $1; }`,
+		`get https://b.example.net:9090/`,
+		`echo "http: $(get https://b.example.net:50080/v1/tenants/default/keys/greeting)"`,
+		`export REDISCLI_AUTH=$COORDINATOR_TOKEN`,
+		`echo "redis: $(redis-cli --tls --cacert "$COORDINATOR_CA" -h b.example.net -p 50379 get greeting)"`,
+	})
+	expectMatches(t, output, `<title>`, `http: hello$`, `^redis: hello$`)
 }
