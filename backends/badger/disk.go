@@ -3,15 +3,7 @@ package badger
 import (
 	"fmt"
 	"sync/atomic"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
-
-// freeBytes returns how much of a directory's file system a process without privileges may still use.
-func freeBytes(dir string) (uint64, error) {
-	usage, err := vfs.Default.GetDiskUsage(dir)
-	return usage.AvailBytes, err
-}
 
 // diskGuard watches the free space under a directory, so that writes stop before the disk is full. Badger writes
 // through memory maps, and on a full disk such a write ends the process with a signal.
