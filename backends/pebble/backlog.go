@@ -68,20 +68,9 @@ func (b *backlog) start(ctx context.Context, epoch uint64, do func() error) <-ch
 	return t.done
 }
 
-// pause implements compaction.Pause, with a task that occupies the committer.
-func (b *backlog) pause() (resume func(), err error) {
-	paused, resumed := make(chan struct{}), make(chan struct{})
-	rejected := b.start(context.Background(), 0, func() error {
-		close(paused)
-		<-resumed
-		return nil
-	})
-	select {
-	case <-paused:
-		return sync.OnceFunc(func() { close(resumed) }), nil
-	case err := <-rejected:
-		return nil, err
-	}
+// barrier waits for the commits that are queued or in progress.
+func (b *backlog) barrier() error {
+	return <-b.start(context.Background(), 0, func() error { return nil })
 }
 
 // inFlight holds the calls that a goroutine is working on, so that another goroutine can finish the calls

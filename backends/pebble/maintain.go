@@ -131,7 +131,7 @@ func (n *Node) reclaim() {
 			continue
 		}
 		start, end := []byte{layout.Expiry}, []byte{layout.Value + 1}
-		err := compaction.InSteps(n.background, n.db.DB, start, end, n.space.Free()/4, n.calls.pause)
+		err := compaction.InSteps(n.background, n.db.DB, start, end, n.space.Free()/4, n.calls.barrier)
 		if n.Unavailable() != nil || errors.Is(err, errQueueFull) {
 			continue // The count of deleted bytes stays, so that the node compacts later, or after a restart.
 		}

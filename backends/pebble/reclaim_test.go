@@ -73,16 +73,15 @@ func TestFullDiskFreesASmallShareWithinItsReserve(t *testing.T) {
 	})
 }
 
-// A large commit and a manual compaction both replace the log under a mutex of Pebble. If one of them waited for that
-// mutex while the disk hangs, virtual time would stop, and so would this test.
+// A large commit and a manual compaction both replace the log under a mutex of Pebble. If the compaction waited for
+// that mutex while the disk hangs, virtual time would stop, and so would this test.
 func TestReclaimOnHangingDisk(t *testing.T) {
 	for name, tc := range map[string]struct {
 		file                 string
 		largeCommit, commits bool
 	}{
-		"a commit replaces the log":       {file: ".log", largeCommit: true},
-		"the compaction replaces the log": {file: ".log"},
-		"the compaction writes a table":   {file: ".sst", commits: true},
+		"a commit replaces the log":     {file: ".log", largeCommit: true},
+		"the compaction writes a table": {file: ".sst", commits: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {

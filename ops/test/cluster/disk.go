@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"bytes"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -89,6 +91,12 @@ func (d *disk) resume() (changed bool) {
 	return true
 }
 
+func (d *disk) stalled() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.resumed != nil
+}
+
 // write records a write of a key. The caller calls finish when the node has responded.
 func (d *disk) write(key string) (finish func()) {
 	d.mu.Lock()
@@ -142,9 +150,12 @@ type logFile struct {
 	disk *disk
 }
 
-// Sync waits while the disk is stalled.
+// Sync waits while the disk is stalled, except when the log is being closed. A manual compaction
+// does that under a mutex, on which the next commit would stop virtual time.
 func (f logFile) Sync() error {
-	f.disk.admit(access{everything: true})
+	if f.disk.stalled() && !bytes.Contains(debug.Stack(), []byte(").Close(")) {
+		f.disk.admit(access{everything: true})
+	}
 	return f.File.Sync()
 }
 

@@ -8,33 +8,16 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Pause waits for the commit in progress, and holds back further commits until the first call of resume.
-type Pause func() (resume func(), err error)
-
-// waitContext reports when its user begins to wait. DB.Compact gives no other sign that only background work is left.
-type waitContext struct {
-	context.Context
-	waits func()
-}
-
-func (c waitContext) Done() <-chan struct{} {
-	c.waits()
-	return c.Context.Done()
-}
-
 // InSteps compacts the keys from start to end, in ranges whose tables have about stepBytes. A compaction frees its
 // input only at its end, so a single one could need as much free space as the database has data.
 //
-// Each step begins by replacing the write-ahead log, under a mutex that commits need too. InSteps therefore pauses the
-// commits for that moment. So no step begins behind a commit that hangs, and no commit behind a step that hangs.
-func InSteps(ctx context.Context, db *pebble.DB, start, end []byte, stepBytes uint64, pause Pause) error {
+// Each step first waits for barrier, so that no step begins while a commit hangs on the disk.
+func InSteps(ctx context.Context, db *pebble.DB, start, end []byte, stepBytes uint64, barrier func() error) error {
 	compact := func(start, end []byte) error {
-		resume, err := pause()
-		if err != nil {
+		if err := barrier(); err != nil {
 			return err
 		}
-		defer resume()
-		return db.Compact(waitContext{ctx, resume}, start, end, true)
+		return db.Compact(ctx, start, end, true)
 	}
 	levels, err := db.SSTables(pebble.WithKeyRangeFilter(start, end))
 	if err != nil {
