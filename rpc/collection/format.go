@@ -7,8 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"math/bits"
 	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -63,13 +64,13 @@ func Encode(t coord.ValueType, members []Member) []byte {
 
 // Size returns the length of the result of Encode.
 func Size(t coord.ValueType, members []Member) int {
-	size := 1 + varintBytes(len(members))
+	size := 1 + protowire.SizeVarint(uint64(len(members)))
 	for i := range members {
 		m := &members[i]
-		size += varintBytes(len(m.Name)) + len(m.Name)
+		size += protowire.SizeBytes(len(m.Name))
 		switch t {
 		case coord.TypeHash:
-			size += varintBytes(len(m.Value)) + len(m.Value)
+			size += protowire.SizeBytes(len(m.Value))
 		case coord.TypeSortedSet:
 			size += scoreBytes
 		}
@@ -197,8 +198,6 @@ func checkMembers(t coord.ValueType, members []Member) error {
 	}
 	return nil
 }
-
-func varintBytes(n int) int { return (bits.Len(uint(n)|1) + 6) / 7 }
 
 func appendSized(data, text []byte) []byte {
 	return append(binary.AppendUvarint(data, uint64(len(text))), text...)

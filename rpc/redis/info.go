@@ -76,17 +76,11 @@ func parseInfo(c *connection, args [][]byte) command.Task {
 }
 
 func formatInfo(sections []infoSection) resp.Reply {
-	var text []byte
-	for i, s := range sections {
-		if i > 0 {
-			text = append(text, "\r\n"...)
-		}
-		text = fmt.Appendf(text, "# %s\r\n", s.title)
-		for _, line := range s.lines {
-			text = fmt.Appendf(text, "%s\r\n", line)
-		}
+	var lines []string
+	for _, s := range sections {
+		lines = slices.Concat(lines, []string{"# " + s.title}, s.lines, []string{""})
 	}
-	return resp.Verbatim(text)
+	return resp.Verbatim([]byte(strings.Join(lines, "\r\n")))
 }
 
 // maxConfigPatterns limits the work of CONFIG GET.

@@ -194,10 +194,7 @@ func retryLimited(ctx context.Context, operation func() error) error {
 	for ctx.Err() == nil {
 		err := operation()
 		rejected, ok := errors.AsType[*limit.Rejection](err)
-		if !ok {
-			return err
-		}
-		if !backoff.Sleep(ctx, max(rejected.After, time.Millisecond)) {
+		if !ok || !backoff.Sleep(ctx, max(rejected.After, time.Millisecond)) {
 			return err
 		}
 	}

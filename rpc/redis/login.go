@@ -43,10 +43,7 @@ func parseAuth(c *connection, args [][]byte) command.Task {
 	default:
 		return command.BadArguments(command.SyntaxError)
 	}
-	if rejection := c.authenticate(string(user), string(password)); rejection != "" {
-		return command.Replied(resp.Error(rejection))
-	}
-	return command.Replied(resp.OK())
+	return command.Replied(c.authenticate(string(user), string(password)))
 }
 
 // namesOtherTenant reports whether an AUTH or HELLO command, even if malformed, asks for another tenant.
@@ -60,7 +57,7 @@ func (c *connection) namesOtherTenant(cmd *command.Command, args [][]byte) bool 
 }
 
 // authenticate selects the tenant that the user name stands for. The password is a token.
-func (c *connection) authenticate(user, password string) (rejection string) {
+func (c *connection) authenticate(user, password string) resp.Reply {
 	tenant := user
 	caller, err := c.session.gate.Authenticate(entry.Token{Text: password, Want: noToken.Want})
 	if err == nil {
@@ -71,13 +68,13 @@ func (c *connection) authenticate(user, password string) (rejection string) {
 	}
 	if err != nil {
 		c.session.fail(err, true)
-		return "WRONGPASS " + err.Error()
+		return resp.Error("WRONGPASS " + err.Error())
 	}
 	if !c.acquire(caller, tenant) {
-		return tooManyClients
+		return resp.Error(tooManyClients)
 	}
 	c.session.tenant, c.session.caller, c.denied, c.session.noTenant = tenant, caller, nil, false
-	return ""
+	return resp.OK()
 }
 
 // noToken is the empty token of a client that has not sent AUTH.
@@ -112,8 +109,8 @@ func parseHello(c *connection, args [][]byte) command.Task {
 		}
 	}
 	if auth {
-		if rejection := c.authenticate(user, password); rejection != "" {
-			return command.Replied(resp.Error(rejection))
+		if reply := c.authenticate(user, password); reply.IsError() {
+			return command.Replied(reply)
 		}
 	}
 	if c.denied != nil {
@@ -137,7 +134,7 @@ func validName(name string) bool {
 
 func parseClient(c *connection, args [][]byte) command.Task {
 	switch sub := strings.ToUpper(string(args[1])); {
-	case sub == "SETINFO" && len(args) == 4:
+	case sub == "SETINFO" && len(args) == 4, (sub == "NO-EVICT" || sub == "NO-TOUCH") && len(args) == 3:
 		return command.Replied(resp.OK())
 	case sub == "SETNAME" && len(args) == 3:
 		if !validName(string(args[2])) {
@@ -155,8 +152,6 @@ func parseClient(c *connection, args [][]byte) command.Task {
 	case (sub == "INFO" || sub == "LIST") && len(args) == 2:
 		return command.Replied(resp.Verbatim(fmt.Appendf(nil, "id=%d addr=%s laddr=%s name=%s flags=N db=%d\n",
 			c.id, c.session.Peer(), c.conn.LocalAddr(), c.name, c.db)))
-	case (sub == "NO-EVICT" || sub == "NO-TOUCH") && len(args) == 3:
-		return command.Replied(resp.OK())
 	case sub == "HELP" && len(args) == 2:
 		return command.Help("CLIENT", "GETNAME", "ID", "INFO", "LIST", "NO-EVICT (ON|OFF)",
 			"NO-TOUCH (ON|OFF)", "SETINFO <option> <value>", "SETNAME <name>")

@@ -27,7 +27,15 @@ A [differential test](testing.md) compares the replies. [Coming from Redis](redi
 func TestPageOfCommands(t *testing.T) {
 	const path = "../../ops/docs/redis-commands.md"
 	want := pageIntroduction
-	for _, f := range newTable(scripts.NewRunner(false)).Families() {
+	var merged []command.Family
+	for _, f := range newTable(scripts.NewRunner(false)).Families {
+		if i := slices.IndexFunc(merged, func(known command.Family) bool { return known.Name == f.Name }); i >= 0 {
+			merged[i].Commands = append(merged[i].Commands, f.Commands...)
+		} else {
+			merged = append(merged, f)
+		}
+	}
+	for _, f := range merged {
 		want += describeFamily(f)
 	}
 	if *rewrite {

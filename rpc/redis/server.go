@@ -112,12 +112,10 @@ func (s *Server) accept(conn *admission.Conn) {
 		return
 	}
 	s.open[c] = struct{}{}
-	s.running.Add(1)
-	go s.run(c)
+	s.running.Go(func() { s.run(c) })
 }
 
 func (s *Server) run(c *connection) {
-	defer s.running.Done()
 	defer func() {
 		s.mu.Lock()
 		delete(s.open, c)

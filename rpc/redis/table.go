@@ -13,40 +13,41 @@ import (
 func newTable(runner *scripts.Runner) *command.Table {
 	const signIn = command.BeforeAuth | command.Session
 	const tenants = "The user name is the tenant, and the password its token. It is rejected in a `MULTI` block."
+	watch := own("watch", -2, command.Immediate, parseWatch)
+	watch.Keys = command.Keys{First: 1, Last: -1}
 	return command.NewTable(append(collections.Families(),
 		runner.Family(),
 		command.Family{Name: "transactions", Commands: []command.Command{
-			own(parseMulti, command.Command{Name: "multi", Arity: 1, Flags: command.Immediate}),
-			own(parseExec, command.Command{Name: "exec", Arity: 1, Flags: command.Immediate,
-				Differs: "A block may name 1,000 keys, and send and store 8 MiB. Beyond that it changes nothing."}),
-			own(parseDiscard, command.Command{Name: "discard", Arity: 1, Flags: command.Immediate}),
-			own(parseWatch, command.Command{Name: "watch", Arity: -2,
-				Keys: command.Keys{First: 1, Last: -1}, Flags: command.Immediate,
-				Differs: "A command that leaves a key as it is may not count as a change. After `WATCH` has failed, `EXEC` fails, too."}),
-			own(parseUnwatch, command.Command{Name: "unwatch", Arity: 1}),
+			own("multi", 1, command.Immediate, parseMulti),
+			own("exec", 1, command.Immediate, parseExec).
+				Except("A block may name 1,000 keys, and send and store 8 MiB. Beyond that it changes nothing."),
+			own("discard", 1, command.Immediate, parseDiscard),
+			watch.Except("A command that leaves a key as it is may not count as a change. " +
+				"After `WATCH` has failed, `EXEC` fails, too."),
+			own("unwatch", 1, 0, parseUnwatch),
 		}},
 		command.Family{Name: "connection", Commands: []command.Command{
-			own(parseQuit, command.Command{Name: "quit", Arity: -1, Flags: command.BeforeAuth | command.Immediate}),
-			own(parseReset, command.Command{Name: "reset", Arity: 1, Flags: signIn | command.Immediate}),
-			own(parseHello, command.Command{Name: "hello", Arity: -1, Flags: signIn, Differs: tenants}),
-			own(parseAuth, command.Command{Name: "auth", Arity: -2, Flags: signIn, Differs: tenants}),
-			own(parseClient, command.Command{Name: "client", Arity: -2,
-				Differs: "Only `GETNAME`, `ID`, `INFO`, `LIST`, `NO-EVICT`, `NO-TOUCH`, `SETINFO` and `SETNAME`. `LIST` shows only this connection."}),
+			own("quit", -1, command.BeforeAuth|command.Immediate, parseQuit),
+			own("reset", 1, signIn|command.Immediate, parseReset),
+			own("hello", -1, signIn, parseHello).Except(tenants),
+			own("auth", -2, signIn, parseAuth).Except(tenants),
+			own("client", -2, 0, parseClient).
+				Except("Only `GETNAME`, `ID`, `INFO`, `LIST`, `NO-EVICT`, `NO-TOUCH`, `SETINFO` and `SETNAME`. `LIST` shows only this connection."),
 		}},
 		command.Family{Name: "server", Commands: []command.Command{
-			own(parseInfo, command.Command{Name: "info", Arity: -1, Flags: command.NotInScripts,
-				Differs: "It has few fields, and reports version " + redisVersion +
+			own("info", -1, command.NotInScripts, parseInfo).
+				Except("It has few fields, and reports version " + redisVersion +
 					". `# Keyspace` counts up to 10,000 keys of the tenant within half a second. If there are more, it estimates from these, and may miss a small database. " +
-					"Above 1,000 keys, or after many deletes, the count may be 10 s old, except with `INFO keyspace`."}),
-			own(parseConfig, command.Command{
-				Name: "config", Arity: -2, Differs: "Only `GET`, for the few settings that clients and tools ask for.",
-			}),
+					"Above 1,000 keys, or after many deletes, the count may be 10 s old, except with `INFO keyspace`."),
+			own("config", -2, 0, parseConfig).
+				Except("Only `GET`, for the few settings that clients and tools ask for."),
 		}},
 	)...)
 }
 
-// own returns cmd with a parser that gets the client's connection. Scripts may not call such a command.
-func own(parse func(*connection, [][]byte) command.Task, cmd command.Command) command.Command {
+// own returns a command whose parser gets the client's connection. Scripts may not call such a command.
+func own(name string, arity int, flags command.Flags, parse func(*connection, [][]byte) command.Task) command.Command {
+	cmd := command.Command{Name: name, Arity: arity, Flags: flags}
 	if !cmd.Is(command.NotInScripts) {
 		cmd.Flags |= command.NoScript
 	}
@@ -78,12 +79,7 @@ func (c *connection) Now() time.Time { return c.session.gate.Now() }
 func (c *connection) Seed() uint64 { return rand.Uint64() }
 
 // Scripts returns how many calls of scripts have ended, by outcome.
-func (s *Server) Scripts() map[string]uint64 {
-	return map[string]uint64{
-		"ok": s.scripts.Count(scripts.Succeeded), "error": s.scripts.Count(scripts.Failed),
-		"bound_exceeded": s.scripts.Count(scripts.Exceeded), "noscript": s.scripts.Count(scripts.Unknown),
-	}
-}
+func (s *Server) Scripts() map[string]uint64 { return s.scripts.Outcomes() }
 
 var _ scripts.Client = (*connection)(nil)
 

@@ -194,13 +194,13 @@ func (x *transaction) run(keys *command.Draft) resp.Reply {
 	replies := make([]resp.Reply, len(x.tasks))
 	replied := 0
 	for i := range x.tasks {
-		if x.request != nil && !x.request.Affords(x.bytes+replied+keys.Handled()) {
+		if x.request != nil && !x.request.Affords(x.bytes+replied+keys.Handled) {
 			return resp.Reply{}
 		}
 		if replies[i] = x.tasks[i].RunOn(keys); replies[i].IsRefusal() {
 			return replies[i]
 		}
-		if keys.Allocated() > maxBlockMemory {
+		if keys.Allocated > maxBlockMemory {
 			return resp.Refusal(resp.WorkLimit, fmt.Sprintf("%v: want at most %d bytes of memory for collections%s",
 				coord.ErrTransactionLimit, maxBlockMemory, pipelineAdvice))
 		}

@@ -22,8 +22,6 @@ func conditionOf(env Env, option choice) condition {
 	return condition(option)
 }
 
-func (c condition) comparesValue() bool { return hasArgument(c.name) }
-
 func (c condition) holds(found *coord.State) bool {
 	switch c.name {
 	case "NX":
@@ -55,7 +53,7 @@ type assignment struct {
 // op returns an unconditional write (Put) if the SET does not depend on the current value, or else an atomic Update.
 func (a assignment) op() Op {
 	switch {
-	case a.returnsOld || a.only.comparesValue():
+	case a.returnsOld || hasArgument(a.only.name):
 		return &Update{Run: a.run, Value: a.value}
 	case a.only.name != "" || !a.life.IsPlain():
 		return &Update{Run: a.run, Value: a.value, Other: ReplaceOther}

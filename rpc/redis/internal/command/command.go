@@ -40,6 +40,12 @@ const (
 	Immediate                      // The command runs at once within MULTI, instead of being queued.
 )
 
+// Except returns the command with a note on how it differs from Redis.
+func (c Command) Except(differs string) Command {
+	c.Differs = differs
+	return c
+}
+
 // Is reports whether the command has one of the flags.
 func (c *Command) Is(flags Flags) bool { return c.Flags&flags != 0 }
 
@@ -118,6 +124,16 @@ type Keys struct {
 func oneKey() Keys  { return Keys{First: 1, Last: 1} }
 func twoKeys() Keys { return Keys{First: 1, Last: 2} }
 func allKeys() Keys { return Keys{First: 1, Last: -1} }
+
+// reads returns a command that has these keys, and changes none of them.
+func (k Keys) reads(name string, arity int, parser Parser) Command {
+	return Command{Name: name, Arity: arity, Keys: k, Flags: ReadOnly, Parser: parser}
+}
+
+// writes returns a command that has these keys, and may change them.
+func (k Keys) writes(name string, arity int, parser Parser) Command {
+	return Command{Name: name, Arity: arity, Keys: k, Flags: Write, Parser: parser}
+}
 
 func (k Keys) step() int {
 	if k.Paired {

@@ -22,10 +22,14 @@ type Draft struct {
 	*coord.Draft
 	Meter Meter // Meter charges work on collections to a Lua script's budget, and is nil outside scripts.
 
-	budget             *coord.Budget
-	decoded            map[string]Collection
-	handled, allocated int
-	reread             int // reread is the total size of the string values that Get has returned, without the first read of each key.
+	// Handled is the work so far in bytes: the strings read and written, plus the work on collections (see Charge).
+	Handled int
+	// Allocated is how many bytes of memory have been counted for decoded collections so far.
+	Allocated int
+
+	budget  *coord.Budget
+	decoded map[string]Collection
+	reread  int // reread is the total size of the string values that Get has returned, without the first read of each key.
 }
 
 // Atomically calls run with a new working copy of the keys, and returns the changes and the reply. There are no changes
@@ -73,7 +77,7 @@ func isCollection(m coord.Mutation) bool {
 const accessBytes = 64
 
 func (d *Draft) spend(bytes int) (affordable bool) {
-	d.handled += bytes
+	d.Handled += bytes
 	return d.budget.Spend(bytes) == nil
 }
 
@@ -133,13 +137,8 @@ func (d *Draft) Charge(bytes int) {
 
 // Allocate counts memory for a collection that may stay in use until the command, MULTI block or script ends.
 func (d *Draft) Allocate(bytes int) {
-	if d.allocated += bytes; d.Meter != nil {
+	d.Allocated += bytes
+	if d.Meter != nil {
 		d.Meter.Allocate(bytes)
 	}
 }
-
-// Handled returns the work so far in bytes: the strings read and written, plus the work on collections (see Charge).
-func (d *Draft) Handled() int { return d.handled }
-
-// Allocated returns how many bytes of memory have been counted for decoded collections so far.
-func (d *Draft) Allocated() int { return d.allocated }

@@ -13,25 +13,15 @@ import (
 func expiryCommands() []Command {
 	const far = "A time after April 2262 means April 2262."
 	return []Command{
-		{Name: "expire", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("expire", "EX"), Differs: far},
-		{Name: "pexpire", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("pexpire", "PX"), Differs: far},
-		{Name: "expireat", Arity: -3, Keys: oneKey(), Flags: Write, Parser: expiring("expireat", "EXAT"), Differs: far},
-		{
-			Name: "pexpireat", Arity: -3, Keys: oneKey(), Flags: Write,
-			Parser: expiring("pexpireat", "PXAT"), Differs: far,
-		},
-		{
-			Name: "persist", Arity: 2, Keys: oneKey(), Flags: Write,
-			Parser: keyOnly(&Update{Run: persist, SkipQuota: true, Other: PreserveOther}),
-		},
-		{Name: "ttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly,
-			Parser: inspecting(reportExpiry(entry.ExpiryAfter, time.Second))},
-		{Name: "pttl", Arity: 2, Keys: oneKey(), Flags: ReadOnly,
-			Parser: inspecting(reportExpiry(entry.ExpiryAfter, time.Millisecond))},
-		{Name: "expiretime", Arity: 2, Keys: oneKey(), Flags: ReadOnly,
-			Parser: inspecting(reportExpiry(entry.ExpiryAt, time.Second))},
-		{Name: "pexpiretime", Arity: 2, Keys: oneKey(), Flags: ReadOnly,
-			Parser: inspecting(reportExpiry(entry.ExpiryAt, time.Millisecond))},
+		oneKey().writes("expire", -3, expiring("expire", "EX")).Except(far),
+		oneKey().writes("pexpire", -3, expiring("pexpire", "PX")).Except(far),
+		oneKey().writes("expireat", -3, expiring("expireat", "EXAT")).Except(far),
+		oneKey().writes("pexpireat", -3, expiring("pexpireat", "PXAT")).Except(far),
+		oneKey().writes("persist", 2, keyOnly(&Update{Run: persist, SkipQuota: true, Other: PreserveOther})),
+		oneKey().reads("ttl", 2, inspecting(reportExpiry(entry.ExpiryAfter, time.Second))),
+		oneKey().reads("pttl", 2, inspecting(reportExpiry(entry.ExpiryAfter, time.Millisecond))),
+		oneKey().reads("expiretime", 2, inspecting(reportExpiry(entry.ExpiryAt, time.Second))),
+		oneKey().reads("pexpiretime", 2, inspecting(reportExpiry(entry.ExpiryAt, time.Millisecond))),
 	}
 }
 

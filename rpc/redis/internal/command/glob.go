@@ -1,6 +1,7 @@
 package command
 
 import (
+	"bytes"
 	"math"
 
 	"github.com/pairdb/coordinator/coord"
@@ -60,10 +61,7 @@ func CompileGlob(pattern []byte) (g Glob, prefix []byte, possible bool) {
 
 // compileClass translates what follows a '[' in a pattern, and returns the rest.
 func compileClass(pattern []byte) (e element, rest []byte) {
-	negated := len(pattern) > 0 && pattern[0] == '^'
-	if negated {
-		pattern = pattern[1:]
-	}
+	pattern, negated := bytes.CutPrefix(pattern, []byte("^"))
 	for len(pattern) > 0 && pattern[0] != ']' {
 		from, to, size := pattern[0], pattern[0], 1
 		switch {

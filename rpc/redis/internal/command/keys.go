@@ -11,15 +11,15 @@ import (
 
 func keyCommands() []Command {
 	return []Command{
-		{Name: "del", Arity: -2, Keys: allKeys(), Flags: Write, Parser: parseDelete, Differs: keyByKey},
-		{Name: "unlink", Arity: -2, Keys: allKeys(), Flags: Write, Parser: parseDelete, Differs: keyByKey},
-		{Name: "exists", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseExists, Differs: keyByKey},
-		{Name: "touch", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseExists, Differs: keyByKey},
-		{Name: "type", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: inspecting(typeOf)},
-		{Name: "rename", Arity: 3, Keys: twoKeys(), Flags: Write, Parser: parseRename},
-		{Name: "renamenx", Arity: 3, Keys: twoKeys(), Flags: Write, Parser: parseRename},
-		{Name: "copy", Arity: -3, Keys: twoKeys(), Flags: Write, Parser: parseCopy},
-		{Name: "move", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseMove},
+		allKeys().writes("del", -2, parseDelete).Except(keyByKey),
+		allKeys().writes("unlink", -2, parseDelete).Except(keyByKey),
+		allKeys().reads("exists", -2, parseExists).Except(keyByKey),
+		allKeys().reads("touch", -2, parseExists).Except(keyByKey),
+		oneKey().reads("type", 2, inspecting(typeOf)),
+		twoKeys().writes("rename", 3, parseRename),
+		twoKeys().writes("renamenx", 3, parseRename),
+		twoKeys().writes("copy", -3, parseCopy),
+		oneKey().writes("move", 3, parseMove),
 	}
 }
 

@@ -73,25 +73,25 @@ func (o lcsOptions) reply(a []byte, runs []commonRun) resp.Reply {
 	}
 	switch {
 	case o.length:
-		return resp.Integer(int64(len(common)))
+		return resp.Integer(len(common))
 	case !o.indexes:
 		return resp.Bulk(common)
 	}
 	var matches []resp.Reply
 	for _, r := range runs {
 		span := func(from int) resp.Reply {
-			return resp.Array(resp.Integer(int64(from)), resp.Integer(int64(from+r.length-1)))
+			return resp.Array(resp.Integer(from), resp.Integer(from+r.length-1))
 		}
 		switch {
 		case int64(r.length) < o.shortest:
 		case o.withLengths:
-			matches = append(matches, resp.Array(span(r.a), span(r.b), resp.Integer(int64(r.length))))
+			matches = append(matches, resp.Array(span(r.a), span(r.b), resp.Integer(r.length)))
 		default:
 			matches = append(matches, resp.Array(span(r.a), span(r.b)))
 		}
 	}
 	return resp.Map(resp.String("matches"), resp.Array(matches...),
-		resp.String("len"), resp.Integer(int64(len(common))))
+		resp.String("len"), resp.Integer(len(common)))
 }
 
 // commonRun is a contiguous part of a common subsequence. The fields a and b are the offsets in the two strings.

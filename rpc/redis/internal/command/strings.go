@@ -17,51 +17,38 @@ func stringCommands() []Command {
 	const digests = "There is no `IFDEQ` or `IFDNE`."
 	pairs := Keys{First: 1, Last: -1, Paired: true}
 	return []Command{
-		{Name: "get", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: keyOnly(&Read{Run: get})},
-		{Name: "mget", Arity: -2, Keys: allKeys(), Flags: ReadOnly, Parser: parseMGet, Differs: keyByKey},
-		{Name: "getex", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseGetEX},
-		{
-			Name: "getdel", Arity: 2, Keys: oneKey(), Flags: Write,
-			Parser: keyOnly(&Update{Run: getDel, SkipQuota: true}),
-		},
-		{Name: "delex", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseDelEX, Differs: digests},
-		{
-			Name: "delifeq", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseDelIfEq,
-			Differs: "It is a command of Valkey.",
-		},
+		oneKey().reads("get", 2, keyOnly(&Read{Run: get})),
+		allKeys().reads("mget", -2, parseMGet).Except(keyByKey),
+		oneKey().writes("getex", -2, parseGetEX),
+		oneKey().writes("getdel", 2, keyOnly(&Update{Run: getDel, SkipQuota: true})),
+		oneKey().writes("delex", -2, parseDelEX).Except(digests),
+		oneKey().writes("delifeq", 3, parseDelIfEq).Except("It is a command of Valkey."),
 
-		{
-			Name: "set", Arity: -3, Keys: oneKey(), Flags: Write, Parser: parseSet,
-			Differs: digests + " `NX`, `XX`, `IFEQ` and `IFNE` exclude each other in any order.",
-		},
-		{Name: "setnx", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseSetNX},
-		{Name: "setex", Arity: 4, Keys: oneKey(), Flags: Write, Parser: settingWith("setex", "EX")},
-		{Name: "psetex", Arity: 4, Keys: oneKey(), Flags: Write, Parser: settingWith("psetex", "PX")},
-		{Name: "getset", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseGetSet},
-		{Name: "mset", Arity: -3, Keys: pairs, Flags: Write, Parser: parseMSet, Differs: keyByKey},
-		{Name: "msetnx", Arity: -3, Keys: pairs, Flags: Write, Parser: parseMSetNX},
-		{Name: "msetex", Arity: -4, Keys: Keys{Count: 1, Paired: true}, Flags: Write, Parser: parseMSetEX},
+		oneKey().writes("set", -3, parseSet).
+			Except(digests + " `NX`, `XX`, `IFEQ` and `IFNE` exclude each other in any order."),
+		oneKey().writes("setnx", 3, parseSetNX),
+		oneKey().writes("setex", 4, settingWith("setex", "EX")),
+		oneKey().writes("psetex", 4, settingWith("psetex", "PX")),
+		oneKey().writes("getset", 3, parseGetSet),
+		pairs.writes("mset", -3, parseMSet).Except(keyByKey),
+		pairs.writes("msetnx", -3, parseMSetNX),
+		Keys{Count: 1, Paired: true}.writes("msetex", -4, parseMSetEX),
 
-		{Name: "strlen", Arity: 2, Keys: oneKey(), Flags: ReadOnly, Parser: keyOnly(&Read{Run: strLen})},
-		{Name: "getrange", Arity: 4, Keys: oneKey(), Flags: ReadOnly, Parser: parseGetRange},
-		{Name: "substr", Arity: 4, Keys: oneKey(), Flags: ReadOnly, Parser: parseGetRange},
-		{Name: "append", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseAppend},
-		{
-			Name: "setrange", Arity: 4, Keys: oneKey(), Flags: Write, Parser: parseSetRange,
-			Differs: "The string may grow to 10 MiB, and the error says so.",
-		},
+		oneKey().reads("strlen", 2, keyOnly(&Read{Run: strLen})),
+		oneKey().reads("getrange", 4, parseGetRange),
+		oneKey().reads("substr", 4, parseGetRange),
+		oneKey().writes("append", 3, parseAppend),
+		oneKey().writes("setrange", 4, parseSetRange).Except("The string may grow to 10 MiB, and the error says so."),
 		{Name: "lcs", Arity: -3, Keys: twoKeys(), Flags: ReadOnly | NotInScripts, Parser: parseLCS,
 			Differs: "The product of the two lengths may be at most " + strconv.Itoa(maxLCSCells) + "."},
 
-		{Name: "incr", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: add(1)})},
-		{Name: "decr", Arity: 2, Keys: oneKey(), Flags: Write, Parser: keyOnly(&Update{Run: add(-1)})},
-		{Name: "incrby", Arity: 3, Keys: oneKey(), Flags: Write, Parser: addingTimes(1)},
-		{Name: "decrby", Arity: 3, Keys: oneKey(), Flags: Write, Parser: addingTimes(-1)},
-		{Name: "incrbyfloat", Arity: 3, Keys: oneKey(), Flags: Write, Parser: parseIncrByFloat},
-		{
-			Name: "increx", Arity: -2, Keys: oneKey(), Flags: Write, Parser: parseIncrEX,
-			Differs: "If several arguments are wrong, the error may name another one.",
-		},
+		oneKey().writes("incr", 2, keyOnly(&Update{Run: add(1)})),
+		oneKey().writes("decr", 2, keyOnly(&Update{Run: add(-1)})),
+		oneKey().writes("incrby", 3, addingTimes(1)),
+		oneKey().writes("decrby", 3, addingTimes(-1)),
+		oneKey().writes("incrbyfloat", 3, parseIncrByFloat),
+		oneKey().writes("increx", -2, parseIncrEX).
+			Except("If several arguments are wrong, the error may name another one."),
 	}
 }
 
@@ -147,7 +134,7 @@ func removeIf(c condition) Func {
 }
 
 func strLen(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
-	return Keep(resp.Integer(int64(len(found.Value))))
+	return Keep(resp.Integer(len(found.Value)))
 }
 
 // parseGetRange is the parser of GETRANGE and SUBSTR.
@@ -213,5 +200,5 @@ func overwrite(found *coord.State, offset int64, part []byte) (coord.Mutation, r
 	next := make([]byte, max(len(found.Value), int(offset)+len(part)))
 	copy(next, found.Value)
 	copy(next[offset:], part)
-	return store(next, found.Expires, resp.Integer(int64(len(next))))
+	return store(next, found.Expires, resp.Integer(len(next)))
 }

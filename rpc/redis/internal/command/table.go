@@ -18,13 +18,13 @@ type Family struct {
 // and the generated documentation. The methods are safe for concurrent use.
 type Table struct {
 	byName   map[string]*Command
-	families []Family
+	Families []Family // Families has the commands in the order of the documentation, and must not be changed.
 }
 
-// NewTable returns a table of this package's commands and further families. Families of the same name are merged.
+// NewTable returns a table of this package's commands and further families. Several families may have the same name.
 func NewTable(others ...Family) *Table {
 	t := &Table{byName: map[string]*Command{}}
-	for _, f := range append([]Family{
+	t.Families = append([]Family{
 		{"string", stringCommands()},
 		{"generic", keyCommands()},
 		{"generic", expiryCommands()},
@@ -32,12 +32,8 @@ func NewTable(others ...Family) *Table {
 
 		{"connection", connectionCommands()},
 		{"server", t.serverCommands()},
-	}, others...) {
-		if i := slices.IndexFunc(t.families, func(known Family) bool { return known.Name == f.Name }); i >= 0 {
-			t.families[i].Commands = append(t.families[i].Commands, f.Commands...)
-		} else {
-			t.families = append(t.families, f)
-		}
+	}, others...)
+	for _, f := range t.Families {
 		for _, c := range f.Commands {
 			t.byName[c.Name] = &c
 		}
@@ -59,9 +55,6 @@ func (t *Table) Lookup(name []byte) *Command {
 	}
 	return t.byName[string(lower)]
 }
-
-// Families returns the commands by family. The caller must not change the result.
-func (t *Table) Families() []Family { return t.families }
 
 // All returns the commands, sorted by name.
 func (t *Table) All() []*Command {
@@ -86,7 +79,7 @@ func (t *Table) parseCommand(env Env, args [][]byte) Task {
 	}
 	switch {
 	case sub == "COUNT" && len(args) == 2:
-		return Replied(resp.Integer(int64(len(t.byName))))
+		return Replied(resp.Integer(len(t.byName)))
 	case sub == "HELP" && len(args) == 2:
 		return Help("COMMAND", "COUNT", "DOCS", "GETKEYS <command> [<arg> ...]", "INFO [<command-name> ...]", "LIST")
 	case sub == "DOCS": // An empty reply makes redis-cli use its built-in documentation.
@@ -156,7 +149,7 @@ func (c *Command) describe() resp.Reply {
 	flag("no_auth", c.Is(BeforeAuth))
 	flag("movablekeys", c.Keys.Count > 0)
 	step := min(c.Keys.First, 1) * c.Keys.step()
-	return resp.Array(resp.String(c.Name), resp.Integer(int64(c.Arity)), resp.Set(flags...),
-		resp.Integer(int64(c.Keys.First)), resp.Integer(int64(c.Keys.Last)), resp.Integer(int64(step)),
+	return resp.Array(resp.String(c.Name), resp.Integer(c.Arity), resp.Set(flags...),
+		resp.Integer(c.Keys.First), resp.Integer(c.Keys.Last), resp.Integer(step),
 		resp.Set(), resp.Set(), resp.Set(), resp.Set())
 }

@@ -21,9 +21,7 @@ func inline(line []byte) (args [][]byte, err error) {
 		return nil, ErrForeign
 	}
 	for {
-		for len(line) > 0 && isSpace(line[0]) {
-			line = line[1:]
-		}
+		line = bytes.TrimLeft(line, " \t\n\v\f\r")
 		if len(line) == 0 {
 			return args, nil
 		}

@@ -55,7 +55,7 @@ func Status(text string) Reply { return Reply{kind: KindStatus, text: text} }
 func Error(text string) Reply { return Reply{kind: KindError, text: text} }
 
 // Integer returns an integer.
-func Integer(n int64) Reply { return Reply{kind: KindInteger, n: n} }
+func Integer[N int | int64](n N) Reply { return Reply{kind: KindInteger, n: int64(n)} }
 
 // Boolean returns the integer 1 or 0.
 func Boolean(condition bool) Reply {

@@ -22,18 +22,40 @@ type call struct {
 	sent      []byte // sent holds copies of the arguments that the command needs after parsing (see call.own).
 }
 
-// parsersOf returns a function that turns the parsers for one type of collection into command.Parser values.
-func parsersOf(t coord.ValueType) func(func(*call) command.Task) command.Parser {
-	return func(parse func(*call) command.Task) command.Parser {
-		return func(env command.Env, args [][]byte) command.Task {
-			c := call{env: env, args: args, valueType: t}
+// parser turns the arguments of a command into the operations to run. The result is ignored if the call is rejected.
+type parser func(*call) command.Task
+
+// shape is what the commands in a table share: the type of collection, and the positions of the keys.
+type shape struct {
+	valueType coord.ValueType
+	keys      command.Keys
+}
+
+// shapesOf returns the shapes of the commands with one key, with two keys, and with a count of keys before the keys.
+func shapesOf(t coord.ValueType) (one, two, inputs shape) {
+	return shape{t, command.Keys{First: 1, Last: 1}},
+		shape{t, command.Keys{First: 1, Last: 2}},
+		shape{t, command.Keys{Count: 1}}
+}
+
+// reads returns a command that changes no key.
+func (s shape) reads(name string, arity int, parse parser) command.Command {
+	return command.Command{Name: name, Arity: arity, Keys: s.keys, Flags: command.ReadOnly,
+		Parser: func(env command.Env, args [][]byte) command.Task {
+			c := call{env: env, args: args, valueType: s.valueType}
 			task := parse(&c)
 			if c.rejection != "" {
 				return command.BadArguments(c.rejection)
 			}
 			return task
-		}
-	}
+		}}
+}
+
+// writes returns a command that may change its keys.
+func (s shape) writes(name string, arity int, parse parser) command.Command {
+	c := s.reads(name, arity, parse)
+	c.Flags = command.Write
+	return c
 }
 
 // require rejects the command with an error reply unless condition holds, and returns condition.
@@ -44,8 +66,10 @@ func (c *call) require(condition bool, rejection string) bool {
 	return condition
 }
 
-func (c *call) requireArity(condition bool) bool {
-	return condition || c.require(false, command.ArityError(c.name()))
+func (c *call) requireArity(condition bool) {
+	if !condition {
+		c.require(false, command.ArityError(c.name()))
+	}
 }
 
 // postpone clears and returns the error about an invalid argument, so that a command can report WRONGTYPE first.

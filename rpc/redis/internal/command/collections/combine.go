@@ -76,7 +76,7 @@ func (c *combination) inputs(vs *values) []input {
 		if vs.keys.Get(key).Type == coord.TypeSet {
 			t = coord.TypeSet
 		}
-		inputs[i] = (input{vs.openAs(t, key), 1})
+		inputs[i] = input{vs.openAs(t, key), 1}
 		if c.weights != nil {
 			inputs[i].weight = c.weights[i]
 		}
@@ -138,8 +138,6 @@ func (o operator) parseSetsStore(c *call) command.Task {
 	return c.multiKey(sets.keys, to, func(vs *values) resp.Reply { return vs.overwrite(to[0], sets.members(vs)) })
 }
 
-const negativeLimitError = "ERR LIMIT can't be negative"
-
 // countUpTo returns the reply of SINTERCARD and ZINTERCARD. A limit of 0 means no limit.
 func countUpTo(members []member, limit int64) resp.Reply {
 	return resp.Integer(min(int64(len(members)), cmp.Or(limit, math.MaxInt64)))
@@ -150,10 +148,8 @@ func parseSInterCard(c *call) command.Task {
 	if !c.require(n > 0 && n <= int64(len(c.args)-2), "ERR Number of keys can't be greater than number of args") {
 		return command.Task{}
 	}
-	sets, limit := combination{operator: intersection, keys: c.keys(2, 2+int(n))}, int64(0)
-	for i := 2 + int(n); c.has(i) && c.require(c.is(i, "limit") && c.has(i+1), command.SyntaxError); i += 2 {
-		limit = c.atLeast(i+1, 0, negativeLimitError)
-	}
+	sets := combination{operator: intersection, keys: c.keys(2, 2+int(n))}
+	_, limit := c.combineOptions(2+int(n), &sets, counted)
 	return c.multiKey(sets.keys, nil, func(vs *values) resp.Reply { return countUpTo(sets.members(vs), limit) })
 }
 
@@ -167,7 +163,7 @@ const (
 )
 
 // combineSorted returns the parser of ZUNION, ZINTER, ZDIFF, their STORE forms or ZINTERCARD.
-func combineSorted(o operator, out output) func(*call) command.Task {
+func combineSorted(o operator, out output) parser {
 	return func(c *call) command.Task {
 		from := 2
 		if out == stored {
@@ -218,7 +214,7 @@ func (c *call) combineOptions(from int, sets *combination, out output) (withScor
 			}
 		case out == counted && c.is(i, "limit") && c.has(i+1):
 			i++
-			limit = c.atLeast(i, 0, negativeLimitError)
+			limit = c.atLeast(i, 0, "ERR LIMIT can't be negative")
 		default:
 			withScores = c.require(out == listed && c.is(i, "withscores"), command.SyntaxError)
 		}

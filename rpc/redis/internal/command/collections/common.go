@@ -11,7 +11,7 @@ func parseLength(c *call) command.Task {
 }
 
 // lookUp returns the parser of a command like HGET or SISMEMBER, which looks up one member. The function p makes the reply.
-func lookUp(p part) func(*call) command.Task {
+func lookUp(p part) parser {
 	return func(c *call) command.Task {
 		name := c.env.Own(c.args[2])
 		return c.read(func(v *value) resp.Reply { return p(v.find(name)) })
@@ -19,7 +19,7 @@ func lookUp(p part) func(*call) command.Task {
 }
 
 // lookUpEach returns the parser of a command like HMGET, which looks up several members. The function p makes each reply.
-func lookUpEach(p part) func(*call) command.Task {
+func lookUpEach(p part) parser {
 	return func(c *call) command.Task {
 		wanted := c.own(2)
 		return c.read(func(v *value) resp.Reply {
@@ -33,7 +33,7 @@ func lookUpEach(p part) func(*call) command.Task {
 }
 
 // listAll returns the parser of a command like HGETALL, which replies with the names or values of all members.
-func listAll(reply func(...resp.Reply) resp.Reply, which ...part) func(*call) command.Task {
+func listAll(reply func(...resp.Reply) resp.Reply, which ...part) parser {
 	return func(c *call) command.Task {
 		return c.read(func(v *value) resp.Reply { return reply(parts(v.ordered(), which...)...) })
 	}
@@ -57,7 +57,7 @@ func parseRemove(c *call) command.Task {
 func (c *call) keyCount() int64 { return c.atLeast(1, 1, "ERR numkeys should be greater than 0") }
 
 // popFirst returns the parser of LMPOP or ZMPOP. frontWord and backWord are the options for the ends, such as MIN and MAX.
-func popFirst(frontWord, backWord string, item part) func(*call) command.Task {
+func popFirst(frontWord, backWord string, item part) parser {
 	return func(c *call) command.Task {
 		n := c.keyCount()
 		if !c.require(n > 0 && n <= int64(len(c.args)-3), command.SyntaxError) {

@@ -18,9 +18,3 @@ func Families() []command.Family {
 		{Name: "list", Commands: listCommands()},
 	}
 }
-
-// These constants abbreviate the flags in the tables of commands.
-const (
-	reads  = command.ReadOnly
-	writes = command.Write
-)

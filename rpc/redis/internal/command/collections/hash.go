@@ -12,33 +12,27 @@ import (
 )
 
 func hashCommands() []command.Command {
-	hash, one := parsersOf(coord.TypeHash), command.Keys{First: 1, Last: 1}
+	one, _, _ := shapesOf(coord.TypeHash)
 	return []command.Command{
-		{Name: "hset", Arity: -4, Keys: one, Flags: writes, Parser: hash(setFields(count))},
-		{
-			Name: "hmset", Arity: -4, Keys: one, Flags: writes,
-			Parser: hash(setFields(func(int) resp.Reply { return resp.OK() })),
-		},
-		{Name: "hsetnx", Arity: 4, Keys: one, Flags: writes, Parser: hash(parseHSetNX)},
-		{Name: "hincrby", Arity: 4, Keys: one, Flags: writes, Parser: hash(parseHIncrBy)},
-		{Name: "hincrbyfloat", Arity: 4, Keys: one, Flags: writes, Parser: hash(parseHIncrByFloat)},
-		{Name: "hdel", Arity: -3, Keys: one, Flags: writes, Parser: hash(parseRemove)},
-		{Name: "hgetdel", Arity: -5, Keys: one, Flags: writes, Parser: hash(parseHGetDel)},
+		one.writes("hset", -4, setFields(count)),
+		one.writes("hmset", -4, setFields(func(int) resp.Reply { return resp.OK() })),
+		one.writes("hsetnx", 4, parseHSetNX),
+		one.writes("hincrby", 4, parseHIncrBy),
+		one.writes("hincrbyfloat", 4, parseHIncrByFloat),
+		one.writes("hdel", -3, parseRemove),
+		one.writes("hgetdel", -5, parseHGetDel),
 
-		{Name: "hget", Arity: 3, Keys: one, Flags: reads, Parser: hash(lookUp(valueOf))},
-		{Name: "hmget", Arity: -3, Keys: one, Flags: reads, Parser: hash(lookUpEach(valueOf))},
-		{Name: "hexists", Arity: 3, Keys: one, Flags: reads, Parser: hash(lookUp(existence))},
-		{Name: "hstrlen", Arity: 3, Keys: one, Flags: reads, Parser: hash(lookUp(valueLength))},
-		{Name: "hlen", Arity: 2, Keys: one, Flags: reads, Parser: hash(parseLength)},
-		{Name: "hkeys", Arity: 2, Keys: one, Flags: reads, Parser: hash(listAll(resp.Array, nameOf))},
-		{Name: "hvals", Arity: 2, Keys: one, Flags: reads, Parser: hash(listAll(resp.Array, valueOf))},
-		{Name: "hgetall", Arity: 2, Keys: one, Flags: reads, Parser: hash(listAll(resp.Map, nameOf, valueOf)),
-			Differs: "The fields are in the order in which they were added. Redis keeps that order only in a small hash."},
-		{
-			Name: "hrandfield", Arity: -2, Keys: one, Flags: reads,
-			Parser: hash(sample("withvalues", valueOf)), Differs: randomDiffers,
-		},
-		{Name: "hscan", Arity: -3, Keys: one, Flags: reads, Parser: hash(scan(nameOf, valueOf)), Differs: scanDiffers},
+		one.reads("hget", 3, lookUp(valueOf)),
+		one.reads("hmget", -3, lookUpEach(valueOf)),
+		one.reads("hexists", 3, lookUp(existence)),
+		one.reads("hstrlen", 3, lookUp(valueLength)),
+		one.reads("hlen", 2, parseLength),
+		one.reads("hkeys", 2, listAll(resp.Array, nameOf)),
+		one.reads("hvals", 2, listAll(resp.Array, valueOf)),
+		one.reads("hgetall", 2, listAll(resp.Map, nameOf, valueOf)).
+			Except("The fields are in the order in which they were added. Redis keeps that order only in a small hash."),
+		one.reads("hrandfield", -2, sample("withvalues", valueOf)).Except(randomDiffers),
+		one.reads("hscan", -3, scan(nameOf, valueOf)).Except(scanDiffers),
 	}
 }
 
@@ -50,7 +44,7 @@ func valueLength(m *member) resp.Reply {
 }
 
 // setFields returns the parser of HSET or HMSET.
-func setFields(reply func(added int) resp.Reply) func(*call) command.Task {
+func setFields(reply func(added int) resp.Reply) parser {
 	return func(c *call) command.Task {
 		c.requireArity(len(c.args)%2 == 0)
 		pairs := c.own(2)
@@ -66,9 +60,7 @@ func setFields(reply func(added int) resp.Reply) func(*call) command.Task {
 func parseHSetNX(c *call) command.Task {
 	pair := c.own(2)
 	return c.write(func(v *value) resp.Reply {
-		if v.find(pair[0]) == nil {
-			v.add(member{Name: pair[0], Value: pair[1]})
-		}
+		v.addNew(member{Name: pair[0], Value: pair[1]})
 		return resp.Boolean(v.changed)
 	})
 }

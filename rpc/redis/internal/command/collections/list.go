@@ -10,33 +10,27 @@ import (
 )
 
 func listCommands() []command.Command {
-	list, one, two := parsersOf(coord.TypeList), command.Keys{First: 1, Last: 1}, command.Keys{First: 1, Last: 2}
+	one, two, inputs := shapesOf(coord.TypeList)
 	return []command.Command{
-		{Name: "lpush", Arity: -3, Keys: one, Flags: writes, Parser: list(pushing{to: front, creates: true}.parse)},
-		{Name: "rpush", Arity: -3, Keys: one, Flags: writes, Parser: list(pushing{to: back, creates: true}.parse)},
-		{Name: "lpushx", Arity: -3, Keys: one, Flags: writes, Parser: list(pushing{to: front}.parse)},
-		{Name: "rpushx", Arity: -3, Keys: one, Flags: writes, Parser: list(pushing{to: back}.parse)},
-		{Name: "linsert", Arity: 5, Keys: one, Flags: writes, Parser: list(parseLInsert)},
-		{Name: "lset", Arity: 4, Keys: one, Flags: writes, Parser: list(parseLSet),
-			Differs: "An index beyond 32 bits is out of range. Redis may ignore its upper bits."},
-		{Name: "lpop", Arity: -2, Keys: one, Flags: writes, Parser: list(popItems(front))},
-		{Name: "rpop", Arity: -2, Keys: one, Flags: writes, Parser: list(popItems(back))},
-		{
-			Name: "lmpop", Arity: -4, Keys: command.Keys{Count: 1}, Flags: writes,
-			Parser: list(popFirst("left", "right", nameOf)),
-		},
-		{Name: "lrem", Arity: 4, Keys: one, Flags: writes, Parser: list(parseLRem)},
-		{Name: "ltrim", Arity: 4, Keys: one, Flags: writes, Parser: list(parseLTrim)},
-		{Name: "lmove", Arity: 5, Keys: two, Flags: writes, Parser: list(parseLMove)},
-		{
-			Name: "rpoplpush", Arity: 3, Keys: two, Flags: writes,
-			Parser: list(func(c *call) command.Task { return c.move(back, front) }),
-		},
+		one.writes("lpush", -3, pushing{to: front, creates: true}.parse),
+		one.writes("rpush", -3, pushing{to: back, creates: true}.parse),
+		one.writes("lpushx", -3, pushing{to: front}.parse),
+		one.writes("rpushx", -3, pushing{to: back}.parse),
+		one.writes("linsert", 5, parseLInsert),
+		one.writes("lset", 4, parseLSet).
+			Except("An index beyond 32 bits is out of range. Redis may ignore its upper bits."),
+		one.writes("lpop", -2, front.parsePop),
+		one.writes("rpop", -2, back.parsePop),
+		inputs.writes("lmpop", -4, popFirst("left", "right", nameOf)),
+		one.writes("lrem", 4, parseLRem),
+		one.writes("ltrim", 4, parseLTrim),
+		two.writes("lmove", 5, parseLMove),
+		two.writes("rpoplpush", 3, func(c *call) command.Task { return c.move(back, front) }),
 
-		{Name: "llen", Arity: 2, Keys: one, Flags: reads, Parser: list(parseLength)},
-		{Name: "lindex", Arity: 3, Keys: one, Flags: reads, Parser: list(parseLIndex)},
-		{Name: "lrange", Arity: 4, Keys: one, Flags: reads, Parser: list(parseLRange)},
-		{Name: "lpos", Arity: -3, Keys: one, Flags: reads, Parser: list(parseLPos)},
+		one.reads("llen", 2, parseLength),
+		one.reads("lindex", 3, parseLIndex),
+		one.reads("lrange", 4, parseLRange),
+		one.reads("lpos", -3, parseLPos),
 	}
 }
 
@@ -128,21 +122,19 @@ func parseLSet(c *call) command.Task {
 	})
 }
 
-// popItems returns the parser of LPOP or RPOP.
-func popItems(from end) func(*call) command.Task {
-	return func(c *call) command.Task {
-		c.requireArity(!c.has(3))
-		n, many := c.optionalCount(2)
-		return c.shrink(func(v *value) resp.Reply {
-			switch {
-			case !many:
-				return nameOf(first(v.pop(1, from)))
-			case len(v.members) == 0:
-				return resp.NullArray()
-			}
-			return names(v.pop(n, from))
-		})
-	}
+// parsePop is the parser of LPOP and RPOP.
+func (from end) parsePop(c *call) command.Task {
+	c.requireArity(!c.has(3))
+	n, many := c.optionalCount(2)
+	return c.shrink(func(v *value) resp.Reply {
+		switch {
+		case !many:
+			return nameOf(first(v.pop(1, from)))
+		case len(v.members) == 0:
+			return resp.NullArray()
+		}
+		return names(v.pop(n, from))
+	})
 }
 
 func parseLMove(c *call) command.Task {
@@ -198,14 +190,6 @@ func (v *value) indexesOf(item []byte, from end, most int64) (indexes []int) {
 	return indexes
 }
 
-// atMost returns the first n indexes, or all if n is 0.
-func atMost(indexes []int, n int64) []int {
-	if n > 0 && n < int64(len(indexes)) {
-		return indexes[:n]
-	}
-	return indexes
-}
-
 func parseLRem(c *call) command.Task {
 	n, item := c.signedCount(2), c.env.Own(c.args[3])
 	return c.shrink(func(v *value) resp.Reply {
@@ -230,8 +214,9 @@ func parseLPos(c *call) command.Task {
 	return c.read(func(v *value) resp.Reply {
 		indexes, found := v.indexesOf(item, from, 0), []resp.Reply{}
 		skipped := min(max(rank, -rank)-1, int64(len(indexes)))
-		for _, i := range atMost(indexes[skipped:], most) {
-			if examined == 0 || int64(v.countFrom(from, i)) < examined {
+		for _, i := range indexes[skipped:] {
+			full := most > 0 && int64(len(found)) == most
+			if !full && (examined == 0 || int64(v.countFrom(from, i)) < examined) {
 				found = append(found, count(i))
 			}
 		}

@@ -47,7 +47,7 @@ func (v *value) at(positions []int) []member {
 
 // sample returns the parser of HRANDFIELD, SRANDMEMBER or ZRANDMEMBER. If the client gives the option,
 // such as WITHSCORES, the reply also has each member's value or score, which the function second extracts.
-func sample(option string, second part) func(*call) command.Task {
+func sample(option string, second part) parser {
 	return func(c *call) command.Task {
 		seed := c.env.Seed()
 		if !c.has(2) {

@@ -56,4 +56,4 @@ func first(members []member) *member {
 	return &members[0]
 }
 
-func count(n int) resp.Reply { return resp.Integer(int64(n)) }
+func count(n int) resp.Reply { return resp.Integer(n) }

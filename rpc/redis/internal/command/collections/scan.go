@@ -20,10 +20,10 @@ const (
 )
 
 // scan returns the parser of HSCAN, SSCAN or ZSCAN. The argument chooses among each member's name, value and score.
-func scan(which ...part) func(*call) command.Task {
+func scan(which ...part) parser {
 	return func(c *call) command.Task {
-		if _, err := strconv.ParseUint(string(c.args[2]), 10, 64); !c.require(err == nil, "ERR invalid cursor") {
-			return command.Task{}
+		if _, err := strconv.ParseUint(string(c.args[2]), 10, 64); err != nil {
+			return command.BadArguments("ERR invalid cursor")
 		}
 		text, shown := []byte("*"), which
 		for i := 3; c.has(i); i++ {

@@ -7,28 +7,29 @@ import (
 )
 
 func setCommands() []command.Command {
-	set, one, all := parsersOf(coord.TypeSet), command.Keys{First: 1, Last: 1}, command.Keys{First: 1, Last: -1}
+	one, two, inputs := shapesOf(coord.TypeSet)
+	all := shape{coord.TypeSet, command.Keys{First: 1, Last: -1}}
 	return []command.Command{
-		{Name: "sadd", Arity: -3, Keys: one, Flags: writes, Parser: set(parseSAdd)},
-		{Name: "srem", Arity: -3, Keys: one, Flags: writes, Parser: set(parseRemove)},
-		{Name: "spop", Arity: -2, Keys: one, Flags: writes, Parser: set(parseSPop)},
-		{Name: "smove", Arity: 4, Keys: command.Keys{First: 1, Last: 2}, Flags: writes, Parser: set(parseSMove)},
+		one.writes("sadd", -3, parseSAdd),
+		one.writes("srem", -3, parseRemove),
+		one.writes("spop", -2, parseSPop),
+		two.writes("smove", 4, parseSMove),
 
-		{Name: "scard", Arity: 2, Keys: one, Flags: reads, Parser: set(parseLength)},
-		{Name: "sismember", Arity: 3, Keys: one, Flags: reads, Parser: set(lookUp(existence))},
-		{Name: "smismember", Arity: -3, Keys: one, Flags: reads, Parser: set(lookUpEach(existence))},
-		{Name: "smembers", Arity: 2, Keys: one, Flags: reads, Parser: set(listAll(resp.Set, nameOf)),
-			Differs: "The order, which Redis does not promise, may be another one."},
-		{Name: "srandmember", Arity: -2, Keys: one, Flags: reads, Parser: set(sample("", nil)), Differs: randomDiffers},
-		{Name: "sscan", Arity: -3, Keys: one, Flags: reads, Parser: set(scan(nameOf)), Differs: scanDiffers},
+		one.reads("scard", 2, parseLength),
+		one.reads("sismember", 3, lookUp(existence)),
+		one.reads("smismember", -3, lookUpEach(existence)),
+		one.reads("smembers", 2, listAll(resp.Set, nameOf)).
+			Except("The order, which Redis does not promise, may be another one."),
+		one.reads("srandmember", -2, sample("", nil)).Except(randomDiffers),
+		one.reads("sscan", -3, scan(nameOf)).Except(scanDiffers),
 
-		{Name: "sunion", Arity: -2, Keys: all, Flags: reads, Parser: set(union.parseSets)},
-		{Name: "sinter", Arity: -2, Keys: all, Flags: reads, Parser: set(intersection.parseSets)},
-		{Name: "sdiff", Arity: -2, Keys: all, Flags: reads, Parser: set(difference.parseSets)},
-		{Name: "sunionstore", Arity: -3, Keys: all, Flags: writes, Parser: set(union.parseSetsStore)},
-		{Name: "sinterstore", Arity: -3, Keys: all, Flags: writes, Parser: set(intersection.parseSetsStore)},
-		{Name: "sdiffstore", Arity: -3, Keys: all, Flags: writes, Parser: set(difference.parseSetsStore)},
-		{Name: "sintercard", Arity: -3, Keys: command.Keys{Count: 1}, Flags: reads, Parser: set(parseSInterCard)},
+		all.reads("sunion", -2, union.parseSets),
+		all.reads("sinter", -2, intersection.parseSets),
+		all.reads("sdiff", -2, difference.parseSets),
+		all.writes("sunionstore", -3, union.parseSetsStore),
+		all.writes("sinterstore", -3, intersection.parseSetsStore),
+		all.writes("sdiffstore", -3, difference.parseSetsStore),
+		inputs.reads("sintercard", -3, parseSInterCard),
 	}
 }
 
@@ -36,9 +37,7 @@ func parseSAdd(c *call) command.Task {
 	added := c.own(2)
 	return c.write(func(v *value) resp.Reply {
 		for _, name := range added {
-			if v.find(name) == nil {
-				v.add(member{Name: name})
-			}
+			v.addNew(member{Name: name})
 		}
 		return count(len(v.members) - v.found)
 	})
@@ -54,9 +53,7 @@ func parseSMove(c *call) command.Task {
 		to, i := vs.open(keys[1]), from.position(name)
 		if i >= 0 && from != to && !vs.failure.IsError() {
 			from.remove(i)
-			if to.find(name) == nil {
-				to.add(member{Name: name})
-			}
+			to.addNew(member{Name: name})
 		}
 		return resp.Boolean(i >= 0)
 	})

@@ -9,69 +9,45 @@ import (
 )
 
 func sortedSetCommands() []command.Command {
-	zset, one := parsersOf(coord.TypeSortedSet), command.Keys{First: 1, Last: 1}
-	inputs, outputAndInputs := command.Keys{Count: 1}, command.Keys{First: 1, Last: 1, Count: 2}
+	one, two, inputs := shapesOf(coord.TypeSortedSet)
+	outputAndInputs := shape{coord.TypeSortedSet, command.Keys{First: 1, Last: 1, Count: 2}}
 	return []command.Command{
-		{Name: "zadd", Arity: -4, Keys: one, Flags: writes, Parser: zset(addScores(addition{}))},
-		{Name: "zincrby", Arity: 4, Keys: one, Flags: writes, Parser: zset(addScores(addition{increment: true}))},
-		{Name: "zrem", Arity: -3, Keys: one, Flags: writes, Parser: zset(parseRemove)},
-		{Name: "zremrangebyrank", Arity: 4, Keys: one, Flags: writes, Parser: zset(byRank.parseRemove)},
-		{Name: "zremrangebyscore", Arity: 4, Keys: one, Flags: writes, Parser: zset(byScore.parseRemove)},
-		{Name: "zremrangebylex", Arity: 4, Keys: one, Flags: writes, Parser: zset(byName.parseRemove)},
-		{Name: "zpopmin", Arity: -2, Keys: one, Flags: writes, Parser: zset(popScores(front))},
-		{Name: "zpopmax", Arity: -2, Keys: one, Flags: writes, Parser: zset(popScores(back))},
-		{Name: "zmpop", Arity: -4, Keys: inputs, Flags: writes, Parser: zset(popFirst("min", "max", nameAndScore))},
+		one.writes("zadd", -4, addition{}.parse),
+		one.writes("zincrby", 4, addition{increment: true}.parse),
+		one.writes("zrem", -3, parseRemove),
+		one.writes("zremrangebyrank", 4, byRank.parseRemove),
+		one.writes("zremrangebyscore", 4, byScore.parseRemove),
+		one.writes("zremrangebylex", 4, byName.parseRemove),
+		one.writes("zpopmin", -2, front.parseZPop),
+		one.writes("zpopmax", -2, back.parseZPop),
+		inputs.writes("zmpop", -4, popFirst("min", "max", nameAndScore)),
 
-		{Name: "zcard", Arity: 2, Keys: one, Flags: reads, Parser: zset(parseLength)},
-		{Name: "zscore", Arity: 3, Keys: one, Flags: reads, Parser: zset(lookUp(scoreOf)),
-			Differs: "All commands print the shortest digits of a score. For about one in a hundred long numbers, Redis prints other digits that mean the same. A score of -0 is stored as 0; Redis keeps the sign in a large set."},
-		{Name: "zmscore", Arity: -3, Keys: one, Flags: reads, Parser: zset(lookUpEach(scoreOf))},
-		{Name: "zrank", Arity: -3, Keys: one, Flags: reads, Parser: zset(rankFrom(front))},
-		{Name: "zrevrank", Arity: -3, Keys: one, Flags: reads, Parser: zset(rankFrom(back))},
-		{Name: "zcount", Arity: 4, Keys: one, Flags: reads, Parser: zset(byScore.parseCount)},
-		{Name: "zlexcount", Arity: 4, Keys: one, Flags: reads, Parser: zset(byName.parseCount)},
-		{
-			Name: "zrandmember", Arity: -2, Keys: one, Flags: reads,
-			Parser: zset(sample("withscores", scoreOf)), Differs: randomDiffers,
-		},
-		{
-			Name: "zscan", Arity: -3, Keys: one, Flags: reads,
-			Parser: zset(scan(nameOf, scoreText)), Differs: scanDiffers,
-		},
+		one.reads("zcard", 2, parseLength),
+		one.reads("zscore", 3, lookUp(scoreOf)).
+			Except("All commands print the shortest digits of a score. For about one in a hundred long numbers, Redis prints other digits that mean the same. A score of -0 is stored as 0; Redis keeps the sign in a large set."),
+		one.reads("zmscore", -3, lookUpEach(scoreOf)),
+		one.reads("zrank", -3, front.parseRank),
+		one.reads("zrevrank", -3, back.parseRank),
+		one.reads("zcount", 4, byScore.parseCount),
+		one.reads("zlexcount", 4, byName.parseCount),
+		one.reads("zrandmember", -2, sample("withscores", scoreOf)).Except(randomDiffers),
+		one.reads("zscan", -3, scan(nameOf, scoreText)).Except(scanDiffers),
 
-		{Name: "zrange", Arity: -4, Keys: one, Flags: reads, Parser: zset(query{general: true}.parse)},
-		{Name: "zrevrange", Arity: -4, Keys: one, Flags: reads, Parser: zset(query{reverse: true}.parse)},
-		{Name: "zrangebyscore", Arity: -4, Keys: one, Flags: reads, Parser: zset(query{by: byScore}.parse)},
-		{
-			Name: "zrevrangebyscore", Arity: -4, Keys: one, Flags: reads,
-			Parser: zset(query{by: byScore, reverse: true}.parse),
-		},
-		{Name: "zrangebylex", Arity: -4, Keys: one, Flags: reads, Parser: zset(query{by: byName}.parse)},
-		{
-			Name: "zrevrangebylex", Arity: -4, Keys: one, Flags: reads,
-			Parser: zset(query{by: byName, reverse: true}.parse),
-		},
-		{
-			Name: "zrangestore", Arity: -5, Keys: command.Keys{First: 1, Last: 2},
-			Flags: writes, Parser: zset(parseZRangeStore),
-		},
+		one.reads("zrange", -4, query{general: true}.parse),
+		one.reads("zrevrange", -4, query{reverse: true}.parse),
+		one.reads("zrangebyscore", -4, query{by: byScore}.parse),
+		one.reads("zrevrangebyscore", -4, query{by: byScore, reverse: true}.parse),
+		one.reads("zrangebylex", -4, query{by: byName}.parse),
+		one.reads("zrevrangebylex", -4, query{by: byName, reverse: true}.parse),
+		two.writes("zrangestore", -5, parseZRangeStore),
 
-		{Name: "zunion", Arity: -3, Keys: inputs, Flags: reads, Parser: zset(combineSorted(union, listed))},
-		{Name: "zinter", Arity: -3, Keys: inputs, Flags: reads, Parser: zset(combineSorted(intersection, listed))},
-		{Name: "zdiff", Arity: -3, Keys: inputs, Flags: reads, Parser: zset(combineSorted(difference, listed))},
-		{
-			Name: "zunionstore", Arity: -4, Keys: outputAndInputs, Flags: writes,
-			Parser: zset(combineSorted(union, stored)),
-		},
-		{
-			Name: "zinterstore", Arity: -4, Keys: outputAndInputs, Flags: writes,
-			Parser: zset(combineSorted(intersection, stored)),
-		},
-		{
-			Name: "zdiffstore", Arity: -4, Keys: outputAndInputs, Flags: writes,
-			Parser: zset(combineSorted(difference, stored)),
-		},
-		{Name: "zintercard", Arity: -3, Keys: inputs, Flags: reads, Parser: zset(combineSorted(intersection, counted))},
+		inputs.reads("zunion", -3, combineSorted(union, listed)),
+		inputs.reads("zinter", -3, combineSorted(intersection, listed)),
+		inputs.reads("zdiff", -3, combineSorted(difference, listed)),
+		outputAndInputs.writes("zunionstore", -4, combineSorted(union, stored)),
+		outputAndInputs.writes("zinterstore", -4, combineSorted(intersection, stored)),
+		outputAndInputs.writes("zdiffstore", -4, combineSorted(difference, stored)),
+		inputs.reads("zintercard", -3, combineSorted(intersection, counted)),
 	}
 }
 
@@ -84,8 +60,8 @@ type addition struct {
 	onlyNew, onlyOld, onlyGreater, onlyLess, countChanged, increment bool
 }
 
-// parse reads the options of ZADD, such as NX, and returns the position of the first score among the arguments.
-func (a *addition) parse(c *call) int {
+// read reads the options of ZADD, such as NX, and returns the position of the first score among the arguments.
+func (a *addition) read(c *call) int {
 	for i := 2; ; i++ {
 		switch {
 		case c.is(i, "nx"):
@@ -111,18 +87,15 @@ func (a *addition) parse(c *call) int {
 	}
 }
 
-// addScores returns the parser of ZADD or ZINCRBY.
-func addScores(implied addition) func(*call) command.Task {
-	return func(c *call) command.Task {
-		a := implied
-		from := a.parse(c)
-		pairs := c.own(from)
-		members := make([]member, len(pairs)/2)
-		for i := range members {
-			members[i] = member{Name: pairs[2*i+1], Score: c.score(from+2*i, command.NotFloatError)}
-		}
-		return c.write(func(v *value) resp.Reply { return a.apply(v, members) })
+// parse is the parser of ZADD and ZINCRBY, whose name implies the options in a.
+func (a addition) parse(c *call) command.Task {
+	from := a.read(c)
+	pairs := c.own(from)
+	members := make([]member, len(pairs)/2)
+	for i := range members {
+		members[i] = member{Name: pairs[2*i+1], Score: c.score(from+2*i, command.NotFloatError)}
 	}
+	return c.write(func(v *value) resp.Reply { return a.apply(v, members) })
 }
 
 func (a *addition) apply(v *value, members []member) resp.Reply {
@@ -177,38 +150,34 @@ func (a *addition) apply(v *value, members []member) resp.Reply {
 	return count(len(v.members) - v.found)
 }
 
-// popScores returns the parser of ZPOPMIN or ZPOPMAX.
-func popScores(from end) func(*call) command.Task {
-	return func(c *call) command.Task {
-		c.require(!c.has(3), command.SyntaxError)
-		n, many := c.optionalCount(2)
-		return c.shrink(func(v *value) resp.Reply {
-			items := parts(v.pop(n, from), nameOf, scoreOf)
-			if many {
-				return resp.Pairs(items...)
-			}
-			return resp.Array(items...)
-		})
-	}
+// parseZPop is the parser of ZPOPMIN and ZPOPMAX.
+func (from end) parseZPop(c *call) command.Task {
+	c.require(!c.has(3), command.SyntaxError)
+	n, many := c.optionalCount(2)
+	return c.shrink(func(v *value) resp.Reply {
+		items := parts(v.pop(n, from), nameOf, scoreOf)
+		if many {
+			return resp.Pairs(items...)
+		}
+		return resp.Array(items...)
+	})
 }
 
-// rankFrom returns the parser of ZRANK or ZREVRANK.
-func rankFrom(from end) func(*call) command.Task {
-	return func(c *call) command.Task {
-		name, withScore := c.env.Own(c.args[2]), c.has(3)
-		c.requireArity(!c.has(4))
-		c.require(!withScore || c.is(3, "withscore"), command.SyntaxError)
-		return c.read(func(v *value) resp.Reply {
-			switch i := v.position(name); {
-			case i < 0 && withScore:
-				return resp.NullArray()
-			case i < 0:
-				return resp.Null()
-			case withScore:
-				return resp.Array(count(v.countFrom(from, i)), scoreOf(&v.members[i]))
-			default:
-				return count(v.countFrom(from, i))
-			}
-		})
-	}
+// parseRank is the parser of ZRANK and ZREVRANK.
+func (from end) parseRank(c *call) command.Task {
+	name, withScore := c.env.Own(c.args[2]), c.has(3)
+	c.requireArity(!c.has(4))
+	c.require(!withScore || c.is(3, "withscore"), command.SyntaxError)
+	return c.read(func(v *value) resp.Reply {
+		switch i := v.position(name); {
+		case i < 0 && withScore:
+			return resp.NullArray()
+		case i < 0:
+			return resp.Null()
+		case withScore:
+			return resp.Array(count(v.countFrom(from, i)), scoreOf(&v.members[i]))
+		default:
+			return count(v.countFrom(from, i))
+		}
+	})
 }

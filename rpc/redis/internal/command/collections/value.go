@@ -144,6 +144,13 @@ func (v *value) add(m member) {
 	v.replace(append(v.members, m))
 }
 
+// addNew appends a member to a hash or a set, unless the name is taken.
+func (v *value) addNew(m member) {
+	if v.find(m.Name) == nil {
+		v.add(m)
+	}
+}
+
 // put adds m to a hash, or replaces the value of the field.
 func (v *value) put(m member) {
 	if old := v.find(m.Name); old != nil {

@@ -45,14 +45,6 @@ func (c *call) hasSameScript(other *call) bool { return c.script == other.script
 // errFirstKey ends a script's trial run, which has no access to data, at the first command with a key.
 var errFirstKey = errors.New("the script has reached a key")
 
-// probe runs the script without data, to find the first keys that the script uses. If the script reaches a command
-// with keys, err is errFirstKey, and the result first has that command's keys.
-func (c *call) probe(now time.Time, budget lua.Budget) (first command.MultiKey, err error) {
-	h := c.newHost(now)
-	_, err = c.script.Run(&c.input, h, &lua.Account{Limit: budget})
-	return h.touched, err
-}
-
 // host executes the Redis commands that one execution of a script calls, and implements script.Host and command.Env.
 type host struct {
 	*call

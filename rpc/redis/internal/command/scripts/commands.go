@@ -58,8 +58,13 @@ func NewRunner(off bool) *Runner {
 	return &Runner{off: off, cache: newCache(tenantCacheBytes, cacheBytes)}
 }
 
-// Count returns how many calls have had an outcome.
-func (r *Runner) Count(o Outcome) uint64 { return r.outcomes[o].Load() }
+// Outcomes returns how many calls have ended, by the name of the outcome.
+func (r *Runner) Outcomes() map[string]uint64 {
+	return map[string]uint64{
+		"ok": r.outcomes[Succeeded].Load(), "error": r.outcomes[Failed].Load(),
+		"bound_exceeded": r.outcomes[Exceeded].Load(), "noscript": r.outcomes[Unknown].Load(),
+	}
+}
 
 // Family returns the scripting commands.
 func (r *Runner) Family() command.Family {

@@ -69,9 +69,11 @@ func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 	r.calls, r.now = append(r.calls, c), now
 	r.names.add(c.db, c.input.Keys)
 	var first command.MultiKey
+	// probe runs the script without data, up to the first command with keys.
 	probe := func(budget lua.Budget) (cutShort bool) {
-		var err error
-		first, err = c.probe(now, budget)
+		h := c.newHost(now)
+		_, err := c.script.Run(&c.input, h, &lua.Account{Limit: budget})
+		first = h.touched
 		return err != nil && !errors.Is(err, errFirstKey)
 	}
 	if c.script.Costly.Load() || probe(cheapBudget()) {
@@ -98,7 +100,8 @@ func (r *Request) Task(m *command.MultiKey) command.Task {
 	case len(keys) > 0:
 		return command.OnKey(keys[0], r.onKey(keys[0]))
 	case len(r.calls) == 0: // Only a MULTI block without keys and scripts runs at once, bypassing the tenant's limits.
-		_, reply, finished := r.attempt(func(string) (coord.State, bool) { return coord.State{}, false }, r.now, false)
+		nothing := func(string) (coord.State, bool) { return coord.State{}, false }
+		_, reply, finished := r.attempt(coord.ReadView{Now: r.now, Get: nothing}, false)
 		if finished {
 			r.end(false)
 			return command.Replied(reply)
@@ -130,12 +133,12 @@ func (r *Request) onKey(key string) *command.Script {
 	cheap := r.cheap // The operation keeps its declared cost, even if the function runs again.
 	op := r.block.SingleKey(len(r.block.Writes) == 0 &&
 		r.readOnly(), func(found *coord.State, now time.Time) (coord.Mutation, resp.Reply) {
-		changes, reply, finished := r.attempt(func(name string) (coord.State, bool) {
+		changes, reply, finished := r.attempt(coord.ReadView{Now: now, Get: func(name string) (coord.State, bool) {
 			if name != key {
 				return coord.State{}, false
 			}
 			return *found, true
-		}, now, cheap)
+		}}, cheap)
 		if !finished || !r.hasRoom(reply.Size()) {
 			return command.Keep(resp.Status(unfinished))
 		}
@@ -165,15 +168,13 @@ func (r *Request) readOnly() bool {
 }
 
 // attempt runs the script or MULTI block once, within cheapBudget or smallBudget. The last result is false if the run
-// exceeded that budget, or needed a key that the function get does not have.
-func (r *Request) attempt(
-	get func(string) (coord.State, bool), now time.Time, cheap bool,
-) (map[string]coord.Mutation, resp.Reply, bool) {
+// exceeded that budget, or needed a key that the view does not have.
+func (r *Request) attempt(view coord.ReadView, cheap bool) (map[string]coord.Mutation, resp.Reply, bool) {
 	budget := smallBudget()
 	if cheap {
 		budget = cheapBudget()
 	}
-	changes, reply := r.execute(get, now, budget)
+	changes, reply := r.execute(view, budget)
 	r.long = !cheap && r.run.cutShort && len(r.run.missing) == 0
 	if cheap && r.run.cutShort {
 		r.cheap = false
@@ -182,17 +183,15 @@ func (r *Request) attempt(
 	return changes, reply, !r.run.cutShort && len(r.run.missing) == 0
 }
 
-func (r *Request) execute(
-	get func(string) (coord.State, bool), now time.Time, budget lua.Budget,
-) (map[string]coord.Mutation, resp.Reply) {
-	r.run = &run{names: &r.names, get: get, account: lua.Account{Limit: budget}, small: budget.Steps < fullSteps}
-	changes, reply := command.Atomically(r.run.fetch, now, r.budget, r.block.Run)
+func (r *Request) execute(view coord.ReadView, budget lua.Budget) (map[string]coord.Mutation, resp.Reply) {
+	r.run = &run{names: &r.names, get: view.Get, account: lua.Account{Limit: budget}, small: budget.Steps < fullSteps}
+	changes, reply := command.Atomically(r.run.fetch, view.Now, r.budget, r.block.Run)
 	r.spent += r.run.account.Used.Steps
 	r.run.changes = changes
 	if len(r.run.missing) > 0 {
 		return nil, resp.Reply{}
 	}
-	return r.run.changes, reply
+	return changes, reply
 }
 
 // transaction returns the operation that runs the request as a transaction. The transaction declares the keys that
@@ -235,9 +234,8 @@ func (r *Request) transaction() command.Step {
 
 // transact implements coord.TransactionFunc.
 func (r *Request) transact(view coord.ReadView) (map[string]coord.Mutation, any, error) {
-	get, now := view.Get, view.Now
 	if r.cheap {
-		if changes, reply, _ := r.attempt(get, now, true); r.cheap {
+		if changes, reply, _ := r.attempt(view, true); r.cheap {
 			r.run.guess()
 			return changes, reply, r.hold(reply.Size())
 		}
@@ -247,7 +245,7 @@ func (r *Request) transact(view coord.ReadView) (map[string]coord.Mutation, any,
 		return nil, nil, err
 	}
 	if !r.long {
-		if changes, reply, _ := r.attempt(get, now, false); !r.long {
+		if changes, reply, _ := r.attempt(view, false); !r.long {
 			r.run.guess()
 			return changes, reply, r.hold(reply.Size())
 		}
@@ -259,7 +257,7 @@ func (r *Request) transact(view coord.ReadView) (map[string]coord.Mutation, any,
 	}
 	budget := fullBudget()
 	budget.Time = min(budget.Time, max(time.Until(r.budget.Deadline), 1))
-	changes, reply := r.execute(get, now, budget)
+	changes, reply := r.execute(view, budget)
 	r.run.guess()
 	return changes, reply, r.hold(reply.Size())
 }

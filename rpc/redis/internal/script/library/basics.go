@@ -10,6 +10,7 @@ import (
 
 func basics() fields {
 	pairsIterator, listIterator := lua.Native(next), lua.Native(nextInList)
+	noGarbage := func(c lua.Call) []lua.Value { return c.Return(0.0) }
 	return functions{
 		"assert": assert, "error": raise, "pcall": pcall, "xpcall": xpcall,
 		"select": selectValues, "unpack": unpack, "next": next,
@@ -25,8 +26,7 @@ func basics() fields {
 			c.Set(c.Table(1), c.Any(2), c.Any(3))
 			return c.Args[:1]
 		},
-		"collectgarbage": func(c lua.Call) []lua.Value { return c.Return(0.0) },
-		"gcinfo":         func(c lua.Call) []lua.Value { return c.Return(0.0) },
+		"collectgarbage": noGarbage, "gcinfo": noGarbage,
 	}.with(fields{"_VERSION": "Lua 5.1"})
 }
 

@@ -11,13 +11,13 @@ import (
 
 // bitLibrary is Lua BitOp: operations on signed integers of 32 bits.
 func bitLibrary() functions {
-	unary := func(f func(uint32) uint32) func(lua.Call) []lua.Value {
+	unary := func(f func(uint32) uint32) function {
 		return func(c lua.Call) []lua.Value { return c.Return(float64(int32(f(word(c, 1))))) }
 	}
-	shift := func(f func(x uint32, by int) uint32) func(lua.Call) []lua.Value {
+	shift := func(f func(x uint32, by int) uint32) function {
 		return func(c lua.Call) []lua.Value { return c.Return(float64(int32(f(word(c, 1), int(word(c, 2)%32))))) }
 	}
-	fold := func(f func(a, b uint32) uint32) func(lua.Call) []lua.Value {
+	fold := func(f func(a, b uint32) uint32) function {
 		return func(c lua.Call) []lua.Value {
 			x := word(c, 1)
 			for n := len(c.Args); n > 1; n-- {

@@ -145,10 +145,11 @@ func (d *directive) unsigned(u uint64) string {
 	case 'u':
 		return d.integer("", strconv.FormatUint(u, 10))
 	}
+	prefix := ""
 	if d.has("#") && u != 0 {
-		return d.inCase(d.integer("0x", strconv.FormatUint(u, 16)))
+		prefix = "0x"
 	}
-	return d.inCase(d.integer("", strconv.FormatUint(u, 16)))
+	return d.inCase(d.integer(prefix, strconv.FormatUint(u, 16)))
 }
 
 func (d *directive) float(f float64) string {

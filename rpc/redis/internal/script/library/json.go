@@ -3,6 +3,7 @@ package library
 import (
 	"fmt"
 	"math"
+	"strconv"
 	"strings"
 
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
@@ -23,7 +24,12 @@ const arrayMark = "__is_cjson_array"
 // jsonLibrary is Lua CJSON 2.1.0. The function find returns the settings of this instance of the library.
 func jsonLibrary(find func(*lua.Machine) *jsonSettings) fields {
 	all := functions{"new": newJSONLibrary}
-	add := func(name string, arguments int, f func(c lua.Call, s *jsonSettings) []lua.Value) {
+	// The numbers limit the arguments. A function with 0 needs exactly one argument.
+	for name, arguments := range map[string]int{
+		"encode": 0, "decode": 0, "encode_sparse_array": 3, "encode_max_depth": 1, "decode_max_depth": 1,
+		"encode_number_precision": 1, "encode_keep_buffer": 1, "encode_invalid_numbers": 1,
+		"decode_invalid_numbers": 1, "decode_array_with_array_mt": 1,
+	} {
 		all[name] = func(c lua.Call) []lua.Value {
 			s := find(c.Machine)
 			if !s.ready {
@@ -34,33 +40,41 @@ func jsonLibrary(find func(*lua.Machine) *jsonSettings) fields {
 			} else {
 				c.Check(len(c.Args) <= arguments, arguments+1, "found too many arguments")
 			}
-			return f(c, s)
+			return s.call(c, name)
 		}
 	}
-	number := func(name string, highest int, field func(*jsonSettings) *int) {
-		add(name, 1, func(c lua.Call, s *jsonSettings) []lua.Value {
-			return c.Return(setNumber(c, 1, field(s), 1, highest))
-		})
-	}
-	toggle := func(name string, field func(*jsonSettings) *lua.Value) {
-		add(name, 1, func(c lua.Call, s *jsonSettings) []lua.Value {
-			return c.Return(setSwitch(c, field(s), field(s) == &s.encodeInvalid))
-		})
-	}
-	add("encode", 0, encodeJSON)
-	add("decode", 0, decodeJSON)
-	add("encode_sparse_array", 3, func(c lua.Call, s *jsonSettings) []lua.Value {
+	return all.with(fields{"null": lua.Null{}, "_NAME": "cjson", "_VERSION": "2.1.0"})
+}
+
+// call runs the library's function with a name.
+func (s *jsonSettings) call(c lua.Call, name string) []lua.Value {
+	var result lua.Value
+	switch name {
+	case "encode":
+		e := jsonEncoder{c, s, c.NewBuffer()}
+		e.value(c.Args[0], 1)
+		result = e.out.String()
+	case "decode":
+		result = decodeJSON(c, s)
+	case "encode_sparse_array":
 		return c.Return(setSwitch(c, &s.convertSparse, false),
 			setNumber(c, 2, &s.sparseRatio, 0, math.MaxInt32), setNumber(c, 3, &s.sparseSafe, 0, math.MaxInt32))
-	})
-	number("encode_max_depth", math.MaxInt32, func(s *jsonSettings) *int { return &s.encodeDepth })
-	number("decode_max_depth", math.MaxInt32, func(s *jsonSettings) *int { return &s.decodeDepth })
-	number("encode_number_precision", 14, func(s *jsonSettings) *int { return &s.precision })
-	toggle("encode_keep_buffer", func(s *jsonSettings) *lua.Value { return &s.keepBuffer })
-	toggle("encode_invalid_numbers", func(s *jsonSettings) *lua.Value { return &s.encodeInvalid })
-	toggle("decode_invalid_numbers", func(s *jsonSettings) *lua.Value { return &s.decodeInvalid })
-	toggle("decode_array_with_array_mt", func(s *jsonSettings) *lua.Value { return &s.markArrays })
-	return all.with(fields{"null": lua.Null{}, "_NAME": "cjson", "_VERSION": "2.1.0"})
+	case "encode_max_depth":
+		result = setNumber(c, 1, &s.encodeDepth, 1, math.MaxInt32)
+	case "decode_max_depth":
+		result = setNumber(c, 1, &s.decodeDepth, 1, math.MaxInt32)
+	case "encode_number_precision":
+		result = setNumber(c, 1, &s.precision, 1, 14)
+	case "encode_keep_buffer":
+		result = setSwitch(c, &s.keepBuffer, false)
+	case "encode_invalid_numbers":
+		result = setSwitch(c, &s.encodeInvalid, true)
+	case "decode_invalid_numbers":
+		result = setSwitch(c, &s.decodeInvalid, false)
+	case "decode_array_with_array_mt":
+		result = setSwitch(c, &s.markArrays, false)
+	}
+	return c.Return(result)
 }
 
 func newJSONLibrary(c lua.Call) []lua.Value {
@@ -106,12 +120,6 @@ type jsonEncoder struct {
 	out *lua.Buffer
 }
 
-func encodeJSON(c lua.Call, s *jsonSettings) []lua.Value {
-	e := jsonEncoder{c, s, c.NewBuffer()}
-	e.value(c.Args[0], 1)
-	return c.Return(e.out.String())
-}
-
 func (e *jsonEncoder) reject(v lua.Value, why string) {
 	e.Fail("Cannot serialise %s: %s", lua.TypeName(v), why)
 }
@@ -121,11 +129,7 @@ func (e *jsonEncoder) value(v lua.Value, depth int) {
 	case nil, lua.Null:
 		e.out.Add("null")
 	case bool:
-		if v {
-			e.out.Add("true")
-		} else {
-			e.out.Add("false")
-		}
+		e.out.Add(strconv.FormatBool(v))
 	case float64:
 		e.number(v)
 	case string:

@@ -37,7 +37,7 @@ type jsonDecoder struct {
 	token lua.Value
 }
 
-func decodeJSON(c lua.Call, s *jsonSettings) []lua.Value {
+func decodeJSON(c lua.Call, s *jsonSettings) lua.Value {
 	d := jsonDecoder{Call: c, jsonSettings: s, data: c.String(1)}
 	if len(d.data) >= 2 && (d.data[0] == 0 || d.data[1] == 0) {
 		c.Fail("JSON parser does not support UTF-16 or UTF-32")
@@ -47,7 +47,7 @@ func decodeJSON(c lua.Call, s *jsonSettings) []lua.Value {
 	v := d.value(1)
 	d.next()
 	d.expect(tokenEnd, "the end")
-	return c.Return(v)
+	return v
 }
 
 func (d *jsonDecoder) expect(kind, what string) {

@@ -12,8 +12,11 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/script/lua"
 )
 
+// function is a Lua function that is written in Go.
+type function func(lua.Call) []lua.Value
+
 // functions are the functions of a library, by name.
-type functions map[string]func(lua.Call) []lua.Value
+type functions map[string]function
 
 type fields = map[string]lua.Value
 
@@ -21,8 +24,8 @@ type fields = map[string]lua.Value
 func (f functions) with(others fields) fields {
 	all := fields{}
 	maps.Copy(all, others)
-	for name, function := range f {
-		all[name] = lua.Native(function)
+	for name, native := range f {
+		all[name] = lua.Native(native)
 	}
 	return all
 }
@@ -47,11 +50,12 @@ func Environment(more map[string]lua.Value) *lua.Environment {
 // results collects a function's results when the number of results is not known in advance.
 type results struct {
 	lua.Call
-	values []lua.Value
+	values  []lua.Value
+	tooMany string // tooMany is the error for more results than Lua permits.
 }
 
-func (r *results) add(v lua.Value, tooMany string) {
-	r.CheckResults(len(r.values)+1, tooMany)
+func (r *results) add(v lua.Value) {
+	r.CheckResults(len(r.values)+1, r.tooMany)
 	r.Allocate(64)
 	r.values = append(r.values, v)
 }

@@ -33,7 +33,7 @@ func mathLibrary() fields {
 	return all.with(fields{"pi": math.Pi, "huge": math.Inf(1)})
 }
 
-func binary(f func(a, b float64) float64) func(lua.Call) []lua.Value {
+func binary(f func(a, b float64) float64) function {
 	return func(c lua.Call) []lua.Value {
 		second := c.Number(2) // The C implementation checks the second argument first.
 		c.Spend(8)
@@ -66,7 +66,7 @@ func modf(c lua.Call) []lua.Value {
 	return c.Return(whole, fraction)
 }
 
-func extreme(better func(a, b float64) bool) func(lua.Call) []lua.Value {
+func extreme(better func(a, b float64) bool) function {
 	return func(c lua.Call) []lua.Value {
 		best := c.Number(1)
 		for n := 2; n <= len(c.Args); n++ {

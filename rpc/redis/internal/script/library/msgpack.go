@@ -151,7 +151,7 @@ type unpacker struct {
 // are 0, all values are decoded. Otherwise the values are preceded by the next offset, or by -1 at the end of the input.
 func unpackMessages(c lua.Call, limit, offset int) []lua.Value {
 	const tooMany = "stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)"
-	data, found, all := c.String(1), results{Call: c}, limit == 0 && offset == 0
+	data, found, all := c.String(1), results{Call: c, tooMany: tooMany}, limit == 0 && offset == 0
 	if offset < 0 || limit < 0 {
 		c.Fail("Invalid request to unpack with offset of %d and limit of %d.", offset, len(data))
 	} else if offset > len(data) {
@@ -159,7 +159,7 @@ func unpackMessages(c lua.Call, limit, offset int) []lua.Value {
 	}
 	u := unpacker{c, data[offset:]}
 	for u.data != "" && (all || len(found.values) < limit) {
-		found.add(u.value(), tooMany)
+		found.add(u.value())
 	}
 	switch {
 	case all:

@@ -19,7 +19,7 @@ func stringLibrary() functions {
 	}
 }
 
-func rewriting(change func([]byte)) func(lua.Call) []lua.Value {
+func rewriting(change func([]byte)) function {
 	return func(c lua.Call) []lua.Value {
 		s := c.String(1)
 		c.Allocate(2 * len(s))

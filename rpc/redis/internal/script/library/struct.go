@@ -145,34 +145,34 @@ func packStruct(c lua.Call) []lua.Value {
 
 func unpackStruct(c lua.Call) []lua.Value {
 	const tooShort, tooMany = "data string too short", "stack overflow (too many results)"
-	l, data, at, found := newLayout(c), c.String(2), c.LongOr(3, 1)-1, results{Call: c}
+	l, data, at, found := newLayout(c), c.String(2), c.LongOr(3, 1)-1, results{Call: c, tooMany: tooMany}
 	c.Check(at != -1, 3, "offset must be 1 or greater")
 	for l.next() {
 		at += l.padding(at)
 		c.Check(at >= 0 && at <= len(data)-l.size, 2, tooShort)
 		switch l.option {
 		case 'f':
-			found.add(float64(math.Float32frombits(uint32(l.get(data[at:])))), tooMany)
+			found.add(float64(math.Float32frombits(uint32(l.get(data[at:])))))
 		case 'd':
-			found.add(math.Float64frombits(l.get(data[at:])), tooMany)
+			found.add(math.Float64frombits(l.get(data[at:])))
 		case 'B', 'H', 'L', 'T', 'I':
-			found.add(float64(l.get(data[at:])), tooMany)
+			found.add(float64(l.get(data[at:])))
 		case 'b', 'h', 'l', 'i':
 			unused := max(64-8*l.size, 0)
-			found.add(float64(int64(l.get(data[at:]))<<unused>>unused), tooMany)
+			found.add(float64(int64(l.get(data[at:])) << unused >> unused))
 		case 's':
 			text := lua.BeforeNUL(data[at:])
 			c.Spend(len(text) / lua.BytesPerStep)
 			if l.size = len(text) + 1; at+l.size > len(data) {
 				c.Fail("unfinished string in data")
 			}
-			found.add(text, tooMany)
+			found.add(text)
 		case 'c':
 			if l.size == 0 {
 				l.size = takeSize(&found)
 				c.Check(l.size >= 0 && l.size <= len(data)-at, 2, tooShort)
 			}
-			found.add(data[at:at+l.size], tooMany)
+			found.add(data[at : at+l.size])
 		}
 		at += l.size
 	}

@@ -125,15 +125,13 @@ func (c *compiler) enter() {
 
 func (c *compiler) leave() { c.level-- }
 
-// priced calls f, which compiles some code, and returns what running that code costs in Budget.Steps. The cost is not
+// priced compiles a node, and also returns what running the code costs in Budget.Steps. The cost is not
 // added to the enclosing statement.
-func (c *compiler) priced(f func()) int {
+func priced[Node, Code any](c *compiler, compile func(Node) Code, node Node) (compiled Code, steps int) {
 	before := c.steps
-	c.steps = 0
-	f()
-	steps := c.steps
-	c.steps = before
-	return steps
+	compiled = compile(node)
+	steps, c.steps = c.steps-before, before
+	return compiled, steps
 }
 
 // declare brings local variables into scope.

@@ -4,7 +4,6 @@ package lua
 type Globals struct {
 	m         *Machine
 	variables *Table
-	all       *Table // all is the table _G, which is built on first use.
 }
 
 const unknownGlobal = "Script attempted to access nonexistent global variable '%s'"
@@ -32,20 +31,19 @@ func (g *Globals) get(name Value) Value {
 	return nil
 }
 
+// table builds and defines the table _G, so that only the first use pays for it.
 func (g *Globals) table() *Table {
-	if m := g.m; g.all == nil {
-		all := m.NewTable()
-		g.Define("_G", all)
-		for _, part := range []*Table{m.env.Globals, g.variables} {
-			for name, v := range m.Pairs(part) {
-				m.Set(all, name, v)
-			}
+	all := g.m.NewTable()
+	g.Define("_G", all)
+	for _, part := range []*Table{g.m.env.Globals, g.variables} {
+		for name, v := range g.m.Pairs(part) {
+			g.m.Set(all, name, v)
 		}
-		all.meta = Frozen(map[string]Value{"__index": Native(func(c Call) []Value {
-			c.Fail(unknownGlobal, c.String(2))
-			return nil
-		})})
-		all.frozen, g.all = true, all
 	}
-	return g.all
+	all.meta = Frozen(map[string]Value{"__index": Native(func(c Call) []Value {
+		c.Fail(unknownGlobal, c.String(2))
+		return nil
+	})})
+	all.frozen = true
+	return all
 }

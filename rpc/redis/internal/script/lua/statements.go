@@ -36,7 +36,7 @@ func (c *compiler) sequence(statements []ast.Stmt) statement {
 	}
 	compiled := make([]pricedStatement, len(statements))
 	for i, s := range statements {
-		compiled[i].steps = c.priced(func() { compiled[i].run = c.statement(s) })
+		compiled[i].run, compiled[i].steps = priced(c, c.statement, s)
 	}
 	return func(m *Machine) flow {
 		for _, s := range compiled {
@@ -235,8 +235,7 @@ func afterLoop(next flow) flow {
 
 func (c *compiler) whileLoop(s *ast.WhileStmt) statement {
 	defer c.closeScope(len(c.locals))
-	var condition expression
-	steps := c.priced(func() { condition = c.expression(s.Condition) })
+	condition, steps := priced(c, c.expression, s.Condition)
 	body := c.loopBody(s.Stmts)
 	return func(m *Machine) flow {
 		for m.Spend(steps); IsTrue(condition(m)); m.Spend(steps) {
@@ -251,8 +250,7 @@ func (c *compiler) whileLoop(s *ast.WhileStmt) statement {
 func (c *compiler) repeatLoop(s *ast.RepeatStmt) statement {
 	defer c.closeScope(len(c.locals))
 	body := c.loopBody(s.Stmts)
-	var condition expression
-	steps := c.priced(func() { condition = c.expression(s.Condition) })
+	condition, steps := priced(c, c.expression, s.Condition)
 	return func(m *Machine) flow {
 		for {
 			if next := body(m); next != continues {

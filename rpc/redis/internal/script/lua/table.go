@@ -1,6 +1,7 @@
 package lua
 
 import (
+	"iter"
 	"maps"
 	"math"
 	"slices"
@@ -201,7 +202,7 @@ func (m *Machine) from(t *Table, at int) (key, v Value, next int) {
 }
 
 // Pairs iterates over the keys and values of a table in the order of Next.
-func (m *Machine) Pairs(t *Table) func(yield func(key, v Value) bool) {
+func (m *Machine) Pairs(t *Table) iter.Seq2[Value, Value] {
 	return func(yield func(key, v Value) bool) {
 		for key, v, at := m.from(t, 0); key != nil && yield(key, v); {
 			key, v, at = m.from(t, at)
