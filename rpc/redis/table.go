@@ -47,17 +47,15 @@ func newTable(runner *scripts.Runner) *command.Table {
 
 // own returns a command whose parser gets the client's connection. Scripts may not call such a command.
 func own(name string, arity int, flags command.Flags, parse func(*connection, [][]byte) command.Task) command.Command {
-	cmd := command.Command{Name: name, Arity: arity, Flags: flags}
-	if !cmd.Is(command.NotInScripts) {
-		cmd.Flags |= command.NoScript
+	if flags&command.NotInScripts == 0 {
+		flags |= command.NoScript
 	}
-	cmd.Parser = func(env command.Env, args [][]byte) command.Task {
+	return command.New(name, arity, flags, func(env command.Env, args [][]byte) command.Task {
 		if c, ok := env.(*connection); ok {
 			return parse(c, args)
 		}
 		return command.AbortsMulti("ERR This Redis command is not allowed from script")
-	}
-	return cmd
+	})
 }
 
 // Own implements command.Env.

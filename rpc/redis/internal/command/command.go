@@ -40,6 +40,11 @@ const (
 	Immediate                      // The command runs at once within MULTI, instead of being queued.
 )
 
+// New returns a command without keys.
+func New(name string, arity int, flags Flags, parser Parser) Command {
+	return Command{Name: name, Arity: arity, Flags: flags, Parser: parser}
+}
+
 // Except returns the command with a note on how it differs from Redis.
 func (c Command) Except(differs string) Command {
 	c.Differs = differs

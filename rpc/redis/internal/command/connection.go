@@ -12,15 +12,12 @@ import (
 func connectionCommands() []Command {
 	const noReplicas = "The reply is `OK`, and nothing changes: every coordinator reads and writes."
 	return []Command{
-		{
-			Name: "ping", Arity: -1, Parser: parsePing,
-			Differs: "The reply is `LOADING` until the coordinator can serve keys.",
-		},
-		{Name: "echo", Arity: 2, Parser: parsePing},
-		{Name: "readonly", Arity: 1, Parser: parseNoOp, Differs: noReplicas},
-		{Name: "readwrite", Arity: 1, Parser: parseNoOp, Differs: noReplicas},
-		{Name: "select", Arity: 2, Parser: parseSelect,
-			Differs: "After it has failed, commands on keys fail until it succeeds, so that a client which ignores the error cannot use the wrong database."},
+		New("ping", -1, 0, parsePing).Except("The reply is `LOADING` until the coordinator can serve keys."),
+		New("echo", 2, 0, parsePing),
+		New("readonly", 1, 0, parseNoOp).Except(noReplicas),
+		New("readwrite", 1, 0, parseNoOp).Except(noReplicas),
+		New("select", 2, 0, parseSelect).
+			Except("After it has failed, commands on keys fail until it succeeds, so that a client which ignores the error cannot use the wrong database."),
 	}
 }
 

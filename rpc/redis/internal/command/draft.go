@@ -22,14 +22,16 @@ type Draft struct {
 	*coord.Draft
 	Meter Meter // Meter charges work on collections to a Lua script's budget, and is nil outside scripts.
 
+	// Decoded caches the decoded form of each key's current value. To store a changed collection, the caller also
+	// calls Apply with an empty Value, which is replaced by the collection's encoding at the end.
+	Decoded map[string]Collection
 	// Handled is the work so far in bytes: the strings read and written, plus the work on collections (see Charge).
 	Handled int
 	// Allocated is how many bytes of memory have been counted for decoded collections so far.
 	Allocated int
 
-	budget  *coord.Budget
-	decoded map[string]Collection
-	reread  int // reread is the total size of the string values that Get has returned, without the first read of each key.
+	budget *coord.Budget
+	reread int // reread is the total size of the string values that Get has returned, without the first read of each key.
 }
 
 // Atomically calls run with a new working copy of the keys, and returns the changes and the reply. There are no changes
@@ -38,7 +40,7 @@ type Draft struct {
 func Atomically(
 	get func(string) (coord.State, bool), now time.Time, budget *coord.Budget, run func(*Draft) resp.Reply,
 ) (map[string]coord.Mutation, resp.Reply) {
-	d := &Draft{budget: budget, decoded: map[string]Collection{}}
+	d := &Draft{budget: budget, Decoded: map[string]Collection{}}
 	d.Draft = coord.NewDraft(coord.ReadView{Now: now, Get: func(key string) (coord.State, bool) {
 		found, ok := get(key)
 		d.reread -= len(found.Value)
@@ -54,7 +56,7 @@ func Atomically(
 	changes := d.Changes()
 	for key, change := range changes {
 		if isCollection(change) && len(change.Value) == 0 {
-			change.Value = d.decoded[key].Encode()
+			change.Value = d.Decoded[key].Encode()
 			changes[key] = change
 		}
 	}
@@ -96,7 +98,7 @@ func (d *Draft) Get(key string) coord.State {
 // Apply changes a key. If m sets a collection, as EXPIRE does, m.Value must be the Value that Get has returned.
 func (d *Draft) Apply(key string, m coord.Mutation) {
 	if m.Kind != coord.MutationNone && !isCollection(m) {
-		delete(d.decoded, key)
+		delete(d.Decoded, key)
 		d.spend(len(m.Value))
 	}
 	d.Draft.Apply(key, m)
@@ -106,22 +108,15 @@ func (d *Draft) Apply(key string, m coord.Mutation) {
 func (d *Draft) Copy(from, to string) {
 	source := d.Get(from)
 	if source.Type != coord.TypeString && len(source.Value) == 0 {
-		source.Value = d.decoded[from].Encode()
+		source.Value = d.Decoded[from].Encode()
 		d.Charge(len(source.Value))
 		d.Allocate(len(source.Value))
 	}
-	delete(d.decoded, to)
+	delete(d.Decoded, to)
 	d.Apply(to, coord.Mutation{
 		Kind: coord.MutationSet, Value: source.Value, Type: source.Type, Expires: source.Expires,
 	})
 }
-
-// Decoded returns the cached decoded form of the key's current value (see Draft.Keep), or nil.
-func (d *Draft) Decoded(key string) Collection { return d.decoded[key] }
-
-// Keep caches the decoded form of a key's value. To store a changed collection, the caller also calls Apply with an
-// empty Value, which is replaced by the encoding of c at the end.
-func (d *Draft) Keep(key string, c Collection) { d.decoded[key] = c }
 
 // bytesPerStep is how many bytes of a collection are decoded or encoded for one unit of a script's work budget.
 const bytesPerStep = 16

@@ -74,11 +74,16 @@ func typeOf(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 
 // parseRename is the parser of RENAME and RENAMENX.
 func parseRename(_ Env, args [][]byte) Task {
-	from, to, onlyNew := string(args[1]), string(args[2]), len(args[0]) == len("renamenx")
+	onlyNew := len(args[0]) == len("renamenx")
+	return rename(string(args[1]), string(args[2]), onlyNew, resp.Error("ERR no such key"))
+}
+
+// rename returns a command that moves a value to another key. If there is no value, the reply is ifAbsent.
+func rename(from, to string, onlyNew bool, ifAbsent resp.Reply) Task {
 	m := MultiKey{Writes: []string{from, to}, Run: func(keys *Draft) resp.Reply {
 		switch {
 		case !keys.Get(from).Exists:
-			return resp.Error("ERR no such key")
+			return ifAbsent
 		case onlyNew && keys.Get(to).Exists:
 			return resp.Integer(0)
 		case from != to:
@@ -135,13 +140,5 @@ func parseMove(_ Env, args [][]byte) Task {
 	if from == to {
 		return BadArguments(sameKeyError)
 	}
-	m := MultiKey{Writes: []string{from, to}, Run: func(keys *Draft) resp.Reply {
-		if !keys.Get(from).Exists || keys.Get(to).Exists {
-			return resp.Integer(0)
-		}
-		keys.Copy(from, to)
-		keys.Apply(from, coord.Mutation{Kind: coord.MutationDelete})
-		return resp.Integer(1)
-	}}
-	return m.Task()
+	return rename(from, to, true, resp.Integer(0))
 }

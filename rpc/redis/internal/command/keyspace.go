@@ -34,18 +34,14 @@ func keyspaceCommands() []Command {
 			"In a `MULTI` block it runs after the other commands, so no command on keys may follow it."
 	)
 	return []Command{
-		{
-			Name: "scan", Arity: -2, Flags: ReadOnly, Parser: parseScan,
-			Differs: listing + " Order and cursors differ, and `COUNT` is at most 1,000." + scripted,
-		},
-		{
-			Name: "keys", Arity: 2, Flags: ReadOnly, Parser: parseKeys,
-			Differs: walking + " A pattern that begins with plain text reads only the keys with that prefix. The order differs. The reply may take 64 MiB, which is about 500,000 keys." + scripted,
-		},
-		{Name: "dbsize", Arity: 1, Flags: ReadOnly | NotInScripts, Parser: parseDBSize, Differs: walking},
-		{Name: "randomkey", Arity: 1, Flags: ReadOnly | NotInScripts, Parser: parseRandomKey, Differs: listing},
-		{Name: "flushdb", Arity: -1, Flags: Write | NotInScripts, Parser: parseFlush, Differs: flushing},
-		{Name: "flushall", Arity: -1, Flags: Write | NotInScripts, Parser: parseFlush, Differs: flushing},
+		New("scan", -2, ReadOnly, parseScan).
+			Except(listing + " Order and cursors differ, and `COUNT` is at most 1,000." + scripted),
+		New("keys", 2, ReadOnly, parseKeys).
+			Except(walking + " A pattern that begins with plain text reads only the keys with that prefix. The order differs. The reply may take 64 MiB, which is about 500,000 keys." + scripted),
+		New("dbsize", 1, ReadOnly|NotInScripts, parseDBSize).Except(walking),
+		New("randomkey", 1, ReadOnly|NotInScripts, parseRandomKey).Except(listing),
+		New("flushdb", -1, Write|NotInScripts, parseFlush).Except(flushing),
+		New("flushall", -1, Write|NotInScripts, parseFlush).Except(flushing),
 	}
 }
 

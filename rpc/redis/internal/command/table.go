@@ -63,12 +63,9 @@ func (t *Table) All() []*Command {
 
 func (t *Table) serverCommands() []Command {
 	return []Command{
-		{
-			Name: "time", Arity: 1, Parser: parseTime,
-			Differs: "In a `MULTI` block, it is the time at which the command was queued.",
-		},
-		{Name: "command", Arity: -1, Flags: NotInScripts, Parser: t.parseCommand,
-			Differs: "Only `COUNT`, `DOCS`, `GETKEYS`, `INFO` and `LIST` without a filter. The entries have no tips, key specifications or subcommands, and `DOCS` is empty."},
+		New("time", 1, 0, parseTime).Except("In a `MULTI` block, it is the time at which the command was queued."),
+		New("command", -1, NotInScripts, t.parseCommand).
+			Except("Only `COUNT`, `DOCS`, `GETKEYS`, `INFO` and `LIST` without a filter. The entries have no tips, key specifications or subcommands, and `DOCS` is empty."),
 	}
 }
 

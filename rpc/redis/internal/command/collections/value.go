@@ -36,7 +36,7 @@ type value struct {
 
 // open decodes the collection in found, which is the key's current state, or returns an error reply.
 func open(keys *command.Draft, t coord.ValueType, key string, found *coord.State) (v *value, failure resp.Reply) {
-	v, decoded := keys.Decoded(key).(*value)
+	v, decoded := keys.Decoded[key].(*value)
 	if !decoded || !found.Exists {
 		v = &value{keys: keys, valueType: t, bytes: len(found.Value)}
 	}
@@ -47,7 +47,7 @@ func open(keys *command.Draft, t coord.ValueType, key string, found *coord.State
 			return v, resp.Refusal(resp.Unsupported, "the stored value cannot be read: "+err.Error())
 		}
 		keys.Allocate(len(v.members) * memberBytes)
-		keys.Keep(key, v)
+		keys.Decoded[key] = v
 	}
 	v.expires, v.found, v.changed = found.Expires, len(v.members), false
 	return v, failure
@@ -67,7 +67,7 @@ func (v *value) store(key string, sent int) {
 		}
 		v.dirty = true
 		v.keys.Allocate(max(len(v.members)-v.found, 0) * memberBytes)
-		v.keys.Keep(key, v)
+		v.keys.Decoded[key] = v
 		v.keys.Apply(key, coord.Mutation{Kind: coord.MutationSet, Type: v.valueType, Expires: v.expires})
 	}
 }

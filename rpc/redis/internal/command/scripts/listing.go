@@ -1,6 +1,7 @@
 package scripts
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -49,22 +50,19 @@ type listings struct {
 
 type listing struct {
 	db     int
-	args   []string
+	args   [][]byte
 	keys   []resp.Reply
 	cursor string // cursor leads to the next page of SCAN, and is empty for KEYS.
 }
 
 // list replies to a script's KEYS or SCAN command. The reply omits the keys that the script has deleted.
 func (h *host) list(meter script.Meter, args [][]byte) (resp.Reply, error) {
-	l, wanted := h.listings, listing{db: h.db}
+	l, wanted := h.listings, listing{db: h.db, args: args}
 	if l == nil {
 		return resp.Refusal(resp.Unsupported, notAllowed+" within MULTI"), nil
 	}
-	for _, argument := range args {
-		wanted.args = append(wanted.args, string(argument))
-	}
 	at := slices.IndexFunc(l.fetched, func(f listing) bool {
-		return f.db == wanted.db && slices.Equal(f.args, wanted.args)
+		return f.db == wanted.db && slices.EqualFunc(f.args, args, bytes.Equal)
 	})
 	switch {
 	case l.err != nil:
@@ -129,12 +127,9 @@ func (r *Request) fetchListing() error {
 
 // fetch runs the listing's KEYS or SCAN command, whose arguments have already been validated.
 func (l *listing) fetch(c *call, deadline time.Time) error {
-	h, scans := c.newHost(time.Now()), strings.EqualFold(l.args[0], "scan")
+	h, scans := c.newHost(time.Now()), strings.EqualFold(string(l.args[0]), "scan")
 	h.db = l.db
-	var args [][]byte
-	for _, argument := range l.args {
-		args = append(args, []byte(argument))
-	}
+	args := slices.Clone(l.args)
 	if scans {
 		args = append(args, []byte("COUNT"), fmt.Append(nil, scanMatches))
 	}

@@ -105,22 +105,20 @@ func (r *run) script(c *call, keys *command.Draft) resp.Reply {
 	h.keys = keys
 	reply, err := c.script.Run(&c.input, h, &r.account)
 	keys.Meter = nil
+	outcome := Succeeded
 	switch {
 	case errors.Is(err, errUnlisted):
 		keys.Discard()
 		r.cutShort = true
 		return resp.Status(unfinished)
 	case err == nil && h.listed && len(r.missing) == 0 && creates(keys.Changes(), r.get):
-		c.outcome.Store(uint32(Failed))
-		return failure(errListAndCreate)
+		outcome, reply = Failed, failure(errListAndCreate)
 	case err != nil:
 		r.cutShort = true
-		c.outcome.Store(uint32(outcomeOf(err)))
-		return failure(err)
+		outcome, reply = outcomeOf(err), failure(err)
 	case reply.IsError():
-		c.outcome.Store(uint32(Failed))
-	default:
-		c.outcome.Store(uint32(Succeeded))
+		outcome = Failed
 	}
+	c.outcome.Store(uint32(outcome))
 	return reply
 }

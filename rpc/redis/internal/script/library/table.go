@@ -110,7 +110,7 @@ func sortList(c lua.Call) []lua.Value {
 
 func (s *sorter) before(a, b lua.Value) bool {
 	if s.order == nil {
-		return s.Less(a, b)
+		return s.Less(a, b, false)
 	}
 	return lua.IsTrue(s.CallOne(s.order, a, b))
 }

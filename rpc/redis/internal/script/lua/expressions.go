@@ -182,7 +182,7 @@ func (c *compiler) comparison(e *ast.RelationalOpExpr) expression {
 		case '>':
 			a, b = b, a
 		}
-		return m.less(a, b, len(operator) == 2)
+		return m.Less(a, b, len(operator) == 2)
 	}
 }
 

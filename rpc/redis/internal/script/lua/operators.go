@@ -194,10 +194,8 @@ func (m *Machine) askBoth(event, a, b Value) (result, found bool) {
 	return IsTrue(m.CallOne(handler, a, b)), true
 }
 
-// Less returns a < b.
-func (m *Machine) Less(a, b Value) bool { return m.less(a, b, false) }
-
-func (m *Machine) less(a, b Value, orEqual bool) bool {
+// Less returns a < b, or a <= b with orEqual.
+func (m *Machine) Less(a, b Value, orEqual bool) bool {
 	switch x := a.(type) {
 	case float64:
 		if y, ok := b.(float64); ok {
