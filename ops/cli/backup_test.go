@@ -36,7 +36,7 @@ func saved(t *testing.T, id string, keys ...string) []byte {
 	block := new(backup.Versions)
 	for _, key := range keys {
 		head := coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c", Incarnation: 1}, Tombstone: strings.HasSuffix(key, "deleted")}
-		v := backup.Version{Key: key}
+		v := &backup.Version{Key: key}
 		if !head.Tombstone {
 			v.Value = []byte("value of " + key)
 		}

@@ -34,7 +34,7 @@ func example() (*Contents, []step) {
 	for i := range 3 {
 		v := &Versions{Token: fmt.Sprint("behind ", i)}
 		for j := range 4 {
-			one := Version{Key: fmt.Sprintf("%d/%d", i, j), Head: head(int64(9+i+j), j == 1), Value: bytes.Repeat([]byte{0, 0xff}, i*j), Undecided: j == 3}
+			one := &Version{Key: fmt.Sprintf("%d/%d", i, j), Head: head(int64(9+i+j), j == 1), Value: bytes.Repeat([]byte{0, 0xff}, i*j), Undecided: j == 3}
 			if j == 1 {
 				one.Value = nil
 			}
@@ -108,7 +108,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	if got.Token != "" || len(got.Versions) != 4 {
 		t.Fatalf("versions %+v", got)
 	}
-	want := Version{Key: "2/3", Head: head(14, false), Value: []byte{0, 255, 0, 255, 0, 255, 0, 255, 0, 255, 0, 255}, Undecided: true}
+	want := &Version{Key: "2/3", Head: head(14, false), Value: []byte{0, 255, 0, 255, 0, 255, 0, 255, 0, 255, 0, 255}, Undecided: true}
 	if !reflect.DeepEqual(got.Versions[3], want) {
 		t.Errorf("version %+v, want %+v", got.Versions[3], want)
 	}
@@ -267,7 +267,7 @@ func FuzzReader(f *testing.F) {
 
 // FuzzVersions is like FuzzReader, but without the checksums, which would reject most inputs.
 func FuzzVersions(f *testing.F) {
-	f.Add(appendVersions(nil, &Versions{Token: "t", Versions: []Version{{Key: "k", Head: head(4, false), Value: []byte("v")}, {Key: "d", Head: head(5, true)}}}, formatMoment))
+	f.Add(appendVersions(nil, &Versions{Token: "t", Versions: []*Version{{Key: "k", Head: head(4, false), Value: []byte("v")}, {Key: "d", Head: head(5, true)}}}, formatMoment))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		v, err := decodeVersions(payload, formatMoment)
@@ -293,7 +293,10 @@ func FuzzVersions(f *testing.F) {
 func normal(v *Versions) *Versions {
 	n := &Versions{Token: v.Token}
 	for _, one := range v.Versions {
-		n.Versions = append(n.Versions, Version{one.Key, append([]byte(nil), one.Head...), append([]byte(nil), one.Value...), one.Undecided})
+		n.Versions = append(n.Versions, &Version{
+			Key: one.Key, Head: append([]byte(nil), one.Head...), Value: append([]byte(nil), one.Value...),
+			Undecided: one.Undecided,
+		})
 	}
 	return n
 }

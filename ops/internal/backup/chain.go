@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/pairdb/coordinator/coord/headcodec"
@@ -43,8 +44,7 @@ func NewChain(files ...io.Reader) (*Chain, error) {
 func (c *Chain) Tenant(id string) (*Tenant, error) {
 	c.open = c.open[:0]
 	last := c.files[len(c.files)-1]
-	for i := len(c.files) - 1; i >= 0; i-- {
-		f := c.files[i]
+	for _, f := range slices.Backward(c.files) {
 		if err := f.seek(id); err != nil {
 			return nil, err
 		}
@@ -63,17 +63,17 @@ func (c *Chain) Tenant(id string) (*Tenant, error) {
 }
 
 // Next returns the next versions of the current tenant. An empty result marks the end of the tenant.
-func (c *Chain) Next() (part []Version, err error) {
-	for size := 0; len(part) < partVersions; {
+func (c *Chain) Next() (part []*Version, err error) {
+	for size := int64(0); len(part) < partVersions; {
 		f, err := c.least()
 		if err != nil || f == nil {
 			return part, err
 		}
-		v := &f.rest[0]
-		if size += len(v.Key) + len(v.Value); size > partBytes && len(part) > 0 {
+		v := f.rest[0]
+		if size += weight(v); size > partBytes && len(part) > 0 {
 			break
 		}
-		part = append(part, *v)
+		part = append(part, v)
 		f.take()
 	}
 	return part, nil
@@ -95,7 +95,7 @@ func (c *Chain) least() (least *cursor, err error) {
 		if order == 0 && f.r.format == formatMoment {
 			f.take()
 		} else if order == 0 {
-			newer, err := f.rest[0].newer(&least.rest[0])
+			newer, err := isNewer(f.rest[0], least.rest[0])
 			if err != nil {
 				return nil, err
 			}
@@ -110,7 +110,7 @@ func (c *Chain) least() (least *cursor, err error) {
 	return least, nil
 }
 
-func (v *Version) newer(than *Version) (bool, error) {
+func isNewer(v, than *Version) (bool, error) {
 	head, _, err := headcodec.DecodeHead(v.Head, nil)
 	if err != nil {
 		return false, err
@@ -124,7 +124,7 @@ type cursor struct {
 	r      *Reader
 	tenant *Tenant // tenant is the tenant that the cursor is in.
 	ended  bool    // ended is set once the backup file has no more blocks of the current tenant.
-	rest   []Version
+	rest   []*Version
 	token  ring.Token // token is the ring token of the next unread key, rest[0].
 }
 
@@ -154,20 +154,17 @@ func (f *cursor) fill() error {
 			return err
 		}
 		if f.ended = block.Kind == KindTenantEnd; !f.ended {
-			f.rest = block.Versions.Versions
-			f.locate()
+			f.continueWith(block.Versions.Versions)
 		}
 	}
 	return nil
 }
 
-func (f *cursor) take() {
-	f.rest = f.rest[1:]
-	f.locate()
-}
+func (f *cursor) take() { f.continueWith(f.rest[1:]) }
 
-func (f *cursor) locate() {
-	if len(f.rest) > 0 {
-		f.token = ring.KeyToken(f.tenant.ID, f.rest[0].Key)
+func (f *cursor) continueWith(rest []*Version) {
+	f.rest = rest
+	if len(rest) > 0 {
+		f.token = ring.KeyToken(f.tenant.ID, rest[0].Key)
 	}
 }

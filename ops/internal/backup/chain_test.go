@@ -42,11 +42,11 @@ func fileAt(t *testing.T, moment int64, created map[string]int64, all ...stored)
 			if s.tenant != id {
 				continue
 			}
-			v := Version{Key: s.key, Head: head(max(s.at, -s.at), s.at < 0)}
+			v := &Version{Key: s.key, Head: head(max(s.at, -s.at), s.at < 0)}
 			if s.at > 0 {
 				v.Value = fmt.Append(nil, s.at)
 			}
-			steps = append(steps, func(w *Writer) error { return w.Versions(&Versions{Versions: []Version{v}}) })
+			steps = append(steps, func(w *Writer) error { return w.Versions(&Versions{Versions: []*Version{v}}) })
 		}
 		steps = append(steps, func(w *Writer) error { return w.TenantEnd(false) })
 	}
@@ -127,7 +127,7 @@ func TestChainTellsTenantsApartByKeyspace(t *testing.T) {
 		return written(t, &Contents{Tenants: []string{"a"}}, []step{
 			func(w *Writer) error { return w.Tenant(&Tenant{ID: "a", CreatedAt: 1, Keyspace: keyspace}) },
 			func(w *Writer) error {
-				return w.Versions(&Versions{Versions: []Version{{Key: key, Head: head(1, false)}}})
+				return w.Versions(&Versions{Versions: []*Version{{Key: key, Head: head(1, false)}}})
 			},
 			func(w *Writer) error { return w.TenantEnd(false) },
 			end,

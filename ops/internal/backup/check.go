@@ -52,32 +52,25 @@ func (b *backupFile) checked() CheckResult {
 	return c
 }
 
-// checkLine is the progress line of a backup's verification: the bytes read so far, and the file's size.
-type checkLine struct{ done, all atomic.Int64 }
-
-func (l *checkLine) String() string {
-	if l.all.Load() == 0 { // The size of standard input is unknown.
-		return "checked " + human.Size(l.done.Load())
-	}
-	return fmt.Sprintf("checked %s of %s", human.Size(l.done.Load()), human.Size(l.all.Load()))
-}
-
 // checkBackup reads and verifies a whole backup, and calls each (if not nil) with every block. For a compressed
 // file, the error suggests a pipeline such as "zcat FILE | COMMAND", in which COMMAND is the argument command.
 func checkBackup(
 	ctx context.Context, reporter progress.Reporter, path string, source io.Reader, command string, each func(*Block),
 ) (*backupFile, error) {
 	b := &backupFile{path: path, tenants: map[string]*TenantEnd{}, settings: map[string]*Tenant{}}
-	var line checkLine
-	line.all.Store(sizeOf(source))
-	defer reporter.Show(&line)()
+	var done atomic.Int64
+	total := ""
+	if size := sizeOf(source); size != 0 {
+		total = " of " + human.Size(size)
+	}
+	defer reporter.Show(progress.Func(func() string { return "checked " + human.Size(done.Load()) + total }))()
 	reader, err := NewReader(source)
 	for err == nil && ctx.Err() == nil {
 		var block *Block
 		if block, err = reader.Next(); err != nil {
 			break
 		}
-		line.done.Store(block.Offset)
+		done.Store(block.Offset)
 		switch block.Kind {
 		case KindContents:
 			b.contents = block.Contents
@@ -96,10 +89,8 @@ func checkBackup(
 	if errors.As(err, &damage) && damage.Short && strings.HasSuffix(path, partialSuffix) {
 		err = fmt.Errorf("%w: the backup was interrupted; run it again", err)
 	}
-	if err == nil {
-		err = ctx.Err()
-	}
-	if other := (*NotBackupError)(nil); errors.As(err, &other) {
+	err = cmp.Or(err, ctx.Err())
+	if other, ok := errors.AsType[*NotBackupError](err); ok {
 		err = fmt.Errorf("%s is %w", path, err)
 		if unpack := unpackers[other.Compressed]; unpack != "" {
 			if path != standardInput {
@@ -157,7 +148,7 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 			versions := r.selected(b.Versions.Versions)
 			selected += int64(len(versions))
 			if err := checkVersions(versions); err != nil && refused[tenant] == nil {
-				refused[tenant] = fmt.Errorf("%s: %w", path, err)
+				refused[tenant] = fmt.Errorf("tenant %q cannot be restored: %s: %w", tenant, path, err)
 			}
 		case KindTenantEnd:
 			id := b.TenantEnd.ID
@@ -174,7 +165,7 @@ func (r *restoreJob) read(ctx context.Context, path string) (*backupFile, error)
 }
 
 // checkVersions returns the error with which a coordinator would refuse to import the versions.
-func checkVersions(versions []Version) error {
+func checkVersions(versions []*Version) error {
 	for _, v := range versions {
 		head, _, err := headcodec.DecodeHead(v.Head, nil)
 		if err = cmp.Or(err, check.Version(v.Key, &coord.Version{Head: head, Value: v.Value})); err != nil {

@@ -28,10 +28,14 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/coord/keyname"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 const (
@@ -181,17 +185,14 @@ type Limits struct {
 // Versions is the payload of a block that holds a batch of a tenant's keys, each with one version.
 type Versions struct {
 	Token    string // Token is the opaque position at which the export resumes after this block.
-	Versions []Version
+	Versions []*Version
 }
 
 // Version is a version of a key. Head is the version's metadata, encoded by package headcodec.
-type Version struct {
-	Key   string
-	Head  []byte
-	Value []byte
-	// Undecided means that the version was in flight at the moment of the backup, and may have failed afterwards.
-	Undecided bool
-}
+type Version = pb.StoredVersion
+
+// weight returns the bytes of key and value.
+func weight(v *Version) int64 { return int64(len(v.Key) + len(v.Value)) }
 
 // TenantEnd contains the totals of a tenant.
 type TenantEnd struct {
@@ -222,37 +223,30 @@ func (e *End) String() string {
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func appendVersions(dst []byte, v *Versions, format uint32) []byte {
-	dst = appendBytes(dst, v.Token)
+	dst = protowire.AppendString(dst, v.Token)
 	dst = binary.AppendUvarint(dst, uint64(len(v.Versions)))
-	for i := range v.Versions {
-		if v.Versions[i].Undecided && format == formatMoment {
+	for _, one := range v.Versions {
+		if one.Undecided && format == formatMoment {
 			dst = append(dst, flagUndecided)
 		} else if format == formatMoment {
 			dst = append(dst, 0)
 		}
-		dst = appendBytes(dst, v.Versions[i].Key)
-		dst = appendBytes(dst, v.Versions[i].Head)
-		dst = appendBytes(dst, v.Versions[i].Value)
+		dst = protowire.AppendString(dst, one.Key)
+		dst = protowire.AppendBytes(dst, one.Head)
+		dst = protowire.AppendBytes(dst, one.Value)
 	}
 	return dst
-}
-
-func appendBytes[T string | []byte](dst []byte, b T) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(b)))
-	return append(dst, b...)
 }
 
 // decodeVersions decodes the payload of a Versions block. The result aliases b.
 func decodeVersions(b []byte, format uint32) (*Versions, error) {
 	d := fields{rest: b}
 	v := &Versions{Token: string(d.bytes("token", maxToken))}
-	n := d.number("number of versions")
-	if n > uint64(len(d.rest)) { // Each version takes at least three bytes.
-		d.fail("number of versions")
-	}
+	n, size := binary.Uvarint(d.rest)
+	d.skip(size, n <= uint64(len(d.rest)-size), "number of versions") // Each version takes at least three bytes.
 	for ; n > 0 && d.err == nil; n-- {
 		undecided := format == formatMoment && d.flags() == flagUndecided
-		one := Version{
+		one := &Version{
 			Undecided: undecided, Key: string(d.bytes("key", keyname.MaxBytes)), Head: d.bytes("head", maxHead),
 			Value: d.bytes("value", coord.MaxValueBytes),
 		}
@@ -278,45 +272,29 @@ func decodeVersions(b []byte, format uint32) (*Versions, error) {
 	return v, d.err
 }
 
-// fields decodes the fields of a payload. After the first error, all methods return zero values.
+// fields decodes the fields of a payload. After the first error, the results are meaningless.
 type fields struct {
 	rest []byte
 	err  error
 }
 
-func (d *fields) fail(field string) {
-	if d.err == nil {
+// skip advances past a field of size bytes, or records an error if the size is not positive or the field is invalid.
+func (d *fields) skip(size int, valid bool, field string) {
+	if size > 0 && valid {
+		d.rest = d.rest[size:]
+	} else if d.err == nil {
 		d.err = fmt.Errorf("invalid %s", field)
 	}
 }
 
-func (d *fields) number(field string) uint64 {
-	n, size := binary.Uvarint(d.rest)
-	if size <= 0 {
-		d.fail(field)
-		d.rest = nil
-		return 0
-	}
-	d.rest = d.rest[size:]
-	return n
-}
-
-func (d *fields) flags() (flags byte) {
-	if len(d.rest) == 0 || d.rest[0]&^flagUndecided != 0 {
-		d.fail("flags")
-		return 0
-	}
-	flags, d.rest = d.rest[0], d.rest[1:]
+func (d *fields) flags() uint64 {
+	flags, size := binary.Uvarint(d.rest)
+	d.skip(size, size == 1 && flags&^flagUndecided == 0, "flags")
 	return flags
 }
 
 func (d *fields) bytes(field string, most int) []byte {
-	n := d.number(field)
-	if d.err != nil || n > uint64(min(most, len(d.rest))) {
-		d.fail(field)
-		return nil
-	}
-	b := d.rest[:n:n]
-	d.rest = d.rest[n:]
-	return b
+	b, size := protowire.ConsumeBytes(d.rest)
+	d.skip(size, len(b) <= most, field)
+	return slices.Clip(b)
 }

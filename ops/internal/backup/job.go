@@ -205,9 +205,8 @@ func (b *backupJob) result(path string) *Result {
 	c := b.contents
 	r := &Result{
 		File: path, Tenants: len(c.Tenants) - len(b.unread), MissingTenants: b.unread,
-		DataLoss: c.DataLoss, MissingNodes: b.missing,
+		DataLoss: c.DataLoss, MissingNodes: b.missing, Versions: b.file.total.Versions, Bytes: b.file.total.Bytes,
 	}
-	r.Versions, r.Bytes = b.file.Written()
 	if c.Moment != 0 {
 		r.Moment = time.UnixMilli(c.Moment).UTC()
 	}

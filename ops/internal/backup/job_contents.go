@@ -44,25 +44,24 @@ func (b *backupJob) list(ctx context.Context, c *Contents) error {
 		return err
 	}
 	c.Tenants = slices.Sorted(maps.Keys(b.keyspaces))
-	return b.conn.Retry(ctx, func(ctx context.Context) error {
-		known, err := b.conn.GetStatus(ctx, &pb.GetStatusRequest{})
-		if err != nil {
-			return err
+	known, err := call(ctx, b.conn, b.conn.GetStatus, &pb.GetStatusRequest{})
+	if err != nil {
+		return err
+	}
+	c.Version = known.GetVersion()
+	for _, state := range known.GetNodes() {
+		n := state.GetNode()
+		c.Nodes = append(c.Nodes, Node{
+			ID: n.GetNodeId(), Host: n.GetHost(), Port: n.GetPort(),
+			VirtualNodes: n.GetVirtualNodes(), Status: n.GetStatus(),
+		})
+	}
+	for _, id := range known.GetUnrecordedTenants() {
+		if b.opts.Tenant == "" {
+			b.reporter.Printf("warning: the keys of %q are not backed up, because there is no such tenant; see: coordinator status", id)
 		}
-		c.Version = known.GetVersion()
-		for _, n := range known.GetNodes() {
-			c.Nodes = append(c.Nodes, Node{
-				ID: n.GetNode().GetNodeId(), Host: n.GetNode().GetHost(), Port: n.GetNode().GetPort(),
-				VirtualNodes: n.GetNode().GetVirtualNodes(), Status: n.GetNode().GetStatus(),
-			})
-		}
-		for _, id := range known.GetUnrecordedTenants() {
-			if b.opts.Tenant == "" {
-				b.reporter.Printf("warning: the keys of %q are not backed up, because there is no such tenant; see: coordinator status", id)
-			}
-		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // record reports a verified backup of all tenants to the cluster's metrics, unless the backup lacked a quorum or a tenant.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/ops/internal/remote"
@@ -19,15 +20,24 @@ const (
 	abandonTimeout = 3 * time.Second
 )
 
+// call calls an idempotent method of conn, and retries after temporary errors.
+func call[Request, Response any](
+	ctx context.Context, conn *remote.Conn,
+	method func(context.Context, Request, ...grpc.CallOption) (Response, error), req Request,
+) (response Response, err error) {
+	err = conn.Retry(ctx, func(ctx context.Context) (err error) {
+		response, err = method(ctx, req)
+		return err
+	})
+	return response, err
+}
+
 // beginBackup calls BeginBackup. An empty request only asks for the cluster's id and time. The local clock stands in
 // for a coordinator of release 0.1.0, which sends no time.
 func beginBackup(
 	ctx context.Context, conn *remote.Conn, req *pb.BeginBackupRequest,
-) (begun *pb.BeginBackupResponse, err error) {
-	err = conn.Retry(ctx, func(ctx context.Context) (err error) {
-		begun, err = conn.BeginBackup(ctx, req)
-		return err
-	})
+) (*pb.BeginBackupResponse, error) {
+	begun, err := call(ctx, conn, conn.BeginBackup, req)
 	if err == nil && begun.GetMomentMs() == 0 {
 		begun.MomentMs = time.Now().UnixMilli()
 	}
@@ -92,18 +102,15 @@ func (b *backupJob) end(ctx context.Context) (mark []byte) {
 	if len(b.snapshot) == 0 {
 		return nil
 	}
-	err := b.conn.Retry(ctx, func(ctx context.Context) error {
-		ended, err := b.conn.EndBackup(ctx, &pb.EndBackupRequest{Snapshot: b.snapshot, MissingNodes: b.missing})
-		mark = ended.GetMark()
-		return err
-	})
+	ended, err := call(ctx, b.conn, b.conn.EndBackup,
+		&pb.EndBackupRequest{Snapshot: b.snapshot, MissingNodes: b.missing})
 	if err == nil {
 		b.snapshot = nil
 	} else if ctx.Err() == nil {
 		b.reporter.Printf("warning: the next backup will be a full one, because the snapshot could not be closed: %s",
 			b.conn.Describe(err))
 	}
-	return mark
+	return ended.GetMark()
 }
 
 // abandon closes a snapshot that is still open. All nodes are named as missing, so that no node remembers a mark

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,7 +86,7 @@ func (s *storeJob) abortAbandoned(ctx context.Context) {
 // choosePrevious picks the stored backup that the new incremental backup builds on, unless a full backup is due.
 func (s *storeJob) choosePrevious(ctx context.Context, l listing, cluster string) error {
 	s.last = l.last(func(e *Entry) bool { return e.readable() && e.Cluster == cluster && e.Only == s.opts.Tenant })
-	if other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != cluster }); other != nil {
+	if other := l.lastForeign(cluster); other != nil {
 		s.reporter.Printf("%s also has backups of another cluster, %s; they are neither continued nor removed",
 			s.store.Path(""), other.Cluster)
 	}
@@ -167,9 +168,7 @@ func (s *storeJob) streamChecked(ctx context.Context, w io.Writer) (written *bac
 	})
 	err = s.stream(ctx, io.MultiWriter(w, in))
 	in.CloseWithError(err)
-	if invalid := check.Wait(); err == nil {
-		err = invalid
-	}
+	err = cmp.Or(err, check.Wait())
 	return written, err
 }
 

@@ -14,25 +14,23 @@ import (
 )
 
 // tenant fetches a tenant's settings.
-func (b *backupJob) tenant(ctx context.Context, id string) (t *Tenant, err error) {
-	err = b.conn.Retry(ctx, func(ctx context.Context) error {
-		known, err := b.conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: id})
-		if err != nil {
-			return err
-		}
-		limits, err := b.conn.GetTenantLimits(ctx, &pb.GetTenantLimitsRequest{TenantId: id})
-		if err != nil {
-			return err
-		}
-		t = &Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
-			Keyspace: known.GetKeyspace(), Limits: Limits{
-				OperationsPerSecond: limits.GetSet().GetOperationsPerSecond(),
-				BytesPerSecond:      limits.GetSet().GetBytesPerSecond(),
-				Concurrency:         limits.GetSet().GetConcurrency(), StoredBytes: limits.GetSet().GetStoredBytes(),
-			}}
-		return nil
-	})
-	return t, err
+func (b *backupJob) tenant(ctx context.Context, id string) (*Tenant, error) {
+	known, err := call(ctx, b.conn, b.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
+	if err != nil {
+		return nil, err
+	}
+	limits, err := call(ctx, b.conn, b.conn.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: id})
+	return &Tenant{ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
+		Keyspace: known.GetKeyspace(), Limits: limitsOf(limits)}, err
+}
+
+// limitsOf returns the tenant's own limits in a response.
+func limitsOf(response *pb.GetTenantLimitsResponse) Limits {
+	set := response.GetSet()
+	return Limits{
+		OperationsPerSecond: set.GetOperationsPerSecond(), BytesPerSecond: set.GetBytesPerSecond(),
+		Concurrency: set.GetConcurrency(), StoredBytes: set.GetStoredBytes(),
+	}
 }
 
 var errCreatedAgain = errors.New("it was deleted and created again during the backup; " +
@@ -124,19 +122,11 @@ func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err erro
 }
 
 func (b *backupJob) writeVersions(m *pb.ExportVersionsResponse) error {
-	block := &Versions{Token: m.GetResumeToken(), Versions: make([]Version, len(m.GetVersions()))}
-	bytes := 0
-	for i, v := range m.GetVersions() {
-		block.Versions[i] = Version{
-			Key: v.GetKey(), Head: v.GetHead(), Value: v.GetValue(), Undecided: v.GetUndecided(),
-		}
-		bytes += len(v.GetKey()) + len(v.GetValue())
-	}
-	if err := b.file.Versions(block); err != nil {
+	if err := b.file.Versions(&Versions{Token: m.GetResumeToken(), Versions: m.GetVersions()}); err != nil {
 		return err
 	}
-	b.Records.Add(int64(len(block.Versions)))
-	b.Bytes.Add(int64(bytes))
+	b.Records.Store(b.file.total.Versions)
+	b.Bytes.Store(b.file.total.Bytes)
 	b.missing.Add(m)
 	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/ops/internal/human"
 )
 
 // manifestsAtOnce is the number of manifests that are read at the same time.
@@ -25,6 +27,9 @@ type Entry struct {
 }
 
 func (e *Entry) readable() bool { return e.Kind != "" }
+
+// when formats the time of the backup for messages.
+func (e *Entry) when() string { return human.Time(e.Time.Unix()) }
 
 // chain returns the backups that a restore of e needs: the full backup, and then the incremental backups up to e.
 func (e *Entry) chain() (all []*Entry) {
@@ -171,4 +176,9 @@ func (l listing) last(matches func(*Entry) bool) *Entry {
 		}
 	}
 	return nil
+}
+
+// lastForeign returns the newest backup of any other cluster than the given one, or nil.
+func (l listing) lastForeign(cluster string) *Entry {
+	return l.last(func(e *Entry) bool { return e.readable() && e.Cluster != cluster })
 }

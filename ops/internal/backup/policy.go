@@ -52,7 +52,7 @@ func (p *Policy) newChainReason(last *Entry, now time.Time) string {
 	case len(chain) >= maxChainLength:
 		return "the last chain has " + human.Count(int64(len(chain)), "backup")
 	case age > maxChainAge || p.Keep > 0 && age > p.Keep:
-		return "the last full backup is of " + human.Time(chain[0].Time.Unix())
+		return "the last full backup is of " + chain[0].when()
 	}
 	return ""
 }

@@ -5,11 +5,9 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash"
 	"hash/crc32"
 	"io"
 )
@@ -28,22 +26,18 @@ type Block struct {
 // Reader reads a backup file and verifies each block's checksum, the order and number of blocks, the totals,
 // and at the end the checksum of the whole file. A Reader keeps one block in memory.
 type Reader struct {
+	ledger
 	r        *bufio.Reader
-	format   uint32
-	sum      hash.Hash
 	offset   int64
-	blocks   int64
 	last     Kind
 	contents *Contents
 	tenants  int // tenants counts the Tenant blocks read so far.
-	tenant   TenantEnd
-	total    TenantEnd
 	buffer   []byte
 }
 
 // NewReader reads the header. A bad header causes ErrUnknownFormat, a *NotBackupError or a *DamageError.
 func NewReader(r io.Reader) (*Reader, error) {
-	b := &Reader{r: bufio.NewReaderSize(r, 1<<16), sum: sha256.New()}
+	b := &Reader{r: bufio.NewReaderSize(r, 1<<16), ledger: ledger{sum: sha256.New()}}
 	header := make([]byte, headerBytes)
 	n, err := io.ReadFull(b.r, header)
 	begun := header[:min(n, len(magic))]
@@ -53,17 +47,13 @@ func NewReader(r io.Reader) (*Reader, error) {
 	case !resembles(begun):
 		return nil, &NotBackupError{Compressed: compression(begun)}
 	case !bytes.HasPrefix([]byte(magic), begun):
-		return nil, &DamageError{
-			Found: fmt.Sprintf("%q", begun), Want: fmt.Sprintf("%q, the beginning of every backup", magic),
-		}
+		return nil, b.damaged(fmt.Sprintf("%q", begun), "%q, the beginning of every backup", magic)
 	case err != nil:
 		return nil, b.short(n, headerBytes, err)
 	}
 	body, sum := header[:headerBytes-4], binary.LittleEndian.Uint32(header[headerBytes-4:])
 	if want := crc32.Checksum(body, castagnoli); sum != want {
-		return nil, &DamageError{
-			Found: fmt.Sprintf("a header with the checksum %08x", sum), Want: fmt.Sprintf("%08x", want),
-		}
+		return nil, b.damaged(fmt.Sprintf("a header with the checksum %08x", sum), "%08x", want)
 	}
 	switch b.format = binary.LittleEndian.Uint32(header[len(magic):]); {
 	case b.format < formatQuorum:
@@ -74,11 +64,9 @@ func NewReader(r io.Reader) (*Reader, error) {
 			ErrUnknownFormat, b.format, formatMoment)
 	}
 	b.sum.Write(header)
-	b.offset = headerBytes64
+	b.offset = int64(headerBytes)
 	return b, nil
 }
-
-const headerBytes64 = int64(headerBytes)
 
 // resembles reports whether a file's first bytes mostly match the magic number, as in a slightly damaged backup.
 func resembles(begun []byte) bool {
@@ -128,12 +116,12 @@ func (b *Reader) Next() (*Block, error) {
 		}
 		return nil, io.EOF
 	}
-	payload, kind, err := b.read()
-	if err != nil {
+	if err := b.read(); err != nil {
 		return nil, err
 	}
+	kind := Kind(b.buffer[16])
 	block := &Block{Kind: kind, Offset: b.offset}
-	if err := block.decode(payload, b.format); err != nil {
+	if err := block.decode(b.buffer[blockHeader:], b.format); err != nil {
 		return nil, b.damaged(fmt.Sprintf("in a block of kind %q %v", kind, err), "what this release writes")
 	}
 	if err := b.follow(block); err != nil {
@@ -141,20 +129,20 @@ func (b *Reader) Next() (*Block, error) {
 	}
 	b.sum.Write(b.buffer)
 	b.offset += int64(len(b.buffer))
-	b.blocks++
+	b.total.Blocks++
 	b.last = kind
 	return block, nil
 }
 
 // read reads a block into the buffer.
-func (b *Reader) read() (payload []byte, kind Kind, err error) {
+func (b *Reader) read() error {
 	b.buffer = make([]byte, blockHeader)
 	if n, err := io.ReadFull(b.r, b.buffer); err != nil {
-		return nil, 0, b.short(n, blockHeader, err)
+		return b.short(n, blockHeader, err)
 	}
 	size := binary.LittleEndian.Uint32(b.buffer[4:])
 	if size > maxPayload {
-		return nil, 0, b.damaged(fmt.Sprintf("a block of %d bytes", size), "at most %d", maxPayload)
+		return b.damaged(fmt.Sprintf("a block of %d bytes", size), "at most %d", maxPayload)
 	}
 	// The block's length field may be damaged, so at most usualPayload bytes are allocated before the data is read.
 	var rest bytes.Buffer
@@ -162,18 +150,18 @@ func (b *Reader) read() (payload []byte, kind Kind, err error) {
 	rest.Write(b.buffer)
 	n, err := io.CopyN(&rest, b.r, int64(size))
 	if err != nil {
-		return nil, 0, b.short(blockHeader+int(n), blockHeader+int(size), err)
+		return b.short(blockHeader+int(n), blockHeader+int(size), err)
 	}
 	b.buffer = rest.Bytes()
 	sum := binary.LittleEndian.Uint32(b.buffer)
 	if is := crc32.Checksum(b.buffer[4:], castagnoli); is != sum {
-		return nil, 0, b.damaged(fmt.Sprintf("a block whose bytes have the checksum %08x", is),
+		return b.damaged(fmt.Sprintf("a block whose bytes have the checksum %08x", is),
 			"%08x, which it says", sum)
 	}
-	if number := binary.LittleEndian.Uint64(b.buffer[8:]); number != uint64(b.blocks) {
-		return nil, 0, b.damaged(fmt.Sprintf("block %d", number), "block %d", b.blocks)
+	if number := binary.LittleEndian.Uint64(b.buffer[8:]); number != uint64(b.total.Blocks) {
+		return b.damaged(fmt.Sprintf("block %d", number), "block %d", b.total.Blocks)
 	}
-	return b.buffer[blockHeader:], Kind(b.buffer[16]), nil
+	return nil
 }
 
 func (x *Block) decode(payload []byte, format uint32) (err error) {
@@ -211,10 +199,8 @@ func (x *Block) decode(payload []byte, format uint32) (err error) {
 // follow checks that a block's kind and totals agree with the preceding blocks.
 func (b *Reader) follow(x *Block) error {
 	inTenant := b.last == KindTenant || b.last == KindVersions
-	order := func(allowed bool) error {
-		if allowed {
-			return nil
-		}
+	needsTenant := x.Kind == KindVersions || x.Kind == KindTenantEnd
+	if inTenant != needsTenant || (b.last == 0) != (x.Kind == KindContents) {
 		after := "the header"
 		if b.last != 0 {
 			after = fmt.Sprintf("one of kind %q", b.last)
@@ -223,17 +209,11 @@ func (b *Reader) follow(x *Block) error {
 	}
 	switch x.Kind {
 	case KindContents:
-		if err := order(b.last == 0); err != nil {
-			return err
-		}
 		if b.contents = x.Contents; b.contents.format() != b.format {
 			return b.damaged(fmt.Sprintf("the contents of format %d", b.contents.format()),
 				"those of format %d", b.format)
 		}
 	case KindTenant:
-		if err := order(!inTenant && b.last != 0); err != nil {
-			return err
-		}
 		want := "the end"
 		if b.tenants < len(b.contents.Tenants) {
 			want = fmt.Sprintf("tenant %q", b.contents.Tenants[b.tenants])
@@ -244,15 +224,8 @@ func (b *Reader) follow(x *Block) error {
 		b.tenants++
 		b.tenant = TenantEnd{ID: x.Tenant.ID}
 	case KindVersions:
-		if err := order(inTenant); err != nil {
-			return err
-		}
-		b.tenant.count(x.Versions)
-		b.total.count(x.Versions)
+		b.count(x.Versions)
 	case KindTenantEnd:
-		if err := order(inTenant); err != nil {
-			return err
-		}
 		found := *x.TenantEnd
 		found.Gone, found.Missing = false, ""
 		if found != b.tenant {
@@ -261,16 +234,10 @@ func (b *Reader) follow(x *Block) error {
 				"that of %q with %d and %d", b.tenant.ID, b.tenant.Versions, b.tenant.Bytes)
 		}
 	case KindEnd:
-		if err := order(!inTenant && b.last != 0); err != nil {
-			return err
-		}
-		want := End{
-			Blocks: b.blocks, Versions: b.total.Versions, Bytes: b.total.Bytes,
-			SHA256: hex.EncodeToString(b.sum.Sum(nil)),
-		}
+		want := b.end(nil)
 		if x.End.String() != want.String() || b.tenants != len(b.contents.Tenants) {
 			return b.damaged(fmt.Sprintf("the end of %d tenants with %s", b.tenants, x.End), "that of %d with %s",
-				len(b.contents.Tenants), &want)
+				len(b.contents.Tenants), want)
 		}
 	}
 	return nil

@@ -46,32 +46,24 @@ type RestoreOptions struct {
 // CommandLine returns the equivalent shell command, for advice in messages.
 func (o *RestoreOptions) CommandLine(paths []string) string {
 	words := []string{"coordinator", "restore"}
-	for _, flag := range []struct {
-		set  bool
-		name string
-	}{
-		{o.AsNew, "-as-new"}, {o.AsNew && o.Tenant == "", "-all-tenants"}, {o.Deleted, "-deleted"},
-		{o.Plan, "-plan"}, {!o.Create, "-create=false"}, {o.check, "-check"},
-	} {
-		if flag.set {
-			words = append(words, flag.name)
+	add := func(set bool, flag ...string) {
+		if set {
+			words = append(words, flag...)
 		}
 	}
-	if o.Tenant != "" {
-		words = append(words, "-tenant", o.Tenant)
-	}
-	if o.Into != "" {
-		words = append(words, "-into", o.Into)
-	}
+	add(o.AsNew, "-as-new")
+	add(o.AsNew && o.Tenant == "", "-all-tenants")
+	add(o.Deleted, "-deleted")
+	add(o.Plan, "-plan")
+	add(!o.Create, "-create=false")
+	add(o.check, "-check")
+	add(o.Tenant != "", "-tenant", o.Tenant)
+	add(o.Into != "", "-into", o.Into)
 	for _, file := range o.IdentityFiles {
 		words = append(words, "-identity", file)
 	}
-	if !o.At.IsZero() {
-		words = append(words, "-at", o.At.Format(time.RFC3339Nano))
-	}
-	if o.Cluster != "" {
-		words = append(words, "-cluster", o.Cluster)
-	}
+	add(!o.At.IsZero(), "-at", o.At.Format(time.RFC3339Nano))
+	add(o.Cluster != "", "-cluster", o.Cluster)
 	for _, prefix := range o.Prefixes {
 		words = append(words, "-prefix", prefix)
 	}
@@ -92,21 +84,17 @@ type restoreJob struct {
 	reporter   progress.Reporter
 	files      []*backupFile  // files is sorted oldest first.
 	versions   int64          // versions is how many versions will be restored, or an upper bound if there are several files.
-	restored   int            // restored counts the tenants that were restored.
-	missing    []string       // missing lists the tenants that were not restored completely.
 	limiting   errgroup.Group // limiting sets limits concurrently, because each change waits for all coordinators.
-	written    atomic.Int64
-	kept       atomic.Int64
-	newer      atomic.Int64 // newer counts the keys that the cluster has in a newer version than the backup.
-	skipped    atomic.Int64
-	listed     atomic.Int64 // listed counts all keys that a dry run would write, including those omitted from the report.
+	listed     atomic.Int64   // listed counts all keys that a dry run would write, including those omitted from the report.
 
-	mu      sync.Mutex
-	changes []Change // changes holds the first listedChanges keys that a dry run would write.
+	mu     sync.Mutex
+	result RestoreResult // While versions are imported, mu guards the counts and the changes in result.
 }
 
 func (r *restoreJob) String() string {
-	return fmt.Sprintf("of %s versions %s; %d already existed or were newer", r.most(), &r.Tally, r.kept.Load())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return fmt.Sprintf("of %s versions %s; %d already existed or were newer", r.most(), &r.Tally, r.result.Kept)
 }
 
 // most formats the number of versions to restore, with "at most" if there are several files.
@@ -155,7 +143,7 @@ func Check(
 	for i, b := range r.files {
 		for _, id := range b.contents.Tenants {
 			if err := b.refused[id]; err != nil {
-				return nil, fmt.Errorf("tenant %q cannot be restored: %w", id, err)
+				return nil, err
 			}
 		}
 		results[i] = b.checked()
@@ -186,10 +174,23 @@ func Restore(
 	if err := r.checkSelection(ctx); err != nil {
 		return nil, err
 	}
-	if last := r.last(); last.contents.DataLoss {
+	last := r.last()
+	r.result = RestoreResult{File: last.path, Plan: opts.Plan, DataLoss: last.contents.DataLoss}
+	if last.contents.DataLoss {
 		reporter.Printf("warning: %s was %s", last.path, remote.DataLoss)
 	}
-	return r.run(ctx)
+	r.Start = time.Now()
+	hide := r.reporter.Show(r)
+	err := r.send(ctx)
+	hide()
+	if err != nil {
+		return nil, r.interrupted(err)
+	}
+	slices.SortFunc(r.result.Changes, func(a, b Change) int {
+		return cmp.Or(strings.Compare(a.Tenant, b.Tenant), strings.Compare(a.Key, b.Key))
+	})
+	r.result.Versions, r.result.Bytes = r.Records.Load(), r.Bytes.Load()
+	return &r.result, nil
 }
 
 // readAll opens and verifies the files.
@@ -208,8 +209,11 @@ func (r *restoreJob) readAll(ctx context.Context) error {
 	}
 	for _, path := range r.paths {
 		b, err := r.read(ctx, path)
+		if err != nil && r.store != nil && len(r.files) > 0 {
+			return withEarlier(err, r.manifests[r.last().path])
+		}
 		if err != nil {
-			return r.suggestEarlier(err)
+			return err
 		}
 		r.files = append(r.files, b)
 	}
@@ -257,24 +261,6 @@ func (r *restoreJob) checkSelection(ctx context.Context) error {
 	return nil
 }
 
-func (r *restoreJob) run(ctx context.Context) (*RestoreResult, error) {
-	r.Start = time.Now()
-	hide := r.reporter.Show(r)
-	err := r.send(ctx)
-	hide()
-	if err != nil {
-		return nil, r.interrupted(err)
-	}
-	slices.SortFunc(r.changes, func(a, b Change) int {
-		return cmp.Or(strings.Compare(a.Tenant, b.Tenant), strings.Compare(a.Key, b.Key))
-	})
-	return &RestoreResult{
-		File: r.last().path, Tenants: r.restored, Versions: r.Records.Load(), Bytes: r.Bytes.Load(),
-		Written: r.written.Load(), Kept: r.kept.Load(), Newer: r.newer.Load(), Skipped: r.skipped.Load(),
-		Missing: r.missing, Plan: r.opts.Plan, Changes: r.changes, DataLoss: r.last().contents.DataLoss,
-	}, nil
-}
-
 // interrupted adds to an error how many versions were restored before the error.
 func (r *restoreJob) interrupted(err error) error {
 	done, again := r.Records.Load(), ""
@@ -293,11 +279,11 @@ func (r *restoreJob) chosen(id string) bool {
 }
 
 // selected returns the versions whose keys begin with one of RestoreOptions.Prefixes, if any prefix is given.
-func (r *restoreJob) selected(versions []Version) []Version {
+func (r *restoreJob) selected(versions []*Version) []*Version {
 	if len(r.opts.Prefixes) == 0 {
 		return versions
 	}
-	return slices.DeleteFunc(versions, func(v Version) bool {
+	return slices.DeleteFunc(versions, func(v *Version) bool {
 		return !slices.ContainsFunc(r.opts.Prefixes, func(prefix string) bool {
 			return strings.HasPrefix(v.Key, prefix)
 		})
@@ -329,7 +315,7 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 		}
 		err := r.restoreTenant(ctx, id, chain)
 		if err == nil {
-			r.restored++
+			r.result.Tenants++
 			continue
 		}
 		if r.opts.Tenant != "" || len(r.last().contents.Tenants) == 1 ||
@@ -337,7 +323,7 @@ func (r *restoreJob) send(ctx context.Context) (err error) {
 			return err
 		}
 		r.reporter.Printf("error: %s", r.conn.Describe(err))
-		r.missing = append(r.missing, id)
+		r.result.Missing = append(r.result.Missing, id)
 	}
 	return nil
 }

@@ -33,10 +33,10 @@ type Change struct {
 }
 
 // planCreated computes, for a dry run, the response to importing versions into a tenant that does not exist yet.
-func planCreated(versions []Version) (*pb.ImportVersionsResponse, error) {
+func planCreated(versions []*Version) (*pb.ImportVersionsResponse, error) {
 	plan := new(pb.ImportVersionsResponse)
-	for i := range versions {
-		head, _, err := headcodec.DecodeHead(versions[i].Head, nil)
+	for _, v := range versions {
+		head, _, err := headcodec.DecodeHead(v.Head, nil)
 		if err != nil {
 			return nil, err
 		}
@@ -45,27 +45,27 @@ func planCreated(versions []Version) (*pb.ImportVersionsResponse, error) {
 			continue
 		}
 		plan.Written++
-		plan.ChangedKeys = append(plan.ChangedKeys, versions[i].Key)
+		plan.ChangedKeys = append(plan.ChangedKeys, v.Key)
 	}
 	return plan, nil
 }
 
 // list adds keys to the report of a dry run, up to listedChanges keys in all.
-func (r *restoreJob) list(ctx context.Context, tenant string, versions []Version, keys []string) error {
+func (r *restoreJob) list(ctx context.Context, tenant string, versions []*Version, keys []string) error {
 	for _, key := range keys {
 		if r.listed.Add(1) > listedChanges {
 			return nil
 		}
-		at := slices.IndexFunc(versions, func(v Version) bool { return v.Key == key })
+		at := slices.IndexFunc(versions, func(v *Version) bool { return v.Key == key })
 		if at < 0 {
 			return fmt.Errorf("the coordinator would change %q, which is not in the request", key)
 		}
-		c, err := r.compare(ctx, tenant, &versions[at])
+		c, err := r.compare(ctx, tenant, versions[at])
 		if err != nil {
 			return fmt.Errorf("read %q of tenant %q: %w", key, tenant, err)
 		}
 		r.mu.Lock()
-		r.changes = append(r.changes, c)
+		r.result.Changes = append(r.result.Changes, c)
 		r.mu.Unlock()
 	}
 	return nil

@@ -63,8 +63,8 @@ func (r *restoreJob) locate(ctx context.Context, location string) (err error) {
 	if err != nil {
 		return fmt.Errorf("%s: %w; see: %s", location, err, human.ShellLine("coordinator", "backup", "list", location))
 	}
-	r.reporter.Printf("using the backup of %s", human.Time(chosen.Time.Unix()))
-	other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != chosen.Cluster })
+	r.reporter.Printf("using the backup of %s", chosen.when())
+	other := l.lastForeign(chosen.Cluster)
 	if other != nil && r.opts.Cluster == "" {
 		if err := r.checkNotOwn(ctx, chosen, other); err != nil {
 			return fmt.Errorf("%s: %w", location, err)
@@ -97,7 +97,7 @@ func (r *restoreJob) checkNotOwn(ctx context.Context, chosen, other *Entry) erro
 		return err
 	}
 	return fmt.Errorf("that backup is of this cluster itself; choose -cluster %s for it, or -cluster %s for the other one (last at %s)",
-		chosen.Cluster, other.Cluster, human.Time(other.Time.Unix()))
+		chosen.Cluster, other.Cluster, other.when())
 }
 
 // orphanAfter returns an object without a manifest that began between t and limit, or "". A zero limit is no limit.
@@ -135,9 +135,9 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 	chosen := matching.last(func(*Entry) bool { return true })
 	switch {
 	case chosen == nil:
-		return nil, fmt.Errorf("no backup matches; the oldest one is of %s", human.Time(l.entries[0].Time.Unix()))
+		return nil, fmt.Errorf("no backup matches; the oldest one is of %s", l.entries[0].when())
 	case chosen.Problem != "":
-		err := fmt.Errorf("the backup of %s cannot be restored: %s", human.Time(chosen.Time.Unix()), chosen.Problem)
+		err := fmt.Errorf("the backup of %s cannot be restored: %s", chosen.when(), chosen.Problem)
 		if good := matching.last(func(e *Entry) bool { return e.Problem == "" }); good != nil {
 			err = withEarlier(err, &good.Manifest)
 		}
@@ -153,7 +153,7 @@ func (l listing) choose(opts *RestoreOptions) (*Entry, error) {
 // checkSuccession fails unless the chosen backup's cluster has evidently replaced the other clusters in the store.
 // The check fails if two clusters were backed up in turn, or if the new cluster was backed up while still empty.
 func (l listing) checkSuccession(chosen *Entry) error {
-	other := l.last(func(e *Entry) bool { return e.readable() && e.Cluster != chosen.Cluster })
+	other := l.lastForeign(chosen.Cluster)
 	if other == nil {
 		return nil
 	}
@@ -161,19 +161,12 @@ func (l listing) checkSuccession(chosen *Entry) error {
 	if empty || l.last(func(e *Entry) bool { return e.Cluster == chosen.Cluster && e.Time.Before(other.Time) }) != nil {
 		return fmt.Errorf(
 			"there are backups of several clusters; choose -cluster %s (last at %s) or -cluster %s (last at %s)",
-			chosen.Cluster, human.Time(chosen.Time.Unix()), other.Cluster, human.Time(other.Time.Unix()))
+			chosen.Cluster, chosen.when(), other.Cluster, other.when())
 	}
 	return nil
 }
 
-// suggestEarlier adds advice to the error about a damaged backup in a store: how to restore the preceding backup.
-func (r *restoreJob) suggestEarlier(err error) error {
-	if r.store == nil || len(r.files) == 0 {
-		return err
-	}
-	return withEarlier(err, r.manifests[r.last().path])
-}
-
+// withEarlier adds advice to the error about a damaged backup in a store: how to restore the preceding backup.
 func withEarlier(err error, good *Manifest) error {
 	return fmt.Errorf("%w; for the last backup before that, use -at %s", err, good.Time.Format(time.RFC3339Nano))
 }

@@ -22,7 +22,7 @@ func (r *restoreJob) restoreTenant(ctx context.Context, id string, chain *Chain)
 	}
 	for _, b := range r.files {
 		if err := b.refused[id]; err != nil {
-			return fmt.Errorf("tenant %q cannot be restored: %w", id, err)
+			return err
 		}
 	}
 	settings, err := chain.Tenant(id)
@@ -69,10 +69,7 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 			imports.Go(func() error { return r.restore(of, id, exists, part) })
 		}
 	}
-	if err := imports.Wait(); err != nil {
-		return err
-	}
-	return ctx.Err()
+	return cmp.Or(imports.Wait(), ctx.Err())
 }
 
 // tenant returns the cluster's tenant with an id. A missing tenant is created like t if the options allow, except in a dry
@@ -81,11 +78,9 @@ func (r *restoreJob) sendTenant(ctx context.Context, id string, exists bool, cha
 func (r *restoreJob) tenant(
 	ctx context.Context, id string, t *Tenant,
 ) (made *pb.GetTenantResponse, limits Limits, err error) {
-	get := func(ctx context.Context) (err error) {
-		made, err = r.conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: id})
-		return err
-	}
-	if err = r.conn.Retry(ctx, get); err != nil && status.Code(err) != codes.NotFound {
+	get := &pb.GetTenantRequest{TenantId: id}
+	made, err = call(ctx, r.conn, r.conn.GetTenant, get)
+	if err != nil && status.Code(err) != codes.NotFound {
 		return nil, Limits{}, fatalError{fmt.Errorf("restore tenant %q: %w", id, err)}
 	}
 	if err == nil && r.opts.Into != "" && r.opts.Create {
@@ -103,21 +98,15 @@ func (r *restoreJob) tenant(
 			r.reporter.Printf("tenant %q does not exist and would be created", id)
 			return nil, Limits{}, nil
 		}
-		err = r.conn.Retry(ctx, func(ctx context.Context) error {
-			_, err := r.conn.CreateTenant(ctx, &pb.CreateTenantRequest{
-				TenantId: id, ReplicationFactor: t.ReplicationFactor,
-			})
-			if status.Code(err) == codes.AlreadyExists { // An earlier attempt may have created the tenant and lost the response.
-				return nil
-			}
-			return err
-		})
+		_, err = call(ctx, r.conn, r.conn.CreateTenant,
+			&pb.CreateTenantRequest{TenantId: id, ReplicationFactor: t.ReplicationFactor})
 		if hasReason(err, "INVALID_REPLICATION_FACTOR") {
 			return nil, Limits{}, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
 				id, t.ReplicationFactor, id, err)
 		}
-		if err == nil {
-			err = r.conn.Retry(ctx, get)
+		// An earlier attempt may have created the tenant and lost the response.
+		if err == nil || status.Code(err) == codes.AlreadyExists {
+			made, err = call(ctx, r.conn, r.conn.GetTenant, get)
 		}
 	}
 	if err != nil {
@@ -151,9 +140,7 @@ func (r *restoreJob) limits(ctx context.Context, id string, l Limits) error {
 	}
 	return r.conn.Retry(ctx, func(ctx context.Context) error {
 		now, err := r.conn.GetTenantLimits(ctx, &pb.GetTenantLimitsRequest{TenantId: id})
-		set := now.GetSet()
-		if err != nil || set.GetOperationsPerSecond() != 0 || set.GetBytesPerSecond() != 0 ||
-			set.GetConcurrency() != 0 || set.GetStoredBytes() != 0 {
+		if err != nil || limitsOf(now) != (Limits{}) {
 			return err
 		}
 		_, err = r.conn.SetTenantLimits(ctx, &pb.SetTenantLimitsRequest{
@@ -167,11 +154,7 @@ func (r *restoreJob) limits(ctx context.Context, id string, l Limits) error {
 
 // stillThere fails if the tenant was deleted during the restore, even if the id was then reused.
 func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) error {
-	var now *pb.GetTenantResponse
-	err := r.conn.Retry(ctx, func(ctx context.Context) (err error) {
-		now, err = r.conn.GetTenant(ctx, &pb.GetTenantRequest{TenantId: t.GetTenantId()})
-		return err
-	})
+	now, err := call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: t.GetTenantId()})
 	if err == nil && now.GetKeyspace() != t.GetKeyspace() || status.Code(err) == codes.NotFound {
 		return fmt.Errorf("tenant %q was deleted during the restore", t.GetTenantId())
 	}
@@ -179,7 +162,7 @@ func (r *restoreJob) stillThere(ctx context.Context, t *pb.GetTenantResponse) er
 }
 
 // restore imports one batch of a tenant's versions. A dry run only records what the import would change.
-func (r *restoreJob) restore(ctx context.Context, tenant string, exists bool, versions []Version) error {
+func (r *restoreJob) restore(ctx context.Context, tenant string, exists bool, versions []*Version) error {
 	var done *pb.ImportVersionsResponse
 	var err error
 	if exists {
@@ -191,26 +174,25 @@ func (r *restoreJob) restore(ctx context.Context, tenant string, exists bool, ve
 		return err
 	}
 	r.Records.Add(int64(len(versions)))
-	for i := range versions {
-		r.Bytes.Add(int64(len(versions[i].Key) + len(versions[i].Value)))
+	for _, v := range versions {
+		r.Bytes.Add(weight(v))
 	}
-	r.written.Add(done.GetWritten())
-	r.kept.Add(done.GetKept())
-	r.newer.Add(done.GetNewer())
-	r.skipped.Add(done.GetSkipped())
+	r.mu.Lock()
+	r.result.Written += done.GetWritten()
+	r.result.Kept += done.GetKept()
+	r.result.Newer += done.GetNewer()
+	r.result.Skipped += done.GetSkipped()
+	r.mu.Unlock()
 	return r.list(ctx, tenant, versions, done.GetChangedKeys())
 }
 
 // importVersions sends versions, and retries after transient errors.
 func (r *restoreJob) importVersions(
-	ctx context.Context, tenant string, versions []Version,
+	ctx context.Context, tenant string, versions []*Version,
 ) (done *pb.ImportVersionsResponse, err error) {
 	req := &pb.ImportVersionsRequest{
-		TenantId: tenant, Versions: make([]*pb.StoredVersion, len(versions)), AsNew: r.opts.AsNew,
+		TenantId: tenant, Versions: versions, AsNew: r.opts.AsNew,
 		Plan: r.opts.Plan, OnlyAbsent: r.opts.Deleted,
-	}
-	for i, v := range versions {
-		req.Versions[i] = &pb.StoredVersion{Key: v.Key, Head: v.Head, Value: v.Value, Undecided: v.Undecided}
 	}
 	err = r.conn.Resume(ctx, remote.Transient, func() (bool, error) {
 		err := r.conn.Once(ctx, func(ctx context.Context) (err error) {

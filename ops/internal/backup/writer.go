@@ -13,18 +13,38 @@ import (
 
 // Writer writes a backup file, with one Write call for each block. Only Reader checks the order of blocks.
 type Writer struct {
+	ledger
 	w      io.Writer
+	buffer []byte
+}
+
+// ledger keeps the totals of a file so far, which a Writer stores and a Reader verifies.
+type ledger struct {
 	format uint32
 	sum    hash.Hash
-	blocks int64
-	buffer []byte
-	total  TenantEnd // total counts the versions of all tenants.
+	total  End       // total has no checksum and no mark.
 	tenant TenantEnd // tenant counts the versions of the current tenant.
+}
+
+func (l *ledger) count(block *Versions) {
+	for _, v := range block.Versions {
+		l.tenant.Versions++
+		l.total.Versions++
+		l.tenant.Bytes += weight(v)
+		l.total.Bytes += weight(v)
+	}
+}
+
+// end returns the End block that would follow the blocks so far.
+func (l *ledger) end(mark []byte) *End {
+	end := l.total
+	end.SHA256, end.Mark = hex.EncodeToString(l.sum.Sum(nil)), mark
+	return &end
 }
 
 // NewWriter writes the file header and the first block. Contents.Moment selects the format.
 func NewWriter(w io.Writer, c *Contents) (*Writer, error) {
-	b := &Writer{w: w, format: c.format(), sum: sha256.New()}
+	b := &Writer{w: w, buffer: make([]byte, blockHeader), ledger: ledger{format: c.format(), sum: sha256.New()}}
 	header := binary.LittleEndian.AppendUint32([]byte(magic), b.format)
 	header = binary.LittleEndian.AppendUint32(header, crc32.Checksum(header, castagnoli))
 	if err := b.write(header); err != nil {
@@ -49,16 +69,8 @@ func (b *Writer) Tenant(t *Tenant) error {
 
 // Versions writes a block with a batch of the current tenant's versions.
 func (b *Writer) Versions(v *Versions) error {
-	b.tenant.count(v)
-	b.total.count(v)
-	return b.block(KindVersions, func(dst []byte) []byte { return appendVersions(dst, v, b.format) })
-}
-
-func (e *TenantEnd) count(v *Versions) {
-	e.Versions += int64(len(v.Versions))
-	for i := range v.Versions {
-		e.Bytes += int64(len(v.Versions[i].Key) + len(v.Versions[i].Value))
-	}
+	b.count(v)
+	return b.block(KindVersions, appendVersions(b.buffer[:blockHeader], v, b.format))
 }
 
 // TenantEnd ends the current tenant. gone means that the tenant was deleted during the backup.
@@ -74,35 +86,27 @@ func (b *Writer) TenantMissing(reason string) error {
 }
 
 // End writes the last block. The mark must be nil in format 2.
-func (b *Writer) End(mark []byte) error {
-	return b.object(KindEnd, &End{
-		Blocks: b.blocks, Versions: b.total.Versions, Bytes: b.total.Bytes,
-		SHA256: hex.EncodeToString(b.sum.Sum(nil)), Mark: mark,
-	})
-}
-
-// Written returns the number of versions written, and the total bytes of keys and values.
-func (b *Writer) Written() (versions, bytes int64) { return b.total.Versions, b.total.Bytes }
+func (b *Writer) End(mark []byte) error { return b.object(KindEnd, b.end(mark)) }
 
 func (b *Writer) object(kind Kind, v any) error {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return fmt.Errorf("write backup: %w", err)
 	}
-	return b.block(kind, func(dst []byte) []byte { return append(dst, text...) })
+	return b.block(kind, append(b.buffer[:blockHeader], text...))
 }
 
-func (b *Writer) block(kind Kind, payload func([]byte) []byte) error {
-	block := append(b.buffer[:0], make([]byte, blockHeader)...)
-	block = payload(block)
+// block fills in the header of a block, for which the caller has left room before the payload, and writes the block.
+func (b *Writer) block(kind Kind, block []byte) error {
 	b.buffer = block
-	if size := len(block) - blockHeader; size > maxPayload {
+	size := len(block) - blockHeader
+	if size > maxPayload {
 		return fmt.Errorf("write backup: a block of %d bytes, at most %d are allowed", size, maxPayload)
 	}
-	binary.LittleEndian.PutUint32(block[4:], uint32(len(block)-blockHeader))
-	binary.LittleEndian.PutUint64(block[8:], uint64(b.blocks))
+	binary.LittleEndian.PutUint32(block[4:], uint32(size))
+	binary.LittleEndian.PutUint64(block[8:], uint64(b.total.Blocks))
 	block[16] = byte(kind)
 	binary.LittleEndian.PutUint32(block, crc32.Checksum(block[4:], castagnoli))
-	b.blocks++
+	b.total.Blocks++
 	return b.write(block)
 }
