@@ -3,6 +3,7 @@ package bulk
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,7 +22,7 @@ const checksumField = `,"Checksum":`
 var errChecksum = errors.New("its checksum is wrong")
 
 // readLog reads a commit log, which has a JSON object in each line.
-func (p *PairDB) readLog(ctx context.Context, f *os.File, add func(*version) error) error {
+func (p *PairDB) readLog(ctx context.Context, f *os.File) error {
 	lines := bufio.NewScanner(f)
 	lines.Buffer(make([]byte, 64<<10), maxStoredBytes)
 	number := 0
@@ -37,10 +38,7 @@ func (p *PairDB) readLog(ctx context.Context, f *os.File, add func(*version) err
 		if v, damage = decodeLogged(lines.Bytes()); damage != nil {
 			continue
 		}
-		if err := add(v); err != nil {
-			return err
-		}
-		if err := ctx.Err(); err != nil {
+		if err := cmp.Or(p.add(v), ctx.Err()); err != nil {
 			return err
 		}
 	}
@@ -57,9 +55,9 @@ func (p *PairDB) readLog(ctx context.Context, f *os.File, add func(*version) err
 		return err
 	} else if cut {
 		p.to.Skipped("unfinished write", where(), 1)
-		return nil
+	} else {
+		p.to.Damaged(where(), damage)
 	}
-	p.to.Damaged(where(), damage)
 	return nil
 }
 
@@ -76,10 +74,7 @@ func cutOff(f *os.File) (bool, error) {
 
 func decodeLogged(line []byte) (*version, error) {
 	var logged struct {
-		TenantID, Key string
-		Value         []byte
-		VectorClock   struct{ Entries []tick }
-		Timestamp     int64
+		version
 		OperationType string
 		Checksum      uint32
 	}
@@ -92,8 +87,6 @@ func decodeLogged(line []byte) (*version, error) {
 	if crc32.Update(sum, crc32.IEEETable, []byte(checksumField+"0}")) != logged.Checksum {
 		return nil, errChecksum
 	}
-	return &version{
-		Tenant: logged.TenantID, Key: logged.Key, Value: logged.Value, Deleted: logged.OperationType == "delete",
-		Clock: logged.VectorClock.Entries, Time: logged.Timestamp,
-	}, nil
+	logged.Deleted = logged.OperationType == "delete"
+	return &logged.version, nil
 }

@@ -3,6 +3,7 @@ package bulk
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,46 +38,36 @@ type DumpOptions struct {
 func Dump(
 	ctx context.Context, conn *remote.Conn, w io.Writer, opts DumpOptions, reporter progress.Reporter,
 ) (*progress.Tally, error) {
-	d := &dumper{conn: conn, opts: opts}
+	d := &dumper{conn: conn, opts: opts, out: bufio.NewWriterSize(w, 1<<16)}
 	d.Start = time.Now()
 	defer reporter.Show(&d.Tally)()
-	out := bufio.NewWriterSize(w, 1<<16)
+
 	if !opts.AcceptDataLoss {
-		return &d.Tally, errors.Join(remote.SuggestDataLoss(d.run(ctx, out, opts.Concurrency)), out.Flush())
+		return &d.Tally, errors.Join(remote.SuggestDataLoss(d.run(ctx)), d.out.Flush())
 	}
-	missing, err := d.salvage(ctx, out)
+	missing, err := d.salvage(ctx)
 	if err == nil {
 		reporter.Printf("warning: the dump was %s", missing.Warning())
 	}
-	return &d.Tally, errors.Join(err, out.Flush())
+	return &d.Tally, errors.Join(err, d.out.Flush())
 }
 
-// DumpFile is like Dump, but replaces the file at path atomically.
+// DumpFile is like Dump, but replaces the file at path atomically, by renaming a temporary file in the same directory.
 func DumpFile(
 	ctx context.Context, conn *remote.Conn, path string, opts DumpOptions, reporter progress.Reporter,
-) (totals *progress.Tally, err error) {
-	err = replaceFile(path, func(w io.Writer) (err error) {
-		totals, err = Dump(ctx, conn, w, opts, reporter)
-		return err
-	})
-	return totals, err
-}
-
-// replaceFile replaces a file atomically, by writing, syncing and renaming a temporary file in the same directory.
-func replaceFile(path string, write func(io.Writer) error) (err error) {
+) (*progress.Tally, error) {
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(f.Name()))
-		}
-	}()
-	if err := errors.Join(write(f), f.Sync(), f.Close()); err != nil {
-		return err
+	totals, err := Dump(ctx, conn, f, opts, reporter)
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), path)
 	}
-	return os.Rename(f.Name(), path)
+	if err != nil {
+		err = errors.Join(err, os.Remove(f.Name()))
+	}
+	return totals, err
 }
 
 // dumper reads many values concurrently, and prints the values in the order of the listed keys.
@@ -84,6 +75,7 @@ type dumper struct {
 	progress.Tally
 	conn  *remote.Conn
 	opts  DumpOptions
+	out   *bufio.Writer
 	reads sync.WaitGroup
 	line  bytes.Buffer // line is the reusable buffer of printEntry.
 }
@@ -93,15 +85,14 @@ type slot chan dumped
 
 type dumped struct {
 	Entry
-	absent bool
-	err    error
+	err error
 }
 
-func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
+func (d *dumper) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// The channel's capacity limits the reads in flight: a read starts only after its result channel is queued.
-	slots := make(chan slot, concurrency)
+	slots := make(chan slot, d.opts.Concurrency)
 	var listing error
 	go func() {
 		defer close(slots)
@@ -113,15 +104,12 @@ func (d *dumper) run(ctx context.Context, w io.Writer, concurrency int) error {
 			}
 		}
 	}()
-	err := d.print(slots, w)
+	err := d.print(slots)
 	cancel()
 	for range slots { // Draining lets the goroutine that lists keys end, so no more reads start.
 	}
 	d.reads.Wait()
-	if err == nil {
-		err = listing
-	}
-	return err
+	return cmp.Or(err, listing)
 }
 
 // list scans the keys with a prefix, which includes the encoded database number (see keyname), and queues a result
@@ -157,10 +145,7 @@ func (d *dumper) read(ctx context.Context, key string) dumped {
 		})
 		return err
 	})
-	switch {
-	case errors.Is(err, client.ErrKeyNotFound):
-		return dumped{absent: true}
-	case err != nil:
+	if err != nil {
 		return dumped{Entry: storedEntry(key), err: err}
 	}
 	return withValue(storedEntry(key), found.Type, found.Value, max(found.ExpiresAt.UnixMilli(), 0)) // The zero Time is negative in Unix milliseconds.
@@ -176,28 +161,28 @@ func withValue(e Entry, typeName string, value []byte, expires int64) dumped {
 	return out
 }
 
-func (d *dumper) print(slots <-chan slot, w io.Writer) error {
+func (d *dumper) print(slots <-chan slot) error {
 	for s := range slots {
 		r := <-s
 		switch {
+		case errors.Is(r.err, client.ErrKeyNotFound): // The key was deleted after it was listed.
+			continue
 		case r.err != nil:
 			return fmt.Errorf("read %q: %w", r.Key, r.err)
-		case r.absent:
-			continue
 		}
-		if err := d.printEntry(w, r.Entry); err != nil {
+		if err := d.printEntry(r.Entry); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (d *dumper) printEntry(w io.Writer, e Entry) error {
+func (d *dumper) printEntry(e Entry) error {
 	d.line.Reset()
 	if err := encodeRecord(&d.line, e); err != nil {
 		return fmt.Errorf("print %q: %w", e.Key, err)
 	}
-	if _, err := w.Write(d.line.Bytes()); err != nil {
+	if _, err := d.out.Write(d.line.Bytes()); err != nil {
 		return fmt.Errorf("write the dump: %w", err)
 	}
 	d.Records.Add(1)

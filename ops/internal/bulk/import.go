@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
@@ -31,18 +29,13 @@ type ImportOptions struct {
 
 // importJob is an import in progress, and the Sink that receives the source's entries.
 type importJob struct {
-	progress.Tally
+	feeder
 	conn     *remote.Conn
-	writer   *writer
 	reporter progress.Reporter
 	opts     ImportOptions
 	partial  bool // partial is set if the user accepts a source that has only a part of the data (-partial).
 
-	ctx     context.Context // ctx ends when the import is stopped.
-	stop    context.CancelCauseFunc
-	entries chan Entry
-	memory  *semaphore.Weighted // memory limits the bytes of entries that are read but not yet written.
-	kept    atomic.Int64
+	kept atomic.Int64
 
 	mu      sync.Mutex
 	skipped map[string]*Skipped // skipped is indexed by the label in the report, such as "expired key".
@@ -83,47 +76,21 @@ func (i *importJob) run(
 	if err := i.needTenants(ctx, tenants); err != nil {
 		return nil, err
 	}
-	i.ctx, i.stop = context.WithCancelCause(ctx)
+	i.start(ctx, i.conn, i.opts.Concurrency, 1, i.write)
 	defer i.stop(nil)
-	i.entries, i.memory = make(chan Entry, i.opts.Concurrency*queuedRecords), semaphore.NewWeighted(maxLoadBytes)
-	i.writer, i.Start = newWriter(i.conn, i.opts.Concurrency), time.Now()
 	hide := i.reporter.Show(i)
-	var workers sync.WaitGroup
-	for range i.opts.Concurrency {
-		workers.Go(func() {
-			for e := range i.entries {
-				i.write(&e)
-				i.memory.Release(weight(&e))
-			}
-		})
-	}
 	err = read(i.ctx)
-	close(i.entries)
-	workers.Wait()
+	i.finish()
 	hide()
 	result := &ImportResult{
 		Written: i.Records.Load(), Kept: i.kept.Load(), Skipped: i.skipped, Damaged: i.damaged, Failed: i.Failed.Load(),
 		Bytes: i.Bytes.Load(), Seconds: time.Since(i.Start).Seconds(), Warnings: i.warnings,
 	}
-	return result, i.failure(ctx, err)
-}
-
-func (i *importJob) failure(ctx context.Context, err error) error {
-	failed := i.Failed.Load()
-	switch {
-	case ctx.Err() != nil:
-		return ctx.Err()
-	case i.ctx.Err() != nil:
-		return context.Cause(i.ctx)
-	case err != nil:
-		return err
-	case failed+i.damaged > 0:
-		return fmt.Errorf("not everything was imported: %d damaged, %d not written", i.damaged, failed)
+	if err == nil && result.Failed+result.Damaged > 0 {
+		err = fmt.Errorf("not everything was imported: %d damaged, %d not written", result.Damaged, result.Failed)
 	}
-	return nil
+	return result, cmp.Or(ctx.Err(), context.Cause(i.ctx), err)
 }
-
-func weight(e *Entry) int64 { return int64(len(e.Key) + len(e.Value)) }
 
 // Add passes an entry to a worker.
 func (i *importJob) Add(e Entry) error {
@@ -131,15 +98,7 @@ func (i *importJob) Add(e Entry) error {
 		i.Skipped("expired key", e.Key, 1)
 		return nil
 	}
-	if err := i.memory.Acquire(i.ctx, weight(&e)); err != nil {
-		return err
-	}
-	select {
-	case i.entries <- e:
-		return nil
-	case <-i.ctx.Done():
-		return i.ctx.Err()
-	}
+	return i.feed(e)
 }
 
 // Damaged counts and prints an entry that cannot be read.
@@ -184,24 +143,16 @@ func (i *importJob) Skipped(kind, name string, n int64) {
 }
 
 func (i *importJob) write(e *Entry) {
-	if i.ctx.Err() != nil {
-		return
-	}
 	request := e.request(i.opts.Consistency)
 	request.Tenant, request.IfAbsent = cmp.Or(e.Tenant, i.opts.Tenant), !i.opts.Overwrite
-	err := i.writer.write(i.ctx, request)
-	switch {
+	switch err := i.send(e, request); {
 	case err == nil:
-		i.Records.Add(1)
-		i.Bytes.Add(weight(e))
 	case errors.Is(err, client.ErrConditionNotMet):
 		i.kept.Add(1)
 	case errors.Is(err, client.ErrInvalidRequest) &&
 		strings.Contains(err.Error(), collection.ErrTooManyMembers.Error()):
 		i.Skipped(kindName(e.Type)+" beyond redis.max_members", e.Key, 1) // The importer does not know this setting, so the coordinator's rejection decides.
 	case i.ctx.Err() != nil: // A write that fails because the import was stopped is not reported as a failed key.
-	case failsAll(err):
-		i.stop(err)
 	default:
 		n := i.Failed.Add(1)
 		i.reporter.Printf("key %q: %s", e.Key, i.conn.Describe(err))

@@ -88,7 +88,7 @@ func ImportPairDB(
 func (i *importJob) createTenants(ctx context.Context, url string) error {
 	tenants, err := ReadTenants(ctx, url)
 	if err != nil {
-		return err
+		return fmt.Errorf("read the tenants: %w", err)
 	}
 	for _, t := range tenants {
 		err := i.conn.Once(ctx, func(ctx context.Context) error {

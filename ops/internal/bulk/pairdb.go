@@ -2,6 +2,7 @@ package bulk
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
@@ -26,12 +27,16 @@ type PairDB struct {
 
 // version is a value or a deletion of a key, as found in a file of a storage node.
 type version struct {
-	Tenant, Key string
-	Value       []byte
-	Deleted     bool
-	Clock       []tick // Clock is the vector clock of the write.
-	Time        int64  // Time is when the node stored the version, in Unix seconds.
+	Tenant  string `json:"TenantID"` // In a table, the tenant is a part of Key.
+	Key     string
+	Value   []byte
+	Deleted bool  `json:"IsTombstone,omitempty"` // A commit log has an operation type instead.
+	Clock   clock `json:"VectorClock"`
+	Time    int64 `json:"Timestamp"` // Time is when the node stored the version, in Unix seconds.
 }
+
+// clock is the vector clock of a write.
+type clock struct{ Entries []tick }
 
 // tick is one entry of a vector clock: the number of writes through one coordinator.
 type tick struct {
@@ -77,36 +82,33 @@ func (p *PairDB) Load(ctx context.Context) (err error) {
 	if p.parts, err = newPartitions(p.Size); err != nil {
 		return err
 	}
-	tenants := map[string]bool{}
-	add := func(v *version) error {
-		if !tenants[v.Tenant] {
-			tenants[v.Tenant] = true
-			p.Tenants = append(p.Tenants, v.Tenant)
-		}
-		return p.parts.add(v)
-	}
+
 	for _, path := range p.files {
-		read := p.readTable
-		if isLog(path) {
-			read = p.readLog
-		}
-		if err := p.readFile(ctx, path, read, add); err != nil {
+		if err := p.readFile(ctx, path); err != nil {
 			return fmt.Errorf("read %s: %w", path, err)
 		}
 	}
-	slices.Sort(p.Tenants)
 	return nil
 }
 
-type readFunc func(ctx context.Context, f *os.File, add func(*version) error) error
+// add keeps a version until Each.
+func (p *PairDB) add(v *version) error {
+	if at, known := slices.BinarySearch(p.Tenants, v.Tenant); !known {
+		p.Tenants = slices.Insert(p.Tenants, at, v.Tenant)
+	}
+	return p.parts.add(v)
+}
 
-func (p *PairDB) readFile(ctx context.Context, path string, read readFunc, add func(*version) error) error {
+func (p *PairDB) readFile(ctx context.Context, path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	return read(ctx, f, add)
+	if isLog(path) {
+		return p.readLog(ctx, f)
+	}
+	return p.readTable(ctx, f)
 }
 
 // Each passes the newest value of each key in the old cluster's files to the running import.
@@ -136,37 +138,30 @@ func (p *PairDB) Close() error {
 func merge(versions []version, v *version) []version {
 	for i := range versions {
 		old := &versions[i]
-		less, greater := compare(v.Clock, old.Clock)
 		switch {
-		case !less && !greater && v.Deleted == old.Deleted && bytes.Equal(v.Value, old.Value):
+		case ahead(v.Clock, old.Clock):
+		case ahead(old.Clock, v.Clock):
+			return versions
+		case v.Deleted == old.Deleted && bytes.Equal(v.Value, old.Value):
 			// Replicas store the same write at different times. The earliest time is kept, as the best estimate of the write's time.
 			old.Time = min(old.Time, v.Time)
-			return versions
-		case less && !greater:
 			return versions
 		}
 	}
 	versions = slices.DeleteFunc(versions, func(old version) bool {
-		less, greater := compare(old.Clock, v.Clock)
-		return less && !greater
+		return ahead(v.Clock, old.Clock) && !ahead(old.Clock, v.Clock)
 	})
 	return append(versions, *v)
 }
 
-// compare compares two vector clocks. The result "less" means that some counter is lower in a than in b, and
-// "greater" that some counter is higher. If both are true, a and b are concurrent.
-func compare(a, b []tick) (less, greater bool) {
-	for _, t := range a {
-		greater = greater || t.Count > count(b, t.Coordinator)
-	}
-	for _, t := range b {
-		less = less || t.Count > count(a, t.Coordinator)
-	}
-	return less, greater
+// ahead reports whether some counter is higher in the vector clock a than in b.
+// If each clock is ahead of the other, the clocks are concurrent.
+func ahead(a, b clock) bool {
+	return slices.ContainsFunc(a.Entries, func(t tick) bool { return t.Count > b.count(t.Coordinator) })
 }
 
-func count(clock []tick, coordinator string) int64 {
-	for _, t := range clock {
+func (c clock) count(coordinator string) int64 {
+	for _, t := range c.Entries {
 		if t.Coordinator == coordinator {
 			return t.Count
 		}
@@ -176,13 +171,8 @@ func count(clock []tick, coordinator string) int64 {
 
 // latest returns the concurrent version that was stored last. The greater value breaks a tie, so the result
 // does not depend on the order of the files.
-func latest(versions []version) *version {
-	last := &versions[0]
-	for i := range versions {
-		v := &versions[i]
-		if v.Time > last.Time || v.Time == last.Time && bytes.Compare(v.Value, last.Value) > 0 {
-			last = v
-		}
-	}
-	return last
+func latest(versions []version) version {
+	return slices.MaxFunc(versions, func(a, b version) int {
+		return cmp.Or(cmp.Compare(a.Time, b.Time), bytes.Compare(a.Value, b.Value))
+	})
 }

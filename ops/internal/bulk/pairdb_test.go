@@ -133,7 +133,7 @@ func TestDamagedPairDB(t *testing.T) {
 
 func TestMerge(t *testing.T) {
 	v := func(value string, time, a, b int64) version {
-		return version{Value: []byte(value), Time: time, Clock: []tick{{"a", a}, {"b", b}}}
+		return version{Value: []byte(value), Time: time, Clock: clock{[]tick{{"a", a}, {"b", b}}}}
 	}
 	deleted := v("", 3, 2, 0)
 	deleted.Deleted = true

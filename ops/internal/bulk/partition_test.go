@@ -1,7 +1,6 @@
 package bulk
 
 import (
-	"bufio"
 	"bytes"
 	"errors"
 	"io"
@@ -11,23 +10,33 @@ import (
 )
 
 func TestVersionsInTemporaryFiles(t *testing.T) {
-	for _, want := range []*version{
+	for _, want := range []version{
 		{},
-		{Tenant: "shop", Key: "\xff\x00", Value: bytes.Repeat([]byte{7}, 300), Time: -1, Clock: []tick{{"a", math.MaxInt64}, {"", -2}}},
+		{Tenant: "shop", Key: "ä\x00", Value: bytes.Repeat([]byte{0xff}, 30), Time: -1,
+			Clock: clock{[]tick{{"a", math.MaxInt64}, {"", -2}}}},
 		{Key: "gone", Deleted: true, Time: 1_700_000_000},
 	} {
-		encoded := appendVersion(nil, want)
-		r := versionReader{in: bufio.NewReader(bytes.NewReader(encoded))}
-		if got, err := r.next(); err != nil || !reflect.DeepEqual(got, want) {
+		p, err := newPartitions(0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.close()
+		var got []version
+		collect := func(versions []version) error {
+			got = append(got, versions...)
+			return nil
+		}
+		if err := errors.Join(p.add(&want), p.each(collect)); err != nil || !reflect.DeepEqual(got, []version{want}) {
 			t.Errorf("got %+v, %v, want %+v", got, err, want)
 		}
-		if _, err := r.next(); !errors.Is(err, io.EOF) {
-			t.Errorf("after %+v: got %v, want the end of the file", want, err)
+		file := p.parts[0].file
+		size, err := file.Seek(0, io.SeekEnd)
+		if err != nil {
+			t.Fatal(err)
 		}
-		for n := 1; n < len(encoded); n++ {
-			r := versionReader{in: bufio.NewReader(bytes.NewReader(encoded[:n]))}
-			if _, err := r.next(); !errors.Is(err, io.ErrUnexpectedEOF) {
-				t.Errorf("%d of the %d bytes of %+v: got %v, want an unexpected end", n, len(encoded), want, err)
+		for n := size - int64(len("}\n")); n > 0; n-- {
+			if err := errors.Join(file.Truncate(n), p.each(collect)); !errors.Is(err, io.ErrUnexpectedEOF) {
+				t.Errorf("%d of the %d bytes of %+v: got %v, want an unexpected end", n, size, want, err)
 			}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc64"
 	"io"
+	"math/bits"
 	"strconv"
 	"strings"
 
@@ -58,11 +59,9 @@ func ReadRDB(r io.Reader, onlyDB *int, to RedisSink) error {
 		case rdbDatabase:
 			database = f.length()
 		case rdbExpiryMs:
-			expires = int64(f.uint64())
+			expires = int64(f.unsigned(8))
 		case rdbExpiry:
-			var b [4]byte
-			f.read(b[:])
-			expires = int64(int32(binary.LittleEndian.Uint32(b[:]))) * 1000
+			expires = int64(int32(f.unsigned(4))) * 1000
 		case rdbAux: // KeyDB also puts auxiliary fields between an expiry and the key.
 			if err := f.aux(to); err != nil {
 				return err
@@ -83,10 +82,8 @@ func ReadRDB(r io.Reader, onlyDB *int, to RedisSink) error {
 		case rdbEnd:
 			return f.end()
 		default:
-			if f.err == nil {
-				if err := f.entry(op, expires, database, onlyDB, to); err != nil {
-					return err
-				}
+			if err := f.entry(op, expires, database, onlyDB, to); err != nil {
+				return err
 			}
 			expires = 0
 		}
@@ -142,8 +139,8 @@ func (f *rdbFile) aux(to RedisSink) error {
 // entry reads a key and a value. With a non-nil onlyDB, entries of all other databases are skipped.
 func (f *rdbFile) entry(kind byte, expires int64, database uint64, onlyDB *int, to Sink) error {
 	begin := f.bytesRead - 1
-	layout, known := f.layout(kind)
-	if !known {
+	layout := f.layout(kind)
+	if layout.name == "" {
 		return fmt.Errorf("the entry at byte %d has type %d, which is unknown in a file of version %s: import from the running server instead",
 			begin, kind, f.name)
 	}
@@ -155,35 +152,30 @@ func (f *rdbFile) entry(kind byte, expires int64, database uint64, onlyDB *int, 
 	var wanted bool
 	e.DB, wanted = targetDatabase(database, onlyDB)
 	t, isCollection := collectionNamed(layout.name)
-	if !wanted || kind != 0 && !isCollection || problem != nil {
+	supported := kind == 0 || isCollection
+	members := &builder{kind: t}
+	switch {
+	case !wanted || !supported || problem != nil:
 		f.skipAs(layout.elements)
-		switch {
-		case f.err != nil:
-		case !wanted:
-			to.Skipped(fmt.Sprintf("key of database %d", database), e.Key, 1)
-		case kind != 0 && !isCollection:
-			to.Skipped(layout.name, e.Key, 1)
-		default:
-			to.Damaged(where, problem)
-		}
-		return f.failure()
+	case isCollection:
+		f.readAs(layout.elements, members)
+	default:
+		e.Value, problem = f.text(coord.MaxValueBytes)
 	}
-	if isCollection {
-		c := f.collection(t, kind)
-		if f.err != nil {
-			return f.failure()
-		}
-		return c.pass(e, to)
-	}
-	e.Value, problem = f.text(coord.MaxValueBytes)
-	if f.err != nil {
-		return f.failure()
-	}
-	if problem != nil {
+	switch {
+	case f.err != nil:
+	case !wanted:
+		to.Skipped(fmt.Sprintf("key of database %d", database), e.Key, 1)
+	case !supported:
+		to.Skipped(layout.name, e.Key, 1)
+	case problem != nil:
 		to.Damaged(where, problem)
-		return nil
+	case isCollection:
+		return members.pass(e, to)
+	default:
+		return to.Add(e)
 	}
-	return to.Add(e)
+	return f.failure()
 }
 
 // end verifies the checksum at the end of the file. A stored checksum of 0 means that checksums were disabled.
@@ -192,7 +184,7 @@ func (f *rdbFile) end() error {
 		return f.failure()
 	}
 	want := ^f.sum
-	if got := f.uint64(); f.err == nil && got != 0 && got != want {
+	if got := f.unsigned(8); f.err == nil && got != 0 && got != want {
 		return errors.New("the file is damaged: its checksum is wrong, so any of its values may be wrong")
 	}
 	return f.failure()
@@ -224,15 +216,12 @@ func (f *rdbFile) read(b []byte) {
 	}
 }
 
-func (f *rdbFile) byte() byte {
-	var b [1]byte
-	f.read(b[:])
-	return b[0]
-}
+func (f *rdbFile) byte() byte { return byte(f.unsigned(1)) }
 
-func (f *rdbFile) uint64() uint64 {
+// unsigned reads a little-endian number of at most 8 bytes.
+func (f *rdbFile) unsigned(width uint64) uint64 {
 	var b [8]byte
-	f.read(b[:])
+	f.read(b[:width])
 	return binary.LittleEndian.Uint64(b[:])
 }
 
@@ -247,23 +236,19 @@ func (f *rdbFile) length() uint64 {
 
 // size reads a number in RDB's length encoding. If encoded is set, n names the special encoding of the next string.
 func (f *rdbFile) size() (n uint64, encoded bool) {
-	first := f.byte()
-	switch {
-	case first>>6 == 0:
-		return uint64(first), false
-	case first>>6 == 1:
-		return uint64(first&0x3f)<<8 | uint64(f.byte()), false
-	case first>>6 == 3:
-		return uint64(first & 0x3f), true
-	}
-	var b [8]byte
-	switch first {
-	case 0x80:
-		f.read(b[4:])
-	case 0x81:
-		f.read(b[:])
+	switch first := f.unsigned(1); {
+	case first < 0x40:
+		return first, false
+	case first < 0x80:
+		return first&0x3f<<8 | f.unsigned(1), false
+	case first == 0x80:
+		return bits.ReverseBytes64(f.unsigned(4)) >> 32, false
+	case first == 0x81:
+		return bits.ReverseBytes64(f.unsigned(8)), false
+	case first >= 0xc0:
+		return first & 0x3f, true
 	default:
 		f.err = fmt.Errorf("a length begins with %#x", first)
+		return 0, false
 	}
-	return binary.BigEndian.Uint64(b[:]), false
 }

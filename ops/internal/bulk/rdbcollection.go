@@ -3,7 +3,6 @@ package bulk
 import (
 	"encoding/binary"
 	"errors"
-	"math"
 	"math/bits"
 	"strconv"
 
@@ -18,47 +17,15 @@ const plainNode = 1
 
 var errPacked = errors.New("the packed members are damaged")
 
-// collection reads a whole hash, set, sorted set or list. kind is the RDB type (see rdbLayouts).
-func (f *rdbFile) collection(t coord.ValueType, kind byte) *builder {
-	b := &builder{kind: t}
-	// element reads one RDB string, and unpacks the string's elements into the builder.
-	element := func(unpack func([]byte, *builder)) {
-		if b.err != nil {
-			f.skipAs("t")
-		} else if text, err := f.text(maxPackedBytes); err != nil {
-			b.fail(err)
-		} else {
-			unpack(text, b)
-		}
+// element reads one RDB string, and unpacks the string's elements into b. If b has failed, the string is skipped.
+func (f *rdbFile) element(b *builder, unpack func(packed)) {
+	if b.err != nil {
+		_, _ = f.text(-1)
+	} else if text, err := f.text(maxPackedBytes); err != nil {
+		b.fail(err)
+	} else {
+		unpack(packed{text, b})
 	}
-	switch kind {
-	case 10, 12, 13:
-		element(unpackZiplist)
-	case 11:
-		element(unpackIntset)
-	case 16, 17, 20:
-		element(unpackListpack)
-	default:
-		for n := f.length(); n > 0 && f.err == nil; n-- {
-			switch {
-			case kind == 14:
-				element(unpackZiplist)
-			case kind == 18 && f.length() != plainNode:
-				element(unpackListpack)
-			default:
-				element(unpackNothing)
-			}
-			switch kind {
-			case 3:
-				b.add(f.decimal())
-			case 4:
-				element(unpackNothing)
-			case 5:
-				b.add(strconv.AppendFloat(nil, math.Float64frombits(f.uint64()), 'g', -1, 64))
-			}
-		}
-	}
-	return b
 }
 
 // decimal reads a score that is stored as text. Lengths from 253 stand for NaN and the infinities.
@@ -95,12 +62,10 @@ func (p *packed) unsigned(width uint64) uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// addSigned adds an element to the collection: the lowest bits of n, as many as size says, in two's complement.
-func (p *packed) addSigned(n, size uint64) {
-	p.add(strconv.AppendInt(nil, int64(n<<(64-size))>>(64-size), 10))
-}
+// signed returns the digits of the lowest bits of n, as many as size says, in two's complement.
+func signed(n, size uint64) []byte { return strconv.AppendInt(nil, int64(n<<(64-size))>>(64-size), 10) }
 
-func (p *packed) addInteger(width uint64) { p.addSigned(p.unsigned(width), 8*width) }
+func (p *packed) addInteger(width uint64) { p.add(signed(p.unsigned(width), 8*width)) }
 
 // more reports whether another element follows before the terminator 0xff.
 func (p *packed) more() bool {
@@ -110,11 +75,10 @@ func (p *packed) more() bool {
 	return p.err == nil && p.rest[0] != 0xff
 }
 
-func unpackNothing(text []byte, b *builder) { b.add(text) }
+func unpackNothing(p packed) { p.add(p.rest) }
 
 // unpackIntset reads a Redis intset: the width of the numbers, the count, and the numbers.
-func unpackIntset(text []byte, b *builder) {
-	p := packed{text, b}
+func unpackIntset(p packed) {
 	width, count := p.unsigned(4), p.unsigned(4)
 	if width != 2 && width != 4 && width != 8 || width*count != uint64(len(p.rest)) {
 		p.fail(errPacked)
@@ -126,8 +90,7 @@ func unpackIntset(text []byte, b *builder) {
 
 // unpackZiplist reads the format of Redis before version 7. After a header of 10 bytes, each element
 // has the size of the previous element, an encoding byte, and the content.
-func unpackZiplist(text []byte, b *builder) {
-	p := packed{text, b}
+func unpackZiplist(p packed) {
 	for p.take(10); p.more(); {
 		if p.unsigned(1) == 0xfe {
 			p.take(4)
@@ -146,7 +109,7 @@ func unpackZiplist(text []byte, b *builder) {
 		case first == 0xfe:
 			p.addInteger(1)
 		case first > 0xf0 && first < 0xfe:
-			p.addSigned(first-0xf1, 64)
+			p.add(signed(first-0xf1, 64))
 		default:
 			p.fail(errPacked)
 		}
@@ -155,17 +118,16 @@ func unpackZiplist(text []byte, b *builder) {
 
 // unpackListpack reads the format of Redis 7 and later. After a header of 6 bytes, each element has an
 // encoding byte, the content, and the size of both.
-func unpackListpack(text []byte, b *builder) {
-	p := packed{text, b}
+func unpackListpack(p packed) {
 	for p.take(6); p.more(); {
 		before := len(p.rest)
 		switch first := p.unsigned(1); {
 		case first < 0x80:
-			p.addSigned(first, 64)
+			p.add(signed(first, 64))
 		case first < 0xc0:
 			p.add(p.take(first & 0x3f))
 		case first < 0xe0:
-			p.addSigned(first<<8|p.unsigned(1), 13)
+			p.add(signed(first<<8|p.unsigned(1), 13))
 		case first < 0xf0:
 			p.add(p.take(first&0x0f<<8 | p.unsigned(1)))
 		case first == 0xf0:

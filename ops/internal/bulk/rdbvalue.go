@@ -1,9 +1,9 @@
 package bulk
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 )
@@ -11,6 +11,11 @@ import (
 // rdbLayout describes the encoding of a value type in an RDB file. Each letter of elements stands for one field:
 //
 //	t  a text
+//	z  a text that is a ziplist
+//	p  a text that is a listpack
+//	i  a text that is an intset
+//	q  a node of a quicklist: a number, and a text that is one element or a listpack
+//	f  a floating-point number of 8 bytes
 //	l  a number
 //	b  8 bytes
 //	d  a number with a decimal point, as text
@@ -19,64 +24,75 @@ import (
 //	()  a count, followed by that many repetitions of the fields in the parentheses
 type rdbLayout struct{ name, elements string }
 
-// rdbLayouts describes the RDB value types that have the same number in Redis and Valkey.
-var rdbLayouts = [...]rdbLayout{
+// rdbLayouts describes the RDB value types of Redis. Valkey shares those up to 21.
+var rdbLayouts = map[byte]rdbLayout{
 	0:  {"string", "t"},
 	1:  {"list", "(t)"},
 	2:  {"set", "(t)"},
 	3:  {"sorted set", "(td)"},
 	4:  {"hash", "(tt)"},
-	5:  {"sorted set", "(tb)"},
+	5:  {"sorted set", "(tf)"},
 	7:  {"module value", "m"},
 	9:  {"hash of Redis 2.4", "t"},
-	10: {"list", "t"},
-	11: {"set", "t"},
-	12: {"sorted set", "t"},
-	13: {"hash", "t"},
-	14: {"list", "(t)"},
+	10: {"list", "z"},
+	11: {"set", "i"},
+	12: {"sorted set", "z"},
+	13: {"hash", "z"},
+	14: {"list", "(z)"},
 	15: {"stream", "(tt)lll(tll(bbbl)(tb(bb)))"},
-	16: {"hash", "t"},
-	17: {"sorted set", "t"},
-	18: {"list", "(lt)"},
+	16: {"hash", "p"},
+	17: {"sorted set", "p"},
+	18: {"list", "(q)"},
 	19: {"stream", "(tt)llllllll(tlll(bbbl)(tb(bb)))"},
-	20: {"set", "t"},
+	20: {"set", "p"},
 	21: {"stream", "(tt)llllllll(tlll(bbbl)(tbb(bb)))"},
+	24: {expiringFields, "b(ltt)"},
+	25: {expiringFields, "bt"},
+	26: {"stream", "(tt)llllllll(tlll(bbbl)(tbb(bb)))ll(t(tll))ll"},
+	27: {"stream", "(tt)llllllll(tlll(bbbl)(tbb(bb))(bb))ll(t(tll))ll"},
+	28: {"array", "a"},
 }
 
-// layout returns the layout of an RDB type. Redis and Valkey use the same numbers for different new types.
-func (f *rdbFile) layout(kind byte) (l rdbLayout, known bool) {
-	valkey := strings.HasPrefix(f.name, "VALKEY")
+// layout returns the layout of an RDB type, which is zero for an unknown type.
+func (f *rdbFile) layout(kind byte) rdbLayout {
 	switch {
-	case int(kind) < len(rdbLayouts):
-		l = rdbLayouts[kind]
-	case valkey && kind == 22:
-		l = rdbLayout{expiringFields, "(ttb)"}
-	case !valkey && kind == 24:
-		l = rdbLayout{expiringFields, "b(ltt)"}
-	case !valkey && kind == 25:
-		l = rdbLayout{expiringFields, "bt"}
-	case !valkey && kind == 26:
-		l = rdbLayout{"stream", "(tt)llllllll(tlll(bbbl)(tbb(bb)))ll(t(tll))ll"}
-	case !valkey && kind == 27:
-		l = rdbLayout{"stream", "(tt)llllllll(tlll(bbbl)(tbb(bb))(bb))ll(t(tll))ll"}
-	case !valkey && kind == 28:
-		l = rdbLayout{"array", "a"}
+	case kind <= 21 || !strings.HasPrefix(f.name, "VALKEY"):
+		return rdbLayouts[kind]
+	case kind == 22:
+		return rdbLayout{expiringFields, "(ttb)"}
 	}
-	return l, l.name != ""
+	return rdbLayout{}
 }
 
 // skipAs skips a value in the RDB file, given the letters that describe the value's fields (see rdbLayout).
-func (f *rdbFile) skipAs(elements string) {
+func (f *rdbFile) skipAs(elements string) { f.readAs(elements, &builder{err: errors.ErrUnsupported}) }
+
+// readAs is like skipAs, but adds the texts and scores to b until b fails.
+func (f *rdbFile) readAs(elements string, b *builder) {
 	for i := 0; i < len(elements) && f.err == nil; i++ {
 		switch elements[i] {
 		case 't':
-			_, _ = f.text(-1)
+			f.element(b, unpackNothing)
+		case 'z':
+			f.element(b, unpackZiplist)
+		case 'p':
+			f.element(b, unpackListpack)
+		case 'i':
+			f.element(b, unpackIntset)
+		case 'q':
+			if f.length() == plainNode {
+				f.element(b, unpackNothing)
+			} else {
+				f.element(b, unpackListpack)
+			}
+		case 'f':
+			b.add(strconv.AppendFloat(nil, math.Float64frombits(f.unsigned(8)), 'g', -1, 64))
 		case 'l':
 			f.length()
 		case 'b':
-			f.uint64()
+			f.unsigned(8)
 		case 'd':
-			f.decimal()
+			b.add(f.decimal())
 		case 'm':
 			f.skipModule()
 		case 'a':
@@ -84,7 +100,7 @@ func (f *rdbFile) skipAs(elements string) {
 		case '(':
 			end := i + closing(elements[i:])
 			for n := f.length(); n > 0 && f.err == nil; n-- {
-				f.skipAs(elements[i+1 : end])
+				f.readAs(elements[i+1:end], b)
 			}
 			i = end
 		}
@@ -169,14 +185,9 @@ func (f *rdbFile) text(most int) ([]byte, error) {
 	if !encoded {
 		return f.bytes(n, n, most)
 	}
-	var b [4]byte
 	switch n {
 	case 0, 1, 2:
-		width := 1 << n
-		f.read(b[:width])
-		// Shifting left and then right sign-extends the integer of 1, 2 or 4 bytes.
-		number := int32(binary.LittleEndian.Uint32(b[:])<<(32-8*width)) >> (32 - 8*width)
-		return strconv.AppendInt(nil, int64(number), 10), nil
+		return signed(f.unsigned(1<<n), 8<<n), nil
 	case 3:
 		packed, size := f.length(), f.length()
 		content, err := f.bytes(packed, size, most)

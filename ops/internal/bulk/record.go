@@ -84,48 +84,38 @@ func decodeRecord(line []byte) (e Entry, err error) {
 		}
 		e.Key = string(key)
 	}
-	if r.Type == "" || r.Type == coord.TypeString.String() {
-		e.Value, err = r.text()
-	} else if e.Type, err = collection.ParseType(r.Type); err == nil {
-		e.Value, err = r.members(e.Type)
+	if r.Type != "" && r.Type != coord.TypeString.String() {
+		if e.Type, err = collection.ParseType(r.Type); err != nil {
+			return e, err
+		}
 	}
+	e.Value, err = r.value(e.Type)
 	return e, err
 }
 
-// text returns the value of a record whose type is string.
-func (r *record) text() ([]byte, error) {
+// value returns the record's string, or its collection in PairDB's binary encoding.
+func (r *record) value(t coord.ValueType) ([]byte, error) {
+	isString := t == coord.TypeString
 	switch {
-	case r.Members != nil:
+	case isString && r.Members != nil:
 		return nil, errors.New(`"members" needs the "type" of a collection`)
-	case (r.Value == nil) == (r.Base64 == nil):
+	case isString && (r.Value == nil) == (r.Base64 == nil):
 		return nil, errors.New(`need either "value" or "value_base64"`)
+	case !isString && (r.Value != nil || (r.Members == nil) == (r.Base64 == nil)):
+		return nil, fmt.Errorf(`a %s needs "members", and no value`, t)
 	case r.Value != nil:
 		return []byte(*r.Value), nil
-	}
-	return r.bytes()
-}
-
-// members converts the record's hash, set, sorted set or list to PairDB's binary encoding.
-func (r *record) members(t coord.ValueType) ([]byte, error) {
-	switch {
-	case r.Value != nil || (r.Members == nil) == (r.Base64 == nil):
-		return nil, fmt.Errorf(`a %s needs "members", and no value`, t)
 	case r.Members != nil:
 		return collection.FromJSON(t, r.Members)
 	}
-	value, err := r.bytes()
-	if err != nil {
-		return nil, err
-	}
-	return value, collection.Validate(t, value, 0)
-}
-
-func (r *record) bytes() ([]byte, error) {
 	value, err := base64.StdEncoding.DecodeString(*r.Base64)
 	if err != nil {
 		return nil, fmt.Errorf(`"value_base64": %w`, err)
 	}
-	return value, nil
+	if !isString {
+		err = collection.Validate(t, value, 0)
+	}
+	return value, err
 }
 
 var errLineTooLong = fmt.Errorf("longer than %d bytes", MaxLineBytes)

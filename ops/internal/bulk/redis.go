@@ -106,12 +106,10 @@ func (r *redisServer) readDatabase(ctx context.Context) error {
 			return fmt.Errorf("list the keys: %w", err)
 		}
 		// SCAN may return more keys than requested.
-		for len(keys) > 0 {
-			n := min(len(keys), redisBatch)
-			if err := r.read(ctx, keys[:n], false); err != nil {
+		for batch := range slices.Chunk(keys, redisBatch) {
+			if err := r.read(ctx, batch, false); err != nil {
 				return err
 			}
-			keys = keys[n:]
 		}
 		if cursor = next; cursor == 0 {
 			return nil
@@ -204,7 +202,7 @@ func (r *redisServer) fetch(ctx context.Context, n int, ask func(p driver.Pipeli
 		return nil
 	})
 	// Only a connection failure fails the whole pipeline. An error reply from Redis is handled with the command that got it.
-	if reply := driver.Error(nil); err != nil && !errors.As(err, &reply) {
+	if err != nil && !errors.As(err, new(driver.Error)) {
 		return time.Time{}, fmt.Errorf("read from Redis: %w", err)
 	}
 	if now == nil || rejected(now.Err()) {
@@ -223,13 +221,12 @@ func (r *redisServer) pass(key string, k redisKey, now time.Time) error {
 		r.to.Skipped(kind, key, 1)
 		return nil
 	}
-	if err := errors.Join(k.size.Err(), k.value.Err(), k.expires.Err()); err != nil {
-		r.to.Damaged(fmt.Sprintf("key %q", key), err)
-		return nil
+	err := errors.Join(k.size.Err(), k.value.Err(), k.expires.Err())
+	if size := max(k.size.Val(), int64(len(k.value.Val()))); err == nil && size > coord.MaxValueBytes {
+		err = fmt.Errorf("%d bytes are too long, the limit is %d", size, coord.MaxValueBytes)
 	}
-	if size := max(k.size.Val(), int64(len(k.value.Val()))); size > coord.MaxValueBytes {
-		r.to.Damaged(fmt.Sprintf("key %q", key),
-			fmt.Errorf("%d bytes are too long, the limit is %d", size, coord.MaxValueBytes))
+	if err != nil {
+		r.to.Damaged(fmt.Sprintf("key %q", key), err)
 		return nil
 	}
 	e, exists := r.entry(key, k.expires.Val(), now)

@@ -1,6 +1,7 @@
 package bulk
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -89,15 +90,11 @@ func (s *RedisSource) options() (*driver.Options, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the address of the Redis server: %w", err)
 	}
-	if options.Password == "" {
-		options.Password = s.Password
-	}
+	options.Password = cmp.Or(options.Password, s.Password)
 	if s.DB != nil {
 		options.DB = *s.DB
 	}
-	if options.ReadTimeout == 0 {
-		options.ReadTimeout = redisTimeout
-	}
+	options.ReadTimeout = cmp.Or(options.ReadTimeout, redisTimeout)
 	options.Protocol, options.DisableIdentity = 2, true
 	options.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 	if s.CA == "" && s.Cert == "" {

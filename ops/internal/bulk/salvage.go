@@ -3,7 +3,6 @@ package bulk
 import (
 	"context"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
@@ -13,7 +12,7 @@ import (
 )
 
 // salvage dumps a tenant from whichever replicas respond, without a quorum, and returns the nodes that were not read.
-func (d *dumper) salvage(ctx context.Context, w io.Writer) (missing remote.MissingNodes, err error) {
+func (d *dumper) salvage(ctx context.Context) (missing remote.MissingNodes, err error) {
 	req := &pb.ExportVersionsRequest{TenantId: d.opts.Tenant, AcceptDataLoss: true}
 	err = d.conn.Export(ctx, req, func(m *pb.ExportVersionsResponse) error {
 		missing.Add(m)
@@ -27,7 +26,7 @@ func (d *dumper) salvage(ctx context.Context, w io.Writer) (missing remote.Missi
 				continue
 			}
 			e.Type, e.Value, e.Expires = head.Type, v.GetValue(), time.Unix(0, head.Expires).UnixMilli()
-			if err := d.printEntry(w, e); err != nil {
+			if err := d.printEntry(e); err != nil {
 				return err
 			}
 		}

@@ -18,6 +18,8 @@ type Entry struct {
 	Type    coord.ValueType
 	Value   []byte // Value holds a string as is, and a collection in the encoding of package collection.
 	Expires int64  // Expires is in Unix milliseconds; 0 means never.
+
+	line int // line is the entry's line number in the input of Load.
 }
 
 // storedEntry splits a key as the cluster stores it into the Redis database number and the key that clients see.

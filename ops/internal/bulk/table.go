@@ -3,6 +3,7 @@ package bulk
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -22,7 +23,7 @@ const (
 )
 
 // readTable reads an SSTable of the earlier PairDB, and continues after a damaged entry.
-func (p *PairDB) readTable(ctx context.Context, f *os.File, add func(*version) error) error {
+func (p *PairDB) readTable(ctx context.Context, f *os.File) error {
 	info, err := f.Stat()
 	if err != nil {
 		return err
@@ -30,31 +31,20 @@ func (p *PairDB) readTable(ctx context.Context, f *os.File, add func(*version) e
 	in := bufio.NewReaderSize(f, 1<<20)
 	for at := int64(0); at < info.Size(); {
 		v, size, err := readStored(in, info.Size()-at)
-		var damage *damagedEntry
-		switch {
-		case errors.As(err, &damage):
+		if damage, ok := errors.AsType[*damagedEntry](err); ok {
 			p.to.Damaged(fmt.Sprintf("%s, byte %d", f.Name(), at), damage.error)
-			next, err := nextStored(f, at+tableHeader+1, info.Size())
-			if err != nil {
-				return err
-			}
-			if _, err := f.Seek(next, io.SeekStart); err != nil {
-				return err
-			}
-			in.Reset(f)
+			var next int64
+			next, err = nextStored(f, at+tableHeader+1, info.Size())
+			in.Reset(io.NewSectionReader(f, next, info.Size()-next))
 			size = next - at
-		case err != nil:
+		} else if err == nil {
+			err = p.add(v)
+		}
+		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err
-		default:
-			if err := add(v); err != nil {
-				return err
-			}
 		}
 		at += size
 		p.Read.Add(size)
-		if err := ctx.Err(); err != nil {
-			return err
-		}
 	}
 	return nil
 }
@@ -91,13 +81,7 @@ func readStored(in *bufio.Reader, rest int64) (v *version, size int64, err error
 }
 
 func decodeStored(text []byte) (*version, error) {
-	var stored struct {
-		Key         string
-		Value       []byte
-		VectorClock struct{ Entries []tick }
-		Timestamp   int64
-		IsTombstone bool
-	}
+	var stored version
 	if err := json.Unmarshal(text, &stored); err != nil {
 		return nil, err
 	}
@@ -105,10 +89,8 @@ func decodeStored(text []byte) (*version, error) {
 	if !ok {
 		return nil, fmt.Errorf("its key %q has no tenant", stored.Key)
 	}
-	return &version{
-		Tenant: tenant, Key: key, Value: stored.Value, Deleted: stored.IsTombstone,
-		Clock: stored.VectorClock.Entries, Time: stored.Timestamp,
-	}, nil
+	stored.Tenant, stored.Key = tenant, key
+	return &stored, nil
 }
 
 // nextStored returns the offset of the first SSTable entry whose JSON begins at or after an offset, or the file's size.

@@ -2,7 +2,6 @@ package bulk
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -17,16 +16,10 @@ type Tenant struct {
 func ReadTenants(ctx context.Context, url string) ([]Tenant, error) {
 	conn, err := pgx.Connect(ctx, url)
 	if err != nil {
-		return nil, fmt.Errorf("read the tenants: %w", err)
+		return nil, err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	rows, err := conn.Query(ctx, "SELECT tenant_id, replication_factor FROM tenants ORDER BY tenant_id")
-	if err != nil {
-		return nil, fmt.Errorf("read the tenants: %w", err)
-	}
-	tenants, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Tenant])
-	if err != nil {
-		return nil, fmt.Errorf("read the tenants: %w", err)
-	}
-	return tenants, nil
+	// CollectRows also returns the error of Query.
+	rows, _ := conn.Query(ctx, "SELECT tenant_id, replication_factor FROM tenants ORDER BY tenant_id")
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[Tenant])
 }
