@@ -16,7 +16,7 @@ const (
 // An entry may only shrink, and no entry may be added.
 var oversized = map[string]int{
 	"methods of ops/process.coordinator":               62,
-	"methods of rpc/redis/internal/script/lua.Machine": 56,
+	"methods of rpc/redis/internal/script/lua.Machine": 55,
 	"methods of coord/internal/protocol.Write":         52,
 	"methods of coord/internal/protocol.Read":          63,
 	"fields of coord/internal/protocol.Read":           35,
