@@ -110,7 +110,7 @@ PRODUCT = go.mod main.go backends coord ring rpc ops/cli ops/config ops/deploy/s
 	':!*_test.go' ':!*/testdata/*' ':!rpc/clients'
 STAMPS  = .soak/$(shell git log -1 --format=%h -- $(PRODUCT))
 SOAK    = test-soak applications redis-suite sim $(addprefix cluster-,$(shell seq 1 100 500)) month planted fuzz scale hostile \
-	$(addprefix faults-,$(shell seq 1 100 600)) race
+	$(addprefix faults-,$(shell seq 1 100 600)) separate race
 
 soak: ## the slowest tier, for about three hours; can be resumed; `.ci/run soak` also installs what it needs
 	@git diff --quiet HEAD -- $(PRODUCT) || { echo "commit the changes of the program first: the stamps belong to a commit"; exit 1; }
@@ -125,6 +125,7 @@ $(STAMPS)/%:
 soak_sim     = sim RUNS=20000
 soak_cluster = cluster RUNS=100 SEED=$(lastword $(subst -, ,$*))
 soak_faults  = faults FOR=10m FAULTS=all SEED=$(lastword $(subst -, ,$*))
+soak_separate = faults FOR=5m FAULTS=all SHAPE=separate
 soak_fuzz    = fuzz FUZZSTAMPS=$(STAMPS)/fuzzed
 soak_race    = race RACE=./...
 
@@ -174,9 +175,9 @@ cluster: ## the real engine in virtual time with random faults; RUNS=n sets the 
 month: ## a quiet month in virtual time, which must not grow in memory, disk or work; DAYS=n, a multiple of 4; over a minute of CPU time a day
 	$(TEST) ./ops/test/engine/quiet -count=1 -cpu 1 -v -timeout 0 -quiet.days=$(or $(DAYS),28) -quiet.day=24h
 
-faults: build ## real processes under load with random faults for FOR=1m; SEED=n chooses the sequence, FAULTS=kill,cut,... or all the kinds, RATE=n limits the operations per second, QUICK=1 fails on operations of more than 2 s
+faults: build ## real processes under load with random faults for FOR=1m; SEED=n chooses the sequence, FAULTS=kill,cut,... or all the kinds, RATE=n limits the operations per second, SHAPE=separate has separate coordinators and Redis, QUICK=1 fails on operations of more than 2 s
 	$(PROCESS) -tags ci ./ops/test/program/faults -count=1 -v -timeout 0 -run 'TestFaults$$' -faults.for=$(or $(FOR),1m) \
-		$(if $(QUICK),-faults.quick) $(if $(RATE),-faults.rate=$(RATE)) \
+		$(if $(QUICK),-faults.quick) $(if $(RATE),-faults.rate=$(RATE)) $(if $(SHAPE),-faults.shape=$(SHAPE)) \
 		$(if $(SEED),-faults.seed=$(SEED)) $(if $(FAULTS),-faults=$(FAULTS))
 
 planted: ## show that the simulator and cluster runs find planted bugs

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -26,11 +27,11 @@ func driveGoClient() {
 	var d goDriver
 	var mu sync.Mutex
 	for input, output := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout); ; {
-		var r request
+		var r drivers.Request
 		if input.Decode(&r) != nil {
 			return
 		}
-		send := func(a reply) {
+		send := func(a drivers.Reply) {
 			mu.Lock()
 			defer mu.Unlock()
 			a.ID = r.ID
@@ -39,7 +40,7 @@ func driveGoClient() {
 		go func() {
 			result, err := d.run(context.Background(), r, send)
 			if err != nil {
-				result = reply{Error: err.Error()}
+				result = drivers.Reply{Error: err.Error()}
 			}
 			if e, ok := errors.AsType[*client.Error](err); ok {
 				result.Reason, result.Outcome = e.Reason, string(e.Outcome)
@@ -50,7 +51,7 @@ func driveGoClient() {
 }
 
 // run executes a request, and returns its last reply.
-func (d *goDriver) run(ctx context.Context, r request, send func(reply)) (reply, error) {
+func (d *goDriver) run(ctx context.Context, r drivers.Request, send func(drivers.Reply)) (drivers.Reply, error) {
 	duration := time.Duration(r.Millis) * time.Millisecond
 	stored, _ := d.clients.Load(r.Tenant)
 	db, _ := stored.(*client.Client)
@@ -60,36 +61,36 @@ func (d *goDriver) run(ctx context.Context, r request, send func(reply)) (reply,
 			Tenant: r.Tenant, CA: r.CA, TokenFile: r.TokenFile, Timeout: duration, IdempotentWrites: true,
 		})
 		d.clients.Store(r.Tenant, db)
-		return reply{}, err
+		return drivers.Reply{}, err
 	case "close":
-		return reply{}, db.Close()
+		return drivers.Reply{}, db.Close()
 	case "increment":
-		n, err := db.Increment(ctx, client.IncrementRequest{Key: r.Key, Delta: 1})
-		return reply{Value: fmt.Sprint(n)}, err
+		n, err := db.Increment(ctx, client.IncrementRequest{Key: r.Key, Delta: 1, IdempotencyKey: r.IdempotencyKey})
+		return drivers.Reply{Value: fmt.Sprint(n)}, err
 	case "create":
 		_, err := db.Create(ctx, r.Key, []byte(r.Value))
-		return reply{}, err
+		return drivers.Reply{}, err
 	case "keys":
 		var names []string
 		for e, err := range db.List(ctx, client.ListRequest{After: r.Key, Delimiter: r.Value}) {
 			if err != nil {
-				return reply{}, err
+				return drivers.Reply{}, err
 			}
 			names = append(names, e.Key)
 		}
-		return reply{Value: strings.Join(names, " ")}, nil
+		return drivers.Reply{Value: strings.Join(names, " ")}, nil
 	case "stat":
 		e, err := db.Stat(ctx, r.Key)
-		return reply{Value: fmt.Sprint(e.Size)}, err
+		return drivers.Reply{Value: fmt.Sprint(e.Size)}, err
 	case "list":
 		var keys []string
 		for e, err := range db.List(ctx, client.ListRequest{Prefix: r.Key, Atomic: true}) {
 			if err != nil {
-				return reply{}, err
+				return drivers.Reply{}, err
 			}
 			keys = append(keys, e.Key)
 		}
-		return reply{Value: strings.Join(keys, " ")}, nil
+		return drivers.Reply{Value: strings.Join(keys, " ")}, nil
 	case "commit":
 		keys, remove := client.Range{Prefix: r.Key}, []client.Step{{Kind: client.StepDelete, Key: r.Key}}
 		_, err := db.Commit(ctx, map[string]client.TransactRequest{
@@ -97,28 +98,28 @@ func (d *goDriver) run(ctx context.Context, r request, send func(reply)) (reply,
 			"if lease": {Compare: []client.Comparison{client.IfLease(r.Key, 1)}, Then: remove},
 			"clear":    {Then: []client.Step{{Kind: client.StepDeleteRange, Range: keys}}},
 		}[r.Value])
-		return reply{}, err
+		return drivers.Reply{}, err
 	case "watch":
 		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: r.Key, Values: true}) {
 			if err != nil {
-				return reply{}, err
+				return drivers.Reply{}, err
 			}
 			for _, change := range update.Changes {
-				send(reply{Key: change.Key, Value: string(change.Value), Deleted: change.Deleted})
+				send(drivers.Reply{Key: change.Key, Value: string(change.Value), Deleted: change.Deleted})
 			}
 		}
 	case "lease":
 		lease, err := db.Lease(ctx, client.LeaseRequest{Name: r.Key, TTL: duration})
 		if err != nil {
-			return reply{}, err
+			return drivers.Reply{}, err
 		}
 		d.leases.Store(r.Tenant, lease)
-		send(reply{Value: fmt.Sprint(lease.Token())})
+		send(drivers.Reply{Value: fmt.Sprint(lease.Token())})
 		<-lease.Context().Done()
-		return reply{}, nil
+		return drivers.Reply{}, nil
 	case "held":
 		lease, _ := d.leases.Load(r.Tenant)
-		return reply{Held: lease.(*client.Lease).Err() == nil}, nil
+		return drivers.Reply{Held: lease.(*client.Lease).Err() == nil}, nil
 	}
-	return reply{}, fmt.Errorf("%s has no result", r.Op)
+	return drivers.Reply{}, fmt.Errorf("%s has no result", r.Op)
 }

@@ -97,16 +97,16 @@ func (n *nemesis) increment(s *session) error {
 	switch {
 	case r.Error == "":
 		return nil
-	case r.rejected("QUOTA_EXCEEDED"):
+	case r.Rejected("QUOTA_EXCEEDED"):
 		n.tallies[s].overQuota.Add(1)
-	case r.rejected("RATE_LIMIT_EXCEEDED") && s.driver.grpc: // The Go client has a retry budget.
+	case r.Rejected("RATE_LIMIT_EXCEEDED") && s.driver.grpc: // The Go client has a retry budget.
 		n.tallies[s].limited.Add(1)
 	case r.Outcome == string(client.InDoubt) && (r.Reason == "QUOTA_EXCEEDED" || r.Reason == "RATE_LIMIT_EXCEEDED" && s.driver.grpc):
 		// The client has abandoned a slow attempt on a busy machine, and the retry met the limit (errors.md).
 		n.tallies[s].abandoned.Add(1)
 		s.unknown.Add(1)
 	default:
-		return fmt.Errorf("%s: %w", s.driver.name, r.err())
+		return fmt.Errorf("%s: %w", s.driver.Name, r.Err())
 	}
 	time.Sleep(20 * time.Millisecond)
 	return harness.ErrExcused
@@ -127,7 +127,7 @@ func (n *nemesis) await(what string, holds func(*session) bool) {
 				n.t.FailNow()
 			}
 			if !holds(s) {
-				return fmt.Errorf("%s waits for %s", s.driver.name, what)
+				return fmt.Errorf("%s waits for %s", s.driver.Name, what)
 			}
 			return nil
 		})

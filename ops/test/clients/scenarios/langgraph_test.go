@@ -8,23 +8,24 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
 // The recipe's checkpointer passes the type check, and LangGraph's validation suite.
 func TestLangGraphCheckpointer(t *testing.T) {
 	t.Parallel()
-	tools := filepath.Join(typeScriptPackage(t), "node_modules/.bin")
-	packagePath(t, "../../ops/docs/recipes")
+	tools := filepath.Join(drivers.TypeScriptPackage(t), "node_modules/.bin")
+	drivers.PackagePath(t, "../../ops/docs/recipes")
 	modules, err := filepath.Abs("testdata/langgraph/node_modules")
 	must(t, err)
 	_, err = os.Stat(modules)
-	need(t, `"npm ci" in testdata/langgraph`, err)
-	must(t, run(exec.Command(filepath.Join(tools, "tsc"), "-p", "testdata/langgraph")))
+	drivers.Need(t, `"npm ci" in testdata/langgraph`, err)
+	must(t, drivers.Run(exec.Command(filepath.Join(tools, "tsc"), "-p", "testdata/langgraph")))
 
 	dir := t.TempDir()
 	must(t, os.Symlink(modules, filepath.Join(dir, "node_modules")))
-	must(t, run(exec.Command(filepath.Join(tools, "esbuild"), "testdata/langgraph/checkpointer.test.mjs",
+	must(t, drivers.Run(exec.Command(filepath.Join(tools, "esbuild"), "testdata/langgraph/checkpointer.test.mjs",
 		"--bundle", "--platform=node", "--format=esm", "--target=node20", "--external:@langchain/*",
 		"--outfile="+filepath.Join(dir, "checkpointer.test.mjs"))))
 	suite := exec.CommandContext(t.Context(), filepath.Join(modules, ".bin/vitest"),

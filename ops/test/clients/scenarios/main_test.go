@@ -1,7 +1,7 @@
 //go:build ci || soak
 
 // Package scenarios runs one list of scenarios against the clients for Go, Python and TypeScript, with real servers,
-// TLS and tokens. Each client runs in a driver: a small program without any retry logic (see driver_test.go).
+// TLS and tokens. Each client runs in a driver (see package drivers).
 package scenarios
 
 import (
@@ -27,15 +27,5 @@ func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-// need skips the test if a tool is missing, except in CI.
-func need(t *testing.T, what string, err error) {
-	t.Helper()
-	if err != nil && os.Getenv("CI") == "true" {
-		t.Fatalf("needs %s: %v", what, err)
-	} else if err != nil {
-		t.Skipf("needs %s: %v", what, err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
@@ -30,7 +31,7 @@ func startNginx(t *testing.T, c *harness.Cluster, upstreams ...string) (addresse
 	if err != nil {
 		program, err = exec.LookPath("/usr/sbin/nginx")
 	}
-	need(t, "nginx", err)
+	drivers.Need(t, "nginx", err)
 	var servers strings.Builder
 	for i, upstream := range upstreams {
 		addresses = append(addresses, harness.FreeAddress(t))
@@ -52,8 +53,8 @@ func startNginx(t *testing.T, c *harness.Cluster, upstreams ...string) (addresse
 }
 
 // overHTTP returns the drivers of the HTTP clients. Package proxies tests the Go client.
-func overHTTP(drivers []*driver) []*driver {
-	return slices.DeleteFunc(slices.Clone(drivers), func(d *driver) bool { return d.grpc })
+func overHTTP(clients []*driver) []*driver {
+	return slices.DeleteFunc(slices.Clone(clients), func(d *driver) bool { return d.grpc })
 }
 
 // useNginx puts nginx before each link. If a connection breaks, nginx repeats a request on the other link.

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
@@ -25,18 +26,18 @@ func buildOldRelease(t *testing.T) string {
 	}
 	dir := t.TempDir()
 	const script = `git -C ../../../.. archive "$1" | tar -xC "$2" && go -C "$2" build -buildvcs=false -o coordinator .`
-	must(t, run(exec.Command("sh", "-c", script, "sh", oldRelease, dir)))
+	must(t, drivers.Run(exec.Command("sh", "-c", script, "sh", oldRelease, dir)))
 	return filepath.Join(dir, "coordinator")
 }
 
 // Concurrent calls keep their conditions and idempotency keys if one of two coordinators runs release 0.2.0.
 func TestCallsBesideAnOldCoordinator(t *testing.T) {
 	t.Parallel()
-	drivers := overHTTP(startDrivers(t))
+	clients := overHTTP(startDrivers(t))
 	c := harness.StartCluster(t, harness.Shape{Coordinators: 2, Nodes: 3, HTTP: true, Program: buildOldRelease(t)})
 	c.Coordinators[1].Launcher = []string{harness.Program()}
 	c.Coordinators[1].Restart()
-	newGroup(t, c, drivers, "mixed").each(t, func(t *testing.T, s *session) {
+	newGroup(t, c, clients, "mixed").each(t, func(t *testing.T, s *session) {
 		upstream := fmt.Sprintf("server %s max_fails=0; server %s max_fails=0;", s.addresses[0], s.addresses[1])
 		shared, log := startNginx(t, c, upstream)
 		for i, addresses := range [][]string{s.addresses[:1], s.addresses, shared} {
@@ -49,7 +50,7 @@ func TestCallsBesideAnOldCoordinator(t *testing.T) {
 		s.checkCounters(t)
 		requests, err := os.ReadFile(log)
 		must(t, err)
-		gathers := s.driver.name == "typescript" || s.driver.name == "python asyncio"
+		gathers := s.driver.Name == "typescript" || s.driver.Name == "python asyncio"
 		for _, status := range []string{"200", "404"} {
 			if gathers && !strings.Contains(string(requests), `/batch/calls HTTP/1.1" `+status) {
 				t.Errorf("no gathered request got the status %s", status)
@@ -61,13 +62,13 @@ func TestCallsBesideAnOldCoordinator(t *testing.T) {
 // A coordinator of release 0.2.0 fails the new options of listings. Its storage nodes serve them through a new one.
 func TestListingsBesideTheOldRelease(t *testing.T) {
 	t.Parallel()
-	drivers := startDrivers(t)
+	clients := startDrivers(t)
 	c := harness.StartCluster(t, harness.Shape{Coordinators: 2, Nodes: 3, HTTP: true, Program: buildOldRelease(t)})
 	c.Coordinators[1].Launcher = []string{harness.Program()}
 	c.Coordinators[1].Restart()
-	newGroup(t, c, drivers, "listings").each(t, func(t *testing.T, s *session) {
+	newGroup(t, c, clients, "listings").each(t, func(t *testing.T, s *session) {
 		for i := range 40 {
-			s.do(t, request{Op: "create", Key: fmt.Sprint("z", i%2, "/", i), Value: "abc"})
+			s.do(t, drivers.Request{Op: "create", Key: fmt.Sprint("z", i%2, "/", i), Value: "abc"})
 		}
 		refusal := "INVALID_REQUEST" // The HTTP API refuses unknown query parameters.
 		if s.driver.grpc {
@@ -76,8 +77,8 @@ func TestListingsBesideTheOldRelease(t *testing.T) {
 		for i, address := range s.addresses {
 			s.addresses = []string{address}
 			s.reconnect(t)
-			s.do(t, request{Op: "keys"})
-			for ending, r := range map[string]request{
+			s.do(t, drivers.Request{Op: "keys"})
+			for ending, r := range map[string]drivers.Request{
 				"z0/ z1/":   {Op: "keys", Value: "/"},
 				"z1/7 z1/9": {Op: "keys", Key: "z1/5"},
 				"3":         {Op: "stat", Key: "z1/1"},
@@ -94,10 +95,10 @@ func TestListingsBesideTheOldRelease(t *testing.T) {
 // Release 0.2.0 refuses ranges and lease comparisons, and the error says why.
 func TestRangesAtAnOldCoordinator(t *testing.T) {
 	t.Parallel()
-	drivers := startDrivers(t)
+	clients := startDrivers(t)
 	c := harness.StartCluster(t, harness.Shape{Coordinators: 2, Nodes: 3, HTTP: true, Program: buildOldRelease(t)})
-	newGroup(t, c, drivers, "ranges").each(t, func(t *testing.T, s *session) {
-		for r, lacks := range map[*request]string{
+	newGroup(t, c, clients, "ranges").each(t, func(t *testing.T, s *session) {
+		for r, lacks := range map[*drivers.Request]string{
 			{Op: "list", Key: counter}:                      "range",
 			{Op: "commit", Key: counter, Value: "if empty"}: "range",
 			{Op: "commit", Key: counter, Value: "if lease"}: "lease",
@@ -107,7 +108,7 @@ func TestRangesAtAnOldCoordinator(t *testing.T) {
 				lacks = "upgrade the coordinator"
 			}
 			got := next(s.start(*r, 1))
-			refused := got.rejected("INVALID_REQUEST") || r.Op == "list" && got.Reason == "INVALID_REQUEST"
+			refused := got.Rejected("INVALID_REQUEST") || r.Op == "list" && got.Reason == "INVALID_REQUEST"
 			if !refused || !strings.Contains(strings.ToLower(got.Error), lacks) {
 				t.Errorf("%s %s: %+v", r.Op, r.Value, got)
 			}
@@ -125,15 +126,15 @@ func (s *session) compete(t *testing.T, key string) {
 			s.breakConnections()
 		}
 	})
-	var calls []<-chan reply
+	var calls []<-chan drivers.Reply
 	for i := range 2 * workers {
-		calls = append(calls, s.start(request{Op: "create", Key: key, Value: fmt.Sprint(i)}, 1))
+		calls = append(calls, s.start(drivers.Request{Op: "create", Key: key, Value: fmt.Sprint(i)}, 1))
 	}
 	s.incrementAtOnce(t)
 	var winners []string
 	for i, call := range calls {
-		if r := next(call); !r.rejected("CONDITION_NOT_MET") {
-			must(t, r.err())
+		if r := next(call); !r.Rejected("CONDITION_NOT_MET") {
+			must(t, r.Err())
 			winners = append(winners, fmt.Sprint(i))
 		}
 	}

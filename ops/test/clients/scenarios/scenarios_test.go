@@ -11,29 +11,30 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
 func TestScenarios(t *testing.T) {
 	t.Parallel()
-	drivers := startDrivers(t)
+	clients := startDrivers(t)
 	c := harness.StartCluster(t, harness.Shape{Coordinators: 2, Nodes: 3, HTTP: true})
-	_ = t.Run("direct", func(t *testing.T) { playAll(t, c, drivers, false) }) &&
+	_ = t.Run("direct", func(t *testing.T) { playAll(t, c, clients, false) }) &&
 		t.Run("results stream through nginx", func(t *testing.T) { resultsStream(t, c) }) &&
-		t.Run("behind nginx", func(t *testing.T) { playAll(t, c, overHTTP(drivers), true) })
+		t.Run("behind nginx", func(t *testing.T) { playAll(t, c, overHTTP(clients), true) })
 }
 
-func playAll(t *testing.T, c *harness.Cluster, drivers []*driver, proxied bool) {
+func playAll(t *testing.T, c *harness.Cluster, clients []*driver, proxied bool) {
 	play := func(name string, scenario func(*testing.T, *group)) bool {
 		return t.Run(name, func(t *testing.T) {
-			g := newGroup(t, c, drivers, fmt.Sprint(name, " ", proxied))
+			g := newGroup(t, c, clients, fmt.Sprint(name, " ", proxied))
 			if proxied {
 				g.useNginx(t)
 			}
 			scenario(t, g)
 			for _, s := range g.sessions {
-				t.Run(s.driver.name, func(t *testing.T) { s.checkCounters(t) })
+				t.Run(s.driver.Name, func(t *testing.T) { s.checkCounters(t) })
 			}
 		})
 	}
@@ -64,7 +65,7 @@ func playAll(t *testing.T, c *harness.Cluster, drivers []*driver, proxied bool) 
 
 // A write takes effect, and the connection breaks before the response arrives. The caller gets the first result.
 func lostResponse(t *testing.T, s *session) {
-	lose := func(key string, write func() reply) {
+	lose := func(key string, write func() drivers.Reply) {
 		before, err := s.read(t, key)
 		must(t, err)
 		var mu sync.Mutex
@@ -77,20 +78,22 @@ func lostResponse(t *testing.T, s *session) {
 			}
 		})
 		defer s.beforeResponses(nil)
-		if must(t, write().err()); !lost.Load() {
+		if must(t, write().Err()); !lost.Load() {
 			t.Fatalf("no response for %s was lost", key)
 		}
 	}
 	lose(counter, s.increment)
 	s.checkCounters(t)
 	// A second execution would find the key, and fail.
-	lose("order", func() reply { return next(s.start(request{Op: "create", Key: "order", Value: "apples"}, 1)) })
+	lose("order", func() drivers.Reply {
+		return next(s.start(drivers.Request{Op: "create", Key: "order", Value: "apples"}, 1))
+	})
 }
 
 // Every atomic listing shows a key exactly once while transactions rename the key.
 func renamedKey(t *testing.T, s *session) {
 	names := [2]string{"file/a", "file/z"}
-	s.do(t, request{Op: "create", Key: names[0]})
+	s.do(t, drivers.Request{Op: "create", Key: names[0]})
 	const perRename = 4
 	for i := range atomicListings / perRename {
 		var rename sync.WaitGroup
@@ -104,8 +107,8 @@ func renamedKey(t *testing.T, s *session) {
 			}
 		})
 		for range perRename {
-			if r := next(s.start(request{Op: "list", Key: "file/"}, 1)); r.Value != names[0] && r.Value != names[1] {
-				t.Errorf("a listing shows %q, %v", r.Value, r.err())
+			if r := next(s.start(drivers.Request{Op: "list", Key: "file/"}, 1)); r.Value != names[0] && r.Value != names[1] {
+				t.Errorf("a listing shows %q, %v", r.Value, r.Err())
 			}
 		}
 		rename.Wait()
@@ -128,13 +131,13 @@ func expiredToken(t *testing.T, s *session) {
 		switch r := s.increment(); {
 		case r.Reason != "UNAUTHENTICATED":
 			t.Fatalf("with an expired token: %+v", r)
-		case !r.rejected(r.Reason): // On a busy machine, the client may have abandoned an earlier attempt.
-			return r.err()
+		case !r.Rejected(r.Reason): // On a busy machine, the client may have abandoned an earlier attempt.
+			return r.Err()
 		}
 		return nil
 	})
 	must(t, s.issueToken(time.Now().Add(time.Hour)))
-	must(t, s.increment().err())
+	must(t, s.increment().Err())
 
 	// A busy machine needs a longer lifetime to begin the watch and to replace the token in time.
 	for lifetime := 3 * time.Second; ; lifetime *= 2 {
@@ -175,21 +178,21 @@ func fullQuota(t *testing.T, s *session) {
 	s.setLimits(t, unlimited, 1000)
 	var key string
 	var written int
-	create := func() reply {
-		return next(s.start(request{Op: "create", Key: key, Value: strings.Repeat("v", 2000)}, 1))
+	create := func() drivers.Reply {
+		return next(s.start(drivers.Request{Op: "create", Key: key, Value: strings.Repeat("v", 2000)}, 1))
 	}
 	harness.Eventually(t, timeout, func() error {
 		key = fmt.Sprint("large-", written)
 		began := time.Now()
 		r := create()
 		if r.Reason != "QUOTA_EXCEEDED" {
-			must(t, r.err())
+			must(t, r.Err())
 		}
 		if time.Since(began) > timeout/2 {
 			t.Fatal("the client has retried until its deadline")
 		}
 		// The quota may not be in force yet, and on a busy machine the client may have abandoned an earlier attempt.
-		if written++; !r.rejected("QUOTA_EXCEEDED") {
+		if written++; !r.Rejected("QUOTA_EXCEEDED") {
 			return fmt.Errorf("write %d: %+v", written, r)
 		}
 		return nil
@@ -198,19 +201,19 @@ func fullQuota(t *testing.T, s *session) {
 		t.Fatalf("the rejected write has left %d bytes, %v", len(value), err)
 	}
 	s.setLimits(t, unlimited, unlimited)
-	harness.Eventually(t, timeout, func() error { return create().err() })
+	harness.Eventually(t, timeout, func() error { return create().Err() })
 }
 
 // A holder whose renewals hang knows of the loss by the time that another holder has the lease.
 func lostLease(t *testing.T, s *session) {
 	const ttl = 3 * time.Second
 	began := time.Now()
-	replies := s.start(request{Op: "lease", Key: "leader", Millis: ttl.Milliseconds()}, 2)
+	replies := s.start(drivers.Request{Op: "lease", Key: "leader", Millis: ttl.Milliseconds()}, 2)
 	acquired := next(replies)
-	must(t, acquired.err())
+	must(t, acquired.Err())
 	token, err := strconv.ParseInt(acquired.Value, 10, 64)
 	must(t, err)
-	if !s.do(t, request{Op: "held"}).Held && time.Since(began) < ttl/2 {
+	if !s.do(t, drivers.Request{Op: "held"}).Held && time.Since(began) < ttl/2 {
 		t.Fatal("the new lease is not held")
 	}
 	s.links[0].Silence(func() {
@@ -218,10 +221,10 @@ func lostLease(t *testing.T, s *session) {
 			rival, err := s.observer.Lease(t.Context(), client.LeaseRequest{Tenant: s.tenant, Name: "leader", Wait: true})
 			must(t, err)
 			defer rival.Release()
-			if held := s.do(t, request{Op: "held"}).Held; held || rival.Token() <= token {
+			if held := s.do(t, drivers.Request{Op: "held"}).Held; held || rival.Token() <= token {
 				t.Errorf("the next holder has the token %d; the first has %d, and holds the lease: %t", rival.Token(), token, held)
 			}
-			must(t, next(replies).err())
+			must(t, next(replies).Err())
 		})
 	})
 	s.incrementAtOnce(t)
@@ -237,13 +240,13 @@ func stoppedNode(t *testing.T, g *group) {
 	for _, s := range g.sessions {
 		before := metric(t, g.cluster, "coordinator_tenant_failures_total", s.tenant)
 		waiting.Go(func() {
-			if err := s.increment().err(); err != nil {
-				t.Errorf("%s: %v", s.driver.name, err)
+			if err := s.increment().Err(); err != nil {
+				t.Errorf("%s: %v", s.driver.Name, err)
 			}
 		})
 		harness.Eventually(t, timeout, func() error {
 			if metric(t, g.cluster, "coordinator_tenant_failures_total", s.tenant) == before {
-				return fmt.Errorf("no attempt of %s has failed", s.driver.name)
+				return fmt.Errorf("no attempt of %s has failed", s.driver.Name)
 			}
 			return nil
 		})
@@ -262,7 +265,7 @@ func useBothCoordinators(t *testing.T, s *session) {
 	}
 	harness.Eventually(t, timeout, func() error {
 		writes++
-		s.do(t, request{Op: "create", Key: fmt.Sprint("new/", writes)})
+		s.do(t, drivers.Request{Op: "create", Key: fmt.Sprint("new/", writes)})
 		if !used[0].Load() || !used[1].Load() {
 			return fmt.Errorf("%d writes went to one coordinator", writes)
 		}

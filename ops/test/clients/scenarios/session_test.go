@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -57,13 +58,13 @@ type group struct {
 	sessions []*session
 }
 
-func newGroup(t *testing.T, c *harness.Cluster, drivers []*driver, scenario string) *group {
+func newGroup(t *testing.T, c *harness.Cluster, clients []*driver, scenario string) *group {
 	g := &group{cluster: c, observer: c.All().Client(client.Options{Timeout: timeout, IdempotentWrites: true})}
 	g.admin = pb.NewCoordinatorServiceClient(g.observer.Conn())
-	for _, d := range drivers {
+	for _, d := range clients {
 		s := &session{
 			group: g, driver: d, numbers: map[int64]bool{}, patience: timeout,
-			tenant: strings.ReplaceAll(scenario+" "+d.name, " ", "-"), tokenFile: filepath.Join(t.TempDir(), "token"),
+			tenant: strings.ReplaceAll(scenario+" "+d.Name, " ", "-"), tokenFile: filepath.Join(t.TempDir(), "token"),
 		}
 		for i, p := range c.Coordinators {
 			s.links[i] = harness.StartLink(t)
@@ -80,7 +81,7 @@ func newGroup(t *testing.T, c *harness.Cluster, drivers []*driver, scenario stri
 		})
 		must(t, s.issueToken(time.Now().Add(time.Hour)))
 		s.connect(t)
-		t.Cleanup(func() { s.do(t, request{Op: "close"}) })
+		t.Cleanup(func() { s.do(t, drivers.Request{Op: "close"}) })
 		g.sessions = append(g.sessions, s)
 	}
 	return g
@@ -91,7 +92,7 @@ func (g *group) each(t *testing.T, step func(*testing.T, *session)) {
 	t.Helper()
 	var all sync.WaitGroup
 	for _, s := range g.sessions {
-		all.Go(func() { t.Run(s.driver.name, func(t *testing.T) { step(t, s) }) })
+		all.Go(func() { t.Run(s.driver.Name, func(t *testing.T) { step(t, s) }) })
 	}
 	if all.Wait(); t.Failed() {
 		t.FailNow()
@@ -100,7 +101,7 @@ func (g *group) each(t *testing.T, step func(*testing.T, *session)) {
 
 func (s *session) connect(t *testing.T) {
 	t.Helper()
-	s.do(t, request{
+	s.do(t, drivers.Request{
 		Op: "connect", Addresses: s.addresses, CA: s.cluster.CA, TokenFile: s.tokenFile,
 		Millis: s.patience.Milliseconds(),
 	})
@@ -109,7 +110,7 @@ func (s *session) connect(t *testing.T) {
 // reconnect replaces the client, so that no earlier token is in use.
 func (s *session) reconnect(t *testing.T) {
 	t.Helper()
-	s.do(t, request{Op: "close"})
+	s.do(t, drivers.Request{Op: "close"})
 	s.connect(t)
 }
 
@@ -120,10 +121,10 @@ func (s *session) issueToken(expiry time.Time) error {
 }
 
 // start sends a request that has the given number of replies.
-func (s *session) start(r request, replies int) <-chan reply {
-	received := make(chan reply, replies)
+func (s *session) start(r drivers.Request, replies int) <-chan drivers.Reply {
+	received := make(chan drivers.Reply, replies)
 	r.Tenant = s.tenant
-	s.driver.send(r, func(a reply) bool {
+	s.driver.Send(r, func(a drivers.Reply) bool {
 		received <- a
 		replies--
 		return replies > 0
@@ -131,32 +132,20 @@ func (s *session) start(r request, replies int) <-chan reply {
 	return received
 }
 
-func next(replies <-chan reply) reply {
+func next(replies <-chan drivers.Reply) drivers.Reply {
 	select {
 	case r := <-replies:
 		return r
 	case <-time.After(timeout + harness.StartTimeout):
-		return reply{Error: "the driver does not reply"}
+		return drivers.Reply{Error: "the driver does not reply"}
 	}
-}
-
-func (r reply) err() error {
-	if r.Error == "" {
-		return nil
-	}
-	return fmt.Errorf("%s (reason %q, outcome %q)", r.Error, r.Reason, r.Outcome)
-}
-
-// rejected reports whether an operation certainly had no effect, for the given reason.
-func (r reply) rejected(reason string) bool {
-	return r.Reason == reason && r.Outcome == string(client.NotApplied)
 }
 
 // do runs a request that must succeed.
-func (s *session) do(t *testing.T, r request) reply {
+func (s *session) do(t *testing.T, r drivers.Request) drivers.Reply {
 	t.Helper()
 	result := next(s.start(r, 1))
-	if err := result.err(); err != nil {
+	if err := result.Err(); err != nil {
 		t.Fatalf("%s of %s: %v", r.Op, s.tenant, err)
 	}
 	return result
@@ -173,8 +162,8 @@ func (s *session) addCounter(t *testing.T) error {
 }
 
 // increment increments a counter, and records the result. A number that was returned before is an error.
-func (s *session) increment() reply {
-	r := next(s.start(request{Op: "increment", Key: s.counters[rand.N(len(s.counters))]}, 1))
+func (s *session) increment() drivers.Reply {
+	r := next(s.start(drivers.Request{Op: "increment", Key: s.counters[rand.N(len(s.counters))]}, 1))
 	if r.Error != "" {
 		return r
 	}
@@ -182,7 +171,7 @@ func (s *session) increment() reply {
 	defer s.mu.Unlock()
 	n, err := strconv.ParseInt(r.Value, 10, 64)
 	if err != nil || s.numbers[n] {
-		return reply{Error: fmt.Sprintf("an increment returned %q, want a new number", r.Value)}
+		return drivers.Reply{Error: fmt.Sprintf("an increment returned %q, want a new number", r.Value)}
 	}
 	s.numbers[n] = true
 	return r
@@ -194,7 +183,7 @@ func (s *session) incrementAtOnce(t *testing.T) {
 	var all sync.WaitGroup
 	errs := make([]error, workers)
 	for i := range errs {
-		all.Go(func() { errs[i] = s.increment().err() })
+		all.Go(func() { errs[i] = s.increment().Err() })
 	}
 	all.Wait()
 	must(t, errors.Join(errs...))
@@ -262,21 +251,21 @@ func (s *session) beforeResponses(inspect func()) {
 // watch is the newest state of each key that a client's watch has delivered.
 type watch struct {
 	mu     sync.Mutex
-	newest map[string]reply
+	newest map[string]drivers.Reply
 	ended  error
 }
 
 const deleted = "(deleted)"
 
 func (s *session) watch(prefix string) *watch {
-	w := &watch{newest: map[string]reply{}}
-	s.driver.send(request{Op: "watch", Tenant: s.tenant, Key: prefix}, func(r reply) bool {
+	w := &watch{newest: map[string]drivers.Reply{}}
+	s.driver.Send(drivers.Request{Op: "watch", Tenant: s.tenant, Key: prefix}, func(r drivers.Reply) bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if r.Deleted {
 			r.Value = deleted
 		}
-		w.newest[r.Key], w.ended = r, r.err()
+		w.newest[r.Key], w.ended = r, r.Err()
 		return w.ended == nil
 	})
 	return w

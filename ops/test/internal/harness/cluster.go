@@ -35,8 +35,8 @@ type Shape struct {
 	Pool int
 
 	NoTLS, NoTokens bool
-	// HTTP adds the HTTP API.
-	HTTP bool
+	// HTTP adds the HTTP API, and RedisPort the port for Redis clients.
+	HTTP, RedisPort bool
 	// Config is added to the configuration, and Server to its server block. A store's block in Config replaces
 	// the generated one.
 	Config, Server string
@@ -128,7 +128,10 @@ func (c *Cluster) AddCoordinator(id string) *Member {
 	m := c.newMember(id)
 	m.Address, m.Config = FreeAddress(c.T), c.shape.Config
 	if c.shape.HTTP {
-		m.httpAddress = FreeAddress(c.T)
+		m.HTTPListen = FreeAddress(c.T)
+	}
+	if c.shape.RedisPort {
+		m.RedisListen = FreeAddress(c.T)
 	}
 	c.Coordinators = append(c.Coordinators, m)
 	return m

@@ -82,19 +82,25 @@ func (h *History) Add(client int, key string, in Register, call time.Time, retur
 	}
 }
 
+// KeyClient reads and writes keys as the Go client does.
+type KeyClient interface {
+	Read(context.Context, client.ReadRequest) (client.ReadResult, error)
+	Write(context.Context, client.WriteRequest) (client.WriteResult, error)
+}
+
 // Read reads a key and records the result. An absent key is no error.
-func (h *History) Read(c *client.Client, worker int, key string) error {
+func (h *History) Read(c KeyClient, worker int, key string) error {
 	began := time.Now()
-	value, err := c.Get(context.Background(), key)
+	found, err := c.Read(context.Background(), client.ReadRequest{Key: key})
 	if err != nil && !errors.Is(err, client.ErrKeyNotFound) {
 		return err
 	}
-	h.Add(worker, key, Register{}, began, time.Since(h.Began).Nanoseconds(), Register{Value: string(value)})
+	h.Add(worker, key, Register{}, began, time.Since(h.Began).Nanoseconds(), Register{Value: string(found.Value)})
 	return nil
 }
 
 // Write sends an unconditional write or delete, and records it unless it certainly had no effect.
-func (h *History) Write(c *client.Client, worker int, req client.WriteRequest) (client.WriteResult, error) {
+func (h *History) Write(c KeyClient, worker int, req client.WriteRequest) (client.WriteResult, error) {
 	began := time.Now()
 	result, err := c.Write(context.Background(), req)
 	in := Register{Write: true, Value: string(req.Value)}

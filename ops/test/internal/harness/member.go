@@ -21,6 +21,8 @@ type Member struct {
 	// Address is where the coordinator listens, and NodeAddress where the storage node does. Each is empty if the
 	// member lacks the role.
 	Address, NodeAddress string
+	// HTTPListen and RedisListen are the addresses of a coordinator's other ports, if the Shape has them.
+	HTTPListen, RedisListen string
 
 	Join     string   // Join is the coordinator with which a separate node registers, or empty.
 	Config   string   // Config is added to a coordinator's configuration.
@@ -28,8 +30,7 @@ type Member struct {
 	Launcher []string // Launcher is the program, or a command that ends with it.
 	Disk     *Disk    // Disk may be nil.
 
-	cluster     *Cluster
-	httpAddress string
+	cluster *Cluster
 }
 
 // Start starts a process, and returns the member when it serves.
@@ -138,7 +139,10 @@ func (m *Member) configFile() string {
 	}
 	text += block("server", set("listen", m.Address), tls, c.shape.Server)
 	if c.shape.HTTP {
-		text += block("http", set("listen", m.httpAddress), tls)
+		text += block("http", set("listen", m.HTTPListen), tls)
+	}
+	if c.shape.RedisPort {
+		text += block("redis", set("listen", m.RedisListen), tls)
 	}
 	if !c.shape.Join {
 		for _, n := range c.Nodes {

@@ -66,9 +66,7 @@ func fillDisk(s *server, hold func()) {
 func restoreOldDisk(s *server, hold func()) {
 	before := s.await(func(coord.NodeDescription) error { return nil })
 	old := s.t.TempDir()
-	s.Terminate()
-	must(s.t, os.CopyFS(old, os.DirFS(s.Dir)))
-	s.start()
+	s.offline(true, func() { must(s.t, os.CopyFS(old, os.DirFS(s.Dir))) })
 	s.unharmed(func() {
 		s.await(func(now coord.NodeDescription) error {
 			// A generation that only one coordinator knows could be lost with it.
@@ -80,10 +78,10 @@ func restoreOldDisk(s *server, hold func()) {
 		})
 		hold()
 	})
-	s.kill()
-	must(s.t, os.RemoveAll(s.Dir))
-	must(s.t, os.CopyFS(s.Dir, os.DirFS(old)))
-	s.start()
+	s.offline(false, func() {
+		must(s.t, os.RemoveAll(s.Dir))
+		must(s.t, os.CopyFS(s.Dir, os.DirFS(old)))
+	})
 	s.await(func(now coord.NodeDescription) error {
 		if now.UUID == before.UUID {
 			return fmt.Errorf("the disk of %s is not cleared", now.ID)
@@ -118,9 +116,8 @@ func (r *round) pad() {
 // damageTable restarts a storage node with a corrupt block of records, and waits until it is healed.
 func damageTable(s *server, _ func()) {
 	harness.Eventually(s.t, time.Minute, func() error {
-		s.Terminate()
-		err := corruptNewestTable(s.Dir)
-		s.start() // writes the log to a table
+		var err error
+		s.offline(true, func() { err = corruptNewestTable(s.nodeDir()) }) // The start writes the log to a table.
 		if err != nil {
 			return err
 		}

@@ -26,6 +26,7 @@ var (
 	faultsSeed  = flag.Uint64("faults.seed", 1, "the seed of the first round of TestFaults; each further round adds one")
 	faultsNames = flag.String("faults", "", `comma-separated faults of TestFaults, or "all" that the machine allows; default: those except "clock", and in short runs "silent" and "frozen"`)
 	faultsRate  = flag.Uint("faults.rate", 1600, "operations per second that the clients of TestFaults make at most; fewer also mean fewer watches")
+	faultsShape = flag.String("faults.shape", "deployed", `the cluster of TestFaults: "deployed" or "separate"`)
 	faultsQuick = flag.Bool("faults.quick", false, "fail TestFaults if an operation takes more than 2 s although everything that it needs is available")
 )
 
@@ -42,8 +43,8 @@ const (
 	slowAfter = 2 * time.Second
 )
 
-// TestFaults disturbs two coordinators, three storage nodes, Postgres and Redis with a
-// random sequence of faults while clients write and read. Afterwards a judge checks what the
+// TestFaults disturbs a cluster and its stores with a random sequence of faults while the clients for
+// Go, Python and TypeScript write and read. Afterwards a judge checks what the
 // clients saw and what the storage nodes hold. Each round has servers of its own and a seed,
 // which determines its faults.
 func TestFaults(t *testing.T) {
@@ -51,15 +52,19 @@ func TestFaults(t *testing.T) {
 	if *faultsRate == 0 {
 		t.Fatal("-faults.rate: want at least 1")
 	}
+	if _, known := shapes[*faultsShape]; !known {
+		t.Fatalf("-faults.shape: %q is unknown, want deployed or separate", *faultsShape)
+	}
 	logging.Disable() // the Redis driver would print every connection that fails
 	interrupted, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	var total tally
+	total := newTally()
 	end := time.Now().Add(*faultsFor)
 	for seed := *faultsSeed; time.Now().Before(end) && interrupted.Err() == nil; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			r := newRound(t, faults, seed)
 			r.startServers()
+			r.connect()
 			ctx, cancel := context.WithTimeout(interrupted, roundTime)
 			defer cancel()
 			go func() { // on a slow machine, a short round lasts until it is evidence
@@ -152,8 +157,38 @@ func TestExcusedFailures(t *testing.T) {
 		if c.failure.err == nil {
 			c.failure.err = failed(client.NotApplied)
 		}
-		if got := (&round{outages: c.outages}).excused(c.failure); got != c.want {
+		for _, o := range c.outages {
+			o.fault.roles = anyServer
+		}
+		if got := (&round{servers: []*server{first, second}, outages: c.outages}).excused(c.failure); got != c.want {
 			t.Errorf("%s: excused is %t", name, got)
+		}
+	}
+}
+
+// A fault of a disk leaves the coordinator of a combined process available, and a fault of its links the storage node.
+func TestExcusedFailuresOfCombinedProcesses(t *testing.T) {
+	doubt := &client.Error{Code: codes.Unavailable, Outcome: client.InDoubt}
+	for _, c := range []struct {
+		faults  string // Each one hits another process.
+		failure failure
+		want    bool
+	}{
+		{"kill", failure{}, false},
+		{"kill,full", failure{}, true},
+		{"kill,cut", failure{}, false},
+		{"kill,cut,silent", failure{}, true},
+		{"kill", failure{write: true, err: doubt}, true},
+		{"kill", failure{write: true, keyed: true, err: doubt}, false},
+		{"old-disk", failure{write: true, err: doubt}, false},
+	} {
+		r := &round{servers: []*server{{role: roleCombined}, {role: roleCombined}, {role: roleCombined}}}
+		for i, f := range chooseFaults(t, c.faults) {
+			r.beginOutage(outage{fault: f, server: r.servers[i]})
+		}
+		c.failure.to = time.Now()
+		if got := r.excused(c.failure); got != c.want {
+			t.Errorf("%s, %+v: excused is %t", c.faults, c.failure, got)
 		}
 	}
 }

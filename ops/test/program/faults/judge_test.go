@@ -4,7 +4,6 @@ package faults
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,10 +11,9 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
-	"text/tabwriter"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -29,9 +27,8 @@ import (
 const (
 	faultClients = 8
 	faultKeys    = 8
-	// operationsPerKey is how many operations a client makes before it changes to other
-	// keys. It bounds the work of porcupine: all clients together make at most
-	// faultClients times as many operations on a key.
+	// operationsPerKey is about how many operations a key gets before all clients change to other keys.
+	// It bounds the work of porcupine.
 	operationsPerKey = 600
 )
 
@@ -45,6 +42,9 @@ type round struct {
 	tenants    []string   // with a key "k", and missed by a standby
 	rebuilding sync.Mutex // held while a storage node has no vote
 	shifted    sync.Mutex // held while the clock of a storage node is wrong
+
+	golang, python, typescript caller
+	steps                      atomic.Int64 // steps counts the calls of mixed.
 
 	seed   uint64
 	faults []fault
@@ -80,17 +80,26 @@ type outage struct {
 
 func (o *outage) String() string { return o.fault.name + ":" + o.server.name }
 
+// stops reports whether the server cannot do a job during the outage.
+func (o *outage) stops(job role) bool {
+	if o.fault.serving || o.fault.network && o.server.role == roleCombined && job == roleStorage {
+		return false
+	}
+	return o.server.role.has(job) && o.fault.roles.has(job)
+}
+
 func (o *outage) includes(at time.Time) bool {
 	return !at.Before(o.from) && (o.to.IsZero() || at.Before(o.to))
 }
 
 // failure is an operation that failed although the client tried again.
 type failure struct {
-	what         string
-	from, to     time.Time
-	write, keyed bool
-	changed      string // the key of a conditional write
-	err          error
+	language, what string
+	from, to       time.Time
+	write, keyed   bool
+	transaction    bool   // A transaction keeps its idempotency key on the storage nodes.
+	changed        string // the key of a conditional write
+	err            error
 }
 
 func newRound(t *testing.T, faults []fault, seed uint64) *round {
@@ -106,11 +115,12 @@ func (r *round) run(ctx context.Context) {
 	}
 	pause := faultClients * time.Second / time.Duration(*faultsRate)
 	for id := range faultClients {
-		r.load.Run(1, pause, r.mixed(ctx, rand.New(rand.NewPCG(r.seed, uint64(lanes+id)))))
+		r.load.Run(1, pause, r.mixed(ctx, r.caller(id), rand.New(rand.NewPCG(r.seed, uint64(lanes+id)))))
 	}
 	for i, s := range r.coordinators() {
 		rng := rand.New(rand.NewPCG(r.seed, uint64(lanes+faultClients+i)))
-		r.load.Run(1, pause*burstLength/4, judgedLater(func(_, _ int) { r.bankThrough(ctx, s, rng) }))
+		burst := judgedLater(func(_, n int) { r.bankThrough(ctx, r.caller(i+n), s, rng) })
+		r.load.Run(1, pause*burstLength*time.Duration(len(r.conns))/8, burst)
 	}
 	r.relay.renames = map[int]bool{}
 	for i := range r.coordinators() {
@@ -119,7 +129,8 @@ func (r *round) run(ctx context.Context) {
 	}
 	for i := range libraryClients {
 		rng := rand.New(rand.NewPCG(^r.seed, uint64(i)))
-		r.load.Run(1, 4*pause, judgedLater(func(_, _ int) { r.useLibraries(ctx, r.coordinators()[i%2], rng) }))
+		s := r.coordinators()[i%len(r.conns)]
+		r.load.Run(1, 4*pause, judgedLater(func(_, _ int) { r.useLibraries(ctx, s, rng) }))
 	}
 	r.load.Run(1, 500*time.Millisecond, judgedLater(func(_, _ int) { r.list() }))
 	<-ctx.Done()
@@ -141,7 +152,7 @@ func (r *round) list() {
 	for _, err := range r.client.Keys(context.Background(), fmt.Sprintf("%d-0-", r.seed)) {
 		listing.err = err
 	}
-	r.count(listing)
+	r.count(r.golang, listing)
 }
 
 // disturb applies one fault after the other. The choice does not depend on time. The lanes share
@@ -151,7 +162,7 @@ func (r *round) disturb(ctx context.Context, lane int) {
 	for n := lane; ctx.Err() == nil; n += lanes {
 		order := rand.New(rand.NewPCG(uint64(n/len(r.faults)), r.seed)).Perm(len(r.faults))
 		f := r.faults[order[n%len(order)]]
-		candidates := slices.DeleteFunc(slices.Clone(r.servers), func(s *server) bool { return !slices.Contains(f.roles, s.role) })
+		candidates := r.having(f.roles)
 		s := candidates[rng.IntN(len(candidates))]
 		lasts, rest := time.Duration(rng.IntN(1500))*time.Millisecond, time.Duration(rng.IntN(1000))*time.Millisecond
 		r.strike(ctx, f, s, lasts)
@@ -171,7 +182,7 @@ func (r *round) strike(ctx context.Context, f fault, s *server, lasts time.Durat
 	}
 	s.mustRun()
 	meanwhile := func() {}
-	if f.name == "kill" && s.role == roleCoordinator {
+	if f.name == "kill" && s.role.has(roleCoordinator) {
 		meanwhile = r.beforeDeath(s)
 	}
 	o := r.beginOutage(outage{fault: f, server: s})
@@ -205,29 +216,46 @@ func (r *round) endOutage(o *outage) {
 func (r *round) short() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.load.History.Short() || r.libraries.short() || slices.ContainsFunc(r.faults, func(f fault) bool {
+	if r.load.History.Short() || r.libraries.short() || len(r.untried()) > 0 {
+		return true
+	}
+	return slices.ContainsFunc(r.faults, func(f fault) bool {
 		return !slices.ContainsFunc(r.outages, func(o *outage) bool { return o.fault.name == f.name })
 	})
 }
 
+// untried returns the kinds of operations in which a client has not succeeded yet.
+func (r *round) untried() (kinds []string) {
+	for _, c := range []caller{r.golang, r.python, r.typescript} {
+		for _, what := range []string{"read", "write", "conditional write", "increment", "transfer"} {
+			succeeded := func(f failure) bool { return f.language == c.language && f.what == what && f.err == nil }
+			if !slices.ContainsFunc(r.timed, succeeded) {
+				kinds = append(kinds, c.language+" "+what)
+			}
+		}
+	}
+	return kinds
+}
+
 // mixed returns the step of one client, which makes a random operation.
-func (r *round) mixed(ctx context.Context, rng *rand.Rand) harness.Step {
+func (r *round) mixed(ctx context.Context, c caller, rng *rand.Rand) harness.Step {
 	var keyed client.WriteRequest // the last one that was acknowledged, with its answer
 	var answer client.WriteResult
 	return judgedLater(func(id, n int) {
 		value := fmt.Sprintf("%d-%d-%d", r.seed, id, n)
-		req := client.WriteRequest{Key: fmt.Sprintf("%d-%d-%d", r.seed, n/operationsPerKey, rng.IntN(faultKeys)), Value: []byte(value)}
+		key := fmt.Sprintf("%d-%d-%d", r.seed, r.steps.Add(1)/(faultKeys*operationsPerKey), rng.IntN(faultKeys))
+		req := client.WriteRequest{Key: key, Value: []byte(value)}
 		switch kind := rng.IntN(27); {
 		case kind < 9:
-			r.read(id, req.Key)
+			r.read(c, id, req.Key)
 		case kind < 12:
-			r.write(id, req)
+			r.write(c, id, req)
 		case kind < 13:
 			req.Value, req.Delete = nil, true
-			r.write(id, req)
+			r.write(c, id, req)
 		case kind < 16:
 			req.IdempotencyKey = value
-			if result, err := r.write(id, req); err == nil {
+			if result, err := r.write(c, id, req); err == nil {
 				keyed, answer = req, result
 			}
 		case kind < 18:
@@ -236,22 +264,23 @@ func (r *round) mixed(ctx context.Context, rng *rand.Rand) harness.Step {
 			}
 			// A second effect would also show in the history, which lacks this request.
 			began := time.Now()
-			again, err := r.client.Write(context.Background(), keyed)
-			r.count(failure{what: "repeated write", from: began, write: true, keyed: true, err: err})
-			if err == nil && (!again.Duplicate || !reflect.DeepEqual(again.Clock, answer.Clock)) {
+			again, err := c.Write(context.Background(), keyed)
+			r.count(c, failure{what: "repeated write", from: began, write: true, keyed: true, err: err})
+			same := again.Version == answer.Version && reflect.DeepEqual(again.Clock, answer.Clock)
+			if err == nil && (!again.Duplicate || !same) {
 				r.t.Errorf("a write with the idempotency key %s was acknowledged with %+v, and its repetition with %+v", keyed.IdempotencyKey, answer, again)
 			}
 		case kind < 20:
-			r.change(id, req.Key, value)
+			r.change(c, id, req.Key, value)
 		case kind < 22:
-			r.increment("")
+			r.increment(c, "")
 		case kind < 23:
-			r.increment(value)
+			r.increment(c, value)
 		case kind < 24:
 			r.lead(ctx, rng)
 		default:
 			req.Key = "once-" + value
-			if _, err := r.write(id, req); err == nil {
+			if _, err := r.write(c, id, req); err == nil {
 				r.mu.Lock()
 				r.once[req.Key] = value
 				r.mu.Unlock()
@@ -261,13 +290,13 @@ func (r *round) mixed(ctx context.Context, rng *rand.Rand) harness.Step {
 }
 
 // change replaces the value that it has read, unless another client was faster.
-func (r *round) change(id int, key, value string) {
-	found, err := r.client.Read(context.Background(), client.ReadRequest{Key: key})
+func (r *round) change(c caller, id int, key, value string) {
+	found, err := c.Read(context.Background(), client.ReadRequest{Key: key})
 	if err != nil && !errors.Is(err, client.ErrKeyNotFound) {
 		return
 	}
 	began := time.Now()
-	_, err = r.client.Write(context.Background(), client.WriteRequest{Key: key, Value: []byte(value), IfAbsent: found.Version == "", IfVersion: found.Version})
+	_, err = c.Write(context.Background(), client.WriteRequest{Key: key, Value: []byte(value), IfAbsent: found.Version == "", IfVersion: found.Version})
 	in := harness.Register{Write: true, Value: value, Conditional: true, Expected: string(found.Value)}
 	now := time.Since(r.load.History.Began).Nanoseconds()
 	failed := (*client.Error)(nil)
@@ -275,20 +304,23 @@ func (r *round) change(id int, key, value string) {
 	case err == nil:
 		r.load.History.Add(id, key, in, began, now, harness.Register{Applied: true})
 	case errors.Is(err, client.ErrConditionNotMet) && errors.As(err, &failed):
-		r.load.History.Add(id, key, harness.Register{}, began, now, harness.Register{Value: string(failed.Current.Value)})
+		if failed.Current != nil { // Only the Go client returns the value.
+			current := harness.Register{Value: string(failed.Current.Value)}
+			r.load.History.Add(id, key, harness.Register{}, began, now, current)
+		}
 		err = nil
 	default:
 		if _, outcome := harness.InfoOf(err); outcome != string(client.NotApplied) {
 			r.load.History.Add(id, key, in, began, harness.InDoubt, harness.Register{})
 		}
 	}
-	r.count(failure{what: "conditional write", changed: key, from: began, write: true, err: err})
+	r.count(c, failure{what: "conditional write", changed: key, from: began, write: true, err: err})
 }
 
-func (r *round) increment(idempotencyKey string) {
+func (r *round) increment(c caller, idempotencyKey string) {
 	began := time.Now()
-	_, err := r.client.Increment(context.Background(), client.IncrementRequest{Key: sumKey, Delta: 1, IdempotencyKey: idempotencyKey})
-	r.count(failure{what: "increment", from: began, write: true, keyed: idempotencyKey != "", err: err})
+	_, err := c.Increment(context.Background(), client.IncrementRequest{Key: sumKey, Delta: 1, IdempotencyKey: idempotencyKey})
+	r.count(c, failure{what: "increment", from: began, write: true, keyed: idempotencyKey != "", err: err})
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
@@ -322,25 +354,26 @@ func (r *round) lead(ctx context.Context, rng *rand.Rand) {
 	lease.Release()
 }
 
-func (r *round) read(id int, key string) error {
+func (r *round) read(c caller, id int, key string) error {
 	began := time.Now()
-	err := r.load.History.Read(r.client, id, key)
-	r.count(failure{what: "read", from: began, err: err})
+	err := r.load.History.Read(c, id, key)
+	r.count(c, failure{what: "read", from: began, err: err})
 	return err
 }
 
-func (r *round) write(id int, req client.WriteRequest) (client.WriteResult, error) {
+func (r *round) write(c caller, id int, req client.WriteRequest) (client.WriteResult, error) {
 	began := time.Now()
-	result, err := r.load.History.Write(r.client, id, req)
-	r.count(failure{what: "write", from: began, write: true, keyed: req.IdempotencyKey != "", err: err})
+	result, err := r.load.History.Write(c, id, req)
+	r.count(c, failure{what: "write", from: began, write: true, keyed: req.IdempotencyKey != "", err: err})
 	return result, err
 }
 
 // count counts an operation, which has ended now and may have failed.
-func (r *round) count(f failure) {
+func (r *round) count(c caller, f failure) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	f.to = time.Now()
+	f.to, f.language = time.Now(), c.language
+	f.keyed = f.keyed || f.write && c.addsKeys
 	r.timed = append(r.timed, f)
 	if f.err != nil {
 		r.failures = append(r.failures, f)
@@ -355,23 +388,20 @@ func (r *round) excused(f failure) bool {
 		if o.fault.serving || o.from.After(f.to) || !o.to.IsZero() && o.to.Before(f.from) {
 			continue
 		}
-		switch o.server.role {
-		case roleRedis:
-			if f.keyed {
-				return true
-			}
-		case roleCoordinator:
-			// Without an idempotency key, a write that a coordinator had received when it
-			// died cannot be repeated.
-			if _, outcome := harness.InfoOf(f.err); f.write && !f.keyed && !o.fault.orderly && outcome != string(client.NotApplied) {
-				return true
-			}
+		if o.stops(roleRedis) && f.keyed && !f.transaction {
+			return true
+		}
+		// Without an idempotency key, a write that a coordinator had received when it
+		// died cannot be repeated.
+		_, outcome := harness.InfoOf(f.err)
+		if o.stops(roleCoordinator) && f.write && !f.keyed && !o.fault.orderly && outcome != string(client.NotApplied) {
+			return true
 		}
 		at := o.from
 		if at.Before(f.from) {
 			at = f.from
 		}
-		if r.down(roleStorage, at) > 1 || r.down(roleCoordinator, at) > 1 {
+		if r.down(roleStorage, at) > 1 || r.down(roleCoordinator, at) == len(r.coordinators()) {
 			return true
 		}
 	}
@@ -395,7 +425,7 @@ func (r *round) overtaken(f failure) bool {
 func (r *round) down(which role, at time.Time) int {
 	servers := map[*server]bool{}
 	for _, o := range r.outages {
-		if o.server.role == which && !o.fault.serving && o.includes(at) {
+		if o.stops(which) && o.includes(at) {
 			servers[o.server] = true
 		}
 	}
@@ -408,9 +438,12 @@ func (r *round) judge() {
 	for _, s := range r.servers {
 		s.mustRun()
 	}
+	if kinds := r.untried(); len(kinds) > 0 {
+		r.t.Errorf("these operations have never succeeded: %q", kinds)
+	}
 	keys, values := slices.Sorted(maps.Keys(r.load.History.Operations)), map[string]string{}
 	for _, key := range keys {
-		harness.Eventually(r.t, harness.StartTimeout, func() error { return r.read(faultClients, key) })
+		harness.Eventually(r.t, harness.StartTimeout, func() error { return r.read(r.golang, faultClients, key) })
 		operations := r.load.History.Operations[key]
 		last := operations[len(operations)-1].Output.(harness.Register).Value
 		values[key] = last
@@ -438,7 +471,7 @@ func (r *round) judge() {
 			if err == nil && !slices.ContainsFunc(stored.GetTenants(), func(t *pb.GetTenantResponse) bool { return t.GetTenantId() == id }) {
 				return fmt.Errorf("the promoted standby still lacks %s", id)
 			}
-			_, unread := r.client.Read(context.Background(), client.ReadRequest{Tenant: id, Key: "k"})
+			_, unread := r.api(0).ReadKeyValue(r.t.Context(), &pb.ReadKeyValueRequest{TenantId: id, Key: "k"})
 			return errors.Join(err, unread)
 		})
 	}
@@ -446,102 +479,4 @@ func (r *round) judge() {
 		harness.Eventually(r.t, time.Minute, func() error { return w.knows(values, r.client) })
 	}
 	harness.Eventually(r.t, time.Minute, func() error { return r.cluster.Converged(keys...) })
-}
-
-// tally adds up rounds.
-type tally struct {
-	operations, failed, overtaken, avoidable, slow int
-	struck, near                                   map[string]int  // by fault
-	took                                           []time.Duration // by the operations that had everything that they needed
-}
-
-// aftermath is how long after a fault a failed operation is counted for it.
-const aftermath = 2 * time.Second
-
-func (t *tally) add(r *round) {
-	if t.struck == nil {
-		t.struck, t.near = map[string]int{}, map[string]int{}
-	}
-	t.operations += len(r.timed)
-	t.failed += len(r.failures)
-	for _, o := range r.outages {
-		if !o.continued {
-			t.struck[o.fault.name]++
-		}
-	}
-	for _, f := range r.failures {
-		if r.excused(f) {
-			continue
-		}
-		if r.overtaken(f) {
-			t.overtaken++
-			continue
-		}
-		t.avoidable++
-		near := r.near(f)
-		for _, kind := range r.faults {
-			if slices.ContainsFunc(near, func(o *outage) bool { return o.fault.name == kind.name }) {
-				t.near[kind.name]++
-			}
-		}
-		r.t.Logf("avoidable failure: %s", r.describe(f))
-	}
-	for _, f := range r.timed {
-		if r.excused(f) {
-			continue
-		}
-		took := f.to.Sub(f.from)
-		if t.took = append(t.took, took); took > slowAfter {
-			t.slow++
-			r.t.Logf("slow operation: %s", r.describe(f))
-		}
-	}
-}
-
-// describe returns an operation and the outages near it, with their times relative to its start.
-func (r *round) describe(f failure) string {
-	since := func(at time.Time) time.Duration { return at.Sub(f.from).Round(time.Millisecond) }
-	text := fmt.Sprintf("%s (idempotency key: %t) at %s took %v, error %v", f.what, f.keyed, f.from.Format("15:04:05.000"), since(f.to), f.err)
-	for _, o := range r.near(f) {
-		text += fmt.Sprintf("\n%v from %v to %v", o, since(o.from), since(o.to))
-	}
-	for _, s := range r.servers {
-		for _, p := range s.lives {
-			for line := range strings.Lines(p.Output()) {
-				var logged struct {
-					At time.Time `json:"@timestamp"`
-				}
-				if json.Unmarshal([]byte(line), &logged) == nil && logged.At.After(f.from) && logged.At.Before(f.to) {
-					text += fmt.Sprintf("\n%v %s: %.300s", since(logged.At), s.name, strings.TrimSpace(line))
-				}
-			}
-		}
-	}
-	return text
-}
-
-// near returns the outages during an operation or shortly before it.
-func (r *round) near(f failure) []*outage {
-	return slices.DeleteFunc(slices.Clone(r.outages), func(o *outage) bool { return o.from.After(f.to) || o.to.Add(aftermath).Before(f.from) })
-}
-
-// table shows how often each fault struck, and how many operations failed during it or
-// shortly after although they had everything that they needed.
-func (t *tally) table(faults []fault) string {
-	var text strings.Builder
-	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "fault\ttimes\tavoidable failures\t")
-	for _, f := range faults {
-		fmt.Fprintf(w, "%s\t%d\t%d\t\n", f.name, t.struck[f.name], t.near[f.name])
-	}
-	w.Flush()
-	fmt.Fprintf(&text, "%d operations, %d failed, %d of them avoidable: a quorum and, for idempotency keys, Redis were available",
-		t.operations, t.failed, t.avoidable)
-	fmt.Fprintf(&text, "\n%d other failures were conditional writes that a plain write left in doubt", t.overtaken)
-	if slices.Sort(t.took); len(t.took) > 0 {
-		percentile := func(p int) time.Duration { return t.took[(len(t.took)-1)*p/100].Round(time.Millisecond) }
-		fmt.Fprintf(&text, "\n%d operations had all that: median %v, 99th percentile %v, slowest %v; %d took more than %v",
-			len(t.took), percentile(50), percentile(99), percentile(100), t.slow, slowAfter)
-	}
-	return text.String()
 }

@@ -10,8 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -23,7 +23,9 @@ import (
 // fault is one way in which a server can be disturbed.
 type fault struct {
 	name  string
-	roles []role // of the servers that it can hit
+	roles role // that it can hit
+	// network means that the fault hits only what is behind the links of a server.
+	network bool
 	// serving means that the server answers meanwhile, only later than usual.
 	serving bool
 	// orderly means that a coordinator completes the operations in flight.
@@ -41,10 +43,10 @@ type fault struct {
 	strike func(s *server, hold func())
 }
 
-var (
-	anyProcess = []role{roleStorage, roleCoordinator}
-	anyStore   = []role{roleRedis, rolePostgres}
-	anyServer  = slices.Concat(anyProcess, anyStore)
+const (
+	anyProcess = roleStorage | roleCoordinator
+	anyStore   = roleRedis | rolePostgres
+	anyServer  = anyProcess | anyStore
 )
 
 // allFaults in the order in which the table lists them.
@@ -53,16 +55,16 @@ var allFaults = []fault{
 	{name: "pause", roles: anyProcess, strike: suspend},
 	{name: "restart", roles: anyProcess, orderly: true, strike: restartQuickly},
 	{name: "store", roles: anyStore, strike: crash},
-	{name: "standby", roles: []role{rolePostgres}, strike: promoteStandby},
-	{name: "cut", roles: anyServer, strike: cutLink},
-	{name: "silent", roles: anyServer, long: true, strike: silenceLink},
-	{name: "slow", roles: anyServer, serving: true, strike: slowLink},
-	{name: "full", roles: []role{roleStorage}, lacks: mountDisks, strike: fillDisk},
+	{name: "standby", roles: rolePostgres, strike: promoteStandby},
+	{name: "cut", roles: anyServer, network: true, strike: onLinks(cutLink)},
+	{name: "silent", roles: anyServer, network: true, long: true, strike: onLinks(silenceLink)},
+	{name: "slow", roles: anyServer, network: true, serving: true, strike: onLinks(slowLink)},
+	{name: "full", roles: roleStorage, lacks: mountDisks, strike: fillDisk},
 	{name: "clock", roles: anyProcess, orderly: true, rebuilds: true, strike: shiftClock},
 	{name: "descriptors", roles: anyProcess, orderly: true, strike: exhaustDescriptors},
-	{name: "old-disk", roles: []role{roleStorage}, unseats: true, strike: restoreOldDisk},
-	{name: "frozen", roles: []role{roleStorage}, long: true, lacks: func(*testing.T) error { return harness.CheckDisks() }, strike: freezeDisk},
-	{name: "damage", roles: []role{roleStorage}, unseats: true, strike: damageTable},
+	{name: "old-disk", roles: roleStorage, unseats: true, strike: restoreOldDisk},
+	{name: "frozen", roles: roleStorage, long: true, lacks: func(*testing.T) error { return harness.CheckDisks() }, strike: freezeDisk},
+	{name: "damage", roles: roleStorage, unseats: true, strike: damageTable},
 }
 
 // crash ends the server as a crash does.
@@ -113,30 +115,41 @@ func (r *round) addTenant() {
 	r.tenants = append(r.tenants, id)
 }
 
-func cutLink(s *server, hold func()) {
-	s.link.Cut()
+func cutLink(link *harness.Link, hold func()) {
+	link.Cut()
 	hold()
-	s.link.Mend()
+	link.Mend()
 }
 
 // silenceLink lasts longer than an operation may take.
-func silenceLink(s *server, hold func()) {
-	s.link.Silence(func() {
+func silenceLink(link *harness.Link, hold func()) {
+	link.Silence(func() {
 		time.Sleep(slowAfter)
 		hold()
 	})
 }
 
-func slowLink(s *server, hold func()) {
-	s.link.Slow(20 * time.Millisecond)
+func slowLink(link *harness.Link, hold func()) {
+	link.Slow(20 * time.Millisecond)
 	hold()
-	s.link.Slow(0)
+	link.Slow(0)
+}
+
+// onLinks returns a strike that disturbs all links of a server at once.
+func onLinks(disturb func(link *harness.Link, hold func())) func(*server, func()) {
+	return func(s *server, hold func()) {
+		var all sync.WaitGroup
+		for _, link := range s.links {
+			all.Go(func() { disturb(link, hold) })
+		}
+		all.Wait()
+	}
 }
 
 // shiftClock runs the server for a while with a clock that is two hours ahead. The clocks
 // of most storage nodes stay right.
 func shiftClock(s *server, hold func()) {
-	if s.role == roleStorage {
+	if s.role.has(roleStorage) {
 		s.round.shifted.Lock()
 		defer s.round.shifted.Unlock()
 	}

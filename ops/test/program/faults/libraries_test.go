@@ -44,14 +44,11 @@ type holder struct {
 
 // useLibraries takes a lock or makes a limited request through a coordinator.
 func (r *round) useLibraries(ctx context.Context, s *server, rng *rand.Rand) {
-	// The client repeats commands after errors, as it does for users. The address changes with each restart.
-	redis := driver.NewClient(&driver.Options{Addr: *s.redis.Load()})
 	if rng.IntN(2) == 0 {
-		r.lock(ctx, redis, rng)
+		r.lock(ctx, s.redis, rng)
 	} else {
-		r.request(ctx, redis, rng)
+		r.request(ctx, s.redis, rng)
 	}
-	redis.Close()
 }
 
 // lock tries to lock one key, or sometimes two in a transaction. It holds them for a moment, and

@@ -8,25 +8,39 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
-	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-type role string
+// role is a set of the jobs that a server can have.
+type role uint8
 
 const (
-	roleStorage     role = "storage"
-	roleCoordinator role = "coordinator"
-	roleRedis       role = "redis"
-	rolePostgres    role = "postgres"
+	roleStorage role = 1 << iota
+	roleCoordinator
+	roleRedis
+	rolePostgres
+
+	roleCombined = roleStorage | roleCoordinator
 )
 
-// server is a process that TestFaults disturbs. Others reach it only through its link.
+// has reports whether the sets have a job in common.
+func (r role) has(other role) bool { return r&other != 0 }
+
+// shapes are the clusters that TestFaults can disturb. Maintenance is quick, so that it takes place within a round.
+var shapes = map[string]harness.Shape{
+	"deployed": {HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
+	"separate": {
+		Coordinators: 2, Nodes: 3, Join: true, Idempotency: "redis", Pool: 2, HTTP: true, RedisPort: true,
+		Config: harness.QuickTimeouts + harness.QuickMaintenance + harness.QuickRing,
+	},
+}
+
+// server is a process that TestFaults disturbs.
 type server struct {
 	*harness.Member // Member is nil for a store.
 
@@ -34,13 +48,16 @@ type server struct {
 	round *round
 	name  string
 	role  role
-	link  *harness.Link
 	kill  func()
 	start func()     // after kill
 	busy  sync.Mutex // held by the fault that disturbs the server
 	// unharmed is set for that fault. It runs a step in which the server works, and so excuses no failure.
 	unharmed func(step func())
-	redis    atomic.Pointer[string] // where Redis clients reach a coordinator
+	// links lead to a coordinator's gRPC and HTTP ports, or to another server's only port. The storage node of a
+	// combined process has no link, because it listens at the address that the others dial.
+	links []*harness.Link
+	// These are clients of a coordinator's Redis port. Only the first repeats commands after errors.
+	redis, redisOnce *redis.Client
 
 	// The rest is for coordinators and storage nodes.
 	lives  []*harness.Process // all that it has had
@@ -55,12 +72,32 @@ func (s *server) run(command ...string) {
 	}
 	s.Launcher = command
 	s.Start()
-	s.started()
+	s.lives = append(s.lives, s.Process)
 }
 
-func (s *server) started() {
-	s.lives = append(s.lives, s.Process)
-	s.redis.Store(&s.Redis)
+// offline ends the process of a storage node, changes its disk, and starts it again.
+// A coordinator in that process is unavailable only meanwhile, unlike the node.
+func (s *server) offline(orderly bool, change func()) {
+	if s.role == roleCombined {
+		stopped := fault{name: "offline", roles: roleCoordinator, orderly: orderly}
+		o := s.round.beginOutage(outage{fault: stopped, server: s, continued: true})
+		defer s.round.endOutage(o)
+	}
+	if orderly {
+		s.Terminate()
+	} else {
+		s.kill()
+	}
+	change()
+	s.start()
+}
+
+// nodeDir returns the directory with the tables of a storage node.
+func (s *server) nodeDir() string {
+	if s.role == roleCombined {
+		return filepath.Join(s.Dir, s.ID)
+	}
+	return s.Dir
 }
 
 // restart stops the process in good order and calls run.
@@ -106,32 +143,35 @@ func (r *round) settled() error {
 	return err
 }
 
-// startServers starts the cluster with a link in front of each server, and a client of both coordinators.
+// startServers starts the cluster with links in front of its servers.
 func (r *round) startServers() {
 	t := r.t
 	uses := func(name string) bool {
 		return slices.ContainsFunc(r.faults, func(f fault) bool { return f.name == name })
 	}
-	c := harness.NewCluster(t, harness.Shape{
-		Coordinators: 2, Nodes: 3, Join: true, Idempotency: "redis", Pool: 2, NoTLS: true, NoTokens: true,
-		Config: harness.QuickTimeouts + harness.QuickMaintenance + harness.QuickRing,
-	})
+	c := harness.NewCluster(t, shapes[*faultsShape])
 	r.cluster = c
-	addStore := func(role role, address string, kill, start func()) (link string) {
-		s := &server{t: t, round: r, name: string(role), role: role, link: harness.StartLink(t)}
+	linkTo := func(address string) *harness.Link {
+		link := harness.StartLink(t)
+		link.LeadTo(address)
+		return link
+	}
+	addStore := func(name string, role role, address string, kill, start func()) (link string) {
+		s := &server{t: t, round: r, name: name, role: role, links: []*harness.Link{linkTo(address)}}
 		s.kill, s.start = kill, start
-		s.link.LeadTo(address)
 		r.servers = append(r.servers, s)
-		return s.link.Address
+		return s.links[0].Address
 	}
 	postgres := c.Postgres.Address()
-	link := addStore(rolePostgres, postgres, func() { c.Postgres.Kill(t) }, func() { c.Postgres.Start(t) })
+	link := addStore("postgres", rolePostgres, postgres, func() { c.Postgres.Kill(t) }, func() { c.Postgres.Start(t) })
 	c.Database = strings.Replace(c.Database, postgres, link, 1)
-	c.RedisAddress = addStore(roleRedis, c.RedisAddress,
-		func() { must(t, c.Redis.Kill()) }, func() { must(t, c.Redis.Restart()) })
+	if c.Redis != nil {
+		c.RedisAddress = addStore("redis", roleRedis, c.RedisAddress,
+			func() { must(t, c.Redis.Kill()) }, func() { must(t, c.Redis.Restart()) })
+	}
 
 	add := func(m *harness.Member, role role) *server {
-		s := &server{Member: m, t: t, round: r, name: m.ID, role: role, link: m.AddLink()}
+		s := &server{Member: m, t: t, round: r, name: m.ID, role: role, links: []*harness.Link{m.AddLink()}}
 		s.kill, s.start = func() { s.Kill() }, func() { s.run() }
 		if uses("clock") {
 			s.skewed = buildSkewed(t)
@@ -140,32 +180,43 @@ func (r *round) startServers() {
 		return s
 	}
 	for _, m := range c.Coordinators {
-		m.Flags = []string{"-redis-listen", "127.0.0.1:0"}
-		r.conns = append(r.conns, c.Via(add(m, roleCoordinator).link.Address).Connect())
+		s := add(m, roleCoordinator)
+		s.links = append(s.links, linkTo(m.HTTPListen))
+		r.conns = append(r.conns, c.Via(s.links[0].Address).Connect())
+		if m.NodeAddress != "" {
+			s.role = roleCombined
+		}
 	}
 	for _, m := range c.Nodes {
-		add(m, roleStorage)
+		if m.Address == "" {
+			add(m, roleStorage)
+			m.Join = r.conns[0].Target()
+			m.Flags = append(m.Flags, fmt.Sprint("-sync=", uses("frozen")))
+		}
 		disk := m.Dir
-		m.Dir, m.Join = filepath.Join(disk, "data"), r.conns[0].Target()
+		m.Dir = filepath.Join(disk, "data")
 		if uses("full") {
 			must(t, mountDisk(disk))
 			t.Cleanup(func() { must(t, runTool("umount", "-l", disk)) })
 		}
 		if uses("frozen") {
-			m.Disk, m.Flags = new(harness.Disk), append(m.Flags, "-sync=true")
+			m.Disk = new(harness.Disk)
 		}
 	}
 	c.Start()
 	for _, s := range r.servers {
 		if s.Member != nil {
-			s.started()
+			s.lives = append(s.lives, s.Process)
 		}
 	}
 	if uses("damage") {
 		r.pad()
 	}
-	var err error
-	r.client, err = client.New(r.conns, client.Options{Timeout: 5 * time.Second, Level: client.Quorum})
-	must(t, err)
-	t.Cleanup(func() { r.client.Close() })
 }
+
+// having returns the servers that have one of the roles.
+func (r *round) having(roles role) []*server {
+	return slices.DeleteFunc(slices.Clone(r.servers), func(s *server) bool { return !s.role.has(roles) })
+}
+
+func (r *round) coordinators() []*server { return r.having(roleCoordinator) }

@@ -41,18 +41,12 @@ type death struct {
 	survivor *server // through which they were read
 }
 
-// coordinators returns both coordinators.
-func (r *round) coordinators() []*server {
-	first := slices.IndexFunc(r.servers, func(s *server) bool { return s.role == roleCoordinator })
-	return r.servers[first : first+2]
-}
-
 // A burst is burstLength requests on the same accounts, burstSize at a time, so that transfers share commits.
 const burstLength, burstSize = 64, 16
 
-// bankThrough moves amounts between accounts through gRPC and Redis in one burst, and checks
+// bankThrough moves amounts between accounts through a client and Redis in one burst, and checks
 // that their total stays 0.
-func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
+func (r *round) bankThrough(ctx context.Context, c caller, s *server, rng *rand.Rand) {
 	order, amount := rng.Perm(accounts), 1+rng.Int64N(1000)
 	from, to, shared := order[0], order[1], fmt.Sprint(rng.Uint64())
 	r.mu.Lock()
@@ -62,7 +56,7 @@ func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
 	var failed atomic.Bool
 	count := func(f failure) {
 		if f.err == nil || !failed.Swap(true) {
-			r.count(f)
+			r.count(c, f)
 		}
 	}
 	var running errgroup.Group
@@ -79,15 +73,16 @@ func (r *round) bankThrough(ctx context.Context, s *server, rng *rand.Rand) {
 		running.Go(func() error {
 			switch began := time.Now(); {
 			case kind < 17:
-				count(failure{what: "transfer", from: began, write: true, err: r.commit(context.Background(), t)})
+				err := r.commit(context.Background(), c, t)
+				count(failure{what: "transfer", from: began, write: true, keyed: t.keyed, transaction: true, err: err})
 			case kind < 19:
 				hurried, cancel := context.WithTimeout(ctx, short)
 				defer cancel()
-				_ = r.commit(hurried, t) // A short deadline is reason enough to fail.
+				_ = r.commit(hurried, r.golang, t) // A short deadline is reason enough to fail.
 			case kind < 38:
 				r.transferred(transferWithRedis(ctx, s, account(from), account(to), amount))
 			case kind < 39:
-				count(failure{what: "audit", from: began, err: r.audit()})
+				count(failure{what: "audit", from: began, err: r.audit(c)})
 			default:
 				var balances *driver.SliceCmd
 				if withRedis(ctx, s, func(p driver.Pipeliner) { balances = p.MGet(ctx, allAccounts()...) }) == nil {
@@ -110,7 +105,7 @@ type transfer struct {
 }
 
 // commit sends a transfer, which must get one serial number of its own, above those of all earlier transfers.
-func (r *round) commit(ctx context.Context, t transfer) error {
+func (r *round) commit(ctx context.Context, c caller, t transfer) error {
 	req := client.TransactRequest{Then: []client.Step{
 		{Kind: client.StepIncrement, Key: "serial-of-" + account(t.from), Delta: 1},
 		{Kind: client.StepIncrement, Key: account(t.from), Delta: -t.amount},
@@ -119,7 +114,7 @@ func (r *round) commit(ctx context.Context, t transfer) error {
 	if t.keyed {
 		req.IdempotencyKey = t.id
 	}
-	result, err := r.client.Commit(ctx, req)
+	result, err := c.Commit(ctx, req)
 	if r.transferred(err); err != nil {
 		return err
 	}
@@ -144,9 +139,7 @@ func allAccounts() (names []string) {
 
 // withRedis sends a MULTI block once.
 func withRedis(ctx context.Context, s *server, queue func(driver.Pipeliner)) error {
-	redis := driver.NewClient(&driver.Options{Addr: *s.redis.Load(), MaxRetries: -1, DialerRetries: 1})
-	defer redis.Close()
-	_, err := redis.TxPipelined(ctx, func(p driver.Pipeliner) error { queue(p); return nil })
+	_, err := s.redisOnce.TxPipelined(ctx, func(p driver.Pipeliner) error { queue(p); return nil })
 	return err
 }
 
@@ -166,12 +159,12 @@ func (r *round) transferred(err error) {
 }
 
 // audit reads all accounts in one transaction.
-func (r *round) audit() error {
+func (r *round) audit(c caller) error {
 	var req client.TransactRequest
 	for _, name := range allAccounts() {
 		req.Then = append(req.Then, client.Step{Kind: client.StepRead, Key: name})
 	}
-	found, err := r.client.Commit(context.Background(), req)
+	found, err := c.Commit(context.Background(), req)
 	if err == nil {
 		r.checkTotal(len(found.Results), func(i int) string { return string(found.Results[i].Value) })
 	}
@@ -194,7 +187,7 @@ func (r *round) checkTotal(count int, balance func(i int) string) {
 }
 
 // beforeDeath keeps a coordinator busy with transfers, so that it dies with locks. The returned function
-// is called when it is dead, and reads all accounts through the other one.
+// is called when it is dead, and reads all accounts through the next one.
 func (r *round) beforeDeath(s *server) (dead func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -206,7 +199,7 @@ func (r *round) beforeDeath(s *server) (dead func()) {
 		})
 	}
 	time.Sleep(50 * time.Millisecond)
-	survivor := 1 - slices.Index(r.coordinators(), s)
+	survivor := (slices.Index(r.coordinators(), s) + 1) % len(r.conns)
 	other := r.api(survivor)
 	return func() {
 		read := failure{what: "read of all accounts after a death", from: time.Now()}
@@ -220,7 +213,7 @@ func (r *round) beforeDeath(s *server) (dead func()) {
 					explained, _ := other.Explain(ctx, &pb.ExplainRequest{TenantId: "default", Key: account(i)})
 					locked[i] = explained.GetLock() != nil
 				})
-				// The coordinators of these tests give up after a second, just before they would abort a transaction.
+				// Separate coordinators give up after a second, just before they would abort a transaction.
 				for ; ctx.Err() == nil; harness.Pause(ctx, 10*time.Millisecond) {
 					_, errs[i] = other.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "default", Key: account(i)})
 					if reason, _ := harness.InfoOf(errs[i]); errs[i] == nil || reason == "KEY_NOT_FOUND" {
@@ -242,7 +235,7 @@ func (r *round) beforeDeath(s *server) (dead func()) {
 
 // judgeBank checks the final total, and how soon the accounts could be read after each death.
 func (r *round) judgeBank() {
-	harness.Eventually(r.t, harness.StartTimeout, r.audit)
+	harness.Eventually(r.t, harness.StartTimeout, func() error { return r.audit(r.golang) })
 	var slowest time.Duration
 	judged := 0
 	for _, read := range r.bank.deaths {

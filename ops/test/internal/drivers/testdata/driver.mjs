@@ -1,4 +1,4 @@
-// Drives the client with which it is bundled. driver_test.go describes the requests and replies.
+// Drives the client with which it is bundled. driver.go describes the requests and replies.
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
@@ -9,16 +9,33 @@ const leases = new Map();
 
 async function run(r, send) {
   const db = clients.get(r.tenant);
+  const keyed = { idempotencyKey: r.idempotency_key };
   switch (r.op) {
     case "connect": {
-      const { addresses, tenant, millis: timeout } = r;
+      const { addresses, tenant } = r;
+      const timeout = r.millis || undefined;
       const token = () => readFileSync(r.token_file, "utf8");
       return void clients.set(tenant, new Client({ addresses, tenant, token, ca: readFileSync(r.ca), timeout }));
     }
     case "close":
       return db.close();
+    case "get": {
+      const entry = await db.get(r.key);
+      return { value: entry?.text(), version: entry?.version };
+    }
+    case "put": {
+      const condition = r.if_version ? { ifVersion: r.if_version } : { ifAbsent: r.if_absent };
+      return db.put(r.key, r.value, { ...keyed, ...condition });
+    }
+    case "delete":
+      return db.delete(r.key);
+    case "transact": {
+      const then = r.steps.map(({ key, delta }) => (delta ? { increment: key, by: delta } : { get: key }));
+      const { results } = await db.commit({ then }, keyed);
+      return { values: results.map(({ entry }) => entry?.text()) };
+    }
     case "increment":
-      return { value: String(await db.increment(r.key)) };
+      return { value: String(await db.increment(r.key, keyed)) };
     case "create":
       return void (await db.put(r.key, r.value, { ifAbsent: true }));
     case "keys": {

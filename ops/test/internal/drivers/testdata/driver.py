@@ -1,4 +1,4 @@
-"""Drives a client in the mode "blocking", "asyncio" or "gunicorn". driver_test.go describes the protocol."""
+"""Drives a client in the mode "blocking", "asyncio" or "gunicorn". driver.go describes the protocol."""
 
 import asyncio
 import json
@@ -32,7 +32,8 @@ def reporting(r):
 
 def connect(kind, r):
     addresses, token = [f"https://{address}" for address in r["addresses"]], Path(r["token_file"]).read_text
-    clients[r["tenant"]] = kind(addresses, tenant=r["tenant"], token=token, ca=r["ca"], timeout=r["millis"] / 1000)
+    options = {"timeout": r["millis"] / 1000} if r["millis"] else {}
+    clients[r["tenant"]] = kind(addresses, tenant=r["tenant"], token=token, ca=r["ca"], **options)
 
 
 def send_changes(r, update):
@@ -49,6 +50,14 @@ def transaction(r):
     }[r["value"]]
 
 
+def safeguards(r):
+    return {name: r[name] for name in ("idempotency_key", "if_absent", "if_version") if name in r}
+
+
+def step(key, delta):
+    return pairdb.Increment(key, delta) if delta else pairdb.Get(key)
+
+
 def run_blocking(r):
     db, result = clients.get(r["tenant"]), {}
     with reporting(r):
@@ -57,8 +66,19 @@ def run_blocking(r):
                 connect(pairdb.Client, r)
             case "close":
                 db.close()
+            case "get":
+                if (entry := db.get(r["key"])) is not None:
+                    result = {"value": entry.text, "version": entry.version}
+            case "put":
+                written = db.put(r["key"], r["value"], **safeguards(r))
+                result = {"version": written.version, "duplicate": written.duplicate}
+            case "delete":
+                db.delete(r["key"])
+            case "transact":
+                committed = db.commit(then=[step(**s) for s in r["steps"]], **safeguards(r))
+                result["values"] = [entry and entry.text for entry in committed.results]
             case "increment":
-                result["value"] = str(db.increment(r["key"]))
+                result["value"] = str(db.increment(r["key"], **safeguards(r)))
             case "create":
                 db.put(r["key"], r["value"], if_absent=True)
             case "keys":
@@ -92,7 +112,7 @@ async def run_async(r):
             case "close":
                 await db.close()
             case "increment":
-                result["value"] = str(await db.increment(r["key"]))
+                result["value"] = str(await db.increment(r["key"], **safeguards(r)))
             case "create":
                 await db.put(r["key"], r["value"], if_absent=True)
             case "keys":
