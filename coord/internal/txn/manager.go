@@ -136,10 +136,13 @@ func (m *Manager) count(total *uint64, n int) {
 	*total += uint64(n)
 }
 
-// bound returns ctx limited by both a deadline and a timeout. A zero deadline is ignored.
-func bound(ctx context.Context, deadline time.Time, timeout time.Duration) (context.Context, context.CancelFunc) {
+// bound returns ctx limited by the client's deadline, which may be zero, and by the coordinator's timeout. Only the
+// timeout ends the context with the cause, which may be nil. Clients do not retry what looks like their own deadline.
+func bound(
+	ctx context.Context, deadline time.Time, timeout time.Duration, cause error,
+) (context.Context, context.CancelFunc) {
 	if own := time.Now().Add(timeout); deadline.IsZero() || own.Before(deadline) {
-		deadline = own
+		return context.WithDeadlineCause(ctx, own, cause)
 	}
 	return context.WithDeadline(ctx, deadline)
 }

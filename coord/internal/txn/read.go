@@ -65,7 +65,7 @@ func (m *Manager) readPast(
 	ctx context.Context, req coord.ReadRequest, options protocol.ReadOptions, found coord.ReadResult, err error,
 ) (coord.ReadResult, error) {
 	m.count(&m.stats.Waits, 1)
-	ctx, cancel := bound(ctx, req.Deadline, m.options.ReadTimeout)
+	ctx, cancel := bound(ctx, req.Deadline, m.options.ReadTimeout, errLocked)
 	defer cancel()
 	waiting := ctx
 	one := req.Level == coord.One || req.Level == coord.LevelDefault && m.options.DefaultLevel == coord.One

@@ -20,7 +20,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 	}
 	defer m.active.Done()
 	began := time.Now()
-	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
+	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout, nil)
 	defer cancel()
 	wall := m.options.Wall()
 	r := &member{TransactionRequest: req, began: began, since: coord.NewSince(wall)}

@@ -40,7 +40,7 @@ func (m *Manager) updateLater(
 ) (_ coord.UpdateResult, err error) {
 	m.count(&m.stats.Waits, 1)
 	m.options.Conflict(req.Tenant, req.Key, false)
-	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout)
+	ctx, cancel := bound(ctx, req.Deadline, m.options.WriteTimeout, errLocked)
 	defer cancel()
 	req.Since = coord.NewSince(m.options.Wall())
 	req.Trace = nil // Only the first try of the update is traced, not the retries.

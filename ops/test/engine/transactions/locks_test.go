@@ -65,6 +65,30 @@ var lockScenarios = []scenario{
 		w.Must(w.b.update(req))
 		w.expectValues(values{"x": "9+", "y": "11"})
 	}},
+	{"the write timeout after a lock is not the client's deadline", nil, func(w *world) {
+		w.dieAfterCommit(transfer())
+		w.b.delay(onRecord, 10*moment)
+		req := appending("x")
+		req.Update = func(found coord.State, now time.Time) (coord.Mutation, any) {
+			w.b.hold(on("x"))
+			return appending("x").Update(found, now)
+		}
+		w.expectFailure("the update", w.b.update(req), coord.ErrContention, coord.InDoubt)
+	}},
+	{"the read timeout after a lock is not the client's deadline", nil, func(w *world) {
+		w.dieAfterCommit(transfer())
+		record := w.b.hold(onRecord)
+		read := start(w, func() error {
+			_, err := w.b.read("x", coord.Quorum, time.Minute)
+			return err
+		})
+		record.await()
+		w.b.hold(on("x", coord.CallRead))
+		record.lift()
+		if err := read(); !errors.Is(err, coord.ErrContention) {
+			w.Errorf("got %v, want %v", err, coord.ErrContention)
+		}
+	}},
 	{"an operation with an idempotency key does not remember a lock", nil, func(w *world) {
 		w.dieBeforeCommit(transfer())
 		req := appending("x")
