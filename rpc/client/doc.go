@@ -50,6 +50,6 @@
 // coordinator with a read of the operation's key. If some coordinator serves the probe, the client avoids the
 // coordinators that do not, and probes every second until the avoided coordinators recover. An operation that
 // waits for an avoided coordinator is retried elsewhere after about 0.6 s, if a retry is safe. Other writes
-// fail after about 1.3 s with ErrUnavailable, and are in doubt. If all coordinators are slow, each operation
-// waits until the deadline.
+// fail after about 1.3 s with ErrUnavailable, and are in doubt, unless the coordinator still serves reads of another
+// key. If all coordinators are slow, each operation waits until the deadline.
 package client

@@ -56,6 +56,8 @@ func (m *monitor) suspect(p probe) {
 func (m *monitor) run(ctx context.Context) {
 	var p probe
 	var again <-chan time.Time
+	stopListening := func() {}
+	defer func() { stopListening() }()
 	for {
 		select {
 		case p = <-m.suspects:
@@ -64,12 +66,37 @@ func (m *monitor) run(ctx context.Context) {
 			return
 		}
 		again = nil
-		if m.compare(ctx, p) {
+		avoided := m.compare(ctx, p)
+		stopListening()
+		if avoided {
 			again = time.After(maxProbePause)
+			stopListening = m.listen(ctx, p.tenant)
 		}
 		if !backoff.Sleep(ctx, minProbePause) {
 			return
 		}
+	}
+}
+
+// listen reads an unused key through each avoided connection, until stop is called. A healthy coordinator fails the
+// comparison if it waits longer than another for a key's lock, and gets no new calls that would show that it works.
+// These reads keep writes from ending in doubt there. Calls that are safe to repeat still leave between two reads.
+func (m *monitor) listen(ctx context.Context, tenant string) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	unused := probe{tenant: tenant}
+	var reading sync.WaitGroup
+	for _, cn := range *m.conns.Load() {
+		reading.Go(func() {
+			for cn.avoidance.avoided() && backoff.Sleep(ctx, minProbePause) {
+				if unused.send(ctx, cn) == served {
+					cn.avoidance.observe(unused, nil)
+				}
+			}
+		})
+	}
+	return func() {
+		cancel()
+		reading.Wait()
 	}
 }
 

@@ -50,12 +50,23 @@ func (e counted) parts() (*entry.Engine, *realengine.Coordinator) {
 
 func (e counted) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
 	e.pair.writes.Add(1)
-	e.inner.KV.StartWrite(ctx, r, w)
+	startInTurn(r.Key, func() { e.inner.KV.StartWrite(ctx, r, w) })
 }
 
 func (e counted) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
 	e.pair.reads.Add(1)
-	e.Transactions.StartRead(ctx, r, w)
+	startInTurn(r.Key, func() { e.Transactions.StartRead(ctx, r, w) })
+}
+
+// busyKey is a key whose operations wait at c1, as if c2 always got the key's lock first.
+const busyKey = "busy"
+
+func startInTurn(key string, start func()) {
+	if key == busyKey {
+		time.AfterFunc(4*time.Second, start)
+	} else {
+		start()
+	}
 }
 
 func withPair(t *testing.T, test func(*testing.T, *pair)) {
@@ -345,6 +356,25 @@ func TestSlowClusterCausesNoErrors(t *testing.T) {
 		p.heal()
 		if probes := p.reads.Load(); probes == 0 || probes > 15 {
 			t.Errorf("%d probes in 3 s, want 1 to 15", probes)
+		}
+	})
+}
+
+// A coordinator that waits for one key is not silent. A write stays there, and a read moves.
+func TestBusyKeyLeavesNoWriteInDoubt(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		p.Put(busyKey, "v")
+		writer, reader := p.client(client.Options{}), p.client(client.Options{})
+		for range 2 { // Each coordinator gets one write and one read.
+			p.Must(writer.Put(t.Context(), busyKey, nil))
+			began := time.Now()
+			if _, err := reader.Get(t.Context(), busyKey); err != nil || time.Since(began) > time.Second {
+				t.Errorf("read: %v after %v", err, time.Since(began))
+			}
+		}
+		if got := p.writes.Load(); got != 1 {
+			t.Errorf("c1 got %d writes, want 1", got)
 		}
 	})
 }
