@@ -411,7 +411,11 @@ func (r *round) excused(f failure) bool {
 // overtaken reports whether a conditional write is in doubt because a plain write of its key ran
 // at the same time. That one erases the history which would show its outcome.
 func (r *round) overtaken(f failure) bool {
-	if _, outcome := harness.InfoOf(f.err); outcome != string(client.InDoubt) || !errors.Is(f.err, client.ErrQuorumNotReached) {
+	want := "QUORUM_NOT_REACHED"
+	if f.keyed {
+		want = "OUTCOME_UNKNOWN"
+	}
+	if reason, outcome := harness.InfoOf(f.err); reason != want || outcome != string(client.InDoubt) {
 		return false
 	}
 	from, to := f.from.Sub(r.load.History.Began).Nanoseconds(), f.to.Sub(r.load.History.Began).Nanoseconds()

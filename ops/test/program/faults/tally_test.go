@@ -83,12 +83,16 @@ func (t *tally) add(r *round) {
 }
 
 // describe returns an operation and the outages near it, with their times relative to its start.
+// The logs of that time follow if the operation can fail the test.
 func (r *round) describe(f failure) string {
 	since := func(at time.Time) time.Duration { return at.Sub(f.from).Round(time.Millisecond) }
 	text := fmt.Sprintf("%s %s (idempotency key: %t) at %s took %v, error %v",
 		f.language, f.what, f.keyed, f.from.Format("15:04:05.000"), since(f.to), f.err)
 	for _, o := range r.near(f) {
 		text += fmt.Sprintf("\n%v from %v to %v", o, since(o.from), since(o.to))
+	}
+	if f.err == nil && !*faultsQuick {
+		return text
 	}
 	for _, s := range r.servers {
 		for _, p := range s.lives {
