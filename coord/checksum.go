@@ -32,8 +32,7 @@ func VersionChecksum(key string, h *Head) uint64 {
 func sumString(sum uint64, s string) uint64 {
 	sum = sumMix(sum, uint64(len(s)))
 	for ; len(s) >= 8; s = s[8:] {
-		sum = sumMix(sum, uint64(s[0])|uint64(s[1])<<8|uint64(s[2])<<16|uint64(s[3])<<24|
-			uint64(s[4])<<32|uint64(s[5])<<40|uint64(s[6])<<48|uint64(s[7])<<56)
+		sum = sumMix(sum, binary.LittleEndian.Uint64([]byte(s[:8])))
 	}
 	if len(s) > 0 {
 		var last [8]byte

@@ -92,24 +92,12 @@ func (c Clock) Join(d Clock) Clock {
 	case Before:
 		return d
 	}
-	joined := make(Clock, 0, len(c)+len(d))
-	i, j := 0, 0
-	for i < len(c) || j < len(d) {
-		switch {
-		case j == len(d) || i < len(c) && c[i].ID < d[j].ID:
-			joined = append(joined, c[i])
-			i++
-		case i == len(c) || d[j].ID < c[i].ID:
-			joined = append(joined, d[j])
-			j++
-		default:
-			later := c[i]
-			if d[j].Counter > later.Counter {
-				later = d[j]
-			}
-			joined = append(joined, later)
-			i++
-			j++
+	joined := append(make(Clock, 0, len(c)+len(d)), c...)
+	for _, e := range d {
+		if at, found := joined.search(e.ID); !found {
+			joined = slices.Insert(joined, at, e)
+		} else if e.Counter > joined[at].Counter {
+			joined[at] = e
 		}
 	}
 	return joined
@@ -118,18 +106,12 @@ func (c Clock) Join(d Clock) Clock {
 // With returns a copy of c in which the entry of id has the given counter and update time. The copy is pruned to
 // MaxClockEntries, but always keeps the entry of id.
 func (c Clock) With(id string, counter, updated int64) Clock {
-	at, found := slices.BinarySearchFunc(c, id, func(e ClockEntry, id string) int { return cmp.Compare(e.ID, id) })
-	size := len(c)
-	if !found {
-		size++
-	}
-	next := make(Clock, 0, size)
-	next = append(next, c[:at]...)
-	next = append(next, ClockEntry{ID: id, Counter: counter, Updated: updated})
+	at, found := c.search(id)
+	rest := c[at:]
 	if found {
-		at++
+		rest = rest[1:]
 	}
-	next = append(next, c[at:]...)
+	next := slices.Concat(c[:at], Clock{{ID: id, Counter: counter, Updated: updated}}, rest)
 	for len(next) > MaxClockEntries {
 		oldest := -1
 		for i := range next {
@@ -144,16 +126,14 @@ func (c Clock) With(id string, counter, updated int64) Clock {
 
 // String formats the clock as in {a:1 b:3}.
 func (c Clock) String() string {
-	var b strings.Builder
-	b.WriteByte('{')
+	entries := make([]string, len(c))
 	for i, e := range c {
-		if i > 0 {
-			b.WriteByte(' ')
-		}
-		b.WriteString(e.ID)
-		b.WriteByte(':')
-		b.WriteString(strconv.FormatInt(e.Counter, 10))
+		entries[i] = e.ID + ":" + strconv.FormatInt(e.Counter, 10)
 	}
-	b.WriteByte('}')
-	return b.String()
+	return "{" + strings.Join(entries, " ") + "}"
+}
+
+// search returns the index at which the entry of id is or belongs.
+func (c Clock) search(id string) (at int, found bool) {
+	return slices.BinarySearchFunc(c, id, func(e ClockEntry, id string) int { return cmp.Compare(e.ID, id) })
 }

@@ -153,6 +153,11 @@ func (e *QuorumError) Error() string {
 
 func (e *QuorumError) Unwrap() error { return ErrNoQuorum }
 
+// Add records why a replica has failed.
+func (e *QuorumError) Add(node string, err error) {
+	e.Replicas = append(e.Replicas, ReplicaError{node, err})
+}
+
 // StaleRingError rejects a call whose epoch is lower than the replica's epoch.
 type StaleRingError struct {
 	Epoch uint64 // Epoch is the replica's epoch.

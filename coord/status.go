@@ -44,7 +44,6 @@ type RepairStats struct {
 	Differed int64 // Differed counts the token spans in which replicas differed.
 	Skipped  int64 // Skipped counts the token spans not compared because a replica did not respond.
 	Repaired int64 // Repaired counts the repaired keys.
-	Bytes    int64 // Bytes is the size of the repaired values.
 	Rounds   int64 // Rounds counts the anti-entropy passes over all data.
 }
 

@@ -1,7 +1,6 @@
 package ring
 
 import (
-	"cmp"
 	"slices"
 )
 
@@ -18,15 +17,12 @@ type Range struct {
 // spans differ. Both rings must have nodes.
 func Ranges(r *Ring, rf int, next *Ring, nextRF int) []Range {
 	bounds := make([]Token, 0, len(r.vnodes)+len(next.vnodes)+1)
-	for _, v := range r.vnodes {
-		bounds = append(bounds, v.token)
-	}
-	for _, v := range next.vnodes {
+	for _, v := range slices.Concat(r.vnodes, next.vnodes) {
 		bounds = append(bounds, v.token)
 	}
 	// Tokens after the last virtual node wrap around to the first virtual node.
 	bounds = append(bounds, ^Token(0))
-	slices.SortFunc(bounds, func(a, b Token) int { return cmp.Compare(a, b) })
+	slices.Sort(bounds)
 	bounds = slices.Compact(bounds)
 	ranges := make([]Range, 0, len(bounds))
 	first := Token(0)
@@ -36,9 +32,6 @@ func Ranges(r *Ring, rf int, next *Ring, nextRF int) []Range {
 			ranges[n-1].Last = last
 		} else {
 			ranges = append(ranges, Range{Span{first, last}, old, new})
-		}
-		if last == ^Token(0) {
-			break
 		}
 		first = last + 1
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
 
 const (
@@ -31,17 +32,11 @@ type maintenanceLease struct {
 
 // run competes for the lease and runs the tasks, until ctx ends.
 func (l *maintenanceLease) run(ctx context.Context) {
-	tick := time.NewTicker(leaseRenewal)
-	defer tick.Stop()
+	ticks := time.Tick(leaseRenewal)
 	defer l.release(context.WithoutCancel(ctx))
 	l.responded = time.Now()
-	for {
+	for running := true; running; running = cluster.AwaitTick(ctx, ticks) {
 		l.step(ctx)
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
 	}
 }
 

@@ -5,16 +5,18 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/upgrade"
 )
 
 // Counters returns the engine's totals, without I/O.
 func (c *Coordinator) Counters() coord.Counters {
-	state, hints, watches := c.Cluster.Stats(), c.handoff.Stats(), c.Watches.Stats()
+	cached, evicted := c.Tenants.Stats()
+	hints, watches := c.handoff.Stats(), c.Watches.Stats()
 	pause, lost := c.Backups.Stats()
 	return coord.Counters{
 		HintsReplayed: hints.Replayed, HintsGivenUp: hints.Dropped, HintsInMemory: hints.MemoryBytes,
-		CachedTenants: state.CachedTenants, EvictedTenants: state.EvictedTenants,
+		CachedTenants: cached, EvictedTenants: evicted,
 		Catalog: c.Cluster.Catalog().Stats(), Watches: watches.Open,
 		WatchResyncs: watches.Resyncs, WatchExpiries: watches.Expiries, StampsOffered: c.StampTime() != 0,
 		Transactions: c.Transactions.Stats(), LastBackup: c.Backups.Last(), BackupPause: pause, LostSnapshots: lost,
@@ -24,9 +26,11 @@ func (c *Coordinator) Counters() coord.Counters {
 
 // Status returns the state of this coordinator without asking other processes.
 func (c *Coordinator) Status(context.Context) coord.Status {
-	v, writer, state, copied := c.Cluster.View(), c.Cluster.Identity.Writer(), c.Cluster.Stats(), c.Members.Stats()
-	collected := c.collector.Stats()
-	nodes, target := c.Cluster.NodeStates(v, c.handoff.Backlogs()), c.Cluster.Identity.Self().Supports.Newest
+	v, self := c.Cluster.View(), c.Cluster.Identity.Self()
+	maintenance := coord.MaintenanceStats{LeaseHolder: c.lease.held(), Repairs: c.Repairs.Stats()}
+	c.Members.FillStats(&maintenance)
+	c.collector.FillStats(&maintenance)
+	nodes, target := c.Cluster.NodeStates(v, c.handoff.Backlogs()), self.Supports.Newest
 	for i := range nodes {
 		target = max(target, nodes[i].Supports.Newest)
 	}
@@ -38,25 +42,18 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 		Migration:    migration,
 		Losses:       c.Members.Losses(),
 		MetadataLost: v.MetadataLost() != nil,
-		NodeID:       writer.ID,
+		NodeID:       self.Writer.ID,
 		NodeIDTaken:  c.Cluster.Identity.Taken(),
-		Incarnation:  writer.Incarnation,
+		Incarnation:  self.Writer.Incarnation,
 		Epoch:        v.Topology.Epoch,
-		StartedAt:    state.StartedAt,
-		InFlight:     state.InFlight,
+		StartedAt:    self.StartedAt,
+		InFlight:     c.Cluster.InFlight.Count(),
 		Nodes:        nodes,
-		Maintenance: coord.MaintenanceStats{
-			LeaseHolder: c.lease.held(),
-			KeysCopied:  copied.Keys,
-			BytesCopied: copied.Bytes,
-			Repairs:     c.Repairs.Stats(),
-			Collected:   collected.Collected,
-			OldestDead:  collected.OldestDead,
-		},
-		Catalog:     c.Cluster.Catalog().Stats(),
-		Idempotency: v.Topology.Idempotency, IdempotencyRejection: c.Idempotency.Rejection(),
+		Maintenance:  maintenance,
+		Catalog:      c.Cluster.Catalog().Stats(),
+		Idempotency:  v.Topology.Idempotency, IdempotencyRejection: c.Idempotency.Rejection(),
 		TargetVersion:   target,
-		ClockCorrection: state.ClockCorrection,
+		ClockCorrection: c.Cluster.Clock.Correction(),
 		LastBackup:      c.Backups.Last(),
 	}
 }
@@ -81,12 +78,10 @@ func (c *Coordinator) Nodes(ctx context.Context) ([]coord.NodeState, error) {
 
 // pollNodes periodically asks the nodes for the disk usage that the metrics show, until ctx ends.
 func (c *Coordinator) pollNodes(ctx context.Context, interval time.Duration) {
-	poll := func(ctx context.Context) error {
-		_, err := c.Nodes(ctx)
-		return err
+	c.Cluster.Nodes(ctx, nil)
+	for ticks := time.Tick(interval); cluster.AwaitTick(ctx, ticks); {
+		c.Cluster.Nodes(ctx, nil)
 	}
-	c.Cluster.Report(ctx, "describe storage nodes", poll(ctx))
-	c.Cluster.Repeat(ctx, interval, "describe storage nodes", poll)
 }
 
 // ClusterVersion returns the cluster version that this coordinator knows, without waiting, or 0 before the founding.

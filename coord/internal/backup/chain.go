@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -39,7 +38,7 @@ func (s *Service) EndBackup(ctx context.Context, snapshot *coord.Snapshot, missi
 		return coord.BackupMark{}, err
 	}
 	mark := snapshot.BackupMark
-	nodes := slices.DeleteFunc(slices.Collect(maps.Values(v.Peers)), func(p *cluster.Peer) bool {
+	nodes := slices.DeleteFunc(v.AllPeers(), func(p *cluster.Peer) bool {
 		return nodeMark(&mark, p).Snapshot == 0
 	})
 	whole := func(p *cluster.Peer) bool { return !slices.Contains(missing, p.Node.ID) }

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,7 +81,7 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 		return err
 	}
 	x := &export{
-		service: s, ExportRequest: req, reader: from, throttle: cluster.NewThrottle(s.options.CopyRate),
+		cluster: s.cluster, ExportRequest: req, reader: from, throttle: cluster.NewThrottle(s.options.CopyRate),
 		limit: exportPage, window: firstExportWindow,
 	}
 	for {
@@ -111,7 +112,7 @@ func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func
 }
 
 type export struct {
-	service *Service
+	cluster *cluster.Cluster
 	coord.ExportRequest
 	reader   reader
 	throttle *rate.Limiter
@@ -121,17 +122,17 @@ type export struct {
 
 // page lists and reads the next page of the export.
 func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
-	if err := x.service.cluster.InFlight.Begin(); err != nil {
+	if err := x.cluster.InFlight.Begin(); err != nil {
 		return coord.ExportPage{}, err
 	}
-	defer x.service.cluster.InFlight.End()
+	defer x.cluster.InFlight.End()
 	if x.Cluster != "" {
-		if err := checkCluster(x.service.cluster.View(), x.Cluster); err != nil {
+		if err := checkCluster(x.cluster.View(), x.Cluster); err != nil {
 			return coord.ExportPage{}, err
 		}
 	}
 	for {
-		v, tenant, err := x.service.cluster.Tenants.Await(ctx, x.Tenant, time.Time{})
+		v, tenant, err := x.cluster.Tenants.Await(ctx, x.Tenant, time.Time{})
 		if err != nil {
 			return coord.ExportPage{}, err
 		}
@@ -151,20 +152,18 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 		if errors.Is(err, errAgain) {
 			continue
 		}
-		stale := (*coord.StaleRingError)(nil)
-		if !errors.As(err, &stale) {
+		stale, ok := errors.AsType[*coord.StaleRingError](err)
+		if !ok {
 			return page, err
 		}
-		if err := x.service.cluster.LearnRing(ctx, stale.Epoch); err != nil {
+		if err := x.cluster.LearnRing(ctx, stale.Epoch); err != nil {
 			return coord.ExportPage{}, err
 		}
 	}
 }
 
 func (x *export) sameKeyspace(tenant *coord.Tenant) error {
-	if x.Keyspace == "" {
-		x.Keyspace = tenant.Keyspace
-	}
+	x.Keyspace = cmp.Or(x.Keyspace, tenant.Keyspace)
 	if x.Keyspace != tenant.Keyspace {
 		return fmt.Errorf("%w: tenant %q was deleted and created again", coord.ErrTenantNotFound, x.Tenant)
 	}
@@ -173,7 +172,7 @@ func (x *export) sameKeyspace(tenant *coord.Tenant) error {
 
 // stillThere returns ErrTenantNotFound if the tenant was deleted during the export. The tenant cache may not know yet.
 func (x *export) stillThere(ctx context.Context) error {
-	tenant, err := x.service.cluster.Tenants.Tenant(ctx, x.Tenant)
+	tenant, err := x.cluster.Tenants.Tenant(ctx, x.Tenant)
 	if err != nil {
 		return err
 	}
@@ -216,8 +215,7 @@ func (x *export) read(
 		}
 		if size >= exportBytes && at < len(found) {
 			// The page is full. The next page lists the remaining keys again, with a limit that fits the size of the values.
-			last := window[len(window)-1].Position
-			page.After = &last
+			page.After = new(found[at-1].Position)
 			x.limit = min(max(2*at, exportWindow), exportPage)
 			return page, nil
 		}

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -47,7 +46,7 @@ func (h *highest) merge(
 		r := &responses[i]
 		r.Page.Items = slices.DeleteFunc(r.Page.Items, func(item coord.ScanItem) bool {
 			v.Place(&place, tenant.Keyspace, item.Position.Token, tenant.ReplicationFactor)
-			return !cluster.Contains(place.Peers(), r.Peer)
+			return !slices.Contains(place.Peers(), r.Peer)
 		})
 	}
 	return cluster.MergeScans(responses)
@@ -55,11 +54,9 @@ func (h *highest) merge(
 
 // call returns a call that reads a key from a node.
 func (h *highest) call(v *cluster.View, p *cluster.Peer, kind coord.CallKind, key *coord.Position) *coord.Call {
-	return &coord.Call{
-		Kind: kind, Keyspace: key.Keyspace, Key: key.Key, Token: key.Token,
-		Snapshot: h.snapshot, Epoch: v.Topology.Epoch,
-		Generation: p.Disk.Generation(), Deadline: time.Now().Add(cluster.BackgroundTimeout),
-	}
+	call := v.Call(p, kind, *key)
+	call.Snapshot = h.snapshot
+	return &call
 }
 
 // values returns the highest version of each key, with the value. errs[i] is nil or a *coord.QuorumError, which names
@@ -81,14 +78,14 @@ func (h *highest) values(v *cluster.View, window []cluster.FoundKey) (all []coor
 func (h *highest) value(v *cluster.View, k *cluster.FoundKey) (coord.Version, error) {
 	quorum := &coord.QuorumError{Phase: "read", Level: coord.One, Need: 1}
 	for _, p := range k.Holders {
-		call, calls := h.call(v, p, coord.CallRead, &k.Position), cluster.NewCallGroup()
+		call, calls := h.call(v, p, coord.CallRead, &k.Position), new(cluster.CallGroup)
 		calls.Start(p.Replica, call)
 		calls.Wait()
 		if call.Err == nil || errors.As(call.Err, new(*coord.StaleRingError)) {
 			return call.Held, call.Err
 		}
 		h.fail(p.Node.ID, call.Err)
-		quorum.Replicas = append(quorum.Replicas, coord.ReplicaError{Node: p.Node.ID, Err: call.Err})
+		quorum.Add(p.Node.ID, call.Err)
 	}
 	return coord.Version{}, quorum
 }

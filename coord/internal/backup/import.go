@@ -29,10 +29,9 @@ func (s *Service) Import(
 		return result, err
 	}
 	defer s.cluster.InFlight.End()
-	result.Kept = int64(len(versions))
-	versions = slices.DeleteFunc(slices.Clone(versions), unwritten)
-	result.Kept -= int64(len(versions))
-	for window := range slices.Chunk(versions, offerWindow) {
+	written := slices.DeleteFunc(slices.Clone(versions), unwritten)
+	result.Kept = int64(len(versions) - len(written))
+	for window := range slices.Chunk(written, offerWindow) {
 		v, tenant, err := s.cluster.Tenants.Await(ctx, tenantID, time.Time{})
 		if err != nil {
 			return result, err

@@ -24,12 +24,7 @@ type salvage struct{ highest }
 func (s *salvage) list(
 	ctx context.Context, v *cluster.View, tenant *coord.Tenant, req coord.ScanRequest,
 ) ([]cluster.FoundKey, *coord.Position, error) {
-	peers := slices.Clone(v.Members)
-	for _, p := range v.NextMembers {
-		if !cluster.Contains(peers, p) {
-			peers = append(peers, p)
-		}
-	}
+	peers := cluster.Union(slices.Clone(v.Members), v.NextMembers)
 	pages, errs := make([]coord.ScanPage, len(peers)), make([]error, len(peers))
 	var all sync.WaitGroup
 	for i, p := range peers {
@@ -52,7 +47,7 @@ func (s *salvage) list(
 		}
 		if errs[i] != nil {
 			s.fail(p.Node.ID, errs[i])
-			quorum.Replicas = append(quorum.Replicas, coord.ReplicaError{Node: p.Node.ID, Err: errs[i]})
+			quorum.Add(p.Node.ID, errs[i])
 			continue
 		}
 		if !topology.Lost(v.Migration, p.Node.ID) {

@@ -87,7 +87,7 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest
 	}
 	scan.Ask = func(p *cluster.Peer, ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
 		req.Since = nodeMark(r.base, p).At
-		if cluster.Contains(headsOnly, p) {
+		if slices.Contains(headsOnly, p) {
 			req.ValueBytes = 0
 		}
 		page, err := p.Scan(ctx, req)
@@ -103,12 +103,9 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ScanRequest
 		}
 		return nil, err
 	}
-	r.nodes = r.nodes[:0]
-	for _, response := range responses {
-		r.nodes = append(r.nodes, response.Peer)
-	}
-	for _, p := range nodes {
-		if !cluster.Contains(r.nodes, p) && r.failure(p.Node.ID) == nil {
+	r.nodes = cluster.Responders(responses)
+	for _, p := range cluster.Without(nodes, r.nodes) {
+		if r.failure(p.Node.ID) == nil {
 			r.fail(p.Node.ID, cluster.ErrSilent)
 		}
 	}
@@ -193,7 +190,7 @@ func (r *snapshotReader) questions(
 	var place cluster.Placement
 	r.view.Place(&place, tenant.Keyspace, k.Token, tenant.ReplicationFactor)
 	for _, p := range place.Peers() {
-		if cluster.Contains(r.nodes, p) && !cluster.Contains(k.Holders, p) {
+		if slices.Contains(r.nodes, p) && !slices.Contains(k.Holders, p) {
 			to = append(to, question{k, p, r.call(r.view, p, kind, &k.Position)})
 		}
 	}
@@ -202,7 +199,7 @@ func (r *snapshotReader) questions(
 
 // ask waits for the responses to all questions, and returns errAgain if a node has failed.
 func (r *snapshotReader) ask(questions []question) (err error) {
-	calls := cluster.NewCallGroup()
+	calls := new(cluster.CallGroup)
 	for _, q := range questions {
 		calls.Start(q.node.Replica, q.call)
 	}

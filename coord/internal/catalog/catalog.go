@@ -24,7 +24,7 @@ type Options struct {
 	Store     coord.Metadata
 	Ownership Ownership
 	// Call passes a request to a storage node, which need not be a member.
-	Call func(context.Context, coord.StorageNode, coord.CatalogRequest) (coord.CatalogResponse, error)
+	Call caller
 	// Interval is the longest time between two checks of the topology and all tenant records against the nodes.
 	Interval time.Duration
 	// Restored is called after the metadata store has been restored from the storage nodes.
@@ -170,9 +170,7 @@ func (m *memory) recall(s scope) state {
 	defer m.mu.Unlock()
 	known := state{topology: m.seen.topology, tenants: map[string]coord.TenantRecord{}}
 	if s.all {
-		for _, r := range m.seen.tenants {
-			known.learn(r)
-		}
+		known.learnAll(m.seen.tenants)
 	} else {
 		known.learn(m.seen.tenants[s.tenant])
 	}

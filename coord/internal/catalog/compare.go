@@ -113,12 +113,7 @@ func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, res
 		return nil
 	}
 	k := comparison{known: c.memory.recall(everything), reached: part.reached, sought: part.sought}
-	if part.known.topology.Stamp().After(k.known.topology.Stamp()) {
-		k.known.topology = part.known.topology
-	}
-	for _, r := range part.known.tenants {
-		k.known.learn(r)
-	}
+	k.known.merge(&part.known)
 	_, err := c.converge(ctx, everything, p, k)
 	return err
 }
@@ -126,12 +121,7 @@ func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, res
 // consult asks the nodes of the newest known topology before that topology is written back to the metadata store.
 // The write gives the topology a higher version, which would hide a later topology that only the nodes have.
 func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored *state) error {
-	for _, r := range stored.tenants {
-		k.known.learn(r)
-	}
-	if stored.topology.Stamp().After(k.known.topology.Stamp()) {
-		k.known.topology = stored.topology
-	}
+	k.known.merge(stored)
 	k.consulted = k.known.topology.Stamp()
 	r, err := c.copies.exchange(ctx, everything, state{k.known.topology, maps.Clone(k.known.tenants)}, p)
 	if err == nil {
@@ -145,12 +135,10 @@ func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored
 func (k *comparison) absorb(r *round) (epoch uint64, disputed bool) {
 	k.reached = r.replies
 	for _, reply := range r.replies {
-		for _, record := range reply.tenants {
-			k.known.learn(record)
-		}
+		k.known.learnAll(reply.tenants)
 		epoch = max(epoch, reply.Epoch)
 	}
-	newest, conflict := newestOf(k.candidates(r))
+	newest, conflict := newestOf(r.candidates(&k.known))
 	if newest.Epoch == r.stored.topology.Epoch && (conflict || epoch > newest.Epoch) {
 		return epoch, true
 	}
@@ -159,8 +147,8 @@ func (k *comparison) absorb(r *round) (epoch uint64, disputed bool) {
 }
 
 // candidates returns the topologies of the store, of this coordinator and of the nodes.
-func (k *comparison) candidates(r *round) []*coord.Topology {
-	all := []*coord.Topology{&r.stored.topology, &k.known.topology}
+func (r *round) candidates(known *state) []*coord.Topology {
+	all := []*coord.Topology{&r.stored.topology, &known.topology}
 	for _, reply := range r.replies {
 		if reply.topology != nil {
 			all = append(all, reply.topology)
@@ -191,7 +179,7 @@ func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch u
 
 // winner returns the newest topology with the ring that a majority holds at the epoch of r, or nil.
 func (k *comparison) winner(r *round) *coord.Topology {
-	candidates := k.candidates(r)
+	candidates := r.candidates(&k.known)
 	for _, t := range candidates {
 		ring := t.Stamp()
 		have, need := r.count(t, true, func(r *reply) bool {

@@ -56,16 +56,15 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 	cutoff := time.AfterFunc(decisive.majority, cancel)
 	defer cutoff.Stop()
 	responded := sync.OnceFunc(func() { cutoff.Reset(thorough.stragglers) })
-	replies, errs := make([]reply, len(seeds)), make([]error, len(seeds))
-	var all sync.WaitGroup
-	for i, n := range seeds {
-		all.Go(func() {
-			if replies[i], errs[i] = l.copies.readNode(asking, n, onlyTopology); errs[i] == nil {
-				responded()
-			}
-		})
+	replies := l.copies.readNodes(asking, seeds, onlyTopology, func(r reply) {
+		if r.err == nil {
+			responded()
+		}
+	})
+	var failures error
+	for _, r := range replies {
+		failures = errors.Join(failures, r.err)
 	}
-	all.Wait()
 	confirms := func(r reply) bool { return r.topology != nil && r.Stamp.Cluster == last.Cluster }
 	if slices.ContainsFunc(replies, confirms) {
 		// The cluster is beyond doubt, so another machine with a wrong disk must not stop this coordinator.
@@ -94,7 +93,7 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 	})
 	if last.Version == 0 && 2*len(strangers) > len(seeds) {
 		return last, errors.Join(fmt.Errorf("%d of the %d configured nodes have shown no topology",
-			len(strangers), len(seeds)), errors.Join(errs...))
+			len(strangers), len(seeds)), failures)
 	}
 	if err := l.ownership.MayServeWithoutStore(ctx, newest); err != nil {
 		return last, err

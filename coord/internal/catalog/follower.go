@@ -56,7 +56,7 @@ func (f *follower) fetch(ctx context.Context, replies []reply) (complete bool) {
 }
 
 func (f *follower) learn(ctx context.Context, n coord.StorageNode) bool {
-	held, err := f.copies.readNode(ctx, n, everything)
+	held := f.copies.readNode(ctx, n, everything)
 	f.memory.adopt(&state{tenants: held.tenants})
-	return err == nil
+	return held.err == nil
 }

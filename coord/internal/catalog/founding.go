@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
@@ -33,26 +32,17 @@ func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error)
 	defer cancel()
 	nodes := slices.Clone(l.seeds)
 	for _, n := range l.last.Nodes {
-		same := func(s coord.StorageNode) bool { return s.ID == n.ID && s.Address() == n.Address() }
-		if !slices.ContainsFunc(l.seeds, same) {
+		if !slices.ContainsFunc(l.seeds, sameAddress(n)) {
 			n.UUID = "" // A node with a new disk is not silent.
 			nodes = append(nodes, n)
 		}
 	}
-	replies := make([]reply, len(nodes))
-	var all sync.WaitGroup
-	for i, n := range nodes {
-		all.Go(func() {
-			r, err := l.copies.readNode(ctx, n, everything)
-			r.err = err
-			if r.belongs() {
-				cancel()
-			}
-			replies[i] = r
-		})
-	}
-	all.Wait()
-	if slices.ContainsFunc(replies, func(r reply) bool { return r.belongs() }) {
+	replies := l.copies.readNodes(ctx, nodes, everything, func(r reply) {
+		if r.belongs() {
+			cancel()
+		}
+	})
+	if slices.ContainsFunc(replies, reply.belongs) {
 		return true, nil
 	}
 	var silent []string
@@ -74,7 +64,7 @@ func (l *leads) vacancy(ctx context.Context, p timeouts) (taken bool, err error)
 
 // belongs reports whether a node holds a cluster that must not be replaced by a new one: a cluster with tenants, or
 // with a store that may still be in use.
-func (r *reply) belongs() bool {
+func (r reply) belongs() bool {
 	return r.topology != nil && (len(r.tenants) > 0 || r.topology.Store != "")
 }
 

@@ -32,16 +32,13 @@ func (c *Catalog) fromNodes(ctx context.Context, s scope, p timeouts) (*round, e
 		if err != nil {
 			return new(round), err
 		}
-		k := comparison{known: known}
-		newest, conflict := newestOf(k.candidates(r))
+		newest, conflict := newestOf(r.candidates(&known))
 		if conflict {
 			return r, conflictError(newest.Epoch)
 		}
 		known.topology = *newest
 		for _, reply := range r.replies {
-			for _, record := range reply.tenants {
-				known.learn(record)
-			}
+			known.learnAll(reply.tenants)
 		}
 		if known.ahead(&r.stored) {
 			continue // The next exchange asks the members of the newer topology, and is the write-back.

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/topology"
@@ -54,7 +55,9 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	result := summary(&restoration, &stored)
 	result.Needed = found.Foreign(old) || k.known.ahead(&stored) ||
 		!slices.Equal(restoration.Topology.Nodes, stored.topology.Nodes)
-	result.Nodes = c.copies.probe(ctx, &restoration.Topology)
+	for _, r := range c.copies.readNodes(ctx, restoration.Topology.Nodes, onlyTopology, func(reply) {}) {
+		result.Nodes = append(result.Nodes, coord.NodeState{StorageNode: r.node, Unavailable: r.err})
+	}
 	if plan || !result.Needed {
 		return result, nil
 	}
@@ -70,8 +73,7 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 // theirs. The copies of some stopped machines would otherwise claim the originals of the others.
 func (l *leads) completeMove(from, to *coord.Topology, named []coord.StorageNode) {
 	for _, n := range named {
-		configured := func(s coord.StorageNode) bool { return s.ID == n.ID && s.Address() == n.Address() }
-		if slices.ContainsFunc(from.Nodes, configured) || !slices.ContainsFunc(l.seeds, configured) {
+		if slices.ContainsFunc(from.Nodes, sameAddress(n)) || !slices.ContainsFunc(l.seeds, sameAddress(n)) {
 			return
 		}
 	}
@@ -105,11 +107,11 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 	k.known.tenants = map[string]coord.TenantRecord{}
 	var topologies []*coord.Topology
 	for _, n := range nodes {
-		r, err := c.readNode(ctx, n, everything)
-		if err != nil {
+		r := c.readNode(ctx, n, everything)
+		if r.err != nil {
 			return k, 0, fmt.Errorf(
 				"%w: no storage node responds at %s; check the address, or leave out a node that is down: %w",
-				coord.ErrNoQuorum, n.Address(), err)
+				coord.ErrNoQuorum, n.Address(), r.err)
 		}
 		k.reached = append(k.reached, r)
 	}
@@ -124,9 +126,7 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 				coord.ErrInvalidRequest, r.node.Address(), r.Stamp.Cluster, topologies[0].Cluster)
 		}
 		epoch = max(epoch, r.Epoch)
-		for _, record := range r.tenants {
-			k.known.learn(record)
-		}
+		k.known.learnAll(r.tenants)
 	}
 	if len(topologies) == 0 {
 		return k, 0, fmt.Errorf("%w: none of the nodes knows a tenant; name nodes that were members",
@@ -142,27 +142,30 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 	return k, epoch, nil
 }
 
-func (c *copies) readNode(ctx context.Context, n coord.StorageNode, s scope) (reply, error) {
+func (c *copies) readNode(ctx context.Context, n coord.StorageNode, s scope) reply {
 	ctx, cancel := context.WithTimeout(ctx, decisive.majority)
 	defer cancel()
-	r, o := reply{node: n}, offer{scope: s, state: new(state)}
-	err := o.read(ctx, &r, c.call)
-	return r, err
+	r, o := reply{node: n}, offer{copies: c, scope: s, state: new(state)}
+	r.err = o.read(ctx, &r)
+	return r
 }
 
-// probe returns the nodes of a topology, with Unavailable set for each node that does not respond.
-func (c *copies) probe(ctx context.Context, t *coord.Topology) []coord.NodeState {
-	states := make([]coord.NodeState, len(t.Nodes))
-	done := make(chan struct{})
-	for i, n := range t.Nodes {
-		go func() {
-			states[i].StorageNode = n
-			_, states[i].Unavailable = c.readNode(ctx, n, onlyTopology)
-			done <- struct{}{}
-		}()
+// readNodes reads all nodes concurrently, and returns the replies in their order. Each reply is also passed to
+// arrived at once, possibly concurrently.
+func (c *copies) readNodes(ctx context.Context, nodes []coord.StorageNode, s scope, arrived func(reply)) []reply {
+	replies := make([]reply, len(nodes))
+	var all sync.WaitGroup
+	for i, n := range nodes {
+		all.Go(func() {
+			replies[i] = c.readNode(ctx, n, s)
+			arrived(replies[i])
+		})
 	}
-	for range states {
-		<-done
-	}
-	return states
+	all.Wait()
+	return replies
+}
+
+// sameAddress returns a function that reports whether a node has the id and the address of n.
+func sameAddress(n coord.StorageNode) func(coord.StorageNode) bool {
+	return func(s coord.StorageNode) bool { return s.ID == n.ID && s.Address() == n.Address() }
 }

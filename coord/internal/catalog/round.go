@@ -48,21 +48,18 @@ type copies struct {
 
 // exchange reads the topology and tenant records on each node of stored.topology, and sends what the node lacks.
 func (c *copies) exchange(ctx context.Context, s scope, stored state, p timeouts) (*round, error) {
-	o, err := newOffer(s, &stored)
+	encoded, err := stored.topology.Encode()
 	if err != nil {
 		return nil, err
+	}
+	o := offer{
+		copies: c, scope: s, state: &stored,
+		stamp: stored.topology.Stamp(), encoded: encoded, checksum: stored.checksum(),
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.majority)
 	defer cancel()
 	nodes := stored.topology.Nodes
-	replies := make(chan reply, len(nodes))
-	for _, n := range nodes {
-		go func() {
-			r := reply{node: n}
-			r.err = o.make(ctx, &r, c.call)
-			replies <- r
-		}()
-	}
+	replies := fanOut(ctx, nodes, o.make)
 	r := &round{scope: s, stored: stored}
 	var cutoff *time.Timer
 	voters, need := electorate(&stored.topology, false)
@@ -132,7 +129,7 @@ func (r *round) shortfall(have, need int) error {
 	}
 	for _, reply := range r.replies {
 		if reply.err != nil {
-			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: reply.node.ID, Err: reply.err})
+			failed.Add(reply.node.ID, reply.err)
 		}
 	}
 	return failed
@@ -153,6 +150,7 @@ func (r *round) unrecorded() (keyspaces []string) {
 
 // offer is the metadata store's topology and tenant records, encoded once to be sent to many nodes.
 type offer struct {
+	copies   *copies
 	scope    scope
 	state    *state
 	stamp    coord.TopologyStamp
@@ -160,18 +158,12 @@ type offer struct {
 	checksum uint64
 }
 
-func newOffer(s scope, stored *state) (o offer, err error) {
-	o = offer{scope: s, state: stored, stamp: stored.topology.Stamp(), checksum: stored.checksum()}
-	o.encoded, err = stored.topology.Encode()
-	return o, err
-}
-
 type caller = func(context.Context, coord.StorageNode, coord.CatalogRequest) (coord.CatalogResponse, error)
 
 // make reads a node's copy of the topology and tenant records into r, and then sends what the node lacks.
 // An up-to-date node costs only one call.
-func (o *offer) make(ctx context.Context, r *reply, call caller) error {
-	if err := o.read(ctx, r, call); err != nil {
+func (o *offer) make(ctx context.Context, r *reply) error {
+	if err := o.read(ctx, r); err != nil {
 		return err
 	}
 	if r.topology != nil && otherStore(r.topology, &o.state.topology) {
@@ -192,20 +184,20 @@ func (o *offer) make(ctx context.Context, r *reply, call caller) error {
 		if behind {
 			req.Topology = o.encoded
 		}
-		if err := o.send(ctx, r, call, req); err != nil {
+		if err := o.send(ctx, r, req); err != nil {
 			return err
 		}
 	}
 	if again {
-		return o.read(ctx, r, call)
+		return o.read(ctx, r)
 	}
 	return nil
 }
 
 // read fills r with r.node's copy of the topology and tenant records.
-func (o *offer) read(ctx context.Context, r *reply, call caller) (err error) {
+func (o *offer) read(ctx context.Context, r *reply) (err error) {
 	if o.scope.tenant == "" {
-		if err := o.send(ctx, r, call, coord.CatalogRequest{}); err != nil {
+		if err := o.send(ctx, r, coord.CatalogRequest{}); err != nil {
 			return err
 		}
 		if o.scope.all && r.Checksum == o.checksum {
@@ -214,7 +206,7 @@ func (o *offer) read(ctx context.Context, r *reply, call caller) (err error) {
 		}
 	}
 	r.tenants, err = o.scope.list(ctx, func(ctx context.Context, from string, limit int) ([]coord.TenantRecord, error) {
-		if err := o.send(ctx, r, call, coord.CatalogRequest{From: from, Limit: limit}); err != nil {
+		if err := o.send(ctx, r, coord.CatalogRequest{From: from, Limit: limit}); err != nil {
 			return nil, err
 		}
 		return r.Tenants, nil
@@ -223,9 +215,9 @@ func (o *offer) read(ctx context.Context, r *reply, call caller) (err error) {
 }
 
 // send makes one call to r.node, and puts the response into r. The call fails if the node is in another cluster.
-func (o *offer) send(ctx context.Context, r *reply, call caller, req coord.CatalogRequest) error {
+func (o *offer) send(ctx context.Context, r *reply, req coord.CatalogRequest) error {
 	req.NodeID, req.UUID, req.Stamp = r.node.ID, r.node.UUID, o.stamp
-	resp, err := call(ctx, r.node, req)
+	resp, err := o.copies.call(ctx, r.node, req)
 	if err != nil {
 		return err
 	}
@@ -241,4 +233,17 @@ func (o *offer) send(ctx context.Context, r *reply, call caller, req coord.Catal
 	}
 	r.CatalogResponse = resp
 	return nil
+}
+
+// fanOut asks all nodes concurrently. The channel receives one reply for each node, and has room for all.
+func fanOut(ctx context.Context, nodes []coord.StorageNode, ask func(context.Context, *reply) error) <-chan reply {
+	replies := make(chan reply, len(nodes))
+	for _, n := range nodes {
+		go func() {
+			r := reply{node: n}
+			r.err = ask(ctx, &r)
+			replies <- r
+		}()
+	}
+	return replies
 }

@@ -104,3 +104,18 @@ func (c *Catalog) load(ctx context.Context, s scope) (stored state, err error) {
 		stored.topology = t
 	}
 }
+
+// learnAll calls learn for each record.
+func (s *state) learnAll(records map[string]coord.TenantRecord) {
+	for _, r := range records {
+		s.learn(r)
+	}
+}
+
+// merge takes over whatever is newer in the other state.
+func (s *state) merge(other *state) {
+	s.learnAll(other.tenants)
+	if other.topology.Stamp().After(s.topology.Stamp()) {
+		s.topology = other.topology
+	}
+}

@@ -87,8 +87,7 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
 	} else if s.all || queues {
 		// The majority must leave out nodes whose data is lost, so the migrations of both topologies are considered.
-		now.Migrations = append(step.Next.Migrations[:len(step.Next.Migrations):len(step.Next.Migrations)],
-			now.Migrations...)
+		now.Migrations = slices.Concat(step.Next.Migrations, now.Migrations)
 		if err := r.majority(&now, true); err != nil {
 			return err
 		}
@@ -156,15 +155,8 @@ func (c *Catalog) AskNodes(ctx context.Context, nodes []coord.StorageNode, epoch
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	seen, _ := c.memory.stamps()
-	o := offer{stamp: coord.TopologyStamp{Cluster: seen.Cluster}}
-	replies := make(chan reply, len(nodes))
-	for _, n := range nodes {
-		go func() {
-			r := reply{node: n}
-			r.err = o.read(ctx, &r, c.copies.call)
-			replies <- r
-		}()
-	}
+	o := offer{copies: c.copies, stamp: coord.TopologyStamp{Cluster: seen.Cluster}}
+	replies := fanOut(ctx, nodes, o.read)
 	var found *coord.Topology
 	failure := fmt.Errorf("no storage node has sent the topology of epoch %d", epoch)
 	for range nodes {

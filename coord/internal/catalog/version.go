@@ -33,10 +33,7 @@ func (g *versionGuard) note(err error) error {
 	if errors.Is(err, coord.ErrClusterVersion) && g.failure.CompareAndSwap(nil, &err) {
 		g.outdated(err)
 	}
-	if first := g.failure.Load(); first != nil {
-		return *first
-	}
-	return err
+	return cmp.Or(errorIn(&g.failure), err)
 }
 
 // Topology implements coord.Metadata.

@@ -23,18 +23,12 @@ func (c *Cluster) Coordinators(ctx context.Context) ([]coord.RunningCoordinator,
 
 // announce renews this coordinator's record in the metadata store until ctx ends, and then removes the record.
 func (k *Identity) announce(ctx context.Context) {
-	tick := time.NewTicker(announcementInterval)
-	defer tick.Stop()
-	for {
+	ticks := time.Tick(announcementInterval)
+	for running := true; running; running = AwaitTick(ctx, ticks) {
 		k.report(ctx, "announce this coordinator", k.record(ctx, announcementTTL))
-		select {
-		case <-ctx.Done():
-			last := context.WithoutCancel(ctx)
-			k.report(last, "remove the record of this coordinator", k.record(last, 0))
-			return
-		case <-tick.C:
-		}
 	}
+	last := context.WithoutCancel(ctx)
+	k.report(last, "remove the record of this coordinator", k.record(last, 0))
 }
 
 func (k *Identity) record(ctx context.Context, ttl time.Duration) error {

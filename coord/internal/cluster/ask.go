@@ -85,7 +85,7 @@ func AskEnough[T any](
 			}
 			if !cancelled && ctx.Err() == nil {
 				for i, p := range peers {
-					if !Contains(pending, p) && errors.Is(errs[i], coord.ErrReplicaUnavailable) &&
+					if !slices.Contains(pending, p) && errors.Is(errs[i], coord.ErrReplicaUnavailable) &&
 						!errors.Is(errs[i], coord.ErrCorrupt) && !errors.Is(errs[i], coord.ErrSnapshotLost) {
 						start(i, p)
 					}

@@ -2,19 +2,13 @@ package cluster
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
 // Repeat runs a task at an interval until ctx ends, and passes the task's errors to Report.
 func (c *Cluster) Repeat(ctx context.Context, every time.Duration, what string, task func(context.Context) error) {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for ticks := time.Tick(every); AwaitTick(ctx, ticks); {
 		c.Report(ctx, what, task(ctx))
 	}
 }
@@ -24,5 +18,24 @@ func (c *Cluster) Repeat(ctx context.Context, every time.Duration, what string, 
 func (c *Cluster) Report(ctx context.Context, what string, err error) {
 	if f := c.options.Events.Background; f != nil && err != nil && ctx.Err() == nil {
 		f(what, err)
+	}
+}
+
+// RunAll runs tasks concurrently, and returns when all have returned.
+func RunAll(ctx context.Context, tasks ...func(context.Context)) {
+	var all sync.WaitGroup
+	for _, task := range tasks {
+		all.Go(func() { task(ctx) })
+	}
+	all.Wait()
+}
+
+// AwaitTick waits for the next tick, and reports false if ctx ends first.
+func AwaitTick(ctx context.Context, ticks <-chan time.Time) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-ticks:
+		return true
 	}
 }

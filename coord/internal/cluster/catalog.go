@@ -16,7 +16,7 @@ func (c *Cluster) Catalog() *catalog.Catalog { return c.catalog }
 // Revocations returns the revocations of access tokens. Their clock is corrected, because a revocation with a wrong
 // time cannot be undone. It is not Clock.Wall, which the tests of applications advance without affecting tokens.
 func (c *Cluster) Revocations() catalog.Revocations {
-	now := func() time.Time { return time.Now().Add(c.Clock.correction()) }
+	now := func() time.Time { return time.Now().Add(c.Clock.Correction()) }
 	return catalog.Revocations{Catalog: c.catalog, Now: now}
 }
 
@@ -25,7 +25,7 @@ func (c *Cluster) Revocations() catalog.Revocations {
 func (c *Cluster) callCatalog(
 	ctx context.Context, n coord.StorageNode, req coord.CatalogRequest,
 ) (coord.CatalogResponse, error) {
-	if p := c.view.Load().Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Address() == n.Address() {
+	if p := c.View().Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Address() == n.Address() {
 		return p.Replica.Catalog(ctx, req)
 	}
 	replica, err := c.options.Connect(n)
@@ -46,7 +46,7 @@ func (c *Cluster) catalogRestored(r coord.Recovery) {
 
 // learned takes what the catalog has read from the storage nodes instead of the metadata store.
 func (c *Cluster) learned(t coord.Topology) error {
-	if c.view.Load().Peers == nil {
+	if c.View().Peers == nil {
 		return nil // New applies the first topology, and only once a majority has confirmed that topology.
 	}
 	return c.applyTopology(t)
@@ -60,3 +60,6 @@ func (c *Cluster) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 	}
 	return r, err
 }
+
+// StoreDown reports whether the metadata store counts as down (see catalog.Reader).
+func (c *Cluster) StoreDown() bool { return c.catalog.Reader().StoreDown() }

@@ -107,15 +107,8 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 
 // Run keeps the topology, the cached tenants, the clock correction and the node id up to date until ctx ends.
 func (c *Cluster) Run(ctx context.Context) {
-	var tasks sync.WaitGroup
-	for _, task := range []func(context.Context){
-		c.catalog.Run, c.Identity.run, c.watchTopology, c.watchDisks, c.Identity.announce,
-	} {
-		tasks.Go(func() { task(ctx) })
-	}
-	tasks.Go(func() { c.catalog.Reader().Follow(ctx, c.Tenants.renewLease) })
-	tasks.Go(func() { c.Clock.watch(ctx, c.options.Events.ClockCorrected) })
-	tasks.Wait()
+	RunAll(ctx, c.catalog.Run, c.Identity.run, c.watchTopology, c.watchDisks, c.Identity.announce, c.watchClock,
+		func(ctx context.Context) { c.catalog.Reader().Follow(ctx, c.Tenants.renewLease) })
 }
 
 // Disconnect closes the connections to all storage nodes. Call Disconnect once, after all work has stopped.
@@ -125,7 +118,7 @@ func (c *Cluster) Disconnect() error {
 	close(c.retired)
 	c.applying.Unlock()
 	c.background.Wait()
-	return c.view.Load().close()
+	return c.View().close()
 }
 
 // Failed returns a channel that receives an error if the process must exit: the cluster
@@ -141,20 +134,3 @@ func (c *Cluster) fail(err error) {
 
 // View returns the current snapshot of the topology and of the connections to the nodes.
 func (c *Cluster) View() *View { return c.view.Load() }
-
-// Stats contains the current figures of a Cluster.
-type Stats struct {
-	StartedAt       time.Time
-	InFlight        int // InFlight is the number of operations in progress.
-	CachedTenants   int
-	EvictedTenants  uint64
-	ClockCorrection time.Duration // ClockCorrection is added to the local wall clock to match the storage nodes' clocks.
-}
-
-// Stats returns the current figures, without I/O.
-func (c *Cluster) Stats() Stats {
-	return Stats{
-		StartedAt: c.Identity.startedAt, InFlight: int(c.InFlight.active.Load()), ClockCorrection: c.Clock.correction(),
-		CachedTenants: c.Tenants.cache.EstimatedSize(), EvictedTenants: c.Tenants.evicted.Load(),
-	}
-}

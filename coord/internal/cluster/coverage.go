@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
@@ -29,11 +30,11 @@ func (v *View) CheckCoverage(phase string, rf int, asked []*Peer, errs []error) 
 	failed := &coord.QuorumError{Phase: phase, Level: coord.Quorum, Need: protocol.Fence(len(gap), rf)}
 	for i, p := range asked {
 		switch {
-		case !Contains(gap, p):
+		case !slices.Contains(gap, p):
 		case errs[i] == nil:
 			failed.Have++
 		default:
-			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: p.Node.ID, Err: errs[i]})
+			failed.Add(p.Node.ID, errs[i])
 		}
 	}
 	return failed
@@ -52,15 +53,12 @@ func Succeeded(asked []*Peer, errs []error) []*Peer {
 
 // gap returns the replicas of a key that can form a majority without any of the peers, or nil.
 func (v *View) gap(rf int, peers []*Peer) []*Peer {
-	responded := func(p *Peer) bool { return Contains(peers, p) }
 	if len(v.Members)-len(peers) <= rf/2 {
 		return nil // The missing nodes are too few to be a majority for any key.
 	}
 	var ids strings.Builder
-	for _, p := range v.Members {
-		if !responded(p) {
-			ids.WriteString(p.Node.ID + "\x00")
-		}
+	for _, p := range Without(v.Members, peers) {
+		ids.WriteString(p.Node.ID + "\x00")
 	}
 	missing := ids.String()
 	// The last result is reused, because successive pages of a key listing usually lack the same nodes.
@@ -68,15 +66,9 @@ func (v *View) gap(rf int, peers []*Peer) []*Peer {
 		return last.gap
 	}
 	found := coverage{rf: rf, missing: missing}
-	for _, r := range ring.Ranges(v.Ring, rf, v.Ring, rf) {
-		have := 0
-		for _, n := range r.Old {
-			if responded(v.Members[n]) {
-				have++
-			}
-		}
-		if have < protocol.Fence(len(r.Old), rf) {
-			found.gap = Pick(v.Members, r.Old)
+	for _, r := range v.ReplicaRanges(ring.Everything(), rf) {
+		if Common(r.Replicas, peers) < protocol.Fence(len(r.Replicas), rf) {
+			found.gap = r.Replicas
 			break
 		}
 	}

@@ -22,7 +22,7 @@ const describeGrace = 750 * time.Millisecond
 
 // Nodes asks each registered node for the node's current state, and returns the states ordered by id.
 func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBacklog) []coord.NodeState {
-	v := c.view.Load()
+	v := c.View()
 	states := c.NodeStates(v, backlogs)
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
@@ -61,18 +61,15 @@ func (c *Cluster) Nodes(ctx context.Context, backlogs map[string]coord.HintBackl
 func (c *Cluster) AwaitNodes(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, awaitNodes)
 	defer cancel()
-	tick := time.NewTicker(awaitNodes / 200)
-	defer tick.Stop()
-	peers := c.view.Load().Peers
+	ticks := time.Tick(awaitNodes / 200)
+	peers := c.View().Peers
 	began := make(map[string]error, len(peers))
 	for id, p := range peers {
 		began[id] = p.Replica.Unavailable()
 	}
 	for id, p := range peers {
 		for now := began[id]; now != nil && now == began[id]; now = p.Replica.Unavailable() {
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
+			if !AwaitTick(ctx, ticks) {
 				return
 			}
 		}
@@ -103,7 +100,7 @@ func (c *Cluster) Identify(ctx context.Context, n coord.StorageNode) (coord.Node
 
 // Holds reports whether a registered node responds and still has the registered data directory.
 func (c *Cluster) Holds(ctx context.Context, n *coord.StorageNode) bool {
-	p := c.view.Load().Peers[n.ID]
+	p := c.View().Peers[n.ID]
 	if p == nil || p.Node.UUID != n.UUID || p.Replica.Unavailable() != nil {
 		return false
 	}

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -92,15 +91,8 @@ const (
 
 // watchDisks checks whether restarted nodes run on an outdated copy of their disks, until ctx ends.
 func (c *Cluster) watchDisks(ctx context.Context) {
-	tick := time.NewTicker(DiskPoll)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		if len(c.view.Load().uncompared()) == 0 {
+	for ticks := time.Tick(DiskPoll); AwaitTick(ctx, ticks); {
+		if len(c.View().uncompared()) == 0 {
 			continue
 		}
 		// Other coordinators may have recorded higher generations (see Disk) in the topology. If neither the metadata
@@ -109,7 +101,7 @@ func (c *Cluster) watchDisks(ctx context.Context) {
 		if reader.StoreDown() || c.refreshWithin(ctx, protocol.MaintenanceStragglerWait) != nil {
 			_ = reader.CatchUp(ctx)
 		}
-		c.compareDisks(ctx, c.view.Load().uncompared())
+		c.compareDisks(ctx, c.View().uncompared())
 	}
 }
 
@@ -196,7 +188,7 @@ func (c *Cluster) raise(ctx context.Context, peers []*Peer) error {
 	recording, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	// Without a majority the counters are still in the metadata store, and raising them again would not help.
-	if err := c.ChangeTopology(recording, c.view.Load().RecordGenerations); err != nil &&
+	if err := c.ChangeTopology(recording, c.View().RecordGenerations); err != nil &&
 		!errors.Is(err, coord.ErrNoQuorum) {
 		return err
 	}
@@ -211,19 +203,13 @@ func (c *Cluster) raise(ctx context.Context, peers []*Peer) error {
 
 // RecordGenerations is a callback for ChangeTopology that stores each disk's highest known generation (see Disk).
 func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) {
-	next := *t
-	for i := range t.Nodes {
-		n := t.Nodes[i]
-		p := v.Peers[n.ID]
-		if p == nil || p.Node.UUID != n.UUID || p.Disk.known.Load() <= n.Generation {
-			continue
+	next := topology.NextVersion(t)
+	for i, n := range t.Nodes {
+		if p := v.Peers[n.ID]; p != nil && p.Node.UUID == n.UUID {
+			next.Nodes[i].Generation = max(n.Generation, p.Disk.known.Load())
 		}
-		if next.Version == t.Version {
-			next = topology.NextVersion(t)
-		}
-		next.Nodes[i].Generation = p.Disk.known.Load()
 	}
-	if next.Version == t.Version {
+	if slices.Equal(next.Nodes, t.Nodes) {
 		return coord.TopologyStep{}, ErrUnchanged
 	}
 	return coord.TopologyStep{Next: next}, nil
@@ -235,7 +221,7 @@ func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) 
 func (v *View) Intact(ctx context.Context) func(*Peer) bool {
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	peers := slices.Collect(maps.Values(v.Peers))
+	peers := v.AllPeers()
 	incarnations, errs := AskEach(peers, func(p *Peer) (uint64, error) {
 		_, err := p.Describe(ctx)
 		return p.NodeClock().Incarnation, err

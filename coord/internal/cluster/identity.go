@@ -71,10 +71,12 @@ const (
 )
 
 // Writer returns the current node id and incarnation.
-func (k *Identity) Writer() coord.Writer {
+func (k *Identity) Writer() coord.Writer { return k.current().Writer }
+
+func (k *Identity) current() coord.Identity {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.held.Writer
+	return k.held
 }
 
 // Provisional reports whether the metadata store has not yet granted this process a node id.
@@ -96,12 +98,6 @@ func (k *Identity) Name() string {
 	return "provisional-" + k.nonce
 }
 
-func (k *Identity) lost() <-chan struct{} {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.held.Lost
-}
-
 // Release gives the node id back.
 func (k *Identity) Release() error {
 	k.mu.Lock()
@@ -120,7 +116,7 @@ func (k *Identity) run(ctx context.Context) {
 			select {
 			case <-ctx.Done():
 				return
-			case <-k.lost():
+			case <-k.current().Lost:
 				k.catalog.Distrust()
 			case <-k.hlc.Stuck:
 				why = "the wall clock has jumped back"

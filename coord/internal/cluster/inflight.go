@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -12,11 +13,7 @@ import (
 
 // AbandonError returns the error for a caller whose context or deadline ended before the operation.
 func AbandonError(ctx context.Context) error {
-	cause := context.Cause(ctx)
-	if cause == nil {
-		cause = context.DeadlineExceeded
-	}
-	return fmt.Errorf("%w: %w", coord.ErrDeadlineExceeded, cause)
+	return fmt.Errorf("%w: %w", coord.ErrDeadlineExceeded, cmp.Or(context.Cause(ctx), context.DeadlineExceeded))
 }
 
 // InFlight counts the operations in progress, so that a shutdown can wait and bulk work can yield.
@@ -83,3 +80,6 @@ func (f *InFlight) Yield(ctx context.Context, worked time.Duration) (busy bool) 
 	backoff.Sleep(ctx, min(yieldFactor*worked, maxYield))
 	return true
 }
+
+// Count returns the number of operations in progress.
+func (f *InFlight) Count() int { return int(f.active.Load()) }

@@ -98,7 +98,7 @@ func (s *MemberScan) try(ctx context.Context, req coord.ScanRequest) ([]ScanResp
 	pages, errs := AskEnough(ctx, s.Nodes, covered, s.SilentAfter, ask)
 	var responses []ScanResponse
 	for i, err := range errs {
-		if stale := (*coord.StaleRingError)(nil); errors.As(err, &stale) {
+		if errors.As(err, new(*coord.StaleRingError)) {
 			return nil, err
 		}
 		if err == nil {

@@ -22,9 +22,8 @@ type Offer struct {
 // RepairOffer returns the Offer of k's newest version to the peers that lack it. The version must be committed, because
 // a peer takes it even after promising a higher Paxos ballot.
 func (k *FoundKey) RepairOffer(peers []*Peer) Offer {
-	lacking := slices.DeleteFunc(slices.Clone(peers), func(p *Peer) bool { return Contains(k.Holders, p) })
 	version := coord.Version{Head: k.Newest, Value: k.Value}
-	return Offer{Position: k.Position, Version: version, Intent: coord.IntentRepair, To: lacking}
+	return Offer{Position: k.Position, Version: version, Intent: coord.IntentRepair, To: Without(peers, k.Holders)}
 }
 
 // Offerer writes versions to replicas in one round, without reads, retries, hedges or quorums. Offerer is the fast
@@ -59,7 +58,7 @@ func (o Offerer) Send(offers []Offer, timeout time.Duration) {
 			!slices.ContainsFunc(offers[i].To, func(p *Peer) bool { return !usable[p] })
 		count += len(offers[i].To)
 	}
-	calls, out, deadline := make([]coord.Call, 0, count), NewCallGroup(), time.Now().Add(timeout)
+	calls, out, deadline := make([]coord.Call, 0, count), new(CallGroup), time.Now().Add(timeout)
 	for i := range offers {
 		if offer := &offers[i]; offer.Accepted {
 			for _, p := range offer.To {

@@ -73,30 +73,31 @@ func (v *View) placeNext(p *Placement, m *coord.Migration, keyspace string, toke
 		p.lost = p.lost || !p.survives[i]
 	}
 	p.acceptLoss = m.AcceptLoss
-	if p.lost || p.PendingCount != p.currentCount || p.rf[0] != p.rf[1] {
-		return
+	same := p.PendingCount == p.currentCount &&
+		Common(p.Pending[:p.PendingCount], p.current[:p.currentCount]) == p.currentCount
+	if same && !p.lost && p.rf[0] == p.rf[1] {
+		p.PendingCount = 0 // The migration does not change this key's replicas.
 	}
-	for _, peer := range p.Pending[:p.PendingCount] {
-		if !p.IsCurrent(peer) {
-			return
-		}
-	}
-	p.PendingCount = 0 // The migration does not change this key's replicas.
 }
 
 // Peers returns all replicas to be asked, in the ring's order. The result points into p.
 func (p *Placement) Peers() []*Peer { return p.union[:p.unions] }
 
 // IsCurrent reports whether a peer is a replica before the topology change.
-func (p *Placement) IsCurrent(peer *Peer) bool { return Contains(p.current[:p.currentCount], peer) }
-func (p *Placement) isPending(peer *Peer) bool { return Contains(p.Pending[:p.PendingCount], peer) }
+func (p *Placement) IsCurrent(peer *Peer) bool {
+	return slices.Contains(p.current[:p.currentCount], peer)
+}
+
+func (p *Placement) isPending(peer *Peer) bool {
+	return slices.Contains(p.Pending[:p.PendingCount], peer)
+}
 
 // IsMajority reports whether peers include a majority of the replicas before the topology change.
 // Lost replicas do not count.
 func (p *Placement) IsMajority(peers []*Peer) bool {
 	count := 0
 	for i, peer := range p.current[:p.currentCount] {
-		if (!p.lost || p.survives[i]) && Contains(peers, peer) {
+		if (!p.lost || p.survives[i]) && slices.Contains(peers, peer) {
 			count++
 		}
 	}
@@ -105,23 +106,7 @@ func (p *Placement) IsMajority(peers []*Peer) bool {
 
 // IsNextMajority reports whether peers include a majority of the future replicas, or the key does not move.
 func (p *Placement) IsNextMajority(peers []*Peer) bool {
-	count := 0
-	for _, peer := range p.Pending[:p.PendingCount] {
-		if Contains(peers, peer) {
-			count++
-		}
-	}
-	return p.PendingCount == 0 || count >= coord.Majority(p.rf[1])
-}
-
-// Contains reports whether x is one of the peers.
-func Contains(peers []*Peer, x *Peer) bool {
-	for _, p := range peers {
-		if p == x {
-			return true
-		}
-	}
-	return false
+	return p.PendingCount == 0 || Common(p.Pending[:p.PendingCount], peers) >= coord.Majority(p.rf[1])
 }
 
 // Sets returns the indexes of the targets that are current replicas (sets[0]) and future replicas (sets[1]).

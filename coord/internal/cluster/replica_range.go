@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"slices"
+
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -17,7 +19,7 @@ func (v *View) ReplicaRanges(span ring.Span, most int) (all []ReplicaRange) {
 		return nil
 	}
 	for _, r := range ring.Ranges(v.Ring, most, v.Ring, most) {
-		if r.Last < span.First || r.First > span.Last {
+		if !r.Overlaps(span) {
 			continue
 		}
 		s := ring.Span{First: max(r.First, span.First), Last: min(r.Last, span.Last)}
@@ -41,9 +43,28 @@ func First(peers []*Peer, n int) []*Peer { return peers[:min(n, len(peers))] }
 // Natural returns a key's replicas in the ring's order.
 func (v *View) Natural(token ring.Token, rf int) []*Peer {
 	var nodes [protocol.MaxTargets]uint32
-	var peers []*Peer
-	for _, n := range v.Ring.Replicas(nodes[:0], token, min(rf, protocol.MaxTargets)) {
-		peers = append(peers, v.Members[n])
+	return Pick(v.Members, v.Ring.Replicas(nodes[:0], token, min(rf, protocol.MaxTargets)))
+}
+
+// Common counts the peers that are also among the others.
+func Common(peers, others []*Peer) (n int) {
+	for _, p := range peers {
+		if slices.Contains(others, p) {
+			n++
+		}
 	}
-	return peers
+	return n
+}
+
+// Without returns a copy of peers that lacks the others.
+func Without(peers, others []*Peer) []*Peer {
+	return slices.DeleteFunc(slices.Clone(peers), Among(others))
+}
+
+// Union appends to peers those of the others that peers lacks.
+func Union(peers, others []*Peer) []*Peer { return append(peers, Without(others, peers)...) }
+
+// Among returns a function that reports whether a node is one of the peers.
+func Among(peers []*Peer) func(*Peer) bool {
+	return func(p *Peer) bool { return slices.Contains(peers, p) }
 }

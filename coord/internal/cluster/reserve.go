@@ -52,7 +52,7 @@ func (s *MemberScan) sparing(req *coord.ScanRequest, scan scanFunc) scanFunc {
 }
 
 func (r *reserve) ask(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-	if Contains(r.majority, p) {
+	if slices.Contains(r.majority, p) {
 		page, err := r.scan(ctx, p)
 		r.count(page, err)
 		return page, err

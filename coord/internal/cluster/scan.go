@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -66,14 +65,12 @@ func MergeScans(responses []ScanResponse) (found []FoundKey, next *coord.Positio
 // MergeInOrder merges the responses to one scan, up to the last position that all responses cover.
 // The scan continues after next, or is complete if next is nil.
 func MergeInOrder(order coord.Order, responses []ScanResponse) (found []FoundKey, next *coord.Position) {
-	for i := range responses {
-		if n := responses[i].Page.Next; n != nil && (next == nil || order.Compare(*n, *next) < 0) {
-			next = n
-		}
-	}
 	at, longest := make([]int, len(responses)), 0
 	for i := range responses {
 		longest = max(longest, len(responses[i].Page.Items))
+		if n := responses[i].Page.Next; n != nil && (next == nil || order.Compare(*n, *next) < 0) {
+			next = n
+		}
 	}
 	found = make([]FoundKey, 0, longest)
 	var holders []*Peer // The Holders of many keys share one allocation.
@@ -131,18 +128,12 @@ func (k *FoundKey) Add(item *coord.ScanItem, p *Peer) {
 func (k *FoundKey) Committed(v *View, t *coord.Tenant) bool {
 	var where Placement
 	v.Place(&where, t.Keyspace, k.Token, t.ReplicationFactor)
-	future := 0
-	for _, p := range k.Holders {
-		if where.isPending(p) {
-			future++
-		}
-	}
-	return where.IsMajority(k.Holders) && (where.PendingCount == 0 || future >= coord.Majority(where.rf[1]))
+	return where.IsMajority(k.Holders) && where.IsNextMajority(k.Holders)
 }
 
 // Lacking reports whether any of the peers lacks the newest version of the key, or did not respond.
 func (k *FoundKey) Lacking(peers []*Peer) bool {
-	return slices.ContainsFunc(peers, func(p *Peer) bool { return !Contains(k.Holders, p) })
+	return Common(peers, k.Holders) < len(peers)
 }
 
 const (
@@ -153,3 +144,11 @@ const (
 	// ScanValueBytes limits the values in such a page.
 	ScanValueBytes = 1 << 20
 )
+
+// Responders returns the nodes that have sent the responses.
+func Responders(responses []ScanResponse) (peers []*Peer) {
+	for _, r := range responses {
+		peers = append(peers, r.Peer)
+	}
+	return peers
+}

@@ -20,7 +20,7 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 	for i := range tenants {
 		keyspaces[i] = tenants[i].Keyspace
 	}
-	v := c.view.Load()
+	v := c.View()
 	failed := &coord.QuorumError{Phase: "measure tenants", Level: coord.Quorum, Need: (len(v.Members) + 1) / 2}
 	responses, errs := AskEnough(ctx, v.Members, AtLeast(failed.Need), protocol.RequestStragglerWait,
 		func(ctx context.Context, p *Peer) ([]coord.Usage, error) {
@@ -30,7 +30,7 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 		topology.NeedsCleanup(&v.Topology)}
 	for n, err := range errs {
 		if err != nil {
-			failed.Replicas = append(failed.Replicas, coord.ReplicaError{Node: v.Members[n].Node.ID, Err: err})
+			failed.Add(v.Members[n].Node.ID, err)
 			continue
 		}
 		failed.Have++

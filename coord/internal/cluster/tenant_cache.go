@@ -12,7 +12,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
-	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
 
@@ -27,7 +26,6 @@ type Tenants struct {
 	life        context.Context // life ends with Cluster.Disconnect, and bounds the loads that outlive their requests.
 	stop        context.CancelFunc
 
-	ttl      protocol.Instant
 	clock    *Clock
 	onLookup func(hit bool)
 	cache    *otter.Cache[string, *cachedTenant]
@@ -69,7 +67,7 @@ func newTenants(
 ) *Tenants {
 	t := &Tenants{
 		catalog: store, view: view, refreshView: refreshView, options: o,
-		ttl: protocol.Instant(o.TenantTTL), clock: clock, onLookup: o.Events.TenantCache,
+		clock: clock, onLookup: o.Events.TenantCache,
 	}
 	t.life, t.stop = context.WithCancel(context.Background())
 	if t.onLookup == nil {
@@ -115,9 +113,7 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 		if !t.leased(cached, t.clock.Now()) && !cached.extended.Load() {
 			wait = unleasedWait
 		}
-		timer := time.NewTimer(wait)
-		defer timer.Stop()
-		giveUp = timer.C
+		giveUp = time.After(wait)
 	}
 	loaded := t.cache.Refresh(context.WithoutCancel(ctx), id, otter.LoaderFunc[string, *cachedTenant](t.load))
 	select {
@@ -128,17 +124,15 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 		case errors.Is(r.Err, otter.ErrNotFound):
 			return nil, fmt.Errorf("%w: %q; create it with: coordinator tenant create %s",
 				coord.ErrTenantNotFound, id, id)
-		case have:
-			t.extend(cached)
-			return cached.tenant, nil
+		case !have:
+			return nil, fmt.Errorf("load tenant %q: %w", id, r.Err)
 		}
-		return nil, fmt.Errorf("load tenant %q: %w", id, r.Err)
 	case <-giveUp:
-		t.extend(cached)
-		return cached.tenant, nil
 	case <-ctx.Done():
 		return nil, AbandonError(ctx)
 	}
+	t.extend(cached)
+	return cached.tenant, nil
 }
 
 // applyResizes updates a cached tenant with the later changes of replication factor that the topology "to" records.
@@ -178,8 +172,13 @@ func (t *Tenants) load(ctx context.Context, id string) (*cachedTenant, error) {
 		return nil, err
 	}
 	loaded := &cachedTenant{tenant: &tenant}
-	loaded.freshUntil.Store(int64(t.clock.Now() + t.ttl))
+	loaded.freshUntil.Store(int64(t.clock.Now().Add(t.options.TenantTTL)))
 	loaded.leasedUntil.Store(int64(began.Add(t.lease())))
 	loaded.changes.Store(changes)
 	return loaded, nil
+}
+
+// Stats returns how many tenants are cached, and how many were dropped because the cache was full.
+func (t *Tenants) Stats() (cached int, evicted uint64) {
+	return t.cache.EstimatedSize(), t.evicted.Load()
 }

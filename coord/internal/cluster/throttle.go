@@ -29,7 +29,7 @@ func Spend(ctx context.Context, throttle *rate.Limiter, bytes int64) error {
 
 // LatencyLimit returns how long a batch of concurrent calls may take before the node counts as overloaded.
 func (c *Cluster) LatencyLimit(node string) time.Duration {
-	if p := c.view.Load().Peers[node]; p != nil {
+	if p := c.View().Peers[node]; p != nil {
 		return max(8*time.Duration(p.Mean.Load()), 50*time.Millisecond)
 	}
 	return 50 * time.Millisecond

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,15 +20,15 @@ func (c *Cluster) watchTopology(ctx context.Context) {
 	defer interval.Stop()
 	learn := time.NewTimer(0)
 	defer learn.Stop()
-	for changed := c.view.Load().Superseded(); ; {
+	for changed := c.View().Superseded(); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
-			changed = c.view.Load().Superseded()
+			changed = c.View().Superseded()
 			learn.Reset(0)
 		case <-interval.C:
-			if !c.catalog.Reader().StoreDown() {
+			if !c.StoreDown() {
 				c.Report(ctx, "refresh topology", c.refreshWithin(ctx, BackgroundTimeout))
 			}
 		case <-learn.C:
@@ -47,7 +45,7 @@ const learnInterval = 500 * time.Millisecond
 // learnUUIDs asks each node that lacks a UUID in the topology, and stores the node's UUID there.
 // The result reports whether any node lacked a UUID.
 func (c *Cluster) learnUUIDs(ctx context.Context) (unknown bool) {
-	for _, n := range c.view.Load().Topology.Nodes {
+	for _, n := range c.View().Topology.Nodes {
 		if n.UUID != "" {
 			continue
 		}
@@ -60,7 +58,7 @@ func (c *Cluster) learnUUIDs(ctx context.Context) (unknown bool) {
 }
 
 func (c *Cluster) learnUUID(ctx context.Context, n coord.StorageNode) error {
-	v := c.view.Load()
+	v := c.View()
 	p := v.Peers[n.ID]
 	if p == nil {
 		return nil
@@ -90,7 +88,7 @@ func (c *Cluster) learnUUID(ctx context.Context, n coord.StorageNode) error {
 
 // Refresh reads the topology from the metadata store now.
 func (c *Cluster) Refresh(ctx context.Context) error {
-	t, newer, err := c.catalog.NewerTopology(ctx, c.view.Load().Topology.Version)
+	t, newer, err := c.catalog.NewerTopology(ctx, c.View().Topology.Version)
 	if err != nil || !newer {
 		return err
 	}
@@ -164,7 +162,7 @@ func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 	case failure = <-fromStore:
 	case <-time.After(protocol.SilentAfter):
 	}
-	if v := c.view.Load(); v.Topology.Epoch < epoch {
+	if v := c.View(); v.Topology.Epoch < epoch {
 		asking.Go(func() {
 			select {
 			case <-v.Superseded():
@@ -178,7 +176,7 @@ func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 		}
 		failure = errors.Join(failure, err)
 	}
-	if c.view.Load().Topology.Epoch >= epoch {
+	if c.View().Topology.Epoch >= epoch {
 		failure = nil
 	}
 	cancel()
@@ -189,11 +187,11 @@ func (c *Cluster) LearnRing(ctx context.Context, epoch uint64) error {
 // CheckRing asks the storage nodes for their epochs, and learns a newer ring if some node has a higher epoch.
 // CheckRing serves operations that have too few replicas to send any call, and so never get a StaleRingError.
 func (c *Cluster) CheckRing(ctx context.Context) error {
-	v := c.view.Load()
+	v := c.View()
 	asking, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	var newer atomic.Uint64
-	AskEach(slices.Collect(maps.Values(v.Peers)), func(p *Peer) (any, error) {
+	AskEach(v.AllPeers(), func(p *Peer) (any, error) {
 		if who, err := p.Replica.Describe(asking); err == nil && who.Epoch > v.Topology.Epoch {
 			newer.Store(who.Epoch)
 			cancel()

@@ -51,7 +51,7 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 		return coord.ErrShuttingDown // The load of a tenant has outlived its request.
 	default:
 	}
-	old := c.view.Load()
+	old := c.View()
 	stamp, was := t.Stamp(), old.Topology.Stamp()
 	if old.Peers != nil && !stamp.After(was) && !(stamp.Foreign(was) && t.Version > was.Version) {
 		return nil
@@ -59,14 +59,15 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 	peers := make(map[string]*Peer, len(t.Nodes))
 	for _, n := range t.Nodes {
 		// A node that has left and joined again gets a new Peer, which knows nothing about the former disk.
-		if p := old.Peers[n.ID]; p != nil && p.Node.UUID == n.UUID &&
-			p.Node.Joined == n.Joined && p.Node.Address() == n.Address() {
+		p := old.Peers[n.ID]
+		known := p != nil && p.Node.Joined == n.Joined
+		if known && p.Node.UUID == n.UUID && p.Node.Address() == n.Address() {
 			peers[n.ID] = p
 			c.note(p, &n)
 			continue // The connection is reused. Other fields of p.Node may be outdated: the topology has the current ones.
 		}
 		target := n
-		if p := old.Peers[n.ID]; p != nil && (p.Node.UUID == n.UUID || p.Node.UUID == "") && p.Node.Joined == n.Joined {
+		if known && (p.Node.UUID == n.UUID || p.Node.UUID == "") {
 			target.Synced = p.Replica.Heartbeat().Synced
 		}
 		replica, err := c.options.Connect(target)
@@ -125,10 +126,8 @@ func closeNew(peers map[string]*Peer, old *View) {
 // retire closes the connection to a former peer after the longest operation timeout, or in Disconnect.
 func (c *Cluster) retire(p *Peer) {
 	c.background.Go(func() {
-		timer := time.NewTimer(c.options.OperationTimeout + time.Second)
-		defer timer.Stop()
 		select {
-		case <-timer.C:
+		case <-time.After(c.options.OperationTimeout + time.Second):
 		case <-c.retired:
 		}
 		c.Report(context.Background(), "close storage node "+p.Node.ID, p.Replica.Close())
@@ -191,3 +190,6 @@ func newView(t coord.Topology, peers map[string]*Peer) (v *View, err error) {
 	}
 	return v, nil
 }
+
+// AllPeers returns a new slice of all registered nodes, in no particular order.
+func (v *View) AllPeers() []*Peer { return slices.Collect(maps.Values(v.Peers)) }

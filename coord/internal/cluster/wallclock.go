@@ -19,7 +19,7 @@ const (
 	// clockReading is how long a comparison with the nodes' clocks is reused. The result advances with the monotonic
 	// clock, so a jump of the local wall clock has no effect even between comparisons.
 	clockReading = 10 * time.Millisecond
-	// clockPoll is how often Clock.watch checks whether the correction has changed.
+	// clockPoll is how often watchClock checks whether the correction has changed.
 	clockPoll = time.Second
 )
 
@@ -162,8 +162,8 @@ func medianRoundTrip(members []*Peer) time.Duration {
 	return time.Duration(trips[len(trips)/2])
 }
 
-// correction returns the duration that Wall adds to the local wall clock.
-func (c *Clock) correction() time.Duration {
+// Correction returns the duration that Wall adds to the local wall clock.
+func (c *Clock) Correction() time.Duration {
 	now := c.Now()
 	c.compare(now)
 	own := c.localWall()
@@ -179,22 +179,16 @@ func (c *Clock) offset(p *Peer) (ahead time.Duration, known bool) {
 	return h.WallAt(time.Now()).Sub(c.Wall()), true
 }
 
-// watch calls report when Clock begins or ends correcting the local wall clock, or the amount changes, until ctx ends.
-func (c *Clock) watch(ctx context.Context, report func(correction time.Duration)) {
-	tick := time.NewTicker(clockPoll)
-	defer tick.Stop()
-	for reported := time.Duration(0); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		by := c.correction()
+// watchClock reports when Clock begins or ends correcting the local wall clock, or the amount changes, until ctx ends.
+func (c *Cluster) watchClock(ctx context.Context) {
+	var reported time.Duration
+	for ticks := time.Tick(clockPoll); AwaitTick(ctx, ticks); {
+		by := c.Clock.Correction()
 		if (by == 0) == (reported == 0) && (by-reported).Abs() <= clockTolerance {
 			continue
 		}
 		reported = by
-		if report != nil {
+		if report := c.options.Events.ClockCorrected; report != nil {
 			report(by)
 		}
 	}

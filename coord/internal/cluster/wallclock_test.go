@@ -56,7 +56,7 @@ func TestClockToleratesTheRoundTrip(t *testing.T) {
 		virtualtime.Test(t, func(t *testing.T) {
 			node := &Peer{Replica: skewedReplica{ahead: c.ahead}}
 			node.Mean.Store(int64(c.trip))
-			if got := newClock(time.Now, func() []*Peer { return []*Peer{node} }).correction(); got != c.want {
+			if got := newClock(time.Now, func() []*Peer { return []*Peer{node} }).Correction(); got != c.want {
 				t.Errorf("%+v: the correction is %v", c, got)
 			}
 		})

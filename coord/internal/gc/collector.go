@@ -2,7 +2,6 @@ package gc
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -57,27 +56,14 @@ func New(c *cluster.Cluster, metadata Metadata, updater Updater, sweeper Sweeper
 
 // Run collects garbage until ctx ends. One coordinator is enough, but several may safely collect at once.
 func (k *Collector) Run(ctx context.Context) {
-	var others sync.WaitGroup
-	others.Go(func() { k.purgeAll(ctx) })
-	others.Go(func() { k.stripAll(ctx) })
-	k.collectAll(ctx)
-	others.Wait()
+	cluster.RunAll(ctx, k.purgeAll, k.stripAll, k.collectAll)
 	k.oldestDeath.Store(nil) // A stopped Collector reports no age of garbage, as another coordinator takes over.
 }
 
-func (k *Collector) storeDown() bool { return k.cluster.Catalog().Reader().StoreDown() }
-
-// Stats contains the totals of a Collector since the start.
-type Stats struct {
-	Collected  int64         // Collected counts the dropped tombstones and expired values.
-	OldestDead time.Duration // OldestDead is the age of the oldest uncollected tombstone or expired value, or 0.
-}
-
-// Stats returns the totals, and is safe for concurrent use.
-func (k *Collector) Stats() Stats {
-	s := Stats{Collected: k.collected.Load()}
+// FillStats sets the fields of s that describe garbage collection.
+func (k *Collector) FillStats(s *coord.MaintenanceStats) {
+	s.Collected = k.collected.Load()
 	if death := k.oldestDeath.Load(); death != nil {
 		s.OldestDead = time.Since(*death) // The age keeps rising if no garbage collection finishes.
 	}
-	return s
 }

@@ -2,8 +2,6 @@ package gc
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -26,7 +24,7 @@ func (k *Collector) stripOnce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stripInterval)
 	defer cancel()
 	// Errors are ignored: a node's status shows that the node is down or full, and the node logs other errors.
-	cluster.AskEach(slices.Collect(maps.Values(k.cluster.View().Peers)), func(p *cluster.Peer) (more bool, err error) {
+	cluster.AskEach(k.cluster.View().AllPeers(), func(p *cluster.Peer) (more bool, err error) {
 		for more = true; more && err == nil; {
 			more, err = p.Replica.DropExpiredValues(ctx, before)
 		}

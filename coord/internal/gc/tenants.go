@@ -21,7 +21,7 @@ func (k *Collector) purgeAll(ctx context.Context) {
 }
 
 func (k *Collector) purgeOnce(ctx context.Context) error {
-	if k.storeDown() {
+	if k.cluster.StoreDown() {
 		return nil
 	}
 	for after := ""; ; {
@@ -111,11 +111,12 @@ func (k *Collector) purge(ctx context.Context, keyspace string) error {
 }
 
 func (k *Collector) purgeNode(ctx context.Context, v *cluster.View, peer *cluster.Peer, keyspace string) error {
-	for after := (*coord.Position)(nil); ; {
+	req := coord.ScanRequest{
+		Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: keyspace, Limit: cluster.DropPage,
+	}
+	for {
 		bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-		page, err := peer.Scan(bounded, coord.ScanRequest{
-			Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: keyspace, After: after, Limit: cluster.DropPage,
-		})
+		page, err := peer.Scan(bounded, req)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("scan storage node %s: %w", peer.Node.ID, err)
@@ -123,7 +124,7 @@ func (k *Collector) purgeNode(ctx context.Context, v *cluster.View, peer *cluste
 		if err := v.DropAll(ctx, peer, page.Items); err != nil {
 			return err
 		}
-		if after = page.Next; after == nil {
+		if req.After = page.Next; req.After == nil {
 			return nil
 		}
 	}

@@ -20,7 +20,7 @@ func (k *Collector) collectAll(ctx context.Context) {
 
 func (k *Collector) pass(ctx context.Context) error {
 	v := k.cluster.View()
-	if v.Migration != nil && !k.storeDown() {
+	if v.Migration != nil && !k.cluster.StoreDown() {
 		return nil // Collection waits for a migration, unless the migration itself waits for the metadata store.
 	}
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
@@ -30,8 +30,8 @@ func (k *Collector) pass(ctx context.Context) error {
 		return err
 	}
 	var left oldest
-	ranges := v.ReplicaRanges(ring.Everything(), factors[len(factors)-1])
-	if k.storeDown() {
+	ranges := v.ReplicaRanges(ring.Everything(), slices.Max(factors))
+	if k.cluster.StoreDown() {
 		// All coordinators are collecting. In different orders, they share the deletions instead of contending.
 		rand.Shuffle(len(ranges), func(i, j int) { ranges[i], ranges[j] = ranges[j], ranges[i] })
 	}
@@ -74,7 +74,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 		}
 		found, next := cluster.MergeScans(responses)
 		drops, removed := map[*cluster.Peer][]coord.ScanItem{}, map[coord.Position]bool{}
-		mayDrop := v.Migration == nil && !k.storeDown()
+		mayDrop := v.Migration == nil && !k.cluster.StoreDown()
 		var ended []coord.Position
 		var abandoned []cluster.FoundKey
 		for i := range found {
@@ -94,7 +94,7 @@ func (k *Collector) collectRange(ctx context.Context, v *cluster.View, s *cluste
 			droppable := mayDrop && len(natural) == tenant.ReplicationFactor && collectable(key, natural)
 			if coord.IsLeaseKey(key.Key) && !key.Newest.Tombstone ||
 				!droppable && coord.EndsByAge(key.Key, &key.Newest) {
-				if holders(key, natural) >= coord.Majority(tenant.ReplicationFactor) {
+				if cluster.Common(natural, key.Holders) >= coord.Majority(tenant.ReplicationFactor) {
 					ended = append(ended, key.Position)
 				}
 				continue
@@ -141,15 +141,5 @@ func (k *Collector) exposeSnapshots(ctx context.Context, peers []*cluster.Peer) 
 // collectable reports whether a tombstone or expired value can be dropped. Every replica of the key must have
 // returned exactly this version from the scan, which lists only versions held for the grace period.
 func collectable(k *cluster.FoundKey, natural []*cluster.Peer) bool {
-	return holders(k, natural) == len(natural)
-}
-
-// holders returns how many of the replicas have returned the newest version of a key.
-func holders(k *cluster.FoundKey, natural []*cluster.Peer) (n int) {
-	for _, p := range natural {
-		if cluster.Contains(k.Holders, p) {
-			n++
-		}
-	}
-	return n
+	return !k.Lacking(natural)
 }

@@ -33,7 +33,9 @@ type queue struct {
 	dirty map[uint16]bool
 }
 
-func position(h *coord.Hint) coord.Position { return coord.Position{Keyspace: h.Keyspace, Key: h.Key} }
+func position(h *coord.Hint) coord.Position {
+	return coord.Position{Token: h.Token, Keyspace: h.Keyspace, Key: h.Key}
+}
 
 // queue returns a node's queue, which it creates if necessary. The caller holds m.mu.
 func (m *memory) queue(node string) *queue {

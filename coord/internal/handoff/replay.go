@@ -59,7 +59,7 @@ func (h *Handoff) replay(ctx context.Context, node string) error {
 // key's current replicas receive the hint.
 func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []coord.Hint, failure error) {
 	v := h.cluster.View()
-	out := cluster.NewCallGroup()
+	out := new(cluster.CallGroup)
 	deadline := time.Now().Add(replayTimeout)
 	for i := range hints {
 		deadline = deadline.Add(time.Duration(len(hints[i].Version.Value)) * replayTimePerByte)
@@ -76,7 +76,6 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 			err = fmt.Errorf("%w: the ring is older than tenant %q", coord.ErrMetadataUnavailable, id)
 		}
 		if err != nil {
-			failure = err
 			owners[i] = []*coord.Call{{Err: err}}
 			continue
 		}
@@ -96,13 +95,9 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 			if hint.Committed {
 				intent = coord.IntentRepair
 			}
-			call := &coord.Call{
-				Kind: coord.CallApply, Intent: intent,
-				Keyspace: hint.Keyspace, Key: hint.Key, Token: hint.Token, Epoch: v.Topology.Epoch,
-				Version: hint.Version, Deadline: deadline,
-			}
-			clock := p.NodeClock()
-			call.Incarnation, call.NodeClock, call.Generation = clock.Incarnation, clock.Clock, p.Disk.Generation()
+			call := new(v.Call(p, coord.CallApply, position(hint)))
+			call.Intent, call.Version, call.Deadline = intent, hint.Version, deadline
+			p.NodeClock().Stamp(call)
 			owners[i] = append(owners[i], call)
 			// This process may have been paused since reading the hint, and a tombstone that replaced the hint's
 			// version may have been collected meanwhile. If the pause comes after this check, the node rejects the
@@ -118,7 +113,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 	for i, calls := range owners {
 		kept := false
 		for _, call := range calls {
-			if preempted := (*coord.PreemptedError)(nil); errors.As(call.Err, &preempted) {
+			if errors.As(call.Err, new(*coord.PreemptedError)) {
 				continue // The replica has promised a higher Paxos ballot, so the hint is dropped.
 			}
 			if call.Err != nil {

@@ -3,7 +3,6 @@ package horizon
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -87,7 +86,7 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	if median, known := k.cluster.Clock.MedianWall(); known && k.found && k.fenced.Load() {
 		raise = median.UnixNano()
 	}
-	peers := slices.Collect(maps.Values(v.Peers))
+	peers := v.AllPeers()
 	enough := cluster.AtLeast(coord.Majority(len(v.Members)))
 	responses, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
 		func(ctx context.Context, p *cluster.Peer) (coord.ForgetResponse, error) {
@@ -124,7 +123,7 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 // fences reports whether every quorum includes one of the peers.
 func (k *Collector) fences(v *cluster.View, peers []*cluster.Peer) bool {
 	members := slices.DeleteFunc(slices.Clone(v.Members), func(p *cluster.Peer) bool {
-		return !cluster.Contains(peers, p)
+		return !slices.Contains(peers, p)
 	})
 	factors := append(k.cluster.Catalog().KnownFactors(), min(coord.UsualReplicationFactor, len(v.Members)))
 	return !slices.ContainsFunc(factors, func(rf int) bool { return !v.Covers(rf, members) })

@@ -66,10 +66,9 @@ func (d *Detector) Isolated() bool { return d.isolated.Load() }
 
 // Run checks once a second whether this coordinator is cut off, and answers other coordinators, until ctx ends.
 func (d *Detector) Run(ctx context.Context) {
-	d.cluster.Repeat(ctx, interval, "detect isolation", func(ctx context.Context) error {
-		d.step(ctx)
-		return nil // Outages of the nodes and of the store are reported elsewhere.
-	})
+	for ticks := time.Tick(interval); cluster.AwaitTick(ctx, ticks); {
+		d.step(ctx) // Outages of the nodes and of the store are reported elsewhere.
+	}
 }
 
 func (d *Detector) step(ctx context.Context) {

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -20,10 +21,8 @@ type readResult struct {
 func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key) (bytes int64, err error) {
 	results := make(chan readResult, len(keys))
 	started := 0
-	var failures []error
 	for _, k := range keys {
-		if err := x.cluster.InFlight.Begin(); err != nil {
-			failures = append(failures, err)
+		if err = x.cluster.InFlight.Begin(); err != nil {
 			break
 		}
 		o := x.open(opRead, v, k.Tenant, k.Name, coord.Quorum, time.Time{})
@@ -35,14 +34,9 @@ func (x *Executor) ReadKeys(mode protocol.ReadMode, v *cluster.View, keys []Key)
 	for range started {
 		r := <-results
 		bytes += int64(r.bytes)
-		if r.err != nil {
-			failures = append(failures, r.err)
-		}
+		err = cmp.Or(err, r.err)
 	}
-	if len(failures) > 0 {
-		return bytes, failures[0]
-	}
-	return bytes, nil
+	return bytes, err
 }
 
 // Key is a key of a tenant.

@@ -1,7 +1,9 @@
 package kv
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -20,14 +22,9 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	if err != nil {
 		return coord.Explanation{}, err
 	}
-	if level == coord.LevelDefault {
-		level = x.options.DefaultLevel
-	}
+	level = cmp.Or(level, x.options.DefaultLevel)
 	peers := v.Natural(ring.KeyToken(tenant, key), t.ReplicationFactor)
-	places := make(map[*cluster.Peer]int, len(peers))
-	for i, p := range peers {
-		places[p] = i + 1
-	}
+	natural := slices.Clone(peers)
 	now := x.cluster.Clock.Now()
 	down := make([]error, len(peers))
 	cluster.Rank(peers, now, level, down)
@@ -42,7 +39,8 @@ func (x *Executor) Explain(ctx context.Context, tenant, key string, level coord.
 	for _, p := range peers {
 		reads, writes := votes.Fault(p, e.Token)
 		e.Replicas = append(e.Replicas, coord.ExplainedReplica{
-			Node: *v.Topology.Node(p.Node.ID), Place: places[p], Standing: p.Standing(now, level, best, writes),
+			Node: *v.Topology.Node(p.Node.ID), Place: slices.Index(natural, p) + 1,
+			Standing:    p.Standing(now, level, best, writes),
 			Unavailable: writes, ServesReads: reads == nil && writes != nil,
 			Latency: time.Duration(p.Mean.Load()), P95: time.Duration(p.P95.Load()),
 			Outstanding: int(p.Outstanding.Load()), Backlog: backlogs[p.Node.ID],

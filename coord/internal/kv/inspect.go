@@ -35,11 +35,8 @@ func (x *Executor) Inspect(ctx context.Context, tenant, key string) ([]coord.Cop
 		copies[i].Node = p.Node.ID
 		call := &calls[i]
 		call.at, call.responses = i, responses
-		call.Call = coord.Call{
-			Kind: coord.CallRead, Keyspace: t.Keyspace, Key: key, Token: token,
-			Epoch: v.Topology.Epoch, Deadline: deadline, Caller: call,
-		}
-		call.Generation = p.Disk.Generation()
+		call.Call = v.Call(p, coord.CallRead, coord.Position{Token: token, Keyspace: t.Keyspace, Key: key})
+		call.Deadline, call.Caller = deadline, call
 		p.Sending(x.cluster.Clock.Now())
 		p.Replica.Do(&call.Call)
 	}

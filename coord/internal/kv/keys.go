@@ -41,8 +41,8 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 			byToken.After = new(coord.Cursor)
 			page, err = x.keys(ctx, v, tenant, byToken, locks)
 		}
-		stale := (*coord.StaleRingError)(nil)
-		if !errors.As(err, &stale) {
+		stale, ok := errors.AsType[*coord.StaleRingError](err)
+		if !ok {
 			return page, err
 		}
 		if err := x.cluster.LearnRing(ctx, stale.Epoch); err != nil {

@@ -28,7 +28,7 @@ func (m *meter) add(req *coord.UpdateRequest) {
 func (o *operation) chargeFetch(v *coord.Version) {
 	if m := &o.meter; len(v.Value) > 0 && v.Ballot() != m.fetched {
 		m.fetched = v.Ballot()
-		o.charge(len(v.Value) * m.requests)
+		o.x.Charge(o.tenantID, len(v.Value)*m.requests)
 	}
 }
 
@@ -37,11 +37,9 @@ func (o *operation) chargeProposal(v *coord.Version) {
 	if m := &o.meter; m.requests > 0 && v.Ballot() != m.proposed {
 		paid := min(len(v.Value), m.prepaid)
 		m.proposed, m.prepaid = v.Ballot(), m.prepaid-paid
-		o.charge(len(v.Value) - paid)
+		o.x.Charge(o.tenantID, len(v.Value)-paid)
 	}
 }
-
-func (o *operation) charge(bytes int) { o.x.Charge(o.tenantID, bytes) }
 
 // Charge bills a tenant for bytes of values (see ChargeTo).
 func (x *Executor) Charge(tenant string, bytes int) {

@@ -53,16 +53,14 @@ func (o *operation) resume() {
 	x := o.x
 	o.mu.Lock()
 	if o.machine.Responded() {
-		o.refs--
-		o.dispatch()
+		o.leave()
 		return
 	}
 	if now := x.cluster.Clock.Now(); now >= o.deadline {
 		// The process may have been paused, so that the operation's timer has not fired yet. The operation must end
 		// here: a new call would carry a node's uptime from before the pause, and the node would reject it as too old.
 		o.machine.Wake(now, &o.fx)
-		o.refs--
-		o.dispatch()
+		o.leave()
 		return
 	}
 	v, t, ok := x.cluster.Tenants.Ready(o.tenantID)
@@ -83,8 +81,7 @@ func (o *operation) resume() {
 	o.route.nextAttempt()
 	o.route.place(o.machine.Plan(), v, t.ReplicationFactor, o.kind, o.started)
 	o.machine.Restart(x.cluster.Clock.Now(), &o.fx)
-	o.refs--
-	o.dispatch()
+	o.leave()
 }
 
 // abort ends an operation that cannot continue with a newer ring.
@@ -93,8 +90,7 @@ func (o *operation) abort(err error) {
 	if !o.machine.Responded() {
 		o.machine.Cancel(err, &o.fx)
 	}
-	o.refs--
-	o.dispatch()
+	o.leave()
 }
 
 // rings contains the operations that wait for a newer ring.
@@ -115,11 +111,6 @@ func (r *rings) await(w ringWait) {
 	r.mu.Lock()
 	r.waiting = append(r.waiting, w)
 	r.mu.Unlock()
-	r.notify()
-}
-
-// notify makes Executor.Run look again at the operations that wait for a newer ring.
-func (r *rings) notify() {
 	select {
 	case r.wake <- struct{}{}:
 	default:

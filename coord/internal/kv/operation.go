@@ -159,8 +159,7 @@ func (out *outCall) reply(now protocol.Instant) {
 		}
 		o.machine.Reply(out.send.Phase, int(out.send.Target), protocol.ResponseTo(call), now, &o.fx)
 	}
-	o.refs--
-	o.dispatch()
+	o.leave()
 }
 
 // wake tells the state machine that time has passed, unless the operation has ended or has no timer set.
@@ -241,13 +240,12 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 	out.Call = coord.Call{Deadline: o.expires, Caller: out}
 	out.o, out.attempt, out.send, out.peer = o, o.route.attempt, s, o.route.peers[s.Target]
 	if mutates := fx.FillCall(&out.Call, o.machine, s); mutates {
-		clock := &o.route.clocks[s.Target]
-		out.Incarnation, out.NodeClock = clock.Incarnation, clock.Clock
+		o.route.clocks[s.Target].Stamp(&out.Call)
 		if s.Phase == protocol.PhasePropose {
 			o.chargeProposal(&out.Version)
 		}
-		if s.Phase == protocol.PhaseRepair && !o.transfers {
-			o.x.noteRepair(o.tenantID, o.key, out.peer.Node.ID)
+		if f := o.x.options.Events.Repair; f != nil && s.Phase == protocol.PhaseRepair && !o.transfers {
+			f(o.tenantID, o.key, out.peer.Node.ID)
 		}
 	}
 	// If the update fetches or proposes a long value, its UpdateFuncs become costly, and must queue for a CPU core.
@@ -284,7 +282,7 @@ func (o *operation) setTimer() {
 	}
 }
 
-// leave drops the caller's reference to the pooled operation. mu is held before, and released after.
+// leave drops one reference to the pooled operation. mu is held before, and released after.
 func (o *operation) leave() {
 	o.refs--
 	o.dispatch()

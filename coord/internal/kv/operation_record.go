@@ -47,8 +47,7 @@ func (o *operation) store(step protocol.StoreStep, records coord.Idempotency) {
 		// A failure to complete or release an idempotency record is only reported: at worst, a retry does more work.
 		o.x.cluster.Report(context.Background(), "update an idempotency record", err)
 	}
-	o.refs--
-	o.dispatch()
+	o.leave()
 }
 
 // minReservation is the shortest time for which the reservation of an idempotency record blocks other attempts,

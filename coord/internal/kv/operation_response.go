@@ -133,17 +133,7 @@ func (o *operation) noteStragglers() {
 }
 
 func (x *Executor) noteFailure(operation string, err error) {
-	if err == nil || x.options.Events.QuorumFailure == nil {
-		return
-	}
-	quorum := (*coord.QuorumError)(nil) // errors.As moves this variable to the heap, so it is declared only after a failure.
-	if errors.As(err, &quorum) {
+	if quorum, ok := errors.AsType[*coord.QuorumError](err); ok && x.options.Events.QuorumFailure != nil {
 		x.options.Events.QuorumFailure(operation, quorum)
-	}
-}
-
-func (x *Executor) noteRepair(tenant, key, node string) {
-	if f := x.options.Events.Repair; f != nil {
-		f(tenant, key, node)
 	}
 }

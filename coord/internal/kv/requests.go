@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -15,7 +16,7 @@ import (
 // The end of ctx cancels only a write that has had no effect yet. Every error is a *coord.WriteError.
 func (x *Executor) StartWrite(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
 	if err := x.begin(ctx); err != nil {
-		w.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
+		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, err))
 		return
 	}
 	if v, t, ok := x.cluster.Tenants.Ready(req.Tenant); ok {
@@ -46,7 +47,7 @@ func (x *Executor) awaitTenantOfWrite(ctx context.Context, req coord.WriteReques
 	v, t, err := x.cluster.Tenants.Await(ctx, req.Tenant, req.Deadline)
 	if err != nil {
 		x.cluster.InFlight.End()
-		w.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
+		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, err))
 		return
 	}
 	x.startWrite(ctx, v, t, &req, w)
@@ -104,9 +105,7 @@ func (x *Executor) startRead(
 func (x *Executor) open(
 	kind operationKind, v *cluster.View, t *coord.Tenant, key string, level coord.Level, due time.Time,
 ) *operation {
-	if level == coord.LevelDefault {
-		level = x.options.DefaultLevel
-	}
+	level = cmp.Or(level, x.options.DefaultLevel)
 	timeout := x.options.ReadTimeout
 	if kind != opRead {
 		timeout = x.options.WriteTimeout

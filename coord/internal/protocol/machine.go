@@ -75,14 +75,10 @@ func ResponseTo(call *coord.Call) Response {
 
 // NewerEpoch returns the replica's epoch if err says that a call had a lower epoch, and otherwise 0.
 func NewerEpoch(err error) uint64 {
-	if err == nil {
-		return 0 // A nil error returns early, because errors.As would allocate.
+	if stale, ok := errors.AsType[*coord.StaleRingError](err); ok {
+		return stale.Epoch
 	}
-	stale := (*coord.StaleRingError)(nil)
-	if !errors.As(err, &stale) {
-		return 0
-	}
-	return stale.Epoch
+	return 0
 }
 
 // Environment is what the operations of one coordinator share. An Environment is safe for concurrent use.

@@ -86,12 +86,7 @@ func (c *proposer) committed() bool {
 	if !c.found.Exists() {
 		return true
 	}
-	t := tally{groups: c.at(max(c.level, coord.Quorum))}
-	for i := range c.Targets {
-		if c.heads[i].Compare(&c.found.Head) == 0 {
-			t.ack(i)
-		}
-	}
+	t := tally{groups: c.at(max(c.level, coord.Quorum)), yes: c.holders()}
 	return t.verdict() == won
 }
 

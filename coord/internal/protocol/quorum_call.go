@@ -65,7 +65,7 @@ func (q *quorumCall) readmit(targets []Target) Set {
 func (q *quorumCall) preempted() (preempted, busy bool, above int64) {
 	var wanted [MaxTargets]int64
 	for i := range q.errs {
-		if rejection := (*coord.PreemptedError)(nil); q.errs[i] != nil && errors.As(q.errs[i], &rejection) {
+		if rejection, ok := errors.AsType[*coord.PreemptedError](q.errs[i]); ok {
 			preempted, busy, wanted[i] = true, busy || rejection.Busy, rejection.Above
 		}
 	}
@@ -162,16 +162,15 @@ func (q *quorumCall) shortfall(what string, s *ReplicaPlan) *coord.QuorumError {
 		e.ReplicaSet = [...]string{"before", "after"}[at]
 	}
 	if members := g.voters.size(); members < g.need {
-		e.Replicas = append(e.Replicas, coord.ReplicaError{Node: "ring",
-			Err: fmt.Errorf("only %d of %d replicas exist", members, s.rf)})
+		e.Add("ring", fmt.Errorf("only %d of %d replicas exist", members, s.rf))
 	}
 	for i := range s.Targets {
 		switch {
 		case !g.voters.has(i):
 		case q.errs[i] != nil:
-			e.Replicas = append(e.Replicas, coord.ReplicaError{Node: s.Targets[i].Node, Err: q.errs[i]})
+			e.Add(s.Targets[i].Node, q.errs[i])
 		case q.expired && !q.tally.yes.has(i) && q.asked.has(i):
-			e.Replicas = append(e.Replicas, coord.ReplicaError{Node: s.Targets[i].Node, Err: errNoResponse})
+			e.Add(s.Targets[i].Node, errNoResponse)
 		}
 	}
 	return e

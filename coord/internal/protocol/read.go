@@ -386,9 +386,6 @@ func (r *Read) outgoing(p Phase) *coord.Version {
 	return &r.best
 }
 
-// Plan implements Machine.
-func (r *Read) Plan() *ReplicaPlan { return &r.ReplicaPlan }
-
 // Responded implements Machine.
 func (r *Read) Responded() bool { return r.stage == readResponded }
 

@@ -95,3 +95,6 @@ func (s *ReplicaPlan) at(level coord.Level) (g groups) {
 	}
 	return g
 }
+
+// Plan implements Machine for the state machines, which embed their plan.
+func (s *ReplicaPlan) Plan() *ReplicaPlan { return s }

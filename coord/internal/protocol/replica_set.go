@@ -50,10 +50,6 @@ func (s ReplicaSet) Survivors(of, rf int) ReplicaSet {
 // Meets reports whether the responses of some targets satisfy a level in a key's current and future replica sets.
 func Meets(sets [2]ReplicaSet, level coord.Level, responding Set) bool {
 	plan := ReplicaPlan{sets: sets}
-	for _, g := range plan.at(level) {
-		if (g.voters & responding).size() < g.need {
-			return false
-		}
-	}
-	return sets[0].members|sets[1].members != 0
+	t := tally{groups: plan.at(level), yes: responding}
+	return t.verdict() == won && sets[0].members|sets[1].members != 0
 }

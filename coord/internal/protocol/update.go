@@ -18,9 +18,6 @@ type Update struct {
 	gated        bool    // gated is set while a round that has its promises must wait for OpenGate.
 }
 
-// Plan implements Machine.
-func (e *Update) Plan() *ReplicaPlan { return &e.ReplicaPlan }
-
 // Prepare sets up a zero Update whose ReplicaPlan is filled in. A request with an idempotency key must be the only
 // request. attempt is used only for such a request.
 func (e *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRequest, attempt coord.AttemptID) {

@@ -228,8 +228,5 @@ func (w *Write) outgoing(p Phase) *coord.Version {
 	return &w.version
 }
 
-// Plan implements Machine.
-func (w *Write) Plan() *ReplicaPlan { return &w.ReplicaPlan }
-
 // Responded implements Machine.
 func (w *Write) Responded() bool { return w.stage == writeResponded }

@@ -90,7 +90,7 @@ func (w *Write) hint(fx *Effects) {
 	if w.stage != writeResponded || w.sends.asked == 0 || failed == 0 {
 		return
 	}
-	if failure := (*coord.WriteError)(nil); errors.As(w.err, &failure) && failure.Outcome == coord.NotApplied {
+	if failure, ok := errors.AsType[*coord.WriteError](w.err); ok && failure.Outcome == coord.NotApplied {
 		return
 	}
 	w.hinted |= failed

@@ -2,6 +2,7 @@ package rebalance
 
 import (
 	"context"
+	"slices"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -12,11 +13,10 @@ import (
 // cleanUpNext removes from one node the keys that have moved away, if CleanupDelay has passed since the last
 // migration. The result reports whether there was such a node.
 func (r *Rebalancer) cleanUpNext(ctx context.Context, v *cluster.View) (bool, error) {
-	if r.cluster.Clock.Wall().Sub(topology.SettledSince(&v.Topology)) < r.options.CleanupDelay {
+	if r.now().Sub(topology.SettledSince(&v.Topology)) < r.options.CleanupDelay {
 		return false, nil
 	}
-	for i := range v.Topology.Nodes {
-		n := &v.Topology.Nodes[i]
+	for _, n := range v.Topology.Nodes {
 		if n.CleanupEpoch == 0 || n.Status == coord.NodeInactive ||
 			v.Peers[n.ID].Unavailable() != nil || v.Peers[n.ID].Lagging() {
 			continue
@@ -34,10 +34,8 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 	if err := p.Unavailable(); err != nil {
 		return err
 	}
-	for after := (*coord.Position)(nil); ; {
-		req := coord.ScanRequest{
-			Epoch: v.Topology.Epoch, Span: ring.Everything(), After: after, Limit: cluster.DropPage,
-		}
+	req := coord.ScanRequest{Epoch: v.Topology.Epoch, Span: ring.Everything(), Limit: cluster.DropPage}
+	for more := true; more; more = req.After != nil {
 		responses, err := cluster.ScanAll(ctx, []*cluster.Peer{p}, cluster.AtLeast(1), req)
 		if err != nil {
 			return err
@@ -53,25 +51,20 @@ func (r *Rebalancer) cleanUp(ctx context.Context, v *cluster.View, id string) er
 			if tenant != nil {
 				v.Place(&where, tenant.Keyspace, item.Position.Token, tenant.ReplicationFactor)
 			}
-			if tenant == nil || !tenant.Unrecorded && !cluster.Contains(where.Peers(), p) {
+			if tenant == nil || !tenant.Unrecorded && !slices.Contains(where.Peers(), p) {
 				drops = append(drops, item)
 			}
 		}
 		if err := v.DropAll(ctx, p, drops); err != nil {
 			return err
 		}
-		if after = page.Next; after == nil {
-			break
-		}
+		req.After = page.Next
 	}
 	// A disk snapshot would still have the removed keys. Raising the disk's counter exposes a node started on one.
 	if err := r.cluster.RaiseGenerations(ctx, []*cluster.Peer{p}); err != nil {
 		return err
 	}
-	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-	defer cancel()
-	return r.cluster.ChangeTopology(bounded, func(t *coord.Topology) (step coord.TopologyStep, err error) {
-		step.Next, err = topology.WithCleaned(t, id, v.Topology.Epoch)
-		return step, err
+	return change(ctx, r.cluster, func(t *coord.Topology) (coord.Topology, error) {
+		return topology.WithCleaned(t, id, v.Topology.Epoch)
 	})
 }

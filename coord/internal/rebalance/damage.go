@@ -61,22 +61,17 @@ func (r *Rebalancer) heal(ctx context.Context, v *cluster.View, p *cluster.Peer)
 	}
 	defer r.notify()
 	return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) {
-		return topology.BeginHealing(t, m, damaged, r.cluster.Clock.Wall().UTC())
+		return topology.BeginHealing(t, m, damaged, r.now())
 	})
 }
 
 // changeAt changes the topology, unless the epoch is no longer the epoch of v.
-func (r *Rebalancer) changeAt(
-	ctx context.Context, v *cluster.View, change func(*coord.Topology) (coord.Topology, error),
-) error {
-	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-	defer cancel()
-	return r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+func (r *Rebalancer) changeAt(ctx context.Context, v *cluster.View, next edit) error {
+	return change(ctx, r.cluster, func(t *coord.Topology) (coord.Topology, error) {
 		if t.Epoch != v.Topology.Epoch {
-			return step, cluster.ErrUnchanged
+			return *t, cluster.ErrUnchanged
 		}
-		step.Next, err = change(t)
-		return step, err
+		return next(t)
 	})
 }
 
@@ -95,18 +90,15 @@ func (r *Rebalancer) supplied(
 	if planned == nil {
 		return errors.Join(err, coord.ErrMigrationConflict)
 	}
-	m := planned.Migration
 	for _, s := range rangeMoves(planned, factors) {
 		sources := slices.DeleteFunc(slices.Clone(s.old), func(p *cluster.Peer) bool {
-			return s.lost(m, p) || !intact(p) || slices.ContainsFunc(p.Damaged(), s.Overlaps)
+			return s.lost(p) || !intact(p) || slices.ContainsFunc(p.Damaged(), s.Overlaps)
 		})
-		enough := (&streaming{m: m, factors: factors}).fences(s)
+		enough := fences(s.m, s)
 		req := coord.ScanRequest{Span: s.Span, Limit: cluster.ScanPage}
 		for more := true; more; more = req.After != nil {
 			responses, failure := cluster.ScanAll(ctx, sources, enough, req)
-			if err := s.fenced(m, factors, func(p *cluster.Peer) bool {
-				return slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == p })
-			}); err != nil {
+			if err := s.fenced(cluster.Among(cluster.Responders(responses))); err != nil {
 				return errors.Join(err, failure)
 			}
 			_, req.After = cluster.MergeScans(responses)
@@ -165,7 +157,7 @@ func (r *Rebalancer) includeDamage(ctx context.Context, v *cluster.View, failure
 }
 
 func blamesDamage(err error) bool {
-	if quorum := (*coord.QuorumError)(nil); errors.As(err, &quorum) {
+	if quorum, ok := errors.AsType[*coord.QuorumError](err); ok {
 		return slices.ContainsFunc(quorum.Replicas, func(r coord.ReplicaError) bool {
 			return errors.Is(r.Err, coord.ErrCorrupt)
 		})

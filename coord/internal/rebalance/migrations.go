@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -121,18 +122,15 @@ func (r *Rebalancer) start(ctx context.Context, v *cluster.View, next *coord.Mig
 // giveUp ensures that the data of a node never counts again, even if the node returns.
 // giveUp fails unless the node is being removed by force.
 func (r *Rebalancer) giveUp(ctx context.Context, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-	defer cancel()
-	return r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
-		step.Next, err = topology.WithLostDisk(t, id)
-		return step, err
+	return change(ctx, r.cluster, func(t *coord.Topology) (coord.Topology, error) {
+		return topology.WithLostDisk(t, id)
 	})
 }
 
 // withWayOut extends the error of a migration that waits for nodes with the command that continues without the nodes.
 func withWayOut(m *coord.Migration, err error) error {
-	if target := (*targetError)(nil); errors.As(err, &target) {
-		way := "coordinator migration cancel " + m.ID
+	way := "coordinator migration cancel " + m.ID
+	if target, ok := errors.AsType[*targetError](err); ok {
 		if m.Kind == coord.MigrationReplace {
 			way = "start " + target.node + " on another machine, with an empty disk"
 		}
@@ -141,7 +139,6 @@ func withWayOut(m *coord.Migration, err error) error {
 	if !errors.Is(err, coord.ErrReplicaUnavailable) && !errors.Is(err, coord.ErrNoQuorum) {
 		return err
 	}
-	way := "coordinator migration cancel " + m.ID
 	switch {
 	case m.Kind == coord.MigrationReplace && blamesDamage(err):
 		return fmt.Errorf("%w; to do without the damaged ranges: coordinator node add -accept-data-loss %s %s",
@@ -161,9 +158,6 @@ func withWayOut(m *coord.Migration, err error) error {
 func (r *Rebalancer) note(id string, err error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.stuck == nil {
-		r.stuck = map[string]string{}
-	}
 	if err == nil {
 		delete(r.stuck, id)
 	} else {
@@ -198,9 +192,9 @@ func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string
 			return coord.TopologyStep{}, err
 		}
 		if reason != "" {
-			step.Next, err = topology.Fail(t, id, reason, r.cluster.Clock.Wall().UTC())
+			step.Next, err = topology.Withdraw(t, id, coord.MigrationFailed, reason, r.now())
 		} else {
-			step.Next, err = topology.Begin(t, id, r.cluster.Clock.Wall().UTC())
+			step.Next, err = topology.Begin(t, id, r.now())
 			if next.Kind == coord.MigrationRemove && !next.Force {
 				step.MostReplicas = t.Members() - 1 // The metadata store checks that no tenant, even a new one, needs more nodes.
 			}
@@ -215,6 +209,9 @@ func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string
 
 // impossible returns why a waiting migration can never begin, or "" if it can.
 func (r *Rebalancer) impossible(ctx context.Context, t *coord.Topology, m *coord.Migration) (string, error) {
+	if (m.Kind == coord.MigrationRemove || m.Kind == coord.MigrationReplace) && t.Node(m.Node) == nil {
+		return fmt.Sprintf("node %q is gone", m.Node), nil
+	}
 	members := t.Members()
 	switch m.Kind {
 	case coord.MigrationResize:
@@ -229,20 +226,13 @@ func (r *Rebalancer) impossible(ctx context.Context, t *coord.Topology, m *coord
 			return "", err
 		}
 	case coord.MigrationRemove:
-		if t.Node(m.Node) == nil {
-			return fmt.Sprintf("node %q is gone", m.Node), nil
-		}
 		factors, err := r.metadata.ReplicationFactors(ctx)
 		if err != nil {
 			return "", err
 		}
-		if len(factors) > 0 && members-1 < factors[len(factors)-1] && !m.Force {
+		if len(factors) > 0 && members-1 < slices.Max(factors) && !m.Force {
 			return fmt.Sprintf("%d nodes would be left, but a tenant has replication factor %d",
-				members-1, factors[len(factors)-1]), nil
-		}
-	case coord.MigrationReplace:
-		if t.Node(m.Node) == nil {
-			return fmt.Sprintf("node %q is gone", m.Node), nil
+				members-1, slices.Max(factors)), nil
 		}
 	}
 	return "", nil
@@ -264,7 +254,7 @@ func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
 		if now == nil || now.ID != v.Migration.ID || now.Attempt != v.Migration.Attempt || t.Epoch != v.Topology.Epoch {
 			return coord.TopologyStep{}, cluster.ErrUnchanged // The migration has ended or restarted meanwhile.
 		}
-		step.Next, step.Resize, err = topology.Finish(t, r.cluster.Clock.Wall().UTC())
+		step.Next, step.Resize, err = topology.Finish(t, r.now())
 		return step, err
 	})
 	if err != nil {

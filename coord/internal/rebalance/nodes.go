@@ -54,7 +54,7 @@ func (r *Rebalancer) RegisterNode(ctx context.Context, n coord.StorageNode) (reg
 func (r *Rebalancer) AddNode(ctx context.Context, n coord.StorageNode) (begun coord.Migration, err error) {
 	t := &r.cluster.View().Topology
 	known := t.Node(n.ID)
-	if known != nil && r.cluster.Catalog().Reader().StoreDown() && known.Address() == n.Address() &&
+	if known != nil && r.cluster.StoreDown() && known.Address() == n.Address() &&
 		cmp.Or(n.Zone, known.Zone) == known.Zone {
 		if who, err := r.cluster.Identify(ctx, n); err == nil && who.UUID == known.UUID {
 			return coord.Migration{}, cmp.Or(topology.CheckDescription(t, *known, who),
@@ -190,7 +190,7 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 			m.AcceptLoss = true
 			step.Next, err = topology.BeginHealing(t, m, damaged, m.CreatedAt)
 		} else {
-			step.Next, err = topology.AcceptLostDisks(t, id, r.cluster.Clock.Wall().UTC())
+			step.Next, err = topology.AcceptLostDisks(t, id, r.now())
 		}
 		if err != nil {
 			return step, err
@@ -232,10 +232,9 @@ func (r *Rebalancer) join(
 }
 
 func (r *Rebalancer) newMigration(kind coord.MigrationKind, node string) coord.Migration {
-	return coord.Migration{ID: newMigrationID(), Kind: kind, Node: node, CreatedAt: r.cluster.Clock.Wall().UTC()}
+	id := "migration-" + strings.ToLower(rand.Text()[:12])
+	return coord.Migration{ID: id, Kind: kind, Node: node, CreatedAt: r.now()}
 }
-
-func newMigrationID() string { return "migration-" + strings.ToLower(rand.Text()[:12]) }
 
 // RemoveNode starts to remove a member. The returned migration copies the member's ranges to the new replicas.
 // The forced removal of a node that is still being added cancels that migration, and returns it.
@@ -250,7 +249,7 @@ func (r *Rebalancer) RemoveNode(ctx context.Context, id string, how coord.Remova
 			switch {
 			case m.Kind == coord.MigrationAdd && how.Force:
 				begun = *m
-				step.Next, err = topology.Cancel(t, m.ID, r.cluster.Clock.Wall().UTC())
+				step.Next, err = topology.Cancel(t, m.ID, r.now())
 				return step, err
 			case !m.Force && (m.Kind != coord.MigrationRemove || !how.AcceptLoss):
 				next := "first run: coordinator migration cancel " + m.ID
@@ -290,7 +289,7 @@ func (r *Rebalancer) queueRemoval(
 	t *coord.Topology, m coord.Migration, factors []int,
 ) (next coord.Topology, err error) {
 	if len(factors) > 0 {
-		left, most, least := t.Members()-1, factors[len(factors)-1], factors[0]
+		left, most, least := t.Members()-1, slices.Max(factors), factors[0]
 		switch {
 		case left < most && !m.Force:
 			return next, fmt.Errorf("%w: %d nodes would be left, but a tenant has replication factor %d",
@@ -322,12 +321,7 @@ func rebuildable(
 	if planned == nil {
 		return err
 	}
-	for _, s := range rangeMoves(planned, factors) {
-		if err := s.fenced(planned.Migration, factors, usable); err != nil {
-			return err
-		}
-	}
-	return nil
+	return allFenced(rangeMoves(planned, factors), usable)
 }
 
 // plannedView returns the View in which a migration that is queued in t has begun. The result is nil while another

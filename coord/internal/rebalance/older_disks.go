@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -23,7 +22,7 @@ func (r *Rebalancer) watchDisks(ctx context.Context) {
 func (r *Rebalancer) tendDisks(ctx context.Context) error {
 	err := r.ready.dropReturned(ctx)
 	v := r.cluster.View()
-	err = errors.Join(err, r.cluster.RaiseDueGenerations(ctx, slices.Collect(maps.Values(v.Peers))))
+	err = errors.Join(err, r.cluster.RaiseDueGenerations(ctx, v.AllPeers()))
 	if v.Migration == nil { // Nodes that run on an outdated copy of their disks are rebuilt only between migrations.
 		err = errors.Join(err, r.replaceOlder(ctx, v))
 	}
@@ -88,13 +87,14 @@ func (r *Rebalancer) replaceOlder(ctx context.Context, v *cluster.View) error {
 // under a new UUID. If the node has a pending migration to join or leave, queueOlder only marks that one as failed.
 func queueOlder(t *coord.Topology, m coord.Migration, p *cluster.Peer, uuid string) (coord.Topology, error) {
 	n, older := t.Node(m.Node), p.Disk.Older.Load()
-	other := topology.Unfinished(t, func(u *coord.Migration) bool { return u.Node == m.Node })
+	other := topology.Unfinished(t, topology.Of(m.Node))
 	switch {
 	case older == nil || n == nil || n.UUID != p.Node.UUID:
 		// No rebuild is queued if the disk is no longer outdated, or the node was removed or has another disk by now.
 		return *t, cluster.ErrUnchanged
 	case other != nil && other.Status == coord.MigrationPending && !topology.Rebuilds(other):
-		return topology.Fail(t, other.ID, "the disk of the node is an older copy; try again", m.CreatedAt)
+		return topology.Withdraw(t, other.ID, coord.MigrationFailed,
+			"the disk of the node is an older copy; try again", m.CreatedAt)
 	case other != nil:
 		return *t, cluster.ErrUnchanged
 	}
@@ -156,7 +156,7 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 			if m == nil {
 				return step, cluster.ErrUnchanged
 			}
-			step.Next, err = topology.Cancel(t, m.ID, r.cluster.Clock.Wall().UTC())
+			step.Next, err = topology.Cancel(t, m.ID, r.now())
 			return step, err
 		}); err != nil {
 			return nil, err

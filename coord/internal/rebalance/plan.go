@@ -35,7 +35,7 @@ func (r *Rebalancer) Plan(ctx context.Context, req coord.PlanRequest) (coord.Pla
 	}
 	p := planning{
 		r: r, v: v, factors: factors, m: next.Current(), after: after, nodes: map[string]*coord.PlanNode{},
-		moves: map[[2]string]*coord.PlanMove{},
+		moves: map[coord.PlanMove]*coord.PlanMove{},
 	}
 	for _, r := range []*ring.Ring{v.Ring, after} {
 		for _, n := range r.Nodes() {
@@ -89,12 +89,12 @@ type planning struct {
 	after   *ring.Ring
 	made    coord.Plan
 	nodes   map[string]*coord.PlanNode
-	moves   map[[2]string]*coord.PlanMove
-	size    map[*cluster.Peer]float64 // size is each node's average number of bytes per key.
+	moves   map[coord.PlanMove]*coord.PlanMove // The keys of moves have only From and To.
+	size    map[*cluster.Peer]float64          // size is each node's average number of bytes per key.
 }
 
 func (p *planning) run(ctx context.Context) error {
-	most := p.factors[len(p.factors)-1]
+	most := slices.Max(p.factors)
 	p.size = map[*cluster.Peer]float64{}
 	described, errs := cluster.AskEnough(ctx, p.v.Members, cluster.AtLeast(1), protocol.MaintenanceStragglerWait,
 		func(ctx context.Context, peer *cluster.Peer) (coord.NodeDescription, error) {
@@ -124,9 +124,9 @@ func (p *planning) run(ctx context.Context) error {
 func (p *planning) weigh(
 	ctx context.Context, r *ring.Range, replicas []*cluster.Peer, responded map[*cluster.Peer]coord.SpanChecksums,
 ) error {
-	old, next := p.v.Ring.Nodes(), p.after.Nodes()
-	for _, n := range r.Old {
-		p.nodes[old[n].ID].ShareBefore += r.Share() / float64(len(r.Old))
+	next := p.after.Nodes()
+	for _, peer := range replicas {
+		p.nodes[peer.Node.ID].ShareBefore += r.Share() / float64(len(r.Old))
 	}
 	for _, n := range r.New {
 		p.nodes[next[n].ID].ShareAfter += r.Share() / float64(len(r.New))
@@ -141,19 +141,15 @@ func (p *planning) weigh(
 		}
 		rf := tenant.ReplicationFactor
 		keys, _ := cluster.CompareChecksums(responded, replicas, keyspace)
-		before := r.Old[:min(rf, len(r.Old))]
 		var size float64
-		for _, n := range before {
-			p.nodes[old[n].ID].KeysBefore += keys
-			size = max(size, p.size[p.v.Members[n]])
+		for _, peer := range cluster.First(replicas, rf) {
+			p.nodes[peer.Node.ID].KeysBefore += keys
+			size = max(size, p.size[peer])
 		}
 		for _, n := range r.New[:min(rf, len(r.New))] {
-			id := next[n].ID
-			p.nodes[id].KeysAfter += keys
-			if slices.ContainsFunc(before, func(n uint32) bool { return old[n].ID == id }) {
-				continue
-			}
-			m := p.move(p.source(old, before), id)
+			p.nodes[next[n].ID].KeysAfter += keys
+		}
+		for _, m := range p.movesOf(r, replicas, rf) {
 			m.Keys += keys
 			m.Bytes += int64(size * float64(keys))
 		}
@@ -161,12 +157,8 @@ func (p *planning) weigh(
 	// A range that changes replicas counts as moved even if the range has no keys.
 	moves := map[*coord.PlanMove]bool{}
 	for _, rf := range p.factors {
-		before := r.Old[:min(rf, len(r.Old))]
-		for _, n := range r.New[:min(rf, len(r.New))] {
-			id := next[n].ID
-			if !slices.ContainsFunc(before, func(n uint32) bool { return old[n].ID == id }) {
-				moves[p.move(p.source(old, before), id)] = true
-			}
+		for _, m := range p.movesOf(r, replicas, rf) {
+			moves[m] = true
 		}
 	}
 	for m := range moves {
@@ -176,24 +168,6 @@ func (p *planning) weigh(
 		p.made.Ranges++
 	}
 	return nil
-}
-
-// source returns the id of the node that a range's keys are copied from: the first replica that is not lost.
-func (p *planning) source(nodes []ring.Node, at []uint32) string {
-	for _, n := range at {
-		if !topology.Lost(p.m, nodes[n].ID) {
-			return nodes[n].ID
-		}
-	}
-	return nodes[at[0]].ID
-}
-
-func (p *planning) move(from, to string) *coord.PlanMove {
-	k := [2]string{from, to}
-	if p.moves[k] == nil {
-		p.moves[k] = &coord.PlanMove{From: from, To: to}
-	}
-	return p.moves[k]
 }
 
 func (p *planning) plan() coord.Plan {
@@ -210,4 +184,19 @@ func (p *planning) plan() coord.Plan {
 	}
 	slices.SortFunc(p.made.Nodes, func(a, b coord.PlanNode) int { return cmp.Compare(a.ID, b.ID) })
 	return p.made
+}
+
+// movesOf returns the moves to the nodes that gain a range at a replication factor. Their source is the first of the
+// old replicas that is not lost, or else the first.
+func (p *planning) movesOf(r *ring.Range, replicas []*cluster.Peer, rf int) (moves []*coord.PlanMove) {
+	old := nodeNames(cluster.First(replicas, rf))
+	surviving := slices.IndexFunc(old, func(id string) bool { return !topology.Lost(p.m, id) })
+	for _, n := range r.New[:min(rf, len(r.New))] {
+		move := coord.PlanMove{From: old[max(surviving, 0)], To: p.after.Nodes()[n].ID}
+		if !slices.Contains(old, move.To) {
+			p.moves[move] = cmp.Or(p.moves[move], &move)
+			moves = append(moves, p.moves[move])
+		}
+	}
+	return moves
 }

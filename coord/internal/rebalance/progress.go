@@ -47,7 +47,7 @@ func (r *Rebalancer) saveProgress(ctx context.Context, m *coord.Migration, p *co
 // ErrMigrationConflict if the migration has ended or cannot be cancelled.
 func (r *Rebalancer) CancelMigration(ctx context.Context, id string) error {
 	err := r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
-		step.Next, err = topology.Cancel(t, id, r.cluster.Clock.Wall().UTC())
+		step.Next, err = topology.Cancel(t, id, r.now())
 		return step, err
 	})
 	if err != nil {
@@ -75,7 +75,7 @@ func (r *Rebalancer) RunningMigration() (m coord.MigrationState, ok bool) {
 
 // Losses returns the recent replacements of disks by which tenants have lost keys, without I/O.
 func (r *Rebalancer) Losses() []coord.Loss {
-	return topology.Losses(&r.cluster.View().Topology, r.cluster.Catalog().KnownTenants, r.cluster.Clock.Wall())
+	return topology.Losses(&r.cluster.View().Topology, r.cluster.Catalog().KnownTenants, r.now())
 }
 
 // Migration returns a migration with its progress, or ErrMigrationNotFound.
@@ -111,7 +111,7 @@ func (r *Rebalancer) stateOf(ctx context.Context, m *coord.Migration) (coord.Mig
 	if err != nil {
 		return coord.MigrationState{}, err
 	}
-	s := coord.MigrationState{Migration: *m, MigrationProgress: p}
+	s := coord.MigrationState{Migration: *m, MigrationProgress: p, Ends: m.EndedAt}
 	s.Total = max(s.Total, s.Keys)
 	if m.EndedAt.IsZero() {
 		s.Waiting = r.waiting(m.ID)
@@ -119,11 +119,8 @@ func (r *Rebalancer) stateOf(ctx context.Context, m *coord.Migration) (coord.Mig
 	switch m.Status {
 	case coord.MigrationCompleted:
 		s.Part, s.Total = 1, s.Keys
-		s.Ends = m.EndedAt
-	case coord.MigrationFailed, coord.MigrationCancelled:
-		s.Ends = m.EndedAt
 	case coord.MigrationInProgress:
-		if elapsed := r.cluster.Clock.Wall().Sub(m.StartedAt); s.Part > 0 && elapsed > 0 {
+		if elapsed := r.now().Sub(m.StartedAt); s.Part > 0 && elapsed > 0 {
 			s.Ends = m.StartedAt.Add(time.Duration(float64(elapsed) / s.Part))
 		}
 	}

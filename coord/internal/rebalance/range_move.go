@@ -1,7 +1,6 @@
 package rebalance
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -14,6 +13,8 @@ import (
 
 // rangeMove is a span of tokens whose replicas are changed by a topology change.
 type rangeMove struct {
+	m       *coord.Migration
+	factors []int // factors are the replication factors before the change.
 	ring.Span
 	// old and new are the replicas for the highest replication factor in use, in the ring's order.
 	old, new []*cluster.Peer
@@ -33,7 +34,7 @@ func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 	if len(members) == 0 {
 		return nil
 	}
-	most := factors[len(factors)-1]
+	most := slices.Max(factors)
 	from, to := most, most
 	if m.Kind == coord.MigrationResize {
 		from, to = m.From, m.To
@@ -41,9 +42,8 @@ func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 	var moved []rangeMove
 	for _, r := range ring.Ranges(v.Ring, from, next, to) {
 		for _, span := range splitAtDamage(r.Span, m) {
-			s := rangeMove{span, cluster.Pick(v.Members, r.Old), cluster.Pick(members, r.New)}
-			if m.Kind == coord.MigrationResize ||
-				slices.ContainsFunc(factors, func(rf int) bool { return s.moves(rf, m) }) {
+			s := rangeMove{m, factors, span, cluster.Pick(v.Members, r.Old), cluster.Pick(members, r.New)}
+			if m.Kind == coord.MigrationResize || slices.ContainsFunc(factors, s.moves) {
 				moved = append(moved, s)
 			}
 		}
@@ -52,47 +52,39 @@ func rangeMoves(v *cluster.View, factors []int) []rangeMove {
 }
 
 // lost reports whether a migration treats p's data in the span as lost.
-func (s *rangeMove) lost(m *coord.Migration, p *cluster.Peer) bool {
-	return topology.LostAt(m, p.Node.ID, s.First)
+func (s *rangeMove) lost(p *cluster.Peer) bool {
+	return topology.LostAt(s.m, p.Node.ID, s.First)
 }
 
 // moves reports whether the keys of a tenant with rf replicas move.
-func (s *rangeMove) moves(rf int, m *coord.Migration) bool {
+func (s *rangeMove) moves(rf int) bool {
 	old, new := cluster.First(s.old, rf), cluster.First(s.new, rf)
-	if len(old) != len(new) {
-		return true
-	}
-	for _, p := range old {
-		if s.lost(m, p) || !cluster.Contains(new, p) {
-			return true
-		}
-	}
-	return false
+	return len(old) != len(new) || cluster.Common(old, new) < len(old) || slices.ContainsFunc(old, s.lost)
 }
 
 // asked returns all nodes that may hold data of the span.
-func (s *rangeMove) asked(m *coord.Migration) []*cluster.Peer {
+func (s *rangeMove) asked() []*cluster.Peer {
 	var all []*cluster.Peer
-	for _, p := range append(slices.Clone(s.old), s.new...) {
-		if !cluster.Contains(all, p) && (!s.lost(m, p) || cluster.Contains(s.new, p)) {
+	for _, p := range s.old {
+		if !s.lost(p) || slices.Contains(s.new, p) {
 			all = append(all, p)
 		}
 	}
-	return all
+	return cluster.Union(all, s.new)
 }
 
 // fenced returns an error unless every quorum of the old replicas includes a node that responded to a scan at the
 // migration's epoch. A scanned node rejects older epochs from then on. So the responses contain every write that
 // was acknowledged at an older epoch, and no further write can be acknowledged at an older epoch.
-// factors are the replication factors in use.
-func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cluster.Peer) bool) error {
+func (s *rangeMove) fenced(responded func(*cluster.Peer) bool) error {
+	m, factors := s.m, s.factors
 	if m.Kind == coord.MigrationResize {
 		factors = []int{m.From}
 	}
 	for _, rf := range factors {
 		old, have, left := cluster.First(s.old, rf), 0, 0
 		for _, p := range old {
-			if !s.lost(m, p) {
+			if !s.lost(p) {
 				left++
 			}
 		}
@@ -104,7 +96,7 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 			need = min(need, left) // The copy needs no more old replicas than have survived, even if that is none.
 		}
 		for _, p := range old {
-			if !s.lost(m, p) && responded(p) {
+			if !s.lost(p) && responded(p) {
 				have++
 			}
 		}
@@ -116,20 +108,12 @@ func (s *rangeMove) fenced(m *coord.Migration, factors []int, responded func(*cl
 	return nil
 }
 
-func nodeNames(peers []*cluster.Peer) []string {
-	names := make([]string, len(peers))
-	for i, p := range peers {
-		names[i] = p.Node.ID
-	}
-	return names
-}
-
 // share returns the fraction of the ring that the spans cover, up to a position, or in total if upTo is nil.
 func share(moves []rangeMove, upTo *coord.Position) (part float64) {
 	for i := range moves {
 		s := moves[i].Span
 		if upTo != nil {
-			if cmp.Compare(upTo.Token, s.First) <= 0 {
+			if upTo.Token <= s.First {
 				break
 			}
 			s.Last = min(s.Last, upTo.Token)
@@ -137,4 +121,21 @@ func share(moves []rangeMove, upTo *coord.Position) (part float64) {
 		part += s.Share()
 	}
 	return part
+}
+
+// allFenced returns the first error of rangeMove.fenced.
+func allFenced(moves []rangeMove, responded func(*cluster.Peer) bool) error {
+	for _, s := range moves {
+		if err := s.fenced(responded); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func nodeNames(peers []*cluster.Peer) (names []string) {
+	for _, p := range peers {
+		names = append(names, p.Node.ID)
+	}
+	return names
 }

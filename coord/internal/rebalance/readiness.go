@@ -132,14 +132,11 @@ func (r readiness) dropObsolete(ctx context.Context) error {
 
 // drop cancels a replacement, unless it has begun or has got another disk meanwhile.
 func (r readiness) drop(ctx context.Context, m *coord.Migration) error {
-	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
-	defer cancel()
-	return r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+	return change(ctx, r.cluster, func(t *coord.Topology) (coord.Topology, error) {
 		if now := t.WaitingReplacement(m.Node); now == nil || now.ID != m.ID || *now.Joining != *m.Joining {
-			return step, cluster.ErrUnchanged
+			return *t, cluster.ErrUnchanged
 		}
-		step.Next, err = topology.Cancel(t, m.ID, r.cluster.Clock.Wall().UTC())
-		return step, err
+		return topology.Cancel(t, m.ID, r.cluster.Clock.Wall().UTC())
 	})
 }
 

@@ -51,27 +51,33 @@ type Rebalancer struct {
 func New(c *cluster.Cluster, x *kv.Executor, metadata Metadata, options Options) *Rebalancer {
 	return &Rebalancer{
 		options: options, cluster: c, kv: x, metadata: metadata,
-		ready: readiness{c, metadata}, wake: make(chan struct{}, 1),
+		ready: readiness{c, metadata}, wake: make(chan struct{}, 1), stuck: map[string]string{},
 	}
 }
 
 // Run runs the queued migrations, and rebuilds disks that are corrupt or were restored from an outdated copy, until
 // ctx ends. One coordinator is enough, but several may safely run at once.
 func (r *Rebalancer) Run(ctx context.Context) {
-	var disks sync.WaitGroup
-	disks.Go(func() { r.watchDisks(ctx) })
-	disks.Go(func() { r.healAll(ctx) })
-	r.migrate(ctx)
-	disks.Wait()
+	cluster.RunAll(ctx, r.watchDisks, r.healAll, r.migrate)
 }
 
-// Stats counts what a Rebalancer has copied since the start.
-type Stats struct {
-	Keys  int64
-	Bytes int64 // Bytes is the size of the copied values.
+// FillStats sets the fields of s that describe migrations.
+func (r *Rebalancer) FillStats(s *coord.MaintenanceStats) {
+	s.KeysCopied, s.BytesCopied = r.keys.Load(), r.bytes.Load()
 }
 
-// Stats returns the totals.
-func (r *Rebalancer) Stats() Stats {
-	return Stats{Keys: r.keys.Load(), Bytes: r.bytes.Load()}
+// now returns the cluster's time in the form that the topology stores.
+func (r *Rebalancer) now() time.Time { return r.cluster.Clock.Wall().UTC() }
+
+// edit computes the next version of a topology, like the callback of cluster.Cluster.ChangeTopology.
+type edit func(*coord.Topology) (coord.Topology, error)
+
+// change stores an edit of background work, within cluster.BackgroundTimeout.
+func change(ctx context.Context, c *cluster.Cluster, next edit) error {
+	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	return c.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		step.Next, err = next(t)
+		return step, err
+	})
 }

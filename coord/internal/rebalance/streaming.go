@@ -121,11 +121,8 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		Limit: cluster.ScanPage, ValueBytes: cluster.ScanValueBytes,
 	}
 	offerer := cluster.NewOfferer(cp.v, s.new)
-	responses, failure := cluster.ScanAll(ctx, s.asked(cp.m), cp.fences(*s), req)
-	responded := func(p *cluster.Peer) bool {
-		return slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == p })
-	}
-	if err := s.fenced(cp.m, cp.factors, responded); err != nil {
+	responses, failure := cluster.ScanAll(ctx, s.asked(), fences(cp.m, *s), req)
+	if err := s.fenced(cluster.Among(cluster.Responders(responses))); err != nil {
 		return nil, errors.Join(err, failure)
 	}
 	found, next := cluster.MergeScans(responses)
@@ -203,7 +200,7 @@ func (cp *streaming) noteOwed(owed map[*cluster.Peer][]*cluster.FoundKey, k *clu
 	}
 	for _, p := range at.Pending[:at.PendingCount] {
 		gains := !at.IsCurrent(p) || topology.LostAt(cp.m, p.Node.ID, k.Token)
-		if gains && cluster.Contains(cp.targets, p) && !cluster.Contains(k.Holders, p) {
+		if gains && slices.Contains(cp.targets, p) && !slices.Contains(k.Holders, p) {
 			owed[p] = append(owed[p], k)
 		}
 	}
@@ -219,7 +216,7 @@ func (cp *streaming) inWindows(
 	copyKeys func(from, to int) (copied int, bytes int64, err error),
 ) error {
 	for from := 0; from < keys; {
-		to, started := min(from+scale*cp.window, keys), cp.r.cluster.Clock.Now()
+		to, started := min(from+scale*cp.window, keys), time.Now()
 		copied, bytes, err := copyKeys(from, to)
 		if err != nil {
 			return err
@@ -227,7 +224,7 @@ func (cp *streaming) inWindows(
 		cp.Bytes += bytes
 		cp.r.keys.Add(int64(copied))
 		cp.r.bytes.Add(bytes)
-		cp.adapt(time.Duration(cp.r.cluster.Clock.Now()-started), s)
+		cp.adapt(time.Since(started), s)
 		if err := cluster.Spend(ctx, cp.throttle, bytes); err != nil {
 			return err
 		}
@@ -238,12 +235,9 @@ func (cp *streaming) inWindows(
 
 // fences returns an Enough that is satisfied once the responses intersect every old quorum of each span. A migration
 // that accepts data loss waits for all nodes instead, because a slow node may have the last copy of a key.
-func (cp *streaming) fences(moves ...rangeMove) cluster.Enough {
+func fences(m *coord.Migration, moves ...rangeMove) cluster.Enough {
 	return func(peers []*cluster.Peer) bool {
-		responded := func(p *cluster.Peer) bool { return cluster.Contains(peers, p) }
-		return !cp.m.AcceptLoss && !slices.ContainsFunc(moves, func(s rangeMove) bool {
-			return s.fenced(cp.m, cp.factors, responded) != nil
-		})
+		return !m.AcceptLoss && allFenced(moves, cluster.Among(peers)) == nil
 	}
 }
 
@@ -272,13 +266,11 @@ func (cp *streaming) checkpoint(ctx context.Context, last bool) error {
 // count estimates the number of keys to examine, or returns 0 if a node does not respond.
 func (cp *streaming) count(ctx context.Context, moves []rangeMove) (keys int64) {
 	var replicaRanges []cluster.ReplicaRange
-	for i := range moves {
-		for _, p := range moves[i].asked(cp.m) {
+	for _, s := range moves {
+		for _, p := range s.asked() {
 			// Keys are counted on one responsive node that still has its data: a replaced disk would report too few.
-			if p.Unavailable() == nil && !p.Lagging() && !moves[i].lost(cp.m, p) {
-				replicaRanges = append(replicaRanges, cluster.ReplicaRange{
-					Span: moves[i].Span, Replicas: []*cluster.Peer{p},
-				})
+			if p.Unavailable() == nil && !p.Lagging() && !s.lost(p) {
+				replicaRanges = append(replicaRanges, cluster.ReplicaRange{Span: s.Span, Replicas: []*cluster.Peer{p}})
 				break
 			}
 		}

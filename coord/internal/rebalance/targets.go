@@ -42,8 +42,8 @@ func targets(v *cluster.View, moves []rangeMove, factors []int) (all []*cluster.
 	for _, s := range moves {
 		for _, rf := range factors {
 			for _, p := range cluster.First(s.new, rf) {
-				gains := s.lost(m, p) || !cluster.Contains(cluster.First(s.old, rf), p)
-				if gains && !cluster.Contains(all, p) {
+				gains := s.lost(p) || !slices.Contains(cluster.First(s.old, rf), p)
+				if gains && !slices.Contains(all, p) {
 					all = append(all, p)
 				}
 			}
@@ -56,8 +56,8 @@ func targets(v *cluster.View, moves []rangeMove, factors []int) (all []*cluster.
 // If the migration waited for that node, neither would ever end.
 func rebuiltLater(v *cluster.View, p *cluster.Peer) bool {
 	t, id := &v.Topology, p.Node.ID
-	removal := topology.Unfinished(t, func(m *coord.Migration) bool { return m.Node == id && m.Force })
-	return removal != nil || t.WaitingReplacement(id) != nil || p.Disk.Fault() != nil || p.Damaged() != nil
+	return topology.RemovedByForce(t, id) || t.WaitingReplacement(id) != nil ||
+		p.Disk.Fault() != nil || p.Damaged() != nil
 }
 
 // checkTargets returns a *targetError unless all peers respond, and their disks are registered.

@@ -37,8 +37,7 @@ func (p *comparison) compare(ctx context.Context, batch []cluster.ReplicaRange) 
 		p.progress.Compared++
 		p.r.compared.Add(1)
 		if len(responded) < len(s.Replicas) {
-			p.progress.Skipped++
-			p.r.skipped.Add(1)
+			p.skip()
 		}
 		for _, keyspace := range cluster.KeyspacesOf(responded) {
 			tenant, err := p.r.cluster.Tenants.OfKeyspace(ctx, p.v, keyspace)
@@ -109,14 +108,11 @@ func (p *comparison) reconcile(ctx context.Context, s cluster.ReplicaRange, t *c
 	for {
 		offerer := cluster.NewOfferer(p.v, s.Replicas)
 		responses, failure := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req)
-		for _, replica := range s.Replicas {
-			if !slices.ContainsFunc(responses, func(a cluster.ScanResponse) bool { return a.Peer == replica }) {
-				p.silent[replica] = true
-			}
+		for _, replica := range cluster.Without(s.Replicas, cluster.Responders(responses)) {
+			p.silent[replica] = true
 		}
 		if len(responses) < 2 {
-			p.progress.Skipped++
-			p.r.skipped.Add(1)
+			p.skip()
 			return ctx.Err()
 		}
 		if errors.As(failure, new(*coord.StaleRingError)) {
@@ -184,14 +180,13 @@ func (p *comparison) repairKeys(
 			repaired++
 		}
 		for _, replica := range replicas {
-			if (k.Transfer.Stale || !k.Transfer.Complete) && !cluster.Contains(stale[i].Holders, replica) {
+			if (k.Transfer.Stale || !k.Transfer.Complete) && !slices.Contains(stale[i].Holders, replica) {
 				p.silent[replica], missed = true, true
 			}
 		}
 	}
 	if missed {
-		p.progress.Skipped++
-		p.r.skipped.Add(1)
+		p.skip()
 	}
 	return p.count(ctx, repaired, bytes)
 }
@@ -201,6 +196,11 @@ func (p *comparison) count(ctx context.Context, repaired, bytes int64) error {
 	p.progress.Keys += repaired
 	p.progress.Bytes += bytes
 	p.r.repaired.Add(repaired)
-	p.r.bytes.Add(bytes)
 	return cluster.Spend(ctx, p.throttle, bytes)
+}
+
+// skip counts a span that could not be compared or repaired completely.
+func (p *comparison) skip() {
+	p.progress.Skipped++
+	p.r.skipped.Add(1)
 }

@@ -21,7 +21,7 @@ func dirtySpan(r uint16) ring.Span {
 // repairDirty repairs the ranges in which nodes have missed writes. A node's range is marked as clean only if that node
 // has taken part in the comparison. The ranges are in the metadata store, so in an outage the rounds must suffice.
 func (r *Repairer) repairDirty(ctx context.Context) error {
-	if r.cluster.View().Migration != nil || r.cluster.Catalog().Reader().StoreDown() {
+	if r.cluster.View().Migration != nil || r.cluster.StoreDown() {
 		return nil
 	}
 	var failures error

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/handoff"
 	"github.com/pairdb/coordinator/coord/internal/kv"
@@ -35,7 +37,6 @@ type Repairer struct {
 	differed atomic.Int64
 	skipped  atomic.Int64
 	repaired atomic.Int64
-	bytes    atomic.Int64
 	rounds   atomic.Int64
 }
 
@@ -48,7 +49,7 @@ func New(c *cluster.Cluster, x *kv.Executor, options Options) *Repairer {
 func (r *Repairer) Stats() coord.RepairStats {
 	return coord.RepairStats{
 		Compared: r.compared.Load(), Differed: r.differed.Load(), Skipped: r.skipped.Load(),
-		Repaired: r.repaired.Load(), Bytes: r.bytes.Load(), Rounds: r.rounds.Load(),
+		Repaired: r.repaired.Load(), Rounds: r.rounds.Load(),
 	}
 }
 
@@ -85,14 +86,7 @@ func (r *Repairer) Run(ctx context.Context) {
 // rest waits, and meanwhile repairs the dirty ranges.
 func (r *Repairer) rest(ctx context.Context, wait time.Duration) {
 	deadline := time.Now().Add(max(wait, 100*time.Millisecond))
-	for time.Now().Before(deadline) {
-		timer := time.NewTimer(min(time.Until(deadline), 5*time.Second))
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return
-		case <-timer.C:
-		}
+	for time.Now().Before(deadline) && backoff.Sleep(ctx, min(time.Until(deadline), 5*time.Second)) {
 		r.cluster.Report(ctx, "repair dirty ranges", r.repairDirty(ctx))
 	}
 }
@@ -131,7 +125,7 @@ func (r *Repairer) round(
 	if err != nil || len(factors) == 0 {
 		return nil, err
 	}
-	all := v.ReplicaRanges(req.Span, factors[len(factors)-1])
+	all := v.ReplicaRanges(req.Span, slices.Max(factors))
 	progress.Spans = int64(len(all))
 	pass := newComparison(r, v, progress)
 	pass.throttle = cluster.NewThrottle(r.options.CopyRate)
@@ -143,8 +137,8 @@ func (r *Repairer) round(
 		pass.keyspace = t.Keyspace
 	}
 	began := time.Now()
-	for done := 0; done < len(all); {
-		batch := all[done:min(done+cluster.ChecksumBatch, len(all))]
+	done := 0
+	for batch := range slices.Chunk(all, cluster.ChecksumBatch) {
 		if err := pass.compare(ctx, batch); err != nil {
 			return nil, err
 		}

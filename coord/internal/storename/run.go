@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/topology"
 )
@@ -43,11 +44,8 @@ func (s *Selector) Run(ctx context.Context) {
 				s.cluster.Report(ctx, "record the idempotency store", err)
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !backoff.Wait(ctx, checkInterval, v.Superseded()) {
 			return
-		case <-v.Superseded():
-		case <-time.After(checkInterval):
 		}
 	}
 }

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -9,18 +10,15 @@ import (
 
 // NeedsCleanup reports whether any member may still hold keys that belong to other nodes.
 func NeedsCleanup(t *coord.Topology) bool {
-	for i := range t.Nodes {
-		if t.Nodes[i].CleanupEpoch != 0 && t.Nodes[i].Status != coord.NodeInactive {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(t.Nodes, func(n coord.StorageNode) bool {
+		return n.CleanupEpoch != 0 && n.Status != coord.NodeInactive
+	})
 }
 
 // SettledSince returns when the last migration ended.
 func SettledSince(t *coord.Topology) (at time.Time) {
-	for i := range t.Migrations {
-		if m := &t.Migrations[i]; m.EndedAt.After(at) {
+	for _, m := range t.Migrations {
+		if m.EndedAt.After(at) {
 			at = m.EndedAt
 		}
 	}
@@ -63,10 +61,10 @@ func WithCleaned(t *coord.Topology, id string, epoch uint64) (coord.Topology, er
 	return WithNode(t, cleaned), nil
 }
 
-// markForCleanup records that members may hold keys that belong to other nodes. The function "which" selects them.
-func markForCleanup(t *coord.Topology, which func(*coord.StorageNode) bool) {
+// markForCleanup records that the members, except the named one if any, may hold keys that belong to other nodes.
+func markForCleanup(t *coord.Topology, except string) {
 	for i := range t.Nodes {
-		if n := &t.Nodes[i]; which(n) && n.Status != coord.NodeInactive {
+		if n := &t.Nodes[i]; n.ID != except && n.Status != coord.NodeInactive {
 			n.CleanupEpoch = t.Epoch
 		}
 	}

@@ -101,22 +101,21 @@ func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, er
 	var resize *coord.Resize
 	switch m.Kind {
 	case coord.MigrationAdd:
-		n := next.Node(m.Node)
-		n.Status = coord.NodeActive
-		markForCleanup(&next, func(n *coord.StorageNode) bool { return n.ID != m.Node })
+		next.Node(m.Node).Status = coord.NodeActive
+		markForCleanup(&next, m.Node)
 	case coord.MigrationReplace:
 	case coord.MigrationZones:
 		for i := range next.Nodes {
 			next.Nodes[i].PlacedZone = m.Zones[next.Nodes[i].ID]
 		}
-		markForCleanup(&next, func(*coord.StorageNode) bool { return true })
+		markForCleanup(&next, "")
 	case coord.MigrationRemove:
 		dropNode(&next, m.Node)
 	case coord.MigrationResize:
 		resize = &coord.Resize{Tenant: m.Tenant, Keyspace: m.Keyspace, ReplicationFactor: m.To}
 		next.TenantsEpoch = next.Epoch
 		if m.To < m.From {
-			markForCleanup(&next, func(*coord.StorageNode) bool { return true })
+			markForCleanup(&next, "")
 		}
 	}
 	for _, id := range m.AlsoLost {
@@ -139,14 +138,7 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 		return coord.Topology{}, fmt.Errorf("%w: migration %s was forced and cannot be cancelled",
 			coord.ErrMigrationConflict, id)
 	case m.Status == coord.MigrationPending && !Lost(t.Current(), m.Node):
-		next := NextVersion(t)
-		m := next.Migration(id)
-		m.Status, m.EndedAt = coord.MigrationCancelled, now
-		if m.Kind == coord.MigrationAdd {
-			dropNode(&next, m.Node)
-		}
-		forgetEndedMigrations(&next)
-		return next, nil
+		return Withdraw(t, id, coord.MigrationCancelled, "", now)
 	case !m.EndedAt.IsZero():
 		return coord.Topology{}, fmt.Errorf("%w: migration %s has ended (%s)", coord.ErrMigrationConflict, id, m.Status)
 	case Rebuilds(m):
@@ -162,13 +154,13 @@ func Cancel(t *coord.Topology, id string, now time.Time) (coord.Topology, error)
 		dropNode(&next, ended.Node)
 	case coord.MigrationRemove:
 		next.Node(ended.Node).Status = coord.NodeActive
-		markForCleanup(&next, func(n *coord.StorageNode) bool { return n.ID != ended.Node })
+		markForCleanup(&next, ended.Node)
 	case coord.MigrationZones:
-		markForCleanup(&next, func(*coord.StorageNode) bool { return true })
+		markForCleanup(&next, "")
 	case coord.MigrationResize:
 		next.TenantsEpoch = next.Epoch
 		if ended.To > ended.From {
-			markForCleanup(&next, func(*coord.StorageNode) bool { return true })
+			markForCleanup(&next, "")
 		}
 	}
 	forgetEndedMigrations(&next)
@@ -187,14 +179,16 @@ func AcceptLoss(t *coord.Topology, id string) coord.Topology {
 	return next
 }
 
-// Fail returns t with a pending migration marked as failed, for a migration that can never begin.
-func Fail(t *coord.Topology, id, reason string, now time.Time) (coord.Topology, error) {
+// Withdraw returns t with a pending migration ended, as cancelled or else as failed for a reason.
+func Withdraw(
+	t *coord.Topology, id string, status coord.MigrationStatus, reason string, now time.Time,
+) (coord.Topology, error) {
 	next := NextVersion(t)
 	m := next.Migration(id)
 	if m == nil || m.Status != coord.MigrationPending {
 		return coord.Topology{}, fmt.Errorf("%w: migration %s is not pending", coord.ErrMigrationConflict, id)
 	}
-	m.Status, m.Error, m.EndedAt = coord.MigrationFailed, reason, now
+	m.Status, m.Error, m.EndedAt = status, reason, now
 	if m.Kind == coord.MigrationAdd {
 		dropNode(&next, m.Node)
 	}
@@ -205,7 +199,7 @@ func Fail(t *coord.Topology, id, reason string, now time.Time) (coord.Topology, 
 // WithLostDisk returns t with a random UUID for a node, so that the node's data directory can never vote again
 // and needs no cleanup. WithLostDisk fails unless the node is being removed by force.
 func WithLostDisk(t *coord.Topology, id string) (coord.Topology, error) {
-	if Unfinished(t, func(m *coord.Migration) bool { return m.Node == id && m.Force }) == nil {
+	if !RemovedByForce(t, id) {
 		return coord.Topology{}, fmt.Errorf("%w: node %q is not removed by force", coord.ErrMigrationConflict, id)
 	}
 	n := *t.Node(id)
@@ -228,4 +222,9 @@ func endMigration(
 	m.Zones = nil // An ended migration need not keep the zones, which each StorageNode has.
 	m.Damaged = nil
 	return next, ended, nil
+}
+
+// RemovedByForce reports whether the forced removal of a node is pending or in progress.
+func RemovedByForce(t *coord.Topology, id string) bool {
+	return Unfinished(t, func(m *coord.Migration) bool { return m.Node == id && m.Force }) != nil
 }

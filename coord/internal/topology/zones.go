@@ -1,11 +1,15 @@
 package topology
 
-import "github.com/pairdb/coordinator/coord"
+import (
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+)
 
 // ZonesPending reports whether members have recorded zones that are not yet used to place replicas.
 func ZonesPending(t *coord.Topology) bool {
-	for i := range t.Nodes {
-		if n := &t.Nodes[i]; n.Status != coord.NodeInactive && n.Zone != n.PlacedZone {
+	for _, n := range t.Nodes {
+		if n.Status != coord.NodeInactive && n.Zone != n.PlacedZone {
 			return true
 		}
 	}
@@ -15,8 +19,8 @@ func ZonesPending(t *coord.Topology) bool {
 // RecordedZones returns the zones of the members, by node id.
 func RecordedZones(t *coord.Topology) map[string]string {
 	zones := map[string]string{}
-	for i := range t.Nodes {
-		if n := &t.Nodes[i]; n.Status != coord.NodeInactive && n.Zone != "" {
+	for _, n := range t.Nodes {
+		if n.Status != coord.NodeInactive && n.Zone != "" {
 			zones[n.ID] = n.Zone
 		}
 	}
@@ -26,17 +30,8 @@ func RecordedZones(t *coord.Topology) map[string]string {
 // zoneOfJoining returns the zone that placement uses for a new member. If no member is placed by zone, the result
 // is empty, because the only node of a second zone would receive a replica of every key.
 func zoneOfJoining(t *coord.Topology, n *coord.StorageNode) string {
-	members := 0
-	for i := range t.Nodes {
-		switch m := &t.Nodes[i]; {
-		case m.Status == coord.NodeInactive:
-		case m.PlacedZone != "":
-			return n.Zone
-		default:
-			members++
-		}
-	}
-	if members == 0 {
+	placed := func(m coord.StorageNode) bool { return m.Status != coord.NodeInactive && m.PlacedZone != "" }
+	if t.Members() == 0 || slices.ContainsFunc(t.Nodes, placed) {
 		return n.Zone
 	}
 	return ""

@@ -16,7 +16,7 @@ const responseTime = 50 * time.Millisecond
 // another goroutine, one at a time, and never after Transact has returned.
 func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (coord.TransactionResult, error) {
 	if err := m.admit(); err != nil {
-		return coord.TransactionResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
+		return coord.TransactionResult{}, coord.Failed(coord.NotApplied, err)
 	}
 	defer m.active.Done()
 	began := time.Now()

@@ -48,7 +48,7 @@ func (m *Manager) updateLater(
 		if err := m.await(ctx, address{req.Tenant, req.Key}, waiter{
 			lock: result.Lock, since: req.Since, began: began,
 		}); err != nil {
-			return coord.UpdateResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
+			return coord.UpdateResult{}, coord.Failed(coord.NotApplied, err)
 		}
 		result, err = m.store.Update(ctx, req)
 	}

@@ -31,7 +31,7 @@ type window struct {
 // after returns the changes that follow a position. Later changes of the window do not affect the result.
 func (w *window) after(position uint64) []coord.KeyChange {
 	i := sort.Search(len(w.news), func(i int) bool { return w.news[i].At > position })
-	return w.news[i:len(w.news):len(w.news)]
+	return slices.Clip(w.news[i:])
 }
 
 // dropThrough forgets the changes up to a position, except for the newest minWindow changes.

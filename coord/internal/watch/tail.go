@@ -39,10 +39,8 @@ func (t *tail) run(ctx context.Context) {
 		if !t.take(ctx, &page, err == nil, end == 0) {
 			return
 		}
-		if again {
-			if !backoff.Sleep(ctx, protocol.PollMax) {
-				return
-			}
+		if again && !backoff.Sleep(ctx, protocol.PollMax) {
+			return
 		}
 	}
 }

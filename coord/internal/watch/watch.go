@@ -276,7 +276,7 @@ func logsOf(v *cluster.View, t *coord.Tenant) (followedRing, map[uint64]*cluster
 		add(v.NextMembers, diskJoins)
 	}
 	for _, p := range v.Members {
-		if topology.Lost(v.Migration, p.Node.ID) && r.disks[diskKey(p.Node.UUID)] != 0 {
+		if topology.Lost(v.Migration, p.Node.ID) {
 			r.disks[diskKey(p.Node.UUID)] = diskJoins // A replaced disk is empty until the rebuild ends.
 		}
 	}
