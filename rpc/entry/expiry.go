@@ -92,3 +92,6 @@ func (e Expiry) timeIf(kind ExpiryKind) time.Duration {
 	}
 	return e.Time
 }
+
+// Milliseconds converts Unix nanoseconds to Unix milliseconds. 0, which means no expiry, stays 0.
+func Milliseconds(expires int64) int64 { return expires / int64(time.Millisecond) }

@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/collection"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -24,67 +25,39 @@ const (
 	pausedHeartbeat = 10 * time.Second
 )
 
-// WatchRequest asks for the changes of a tenant's keys.
-type WatchRequest struct {
-	Tenant        string
-	Prefix        string
-	Token         string // Token resumes after an earlier update. Without a Token, the watch begins with all existing keys.
-	IncludeValues bool
-	FromNow       bool // FromNow skips the existing keys of a watch without a Token.
-}
-
-// WatchUpdate is one message of a watch. An update without keys means that nothing has changed for a while.
-type WatchUpdate struct {
-	Keys   []KeyState
-	Token  string // Token resumes the watch after this update, and is empty while Resync is set.
-	Resync bool   // Resync is set while all existing keys are sent: at first, and after missed changes.
-}
-
-// KeyState is the newest committed state of a key.
-type KeyState struct {
-	Key       string
-	Value     []byte // Value is as clients receive it: a collection is JSON.
-	Type      string // Type is empty for a string, or else hash, set, zset or list.
-	Omitted   bool   // Omitted means that the value is too large for a watch message.
-	Version   string
-	Deleted   bool
-	Expired   bool // Expired means that the key is Deleted because its time to live has ended.
-	UpdatedAt time.Time
-	Expires   time.Time // The zero time means that the value does not expire.
-}
-
 // Watch passes the state of each changed key to send, until ctx ends, the coordinator begins to shut down, or the
 // client is too slow. With a slow client, Watch may return while send is still running.
-func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpdate) error) error {
-	if _, err := (&listing.Range{Tenant: req.Tenant, Prefix: req.Prefix}).Check(); err != nil {
+func (g *Gate) Watch(ctx context.Context, req *pb.WatchKeysRequest, send func(*pb.WatchKeysResponse) error) error {
+	if _, err := (&listing.Range{Tenant: req.TenantId, Prefix: req.Prefix}).Check(); err != nil {
 		return err
 	}
-	if err := g.Checker.scopeOf(ctx, req.Tenant).permit(ofKeys, req.Prefix, false); err != nil {
+	if err := g.Checker.scopeOf(ctx, req.TenantId).permit(ofKeys, req.Prefix, false); err != nil {
 		return err
 	}
-	r := coord.WatchRequest{Tenant: req.Tenant, Prefix: req.Prefix, FromNow: req.FromNow}
-	if req.Token != "" {
+	r := coord.WatchRequest{Tenant: req.TenantId, Prefix: req.Prefix, FromNow: req.FromNow}
+	if req.ResumeToken != "" {
 		var err error
-		if r.Token, err = base64.RawURLEncoding.DecodeString(req.Token); err != nil || len(r.Token) > maxWatchToken {
+		r.Token, err = base64.RawURLEncoding.DecodeString(req.ResumeToken)
+		if err != nil || len(r.Token) > maxWatchToken {
 			return check.Invalid("invalid resume_token, want one from an earlier update")
 		}
 	}
-	if err := g.limiter.Prepay(req.Tenant, 0); err != nil {
+	if err := g.limiter.Prepay(req.TenantId, 0); err != nil {
 		return err
 	}
 	forward := func(u coord.WatchUpdate, sending func(bool)) error {
-		account, bytes := g.limiter.Account(req.Tenant), sizeOf(&u, true)
+		account, bytes := g.limiter.Account(req.TenantId), sizeOf(&u, true)
 		if bytes > limit.Large && !account.HasRoom(bytes) {
 			return limit.ErrNoMemory // The client can resume the watch later.
 		}
 		account.Hold(bytes)
 		defer account.Hold(-bytes)
-		g.limiter.Charge(req.Tenant, sizeOf(&u, req.IncludeValues))
-		var update *WatchUpdate
+		g.limiter.Charge(req.TenantId, sizeOf(&u, req.IncludeValues))
+		var update *pb.WatchKeysResponse
 		show := func() { update = watchUpdate(&u, req.IncludeValues) }
 		if !req.IncludeValues || bytes <= coord.ShortValueBytes || !slices.ContainsFunc(u.Keys, isCollection) {
 			show()
-		} else if err := g.Compute(ctx, req.Tenant, time.Now(), show); err != nil {
+		} else if err := g.Compute(ctx, req.TenantId, time.Now(), show); err != nil {
 			return err
 		}
 		sending(true)
@@ -95,7 +68,7 @@ func (g *Gate) Watch(ctx context.Context, req *WatchRequest, send func(*WatchUpd
 		return g.engine().Watch(ctx, r, func(u coord.WatchUpdate) error {
 			err := forward(u, sending)
 			if err == nil && len(u.Keys) > 0 {
-				err = g.awaitRate(ctx, req.Tenant, func() error {
+				err = g.awaitRate(ctx, req.TenantId, func() error {
 					return forward(coord.WatchUpdate{Token: u.Token, Resync: u.Resync}, sending)
 				})
 			}
@@ -132,32 +105,33 @@ func sizeOf(u *coord.WatchUpdate, values bool) (bytes int) {
 	return bytes
 }
 
-func watchUpdate(u *coord.WatchUpdate, values bool) *WatchUpdate {
-	out := &WatchUpdate{
-		Keys: make([]KeyState, len(u.Keys)), Token: base64.RawURLEncoding.EncodeToString(u.Token), Resync: u.Resync,
+func watchUpdate(u *coord.WatchUpdate, values bool) *pb.WatchKeysResponse {
+	out := &pb.WatchKeysResponse{
+		Changes: make([]*pb.KeyChange, len(u.Keys)), Resync: u.Resync,
+		ResumeToken: base64.RawURLEncoding.EncodeToString(u.Token),
 	}
+	states := make([]pb.KeyChange, len(u.Keys))
 	room := maxWatchedBytes
 	for i := range u.Keys {
-		v, state := &u.Keys[i].Version, &out.Keys[i]
+		v, state := &u.Keys[i].Version, &states[i]
+		out.Changes[i] = state
 		state.Key = u.Keys[i].Key
 		if v.Exists() {
-			state.Version, state.UpdatedAt = v.Change().String(), v.UpdatedAt()
+			state.Version, state.UpdatedAt = v.Change().String(), v.UpdatedAt().UnixMilli()
 		}
 		if state.Deleted, state.Expired = !v.HasValue(), v.Stripped; state.Deleted {
 			continue
 		}
-		if v.Expires != 0 {
-			state.Expires = time.Unix(0, v.Expires)
-		}
+		state.ExpiresAtMs = Milliseconds(v.Expires)
 		state.Type = TypeName(v.Type)
 		if values && v.Type == coord.TypeString {
-			state.Value, state.Omitted = collection.Show(v.Type, v.Value, min(maxWatchedValue, room))
+			state.Value, state.ValueOmitted = collection.Show(v.Type, v.Value, min(maxWatchedValue, room))
 		} else if values {
 			shown := u.Encodings[state.Key].Get(func() []byte {
 				shown, _ := collection.Show(v.Type, v.Value, maxWatchedValue)
 				return shown
 			})
-			if state.Omitted = shown == nil || len(shown) > room; !state.Omitted {
+			if state.ValueOmitted = shown == nil || len(shown) > room; !state.ValueOmitted {
 				state.Value = shown
 			}
 		}

@@ -3,7 +3,6 @@ package grpcapi
 import (
 	"context"
 	"strings"
-	"time"
 
 	"google.golang.org/grpc"
 
@@ -25,7 +24,7 @@ func (s *service) WriteKeyValue(
 		req.Key = strings.Clone(req.Key)
 		req.IdempotencyKey = strings.Clone(req.IdempotencyKey)
 	}
-	return s.write(ctx, &entry.KeyRequest{
+	return write(ctx, s.gate, &entry.KeyRequest{
 		Tenant: req.TenantId, Key: req.Key, Value: req.Value,
 		Consistency: req.Consistency, IdempotencyKey: req.IdempotencyKey, Stamp: coord.Stamp(req.StampMs),
 		Condition: entry.ConditionOf(req.Condition), Expiry: entry.ExpiryOf(req), Raw: req.Raw, Type: req.Type,
@@ -35,7 +34,7 @@ func (s *service) WriteKeyValue(
 func (s *service) DeleteKeyValue(
 	ctx context.Context, req *coordinatorpb.DeleteKeyValueRequest,
 ) (*coordinatorpb.DeleteKeyValueResponse, error) {
-	response, err := s.write(ctx, &entry.KeyRequest{
+	response, err := write(ctx, s.gate, &entry.KeyRequest{
 		Tenant: req.TenantId, Key: req.Key, Delete: true, Consistency: req.Consistency,
 		IdempotencyKey: req.IdempotencyKey, Stamp: coord.Stamp(req.StampMs),
 		Condition: entry.ConditionOf(req.Condition),
@@ -43,9 +42,9 @@ func (s *service) DeleteKeyValue(
 	return (*coordinatorpb.DeleteKeyValueResponse)(response), err // Both response types have the same fields.
 }
 
-func (s *service) write(ctx context.Context, r *entry.KeyRequest) (*coordinatorpb.WriteKeyValueResponse, error) {
+func write(ctx context.Context, gate *entry.Gate, r *entry.KeyRequest) (*coordinatorpb.WriteKeyValueResponse, error) {
 	r.Trace = newTrace(ctx)
-	result, err := s.gate.Write(ctx, r)
+	result, err := gate.Write(ctx, r)
 	sendTrace(ctx, r.Trace)
 	if err != nil {
 		return nil, err
@@ -84,12 +83,9 @@ func readResponse(key string, result *coord.ReadResult) *coordinatorpb.ReadKeyVa
 		Success: true, Key: key, Value: result.Value, Type: entry.TypeName(result.Type),
 		VectorClock: new(clock).set(result.Clock),
 		UpdatedAt:   result.UpdatedAt.UnixMilli(), Version: result.Change.String(),
-		ExpiresAtMs: milliseconds(result.Expires),
+		ExpiresAtMs: entry.Milliseconds(result.Expires),
 	}
 }
-
-// milliseconds converts Unix nanoseconds to Unix milliseconds. 0, which means no expiry, stays 0.
-func milliseconds(expires int64) int64 { return expires / int64(time.Millisecond) }
 
 // clock is a VectorClock message with inline space for a few entries, which saves allocations for most
 // clocks. A clock must not be copied after set.
@@ -164,7 +160,7 @@ func (s *service) ScanKeys(
 func metadataOf(page *coord.KeysPage) (metadata []*coordinatorpb.KeyMetadata) {
 	for _, m := range page.Metadata {
 		metadata = append(metadata, &coordinatorpb.KeyMetadata{
-			Version: m.Change.String(), Size: int64(m.Size), ExpiresAtMs: milliseconds(m.Expires),
+			Version: m.Change.String(), Size: int64(m.Size), ExpiresAtMs: entry.Milliseconds(m.Expires),
 		})
 	}
 	return metadata
@@ -174,48 +170,8 @@ func valuesOf(page *coord.KeysPage) (values []*coordinatorpb.ScannedValue) {
 	for _, v := range page.Values {
 		values = append(values, &coordinatorpb.ScannedValue{
 			Index: uint32(v.Index), Value: v.Value, Type: entry.TypeName(page.Types[v.Index]),
-			ExpiresAtMs: milliseconds(v.Expires),
+			ExpiresAtMs: entry.Milliseconds(v.Expires),
 		})
 	}
 	return values
-}
-
-func (s *service) Explain(
-	ctx context.Context, req *coordinatorpb.ExplainRequest,
-) (*coordinatorpb.ExplainResponse, error) {
-	e, lock, err := s.admin.Explain(ctx, req.TenantId, req.Key, req.Consistency)
-	if err != nil {
-		return nil, err
-	}
-	resp := &coordinatorpb.ExplainResponse{
-		TenantId: req.TenantId, Key: req.Key,
-		Epoch: e.Epoch, Token: uint64(e.Token),
-		ReplicationFactor: int32(e.ReplicationFactor), Consistency: e.Level.String(),
-		HedgeAfterUs: e.HedgeAfter.Microseconds(),
-	}
-	if lock != nil {
-		resp.Lock = &coordinatorpb.ExplainedLock{
-			TransactionId: lock.ID.String(), Record: lock.Record,
-			SinceMs: milliseconds(int64(lock.Since)), State: lock.State,
-		}
-	}
-	for i := range e.Replicas {
-		r := &e.Replicas[i]
-		replica := &coordinatorpb.ExplainedReplica{
-			NodeId: r.Node.ID, Address: r.Node.Address(), Place: int32(r.Place), Standing: r.Standing.String(),
-			LatencyUs: r.Latency.Microseconds(), P95Us: r.P95.Microseconds(), Outstanding: int32(r.Outstanding),
-			Hints: r.Backlog.Hints, DirtyRanges: int32(r.Backlog.DirtyRanges),
-			Zone: r.Node.Zone, ServesReads: r.ServesReads,
-		}
-		if r.Unavailable != nil {
-			replica.UnavailableReason = strings.ToValidUTF8(r.Unavailable.Error(), "\uFFFD")
-		}
-		resp.Replicas = append(resp.Replicas, replica)
-	}
-	for _, l := range e.Levels {
-		resp.Levels = append(resp.Levels, &coordinatorpb.ExplainedLevel{
-			Consistency: l.Level.String(), Need: int32(l.Need), Met: l.Met,
-		})
-	}
-	return resp, nil
 }

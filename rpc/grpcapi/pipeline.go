@@ -411,7 +411,7 @@ func (a *response) fill(o *pipelined) {
 		a.VectorClock = a.clock.set(o.Read.Clock)
 		a.UpdatedAt = o.Read.UpdatedAt.UnixMilli()
 		a.Version = a.version.set(o.Read.Change)
-		a.ExpiresAtMs = milliseconds(o.Read.Expires)
+		a.ExpiresAtMs = entry.Milliseconds(o.Read.Expires)
 	default:
 		a.VectorClock = a.clock.set(o.Write.Clock)
 		a.ReplicaCount = int32(o.Write.Replicas)

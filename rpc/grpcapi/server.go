@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"slices"
 	"strings"
@@ -20,7 +19,6 @@ import (
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/stats"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -37,6 +35,16 @@ const reusedGoroutines = 256
 // request when the server stops.
 const stopGrace = time.Second
 
+// maxStreams is how many RPCs one connection may have in flight.
+const maxStreams = 1024
+
+// A connection is closed gracefully after maxConnectionAge, so that clients spread over the coordinators again,
+// or after being idle for maxConnectionIdle.
+const (
+	maxConnectionAge  = time.Hour
+	maxConnectionIdle = 15 * time.Minute
+)
+
 // Options configure a Server.
 type Options struct {
 	Gate *entry.Gate // Gate is required.
@@ -44,7 +52,7 @@ type Options struct {
 	Admin   *admin.Service
 	Version string // Version is the program's release, which GetStatus reports.
 	// Judge, if not nil, returns for GetStatus a summary of the cluster's health, and the state of each backing store.
-	Judge func([]coord.NodeState) (*coordinatorpb.Verdict, []*coordinatorpb.StoreStatus)
+	Judge admin.Judge
 
 	// TLS secures connections. If TLS is nil, connections are plaintext.
 	TLS credentials.TransportCredentials
@@ -54,43 +62,33 @@ type Options struct {
 	// MaxConnections is how many authenticated connections may be open at once (default 1000). A few more may wait to
 	// authenticate; see package admission.
 	MaxConnections int
-	// MaxConcurrentStreams is how many RPCs one connection may have in flight (default 1024).
-	MaxConcurrentStreams int
-	// A connection is closed gracefully after MaxConnectionAge (default 1 h), so that clients spread over the
-	// coordinators again, or after being idle for MaxConnectionIdle (default 15 min).
-	MaxConnectionAge  time.Duration
-	MaxConnectionIdle time.Duration
 
 	// MaxPipelineOperations (default 4096) and MaxPipelineBytes (default 32 MiB) limit the operations in flight on one
 	// Pipeline stream, and the bytes of their values. At a limit, the server stops reading from the stream.
 	MaxPipelineOperations int
 	MaxPipelineBytes      int
 	// MaxPipelineAge is the age at which a Pipeline stream ends gracefully, so that the connection can be closed
-	// (default MaxConnectionAge / 4).
+	// (default 15 min).
 	MaxPipelineAge time.Duration
 }
 
 func (o Options) withDefaults() (Options, error) {
 	o.MaxConnections = cmp.Or(o.MaxConnections, entry.DefaultMaxConnections)
-	o.MaxConcurrentStreams = cmp.Or(o.MaxConcurrentStreams, 1024)
 	o.MaxPipelineOperations = cmp.Or(o.MaxPipelineOperations, 4096)
 	o.MaxPipelineBytes = cmp.Or(o.MaxPipelineBytes, 32<<20)
-	o.MaxConnectionAge = cmp.Or(o.MaxConnectionAge, time.Hour)
-	o.MaxConnectionIdle = cmp.Or(o.MaxConnectionIdle, 15*time.Minute)
-	o.MaxPipelineAge = cmp.Or(o.MaxPipelineAge, o.MaxConnectionAge/4)
+	o.MaxPipelineAge = cmp.Or(o.MaxPipelineAge, maxConnectionAge/4)
 	var faults []error
 	if o.Gate == nil {
 		faults = append(faults, errors.New("no gate"))
 	}
-	if o.MaxConnections < 0 || o.MaxConcurrentStreams < 0 || o.MaxConcurrentStreams > math.MaxUint32 {
-		faults = append(faults, fmt.Errorf("limits of %d connections and %d streams, want positive ones",
-			o.MaxConnections, o.MaxConcurrentStreams))
+	if o.MaxConnections < 0 {
+		faults = append(faults, fmt.Errorf("a limit of %d connections, want a positive one", o.MaxConnections))
 	}
 	if min(o.MaxPipelineOperations, o.MaxPipelineBytes) < 0 {
 		faults = append(faults, fmt.Errorf("limits of %d pipelined operations and %d bytes, want positive ones",
 			o.MaxPipelineOperations, o.MaxPipelineBytes))
 	}
-	if min(o.MaxConnectionAge, o.MaxConnectionIdle, o.MaxPipelineAge) < 0 {
+	if o.MaxPipelineAge < 0 {
 		faults = append(faults, errors.New("a negative duration"))
 	}
 	if err := errors.Join(faults...); err != nil {
@@ -114,9 +112,10 @@ type Server struct {
 // service has a handler for each RPC. A handler translates the request and the response, and
 // returns errors unconverted.
 type service struct {
+	*admin.Service // Service has the administrative handlers.
+
 	opts      Options
 	gate      *entry.Gate
-	admin     *admin.Service
 	pipelined sync.Pool // pipelined is a pool of *pipelined.
 }
 
@@ -130,7 +129,7 @@ func New(opts Options) (*Server, error) {
 	}
 	s := &Server{
 		service: &service{
-			opts: opts, gate: opts.Gate, admin: opts.Admin,
+			opts: opts, gate: opts.Gate, Service: opts.Admin,
 			pipelined: sync.Pool{New: func() any { return new(pipelined) }},
 		},
 		health: health.NewServer(),
@@ -141,14 +140,14 @@ func New(opts Options) (*Server, error) {
 	}
 	s.serving, s.end = context.WithCancel(context.Background())
 	settings := append(stream.ServerOptions(s.connections.Secure(opts.TLS)),
-		grpc.MaxConcurrentStreams(uint32(opts.MaxConcurrentStreams)),
+		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.ReadBufferSize(0), // meter.Conn already buffers reads.
 		grpc.InTapHandle(s.admit),
 		grpc.StatsHandler(messageSizes{}),
 		grpc.StreamInterceptor(s.interceptStream),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle:     opts.MaxConnectionIdle,
-			MaxConnectionAge:      opts.MaxConnectionAge,
+			MaxConnectionIdle:     maxConnectionIdle,
+			MaxConnectionAge:      maxConnectionAge,
 			MaxConnectionAgeGrace: opts.MaxPipelineAge + opts.Gate.MaxTimeout(),
 			Time:                  30 * time.Second,
 			Timeout:               10 * time.Second,

@@ -1,11 +1,8 @@
 package http
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"io"
-	"maps"
 	"net/http"
 	"strconv"
 	"time"
@@ -13,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/entry/web"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -28,7 +26,7 @@ type admitter struct {
 }
 
 func (a admitter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	caller, err := a.gate.Authenticate((&Request{Authorization: r.Header.Get("Authorization")}).token())
+	caller, err := a.gate.Authenticate(web.Token(r.Header.Get("Authorization")))
 	switch {
 	case err != nil && r.ContentLength != 0:
 		a.gate.Rejections().Add(rejections.HTTP, rejections.Unauthenticated)
@@ -65,17 +63,10 @@ func unavailable(err error) *entry.Failure {
 
 // reject responds to a request that no handler has acted on, and closes the connection.
 func reject(w http.ResponseWriter, r *http.Request, why *entry.Failure) {
-	f := rejection(why, "").of(r)
-	var body bytes.Buffer
-	_ = json.NewEncoder(&body).Encode(f) // Encoding a failure into a buffer cannot fail.
-	maps.Copy(w.Header(), f.headers)
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Content-Length", strconv.Itoa(body.Len()))
 	w.Header().Set("Connection", "close")
-	w.WriteHeader(f.status)
+	rejection(why, "").of(r).write(w)
 	// Send the rejection, and then discard the request's body. Errors are ignored, because the connection is closing.
 	control := http.NewResponseController(w)
-	_, _ = body.WriteTo(w)
 	_ = control.Flush()
 	_ = control.SetReadDeadline(time.Now().Add(discardTimeout))
 	_, _ = io.CopyN(io.Discard, r.Body, maxBody)

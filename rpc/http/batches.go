@@ -3,7 +3,6 @@ package http
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -63,63 +62,59 @@ type writeResult struct {
 
 // batches adds the routes for batches, whose operations succeed or fail separately.
 func (s *service) batches(api huma.API) {
-	registerMessage[batchRead](api, "batch-read", "/v1/tenants/{tenant}/batch/read", "Get several values", s.readBatch)
+	registerMessage[batchRead](api, "batch-read", "/v1/tenants/{tenant}/batch/read", "Get several values",
+		served(s, entry.BatchRead.Name, s.readBatch))
 	registerMessage[batchWrite](api, "batch-write", "/v1/tenants/{tenant}/batch/write",
-		"Put or delete several values, not atomically", s.writeBatch)
+		"Put or delete several values, not atomically",
+		served(s, entry.BatchWrite.Name, s.writeBatch))
 }
 
-func (s *service) readBatch(ctx context.Context, in *MessageInput) (*batchOutput[readResult], error) {
-	out, req := new(batchOutput[readResult]), new(pb.BatchReadRequest)
+func (s *service) readBatch(ctx context.Context, in *MessageInput, out *batchOutput[readResult]) error {
+	req := new(pb.BatchReadRequest)
 	in.RequestID = entry.RequestID(in.RequestID) // All operations share one id.
-	return out, s.serve(ctx, &in.Request, entry.BatchRead.Name,
-		about{tenant: in.Tenant}, func(ctx context.Context) error {
-			if err := in.decode(req, entry.MaxBatchItems); err != nil {
-				return err
+	if err := in.decode(req, entry.MaxBatchItems); err != nil {
+		return err
+	}
+	req.TenantId = in.Tenant
+	operations, err := batch.Read(ctx, s.gate, req, batch.MaxBytes, 0, nil)
+	if err != nil {
+		return err
+	}
+	out.Body.Results = slices.Repeat([]readResult{
+		{Error: rejection(entry.Explain(batch.ErrFull, ""), in.RequestID)},
+	}, len(req.Keys))
+	room := batch.MaxBytes
+	for i := range operations {
+		o := &operations[i]
+		if found := &o.Read; o.Failure != nil {
+			out.Body.Results[i].Error = rejection(o.Failure, in.RequestID)
+		} else if len(found.Value) <= room {
+			room -= len(found.Value)
+			out.Body.Results[i] = readResult{
+				nil, notNull(found.Value), found.Change.String(), new(entry.Milliseconds(found.Expires)),
+				entry.TypeName(found.Type),
 			}
-			req.TenantId = in.Tenant
-			operations, err := batch.Read(ctx, s.gate, req, batch.MaxBytes, 0, nil)
-			if err != nil {
-				return err
-			}
-			out.Body.Results = slices.Repeat([]readResult{
-				{Error: rejection(entry.Explain(batch.ErrFull, ""), in.RequestID)},
-			}, len(req.Keys))
-			room := batch.MaxBytes
-			for i := range operations {
-				o := &operations[i]
-				if found := &o.Read; o.Failure != nil {
-					out.Body.Results[i].Error = rejection(o.Failure, in.RequestID)
-				} else if len(found.Value) <= room {
-					room -= len(found.Value)
-					out.Body.Results[i] = readResult{
-						nil, notNull(found.Value), found.Change.String(), new(found.Expires / int64(time.Millisecond)),
-						entry.TypeName(found.Type),
-					}
-				}
-				o.Release()
-			}
-			return nil
-		})
+		}
+		o.Release()
+	}
+	return nil
 }
 
-func (s *service) writeBatch(ctx context.Context, in *MessageInput) (*batchOutput[writeResult], error) {
-	out, req := new(batchOutput[writeResult]), new(pb.BatchWriteRequest)
+func (s *service) writeBatch(ctx context.Context, in *MessageInput, out *batchOutput[writeResult]) error {
+	req := new(pb.BatchWriteRequest)
 	in.RequestID = entry.RequestID(in.RequestID) // All operations share one id.
-	return out, s.serve(ctx, &in.Request, entry.BatchWrite.Name,
-		about{tenant: in.Tenant}, func(ctx context.Context) error {
-			if err := in.decode(req, entry.MaxBatchItems); err != nil {
-				return err
-			}
-			req.TenantId = in.Tenant
-			operations, err := batch.Write(ctx, s.gate, req)
-			out.Body.Results = make([]writeResult, len(operations))
-			for i := range operations {
-				if o := &operations[i]; o.Failure != nil {
-					out.Body.Results[i].Error = rejection(o.Failure, in.RequestID)
-				} else {
-					out.Body.Results[i] = writeResult{nil, o.Write.Change.String(), new(o.Write.Duplicate)}
-				}
-			}
-			return err
-		})
+	if err := in.decode(req, entry.MaxBatchItems); err != nil {
+		return err
+	}
+	req.TenantId = in.Tenant
+	operations, err := batch.Write(ctx, s.gate, req)
+	out.Body.Results = make([]writeResult, len(operations))
+	for i := range operations {
+		if o := &operations[i]; o.Failure != nil {
+			out.Body.Results[i].Error = rejection(o.Failure, in.RequestID)
+		} else {
+			out.Body.Results[i] = writeResult{nil, o.Write.Change.String(), new(o.Write.Duplicate)}
+		}
+	}
+	return err
 }

@@ -2,9 +2,12 @@ package http
 
 import (
 	"context"
+	"net/http"
+	"reflect"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
+	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -27,10 +30,10 @@ type peerKey struct{}
 // source is the entry.Source of a request.
 type source struct {
 	ctx context.Context
-	id  string
+	*Request
 }
 
-func (s source) ID() string { return entry.RequestID(s.id) }
+func (s source) ID() string { return entry.RequestID(s.RequestID) }
 
 func (s source) Peer() string {
 	peer, _ := s.ctx.Value(peerKey{}).(string)
@@ -40,30 +43,63 @@ func (s source) Peer() string {
 // Protocol implements entry.Source.
 func (source) Protocol() rejections.Protocol { return rejections.HTTP }
 
-func (r *Request) token() entry.Token { return web.Token(r.Authorization) }
-
 // about names the tenant, key and administered object (such as a node) of a request, for access checks and logs.
 type about struct{ tenant, key, target string }
 
+// input is the decoded request of a route.
+type input interface {
+	headers() *Request
+	about() about
+}
+
+func (r *Request) headers() *Request { return r }
+func (*Request) about() about        { return about{} }
+
+// served returns a handler for huma that runs handle inside service.serve. The function handle fills the response.
+func served[I input, O any](
+	s *service, rpc string, handle func(context.Context, I, *O) error,
+) func(context.Context, I) (*O, error) {
+	return func(ctx context.Context, in I) (*O, error) {
+		out := new(O)
+		return out, s.serve(ctx, in, rpc, func(ctx context.Context) error { return handle(ctx, in, out) })
+	}
+}
+
+// streamed returns a response that handle writes by itself.
+func streamed(handle func(*http.Request, http.ResponseWriter)) *huma.StreamResponse {
+	return &huma.StreamResponse{Body: func(ctx huma.Context) { handle(humago.Unwrap(ctx)) }}
+}
+
+// responses describes a successful response whose body, lines or events are the JSON of T.
+func responses[T any](api huma.API, contentTypes ...string) map[string]*huma.Response {
+	schema := api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[T](), true, "")
+	content := map[string]*huma.MediaType{}
+	for _, name := range contentTypes {
+		content[name] = &huma.MediaType{Schema: schema}
+	}
+	return map[string]*huma.Response{"200": {Content: content}}
+}
+
 // serve authenticates the sender and runs handle, under the access rule and metrics of the equivalent gRPC method.
 func (s *service) serve(
-	ctx context.Context, r *Request, rpc string, a about, handle func(context.Context) error,
+	ctx context.Context, in input, rpc string, handle func(context.Context) error,
 ) error {
-	if r.TimeoutMs > 0 && r.TimeoutMs < responseTimeout.Milliseconds() {
+	if ms := in.headers().TimeoutMs; ms > 0 && ms < responseTimeout.Milliseconds() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx,
-			exchangeOf(ctx).arrived.Add(time.Duration(r.TimeoutMs)*time.Millisecond))
+			exchangeOf(ctx).arrived.Add(time.Duration(ms)*time.Millisecond))
 		defer cancel()
 	}
-	return s.serveCall(ctx, r, rpc, a, func(ctx context.Context, _ *entry.Call) error { return handle(ctx) })
+	return s.serveCall(ctx, in, rpc, func(ctx context.Context, _ *entry.Call) error { return handle(ctx) })
 }
 
 // serveCall is like serve, but ignores the client's timeout, and also passes the entry.Call to handle.
 func (s *service) serveCall(
-	ctx context.Context, r *Request, rpc string, a about, handle func(context.Context, *entry.Call) error,
+	ctx context.Context, in input, rpc string, handle func(context.Context, *entry.Call) error,
 ) error {
+	r, a := in.headers(), in.about()
 	call := entry.Call{
-		Method: entry.MethodNamed(rpc), Source: source{ctx, r.RequestID},
+		Method: entry.MethodNamed(rpc), Source: source{ctx, r},
 		Tenant: shorten(a.tenant, coord.MaxTenantBytes), Key: shorten(a.key, coord.MaxKeyBytes),
 		Target: shorten(a.target, coord.MaxIDBytes),
 	}
@@ -74,7 +110,7 @@ func (s *service) serveCall(
 	}
 	x := exchangeOf(ctx)
 	x.gated = true
-	failed := s.gate.Serve(ctx, &call, r.token(), func(ctx context.Context) error {
+	failed := s.gate.Serve(ctx, &call, web.Token(r.Authorization), func(ctx context.Context) error {
 		if err := call.Allow(); err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package http
 
 import (
+	"bytes"
 	"encoding/json"
 	"maps"
 	"math"
@@ -45,10 +46,13 @@ func (f *failure) temporary() bool {
 
 // write sends the failure directly, for handlers that bypass huma.
 func (f *failure) write(w http.ResponseWriter) {
+	var body bytes.Buffer
+	_ = json.NewEncoder(&body).Encode(f) // Encoding a failure into a buffer cannot fail.
 	maps.Copy(w.Header(), f.headers)
 	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(body.Len()))
 	w.WriteHeader(f.status)
-	_ = json.NewEncoder(w).Encode(f) // Encode fails only if the client is gone.
+	_, _ = body.WriteTo(w) // The write fails only if the client is gone.
 }
 
 // rejection converts an entry.Failure to an HTTP response. The error codes of PairDB's former HTTP gateway are kept

@@ -6,11 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"reflect"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
-	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
@@ -45,20 +43,16 @@ type callResult struct {
 func (s *service) gather(api huma.API) {
 	operation := route("batch-calls", http.MethodPost, gatherPath, "Run independent calls, and stream the results", 0)
 	operation.MaxBodyBytes = maxGatherBytes
-	line := api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[callResult](), true, "")
-	operation.Responses = map[string]*huma.Response{
-		"200": {Content: map[string]*huma.MediaType{jsonLines: {Schema: line}}},
-	}
+	operation.Responses = responses[callResult](api, jsonLines)
 	registerRaw[gatheredCalls](api, operation, func(_ context.Context, in *gatherInput) (*huma.StreamResponse, error) {
-		return &huma.StreamResponse{Body: func(ctx huma.Context) {
-			r, w := humago.Unwrap(ctx)
+		return streamed(func(r *http.Request, w http.ResponseWriter) {
 			in.RequestID = entry.RequestID(in.RequestID) // All calls share one id.
 			g := &gathering{gate: s.gate, in: in, w: w}
-			err := s.serve(r.Context(), &in.Request, entry.BatchCalls.Name, about{tenant: in.Tenant}, g.run)
+			err := s.serve(r.Context(), in, entry.BatchCalls.Name, g.run)
 			if failed, ok := errors.AsType[*failure](err); ok {
 				failed.write(w)
 			}
-		}}, nil
+		}), nil
 	})
 }
 
@@ -198,7 +192,7 @@ func (o *gathered) result() *callResult {
 		r.ValueOmitted = true
 	case o.Method == entry.ReadKey:
 		r.Value, r.Type = notNull(o.Read.Value), entry.TypeName(o.Read.Type)
-		r.Version, r.ExpiresAtMs = o.Read.Change.String(), o.Read.Expires/int64(time.Millisecond)
+		r.Version, r.ExpiresAtMs = o.Read.Change.String(), entry.Milliseconds(o.Read.Expires)
 	default:
 		r.Version, r.IsDuplicate = o.Write.Change.String(), o.Write.Duplicate
 	}

@@ -27,16 +27,18 @@ type storeInput struct {
 	}
 }
 
-type storeOutput struct {
-	Body struct {
-		Status         string           `json:"status" enum:"success"`
-		Key            string           `json:"key"`
-		IdempotencyKey string           `json:"idempotency_key"`
-		VectorClock    map[string]int64 `json:"vector_clock"`
-		ReplicaCount   int              `json:"replica_count"`
-		Consistency    string           `json:"consistency"`
-		IsDuplicate    bool             `json:"is_duplicate"`
-	}
+func (in *storeInput) about() about { return about{tenant: in.Body.TenantID, key: in.Body.Key} }
+
+type storeOutput struct{ Body storeOutputBody }
+
+type storeOutputBody struct {
+	Status         string           `json:"status" enum:"success"`
+	Key            string           `json:"key"`
+	IdempotencyKey string           `json:"idempotency_key"`
+	VectorClock    map[string]int64 `json:"vector_clock"`
+	ReplicaCount   int              `json:"replica_count"`
+	Consistency    string           `json:"consistency"`
+	IsDuplicate    bool             `json:"is_duplicate"`
 }
 
 type loadInput struct {
@@ -46,14 +48,16 @@ type loadInput struct {
 	Consistency string `query:"consistency" doc:"one, quorum or all"`
 }
 
-type loadOutput struct {
-	Body struct {
-		Status      string           `json:"status" enum:"success"`
-		Key         string           `json:"key"`
-		Value       string           `json:"value"`
-		Type        string           `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
-		VectorClock map[string]int64 `json:"vector_clock"`
-	}
+func (in *loadInput) about() about { return about{tenant: in.TenantID, key: in.Key} }
+
+type loadOutput struct{ Body loadOutputBody }
+
+type loadOutputBody struct {
+	Status      string           `json:"status" enum:"success"`
+	Key         string           `json:"key"`
+	Value       string           `json:"value"`
+	Type        string           `json:"type,omitempty" doc:"hash, set, zset or list; absent for a string. The value of a collection is its members as JSON."`
+	VectorClock map[string]int64 `json:"vector_clock"`
 }
 
 var errNotText = check.Invalid("the value is not text; its bytes are at /v1/tenants/TENANT/keys/KEY")
@@ -61,47 +65,39 @@ var errNotText = check.Invalid("the value is not text; its bytes are at /v1/tena
 // keyValue adds the JSON routes for keys, which are compatible with PairDB's former HTTP gateway.
 func (s *service) keyValue(api huma.API) {
 	huma.Register(api, route("store-key-value", http.MethodPost, "/v1/key-value", "Store a text", 0),
-		func(ctx context.Context, in *storeInput) (*storeOutput, error) {
+		served(s, entry.WriteKey.Name, func(ctx context.Context, in *storeInput, out *storeOutput) error {
 			r := entry.KeyRequest{
 				Tenant: in.Body.TenantID, Key: in.Body.Key, Value: []byte(in.Body.Value),
 				Consistency: in.Body.Consistency, IdempotencyKey: in.IdempotencyKey,
 			}
-			out := new(storeOutput)
-			return out, s.serve(ctx, &in.Request, entry.WriteKey.Name,
-				about{tenant: r.Tenant, key: r.Key}, func(ctx context.Context) error {
-					result, err := s.gate.Write(ctx, &r)
-					if err != nil {
-						return err
-					}
-					b := &out.Body
-					if b.IdempotencyKey = r.IdempotencyKey; b.IdempotencyKey == "" {
-						b.IdempotencyKey = entry.RandomID()
-					}
-					b.Status, b.Key, b.VectorClock = "success", r.Key, counters(result.Clock)
-					b.ReplicaCount, b.Consistency, b.IsDuplicate = result.Replicas,
-						result.Level.String(), result.Duplicate
-					return nil
-				})
-		})
+
+			result, err := s.gate.Write(ctx, &r)
+			if err != nil {
+				return err
+			}
+			out.Body = storeOutputBody{
+				Status: "success", Key: r.Key, IdempotencyKey: r.IdempotencyKey, VectorClock: counters(result.Clock),
+				ReplicaCount: result.Replicas, Consistency: result.Level.String(), IsDuplicate: result.Duplicate,
+			}
+			if r.IdempotencyKey == "" {
+				out.Body.IdempotencyKey = entry.RandomID()
+			}
+			return nil
+		}))
 	huma.Register(api, route("load-key-value", http.MethodGet, "/v1/key-value", "Load a text", 0),
-		func(ctx context.Context, in *loadInput) (*loadOutput, error) {
-			out := new(loadOutput)
-			return out, s.serve(ctx, &in.Request, entry.ReadKey.Name,
-				about{tenant: in.TenantID, key: in.Key}, func(ctx context.Context) error {
-					found, err := s.gate.Read(ctx, &entry.KeyRequest{
-						Tenant: in.TenantID, Key: in.Key, Consistency: in.Consistency,
-					})
-					if !utf8.Valid(found.Value) { // JSON would corrupt a value that is not UTF-8.
-						return errNotText
-					}
-					out.Body.Status = "success"
-					out.Body.Key = in.Key
-					out.Body.Value = string(found.Value)
-					out.Body.VectorClock = counters(found.Clock)
-					out.Body.Type = entry.TypeName(found.Type)
-					return err
-				})
-		})
+		served(s, entry.ReadKey.Name, func(ctx context.Context, in *loadInput, out *loadOutput) error {
+			found, err := s.gate.Read(ctx, &entry.KeyRequest{
+				Tenant: in.TenantID, Key: in.Key, Consistency: in.Consistency,
+			})
+			if !utf8.Valid(found.Value) { // JSON would corrupt a value that is not UTF-8.
+				return errNotText
+			}
+			out.Body = loadOutputBody{
+				Status: "success", Key: in.Key, Value: string(found.Value),
+				Type: entry.TypeName(found.Type), VectorClock: counters(found.Clock),
+			}
+			return err
+		}))
 }
 
 func counters(c coord.Clock) map[string]int64 {

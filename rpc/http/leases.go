@@ -6,11 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"reflect"
 	"strconv"
 
 	"github.com/danielgtaylor/huma/v2"
-	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
@@ -117,25 +115,27 @@ type listLeasesOutput struct {
 // leases adds the routes of leases. The method selects the operation, because a name may end in any suffix.
 func (s *service) leases(api huma.API) {
 	huma.Register(api, route("acquire-lease", http.MethodPost, leasePath, "Acquire a lease", 0),
-		func(ctx context.Context, in *acquireLeaseInput) (*acquireLeaseOutput, error) {
+		served(s, "AcquireLease", func(ctx context.Context, in *acquireLeaseInput, out *acquireLeaseOutput) error {
 			body := cmp.Or(in.Body, &acquisition{})
 			r := body.request(&in.LeaseInput)
 			r.WaitMs, r.WaitedMs, r.WaitsAgain = body.WaitMs, in.WaitedMs, in.WaitsAgain
-			return s.acquireLease(ctx, &in.LeaseInput, r, nil)
-		})
+			return s.acquireLease(ctx, r, out)
+		}))
 	huma.Register(api, route("renew-lease", http.MethodPut, leasePath, "Renew a lease", 0),
-		func(ctx context.Context, in *renewLeaseInput) (*acquireLeaseOutput, error) {
-			return s.acquireLease(ctx, &in.LeaseInput, in.Body.request(&in.LeaseInput), &in.Body.FencingToken)
-		})
+		served(s, "AcquireLease", func(ctx context.Context, in *renewLeaseInput, out *acquireLeaseOutput) (err error) {
+			r := in.Body.request(&in.LeaseInput)
+			if r.Token, err = parseFencingToken(in.Body.FencingToken); err != nil {
+				return err
+			}
+			return s.acquireLease(ctx, r, out)
+		}))
 	huma.Register(api, route("release-lease", http.MethodDelete, leasePath, "Release a lease", http.StatusNoContent),
-		s.releaseLease)
+		served(s, "ReleaseLease", s.releaseLease))
 	huma.Register(api, route("list-leases", http.MethodGet,
-		"/v1/tenants/{tenant}/leases", "List the leases that are held", 0), s.listLeases)
+		"/v1/tenants/{tenant}/leases", "List the leases that are held", 0),
+		served(s, "ListLeases", s.listLeases))
 	get := route("get-lease", http.MethodGet, leasePath, "Read or follow the holder of a lease", 0)
-	state := &huma.MediaType{Schema: api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[leaseState](), true, "")}
-	get.Responses = map[string]*huma.Response{
-		"200": {Content: map[string]*huma.MediaType{"application/json": state, "text/event-stream": state}},
-	}
+	get.Responses = responses[leaseState](api, "application/json", "text/event-stream")
 	huma.Register(api, get, s.getLease)
 }
 
@@ -147,64 +147,49 @@ func parseFencingToken(text string) (int64, error) {
 	return token, nil
 }
 
-// acquireLease acquires a lease, or renews it if token is not nil.
-func (s *service) acquireLease(
-	ctx context.Context, in *LeaseInput, r *lease.Request, token *string,
-) (*acquireLeaseOutput, error) {
-	out := new(acquireLeaseOutput)
-	return out, s.serve(ctx, &in.Request, "AcquireLease", in.about(), func(ctx context.Context) (err error) {
-		if token != nil {
-			if r.Token, err = parseFencingToken(*token); err != nil {
-				return err
-			}
+// acquireLease acquires a lease, or renews it if r has a token.
+func (s *service) acquireLease(ctx context.Context, r *lease.Request, out *acquireLeaseOutput) error {
+	if conn := admission.From(ctx); r.WaitMs > 0 { // Waiters must leave connections for the holder's renewals.
+		if r.NoRoom = conn.BeginStream(); r.NoRoom == nil {
+			defer conn.EndStream()
 		}
-		if conn := admission.From(ctx); r.WaitMs > 0 { // Waiters must leave connections for the holder's renewals.
-			if r.NoRoom = conn.BeginStream(); r.NoRoom == nil {
-				defer conn.EndStream()
-			}
-		}
-		held, err := s.gate.Leases.Acquire(ctx, r)
-		out.Body = acquiredLease{
-			held.Holder, strconv.FormatInt(held.Token, 10), held.TTL.Milliseconds(), held.Waited.Milliseconds(),
-		}
-		return err
-	})
+	}
+	held, err := s.gate.Leases.Acquire(ctx, r)
+	out.Body = acquiredLease{
+		held.Holder, strconv.FormatInt(held.Token, 10), held.TTL.Milliseconds(), held.Waited.Milliseconds(),
+	}
+	return err
 }
 
-func (s *service) releaseLease(ctx context.Context, in *releaseLeaseInput) (*struct{}, error) {
-	return nil, s.serve(ctx, &in.Request, "ReleaseLease", in.about(), func(ctx context.Context) error {
-		token, err := parseFencingToken(in.FencingToken)
-		if err != nil {
-			return err
-		}
-		return s.gate.Leases.Release(ctx, &lease.Request{Tenant: in.Tenant, Name: in.Name, Token: token})
-	})
+func (s *service) releaseLease(ctx context.Context, in *releaseLeaseInput, _ *struct{}) error {
+	token, err := parseFencingToken(in.FencingToken)
+	if err != nil {
+		return err
+	}
+	return s.gate.Leases.Release(ctx, &lease.Request{Tenant: in.Tenant, Name: in.Name, Token: token})
 }
 
-func (s *service) listLeases(ctx context.Context, in *listLeasesInput) (*listLeasesOutput, error) {
-	out := new(listLeasesOutput)
-	return out, s.serve(ctx, &in.Request, "ListLeases", about{tenant: in.Tenant}, func(ctx context.Context) error {
-		page, next, err := s.gate.Listings.Page(ctx, listing.Range{
-			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End,
-			Reverse: in.Reverse, Token: in.PageToken,
-			Leases: true,
-		}, in.PageSize)
-		out.Body.Leases = make([]leaseState, len(page.Leases))
-		out.Body.NextPageToken = next
-		out.Body.Ordered = page.Ordered
-		for i, l := range page.Leases {
-			out.Body.Leases[i] = stateOf(l.Name, l.LeaseState)
-		}
-		return err
-	})
+func (s *service) listLeases(ctx context.Context, in *listLeasesInput, out *listLeasesOutput) error {
+	page, next, err := s.gate.Listings.Page(ctx, listing.Range{
+		Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End,
+		Reverse: in.Reverse, Token: in.PageToken,
+		Leases: true,
+	}, in.PageSize)
+	out.Body.Leases = make([]leaseState, len(page.Leases))
+	out.Body.NextPageToken = next
+	out.Body.Ordered = page.Ordered
+	for i, l := range page.Leases {
+		out.Body.Leases[i] = stateOf(l.Name, l.LeaseState)
+	}
+	return err
 }
 
 func (s *service) getLease(ctx context.Context, in *getLeaseInput) (*huma.StreamResponse, error) {
 	if in.Follow {
-		return &huma.StreamResponse{Body: func(ctx huma.Context) { s.followLease(ctx, &in.LeaseInput) }}, nil
+		return s.followLease(in), nil
 	}
 	var l coord.LeaseState
-	err := s.serve(ctx, &in.Request, "GetLease", in.about(), func(ctx context.Context) error {
+	err := s.serve(ctx, in, "GetLease", func(ctx context.Context) error {
 		seen, err := s.gate.Leases.Read(ctx, in.Tenant, in.Name)
 		l = seen.LeaseState
 		return err
@@ -216,9 +201,8 @@ func (s *service) getLease(ctx context.Context, in *getLeaseInput) (*huma.Stream
 }
 
 // followLease sends events with the fencing token as the id, by which service.events recognizes a reconnecting browser.
-func (s *service) followLease(ctx huma.Context, in *LeaseInput) {
-	r, w := humago.Unwrap(ctx)
-	s.events(w, r, &in.Request, "WatchLease", in.about(), func(ctx context.Context, send func([]byte) error) error {
+func (s *service) followLease(in *getLeaseInput) *huma.StreamResponse {
+	return s.events(in, "WatchLease", func(ctx context.Context, send func([]byte) error) error {
 		return s.gate.Leases.Follow(ctx, in.Tenant, in.Name, func(l coord.LeaseState) error {
 			data, err := json.Marshal(stateOf(in.Name, l))
 			if err != nil {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
-	"github.com/pairdb/coordinator/rpc/entry/admin"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 type addNodeInput struct {
@@ -21,11 +21,15 @@ type addNodeInput struct {
 	}
 }
 
+func (in *addNodeInput) about() about { return about{target: in.Body.NodeID} }
+
 type removeNodeInput struct {
 	Request
 	Node  string `path:"id"`
 	Force bool   `query:"force" doc:"the node is lost: do not copy its data from it"`
 }
+
+func (in *removeNodeInput) about() about { return about{target: in.Node} }
 
 type nodeChange struct {
 	Body struct {
@@ -64,6 +68,8 @@ type migrationInput struct {
 	Migration string `path:"id"`
 }
 
+func (in *migrationInput) about() about { return about{target: in.Migration} }
+
 type migrationOutput struct {
 	Body struct {
 		Status          string `json:"status" enum:"success"`
@@ -84,60 +90,47 @@ const nodesPath = "/v1/admin/storage-nodes"
 
 func (s *service) nodes(api huma.API) {
 	huma.Register(api, route("add-storage-node", http.MethodPost, nodesPath, "Add a storage node", http.StatusAccepted),
-		func(ctx context.Context, in *addNodeInput) (*nodeChange, error) {
-			out := new(nodeChange)
-			return out, s.serve(ctx, &in.Request, "AddStorageNode", about{target: in.Body.NodeID},
-				func(ctx context.Context) error {
-					migration, message, err := s.admin.AddNode(ctx, admin.NodeToAdd{
-						ID: in.Body.NodeID, Host: in.Body.Host, Port: in.Body.Port,
-						VirtualNodes: in.Body.VirtualNodes, Zone: in.Body.Zone,
-					})
-					out.fill(in.Body.NodeID, migration, message)
-					return err
-				})
-		})
+		served(s, "AddStorageNode", func(ctx context.Context, in *addNodeInput, out *nodeChange) error {
+			m, err := s.admin.AddStorageNode(ctx, &pb.AddStorageNodeRequest{
+				NodeId: in.Body.NodeID, Host: in.Body.Host, Port: in.Body.Port,
+				VirtualNodes: in.Body.VirtualNodes, Zone: in.Body.Zone,
+			})
+			out.fill(in.Body.NodeID, m.GetMigrationId(), m.GetMessage())
+			return err
+		}))
 	huma.Register(api, route("remove-storage-node", http.MethodDelete, nodesPath+"/{id}", "Remove a storage node",
-		http.StatusAccepted), func(ctx context.Context, in *removeNodeInput) (*nodeChange, error) {
-		out := new(nodeChange)
-		return out, s.serve(ctx, &in.Request, "RemoveStorageNode", about{target: in.Node},
-			func(ctx context.Context) error {
-				migration, message, err := s.admin.RemoveNode(ctx, admin.NodeToRemove{ID: in.Node, Force: in.Force})
-				out.fill(in.Node, migration, message)
-				return err
-			})
-	})
+		http.StatusAccepted),
+		served(s, "RemoveStorageNode", func(ctx context.Context, in *removeNodeInput, out *nodeChange) error {
+			m, err := s.admin.RemoveStorageNode(ctx, &pb.RemoveStorageNodeRequest{NodeId: in.Node, Force: in.Force})
+			out.fill(in.Node, m.GetMigrationId(), m.GetMessage())
+			return err
+		}))
 	huma.Register(api, route("list-storage-nodes", http.MethodGet, nodesPath, "List the storage nodes", 0),
-		func(ctx context.Context, in *Request) (*nodesOutput, error) {
-			out := new(nodesOutput)
-			return out, s.serve(ctx, in, "ListStorageNodes", about{}, func(ctx context.Context) error {
-				nodes, err := s.admin.Engine().Status.Nodes(ctx)
-				out.Body.Status, out.Body.Nodes = "success", make([]node, len(nodes))
-				for i, n := range nodes {
-					out.Body.Nodes[i] = node{
-						n.ID, n.Host, n.Port, string(n.Status), n.VirtualNodes, n.Keys,
-						100 * n.DiskUsedFraction, n.Zone,
-					}
+		served(s, "ListStorageNodes", func(ctx context.Context, in *Request, out *nodesOutput) error {
+			nodes, err := s.admin.Engine().Status.Nodes(ctx)
+			out.Body.Status, out.Body.Nodes = "success", make([]node, len(nodes))
+			for i, n := range nodes {
+				out.Body.Nodes[i] = node{
+					n.ID, n.Host, n.Port, string(n.Status), n.VirtualNodes, n.Keys,
+					100 * n.DiskUsedFraction, n.Zone,
 				}
-				return err
-			})
-		})
+			}
+			return err
+		}))
 	huma.Register(api, route("get-migration", http.MethodGet, "/v1/admin/migrations/{id}",
-		"Get the state of a migration", 0), func(ctx context.Context, in *migrationInput) (*migrationOutput, error) {
-		out := new(migrationOutput)
-		return out, s.serve(ctx, &in.Request, "GetMigrationStatus", about{target: in.Migration},
-			func(ctx context.Context) error {
-				m, err := s.admin.Migration(ctx, in.Migration)
-				b := &out.Body
-				b.Status = "success"
-				b.MigrationID = m.ID
-				b.Type = m.Kind.Type()
-				b.NodeID = m.Node
-				b.MigrationStatus = string(m.Status)
-				b.Progress.KeysMigrated, b.Progress.TotalKeys, b.Progress.Percentage = m.Keys, m.Total, 100*m.Part
-				if !m.StartedAt.IsZero() {
-					b.StartedAt = m.StartedAt.Unix()
-				}
-				return err
-			})
-	})
+		"Get the state of a migration", 0),
+		served(s, "GetMigrationStatus", func(ctx context.Context, in *migrationInput, out *migrationOutput) error {
+			m, err := s.admin.Engine().Migration(ctx, in.Migration)
+			b := &out.Body
+			b.Status = "success"
+			b.MigrationID = m.ID
+			b.Type = m.Kind.Type()
+			b.NodeID = m.Node
+			b.MigrationStatus = string(m.Status)
+			b.Progress.KeysMigrated, b.Progress.TotalKeys, b.Progress.Percentage = m.Keys, m.Total, 100*m.Part
+			if !m.StartedAt.IsZero() {
+				b.StartedAt = m.StartedAt.Unix()
+			}
+			return err
+		}))
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
-	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -20,15 +19,13 @@ type tenantBody struct {
 
 type tenantOutput struct{ Body tenantBody }
 
-func (o *tenantOutput) fill(t *coord.Tenant) {
-	o.Body = tenantBody{"success", t.ID, t.ReplicationFactor, t.CreatedAt.Unix(), t.UpdatedAt.Unix()}
-}
-
 // TenantInput names a tenant in the path of a request.
 type TenantInput struct {
 	Request
 	Tenant string `path:"tenant"`
 }
+
+func (in *TenantInput) about() about { return about{tenant: in.Tenant, target: in.Tenant} }
 
 type createTenantInput struct {
 	Request
@@ -39,6 +36,10 @@ type createTenantInput struct {
 	}
 }
 
+func (in *createTenantInput) about() about {
+	return about{tenant: in.Body.TenantID, target: in.Body.TenantID}
+}
+
 type setFactorInput struct {
 	TenantInput
 	Body struct {
@@ -47,26 +48,22 @@ type setFactorInput struct {
 	}
 }
 
-type setFactorOutput struct {
-	Body struct {
-		Status               string `json:"status" enum:"success"`
-		TenantID             string `json:"tenant_id"`
-		OldReplicationFactor int    `json:"old_replication_factor"`
-		NewReplicationFactor int32  `json:"new_replication_factor"`
-		MigrationID          string `json:"migration_id"`
-		UpdatedAt            int64  `json:"updated_at" doc:"in seconds since 1970"`
-	}
+type setFactorOutput struct{ Body setFactorOutputBody }
+
+type setFactorOutputBody struct {
+	Status               string `json:"status" enum:"success"`
+	TenantID             string `json:"tenant_id"`
+	OldReplicationFactor int    `json:"old_replication_factor"`
+	NewReplicationFactor int32  `json:"new_replication_factor"`
+	MigrationID          string `json:"migration_id"`
+	UpdatedAt            int64  `json:"updated_at" doc:"in seconds since 1970"`
 }
 
 type limitsOutput struct{ Body *pb.GetTenantLimitsResponse }
 
-func (s *service) limits(ctx context.Context, in *TenantInput) (*limitsOutput, error) {
-	out := new(limitsOutput)
-	return out, s.serve(ctx, &in.Request, "GetTenantLimits", about{tenant: in.Tenant},
-		func(ctx context.Context) (err error) {
-			out.Body, err = s.admin.Limits(ctx, in.Tenant)
-			return err
-		})
+func (s *service) limits(ctx context.Context, in *TenantInput, out *limitsOutput) (err error) {
+	out.Body, err = s.admin.GetTenantLimits(ctx, &pb.GetTenantLimitsRequest{TenantId: in.Tenant})
+	return err
 }
 
 type hotKeysInput struct {
@@ -76,54 +73,51 @@ type hotKeysInput struct {
 
 type hotKeysOutput struct{ Body *pb.ListHotKeysResponse }
 
-func (s *service) hotKeys(ctx context.Context, in *hotKeysInput) (*hotKeysOutput, error) {
-	out := new(hotKeysOutput)
-	return out, s.serve(ctx, &in.Request, "ListHotKeys", about{tenant: in.Tenant},
-		func(ctx context.Context) (err error) {
-			out.Body, err = s.admin.HotKeys(ctx, in.Tenant, in.Prefix)
-			return err
-		})
+func (s *service) hotKeys(ctx context.Context, in *hotKeysInput, out *hotKeysOutput) (err error) {
+	out.Body, err = s.admin.ListHotKeys(ctx, &pb.ListHotKeysRequest{TenantId: in.Tenant, Prefix: in.Prefix})
+	return err
 }
 
 func (s *service) tenants(api huma.API) {
 	huma.Register(api, route("get-tenant-limits", http.MethodGet, "/v1/tenants/{tenant}/limits",
-		"Get the limits and the usage of a tenant", 0), s.limits)
+		"Get the limits and the usage of a tenant", 0),
+		served(s, "GetTenantLimits", s.limits))
 	huma.Register(api, route("list-hot-keys", http.MethodGet, "/v1/tenants/{tenant}/hot-keys",
-		"Estimate the busiest keys at this coordinator", 0), s.hotKeys)
+		"Estimate the busiest keys at this coordinator", 0),
+		served(s, "ListHotKeys", s.hotKeys))
 	huma.Register(api, route("create-tenant", http.MethodPost, "/v1/tenants", "Create a tenant", http.StatusCreated),
-		func(ctx context.Context, in *createTenantInput) (*tenantOutput, error) {
-			out := new(tenantOutput)
-			return out, s.serve(ctx, &in.Request, "CreateTenant", about{
-				tenant: in.Body.TenantID, target: in.Body.TenantID,
-			}, func(ctx context.Context) error {
-				t, err := s.admin.CreateTenant(ctx, in.Body.TenantID, in.Body.ReplicationFactor)
-				out.fill(&t)
-				return err
+		served(s, "CreateTenant", func(ctx context.Context, in *createTenantInput, out *tenantOutput) error {
+			t, err := s.admin.CreateTenant(ctx, &pb.CreateTenantRequest{
+				TenantId: in.Body.TenantID, ReplicationFactor: in.Body.ReplicationFactor,
 			})
-		})
+			if err != nil {
+				return err
+			}
+			out.Body = tenantBody{"success", t.TenantId, int(t.ReplicationFactor), t.CreatedAt, t.CreatedAt}
+			return nil
+		}))
 	huma.Register(api, route("get-tenant", http.MethodGet, "/v1/tenants/{tenant}", "Get a tenant", 0),
-		func(ctx context.Context, in *TenantInput) (*tenantOutput, error) {
-			out := new(tenantOutput)
-			return out, s.serve(ctx, &in.Request, "GetTenant", about{tenant: in.Tenant, target: in.Tenant},
-				func(ctx context.Context) error {
-					t, err := s.admin.Tenant(ctx, in.Tenant)
-					out.fill(&t)
-					return err
-				})
-		})
-	huma.Register(api, route("set-replication-factor", http.MethodPut, "/v1/tenants/{tenant}/replication-factor",
-		"Change the replication factor", 0), func(ctx context.Context, in *setFactorInput) (*setFactorOutput, error) {
-		out := new(setFactorOutput)
-		return out, s.serve(ctx, &in.Request, "UpdateReplicationFactor", about{tenant: in.Tenant, target: in.Tenant},
-			func(ctx context.Context) error {
-				before, migration, err := s.admin.SetReplicationFactor(ctx, in.Tenant, in.Body.ReplicationFactor)
-				b := &out.Body
-				b.Status = "success"
-				b.TenantID = before.ID
-				b.OldReplicationFactor = before.ReplicationFactor
-				b.NewReplicationFactor = in.Body.ReplicationFactor
-				b.MigrationID, b.UpdatedAt = migration.ID, before.UpdatedAt.Unix()
+		served(s, "GetTenant", func(ctx context.Context, in *TenantInput, out *tenantOutput) error {
+			t, err := s.admin.GetTenant(ctx, &pb.GetTenantRequest{TenantId: in.Tenant})
+			if err != nil {
 				return err
+			}
+			out.Body = tenantBody{"success", t.TenantId, int(t.ReplicationFactor), t.CreatedAt, t.UpdatedAt}
+			return nil
+		}))
+	huma.Register(api, route("set-replication-factor", http.MethodPut, "/v1/tenants/{tenant}/replication-factor",
+		"Change the replication factor", 0),
+		served(s, "UpdateReplicationFactor", func(ctx context.Context, in *setFactorInput, out *setFactorOutput) error {
+			m, err := s.admin.UpdateReplicationFactor(ctx, &pb.UpdateReplicationFactorRequest{
+				TenantId: in.Tenant, NewReplicationFactor: in.Body.ReplicationFactor,
 			})
-	})
+			if err != nil {
+				return err
+			}
+			out.Body = setFactorOutputBody{
+				"success", m.TenantId, int(m.OldReplicationFactor), m.NewReplicationFactor,
+				m.MigrationId, m.UpdatedAt,
+			}
+			return nil
+		}))
 }

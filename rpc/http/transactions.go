@@ -94,25 +94,22 @@ type StepValue struct {
 // transactions adds the route for transactions.
 func (s *service) transactions(api huma.API) {
 	registerMessage[transaction](api, "transact", "/v1/tenants/{tenant}/transactions",
-		"Read and change several keys at one moment", s.transact)
+		"Read and change several keys at one moment",
+		served(s, entry.Transact.Name, s.transact))
 }
 
-func (s *service) transact(ctx context.Context, in *transactInput) (*transactOutput, error) {
-	out := new(transactOutput)
-	return out, s.serve(ctx, &in.Request, entry.Transact.Name,
-		about{tenant: in.Tenant}, func(ctx context.Context) error {
-			program, err := in.compile(s.gate)
-			if err != nil {
-				return err
-			}
-			response, err := program.Execute(ctx)
-			reportContention(ctx, program.Follow)
-			if err != nil {
-				return err
-			}
-			out.Body = transactBody(response)
-			return nil
-		})
+func (s *service) transact(ctx context.Context, in *transactInput, out *transactOutput) error {
+	program, err := in.compile(s.gate)
+	if err != nil {
+		return err
+	}
+	response, err := program.Execute(ctx)
+	reportContention(ctx, program.Follow)
+	if err != nil {
+		return err
+	}
+	out.Body = transactBody(response)
+	return nil
 }
 
 func transactBody(m *pb.TransactResponse) transactOutputBody {

@@ -33,6 +33,8 @@ type Address struct {
 	IfNoneMatch string `header:"If-None-Match" doc:"only if the value has none of these ETags, or does not exist (*)"`
 }
 
+func (in *Address) about() about { return about{tenant: in.Tenant, key: in.Key} }
+
 // Version is the version of a value in the headers of a response.
 type Version struct {
 	ETag    string `header:"ETag"`
@@ -95,13 +97,18 @@ func (s *service) values(api huma.API) {
 		"application/octet-stream": {Schema: &huma.Schema{Type: huma.TypeString, Format: "binary"}},
 		"application/json":         {Schema: &huma.Schema{Description: "the members of a collection"}},
 	}}}
-	huma.Register(api, get, s.get)
+	huma.Register(api, get,
+		served(s, entry.ReadKey.Name, s.get))
 	huma.Register(api, route("head-value", http.MethodHead, valuePath,
-		"Get the version and the size of a value", http.StatusOK), s.get)
-	huma.Register(api, route("put-value", http.MethodPut, valuePath, "Put a value", http.StatusNoContent), s.put)
+		"Get the version and the size of a value", http.StatusOK),
+		served(s, entry.ReadKey.Name, s.get))
+	huma.Register(api, route("put-value", http.MethodPut, valuePath, "Put a value", http.StatusNoContent),
+		served(s, entry.WriteKey.Name, s.put))
 	huma.Register(api, route("delete-value", http.MethodDelete, valuePath,
-		"Delete a value", http.StatusNoContent), s.delete)
-	huma.Register(api, route("list-keys", http.MethodGet, "/v1/tenants/{tenant}/keys", "List keys", 0), s.list)
+		"Delete a value", http.StatusNoContent),
+		served(s, entry.DeleteKey.Name, s.delete))
+	huma.Register(api, route("list-keys", http.MethodGet, "/v1/tenants/{tenant}/keys", "List keys", 0),
+		served(s, "ListKeys", s.list))
 
 	// Huma cannot derive the following details of the OpenAPI document from the types.
 	described := api.OpenAPI().Paths[valuePath]
@@ -112,82 +119,71 @@ func (s *service) values(api huma.API) {
 	described.Head.Responses["200"].Content, described.Head.Responses["default"].Content = nil, nil
 }
 
-func (s *service) get(ctx context.Context, in *Address) (*getOutput, error) {
-	out := &getOutput{ContentType: "application/octet-stream", CacheControl: noCache}
-	return out, s.serve(ctx, &in.Request, entry.ReadKey.Name,
-		about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
-			condition, err := in.condition()
-			if err != nil {
-				return err
-			}
-			found, err := s.gate.Read(ctx, &entry.KeyRequest{
-				Tenant: in.Tenant, Key: in.Key, Consistency: in.Consistency,
-			})
-			if err != nil {
-				return err
-			}
-			version := found.Change.String()
-			out.set(version)
-			out.ExpiresAtMs = optional(found.Expires / int64(time.Millisecond))
-			if out.Type = entry.TypeName(found.Type); out.Type != "" {
-				out.ContentType = "application/json"
-			}
-			switch {
-			case condition.OneOf != nil && !condition.OneOf.Contains(version):
-				return entry.OtherVersion(version)
-			case condition.NoneOf != nil && condition.NoneOf.Contains(version):
-				out.Status = http.StatusNotModified
-			default:
-				out.Status, out.Body, out.ContentLength = http.StatusOK, found.Value, strconv.Itoa(len(found.Value))
-			}
-			return nil
-		})
+func (s *service) get(ctx context.Context, in *Address, out *getOutput) error {
+	condition, err := in.condition()
+	if err != nil {
+		return err
+	}
+	found, err := s.gate.Read(ctx, &entry.KeyRequest{
+		Tenant: in.Tenant, Key: in.Key, Consistency: in.Consistency,
+	})
+	if err != nil {
+		return err
+	}
+	version := found.Change.String()
+	out.set(version)
+	out.ContentType, out.CacheControl = "application/octet-stream", noCache
+	out.ExpiresAtMs = optional(entry.Milliseconds(found.Expires))
+	if out.Type = entry.TypeName(found.Type); out.Type != "" {
+		out.ContentType = "application/json"
+	}
+	switch {
+	case condition.OneOf != nil && !condition.OneOf.Contains(version):
+		return entry.OtherVersion(version)
+	case condition.NoneOf != nil && condition.NoneOf.Contains(version):
+		out.Status = http.StatusNotModified
+	default:
+		out.Status, out.Body, out.ContentLength = http.StatusOK, found.Value, strconv.Itoa(len(found.Value))
+	}
+	return nil
 }
 
-func (s *service) put(ctx context.Context, in *putInput) (*putOutput, error) {
-	out := new(putOutput)
-	return out, s.serve(ctx, &in.Request, entry.WriteKey.Name,
-		about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
-			r, err := in.request()
-			if err != nil {
-				return err
-			}
-			if in.TTL != "" {
-				ttl, err := time.ParseDuration(in.TTL)
-				if err != nil || ttl <= 0 || ttl > check.MaxTTL {
-					return check.Invalid(
-						"ttl is not a positive time of at most ten years with a unit, for example 90s or 1h")
-				}
-				r.Expiry = entry.Expiry{Kind: entry.ExpiryAfter, Time: ttl}
-			}
-			r.Expiry = r.Expiry.Or(in.KeepTTL, in.ExpiresAtMs)
-			if err := in.verify(in.RawBody); err != nil {
-				return err
-			}
-			// Copy the value, because huma reuses the body's buffer after the response, when a slow replica may still need it.
-			r.Value = bytes.Clone(in.RawBody)
-			result, err := s.gate.Write(ctx, r)
-			reportContention(ctx, r.Follow)
-			out.set(result.Change.String())
-			out.Duplicate = optional(result.Duplicate)
-			return err
-		})
+func (s *service) put(ctx context.Context, in *putInput, out *putOutput) error {
+	r, err := in.request()
+	if err != nil {
+		return err
+	}
+	if in.TTL != "" {
+		ttl, err := time.ParseDuration(in.TTL)
+		if err != nil || ttl <= 0 || ttl > check.MaxTTL {
+			return check.Invalid(
+				"ttl is not a positive time of at most ten years with a unit, for example 90s or 1h")
+		}
+		r.Expiry = entry.Expiry{Kind: entry.ExpiryAfter, Time: ttl}
+	}
+	r.Expiry = r.Expiry.Or(in.KeepTTL, in.ExpiresAtMs)
+	if err := in.verify(in.RawBody); err != nil {
+		return err
+	}
+	// Copy the value, because huma reuses the body's buffer after the response, when a slow replica may still need it.
+	r.Value = bytes.Clone(in.RawBody)
+	result, err := s.gate.Write(ctx, r)
+	reportContention(ctx, r.Follow)
+	out.set(result.Change.String())
+	out.Duplicate = optional(result.Duplicate)
+	return err
 }
 
-func (s *service) delete(ctx context.Context, in *ChangeInput) (*ChangeOutput, error) {
-	out := new(ChangeOutput)
-	return out, s.serve(ctx, &in.Request, entry.DeleteKey.Name,
-		about{tenant: in.Tenant, key: in.Key}, func(ctx context.Context) error {
-			r, err := in.request()
-			if err != nil {
-				return err
-			}
-			r.Delete = true
-			result, err := s.gate.Write(ctx, r)
-			reportContention(ctx, r.Follow)
-			out.Duplicate = optional(result.Duplicate)
-			return err
-		})
+func (s *service) delete(ctx context.Context, in *ChangeInput, out *ChangeOutput) error {
+	r, err := in.request()
+	if err != nil {
+		return err
+	}
+	r.Delete = true
+	result, err := s.gate.Write(ctx, r)
+	reportContention(ctx, r.Follow)
+	out.Duplicate = optional(result.Duplicate)
+	return err
 }
 
 func (in *ChangeInput) request() (*entry.KeyRequest, error) {
@@ -199,8 +195,7 @@ func (in *ChangeInput) request() (*entry.KeyRequest, error) {
 }
 
 type listInput struct {
-	Request
-	Tenant        string `path:"tenant"`
+	TenantInput
 	Prefix        string `query:"prefix"`
 	Start         string `query:"start" doc:"the lowest key to list, in the order of bytes"`
 	End           string `query:"end" doc:"only keys below this one; empty: no limit"`
@@ -234,31 +229,28 @@ type listOutput struct {
 }
 
 // list returns a page of keys.
-func (s *service) list(ctx context.Context, in *listInput) (*listOutput, error) {
-	out := new(listOutput)
-	return out, s.serve(ctx, &in.Request, "ListKeys", about{tenant: in.Tenant}, func(ctx context.Context) error {
-		page, next, err := s.gate.Listings.Page(ctx, listing.Range{
-			Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse,
-			Token: in.PageToken, Values: in.IncludeValues,
-			Metadata: in.IncludeMetadata, Delimiter: in.Delimiter, After: in.After,
-		}, in.PageSize)
-		if err != nil {
-			return err
+func (s *service) list(ctx context.Context, in *listInput, out *listOutput) error {
+	page, next, err := s.gate.Listings.Page(ctx, listing.Range{
+		Tenant: in.Tenant, Prefix: in.Prefix, Start: in.Start, End: in.End, Reverse: in.Reverse,
+		Token: in.PageToken, Values: in.IncludeValues,
+		Metadata: in.IncludeMetadata, Delimiter: in.Delimiter, After: in.After,
+	}, in.PageSize)
+	if err != nil {
+		return err
+	}
+	out.Body.Keys, out.Body.NextPageToken, out.Body.Ordered = append([]string{}, page.Keys...), next, page.Ordered
+	out.Body.Prefixes = page.Prefixes
+	for _, m := range page.Metadata {
+		out.Body.Metadata = append(out.Body.Metadata, keyMetadata{
+			Version: m.Change.String(), Size: m.Size, ExpiresAtMs: entry.Milliseconds(m.Expires),
+		})
+	}
+	typed := slices.ContainsFunc(page.Types, func(t coord.ValueType) bool { return t != coord.TypeString })
+	for _, v := range page.Values {
+		out.Body.Values = append(out.Body.Values, notNull(v.Value))
+		if typed {
+			out.Body.Types = append(out.Body.Types, page.Types[v.Index].String())
 		}
-		out.Body.Keys, out.Body.NextPageToken, out.Body.Ordered = append([]string{}, page.Keys...), next, page.Ordered
-		out.Body.Prefixes = page.Prefixes
-		for _, m := range page.Metadata {
-			out.Body.Metadata = append(out.Body.Metadata, keyMetadata{
-				Version: m.Change.String(), Size: m.Size, ExpiresAtMs: m.Expires / int64(time.Millisecond),
-			})
-		}
-		typed := slices.ContainsFunc(page.Types, func(t coord.ValueType) bool { return t != coord.TypeString })
-		for _, v := range page.Values {
-			out.Body.Values = append(out.Body.Values, notNull(v.Value))
-			if typed {
-				out.Body.Types = append(out.Body.Types, page.Types[v.Index].String())
-			}
-		}
-		return nil
-	})
+	}
+	return nil
 }

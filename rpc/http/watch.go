@@ -6,21 +6,19 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"reflect"
 	"sync"
 	"time"
 
 	"github.com/danielgtaylor/huma/v2"
-	"github.com/danielgtaylor/huma/v2/adapters/humago"
 
 	"github.com/pairdb/coordinator/coord"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
 )
 
 type watchInput struct {
-	Request
-	Tenant        string `path:"tenant"`
+	TenantInput
 	Prefix        string `query:"prefix"`
 	IncludeValues bool   `query:"include_values"`
 	FromNow       bool   `query:"from_now" doc:"without Last-Event-ID: leave out the existing keys"`
@@ -50,48 +48,42 @@ func (s *service) watches(api huma.API) {
 	watch := route("watch-keys", http.MethodGet, "/v1/tenants/{tenant}/watch", "Watch keys", 0)
 	watch.Description = "Sends the newest state of each key that changes, at least once and in the order of its changes. " +
 		"An event without data has only a new id: nothing has changed for a while."
-	watch.Responses = map[string]*huma.Response{"200": {Content: map[string]*huma.MediaType{
-		"text/event-stream": {
-			Schema: api.OpenAPI().Components.Schemas.Schema(reflect.TypeFor[watchKeysResponse](), true, ""),
-		},
-	}}}
-	huma.Register(api, watch, func(_ context.Context, in *watchInput) (*huma.StreamResponse, error) {
-		return &huma.StreamResponse{Body: func(ctx huma.Context) {
-			r, w := humago.Unwrap(ctx)
-			s.watch(w, r, in)
-		}}, nil
-	})
+	watch.Responses = responses[watchKeysResponse](api, "text/event-stream")
+	huma.Register(api, watch, s.watch)
 }
 
-func (s *service) watch(w http.ResponseWriter, r *http.Request, in *watchInput) {
+func (s *service) watch(_ context.Context, in *watchInput) (*huma.StreamResponse, error) {
 	listing := in.LastEventID == "" // listing is true while the existing keys are being sent.
-	s.events(w, r, &in.Request, entry.WatchKeys.Name, about{tenant: in.Tenant},
-		func(ctx context.Context, send func([]byte) error) error {
-			return s.gate.Watch(ctx, &entry.WatchRequest{
-				Tenant: in.Tenant, Prefix: in.Prefix, Token: in.LastEventID,
-				IncludeValues: in.IncludeValues, FromNow: in.FromNow,
-			}, func(u *entry.WatchUpdate) error {
-				// The first update after the listing of existing keys needs data even without changes, to mark the listing's end.
-				event, err := encode(u, len(u.Keys) == 0 && !u.Resync && !listing)
-				listing = u.Resync
-				if err != nil {
-					return err
-				}
-				return send(event)
-			})
+	return s.events(in, entry.WatchKeys.Name, func(ctx context.Context, send func([]byte) error) error {
+		return s.gate.Watch(ctx, &pb.WatchKeysRequest{
+			TenantId: in.Tenant, Prefix: in.Prefix, ResumeToken: in.LastEventID,
+			IncludeValues: in.IncludeValues, FromNow: in.FromNow,
+		}, func(u *pb.WatchKeysResponse) error {
+			// The first update after the listing of existing keys needs data even without changes, to mark the listing's end.
+			event, err := encode(u, len(u.Changes) == 0 && !u.Resync && !listing)
+			listing = u.Resync
+			if err != nil {
+				return err
+			}
+			return send(event)
 		})
+	}), nil
 }
 
-// events is like serve, for a response of server-sent events. The function produce passes each encoded event to send.
-func (s *service) events(
-	w http.ResponseWriter, r *http.Request, in *Request, rpc string, a about,
-	produce func(ctx context.Context, send func([]byte) error) error,
-) {
+// producer passes each encoded event of a response to send.
+type producer func(ctx context.Context, send func([]byte) error) error
+
+// events is like serve, for a response of server-sent events.
+func (s *service) events(in input, rpc string, produce producer) *huma.StreamResponse {
+	return streamed(func(r *http.Request, w http.ResponseWriter) { s.sendEvents(w, r, in, rpc, produce) })
+}
+
+func (s *service) sendEvents(w http.ResponseWriter, r *http.Request, in input, rpc string, produce producer) {
 	stream := &eventStream{
 		w: w, control: http.NewResponseController(w), timeout: s.eventTimeout, draining: s.gate.Traffic.Draining(),
 	}
 	defer stream.hurry()()
-	err := s.serveCall(r.Context(), in, rpc, a, func(ctx context.Context, call *entry.Call) error {
+	err := s.serveCall(r.Context(), in, rpc, func(ctx context.Context, call *entry.Call) error {
 		defer func() {
 			stream.end()
 			if !stream.began.IsZero() {
@@ -202,26 +194,20 @@ func (s *eventStream) end() {
 
 // encode returns the server-sent event for an update. An update without a resume token gets no id, so that clients keep
 // the previous id. An event with only an id (idle) needs an empty data line, or some clients would forget the id.
-func encode(u *entry.WatchUpdate, idle bool) ([]byte, error) {
+func encode(u *pb.WatchKeysResponse, idle bool) ([]byte, error) {
 	var event []byte
-	if u.Token != "" {
-		event = append(append(append(event, "id: "...), u.Token...), '\n')
+	if u.ResumeToken != "" {
+		event = append(append(append(event, "id: "...), u.ResumeToken...), '\n')
 	}
 	if idle {
 		return append(event, "data:\n\n"...), nil
 	}
-	m := watchKeysResponse{Changes: make([]keyChange, len(u.Keys)), Resync: u.Resync}
-	for i := range u.Keys {
-		k := &u.Keys[i]
+	m := watchKeysResponse{Changes: make([]keyChange, len(u.Changes)), Resync: u.Resync}
+	for i, k := range u.Changes {
 		m.Changes[i] = keyChange{
 			Key: k.Key, Value: notNull(k.Value), Type: k.Type, Version: k.Version,
-			Deleted: k.Deleted, Expired: k.Expired, ValueOmitted: k.Omitted,
-		}
-		if !k.UpdatedAt.IsZero() {
-			m.Changes[i].UpdatedAt = k.UpdatedAt.UnixMilli()
-		}
-		if !k.Expires.IsZero() {
-			m.Changes[i].ExpiresAt = k.Expires.UnixMilli()
+			Deleted: k.Deleted, Expired: k.Expired, ValueOmitted: k.ValueOmitted,
+			UpdatedAt: k.UpdatedAt, ExpiresAt: k.ExpiresAtMs,
 		}
 	}
 	data, err := json.Marshal(m)

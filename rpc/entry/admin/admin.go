@@ -1,8 +1,8 @@
 // Package admin is the administrative API for all protocols: tenants, storage nodes, migrations, repair and backups.
 //
 // A protocol calls the methods of Service inside entry.Gate.Serve, which authorizes, times and audits the request.
-// The methods validate the arguments and call the engine. A protocol sends a request that has no arguments
-// directly to Service.Engine.
+// The methods take and return the messages of the gRPC API, validate the arguments, and call the engine.
+// A response that comes with an error has no meaning.
 //
 // The command "go test ./rpc/entry/admin ./rpc/grpcapi ./ops/test/clients/goclient" tests this package.
 package admin

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ring"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
@@ -20,75 +22,68 @@ const maxExports = 4
 // exportBytes is the size limit of one message of an export. A message with a single version may be larger.
 const exportBytes = 1 << 20
 
-// BackupStart is a coord.BackupStart with the opaque texts that a client keeps.
-type BackupStart struct {
-	coord.BackupStart
-	SnapshotText []byte // SnapshotText is empty if there is no snapshot.
-	// MarkText is for clients of release 0.1.0, which need a mark. No coordinator builds an incremental backup on it.
-	MarkText []byte
-}
-
-// BeginBackup takes a snapshot if asked to. previous is empty, or a result of EndBackup.
-func (s *Service) BeginBackup(ctx context.Context, previous []byte, snapshot bool) (start BackupStart, err error) {
-	mark, err := decodeMark(previous)
+// BeginBackup makes the storage nodes take a snapshot of one moment, if asked to.
+func (s *Service) BeginBackup(ctx context.Context, req *pb.BeginBackupRequest) (*pb.BeginBackupResponse, error) {
+	mark, err := decodeMark(req.PreviousMark)
 	if err != nil {
-		return start, err
+		return nil, err
 	}
-	start.BackupStart, err = s.Engine().Backups.BeginBackup(ctx,
-		coord.BackupRequest{Snapshot: snapshot, Previous: mark})
+	start, err := s.Engine().Backups.BeginBackup(ctx, coord.BackupRequest{Snapshot: req.Snapshot, Previous: mark})
 	if err != nil {
-		return start, err
+		return nil, err
 	}
+	resp := &pb.BeginBackupResponse{FullReason: start.Full, ClusterId: start.Cluster, MomentMs: start.At.UnixMilli()}
 	if start.Snapshot != nil {
-		start.SnapshotText, err = encodeSnapshot(start.Snapshot)
+		resp.Snapshot, err = encodeSnapshot(start.Snapshot)
 	} else {
-		start.MarkText, err = json.Marshal(textOfMark(&coord.BackupMark{At: start.At}))
+		// Clients of release 0.1.0 need a mark. No coordinator builds an incremental backup on it.
+		resp.Mark, err = json.Marshal(textOfMark(&coord.BackupMark{At: start.At}))
 	}
-	return start, err
+	return resp, err
 }
 
-// EndBackup closes a snapshot, and returns the base of the next incremental backup. missing has the ids
-// of the storage nodes that any export of the snapshot has done without.
-func (s *Service) EndBackup(ctx context.Context, snapshotText []byte, missing []string) (markText []byte, err error) {
-	snapshot, err := decodeSnapshot(snapshotText)
+// EndBackup closes a snapshot, and returns the base of the next incremental backup.
+func (s *Service) EndBackup(ctx context.Context, req *pb.EndBackupRequest) (*pb.EndBackupResponse, error) {
+	snapshot, err := decodeSnapshot(req.Snapshot)
 	if err != nil {
 		return nil, err
 	}
-	mark, err := s.Engine().Backups.EndBackup(ctx, snapshot, missing)
+	mark, err := s.Engine().Backups.EndBackup(ctx, snapshot, req.MissingNodes)
 	if err != nil {
 		return nil, err
 	}
-	return json.Marshal(textOfMark(&mark))
+	text, err := json.Marshal(textOfMark(&mark))
+	return &pb.EndBackupResponse{Mark: text}, err
 }
 
-// RecordBackup stores that a backup of the cluster has been verified. age is how long ago the backup began.
-func (s *Service) RecordBackup(ctx context.Context, cluster string, age time.Duration) error {
-	if err := check.Text("cluster_id", cluster, 1, coord.MaxIDBytes); err != nil {
-		return err
+// RecordBackup stores that a backup of the cluster has been verified.
+func (s *Service) RecordBackup(ctx context.Context, req *pb.RecordBackupRequest) (*pb.RecordBackupResponse, error) {
+	if err := check.Text("cluster_id", req.ClusterId, 1, coord.MaxIDBytes); err != nil {
+		return nil, err
 	}
-	return s.Engine().Backups.Record(ctx, cluster, age)
+	age := time.Duration(req.AgeSeconds) * time.Second
+	return &pb.RecordBackupResponse{}, s.Engine().Backups.Record(ctx, req.ClusterId, age)
 }
 
-// ExportRequest is a client's unchecked coord.ExportRequest.
-type ExportRequest struct {
-	Tenant            string
-	Snapshot          []byte // Snapshot is empty, or comes from BeginBackup.
-	Token             string // Token is a page token that continues an earlier export, and overrides Keyspace.
-	Verdicts          coord.Verdicts
-	Since             []byte // An earlier result of EndBackup limits the export to later changes.
-	Cluster, Keyspace string // Nonempty values must match the cluster's id and the tenant's keyspace.
-	AcceptLoss        bool
-}
-
-// Export passes a tenant's versions to send in parts. The token next continues after a part, and is empty after
-// the last part. A part is valid only during the call of send.
+// Export passes a tenant's versions to send in parts. A part is valid only during the call of send.
 func (s *Service) Export(
-	ctx context.Context, r ExportRequest, send func(part *coord.ExportPage, next string) error,
+	ctx context.Context, r *pb.ExportVersionsRequest, send func(*pb.ExportVersionsResponse) error,
 ) (err error) {
-	if err := cmp.Or(check.Tenant(r.Tenant), check.Text("cluster_id", r.Cluster, 0, coord.MaxIDBytes)); err != nil {
+	req := coord.ExportRequest{
+		Tenant: r.TenantId, Verdicts: coord.Verdicts{}, Cluster: r.ClusterId, AcceptLoss: r.AcceptDataLoss,
+	}
+	for i, v := range r.Verdicts {
+		id := v.GetTransactionId()
+		if len(id) != len(coord.TransactionID{}) {
+			return check.Invalid("verdicts[%d]: transaction_id has %d bytes, want %d",
+				i, len(id), len(coord.TransactionID{}))
+		}
+		req.Verdicts[coord.TransactionID(id)] = v.Committed
+	}
+	err = cmp.Or(check.Tenant(req.Tenant), check.Text("cluster_id", req.Cluster, 0, coord.MaxIDBytes))
+	if err != nil {
 		return err
 	}
-	req := coord.ExportRequest{Tenant: r.Tenant, Verdicts: r.Verdicts, Cluster: r.Cluster, AcceptLoss: r.AcceptLoss}
 	if req.Since, err = decodeMark(r.Since); err != nil {
 		return err
 	}
@@ -97,7 +92,7 @@ func (s *Service) Export(
 			return err
 		}
 	}
-	if req.Keyspace, req.After, err = pagetoken.ParseExport(r.Token); err != nil {
+	if req.Keyspace, req.After, err = pagetoken.ParseExport(r.ResumeToken); err != nil {
 		return err
 	}
 	req.Keyspace = cmp.Or(req.Keyspace, r.Keyspace)
@@ -111,26 +106,34 @@ func (s *Service) Export(
 		if err := s.gate.Traffic.Closed(); err != nil {
 			return err
 		}
-		return sendParts(r.Tenant, page, send)
+		return sendParts(req.Tenant, page, send)
 	})
 }
 
 // sendParts splits a page into parts of at most exportBytes and entry.MaxBatchItems versions. The first part has the verdicts.
-func sendParts(tenant string, page coord.ExportPage, send func(*coord.ExportPage, string) error) error {
-	all, from, size := page.Versions, 0, 0
-	for i := range all {
-		bytes := len(all[i].Key) + len(all[i].Version.Value)
-		if i > from && (size+bytes > exportBytes || i-from == entry.MaxBatchItems) {
-			last := all[i-1].Key
+func sendParts(tenant string, page coord.ExportPage, send func(*pb.ExportVersionsResponse) error) error {
+	m, size := &pb.ExportVersionsResponse{MissingNodes: page.Missing}, 0
+	for id, committed := range page.Verdicts {
+		m.Verdicts = append(m.Verdicts, &pb.TransactionVerdict{TransactionId: id[:], Committed: committed})
+	}
+	for i := range page.Versions {
+		v := &page.Versions[i]
+		bytes := len(v.Key) + len(v.Version.Value)
+		if i > 0 && (size+bytes > exportBytes || len(m.Versions) == entry.MaxBatchItems) {
+			last := page.Versions[i-1].Key
 			next := &coord.Position{Token: ring.KeyToken(tenant, last), Keyspace: page.Keyspace, Key: last}
-			page.Versions = all[from:i]
-			if err := send(&page, pagetoken.ForExport(page.Keyspace, next)); err != nil {
+			m.ResumeToken = pagetoken.ForExport(page.Keyspace, next)
+			if err := send(m); err != nil {
 				return err
 			}
-			from, size, page.Verdicts = i, 0, nil
+			m, size = &pb.ExportVersionsResponse{MissingNodes: page.Missing}, 0
 		}
 		size += bytes
+		m.Versions = append(m.Versions, &pb.StoredVersion{
+			Key: v.Key, Head: headcodec.AppendHead(nil, &v.Version.Head),
+			Value: v.Version.Value, Undecided: v.Undecided,
+		})
 	}
-	page.Versions = all[from:]
-	return send(&page, pagetoken.ForExport(page.Keyspace, page.After))
+	m.ResumeToken = pagetoken.ForExport(page.Keyspace, page.After)
+	return send(m)
 }

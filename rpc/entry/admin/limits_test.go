@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -56,8 +58,12 @@ func (e *fullTenant) Import(_ context.Context, _ string, versions []coord.KeyVer
 }
 
 func TestLimitsApplyToWhatClientsStore(t *testing.T) {
-	versions := func(text string) []coord.KeyVersion {
-		return []coord.KeyVersion{{Key: "k", Version: coord.Version{Head: coord.Head{Timestamp: 1}, Value: []byte(text)}}}
+	restore := func(a *admin.Service, text string, asNew bool) error {
+		head := headcodec.AppendHead(nil, &coord.Head{Timestamp: 1, Writer: coord.Writer{ID: "c1"}})
+		_, err := a.ImportVersions(context.Background(), &pb.ImportVersionsRequest{
+			TenantId: "t", AsNew: asNew, Versions: []*pb.StoredVersion{{Key: "k", Head: head, Value: []byte(text)}},
+		})
+		return err
 	}
 	ways := map[string]func(g *entry.Gate, a *admin.Service, text string) error{
 		"update": func(g *entry.Gate, a *admin.Service, text string) error {
@@ -78,12 +84,10 @@ func TestLimitsApplyToWhatClientsStore(t *testing.T) {
 			return err
 		},
 		"import": func(g *entry.Gate, a *admin.Service, text string) error {
-			_, err := a.Import(context.Background(), "t", versions(text))
-			return err
+			return restore(a, text, false)
 		},
 		"rewrite": func(g *entry.Gate, a *admin.Service, text string) error {
-			_, err := a.Rewrite(context.Background(), "t", versions(text), admin.RewriteOptions{})
-			return err
+			return restore(a, text, true)
 		},
 	}
 	for name, store := range ways {

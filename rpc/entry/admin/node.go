@@ -8,72 +8,60 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
-// NodeToAdd describes a storage node that is to become a member.
-type NodeToAdd struct {
-	ID           string
-	Host         string
-	Port         int32
-	VirtualNodes int32 // 0 stands for ring.DefaultVirtualNodes.
-	Zone         string
-	// AcceptDataLoss lets the node's lost disk be refilled from the remaining replicas, even if they may lack writes.
-	AcceptDataLoss bool
-}
-
-// NodeToRemove names a storage node that is to leave.
-type NodeToRemove struct {
-	ID             string
-	Force          bool // Force declares the node lost, so no data is copied from the node.
-	AcceptDataLoss bool // AcceptDataLoss is valid only with Force.
-}
-
-// AddNode starts to add a storage node. The results are the migration's id, if data must move, and a message for the client.
-func (s *Service) AddNode(ctx context.Context, n NodeToAdd) (migration, message string, err error) {
-	node, err := n.check()
+// AddStorageNode starts to add a storage node. The response names a migration if data must move.
+func (s *Service) AddStorageNode(
+	ctx context.Context, req *pb.AddStorageNodeRequest,
+) (*pb.AddStorageNodeResponse, error) {
+	node, err := nodeToAdd(req)
 	if err != nil {
-		return "", "", err
+		return nil, err
 	}
 	if !entry.IsAdmin(ctx) {
-		if err := s.onlyJoins(ctx, node, n.AcceptDataLoss); err != nil {
-			return "", "", err
+		if err := s.Engine().onlyJoins(ctx, node, req.AcceptDataLoss); err != nil {
+			return nil, err
 		}
 	}
 	begun, err := s.Engine().Members.AddNode(ctx, node)
-	if n.AcceptDataLoss && (err == nil || errors.Is(err, coord.ErrUnconfirmed)) { // The majority may be what is lost.
-		begun, err = s.Engine().Members.AcceptLostDisks(ctx, n.ID)
+	if req.AcceptDataLoss && (err == nil || errors.Is(err, coord.ErrUnconfirmed)) { // The majority may be what is lost.
+		begun, err = s.Engine().Members.AcceptLostDisks(ctx, node.ID)
 	}
 	if err != nil {
-		return "", "", err
+		return nil, err
 	}
+	var message string
 	switch {
-	case n.AcceptDataLoss:
-		message = "storage node " + n.ID + " is being rebuilt from the replicas that are left"
+	case req.AcceptDataLoss:
+		message = "is being rebuilt from the replicas that are left"
 	case begun.ID != "" && begun.Kind == coord.MigrationReplace:
-		message = "storage node " + n.ID + " replaces a lost disk: it is rebuilt once the other replicas suffice"
+		message = "replaces a lost disk: it is rebuilt once the other replicas suffice"
 	case begun.ID != "":
-		message = "storage node " + n.ID + " joins: its ranges are being copied to it"
+		message = "joins: its ranges are being copied to it"
 	default:
-		message = "storage node " + n.ID + " is registered at " + node.Address()
-		if unfinished := s.unfinished(ctx, n.ID); unfinished != "" {
+		message = "is registered at " + node.Address()
+		if unfinished := s.Engine().unfinished(ctx, node.ID); unfinished != "" {
 			message += "; migration " + unfinished + " of it has not ended"
 		}
 	}
-	return begun.ID, message, nil
+	return &pb.AddStorageNodeResponse{
+		Success: true, NodeId: node.ID, MigrationId: begun.ID, Message: "storage node " + node.ID + " " + message,
+	}, nil
 }
 
 // onlyJoins rejects what a storage node's token may not request: accepting data loss, or changing the address of a node
 // that still responds. Every storage node knows the UUIDs of all nodes, so a UUID does not prove that a node has moved.
-func (s *Service) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss bool) error {
+func (e *Engine) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss bool) error {
 	if acceptLoss {
 		return fmt.Errorf("%w, which accept_data_loss needs", entry.ErrNoAdmin)
 	}
-	members, err := s.Engine().Status.Nodes(ctx)
+	members, err := e.Status.Nodes(ctx)
 	for _, m := range members {
 		if m.ID == n.ID && m.Address() != n.Address() && m.Unavailable == nil {
-			if err := s.Engine().Members.CheckMove(ctx, n); errors.Is(err, coord.ErrWrongCluster) {
+			if err := e.Members.CheckMove(ctx, n); errors.Is(err, coord.ErrWrongCluster) {
 				return err // The process must stop, or it would get the id when the member restarts.
 			}
 			return fmt.Errorf("%w, which is needed to change the address of node %q while it responds at %s",
@@ -83,8 +71,8 @@ func (s *Service) onlyJoins(ctx context.Context, n coord.StorageNode, acceptLoss
 	return err
 }
 
-func (n *NodeToAdd) check() (coord.StorageNode, error) {
-	if err := cmp.Or(check.NodeID(n.ID), check.Host(n.Host), check.Port(n.Port),
+func nodeToAdd(n *pb.AddStorageNodeRequest) (coord.StorageNode, error) {
+	if err := cmp.Or(check.NodeID(n.NodeId), check.Host(n.Host), check.Port(n.Port),
 		check.VirtualNodes(n.VirtualNodes)); err != nil {
 		return coord.StorageNode{}, err
 	}
@@ -92,12 +80,12 @@ func (n *NodeToAdd) check() (coord.StorageNode, error) {
 		return coord.StorageNode{}, check.Invalid("zone is %.50q, %w", n.Zone, err)
 	}
 	virtualNodes := cmp.Or(int(n.VirtualNodes), ring.DefaultVirtualNodes)
-	return coord.StorageNode{ID: n.ID, Host: n.Host, Port: int(n.Port), VirtualNodes: virtualNodes, Zone: n.Zone}, nil
+	return coord.StorageNode{ID: n.NodeId, Host: n.Host, Port: int(n.Port), VirtualNodes: virtualNodes, Zone: n.Zone}, nil
 }
 
 // unfinished returns the id of a node's waiting or running migration, or "". A failed lookup also yields "".
-func (s *Service) unfinished(ctx context.Context, node string) string {
-	all, err := s.Engine().Migrations.Migrations(ctx)
+func (e *Engine) unfinished(ctx context.Context, node string) string {
+	all, err := e.Migrations.Migrations(ctx)
 	if err != nil {
 		return ""
 	}
@@ -109,27 +97,32 @@ func (s *Service) unfinished(ctx context.Context, node string) string {
 	return ""
 }
 
-// RemoveNode starts to remove a storage node. The results are the migration's id and a message for the client.
-func (s *Service) RemoveNode(ctx context.Context, n NodeToRemove) (migration, message string, err error) {
-	how, err := n.check()
+// RemoveStorageNode starts to remove a storage node.
+func (s *Service) RemoveStorageNode(
+	ctx context.Context, req *pb.RemoveStorageNodeRequest,
+) (*pb.RemoveStorageNodeResponse, error) {
+	how, err := removal(req)
 	if err != nil {
-		return "", "", err
+		return nil, err
 	}
-	begun, err := s.Engine().Members.RemoveNode(ctx, n.ID, how)
+	begun, err := s.Engine().Members.RemoveNode(ctx, req.NodeId, how)
 	if err != nil {
-		return "", "", err
+		return nil, err
 	}
-	if begun.Kind == coord.MigrationAdd {
-		return begun.ID, "storage node " + n.ID + " is given up: it had not joined yet", nil
+	message := "leaves: its ranges are being copied to others"
+	switch {
+	case begun.Kind == coord.MigrationAdd:
+		message = "is given up: it had not joined yet"
+	case req.Force:
+		message = "is given up: what it held is being rebuilt from the others"
 	}
-	if n.Force {
-		return begun.ID, "storage node " + n.ID + " is given up: what it held is being rebuilt from the others", nil
-	}
-	return begun.ID, "storage node " + n.ID + " leaves: its ranges are being copied to others", nil
+	return &pb.RemoveStorageNodeResponse{
+		Success: true, NodeId: req.NodeId, MigrationId: begun.ID, Message: "storage node " + req.NodeId + " " + message,
+	}, nil
 }
 
-func (n *NodeToRemove) check() (coord.Removal, error) {
-	if err := check.NodeID(n.ID); err != nil {
+func removal(n *pb.RemoveStorageNodeRequest) (coord.Removal, error) {
+	if err := check.NodeID(n.NodeId); err != nil {
 		return coord.Removal{}, err
 	}
 	if n.AcceptDataLoss && !n.Force {
@@ -142,9 +135,12 @@ func (n *NodeToRemove) check() (coord.Removal, error) {
 // maxNamedNodes is the maximum number of nodes in one request.
 const maxNamedNodes = 1000
 
-// AcceptOlder lets storage nodes that run on an outdated copy of their disk, such as a restored snapshot, count
+// AcceptOlderDisks lets storage nodes that run on an outdated copy of their disk, such as a restored snapshot, count
 // towards quorums again. The result lists the given nodes that really had such a copy.
-func (s *Service) AcceptOlder(ctx context.Context, ids []string) ([]string, error) {
+func (s *Service) AcceptOlderDisks(
+	ctx context.Context, req *pb.AcceptOlderDisksRequest,
+) (*pb.AcceptOlderDisksResponse, error) {
+	ids := req.NodeIds
 	if len(ids) == 0 || len(ids) > maxNamedNodes {
 		return nil, check.Invalid("%d storage nodes are named, want 1 to %d", len(ids), maxNamedNodes)
 	}
@@ -153,71 +149,87 @@ func (s *Service) AcceptOlder(ctx context.Context, ids []string) ([]string, erro
 			return nil, err
 		}
 	}
-	return s.Engine().Members.AcceptOlder(ctx, ids)
+	accepted, err := s.Engine().Members.AcceptOlder(ctx, ids)
+	return &pb.AcceptOlderDisksResponse{AcceptedNodeIds: accepted}, err
 }
 
-// Recover restores an empty or outdated metadata store from the copies on the storage nodes at the given hosts and
-// ports. If plan is set, the call is a dry run.
-func (s *Service) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
-	if len(nodes) == 0 || len(nodes) > maxNamedNodes {
-		return coord.Recovery{}, check.Invalid("%d storage nodes are named, want 1 to %d", len(nodes), maxNamedNodes)
+// RecoverMetadata restores an empty or outdated metadata store from the copies on the given storage nodes.
+func (s *Service) RecoverMetadata(
+	ctx context.Context, req *pb.RecoverMetadataRequest,
+) (*pb.RecoverMetadataResponse, error) {
+	if n := len(req.Nodes); n == 0 || n > maxNamedNodes {
+		return nil, check.Invalid("%d storage nodes are named, want 1 to %d", n, maxNamedNodes)
 	}
-	for _, n := range nodes {
-		if err := cmp.Or(check.Host(n.Host), check.Port(int32(n.Port))); err != nil {
-			return coord.Recovery{}, err
+	var nodes []coord.StorageNode
+	for _, n := range req.Nodes {
+		if err := cmp.Or(check.Host(n.GetHost()), check.Port(n.GetPort())); err != nil {
+			return nil, err
 		}
+		nodes = append(nodes, coord.StorageNode{Host: n.GetHost(), Port: int(n.GetPort())})
 	}
-	return s.Engine().Cluster.Recover(ctx, nodes, plan)
+	r, err := s.Engine().Cluster.Recover(ctx, nodes, req.Plan)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.RecoverMetadataResponse{
+		Cluster: r.Cluster, Needed: r.Needed, StoredEpoch: r.StoredEpoch, Epoch: r.Epoch,
+		Tenants: int32(r.Tenants), Deletions: int32(r.Deletions),
+	}
+	for i := range r.Nodes {
+		resp.Nodes = append(resp.Nodes, nodeStatusMessage(&r.Nodes[i]))
+	}
+	return resp, nil
 }
 
-// ChangeToPlan is a change of the storage nodes for a dry run (Service.Plan). Exactly one field must be set.
-type ChangeToPlan struct {
-	Add    *NodeToAdd
-	Remove *NodeToRemove
-	Zones  bool // Zones asks what spreading the replicas over the nodes' zones would move.
+// ApplyZones starts to spread the replicas over the nodes' zones.
+func (s *Service) ApplyZones(ctx context.Context, _ *pb.ApplyZonesRequest) (*pb.ApplyZonesResponse, error) {
+	migration, err := s.Engine().Members.ApplyZones(ctx)
+	return &pb.ApplyZonesResponse{MigrationId: migration.ID}, err
 }
 
-// Plan is a dry run: it returns which data a change of the storage nodes would move.
-func (s *Service) Plan(ctx context.Context, change ChangeToPlan) (coord.Plan, error) {
-	plan := coord.PlanRequest{Zones: change.Zones}
+// PlanNodeChange is a dry run: it returns which data a change of the storage nodes would move.
+func (s *Service) PlanNodeChange(
+	ctx context.Context, req *pb.PlanNodeChangeRequest,
+) (*pb.PlanNodeChangeResponse, error) {
+	change := coord.PlanRequest{Zones: req.Zones}
 	given := 0
-	if change.Zones {
+	if req.Zones {
 		given++
 	}
-	if change.Add != nil {
+	if req.Add != nil {
 		given++
-		node, err := change.Add.check()
+		node, err := nodeToAdd(req.Add)
 		if err != nil {
-			return coord.Plan{}, err
+			return nil, err
 		}
-		plan.Add = &node
+		change.Add = &node
 	}
-	if change.Remove != nil {
+	if req.Remove != nil {
 		given++
-		how, err := change.Remove.check()
+		how, err := removal(req.Remove)
 		if err != nil {
-			return coord.Plan{}, err
+			return nil, err
 		}
-		plan.Remove, plan.How = change.Remove.ID, how
+		change.Remove, change.How = req.Remove.NodeId, how
 	}
 	if given != 1 {
-		return coord.Plan{}, check.Invalid("want one of add, remove and zones")
+		return nil, check.Invalid("want one of add, remove and zones")
 	}
-	return s.Engine().Members.Plan(ctx, plan)
-}
-
-// Migration returns the state of a migration.
-func (s *Service) Migration(ctx context.Context, id string) (coord.MigrationState, error) {
-	if err := check.MigrationID(id); err != nil {
-		return coord.MigrationState{}, err
+	plan, err := s.Engine().Members.Plan(ctx, change)
+	if err != nil {
+		return nil, err
 	}
-	return s.Engine().Migrations.Migration(ctx, id)
-}
-
-// CancelMigration cancels a migration.
-func (s *Service) CancelMigration(ctx context.Context, id string) error {
-	if err := check.MigrationID(id); err != nil {
-		return err
+	resp := &pb.PlanNodeChangeResponse{Ranges: int64(plan.Ranges), Keys: plan.Keys, Bytes: plan.Bytes}
+	for _, m := range plan.Moves {
+		resp.Moves = append(resp.Moves, &pb.PlannedMove{
+			FromNodeId: m.From, ToNodeId: m.To, Ranges: int64(m.Ranges), Keys: m.Keys, Bytes: m.Bytes,
+		})
 	}
-	return s.Engine().Migrations.CancelMigration(ctx, id)
+	for _, n := range plan.Nodes {
+		resp.Nodes = append(resp.Nodes, &pb.PlannedNode{
+			NodeId: n.ID, KeysBefore: n.KeysBefore, KeysAfter: n.KeysAfter,
+			ShareBefore: n.ShareBefore, ShareAfter: n.ShareAfter,
+		})
+	}
+	return resp, nil
 }

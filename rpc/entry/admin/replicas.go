@@ -2,48 +2,103 @@ package admin
 
 import (
 	"context"
+	"time"
+
+	"google.golang.org/grpc"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // Explain returns what an operation on a key would do. If a replica reports that a transaction has locked the key,
 // Explain also returns the lock.
-func (s *Service) Explain(
-	ctx context.Context, tenant, key, consistency string,
-) (coord.Explanation, *coord.LockStatus, error) {
-	level, err := s.gate.Checker.Address(&entry.KeyRequest{Tenant: tenant, Key: key, Consistency: consistency})
+func (s *Service) Explain(ctx context.Context, req *pb.ExplainRequest) (*pb.ExplainResponse, error) {
+	address := &entry.KeyRequest{Tenant: req.TenantId, Key: req.Key, Consistency: req.Consistency}
+	level, err := s.gate.Checker.Address(address)
 	if err != nil {
-		return coord.Explanation{}, nil, err
+		return nil, err
 	}
-	e, err := s.Engine().Explain(ctx, tenant, key, level)
+	e, err := s.Engine().Explain(ctx, req.TenantId, req.Key, level)
 	if err != nil {
-		return coord.Explanation{}, nil, err
+		return nil, err
 	}
-	lock, _ := s.Engine().Reads.LockOf(ctx, tenant, key) // The error is ignored, because the explanation shows failing replicas.
-	return e, lock, nil
+	resp := &pb.ExplainResponse{
+		TenantId: req.TenantId, Key: req.Key,
+		Epoch: e.Epoch, Token: uint64(e.Token),
+		ReplicationFactor: int32(e.ReplicationFactor), Consistency: e.Level.String(),
+		HedgeAfterUs: e.HedgeAfter.Microseconds(),
+	}
+	// The error is ignored, because the explanation shows failing replicas.
+	if lock, _ := s.Engine().Reads.LockOf(ctx, req.TenantId, req.Key); lock != nil {
+		resp.Lock = &pb.ExplainedLock{
+			TransactionId: lock.ID.String(), Record: lock.Record,
+			SinceMs: entry.Milliseconds(int64(lock.Since)), State: lock.State,
+		}
+	}
+	for _, r := range e.Replicas {
+		resp.Replicas = append(resp.Replicas, &pb.ExplainedReplica{
+			NodeId: r.Node.ID, Address: r.Node.Address(), Place: int32(r.Place), Standing: r.Standing.String(),
+			LatencyUs: r.Latency.Microseconds(), P95Us: r.P95.Microseconds(), Outstanding: int32(r.Outstanding),
+			Hints: r.Backlog.Hints, DirtyRanges: int32(r.Backlog.DirtyRanges),
+			Zone: r.Node.Zone, ServesReads: r.ServesReads, UnavailableReason: errorText(r.Unavailable),
+		})
+	}
+	for _, l := range e.Levels {
+		resp.Levels = append(resp.Levels, &pb.ExplainedLevel{
+			Consistency: l.Level.String(), Need: int32(l.Need), Met: l.Met,
+		})
+	}
+	return resp, nil
 }
 
-// Repair compares and repairs the replicas of the keys with ring tokens from first to last. An empty tenant means
-// all tenants, and two tokens of 0 mean all keys. The repair ends when the coordinator begins to shut down.
-func (s *Service) Repair(
-	ctx context.Context, tenant string, first, last uint64, progress func(coord.RepairProgress),
+// repairInterval is the minimum time between two progress messages of a repair.
+const repairInterval = 500 * time.Millisecond
+
+// RepairReplicas runs an anti-entropy repair and streams the progress. An empty tenant means all tenants, and two
+// tokens of 0 mean all keys. The repair stops if the client goes away, or the coordinator begins to shut down.
+func (s *Service) RepairReplicas(
+	req *pb.RepairReplicasRequest, stream grpc.ServerStreamingServer[pb.RepairReplicasResponse],
 ) error {
-	if tenant != "" {
-		if err := check.Tenant(tenant); err != nil {
+	if req.TenantId != "" {
+		if err := check.Tenant(req.TenantId); err != nil {
 			return err
 		}
 	}
-	span := ring.Span{First: ring.Token(first), Last: ring.Token(last)}
-	if first == 0 && last == 0 {
+	span := ring.Span{First: ring.Token(req.FirstToken), Last: ring.Token(req.LastToken)}
+	if span == (ring.Span{}) {
 		span = ring.Everything()
 	}
 	if span.First > span.Last {
 		return check.Invalid("first_token is greater than last_token")
 	}
-	return s.gate.Traffic.UntilDrain(ctx, func(ctx context.Context) error {
-		return s.Engine().Repair(ctx, coord.RepairRequest{Tenant: tenant, Span: span}, progress)
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
+	var last coord.RepairProgress
+	var sent time.Time
+	progress := func(p coord.RepairProgress) {
+		last = p
+		if time.Since(sent) >= repairInterval {
+			sent = time.Now()
+			if stream.Send(repairMessage(p, false)) != nil {
+				cancel()
+			}
+		}
+	}
+	err := s.gate.Traffic.UntilDrain(ctx, func(ctx context.Context) error {
+		return s.Engine().Repair(ctx, coord.RepairRequest{Tenant: req.TenantId, Span: span}, progress)
 	})
+	if err != nil {
+		return err
+	}
+	return stream.Send(repairMessage(last, true))
+}
+
+func repairMessage(p coord.RepairProgress, done bool) *pb.RepairReplicasResponse {
+	return &pb.RepairReplicasResponse{
+		Spans: p.Spans, Compared: p.Compared, Differed: p.Differed, Skipped: p.Skipped,
+		KeysRepaired: p.Keys, BytesRepaired: p.Bytes, Done: done,
+	}
 }

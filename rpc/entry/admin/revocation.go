@@ -8,6 +8,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
@@ -20,25 +21,42 @@ type Revocations interface {
 	List(context.Context) ([]coord.Revocation, error)
 }
 
-// Revoke ends the tokens that were issued until now for a subject or a tenant. A token that is issued after the return
-// is valid. The warnings are for the operator.
-func (s *Service) Revoke(ctx context.Context, r coord.Revocation) (_ coord.Revocation, warnings []string, _ error) {
+// RevokeTokens ends the tokens that were issued until now for a subject or a tenant. A token that is issued after the
+// return is valid. The warnings are for the operator.
+func (s *Service) RevokeTokens(ctx context.Context, req *pb.RevokeTokensRequest) (*pb.RevokeTokensResponse, error) {
+	r := coord.Revocation{Subject: req.Subject, Tenant: req.TenantId}
 	if err := checkRevocation(r); err != nil {
-		return r, nil, err
+		return nil, err
 	}
 	if err := s.Engine().Revocations.Admit(r); err != nil {
-		return r, nil, err
+		return nil, err
 	}
 	r, wait, err := s.Engine().Revocations.Revoke(ctx, r)
 	if err != nil {
-		return r, nil, err
+		return nil, err
 	}
-	warnings = s.standingGrants(r)
-	if _, err := s.Tenant(ctx, r.Tenant); errors.Is(err, coord.ErrTenantNotFound) {
+	warnings := standingGrants(s.gate.Tokens(), r)
+	if _, err := s.Engine().tenant(ctx, r.Tenant); errors.Is(err, coord.ErrTenantNotFound) {
 		warnings = append(warnings, fmt.Sprintf("there is no tenant %q; check the id", r.Tenant))
 	}
 	time.Sleep(wait)
-	return r, warnings, nil
+	return &pb.RevokeTokensResponse{IssuedBefore: r.Before, Warnings: warnings}, nil
+}
+
+// ListRevocations returns all revocations.
+func (s *Service) ListRevocations(
+	ctx context.Context, _ *pb.ListRevocationsRequest,
+) (*pb.ListRevocationsResponse, error) {
+	all, err := s.Engine().Revocations.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp := new(pb.ListRevocationsResponse)
+	for _, r := range all {
+		resp.Revocations = append(resp.Revocations,
+			&pb.Revocation{Subject: r.Subject, TenantId: r.Tenant, IssuedBefore: r.Before})
+	}
+	return resp, nil
 }
 
 func checkRevocation(r coord.Revocation) error {
@@ -54,8 +72,8 @@ func checkRevocation(r coord.Revocation) error {
 }
 
 // standingGrants returns a warning for each subject block through which later tokens get the access that r ends.
-func (s *Service) standingGrants(r coord.Revocation) (warnings []string) {
-	for _, subject := range s.gate.Tokens().SubjectsFor(r.Subject, r.Tenant) {
+func standingGrants(tokens *auth.Verifier, r coord.Revocation) (warnings []string) {
+	for _, subject := range tokens.SubjectsFor(r.Subject, r.Tenant) {
 		warnings = append(warnings, fmt.Sprintf(
 			"the block subject %q in auth.jwt still grants access to new tokens; change it everywhere", subject))
 	}

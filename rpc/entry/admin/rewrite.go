@@ -9,26 +9,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/pairdb/coordinator/coord"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// rewritesAtOnce is how many keys Service.Rewrite restores from a backup at the same time.
+// rewritesAtOnce is how many keys rewriteAll restores from a backup at the same time.
 const rewritesAtOnce = 32
 
-// Rewritten says what Service.Rewrite has done with the versions from a backup.
-type Rewritten struct {
-	Changed []string // Changed lists the keys that were written, or that a dry run would write.
-	Kept    int64    // Kept counts the keys that were left alone.
-	Differ  int64    // Differ counts the keys that differ from the backup, but were left alone because of OnlyAbsent.
-	Skipped int64    // Skipped counts the versions that are deletions or have expired.
-}
-
-// RewriteOptions limit what Service.Rewrite does when restoring values from a backup.
-type RewriteOptions struct {
-	Plan       bool // Plan asks for a dry run, which only counts.
-	OnlyAbsent bool // OnlyAbsent writes only keys that do not exist.
-}
-
-// rewriting is what Service.Rewrite does with one version from a backup.
+// rewriting is what rewriteAll does with one version from a backup.
 type rewriting uint8
 
 const (
@@ -38,17 +25,11 @@ const (
 	rewriteChange
 )
 
-// Rewrite writes the values from a backup as new versions, which replace even values written after the backup. Only
+// rewriteAll writes the values from a backup as new versions, which replace even values written after the backup. Only
 // keys whose value or expiry differs from the backup change. After an error, some keys may have been written.
-// As in Import, no limit for clients applies.
-func (s *Service) Rewrite(
-	ctx context.Context, tenant string, versions []coord.KeyVersion, opts RewriteOptions,
-) (Rewritten, error) {
-	end, err := s.beginImport(ctx, tenant, versions)
-	if err != nil {
-		return Rewritten{}, err
-	}
-	defer end()
+func (e *Engine) rewriteAll(
+	ctx context.Context, req *pb.ImportVersionsRequest, versions []coord.KeyVersion,
+) (*pb.ImportVersionsResponse, error) {
 	did := make([]rewriting, len(versions))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(rewritesAtOnce)
@@ -57,14 +38,14 @@ func (s *Service) Rewrite(
 			continue
 		}
 		group.Go(func() (err error) {
-			did[i], err = s.rewrite(ctx, tenant, &versions[i], opts)
+			did[i], err = e.rewrite(ctx, req, &versions[i])
 			return err
 		})
 	}
 	if err := group.Wait(); err != nil {
-		return Rewritten{}, err
+		return nil, err
 	}
-	var r Rewritten
+	r := &pb.ImportVersionsResponse{Success: true}
 	for i, d := range did {
 		switch d {
 		case rewriteSkip:
@@ -73,20 +54,21 @@ func (s *Service) Rewrite(
 			r.Kept++
 		case rewriteLeave:
 			r.Kept++
-			r.Differ++
+			r.Newer++
 		case rewriteChange:
-			r.Changed = append(r.Changed, versions[i].Key)
+			r.Written++
+			if req.Plan {
+				r.ChangedKeys = append(r.ChangedKeys, versions[i].Key)
+			}
 		}
 	}
 	return r, nil
 }
 
-func (s *Service) rewrite(
-	ctx context.Context, tenant string, v *coord.KeyVersion, opts RewriteOptions,
-) (rewriting, error) {
-	decide := rewriteAs(&v.Version, opts.OnlyAbsent)
-	if opts.Plan {
-		found, err := s.Engine().Reads.Read(ctx, coord.ReadRequest{Tenant: tenant, Key: v.Key, Level: coord.Quorum})
+func (e *Engine) rewrite(ctx context.Context, req *pb.ImportVersionsRequest, v *coord.KeyVersion) (rewriting, error) {
+	decide := rewriteAs(&v.Version, req.OnlyAbsent)
+	if req.Plan {
+		found, err := e.Reads.Read(ctx, coord.ReadRequest{Tenant: req.TenantId, Key: v.Key, Level: coord.Quorum})
 		absent := errors.Is(err, coord.ErrKeyNotFound)
 		if err != nil && !absent {
 			return rewriteSkip, err
@@ -96,8 +78,8 @@ func (s *Service) rewrite(
 	}
 	var did rewriting
 	done := make(chan error, 1)
-	s.Engine().StartUpdate(ctx, coord.UpdateRequest{
-		Tenant: tenant, Key: v.Key, Update: decide, NeedsValue: true, Uncharged: true, Level: coord.Quorum,
+	e.StartUpdate(ctx, coord.UpdateRequest{
+		Tenant: req.TenantId, Key: v.Key, Update: decide, NeedsValue: true, Uncharged: true, Level: coord.Quorum,
 	}, func(result coord.UpdateResult, err error) {
 		did, _ = result.Response.(rewriting)
 		done <- err

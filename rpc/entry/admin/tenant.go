@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
@@ -17,112 +17,181 @@ import (
 const DefaultReplicationFactor = 3
 
 // CreateTenant creates a tenant. A replication factor of 0 stands for DefaultReplicationFactor.
-func (s *Service) CreateTenant(ctx context.Context, id string, replicationFactor int32) (coord.Tenant, error) {
-	replicationFactor = cmp.Or(replicationFactor, DefaultReplicationFactor)
-	if err := cmp.Or(check.Tenant(id), check.ReplicationFactor("replication_factor", replicationFactor)); err != nil {
-		return coord.Tenant{}, err
+func (s *Service) CreateTenant(ctx context.Context, req *pb.CreateTenantRequest) (*pb.CreateTenantResponse, error) {
+	factor := cmp.Or(req.ReplicationFactor, DefaultReplicationFactor)
+	if err := cmp.Or(check.Tenant(req.TenantId), check.ReplicationFactor("replication_factor", factor)); err != nil {
+		return nil, err
 	}
-	return s.Engine().Tenants.CreateTenant(ctx, id, int(replicationFactor))
+	tenant, err := s.Engine().Tenants.CreateTenant(ctx, req.TenantId, int(factor))
+	if err != nil {
+		return nil, err
+	}
+	return &pb.CreateTenantResponse{
+		Success:           true,
+		TenantId:          tenant.ID,
+		ReplicationFactor: int32(tenant.ReplicationFactor),
+		CreatedAt:         tenant.CreatedAt.Unix(),
+	}, nil
 }
 
-// SetReplicationFactor returns the tenant before the change, and the migration, which has no id if no data must move.
-func (s *Service) SetReplicationFactor(
-	ctx context.Context, id string, replicationFactor int32,
-) (coord.Tenant, coord.Migration, error) {
-	if err := cmp.Or(check.Tenant(id),
-		check.ReplicationFactor("new_replication_factor", replicationFactor)); err != nil {
-		return coord.Tenant{}, coord.Migration{}, err
+// UpdateReplicationFactor changes a tenant's replication factor, and starts a migration if data must move.
+func (s *Service) UpdateReplicationFactor(
+	ctx context.Context, req *pb.UpdateReplicationFactorRequest,
+) (*pb.UpdateReplicationFactorResponse, error) {
+	if err := cmp.Or(check.Tenant(req.TenantId),
+		check.ReplicationFactor("new_replication_factor", req.NewReplicationFactor)); err != nil {
+		return nil, err
 	}
-	return s.Engine().Members.SetReplicationFactor(ctx, id, int(replicationFactor))
+	before, migration, err := s.Engine().Members.SetReplicationFactor(ctx, req.TenantId, int(req.NewReplicationFactor))
+	if err != nil {
+		return nil, err
+	}
+	return &pb.UpdateReplicationFactorResponse{
+		Success:              true,
+		TenantId:             before.ID,
+		OldReplicationFactor: int32(before.ReplicationFactor),
+		NewReplicationFactor: req.NewReplicationFactor,
+		MigrationId:          migration.ID,
+		UpdatedAt:            before.UpdatedAt.Unix(),
+	}, nil
 }
 
-// Tenant reads a tenant from the metadata store.
-func (s *Service) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
+// GetTenant reads a tenant from the metadata store.
+func (s *Service) GetTenant(ctx context.Context, req *pb.GetTenantRequest) (*pb.GetTenantResponse, error) {
+	tenant, err := s.Engine().tenant(ctx, req.TenantId)
+	if err != nil {
+		return nil, err
+	}
+	return tenantMessage(&tenant), nil
+}
+
+func tenantMessage(t *coord.Tenant) *pb.GetTenantResponse {
+	return &pb.GetTenantResponse{
+		Success:           true,
+		TenantId:          t.ID,
+		ReplicationFactor: int32(t.ReplicationFactor),
+		CreatedAt:         t.CreatedAt.Unix(),
+		UpdatedAt:         t.UpdatedAt.Unix(),
+		Keyspace:          t.Keyspace,
+	}
+}
+
+// tenant validates an id, and reads the tenant.
+func (e *Engine) tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, err
 	}
-	return s.Engine().Tenants.Tenant(ctx, id)
+	return e.Tenants.Engine().tenant(ctx, req.TenantId)
 }
 
-// Tenants returns a page of the tenants, ordered by id, and the next page's token, which is empty after the last page.
-func (s *Service) Tenants(
-	ctx context.Context, pageSize int32, token string,
-) (page []coord.Tenant, next string, err error) {
-	limit, err := check.PageSize(pageSize)
+// ListTenants returns a page of the tenants, ordered by id.
+func (s *Service) ListTenants(ctx context.Context, req *pb.ListTenantsRequest) (*pb.ListTenantsResponse, error) {
+	limit, err := check.PageSize(req.PageSize)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
-	after, err := pagetoken.ParseTenants(token)
+	after, err := pagetoken.ParseTenants(req.PageToken)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	// One extra tenant shows whether another page follows.
 	tenants, err := s.Engine().Tenants.Tenants(ctx, after, limit+1)
-	if err != nil || len(tenants) <= limit {
-		return tenants, "", err
-	}
-	return tenants[:limit], pagetoken.ForTenants(tenants[limit-1].ID), nil
-}
-
-// HotKeys returns the keys with a prefix that this coordinator has recently served most often.
-// The context must come from entry.Gate.Serve.
-func (s *Service) HotKeys(ctx context.Context, id, prefix string) (*coordinatorpb.ListHotKeysResponse, error) {
-	if err := entry.CallOf(ctx).Caller.MayRead(id, prefix); err != nil {
-		return nil, err
-	}
-	t, err := s.Tenant(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	return s.gate.Sample.Hot(&t, prefix, time.Now())
+	resp := new(pb.ListTenantsResponse)
+	if len(tenants) > limit {
+		tenants = tenants[:limit]
+		resp.NextPageToken = pagetoken.ForTenants(tenants[limit-1].ID)
+	}
+	for i := range tenants {
+		resp.Tenants = append(resp.Tenants, tenantMessage(&tenants[i]))
+	}
+	if req.IncludeSizes {
+		// Tenants can be listed while the storage nodes are down.
+		sizes, _ := s.Engine().Cluster.StoredSizes(ctx, tenants)
+		for i, u := range sizes.Usage {
+			resp.Tenants[i].StoredBytes = &u.Live
+		}
+	}
+	return resp, nil
+}
+
+// ListHotKeys returns the keys with a prefix that this coordinator has recently served most often.
+// The context must come from entry.Gate.Serve.
+func (s *Service) ListHotKeys(ctx context.Context, req *pb.ListHotKeysRequest) (*pb.ListHotKeysResponse, error) {
+	if err := entry.CallOf(ctx).Caller.MayRead(req.TenantId, req.Prefix); err != nil {
+		return nil, err
+	}
+	t, err := s.Engine().tenant(ctx, req.TenantId)
+	if err != nil {
+		return nil, err
+	}
+	return s.gate.Sample.Hot(&t, req.Prefix, time.Now())
 }
 
 // DeleteTenant revokes the tokens that name a tenant, and deletes the tenant. In that order, no failure lets a token
 // outlive its tenant. The tenant's data is removed in the background. The warnings are for the operator.
-func (s *Service) DeleteTenant(ctx context.Context, id string) (warnings []string, _ error) {
-	if _, err := s.Tenant(ctx, id); err != nil {
+func (s *Service) DeleteTenant(ctx context.Context, req *pb.DeleteTenantRequest) (*pb.DeleteTenantResponse, error) {
+	e := s.Engine()
+	if _, err := e.tenant(ctx, req.TenantId); err != nil {
 		return nil, err
 	}
-	e := s.Engine()
-	r, wait, err := e.Revocations.Revoke(ctx, coord.Revocation{Tenant: id})
+	r, wait, err := e.Revocations.Revoke(ctx, coord.Revocation{Tenant: req.TenantId})
 	if err != nil {
 		return nil, err
 	}
 	cut := time.After(wait)
-	if err := e.Tenants.DeleteTenant(ctx, id); err != nil || !s.gate.NeedsTokens() {
-		return nil, err
+	resp := &pb.DeleteTenantResponse{Success: true}
+	if err := e.Tenants.DeleteTenant(ctx, req.TenantId); err != nil || !s.gate.NeedsTokens() {
+		return resp, err
 	}
-	warnings = s.standingGrants(r)
+	resp.Warnings = standingGrants(s.gate.Tokens(), r)
 	if errors.Is(e.Revocations.Admit(r), coord.ErrUpgradeUnfinished) {
-		warnings = append(warnings, "coordinators of earlier releases accept the tenant's tokens; finish the upgrade")
+		resp.Warnings = append(resp.Warnings,
+			"coordinators of earlier releases accept the tenant's tokens; finish the upgrade")
 	}
 	<-cut
-	return warnings, nil
+	return resp, nil
 }
 
-// SetTenantLimits changes a tenant's own limits, and returns the changed tenant.
-func (s *Service) SetTenantLimits(ctx context.Context, id string, change coord.LimitsChange) (coord.Tenant, error) {
+// SetTenantLimits changes a tenant's own limits.
+func (s *Service) SetTenantLimits(
+	ctx context.Context, req *pb.SetTenantLimitsRequest,
+) (*pb.SetTenantLimitsResponse, error) {
 	if err := cmp.Or(
-		check.Tenant(id),
-		check.Limit("operations_per_second", change.OperationsPerSecond),
-		check.Limit("bytes_per_second", change.BytesPerSecond),
-		check.Limit("concurrency", change.Concurrency),
-		check.Limit("stored_bytes", change.StoredBytes),
+		check.Tenant(req.TenantId),
+		check.Limit("operations_per_second", req.OperationsPerSecond),
+		check.Limit("bytes_per_second", req.BytesPerSecond),
+		check.Limit("concurrency", req.Concurrency),
+		check.Limit("stored_bytes", req.StoredBytes),
 	); err != nil {
-		return coord.Tenant{}, err
+		return nil, err
 	}
-	return s.Engine().Tenants.SetTenantLimits(ctx, id, change)
-}
-
-// Limits returns a tenant's limits, and its usage if the caller may see it and enough storage nodes respond.
-func (s *Service) Limits(ctx context.Context, id string) (*coordinatorpb.GetTenantLimitsResponse, error) {
-	t, err := s.Tenant(ctx, id)
+	t, err := s.Engine().Tenants.SetTenantLimits(ctx, req.TenantId, coord.LimitsChange{
+		OperationsPerSecond: req.OperationsPerSecond, BytesPerSecond: req.BytesPerSecond,
+		Concurrency: req.Concurrency, StoredBytes: req.StoredBytes,
+	})
 	if err != nil {
 		return nil, err
 	}
-	resp := &coordinatorpb.GetTenantLimitsResponse{
-		Success: true, TenantId: t.ID, Set: LimitsMessage(t.Limits),
-		InForce: LimitsMessage(s.gate.Limiter().InForce(t.Limits)),
+	return &pb.SetTenantLimitsResponse{
+		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits),
+		InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
+	}, nil
+}
+
+// GetTenantLimits returns a tenant's limits, and its usage if the caller may see it and enough storage nodes respond.
+func (s *Service) GetTenantLimits(
+	ctx context.Context, req *pb.GetTenantLimitsRequest,
+) (*pb.GetTenantLimitsResponse, error) {
+	t, err := s.Engine().tenant(ctx, req.TenantId)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.GetTenantLimitsResponse{
+		Success: true, TenantId: t.ID, Set: limitsMessage(t.Limits),
+		InForce: limitsMessage(s.gate.Limiter().InForce(t.Limits)),
 	}
 	if !entry.SeesUsage(ctx, t.ID) {
 		return resp, nil
@@ -137,9 +206,9 @@ func (s *Service) Limits(ctx context.Context, id string) (*coordinatorpb.GetTena
 	return resp, nil
 }
 
-// LimitsMessage converts limits for a response.
-func LimitsMessage(l coord.TenantLimits) *coordinatorpb.TenantLimits {
-	return &coordinatorpb.TenantLimits{
+// limitsMessage converts limits for a response.
+func limitsMessage(l coord.TenantLimits) *pb.TenantLimits {
+	return &pb.TenantLimits{
 		OperationsPerSecond: l.OperationsPerSecond, BytesPerSecond: l.BytesPerSecond,
 		Concurrency: l.Concurrency, StoredBytes: l.StoredBytes,
 	}

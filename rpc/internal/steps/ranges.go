@@ -101,7 +101,8 @@ func (x *execution) list(entries []*coord.Entry, withValues bool, result *pb.Ste
 	}
 	for _, e := range entries {
 		m := &pb.RangeEntry{
-			Key: e.Key, Version: e.Change.String(), ExpiresAtMs: milliseconds(e.Expires), Type: entry.TypeName(e.Type),
+			Key: e.Key, Version: e.Change.String(), ExpiresAtMs: entry.Milliseconds(e.Expires),
+			Type: entry.TypeName(e.Type),
 		}
 		result.Entries = append(result.Entries, m)
 		if withValues {

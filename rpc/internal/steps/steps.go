@@ -7,7 +7,6 @@ import (
 	"context"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/collection"
@@ -122,7 +121,7 @@ func (x *execution) read(key string, result *pb.StepResult) {
 	if found.Exists {
 		result.Version = found.Change.String()
 		result.Type = entry.TypeName(found.Type)
-		result.ExpiresAtMs = milliseconds(found.Expires)
+		result.ExpiresAtMs = entry.Milliseconds(found.Expires)
 		x.values = append(x.values, pendingValue{found, &result.Value, &result.ValueOmitted})
 	}
 }
@@ -133,7 +132,7 @@ func (x *execution) update(key string, update coord.UpdateFunc, result *pb.StepR
 	case error:
 		return outcome
 	case int64:
-		result.Value, result.ExpiresAtMs = strconv.AppendInt(nil, outcome, 10), milliseconds(change.Expires)
+		result.Value, result.ExpiresAtMs = strconv.AppendInt(nil, outcome, 10), entry.Milliseconds(change.Expires)
 	}
 	x.keys.Apply(key, change)
 	return nil
@@ -154,5 +153,3 @@ func (x *execution) addValues(room int) {
 		}
 	}
 }
-
-func milliseconds(expires int64) int64 { return expires / int64(time.Millisecond) }

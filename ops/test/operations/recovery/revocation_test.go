@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/rpc/auth"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
@@ -45,21 +46,21 @@ func TestRevocationOutlivesTheStore(t *testing.T) {
 				old, other, began := w.DumpMetadata(), w.Coordinators[1], time.Now().Unix()
 				other.Metadata.Set(cluster.Silent)
 				w.Node("n3").SetReach(cluster.Silent)
-				r, _, err := administer(w.Cluster).Revoke(w.Context(), coord.Revocation{Subject: subject})
+				r, err := administer(w.Cluster).RevokeTokens(w.Context(), &pb.RevokeTokensRequest{Subject: subject})
 				w.Must(err)
-				if now := time.Now().Unix(); r.Before <= began || r.Before > now {
-					t.Errorf("the cut is %d, and the request has lasted from %d to %d", r.Before, began, now)
+				if now := time.Now().Unix(); r.IssuedBefore <= began || r.IssuedBefore > now {
+					t.Errorf("the cut is %d, and the request has lasted from %d to %d", r.IssuedBefore, began, now)
 				}
 				time.Sleep(3 * time.Second)
-				if v := other.Engine().Cluster.Revocations(); v.Before(subject, "") != r.Before || v.Changes() == 0 {
+				if v := other.Engine().Cluster.Revocations(); v.Before(subject, "") != r.IssuedBefore || v.Changes() == 0 {
 					t.Error("a coordinator without the store has not learned of the revocation")
 				}
 				w.Heal()
 				fault(w, old)
 				v := w.Engine().Cluster.Revocations()
 				v.Load(w.Context())
-				if v.Before(subject, "") != r.Before || v.Before(subject+"x", "") != 0 {
-					t.Errorf("after a start, the cut is %d, want %d", v.Before(subject, ""), r.Before)
+				if v.Before(subject, "") != r.IssuedBefore || v.Before(subject+"x", "") != 0 {
+					t.Errorf("after a start, the cut is %d, want %d", v.Before(subject, ""), r.IssuedBefore)
 				}
 			})
 		})
@@ -77,17 +78,17 @@ func TestFullListRefusesOnlyFurtherNames(t *testing.T) {
 		c.Engine().Cluster.Revocations().Load(c.Context())
 		s := administer(c)
 		revoke := func(subject string) error {
-			_, _, err := s.Revoke(c.Context(), coord.Revocation{Subject: subject})
+			_, err := s.RevokeTokens(c.Context(), &pb.RevokeTokensRequest{Subject: subject})
 			return err
 		}
-		_, err := s.DeleteTenant(c.Context(), cluster.Tenant)
+		_, err := s.DeleteTenant(c.Context(), &pb.DeleteTenantRequest{TenantId: cluster.Tenant})
 		c.Must(errors.Join(err, revoke("last"), revoke("0")))
 		if err := revoke("further"); !strings.Contains(fmt.Sprint(err), "is full") {
 			t.Errorf("a further subject: %v", err)
 		}
 		_, err = s.CreateTenant(c.Context(), "other", 1)
 		c.Must(err)
-		_, err = s.DeleteTenant(c.Context(), "other")
+		_, err = s.DeleteTenant(c.Context(), &pb.DeleteTenantRequest{TenantId: "other"})
 		c.Must(err)
 		if all, err := s.Engine().Revocations.List(c.Context()); err != nil || len(all) != coord.MaxRevocations+2 {
 			t.Errorf("the list has %d entries, %v", len(all), err)
@@ -100,15 +101,15 @@ func TestRevocationBeforeTheUpgradeIsFinished(t *testing.T) {
 	config := cluster.Config{Supports: old, Coordinators: 1, Options: func(o *engine.Options) { o.Supports = old }}
 	cluster.Run(t, config, func(c *cluster.Cluster) {
 		s := administer(c)
-		_, _, err := s.Revoke(c.Context(), coord.Revocation{Subject: "a"})
+		_, err := s.RevokeTokens(c.Context(), &pb.RevokeTokensRequest{Subject: "a"})
 		if !errors.Is(err, coord.ErrUpgradeUnfinished) {
 			t.Errorf("revoke: %v", err)
 		}
-		warnings, err := s.DeleteTenant(c.Context(), cluster.Tenant)
+		deleted, err := s.DeleteTenant(c.Context(), &pb.DeleteTenantRequest{TenantId: cluster.Tenant})
 		c.Must(err)
 		cut := c.Engine().Cluster.Revocations().Before("", cluster.Tenant)
-		if len(warnings) != 1 || cut != time.Now().Unix() {
-			t.Errorf("after the deletion at %d: cut %d, warnings %q", time.Now().Unix(), cut, warnings)
+		if len(deleted.Warnings) != 1 || cut != time.Now().Unix() {
+			t.Errorf("after the deletion at %d: cut %d, warnings %q", time.Now().Unix(), cut, deleted.Warnings)
 		}
 	})
 }

@@ -322,8 +322,8 @@ func TestGateRefusesOperationsWithoutACaller(t *testing.T) {
 		_, errs["transaction"] = s.gate.Transact(ctx, new(entry.Transaction))
 		_, errs["lease"] = s.gate.Leases.Read(ctx, cluster.Tenant, "l")
 		_, _, errs["listing"] = s.gate.Listings.Page(ctx, listing.Range{Tenant: cluster.Tenant}, 0)
-		errs["watch"] = s.gate.Watch(ctx, &entry.WatchRequest{Tenant: cluster.Tenant},
-			func(*entry.WatchUpdate) error { return context.Canceled })
+		errs["watch"] = s.gate.Watch(ctx, &pb.WatchKeysRequest{TenantId: cluster.Tenant},
+			func(*pb.WatchKeysResponse) error { return context.Canceled })
 		for name, err := range errs {
 			if !strings.Contains(fmt.Sprint(err), "no authenticated caller") {
 				s.t.Errorf("%s: %v", name, err)
