@@ -103,27 +103,24 @@ func (c *Client) Close() error {
 func (c *Client) Put(ctx context.Context, key string, value []byte) error {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_WRITE, c.opts.Tenant, key, c.opts.Level)
 	call.value = value
-	err := c.do(ctx, call)
-	c.release(call)
-	return asError(err)
+	defer c.release(call)
+	return asError(c.do(ctx, call))
 }
 
 // Get returns the value of a key, or ErrKeyNotFound if the key is absent.
 // A Redis collection (hash, set, zset or list) is returned as JSON; Read also returns the type.
 func (c *Client) Get(ctx context.Context, key string) ([]byte, error) {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, c.opts.Tenant, key, c.opts.Level)
+	defer c.release(call)
 	err := c.do(ctx, call)
-	value := call.found.Value
-	c.release(call)
-	return value, asError(err)
+	return call.found.Value, asError(err)
 }
 
 // Delete deletes a key. Deleting an absent key succeeds.
 func (c *Client) Delete(ctx context.Context, key string) error {
 	call := c.take(coordinatorpb.PipelineOperation_KIND_DELETE, c.opts.Tenant, key, c.opts.Level)
-	err := c.do(ctx, call)
-	c.release(call)
-	return asError(err)
+	defer c.release(call)
+	return asError(c.do(ctx, call))
 }
 
 // WriteRequest is a request to write a value or, if Delete is set, to delete the key.
@@ -205,10 +202,9 @@ func (c *Client) Write(ctx context.Context, req WriteRequest) (WriteResult, erro
 	if !req.ExpiresAt.IsZero() {
 		call.expiresAt = req.ExpiresAt.UnixMilli()
 	}
+	defer c.release(call)
 	err := c.do(ctx, call)
-	result := call.written
-	c.release(call)
-	return result, asError(err)
+	return call.written, asError(err)
 }
 
 // ReadRequest is a request for the value of a key.
@@ -237,10 +233,9 @@ func (c *Client) Read(ctx context.Context, req ReadRequest) (ReadResult, error) 
 	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, cmp.Or(req.Tenant, c.opts.Tenant),
 		req.Key, cmp.Or(req.Level, c.opts.Level))
 	call.full, call.raw = true, req.Raw
+	defer c.release(call)
 	err := c.do(ctx, call)
-	result := call.found
-	c.release(call)
-	return result, asError(err)
+	return call.found, asError(err)
 }
 
 // asError returns nil, and not an interface with a nil pointer, if e is nil.

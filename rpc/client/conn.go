@@ -48,7 +48,7 @@ type conn struct {
 	cancel   context.CancelFunc
 	ctx      context.Context // ctx ends when the conn is closed.
 	ended    chan struct{}   // ended is closed when run has returned.
-	wake     chan struct{}   // wake tells the sending goroutine (conn.run) that calls are queued.
+	wake     stream.Signal   // wake tells the sending goroutine (conn.run) that calls are queued.
 	draining sync.WaitGroup  // draining counts the old streams that take no new calls, but may still deliver responses.
 	message  outgoing        // message is the send buffer, which only the sending goroutine (conn.run) uses.
 	redial   *stream.Redial
@@ -67,7 +67,7 @@ func newConn(ctx context.Context, cc *grpc.ClientConn, maxBytes int, m *monitor,
 		ctx:      ctx,
 		cancel:   cancel,
 		ended:    make(chan struct{}),
-		wake:     make(chan struct{}, 1),
+		wake:     make(stream.Signal, 1),
 		redial:   stream.NewRedial(reopenMin, reopenMax),
 	}
 	cn.inFlight.init(m)
@@ -102,7 +102,7 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 		return err
 	}
 	if first {
-		cn.signal()
+		cn.wake.Notify()
 	}
 	select {
 	case <-call.done:
@@ -115,13 +115,6 @@ func (cn *conn) do(ctx context.Context, call *call) *Error {
 		return call.err
 	}
 	return timedOut(call.mutates(), sent, ctx.Err())
-}
-
-func (cn *conn) signal() {
-	select {
-	case cn.wake <- struct{}{}:
-	default:
-	}
 }
 
 // run sends the queued calls, and opens a new stream whenever the previous stream can no longer be used.

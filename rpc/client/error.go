@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 	"time"
@@ -176,16 +177,10 @@ func (e *Error) GRPCStatus() *status.Status {
 	if e.Reason == "" && e.Outcome == "" {
 		return plain
 	}
-	info := &errdetails.ErrorInfo{Domain: errorDomain, Reason: e.Reason, Metadata: map[string]string{}}
-	if e.Outcome != "" {
-		info.Metadata["outcome"] = string(e.Outcome)
-	}
-	if e.RequestID != "" {
-		info.Metadata["request_id"] = e.RequestID
-	}
-	if e.Holder != "" {
-		info.Metadata["holder"] = e.Holder
-	}
+	info := &errdetails.ErrorInfo{Domain: errorDomain, Reason: e.Reason, Metadata: map[string]string{
+		"outcome": string(e.Outcome), "request_id": e.RequestID, "holder": e.Holder,
+	}}
+	maps.DeleteFunc(info.Metadata, func(_, text string) bool { return text == "" })
 	if e.Step != nil {
 		info.Metadata["step"] = strconv.Itoa(*e.Step)
 	}
@@ -284,14 +279,21 @@ func outcomeOf(s string) Outcome {
 // lost returns the error of an operation whose stream ended without a response.
 // begun is false if the coordinator has certainly not started the operation.
 func lost(mutation, begun bool, message string) *Error {
-	e := &Error{Code: codes.Unavailable, Message: message, kind: ErrUnavailable, unsent: !begun}
-	switch {
-	case mutation && begun:
-		e.Outcome = InDoubt
-	case mutation:
-		e.Outcome = NotApplied
+	return &Error{
+		Code: codes.Unavailable, Message: message, Outcome: unanswered(mutation, begun),
+		kind: ErrUnavailable, unsent: !begun,
 	}
-	return e
+}
+
+// unanswered returns the outcome of an operation without a response. A read has none.
+func unanswered(mutation, sent bool) Outcome {
+	switch {
+	case !mutation:
+		return ""
+	case sent:
+		return InDoubt
+	}
+	return NotApplied
 }
 
 // avoidedError returns the error of an operation that gave up on a coordinator that is silent or has no quorum.
@@ -315,29 +317,20 @@ func (e *Error) unsentBy(c *call) *Error {
 func timedOut(mutation, sent bool, cause error) *Error {
 	e := &Error{
 		Code: codes.DeadlineExceeded, Message: "timed out waiting for a response",
-		kind: ErrDeadlineExceeded, cause: cause,
+		Outcome: unanswered(mutation, sent), kind: ErrDeadlineExceeded, cause: cause,
 	}
 	if errors.Is(cause, context.Canceled) {
 		e.Code, e.Message, e.kind = codes.Canceled, "canceled by the caller", nil
-	}
-	switch {
-	case mutation && sent:
-		e.Outcome = InDoubt
-	case mutation:
-		e.Outcome = NotApplied
 	}
 	return e
 }
 
 // invalid returns the ErrInvalidRequest for an operation that the client rejects without sending.
 func invalid(mutation bool, text string) *Error {
-	e := &Error{
+	return &Error{
 		Code: codes.InvalidArgument, Reason: "INVALID_REQUEST", Message: ErrInvalidRequest.Error() + ": " + text,
+		Outcome: unanswered(mutation, false),
 	}
-	if mutation {
-		e.Outcome = NotApplied
-	}
-	return e
 }
 
 // closed returns the error of an operation that Close has ended.

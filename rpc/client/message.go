@@ -25,19 +25,25 @@ func (m *outgoing) add(id uint64, c *call, left time.Duration) {
 		m.operations = append(m.operations, new(coordinatorpb.PipelineOperation))
 	}
 	op := m.operations[n]
-	op.Id = id
-	op.Kind = c.kind
-	op.TenantId = c.tenant
-	op.Key = c.key
-	op.Value = c.value
-	op.Consistency = string(c.level)
-	op.IdempotencyKey, op.StampMs = c.idempotencyKey, c.stampMs
-	op.Traceparent = c.traceparent
-	op.TimeoutMs = uint32(min(max(left.Milliseconds(), 1), math.MaxUint32))
-	op.MaxValueBytes = inlineBytes
-	op.Raw, op.Type = c.raw, c.valueType
-	op.TtlSeconds, op.Condition, op.KeepTtl, op.ExpiresAtMs = seconds(c.ttl), c.condition, c.keepTTL, c.expiresAt
-	op.Delta, op.Min, op.Max, op.Initial = 0, nil, nil, 0
+	*op = coordinatorpb.PipelineOperation{
+		Id:             id,
+		Kind:           c.kind,
+		TenantId:       c.tenant,
+		Key:            c.key,
+		Value:          c.value,
+		Consistency:    string(c.level),
+		IdempotencyKey: c.idempotencyKey,
+		StampMs:        c.stampMs,
+		Traceparent:    c.traceparent,
+		TimeoutMs:      uint32(min(max(left.Milliseconds(), 1), math.MaxUint32)),
+		MaxValueBytes:  inlineBytes,
+		Raw:            c.raw,
+		Type:           c.valueType,
+		TtlSeconds:     seconds(c.ttl),
+		Condition:      c.condition,
+		KeepTtl:        c.keepTTL,
+		ExpiresAtMs:    c.expiresAt,
+	}
 	if by := c.increment; by != nil {
 		op.Delta, op.Min, op.Max, op.Initial = by.Delta, by.Min, by.Max, by.Initial
 	}

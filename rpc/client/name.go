@@ -33,7 +33,7 @@ type name struct {
 	conns      map[netip.Addr][]*conn
 
 	redial   *stream.Redial
-	stale    chan struct{}         // stale signals that the addresses may have changed.
+	stale    stream.Signal         // stale signals that a stream has ended, so the addresses may have changed.
 	resolved chan struct{}         // resolved is closed after the first lookup.
 	err      atomic.Pointer[error] // err is the result of the last lookup.
 }
@@ -55,7 +55,7 @@ func (c *Client) follow(t target, settings []grpc.DialOption) error {
 		client: c, host: host, port: port, resolver: resolverAt(t.dns.Host), settings: settings,
 		conns:    map[netip.Addr][]*conn{},
 		redial:   stream.NewRedial(lookupMin, lookupMax),
-		stale:    make(chan struct{}, 1),
+		stale:    make(stream.Signal, 1),
 		resolved: make(chan struct{}),
 	}
 	c.names = append(c.names, n)
@@ -112,7 +112,8 @@ func (n *name) lookup(ctx context.Context) error {
 			continue
 		}
 		// connect cannot fail, because Client.follow has already validated the dial options.
-		n.conns[a], _ = n.client.connect("passthrough:///"+net.JoinHostPort(a.String(), n.port), n.settings, n.changed)
+		n.conns[a], _ = n.client.connect("passthrough:///"+net.JoinHostPort(a.String(), n.port),
+			n.settings, n.stale.Notify)
 		added = append(added, n.conns[a]...)
 	}
 	for a, conns := range n.conns {
@@ -124,14 +125,6 @@ func (n *name) lookup(ctx context.Context) error {
 	n.client.replace(gone, added)
 	n.client.retire(gone)
 	return nil
-}
-
-// changed requests a new lookup after a stream has ended, because the address may have changed.
-func (n *name) changed() {
-	select {
-	case n.stale <- struct{}{}:
-	default:
-	}
 }
 
 // retire closes connections that get no new operations, after the operations in flight have ended.

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -63,13 +62,10 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 		}
 		c.found = ReadResult{
 			Value: r.Value, Type: r.Type, UpdatedAt: time.UnixMilli(r.UpdatedAt),
-			Version: r.Version, ExpiresAt: expiry(r.ExpiresAtMs),
+			Version: r.Version, ExpiresAt: expiry(r.ExpiresAtMs), Clock: clockOf(r.VectorClock, new(stream.Strings)),
 		}
 		if c.found.Value == nil {
 			c.found.Value = []byte{}
-		}
-		if c.full {
-			c.found.Clock = clockOf(r.VectorClock, new(stream.Strings))
 		}
 	default: // The call is a write, because deletes and increments always use the shared Pipeline stream.
 		r, err := cn.stub.WriteKeyValue(ctx, &coordinatorpb.WriteKeyValueRequest{
@@ -81,17 +77,10 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 		if err != nil {
 			return err
 		}
-		c.wrote(r)
-	}
-	return nil
-}
-
-func (c *call) wrote(r *coordinatorpb.WriteKeyValueResponse) {
-	if c.full {
 		c.written = WriteResult{
 			Clock: clockOf(r.VectorClock, new(stream.Strings)), Replicas: int(r.ReplicaCount),
-			Level:     Level(strings.Clone(r.Consistency)),
-			Duplicate: r.IsDuplicate, Version: strings.Clone(r.Version),
+			Level: Level(r.Consistency), Duplicate: r.IsDuplicate, Version: r.Version,
 		}
 	}
+	return nil
 }

@@ -60,6 +60,14 @@ type Token struct {
 	Want string // Want tells a client without a token how to send a token in this protocol.
 }
 
+// Bearer returns the token in a header of the form "Bearer TOKEN". want becomes Token.Want.
+func Bearer(header, want string) Token {
+	if scheme, text, _ := strings.Cut(header, " "); strings.EqualFold(scheme, "bearer") {
+		return Token{Text: text, Want: want}
+	}
+	return Token{Want: want}
+}
+
 // Authenticate verifies a token and returns the sender. The sender is nil if requests need no token.
 func (g *Gate) Authenticate(token Token) (*Caller, error) {
 	if g.opts.Auth == nil {
@@ -158,14 +166,14 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 		return c.MayWrite(tenant, "")
 	case accessJoin:
 		switch {
-		case c.principal.Has(auth.AdminRole), c.principal.MayJoin(target):
+		case c.admin(), c.principal.MayJoin(target):
 			return nil
 		case c.principal.Has(auth.StorageRole):
 			return errOtherNode
 		}
 		return errNoJoin
 	case accessAdmin:
-		if c.principal.Has(auth.AdminRole) {
+		if c.admin() {
 			return nil
 		}
 		if m.roles != nil {
@@ -173,7 +181,7 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 		}
 		return ErrNoAdmin
 	case accessTenantOrAdmin:
-		if c.principal.Has(auth.AdminRole) {
+		if c.admin() {
 			return nil
 		}
 	case accessTenant:

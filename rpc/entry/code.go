@@ -1,9 +1,9 @@
 package entry
 
-import "strconv"
+import "google.golang.org/grpc/codes"
 
 // Code classifies the response to a request. The numbers match google.rpc.Code, which gRPC and many HTTP APIs use.
-type Code uint32
+type Code = codes.Code
 
 // The codes of google.rpc.Code.
 const (
@@ -25,17 +25,3 @@ const (
 	DataLoss
 	Unauthenticated
 )
-
-var codeNames = [...]string{
-	"OK", "Canceled", "Unknown", "InvalidArgument", "DeadlineExceeded", "NotFound", "AlreadyExists", "PermissionDenied",
-	"ResourceExhausted", "FailedPrecondition", "Aborted", "OutOfRange", "Unimplemented", "Internal", "Unavailable",
-	"DataLoss", "Unauthenticated",
-}
-
-// String returns the name of the code in metrics and logs.
-func (c Code) String() string {
-	if int(c) < len(codeNames) {
-		return codeNames[c]
-	}
-	return "Code(" + strconv.FormatUint(uint64(c), 10) + ")"
-}

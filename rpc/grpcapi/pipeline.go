@@ -395,14 +395,10 @@ func (m *responses) fill(operations []*pipelined) {
 }
 
 func (a *response) fill(o *pipelined) {
-	a.Id, a.Follow = o.id, o.Follow
-	a.Status = operationStatus(o.Failure)
+	a.PipelineAnswer = coordinatorpb.PipelineAnswer{Id: o.id, Follow: o.Follow, Status: operationStatus(o.Failure)}
 	if o.traced && o.Trace != nil {
 		a.Trace = limitTrace(TraceMessage(o.Trace))
 	}
-	a.Value, a.VectorClock, a.UpdatedAt, a.ValueOmitted = nil, nil, 0, false
-	a.ReplicaCount, a.Consistency, a.IsDuplicate = 0, "", false
-	a.Version, a.Type, a.ExpiresAtMs = "", "", 0
 	switch {
 	case o.Failure != nil:
 	case o.Method == entry.ReadKey:

@@ -2,7 +2,6 @@ package grpcapi
 
 import (
 	"context"
-	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -27,11 +26,7 @@ type source struct{ ctx context.Context }
 
 // ID returns the request id that the client chose, or a random id.
 func (s source) ID() string {
-	sent := metadata.ValueFromIncomingContext(s.ctx, requestIDHeader)
-	if len(sent) != 1 {
-		return entry.RandomID()
-	}
-	return entry.RequestID(sent[0])
+	return entry.RequestID(onlyValue(s.ctx, requestIDHeader))
 }
 
 // Peer returns the address of the client.
@@ -47,13 +42,15 @@ func (source) Protocol() rejections.Protocol { return rejections.GRPC }
 
 // tokenOf returns the token that came with an RPC.
 func tokenOf(ctx context.Context) entry.Token {
-	token := entry.Token{Want: "the metadata authorization: Bearer TOKEN"}
-	if sent := metadata.ValueFromIncomingContext(ctx, tokenHeader); len(sent) == 1 {
-		if scheme, rest, _ := strings.Cut(sent[0], " "); strings.EqualFold(scheme, "bearer") {
-			token.Text = rest
-		}
+	return entry.Bearer(onlyValue(ctx, tokenHeader), "the metadata authorization: Bearer TOKEN")
+}
+
+// onlyValue returns a value of the RPC's metadata, or "" unless the key was sent exactly once.
+func onlyValue(ctx context.Context, key string) string {
+	if sent := metadata.ValueFromIncomingContext(ctx, key); len(sent) == 1 {
+		return sent[0]
 	}
-	return token
+	return ""
 }
 
 // expects reports whether the client waits for a confirmation that the RPC has arrived (see stream.ExpectHeader).

@@ -2,11 +2,11 @@ package grpcapi
 
 import (
 	"context"
+	"maps"
 	"strconv"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/protoadapt"
@@ -55,28 +55,18 @@ func statusError(f *entry.Failure) error {
 }
 
 func newStatusError(f *entry.Failure) error {
-	info := &errdetails.ErrorInfo{Domain: errorDomain, Reason: f.Reason}
-	var step, duplicate, late string
+	info := &errdetails.ErrorInfo{Domain: errorDomain, Reason: f.Reason, Metadata: map[string]string{
+		"follow": f.Follow, "outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder,
+	}}
+	maps.DeleteFunc(info.Metadata, func(_, text string) bool { return text == "" })
 	if f.LateStamp {
-		late = "true"
+		info.Metadata["late_stamp"] = "true"
 	}
 	if f.Duplicate {
-		duplicate = "true"
+		info.Metadata["is_duplicate"] = "true"
 	}
 	if f.Step != nil {
-		step = strconv.Itoa(*f.Step)
-	}
-	for name, text := range map[string]string{
-		"follow":  f.Follow,
-		"outcome": f.Outcome, "request_id": f.RequestID, "holder": f.Holder, "step": step, "is_duplicate": duplicate,
-		"late_stamp": late,
-	} {
-		if text != "" {
-			if info.Metadata == nil {
-				info.Metadata = make(map[string]string, 2)
-			}
-			info.Metadata[name] = text
-		}
+		info.Metadata["step"] = strconv.Itoa(*f.Step)
 	}
 	details := []protoadapt.MessageV1{info}
 	if f.RetryAfter != 0 {
@@ -85,7 +75,7 @@ func newStatusError(f *entry.Failure) error {
 	if f.Current != nil {
 		details = append(details, currentMessage(f.Current))
 	}
-	plain := status.New(codes.Code(f.Code), f.Message)
+	plain := status.New(f.Code, f.Message)
 	detailed, err := plain.WithDetails(details...)
 	if err != nil {
 		return plain.Err()

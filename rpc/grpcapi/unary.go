@@ -81,7 +81,7 @@ func receive(ctx context.Context, c *entry.Call, decode func(any) error, message
 	if err := c.Allow(); err != nil || c.Method.ReadOnly() {
 		return err
 	}
-	return checkKnown(message)
+	return checkKnown(message.(proto.Message).ProtoReflect())
 }
 
 // broken marks an error as coming from the gRPC transport, and returns nil for nil.
@@ -89,20 +89,12 @@ func broken(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &entry.Broken{Code: entry.Code(status.Code(err)), Err: err}
+	return &entry.Broken{Code: status.Code(err), Err: err}
 }
 
 // checkKnown rejects a request that has a field which this release does not know, at any depth. Only requests that
 // change something are checked, because a newer client may use the field to restrict the change, as a condition does.
-func checkKnown(request any) error {
-	m, ok := request.(proto.Message)
-	if !ok {
-		return nil
-	}
-	return checkKnownDeeply(m.ProtoReflect())
-}
-
-func checkKnownDeeply(m protoreflect.Message) error {
+func checkKnown(m protoreflect.Message) error {
 	err := checkOwnFields(m)
 	fields := m.Descriptor().Fields()
 	for i := 0; i < fields.Len() && err == nil; i++ {
@@ -110,10 +102,10 @@ func checkKnownDeeply(m protoreflect.Message) error {
 		case f.Message() == nil || f.IsMap() || !m.Has(f):
 		case f.IsList():
 			for j, list := 0, m.Get(f).List(); j < list.Len() && err == nil; j++ {
-				err = checkKnownDeeply(list.Get(j).Message())
+				err = checkKnown(list.Get(j).Message())
 			}
 		default:
-			err = checkKnownDeeply(m.Get(f).Message())
+			err = checkKnown(m.Get(f).Message())
 		}
 	}
 	return err

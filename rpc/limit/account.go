@@ -81,10 +81,8 @@ func (a Account) Hold(bytes int) {
 
 // ErrNoMemory rejects a request that would take its tenant over the tenant's share of the memory for requests and
 // unread responses (see Account).
-var ErrNoMemory error = &Rejection{
-	ErrOverloaded, ErrOverloaded.Error() + ": too many bytes of requests and unread responses are in memory",
-	defaultRetry,
-}
+var ErrNoMemory error = reject(ErrOverloaded, defaultRetry,
+	"too many bytes of requests and unread responses are in memory")
 
 // Reservation counts the values that one running request has fetched or computed. A Reservation never waits, so
 // requests cannot deadlock. One Reservation at a time may exceed the tenant's share, so that a request on its own

@@ -2,7 +2,6 @@ package limit
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -72,8 +71,8 @@ const maxDebt = 365 * 24 * time.Hour
 // The caller holds t.mu.
 func (t *tenant) checkBytes(allowed int64, now time.Time) error {
 	if wait := t.debt(allowed, now); wait > 0 {
-		text := fmt.Sprintf("%v: the tenant's limit is %d bytes of values per second", ErrRate, t.limits.BytesPerSecond)
-		return &Rejection{ErrRate, text, min(max(wait, time.Millisecond), maxRetry)}
+		return reject(ErrRate, min(max(wait, time.Millisecond), maxRetry),
+			"the tenant's limit is %d bytes of values per second", t.limits.BytesPerSecond)
 	}
 	return nil
 }
@@ -107,10 +106,8 @@ func (l *Limiter) AwaitSlot(p *Pass, allowed int) (err error) {
 		case slots <- struct{}{}:
 		case <-time.After(min(maxSlotWait, time.Duration(p.due-l.now()))):
 			l.limited.Add(1)
-			return &Rejection{
-				ErrRate, fmt.Sprintf("%v: the tenant's byte rate permits %d reads and updates at once",
-					ErrRate, cap(slots)), defaultRetry,
-			}
+			return reject(ErrRate, defaultRetry,
+				"the tenant's byte rate permits %d reads and updates at once", cap(slots))
 		}
 	}
 	p.slots = slots

@@ -105,9 +105,9 @@ func (l *Limiter) checkDuration(id string, operations int, timeout time.Duration
 		return nil
 	}
 	if most := float64(t.operations.Limit()) * max(timeout, time.Second).Seconds(); float64(operations) > most {
-		return &Rejection{Kind: ErrTooLong,
-			Text: fmt.Sprintf("%v: the request has %d operations, want at most %.0f, which take %v at the tenant's limit of %d per second",
-				ErrRate, operations, most, max(timeout, time.Second), t.limits.OperationsPerSecond)}
+		return reject(ErrTooLong, 0,
+			"the request has %d operations, want at most %.0f, which take %v at the tenant's limit of %d per second",
+			operations, most, max(timeout, time.Second), t.limits.OperationsPerSecond)
 	}
 	return nil
 }

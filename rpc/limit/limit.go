@@ -38,6 +38,11 @@ type Rejection struct {
 func (r *Rejection) Error() string { return r.Text }
 func (r *Rejection) Unwrap() error { return r.Kind }
 
+// reject returns a Rejection whose text begins with that of its kind.
+func reject(kind error, after time.Duration, format string, args ...any) *Rejection {
+	return &Rejection{kind, kind.Error() + ": " + fmt.Sprintf(format, args...), after}
+}
+
 // DefaultMaxInFlight and DefaultMaxBytes are the defaults of Options.
 const DefaultMaxInFlight, DefaultMaxBytes = 10_000, 512 << 20
 
@@ -328,19 +333,15 @@ func (l *Limiter) checkLimits(t *tenant, id string, bytes, debt int, now int64) 
 		l.lookUp(t, id, now)
 	}
 	if most := t.limits.Concurrency; most != coord.NoLimit && t.inFlight.Load() >= most {
-		return &Rejection{
-			ErrRate, fmt.Sprintf("%v: the tenant has %d operations in flight, its limit", ErrRate, most), defaultRetry,
-		}
+		return reject(ErrRate, defaultRetry, "the tenant has %d operations in flight, its limit", most)
 	}
 	// Only an earlier overdraft of the bytes per second rejects, so that a value above one second's rate can pass.
 	if err := t.checkBytes(int64(debt), at); err != nil {
 		return err
 	}
 	if t.operations != nil && !t.operations.AllowN(at, 1) {
-		return &Rejection{
-			ErrRate, fmt.Sprintf("%v: the tenant's limit is %d operations per second",
-				ErrRate, t.limits.OperationsPerSecond), untilOne(t.operations, at),
-		}
+		return reject(ErrRate, untilOne(t.operations, at),
+			"the tenant's limit is %d operations per second", t.limits.OperationsPerSecond)
 	}
 	l.spendBytes(t, bytes, at)
 	l.begin(t)

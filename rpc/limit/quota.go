@@ -3,7 +3,6 @@ package limit
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -121,9 +120,8 @@ func quotaRejection(quota int64, resource int) error {
 	case Stamped:
 		what, advice = "records for automatic idempotency keys", "wait two minutes"
 	}
-	return &Rejection{Kind: ErrQuota,
-		Text: fmt.Sprintf("%v: the tenant may store %d bytes of %s; %s or raise the limit",
-			ErrQuota, bounds(quota)[resource], what, advice)}
+	return reject(ErrQuota, 0, "the tenant may store %d bytes of %s; %s or raise the limit",
+		bounds(quota)[resource], what, advice)
 }
 
 // parts returns how much of each part of a quota is in use.

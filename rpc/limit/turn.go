@@ -2,7 +2,6 @@ package limit
 
 import (
 	"context"
-	"fmt"
 	"runtime"
 	"time"
 )
@@ -13,10 +12,8 @@ import (
 func tenantTurns() int { return max(runtime.GOMAXPROCS(0)/2, 1) }
 func allTurns() int    { return max(runtime.GOMAXPROCS(0)*3/4, 2) }
 
-var errNoTurn = &Rejection{
-	ErrOverloaded, fmt.Sprintf("%v: too much work on large values, transactions and scripts is waiting for a core",
-		ErrOverloaded), defaultRetry,
-}
+var errNoTurn = reject(ErrOverloaded, defaultRetry,
+	"too much work on large values, transactions and scripts is waiting for a core")
 
 // AwaitTurn waits until the tenant may do costly work. The wait fails with a *Rejection after three quarters of the
 // time until the deadline, so that the client still learns that nothing has happened. After a success, the caller must

@@ -118,8 +118,6 @@ func (l *Limiter) checkLoad(t *tenant, bytes int64) error {
 
 // All overload rejections share these immutable errors, because an overloaded coordinator has no time to build errors.
 var (
-	errTooMuch  = &Rejection{ErrOverloaded, ErrOverloaded.Error() + ": too many operations are in flight", defaultRetry}
-	errTooLarge = &Rejection{
-		ErrOverloaded, ErrOverloaded.Error() + ": too many bytes of values are in flight", defaultRetry,
-	}
+	errTooMuch  = reject(ErrOverloaded, defaultRetry, "too many operations are in flight")
+	errTooLarge = reject(ErrOverloaded, defaultRetry, "too many bytes of values are in flight")
 )

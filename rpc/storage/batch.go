@@ -25,20 +25,27 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 		b.versions = append(b.versions, new(versionMessage))
 	}
 	op := b.operations[n]
-	op.Id = id
-	op.Kind = storagepb.Kind(call.Kind)
-	op.Keyspace = call.Keyspace
-	op.Key = call.Key
-	op.Token = uint64(call.Token)
-	op.Epoch, op.Generation, op.Snapshot = call.Epoch, call.Generation, uint64(call.Snapshot)
-	op.Intent, op.Reserve = storagepb.Intent(call.Intent), uint32(call.Reserve)
-	op.TimeoutMs = uint32(min(max(left.Milliseconds(), 1), maxCallTime.Milliseconds()))
-	op.AcceptLarge = acceptLarge
-	op.Version = nil
-	op.NodeIncarnation, op.NodeClock = 0, 0
-	op.HoldUs, op.Repeats = uint32(min(call.Hold, maxHold).Microseconds()), call.Repeats
-	op.Claim, op.Exclusive = int64(call.Priority.Since), call.Priority.Exclusive
-	op.TraceHigh, op.TraceLow, op.TraceSpan = call.Trace.High, call.Trace.Low, call.Trace.Span
+	*op = storagepb.Operation{
+		Id:          id,
+		Kind:        storagepb.Kind(call.Kind),
+		Keyspace:    call.Keyspace,
+		Key:         call.Key,
+		Token:       uint64(call.Token),
+		Epoch:       call.Epoch,
+		Generation:  call.Generation,
+		Snapshot:    uint64(call.Snapshot),
+		Intent:      storagepb.Intent(call.Intent),
+		Reserve:     uint32(call.Reserve),
+		TimeoutMs:   uint32(min(max(left.Milliseconds(), 1), maxCallTime.Milliseconds())),
+		AcceptLarge: acceptLarge,
+		HoldUs:      uint32(min(call.Hold, maxHold).Microseconds()),
+		Repeats:     call.Repeats,
+		Claim:       int64(call.Priority.Since),
+		Exclusive:   call.Priority.Exclusive,
+		TraceHigh:   call.Trace.High,
+		TraceLow:    call.Trace.Low,
+		TraceSpan:   call.Trace.Span,
+	}
 	switch call.Kind {
 	case coord.CallApply:
 		op.Version = b.versions[n].set(&call.Version.Head, call.Version.Value)

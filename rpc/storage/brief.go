@@ -40,8 +40,8 @@ func briefMessage(req *storagepb.ScanRequest, items []coord.ScanItem) *storagepb
 func readBrief(req *coord.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanItem, error) {
 	n := len(m.Keys)
 	if n > req.Limit || len(m.Tokens) != n || len(m.Sizes) != n || len(m.EndsFolder) != n {
-		return nil, fmt.Errorf("%w: %d keys, want at most %d, and as many entries in each column",
-			coord.ErrCorrupt, n, req.Limit)
+		return nil, corrupt("%d keys, want at most %d, and as many entries in each column",
+			n, req.Limit)
 	}
 	writer := "" // Neighbouring keys often have the same writer, and then share this string.
 	intern := func(id []byte) string {

@@ -42,11 +42,10 @@ type Options struct {
 	// of the calls' keys and values. Further calls are rejected at once.
 	MaxCalls int
 	MaxBytes int
-	// MaxLargeCalls (default 64) and MaxLargeBytes (default 64 MiB) bound the waiting calls with values above 256 KiB.
+	// MaxLargeCalls (default 64) and maxLargeBytes bound the waiting calls with values above 256 KiB.
 	// One keyspace may use four fifths of both limits. At most MaxLargeInFlight (default 4) such calls are sent without
 	// a response, and further ones wait in the client.
 	MaxLargeCalls    int
-	MaxLargeBytes    int
 	MaxLargeInFlight int
 
 	// HungAfter is how long a node may stay silent while calls are outstanding (default 1 s). After that time, calls
@@ -67,12 +66,9 @@ func (o Options) withDefaults() Options {
 	o.MaxCalls = cmp.Or(o.MaxCalls, 16_384)
 	o.MaxBytes = cmp.Or(o.MaxBytes, 64<<20)
 	o.MaxLargeCalls = cmp.Or(o.MaxLargeCalls, 64)
-	o.MaxLargeBytes = cmp.Or(o.MaxLargeBytes, 64<<20)
 	o.MaxLargeInFlight = cmp.Or(o.MaxLargeInFlight, 4)
 	o.HungAfter = cmp.Or(o.HungAfter, time.Second)
-	if o.Messages == nil {
-		o.Messages = new(Messages)
-	}
+	o.Messages = cmp.Or(o.Messages, new(Messages))
 	if o.TLS == nil {
 		o.TLS = insecure.NewCredentials()
 	}
@@ -93,6 +89,8 @@ func (o *Options) name() string {
 }
 
 const (
+	// maxLargeBytes bounds the waiting values above 256 KiB.
+	maxLargeBytes = 64 << 20
 	// connectTimeout bounds an attempt to connect, including the first message, in which the node identifies itself.
 	connectTimeout = 2 * time.Second
 	// retryMin and retryMax bound the backoff between two attempts to connect, so that a node is used within a
@@ -124,7 +122,7 @@ func Dial(opts Options) (*Client, error) {
 	clock := new(nodeClock)
 	clock.synced.Store(opts.Synced)
 	// Large values get their own stream, on which the node may stay silent ten times as long before it counts as hung.
-	large := newLink(&opts, clock, linkLimits{calls: opts.MaxLargeCalls, bytes: opts.MaxLargeBytes,
+	large := newLink(&opts, clock, linkLimits{calls: opts.MaxLargeCalls, bytes: maxLargeBytes,
 		inFlight: opts.MaxLargeInFlight, hungAfter: 10 * opts.HungAfter, large: true}, nil)
 	small := newLink(&opts, clock, linkLimits{calls: opts.MaxCalls, bytes: opts.MaxBytes,
 		inFlight: opts.MaxCalls, hungAfter: opts.HungAfter}, large.do)

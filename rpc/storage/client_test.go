@@ -534,8 +534,8 @@ func TestConnectionsAreLimited(t *testing.T) {
 	eventually(t, "one connection is open", func() bool { return server.Connections() == 1 })
 	conn := dial(t, lis.Addr().String())
 	_, err = storagepb.NewStorageServiceClient(conn).Describe(testContext(t), &storagepb.DescribeRequest{})
-	if status.Code(err) != codes.Unavailable || server.RejectedConnections() == 0 {
-		t.Errorf("got %v, %d connections refused", err, server.RejectedConnections())
+	if status.Code(err) != codes.Unavailable || server.connections.Rejected() == 0 {
+		t.Errorf("got %v, %d connections refused", err, server.connections.Rejected())
 	}
 }
 

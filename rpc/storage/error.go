@@ -42,42 +42,51 @@ func malformed(format string, args ...any) error {
 	return &callError{text: fmt.Sprintf(format, args...), kinds: []error{coord.ErrReplicaUnavailable, coord.ErrCorrupt}}
 }
 
+// corrupt returns the error of a message that is invalid.
+func corrupt(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", coord.ErrCorrupt, fmt.Sprintf(format, args...))
+}
+
+// unaryCodes are the status codes by which unary calls report errors of package coord. The first match decides.
+var unaryCodes = []struct {
+	kind error
+	code codes.Code
+}{
+	{coord.ErrCorrupt, codes.DataLoss},
+	{coord.ErrSnapshotLost, codes.NotFound},
+	{coord.ErrIndexIncomplete, codes.FailedPrecondition},
+	{coord.ErrOverloaded, codes.Aborted}, // gRPC itself uses ResourceExhausted, for messages that are too large.
+}
+
 // unaryError returns the error of a failed unary call, without gRPC's prefix.
 func unaryError(ctx context.Context, what string, err error) error {
 	kinds := []error{coord.ErrReplicaUnavailable}
 	if cause := ctx.Err(); cause != nil {
 		kinds = append(kinds, cause)
 	}
-	switch status.Code(err) {
-	case codes.DataLoss:
-		kinds = append(kinds, coord.ErrCorrupt)
-	case codes.NotFound:
-		kinds = append(kinds, coord.ErrSnapshotLost)
-	case codes.FailedPrecondition:
-		kinds = append(kinds, coord.ErrIndexIncomplete)
-	case codes.Aborted:
-		kinds = append(kinds, coord.ErrOverloaded)
+	for _, c := range unaryCodes {
+		if c.code == status.Code(err) {
+			kinds = append(kinds, c.kind)
+		}
 	}
 	return &callError{text: what + ": " + status.Convert(err).Message(), kinds: kinds}
 }
 
-// unaryStatus converts an error of the replica to a gRPC status.
+// unaryStatus converts an error of the replica to a gRPC status, and nil to nil. gRPC sends no response with an error.
 func unaryStatus(err error) error {
-	code := codes.Unavailable
-	switch {
-	case errors.Is(err, context.DeadlineExceeded):
-		code = codes.DeadlineExceeded
-	case errors.Is(err, coord.ErrCorrupt):
-		code = codes.DataLoss
-	case errors.Is(err, coord.ErrSnapshotLost):
-		code = codes.NotFound
-	case errors.Is(err, coord.ErrIndexIncomplete):
-		code = codes.FailedPrecondition
-	case errors.Is(err, coord.ErrOverloaded):
-		code = codes.Aborted // gRPC itself uses ResourceExhausted, for messages that are too large.
+	if err == nil {
+		return nil
 	}
 	_, text := codeOf(err)
-	return status.Error(code, text)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return status.Error(codes.DeadlineExceeded, text)
+	}
+	for _, c := range unaryCodes {
+		if errors.Is(err, c.kind) {
+			return status.Error(c.code, text)
+		}
+	}
+	return status.Error(codes.Unavailable, text)
 }
 
 // epochOf returns the epoch in a *coord.StaleRingError, and 0 for other errors.
@@ -117,10 +126,7 @@ func codeOf(err error) (storagepb.Code, string) {
 		code = storagepb.Code_CODE_SNAPSHOT_LOST
 	}
 	text := err.Error()
-	if len(text) > maxErrorBytes {
-		text = text[:maxErrorBytes]
-	}
-	return code, strings.ToValidUTF8(text, "")
+	return code, strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
 }
 
 // errorOf returns the error that a reply describes, nil for CODE_OK.

@@ -78,12 +78,16 @@ func (s *Server) respondToHello(
 	if w, ok := s.opts.Replica.(coord.LostCommitChecker); ok {
 		w.CheckLostCommits(hello.Uuid, hello.Synced)
 	}
+	m := &storagepb.ExchangeResponse{Hello: &storagepb.NodeHello{Id: d.ID, Uuid: d.UUID}}
+	s.addHeartbeat(m)
+	return m, nil
+}
+
+// addHeartbeat puts the replica's clocks and state into a message.
+func (s *Server) addHeartbeat(m *storagepb.ExchangeResponse) {
 	now := s.opts.Replica.Heartbeat()
-	return &storagepb.ExchangeResponse{
-		Hello:       &storagepb.NodeHello{Id: d.ID, Uuid: d.UUID},
-		Incarnation: now.Incarnation, Clock: uint64(now.Clock), Wall: now.Wall.UnixNano(),
-		Synced: now.Synced, Ailing: now.Degraded,
-	}, nil
+	m.Incarnation, m.Clock, m.Wall = now.Incarnation, uint64(now.Clock), now.Wall.UnixNano()
+	m.Synced, m.Ailing = now.Synced, now.Degraded
 }
 
 func newExchange(server *Server, coordinator messageStream) *exchange {
@@ -184,8 +188,9 @@ func (x *exchange) start(operations []*storagepb.Operation, shared *stream.Strin
 	return aliased
 }
 
-// finished queues the reply to an operation that has ended.
-func (x *exchange) finished(t *task) {
+// Done queues the reply to an operation that has ended.
+func (t *task) Done(*coord.Call) {
+	x := t.exchange
 	t.err = t.call.Err
 	if tracing := x.server.opts.Tracing; tracing != nil && t.call.Trace.Span != 0 {
 		tracing.Call(&t.call, t.began, t.err)
@@ -203,10 +208,8 @@ func (x *exchange) finished(t *task) {
 // send sends the replies to finished operations, and returns the task objects to the pool for reuse.
 func (x *exchange) send(tasks []*task) error {
 	x.replies.fill(tasks)
-	now := x.server.opts.Replica.Heartbeat()
 	m := &x.replies.message
-	m.Incarnation, m.Clock, m.Wall = now.Incarnation, uint64(now.Clock), now.Wall.UnixNano()
-	m.Synced, m.Ailing = now.Synced, now.Degraded
+	x.server.addHeartbeat(m)
 	err := x.stream.SendMsg(m)
 	for i, t := range tasks {
 		x.replies.versions[i].clear()
@@ -242,9 +245,6 @@ type task struct {
 	began    time.Time // began is set only if the operation is traced.
 	err      error
 }
-
-// Done takes the response of the replica.
-func (t *task) Done(*coord.Call) { t.exchange.finished(t) }
 
 // reject replaces the operation's response by errNoRoom, because too many bytes wait to be sent.
 func (t *task) reject() {
@@ -321,11 +321,8 @@ func (t *task) sendsValue() bool {
 
 // reply encodes the result of the operation into m. version is reusable memory for the version in m.
 func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
-	m.Id = t.id
-	m.Held = nil
+	*m = storagepb.Reply{Id: t.id}
 	m.Code, m.Text = codeOf(t.err)
-	m.Epoch, m.Floor, m.Valued, m.Age, m.Undecided, m.Above, m.Busy = 0, 0, false, 0, 0, 0, false
-	m.Claim, m.Exclusive = 0, false
 	if t.err != nil {
 		m.Epoch = epochOf(t.err)
 		if preempted := preemptionOf(t.err); preempted != nil {
@@ -338,13 +335,11 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	held := &t.call.Held
 	switch {
 	case !held.Exists():
-	case t.call.Valued:
+	case t.call.Valued, t.sendsValue():
 		m.Held = version.set(&held.Head, held.Value)
 	case t.call.Kind != coord.CallRead:
 		m.Held = version.set(&held.Head, nil)
-	case !t.sendsValue():
-		m.Code = storagepb.Code_CODE_LARGE_VALUE
 	default:
-		m.Held = version.set(&held.Head, held.Value)
+		m.Code = storagepb.Code_CODE_LARGE_VALUE
 	}
 }

@@ -35,7 +35,7 @@ type link struct {
 
 	cancel context.CancelFunc
 	done   chan struct{} // done is closed when the goroutine that connects and receives (link.run) has ended.
-	wake   chan struct{} // wake tells the sending goroutine (link.send) that calls are queued.
+	wake   stream.Signal // wake tells the sending goroutine (link.send) that calls are queued.
 	redial *stream.Redial
 
 	full error                  // full is the error for a call that is rejected because too many calls or bytes are waiting.
@@ -67,7 +67,7 @@ func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue fu
 		onLargeValue: onLargeValue,
 		cancel:       cancel,
 		done:         make(chan struct{}),
-		wake:         make(chan struct{}, 1),
+		wake:         make(stream.Signal, 1),
 		redial:       stream.NewRedial(retryMin, retryMax),
 		full: notSent("%s: the queue is full: at most %d calls or %d bytes may wait for a response",
 			opts.name(), limits.calls, limits.bytes),
@@ -127,7 +127,7 @@ func (l *link) enqueue(call *coord.Call) error {
 	l.sending = true
 	l.mu.Unlock()
 	if wake {
-		l.signal()
+		l.wake.Notify()
 	}
 	return nil
 }
@@ -142,13 +142,6 @@ func (l *link) exceedsShare(call *coord.Call, bytes int) bool {
 	ownCalls, ownBytes := l.table.Sum(func(other *coord.Call) bool { return other.Keyspace == call.Keyspace })
 	return ownCalls > 0 && (ownCalls >= shareFactor*(l.limits.calls-l.table.Len()) ||
 		ownBytes+bytes > shareFactor*(l.limits.bytes-l.table.Bytes()-bytes))
-}
-
-func (l *link) signal() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
 }
 
 // expire finishes calls whose deadline has passed, and detects a node that no longer responds.

@@ -259,7 +259,7 @@ func (l *link) takeCalls(replies []*storagepb.Reply, calls []*coord.Call) []*coo
 	}
 	if l.table.Queued() && !l.sending { // The sender paused at the limit of unanswered calls, and can now go on.
 		l.sending = true
-		l.signal()
+		l.wake.Notify()
 	}
 	return calls
 }

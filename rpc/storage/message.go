@@ -2,7 +2,6 @@ package storage
 
 import (
 	"bytes"
-	"fmt"
 	"math"
 	"strings"
 	"time"
@@ -19,57 +18,58 @@ import (
 func readVersion(v *coord.Version, m *storagepb.Version, shared *stream.Strings) (aliased bool, err error) {
 	switch {
 	case m.Timestamp <= 0:
-		return false, fmt.Errorf("%w: version timestamp is %d, want a positive one", coord.ErrCorrupt, m.Timestamp)
+		return false, corrupt("version timestamp is %d, want a positive one", m.Timestamp)
 	case m.WriterId == "" || len(m.WriterId) > coord.MaxIDBytes:
-		return false, fmt.Errorf("%w: writer id is %d bytes, want 1 to %d",
-			coord.ErrCorrupt, len(m.WriterId), coord.MaxIDBytes)
+		return false, corrupt("writer id is %d bytes, want 1 to %d",
+			len(m.WriterId), coord.MaxIDBytes)
 	case len(m.Clock) > coord.MaxClockEntries:
-		return false, fmt.Errorf("%w: clock has %d entries, want at most %d",
-			coord.ErrCorrupt, len(m.Clock), coord.MaxClockEntries)
+		return false, corrupt("clock has %d entries, want at most %d",
+			len(m.Clock), coord.MaxClockEntries)
 	case m.Tombstone && len(m.Value) > 0:
-		return false, fmt.Errorf("%w: tombstone has a value of %d bytes, want none", coord.ErrCorrupt, len(m.Value))
+		return false, corrupt("tombstone has a value of %d bytes, want none", len(m.Value))
 	case m.Expires != 0 && (m.Expires <= m.Timestamp && len(m.History) == 0 || m.Tombstone):
-		return false, fmt.Errorf("%w: version expires at %d, written at %d, tombstone %t",
-			coord.ErrCorrupt, m.Expires, m.Timestamp, m.Tombstone)
+		return false, corrupt("version expires at %d, written at %d, tombstone %t",
+			m.Expires, m.Timestamp, m.Tombstone)
 	case m.Stripped && (m.Expires == 0 || len(m.Value) > 0):
-		return false, fmt.Errorf("%w: stripped version expires at %d and has %d bytes, want an expiry and no value",
-			coord.ErrCorrupt, m.Expires, len(m.Value))
+		return false, corrupt("stripped version expires at %d and has %d bytes, want an expiry and no value",
+			m.Expires, len(m.Value))
 	case m.Type > math.MaxUint8 || !coord.ValueType(m.Type).Known() || m.Tombstone && m.Type != 0:
-		return false, fmt.Errorf("%w: version has type %d, tombstone %t", coord.ErrCorrupt, m.Type, m.Tombstone)
+		return false, corrupt("version has type %d, tombstone %t", m.Type, m.Tombstone)
 	case len(m.Lock) > 0 && len(m.History) == 0:
-		return false, fmt.Errorf("%w: version has a lock but no history", coord.ErrCorrupt)
+		return false, corrupt("version has a lock but no history")
 	case len(m.Value) > coord.MaxValueBytes:
-		return false, fmt.Errorf("%w: value is %d bytes, want at most %d",
-			coord.ErrCorrupt, len(m.Value), coord.MaxValueBytes)
+		return false, corrupt("value is %d bytes, want at most %d",
+			len(m.Value), coord.MaxValueBytes)
 	}
-	v.Timestamp = m.Timestamp
-	v.Writer = coord.Writer{ID: shared.Copy(m.WriterId), Incarnation: m.WriterIncarnation}
-	v.Tombstone, v.Stripped, v.Expires = m.Tombstone, m.Stripped, m.Expires
-	v.Type, v.Clock = coord.ValueType(m.Type), nil
+	*v = coord.Version{Head: coord.Head{
+		Timestamp: m.Timestamp,
+		Writer:    coord.Writer{ID: shared.Copy(m.WriterId), Incarnation: m.WriterIncarnation},
+		Tombstone: m.Tombstone,
+		Stripped:  m.Stripped,
+		Expires:   m.Expires,
+		Type:      coord.ValueType(m.Type),
+	}}
 	if len(m.Clock) > 0 {
 		v.Clock = make(coord.Clock, len(m.Clock))
 		for i, e := range m.Clock {
 			if e.Id == "" || len(e.Id) > coord.MaxIDBytes || i > 0 && m.Clock[i-1].Id >= e.Id ||
 				e.Counter < 0 || e.Updated > m.Timestamp {
-				return false, fmt.Errorf("%w: clock entry %d is out of order or range", coord.ErrCorrupt, i)
+				return false, corrupt("clock entry %d is out of order or range", i)
 			}
 			v.Clock[i] = coord.ClockEntry{ID: shared.Copy(e.Id), Counter: e.Counter, Updated: e.Updated}
 		}
 	}
-	v.History = nil
 	if len(m.History) > 0 {
 		v.History, err = headcodec.DecodeHistory(m.History, m.Timestamp, func(id []byte) string { return string(id) })
 		if err != nil {
 			return false, err
 		}
 	}
-	v.Lock = nil
 	if len(m.Lock) > 0 {
 		if v.Lock, err = headcodec.DecodeLock(m.Lock); err != nil {
 			return false, err
 		}
 	}
-	v.Value = nil
 	switch {
 	case len(m.Value) > stream.AliasBytes:
 		v.Value, aliased = m.Value[:len(m.Value):len(m.Value)], true
@@ -96,22 +96,25 @@ func (o *versionMessage) set(h *coord.Head, value []byte) *storagepb.Version {
 		e := o.entries[i]
 		e.Id, e.Counter, e.Updated = h.Clock[i].ID, h.Clock[i].Counter, h.Clock[i].Updated
 	}
-	o.version.Timestamp = h.Timestamp
-	o.version.WriterId = h.Writer.ID
-	o.version.WriterIncarnation = h.Writer.Incarnation
-	o.version.Clock = o.entries[:len(h.Clock)]
-	o.version.Tombstone, o.version.Stripped, o.version.Expires = h.Tombstone, h.Stripped, h.Expires
-	o.version.History = nil
+	o.version = storagepb.Version{
+		Timestamp:         h.Timestamp,
+		WriterId:          h.Writer.ID,
+		WriterIncarnation: h.Writer.Incarnation,
+		Clock:             o.entries[:len(h.Clock)],
+		Tombstone:         h.Tombstone,
+		Stripped:          h.Stripped,
+		Expires:           h.Expires,
+		Type:              uint32(h.Type),
+		Value:             value,
+	}
 	if h.History != nil {
 		o.history = headcodec.AppendHistory(o.history[:0], h.History)
 		o.version.History = o.history
 	}
-	o.version.Lock = nil
 	if h.Lock != nil {
 		o.lock = headcodec.AppendLock(o.lock[:0], h.Lock)
 		o.version.Lock = o.lock
 	}
-	o.version.Value, o.version.Type = value, uint32(h.Type)
 	return &o.version
 }
 
@@ -157,10 +160,7 @@ func momentMessage(m coord.Moment) *storagepb.Moment {
 }
 
 func readMoment(m *storagepb.Moment) coord.Moment {
-	if m == nil {
-		return coord.Moment{}
-	}
-	return coord.Moment{Incarnation: m.Incarnation, Clock: time.Duration(m.Clock)}
+	return coord.Moment{Incarnation: m.GetIncarnation(), Clock: time.Duration(m.GetClock())}
 }
 
 func spanMessage(s ring.Span) *storagepb.Span {
@@ -202,14 +202,14 @@ func lowWaterMarkMessages(marks []coord.LowWaterMark) []*storagepb.LowWaterMark 
 func readLowWaterMarks(messages []*storagepb.LowWaterMark) ([]coord.LowWaterMark, error) {
 	const ranges = 1 << coord.RangeBits
 	if len(messages) > ranges {
-		return nil, fmt.Errorf("%w: low-water marks of %d ranges, there are %d",
-			coord.ErrCorrupt, len(messages), ranges)
+		return nil, corrupt("low-water marks of %d ranges, there are %d",
+			len(messages), ranges)
 	}
 	marks := make([]coord.LowWaterMark, len(messages))
 	for i, m := range messages {
 		if m.Range >= ranges || m.Timestamp <= 0 {
-			return nil, fmt.Errorf("%w: low-water mark %d of range %d, want one above 0 of a range below %d",
-				coord.ErrCorrupt, m.Timestamp, m.Range, ranges)
+			return nil, corrupt("low-water mark %d of range %d, want one above 0 of a range below %d",
+				m.Timestamp, m.Range, ranges)
 		}
 		marks[i] = coord.LowWaterMark{Range: uint16(m.Range), Timestamp: m.Timestamp}
 	}
@@ -241,7 +241,7 @@ func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.ChecksumsRespo
 // readChecksums decodes the response to a checksum request. spans is how many token ranges were requested.
 func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanChecksums, error) {
 	if n := len(resp.Checksums); n > spans || n < min(spans, 1) {
-		return nil, fmt.Errorf("%w: checksums of %d spans, want 1 to %d", coord.ErrCorrupt, n, spans)
+		return nil, corrupt("checksums of %d spans, want 1 to %d", n, spans)
 	}
 	names := make([]string, len(resp.Keyspaces))
 	for i, name := range resp.Keyspaces {
@@ -250,13 +250,13 @@ func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanCh
 	checksums := make([]coord.SpanChecksums, len(resp.Checksums))
 	for i, m := range resp.Checksums {
 		if len(m.Keyspace) != len(m.Keys) || len(m.Keyspace) != len(m.Checksum) {
-			return nil, fmt.Errorf("%w: span %d has %d keyspaces, %d counts and %d checksums",
-				coord.ErrCorrupt, i, len(m.Keyspace), len(m.Keys), len(m.Checksum))
+			return nil, corrupt("span %d has %d keyspaces, %d counts and %d checksums",
+				i, len(m.Keyspace), len(m.Keys), len(m.Checksum))
 		}
 		checksums[i] = make(coord.SpanChecksums, len(m.Keyspace))
 		for j, at := range m.Keyspace {
 			if uint64(at) >= uint64(len(names)) {
-				return nil, fmt.Errorf("%w: span %d has keyspace %d of %d", coord.ErrCorrupt, i, at, len(names))
+				return nil, corrupt("span %d has keyspace %d of %d", i, at, len(names))
 			}
 			checksums[i][j] = coord.KeyspaceChecksum{Keyspace: names[at], Keys: m.Keys[j], Checksum: m.Checksum[j]}
 		}

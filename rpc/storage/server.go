@@ -32,6 +32,9 @@ import (
 // scanPageBytes bounds the response to a scan. A larger page ends early, but always keeps at least one item.
 const scanPageBytes = 4 << 20
 
+// maxScans bounds the scans that run at the same time. Further scans wait.
+const maxScans = 4
+
 // ServerOptions configure a Server.
 type ServerOptions struct {
 	// Replica is served to coordinators, and is required. The caller closes Replica after Stop. A Replica that is a
@@ -49,8 +52,6 @@ type ServerOptions struct {
 	// and bytes of values that were received or wait to be sent. At either limit, the server stops reading the stream.
 	MaxOperations int
 	MaxBytes      int
-	// MaxScans bounds the scans that run at the same time (default 4). Further scans wait.
-	MaxScans int
 }
 
 // Tracing records the spans of a storage node. The methods are safe for concurrent use and do not block.
@@ -65,12 +66,11 @@ func (o ServerOptions) withDefaults() (ServerOptions, error) {
 	o.MaxConnections = cmp.Or(o.MaxConnections, 256)
 	o.MaxOperations = cmp.Or(o.MaxOperations, 8192)
 	o.MaxBytes = cmp.Or(o.MaxBytes, 32<<20)
-	o.MaxScans = cmp.Or(o.MaxScans, 4)
 	var faults []error
 	if o.Replica == nil {
 		faults = append(faults, errors.New("no replica"))
 	}
-	if min(o.MaxConnections, o.MaxOperations, o.MaxBytes, o.MaxScans) < 0 {
+	if min(o.MaxConnections, o.MaxOperations, o.MaxBytes) < 0 {
 		faults = append(faults, errors.New("a negative limit"))
 	}
 	if err := errors.Join(faults...); err != nil {
@@ -110,7 +110,7 @@ func NewServer(opts ServerOptions) (*Server, error) {
 		health:      health.NewServer(),
 		connections: &grpcconn.Connections{Pool: admission.New(admission.Options{Places: opts.MaxConnections})},
 		tasks:       sync.Pool{New: func() any { return new(task) }},
-		scans:       make(chan struct{}, opts.MaxScans),
+		scans:       make(chan struct{}, maxScans),
 	}
 	s.life, s.end = context.WithCancel(context.Background())
 	s.grace, s.endGrace = context.WithCancel(context.Background())
@@ -141,10 +141,6 @@ func (s *Server) Serve(lis net.Listener) error {
 
 // Connections returns the number of open connections.
 func (s *Server) Connections() int { return s.connections.Open() }
-
-// RejectedConnections returns the number of connections that were closed because
-// of MaxConnections.
-func (s *Server) RejectedConnections() int64 { return int64(s.connections.Rejected()) }
 
 // Messages counts the batches of operations that were received.
 func (s *Server) Messages() *Messages { return &s.messages }
@@ -242,10 +238,7 @@ func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*stor
 // Strip drops the bytes of expired values.
 func (s *service) Strip(ctx context.Context, req *storagepb.StripRequest) (*storagepb.StripResponse, error) {
 	more, err := s.replica.DropExpiredValues(ctx, req.Before)
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-	return &storagepb.StripResponse{More: more}, nil
+	return &storagepb.StripResponse{More: more}, unaryStatus(err)
 }
 
 // Floors raises the timestamps that new versions in the given token ranges must exceed, and returns these timestamps
@@ -268,10 +261,7 @@ func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*st
 // Advance raises the counter on the disk by which an outdated copy of the disk is recognized.
 func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*storagepb.AdvanceResponse, error) {
 	generation, err := s.replica.RaiseGeneration(ctx, req.Known, req.Least)
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-	return &storagepb.AdvanceResponse{Generation: generation}, nil
+	return &storagepb.AdvanceResponse{Generation: generation}, unaryStatus(err)
 }
 
 // Clear deletes everything on the disk if the disk's counter (see Advance) shows that the disk is an outdated copy.
@@ -281,10 +271,7 @@ func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*stor
 			len(req.Uuid), coord.MaxIDBytes)
 	}
 	cleared, err := s.replica.Wipe(ctx, req.Below, req.Uuid)
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-	return &storagepb.ClearResponse{Cleared: cleared}, nil
+	return &storagepb.ClearResponse{Cleared: cleared}, unaryStatus(err)
 }
 
 // Discard deletes the keys of token ranges that are damaged on disk, so that the keys can be written again.
@@ -293,10 +280,8 @@ func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d",
 			len(req.Spans), coord.MaxDamagedSpans)
 	}
-	if err := s.replica.DropDamaged(ctx, req.Epoch, readSpans(req.Spans)); err != nil {
-		return nil, unaryStatus(err)
-	}
-	return new(storagepb.DiscardResponse), nil
+	err := s.replica.DropDamaged(ctx, req.Epoch, readSpans(req.Spans))
+	return new(storagepb.DiscardResponse), unaryStatus(err)
 }
 
 // Scan lists a page of keys. The page ends early if it would exceed scanPageBytes, but keeps at least one item.
@@ -387,7 +372,7 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	return resp, nil
 }
 
-// Checksums returns a checksum of each requested token range. The call counts towards MaxScans.
+// Checksums returns a checksum of each requested token range. The call counts towards maxScans.
 func (s *service) Checksums(
 	ctx context.Context, req *storagepb.ChecksumsRequest,
 ) (*storagepb.ChecksumsResponse, error) {

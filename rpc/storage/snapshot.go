@@ -45,10 +45,7 @@ func (c *Client) ReleaseCommits(ctx context.Context, id coord.SnapshotID, base c
 // Release lets the replica commit again.
 func (s *service) Release(ctx context.Context, req *storagepb.ReleaseRequest) (*storagepb.ReleaseResponse, error) {
 	lineage, err := s.replica.ReleaseCommits(ctx, coord.SnapshotID(req.Snapshot), readMark(req.Base))
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-	return &storagepb.ReleaseResponse{Lineage: uint32(lineage)}, nil
+	return &storagepb.ReleaseResponse{Lineage: uint32(lineage)}, unaryStatus(err)
 }
 
 // CloseSnapshot ends a snapshot of the node.
@@ -62,10 +59,8 @@ func (c *Client) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remembe
 func (s *service) CloseSnapshot(
 	ctx context.Context, req *storagepb.CloseSnapshotRequest,
 ) (*storagepb.CloseSnapshotResponse, error) {
-	if err := s.replica.CloseSnapshot(ctx, readMark(req.Mark), req.Remember); err != nil {
-		return nil, unaryStatus(err)
-	}
-	return new(storagepb.CloseSnapshotResponse), nil
+	err := s.replica.CloseSnapshot(ctx, readMark(req.Mark), req.Remember)
+	return new(storagepb.CloseSnapshotResponse), unaryStatus(err)
 }
 
 func markMessage(m coord.NodeMark) *storagepb.NodeMark {

@@ -81,7 +81,7 @@ func (e *Engine) tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	if err := check.Tenant(id); err != nil {
 		return coord.Tenant{}, err
 	}
-	return e.Tenants.Engine().tenant(ctx, req.TenantId)
+	return e.Tenants.Tenant(ctx, id)
 }
 
 // ListTenants returns a page of the tenants, ordered by id.

@@ -4,18 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"strings"
 
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
 // Token returns the token in the value of the header Authorization.
 func Token(authorization string) entry.Token {
-	token := entry.Token{Want: "the header Authorization: Bearer TOKEN"}
-	if scheme, rest, _ := strings.Cut(authorization, " "); strings.EqualFold(scheme, "bearer") {
-		token.Text = rest
-	}
-	return token
+	return entry.Bearer(authorization, "the header Authorization: Bearer TOKEN")
 }
 
 // Operators returns a handler that calls next only for callers with a role; see entry.Gate.ServeOperator.

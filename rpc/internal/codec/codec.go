@@ -51,13 +51,9 @@ type Tolerant struct {
 type Encoded struct{ data mem.BufferSlice }
 
 // Encode encodes m. The caller may change m afterwards.
-func (e *Encoded) Encode(m Message) error {
-	buffer, err := marshal(m)
-	if err != nil {
-		return err
-	}
-	e.data = mem.BufferSlice{buffer}
-	return nil
+func (e *Encoded) Encode(m Message) (err error) {
+	e.data, err = marshal(m)
+	return err
 }
 
 // Codec uses the generated code of a Message, and leaves all other messages (reflection, health) to gRPC's own codec.
@@ -79,30 +75,26 @@ func (c Codec) Marshal(v any) (mem.BufferSlice, error) {
 		m.data = nil
 		return data, nil
 	case Message:
-		buffer, err := marshal(m)
-		if err != nil {
-			return nil, err
-		}
-		return mem.BufferSlice{buffer}, nil
+		return marshal(m)
 	}
 	return c.standard.Marshal(v)
 }
 
-func marshal(m Message) (mem.Buffer, error) {
+func marshal(m Message) (mem.BufferSlice, error) {
 	size := m.SizeVT()
 	if mem.IsBelowBufferPoolingThreshold(size) {
 		buf := make([]byte, size)
 		if _, err := m.MarshalToSizedBufferVT(buf); err != nil {
 			return nil, err
 		}
-		return mem.SliceBuffer(buf), nil
+		return mem.BufferSlice{mem.SliceBuffer(buf)}, nil
 	}
 	buf := pool.Get(size)
 	if _, err := m.MarshalToSizedBufferVT((*buf)[:size]); err != nil {
 		pool.Put(buf)
 		return nil, err
 	}
-	return mem.NewBuffer(buf, pool), nil
+	return mem.BufferSlice{mem.NewBuffer(buf, pool)}, nil
 }
 
 // Unmarshal decodes a message. The fields of an *Inbound refer to gRPC's buffer. The fields of a Message refer to

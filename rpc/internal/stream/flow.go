@@ -45,7 +45,7 @@ type Flow[T any] struct {
 	closed   bool // closed is set once the stream accepts no more operations.
 	ended    bool // ended is set once the stream sends no more replies.
 
-	wake chan struct{} // wake tells the goroutine that sends replies (Serve) to check for work.
+	wake Signal // wake tells the goroutine that sends replies (Serve) to check for work.
 }
 
 type finished[T any] struct {
@@ -56,7 +56,7 @@ type finished[T any] struct {
 // Init sets the limits, and must be called before all other methods.
 func (f *Flow[T]) Init(maxInFlight, maxBytes int) {
 	f.maxInFlight, f.maxBytes = maxInFlight, maxBytes
-	f.wake = make(chan struct{}, 1)
+	f.wake = make(Signal, 1)
 	f.room.L = &f.mu
 }
 
@@ -99,16 +99,9 @@ func (f *Flow[T]) Finish(item T, requestBytes, replyBytes int, reject func(T)) b
 	f.sending = f.sending || wake
 	f.mu.Unlock()
 	if wake {
-		f.signal()
+		f.wake.Notify()
 	}
 	return true
-}
-
-func (f *Flow[T]) signal() {
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
 }
 
 // Hold keeps replies back until Release, so that operations which finish at once share a batch.
@@ -144,7 +137,7 @@ func (f *Flow[T]) Release(send func([]T) error) error {
 	clear(items)
 	f.items = items
 	if wake {
-		f.signal()
+		f.wake.Notify()
 	}
 	return err
 }

@@ -11,21 +11,16 @@ import (
 // Need reduces the current delay to the minimum.
 type Redial struct {
 	delays backoff.Backoff
-	needed chan struct{} // needed is signalled when something needs the connection.
+	needed Signal // needed is signalled when something needs the connection.
 }
 
 // NewRedial returns a Redial with the given minimum and maximum delay.
 func NewRedial(shortest, longest time.Duration) *Redial {
-	return &Redial{delays: backoff.Backoff{First: shortest, Limit: longest}, needed: make(chan struct{}, 1)}
+	return &Redial{delays: backoff.Backoff{First: shortest, Limit: longest}, needed: make(Signal, 1)}
 }
 
 // Need reports that something needs the connection. Need may be called from any goroutine, and does not wait.
-func (r *Redial) Need() {
-	select {
-	case r.needed <- struct{}{}:
-	default:
-	}
-}
+func (r *Redial) Need() { r.needed.Notify() }
 
 // Pause waits before the next attempt, unless the last connection was used for
 // longer than the maximum delay: then the next attempt is made at once.
