@@ -118,11 +118,11 @@ func (s Step) result(m *coordinatorpb.StepResult) StepResult {
 		}
 		entries = append(entries, Entry{
 			Key: e.Key, Value: e.Value, Omitted: e.ValueOmitted,
-			Version: e.Version, ExpiresAt: expiry(e.ExpiresAtMs), Type: e.Type,
+			Version: e.Version, ExpiresAt: timeOf(e.ExpiresAtMs), Type: e.Type,
 		})
 	}
 	return StepResult{
-		m.Absent, m.Value, m.ValueOmitted, m.Version, expiry(m.ExpiresAtMs), m.Type, entries, int(m.Deleted), m.LastKey,
+		m.Absent, m.Value, m.ValueOmitted, m.Version, timeOf(m.ExpiresAtMs), m.Type, entries, int(m.Deleted), m.LastKey,
 	}
 }
 

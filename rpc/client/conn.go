@@ -40,8 +40,7 @@ var errOmitted = &Error{Message: "value omitted"}
 type conn struct {
 	inFlight
 	cc       *grpc.ClientConn
-	owned    bool             // owned is set if closing the conn also closes cc.
-	overflow *grpc.ClientConn // overflow carries the watches beyond sharedWatches. It is nil unless cc is owned.
+	overflow *grpc.ClientConn // overflow carries the watches beyond sharedWatches. It is nil if the caller owns cc.
 	stub     coordinatorpb.CoordinatorServiceClient
 	capacity *semaphore.Weighted
 	size     int64 // size is the capacity of the semaphore that limits the bytes in flight.
@@ -190,7 +189,7 @@ func (cn *conn) fail(e *Error, broken *pipeline) {
 func (cn *conn) close() error {
 	cn.cancel()
 	<-cn.ended
-	if cn.owned {
+	if cn.overflow != nil {
 		return errors.Join(cn.cc.Close(), cn.overflow.Close())
 	}
 	return nil

@@ -75,7 +75,7 @@ func (c *Client) connect(target string, settings []grpc.DialOption, onEnd func()
 			return nil, errors.Join(err, cc.Close())
 		}
 		cn := newConn(c.ctx, cc, c.opts.MaxBytes, &c.monitor, onEnd)
-		cn.owned, cn.overflow = true, overflow
+		cn.overflow = overflow
 		conns = append(conns, cn)
 	}
 	return conns, nil
@@ -87,17 +87,8 @@ func (o *Options) settings(targets []target) ([]grpc.DialOption, error) {
 	if err != nil {
 		return nil, err
 	}
-	settings := []grpc.DialOption{
-		grpc.WithTransportCredentials(transport),
-		grpc.WithNoProxy(),
-		grpc.WithStaticStreamWindowSize(1 << 20),
-		grpc.WithStaticConnWindowSize(2 << 20),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           stream.ConnectBackoff(),
-			MinConnectTimeout: 2 * time.Second,
-		}),
-	}
+	settings := append(stream.DialOptions(transport),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}))
 	token, err := o.token()
 	if err != nil {
 		return nil, err

@@ -125,11 +125,11 @@ func (p *keysPage) entries() []Entry {
 		e.Key = key
 		if p.request.Values {
 			v := p.response.Values[i]
-			e.Value, e.Type, e.ExpiresAt = append([]byte{}, v.Value...), v.Type, expiry(v.ExpiresAtMs)
+			e.Value, e.Type, e.ExpiresAt = append([]byte{}, v.Value...), v.Type, timeOf(v.ExpiresAtMs)
 		}
 		if p.request.Metadata {
 			m := p.response.Metadata[i]
-			e.Version, e.Size, e.ExpiresAt = m.Version, int(m.Size), expiry(m.ExpiresAtMs)
+			e.Version, e.Size, e.ExpiresAt = m.Version, int(m.Size), timeOf(m.ExpiresAtMs)
 		}
 	}
 	if len(p.response.Prefixes) == 0 {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"maps"
 	"slices"
 	"sync"
@@ -19,7 +18,7 @@ const manyAtOnce = 256
 func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte, error) {
 	values := make(map[string][]byte, len(keys))
 	var mu sync.Mutex
-	err := many(slices.Values(keys), len(keys), func(key string) error {
+	err := many(keys, func(key string) error {
 		value, err := c.Get(ctx, key)
 		if errors.Is(err, ErrKeyNotFound) {
 			return nil
@@ -37,17 +36,18 @@ func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte,
 // PutMany writes many values at once. PutMany is not a transaction: if some writes fail, the
 // remaining writes take effect, and the error is a *ManyError.
 func (c *Client) PutMany(ctx context.Context, values map[string][]byte) error {
-	err := many(maps.Keys(values), len(values), func(key string) error { return c.Put(ctx, key, values[key]) })
-	if failed, ok := errors.AsType[*ManyError](err); ok {
-		failed.written = len(values) - len(failed.Failed)
-	}
-	return err
+	return writeMany(slices.Collect(maps.Keys(values)), func(key string) error { return c.Put(ctx, key, values[key]) })
 }
 
 // DeleteMany deletes many keys at once. Like PutMany, DeleteMany is not a transaction.
 func (c *Client) DeleteMany(ctx context.Context, keys []string) error {
 	keys = slices.Compact(slices.Sorted(slices.Values(keys)))
-	err := many(slices.Values(keys), len(keys), func(key string) error { return c.Delete(ctx, key) })
+	return writeMany(keys, func(key string) error { return c.Delete(ctx, key) })
+}
+
+// writeMany is like many, for changes of distinct keys. The error says how many have succeeded.
+func writeMany(keys []string, write func(key string) error) error {
+	err := many(keys, write)
 	if failed, ok := errors.AsType[*ManyError](err); ok {
 		failed.written = len(keys) - len(failed.Failed)
 	}
@@ -132,12 +132,12 @@ func (e *ManyError) Unwrap() []error {
 }
 
 // many calls do for all keys, and returns a *ManyError if some of the calls failed.
-func many(keys iter.Seq[string], count int, do func(key string) error) error {
+func many(keys []string, do func(key string) error) error {
 	work := make(chan string)
 	var workers sync.WaitGroup
 	var mu sync.Mutex
 	failed := map[string]error{}
-	for range min(count, manyAtOnce) {
+	for range min(len(keys), manyAtOnce) {
 		workers.Go(func() {
 			for key := range work {
 				if err := do(key); err != nil {
@@ -148,7 +148,7 @@ func many(keys iter.Seq[string], count int, do func(key string) error) error {
 			}
 		})
 	}
-	for key := range keys {
+	for _, key := range keys {
 		work <- key
 	}
 	close(work)

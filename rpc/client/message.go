@@ -67,8 +67,8 @@ func (m *outgoing) clear() {
 	m.message.Operations = m.operations[:0]
 }
 
-// expiry converts an expiry time from Unix milliseconds. 0, which means no expiry, becomes the zero Time.
-func expiry(ms int64) time.Time {
+// timeOf converts a time from Unix milliseconds. 0, which means never, becomes the zero Time.
+func timeOf(ms int64) time.Time {
 	if ms == 0 {
 		return time.Time{}
 	}
@@ -107,7 +107,7 @@ func (c *call) decode(a *coordinatorpb.PipelineAnswer, in *codec.Inbound, known 
 			c.found.Clock, c.found.UpdatedAt = clock, time.UnixMilli(a.UpdatedAt)
 			c.found.Version = strings.Clone(a.Version)
 			c.found.Type = strings.Clone(a.Type)
-			c.found.ExpiresAt = expiry(a.ExpiresAtMs)
+			c.found.ExpiresAt = timeOf(a.ExpiresAtMs)
 		}
 	}
 	if c.increment != nil {

@@ -46,7 +46,7 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 	if c.traceparent != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, "traceparent", c.traceparent)
 	}
-	if c.overflows && cn.owned {
+	if c.overflows && cn.overflow != nil {
 		return c.unary.send(ctx, coordinatorpb.NewCoordinatorServiceClient(cn.overflow), c, options)
 	}
 	if c.unary != nil {
@@ -62,7 +62,7 @@ func (cn *conn) rpc(ctx context.Context, c *call, options []grpc.CallOption) err
 		}
 		c.found = ReadResult{
 			Value: r.Value, Type: r.Type, UpdatedAt: time.UnixMilli(r.UpdatedAt),
-			Version: r.Version, ExpiresAt: expiry(r.ExpiresAtMs), Clock: clockOf(r.VectorClock, new(stream.Strings)),
+			Version: r.Version, ExpiresAt: timeOf(r.ExpiresAtMs), Clock: clockOf(r.VectorClock, new(stream.Strings)),
 		}
 		if c.found.Value == nil {
 			c.found.Value = []byte{}

@@ -198,13 +198,11 @@ func changesOf(m *coordinatorpb.WatchKeysResponse, values bool) []Change {
 	for i, k := range m.Changes {
 		c := Change{
 			Key: strings.Clone(k.Key), Type: strings.Clone(k.Type), Omitted: k.ValueOmitted, Deleted: k.Deleted,
-			Expired: k.Expired, Version: strings.Clone(k.Version), ExpiresAt: expiry(k.ExpiresAtMs),
+			Expired: k.Expired, Version: strings.Clone(k.Version), ExpiresAt: timeOf(k.ExpiresAtMs),
+			UpdatedAt: timeOf(k.UpdatedAt),
 		}
 		if values && !k.Deleted && !k.ValueOmitted {
 			c.Value = append([]byte{}, k.Value...)
-		}
-		if k.UpdatedAt != 0 {
-			c.UpdatedAt = time.UnixMilli(k.UpdatedAt)
 		}
 		changes[i] = c
 	}

@@ -37,12 +37,6 @@ type audit struct {
 	imports   *rate.Limiter
 }
 
-func (a *audit) open(report func(*Admin)) {
-	a.report = report
-	a.forbidden = rate.NewLimiter(forbiddenPerSecond, forbiddenPerSecond)
-	a.imports = rate.NewLimiter(importsPerSecond, importsPerSecond)
-}
-
 // record reports a deletion of all keys (FlushKeys), or an administrative request that tried to change something or
 // was forbidden. A request without a valid token appears only in the request log.
 func (a *audit) record(c *Call) {

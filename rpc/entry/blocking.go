@@ -44,7 +44,7 @@ func (g *Gate) Transact(ctx context.Context, t *Transaction) (coord.TransactionR
 	if err != nil && t.Follow != "" {
 		err = &contendedError{err, t.Follow}
 	}
-	return t.result, err
+	return t.Result, err
 }
 
 // blocked is an Operation for which a goroutine waits.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // Traffic counts the requests and streams in flight, so that a process can stop without cutting requests off.
@@ -18,11 +19,11 @@ type Traffic struct {
 	streams  atomic.Int64    // streams counts the open connections and streams that each carry many requests.
 	serving  context.Context // serving ends when the coordinator begins to shut down.
 	drain    context.CancelFunc
-	idle     chan struct{} // idle is signalled when no requests or no streams are left during a shutdown.
+	idle     stream.Signal // idle is signalled when no requests or no streams are left during a shutdown.
 }
 
 func newTraffic(starting func() string) *Traffic {
-	t := &Traffic{starting: starting, idle: make(chan struct{}, 1)}
+	t := &Traffic{starting: starting, idle: make(stream.Signal, 1)}
 	t.serving, t.drain = context.WithCancel(context.Background())
 	return t
 }
@@ -55,12 +56,8 @@ func (t *Traffic) CloseStream() {
 }
 
 func (t *Traffic) wake() {
-	if t.serving.Err() == nil {
-		return
-	}
-	select {
-	case t.idle <- struct{}{}:
-	default:
+	if t.serving.Err() != nil {
+		t.idle.Notify()
 	}
 }
 

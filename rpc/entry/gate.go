@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/singleflight"
+	"golang.org/x/time/rate"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/auth"
@@ -139,7 +140,11 @@ func New(opts Options) (*Gate, error) {
 	})
 	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
 	g.addParts()
-	g.audit.open(opts.Audit)
+	g.audit = audit{
+		report:    opts.Audit,
+		forbidden: rate.NewLimiter(forbiddenPerSecond, forbiddenPerSecond),
+		imports:   rate.NewLimiter(importsPerSecond, importsPerSecond),
+	}
 	g.blocked.New = func() any { return &blocked{done: make(chan struct{}, 1)} }
 	if opts.Engine != nil {
 		g.Open(opts.Engine)

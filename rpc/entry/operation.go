@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -167,7 +168,7 @@ func (g *Gate) Reject(o *Operation, r *KeyRequest, err error, w Waiter) {
 	o.end(err)
 }
 
-func clip(s string, most int) string { return strings.Clone(s[:min(len(s), most)]) }
+func clip(s string, most int) string { return strings.Clone(convert.Shorten(s, most)) }
 
 var _ coord.Waiter = (*Operation)(nil)
 

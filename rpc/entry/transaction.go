@@ -27,15 +27,12 @@ type Transaction struct {
 	// Continues marks a further attempt of a request that was already admitted, such as a script. The bytes that the
 	// earlier attempts have used must not make the rate limit reject this attempt.
 	Continues bool
-	// The Gate sets Follow as in Operation.
+	// The Gate sets Follow as in Operation, and Result when the transaction has ended.
 	Follow string
+	Result coord.TransactionResult
 
-	scope  scope
-	result coord.TransactionResult
+	scope scope
 }
-
-// Result returns the result of a transaction that has ended.
-func (t *Transaction) Result() coord.TransactionResult { return t.result }
 
 // StepError is the response of a transaction that had no effect because one of its operations failed.
 type StepError struct {
@@ -78,8 +75,8 @@ func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transactio
 		if err := t.scope.permitTransaction(t); err != nil {
 			return err
 		}
-		t.result, err = g.transact(o.context(), t, o.Began, o.Group)
-		o.Response, o.Follow = t.result.Response, t.Follow
+		t.Result, err = g.transact(o.context(), t, o.Began, o.Group)
+		o.Response, o.Follow = t.Result.Response, t.Follow
 		return err
 	}
 	go func() { o.end(run()) }()

@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 )
 
 // detachAbove is the value size in bytes above which a request's strings are copied. The strings share the
@@ -140,7 +141,8 @@ func (s *service) ListKeys(
 	}
 	return &coordinatorpb.ListKeysResponse{
 		Keys: page.Keys, Values: valuesOf(&page), NextPageToken: next, Ordered: page.Ordered,
-		Prefixes: page.Prefixes, Metadata: metadataOf(&page), Delimiter: r.Delimiter, After: r.After,
+		Prefixes: page.Prefixes, Metadata: convert.Each(page.Metadata, metadataOf),
+		Delimiter: r.Delimiter, After: r.After,
 	}, nil
 }
 
@@ -152,18 +154,16 @@ func (s *service) ScanKeys(
 	return s.gate.Listings.Scan(stream.Context(), r, func(page coord.KeysPage, next string) error {
 		return stream.Send(&coordinatorpb.ScanKeysResponse{
 			Keys: page.Keys, Values: valuesOf(&page), ResumeToken: next, Ordered: page.Ordered,
-			Prefixes: page.Prefixes, Metadata: metadataOf(&page), Delimiter: r.Delimiter, After: r.After,
+			Prefixes: page.Prefixes, Metadata: convert.Each(page.Metadata, metadataOf),
+			Delimiter: r.Delimiter, After: r.After,
 		})
 	})
 }
 
-func metadataOf(page *coord.KeysPage) (metadata []*coordinatorpb.KeyMetadata) {
-	for _, m := range page.Metadata {
-		metadata = append(metadata, &coordinatorpb.KeyMetadata{
-			Version: m.Change.String(), Size: int64(m.Size), ExpiresAtMs: entry.Milliseconds(m.Expires),
-		})
+func metadataOf(m coord.KeyMetadata) *coordinatorpb.KeyMetadata {
+	return &coordinatorpb.KeyMetadata{
+		Version: m.Change.String(), Size: int64(m.Size), ExpiresAtMs: entry.Milliseconds(m.Expires),
 	}
-	return metadata
 }
 
 func valuesOf(page *coord.KeysPage) (values []*coordinatorpb.ScannedValue) {

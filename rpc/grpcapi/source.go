@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
@@ -69,26 +70,26 @@ func accept(s grpc.ServerStream) error {
 // describe copies the tenant, key and administered object (such as a node) from request to c, for access checks and logs.
 func describe(c *entry.Call, request any) {
 	if r, ok := request.(interface{ GetTenantId() string }); ok {
-		c.Tenant = shorten(r.GetTenantId(), coord.MaxTenantBytes)
+		c.Tenant = convert.Shorten(r.GetTenantId(), coord.MaxTenantBytes)
 	}
 	if r, ok := request.(interface{ GetKey() string }); ok {
-		c.Key = shorten(r.GetKey(), coord.MaxKeyBytes)
+		c.Key = convert.Shorten(r.GetKey(), coord.MaxKeyBytes)
 	}
 	if r, ok := request.(interface{ GetName() string }); ok { // Access checks and logs treat the name of a lease as the request's key.
-		c.Key = shorten(r.GetName(), coord.MaxKeyBytes)
+		c.Key = convert.Shorten(r.GetName(), coord.MaxKeyBytes)
 	}
 	if r, ok := request.(*coordinatorpb.ImportVersionsRequest); ok {
 		c.Plan = r.Plan
 	}
 	switch r := request.(type) {
 	case interface{ GetNodeId() string }:
-		c.Target = shorten(r.GetNodeId(), coord.MaxIDBytes)
+		c.Target = convert.Shorten(r.GetNodeId(), coord.MaxIDBytes)
 	case interface{ GetMigrationId() string }:
-		c.Target = shorten(r.GetMigrationId(), coord.MaxIDBytes)
+		c.Target = convert.Shorten(r.GetMigrationId(), coord.MaxIDBytes)
 	case *coordinatorpb.RevokeTokensRequest:
 		c.Target = c.Tenant
 		if r.GetSubject() != "" {
-			c.Target = "subject:" + shorten(r.GetSubject(), coord.MaxIDBytes)
+			c.Target = "subject:" + convert.Shorten(r.GetSubject(), coord.MaxIDBytes)
 		}
 	case *coordinatorpb.SwitchIdempotencyStoreRequest:
 		if r.GetDiscardRecords() {
@@ -98,6 +99,3 @@ func describe(c *entry.Call, request any) {
 		c.Target = c.Tenant
 	}
 }
-
-// shorten cuts s to at most the given number of bytes.
-func shorten(s string, most int) string { return s[:min(len(s), most)] }

@@ -61,8 +61,7 @@ func TraceMessage(t *coord.Trace) *coordinatorpb.Trace {
 	if winner.Exists() {
 		m.Version = winner.String()
 	}
-	for i := range steps {
-		s := &steps[i]
+	for _, s := range steps {
 		step := &coordinatorpb.TraceStep{
 			AtUs: s.At.Microseconds(), Kind: s.Kind.String(), NodeId: s.Node, What: s.What,
 			Hedge: s.Hedge, TookUs: s.Took.Microseconds(),

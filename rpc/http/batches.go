@@ -2,6 +2,7 @@ package http
 
 import (
 	"context"
+	"net/http"
 	"slices"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -11,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/batch"
 )
 
-// batchRead, batchWrite and their parts only describe the bodies for OpenAPI; see registerMessage.
+// batchRead, batchWrite and their parts only describe the bodies for OpenAPI; see registerRaw.
 type batchRead struct {
 	Keys        []string `json:"keys" nullable:"false" minItems:"1" maxItems:"1000"`
 	Consistency string   `json:"consistency,omitempty" doc:"one, quorum or all"`
@@ -62,11 +63,10 @@ type writeResult struct {
 
 // batches adds the routes for batches, whose operations succeed or fail separately.
 func (s *service) batches(api huma.API) {
-	registerMessage[batchRead](api, "batch-read", "/v1/tenants/{tenant}/batch/read", "Get several values",
-		served(s, entry.BatchRead.Name, s.readBatch))
-	registerMessage[batchWrite](api, "batch-write", "/v1/tenants/{tenant}/batch/write",
-		"Put or delete several values, not atomically",
-		served(s, entry.BatchWrite.Name, s.writeBatch))
+	registerRaw[batchRead](api, route("batch-read", http.MethodPost, "/v1/tenants/{tenant}/batch/read",
+		"Get several values", 0), served(s, entry.BatchRead.Name, s.readBatch))
+	registerRaw[batchWrite](api, route("batch-write", http.MethodPost, "/v1/tenants/{tenant}/batch/write",
+		"Put or delete several values, not atomically", 0), served(s, entry.BatchWrite.Name, s.writeBatch))
 }
 
 func (s *service) readBatch(ctx context.Context, in *MessageInput, out *batchOutput[readResult]) error {

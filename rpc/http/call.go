@@ -13,6 +13,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/entry/web"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 )
 
 // Request holds the headers that clients may send with every request. Embedded input types must be exported,
@@ -100,8 +101,8 @@ func (s *service) serveCall(
 	r, a := in.headers(), in.about()
 	call := entry.Call{
 		Method: entry.MethodNamed(rpc), Source: source{ctx, r},
-		Tenant: shorten(a.tenant, coord.MaxTenantBytes), Key: shorten(a.key, coord.MaxKeyBytes),
-		Target: shorten(a.target, coord.MaxIDBytes),
+		Tenant: convert.Shorten(a.tenant, coord.MaxTenantBytes), Key: convert.Shorten(a.key, coord.MaxKeyBytes),
+		Target: convert.Shorten(a.target, coord.MaxIDBytes),
 	}
 	if s.tracing != nil {
 		var end func(entry.Code, string)
@@ -131,9 +132,6 @@ func reportContention(ctx context.Context, follow string) {
 		w.Header().Set("PairDB-Follow", follow)
 	}
 }
-
-// shorten cuts s to at most the given number of bytes.
-func shorten(s string, most int) string { return s[:min(len(s), most)] }
 
 // route describes a route for huma, with the common body limits. Huma adds the error response to the description.
 func route(id, method, path, summary string, status int) huma.Operation {

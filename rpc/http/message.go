@@ -3,7 +3,6 @@ package http
 import (
 	"context"
 	"encoding/json"
-	"net/http"
 	"reflect"
 
 	"github.com/danielgtaylor/huma/v2"
@@ -19,15 +18,8 @@ type MessageInput struct {
 	RawBody []byte `contentType:"application/json"`
 }
 
-// registerMessage adds a route for a MessageInput. The type Body only describes the body for OpenAPI.
-// The body is decoded with protojson, so that all of protojson's spellings are accepted.
-func registerMessage[Body, I, O any](
-	api huma.API, id, path, summary string, handler func(context.Context, *I) (*O, error),
-) {
-	registerRaw[Body](api, route(id, http.MethodPost, path, summary, 0), handler)
-}
-
-// registerRaw adds a POST route whose handler decodes the JSON that Body describes.
+// registerRaw adds a POST route for a MessageInput. The type Body only describes the body for OpenAPI.
+// A gRPC message in the body is decoded with protojson, so that all of protojson's spellings are accepted.
 func registerRaw[Body, I, O any](
 	api huma.API, operation huma.Operation, handler func(context.Context, *I) (*O, error),
 ) {

@@ -3,6 +3,7 @@ package http
 import (
 	"cmp"
 	"context"
+	"net/http"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -18,7 +19,7 @@ type transactInput struct {
 	StampMs        int64  `header:"PairDB-Stamp-Ms" doc:"makes Idempotency-Key end 90 s after this time, which comes from the response header PairDB-Time-Ms"`
 }
 
-// transaction only describes the body for OpenAPI; see registerMessage.
+// transaction only describes the body for OpenAPI; see registerRaw.
 type transaction struct {
 	Compare   []comparison `json:"compare,omitempty"`
 	Then      []step       `json:"then,omitempty" doc:"runs if all comparisons hold"`
@@ -93,9 +94,8 @@ type StepValue struct {
 
 // transactions adds the route for transactions.
 func (s *service) transactions(api huma.API) {
-	registerMessage[transaction](api, "transact", "/v1/tenants/{tenant}/transactions",
-		"Read and change several keys at one moment",
-		served(s, entry.Transact.Name, s.transact))
+	registerRaw[transaction](api, route("transact", http.MethodPost, "/v1/tenants/{tenant}/transactions",
+		"Read and change several keys at one moment", 0), served(s, entry.Transact.Name, s.transact))
 }
 
 func (s *service) transact(ctx context.Context, in *transactInput, out *transactOutput) error {

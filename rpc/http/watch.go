@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"sync"
@@ -197,7 +198,7 @@ func (s *eventStream) end() {
 func encode(u *pb.WatchKeysResponse, idle bool) ([]byte, error) {
 	var event []byte
 	if u.ResumeToken != "" {
-		event = append(append(append(event, "id: "...), u.ResumeToken...), '\n')
+		event = fmt.Appendf(event, "id: %s\n", u.ResumeToken)
 	}
 	if idle {
 		return append(event, "data:\n\n"...), nil

@@ -18,6 +18,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
@@ -135,19 +136,11 @@ func Dial(opts Options) (*Client, error) {
 func newConn(
 	opts *Options, dial func(context.Context, string) (net.Conn, error), observer stats.Handler,
 ) (*grpc.ClientConn, error) {
-	settings := []grpc.DialOption{
-		grpc.WithTransportCredentials(opts.TLS),
+	settings := append(stream.DialOptions(opts.TLS),
 		grpc.WithContextDialer(dial),
-		grpc.WithNoProxy(),
 		grpc.WithDisableRetry(),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithIdleTimeout(0),
-		grpc.WithStaticStreamWindowSize(stream.Window),
-		grpc.WithStaticConnWindowSize(stream.ConnectionWindow),
-		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           stream.ConnectBackoff(),
-			MinConnectTimeout: connectTimeout,
-		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{
 			Time: keepaliveTime, Timeout: keepaliveTimeout, PermitWithoutStream: true,
 		}),
@@ -156,7 +149,7 @@ func newConn(
 			grpc.MaxCallRecvMsgSize(stream.MaxMessageBytes),
 			grpc.MaxCallSendMsgSize(stream.MaxMessageBytes),
 		),
-	}
+	)
 	if observer != nil {
 		settings = append(settings, grpc.WithStatsHandler(observer))
 	}
@@ -241,7 +234,7 @@ func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		Generation:       resp.Generation,
 		Epoch:            resp.Epoch,
 		Cluster:          strings.Clone(resp.Cluster),
-		Damaged:          ring.Union(readSpans(resp.Damaged), coord.MaxDamagedSpans),
+		Damaged:          ring.Union(convert.Each(resp.Damaged, readSpan), coord.MaxDamagedSpans),
 		Stalled:          time.Duration(resp.Stalled),
 		LostGeneration:   resp.Forfeited,
 		DiskFull:         resp.DiskFull,
@@ -337,7 +330,9 @@ func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]co
 		return nil, notSent("checksums of %s: %d spans, want at most %d",
 			c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
 	}
-	m := &storagepb.ChecksumsRequest{Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: spanMessages(req.Spans)}
+	m := &storagepb.ChecksumsRequest{
+		Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: convert.Each(req.Spans, spanMessage),
+	}
 	resp, err := unary(ctx, c, "checksums of", c.waits(), c.stub.Checksums, m)
 	if err != nil {
 		return nil, err
@@ -355,7 +350,7 @@ func (c *Client) LowWaterMarks(
 	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
 ) ([]coord.LowWaterMark, error) {
 	resp, err := unary(ctx, c, "low-water marks of", c.waits(), c.stub.Floors, &storagepb.FloorsRequest{
-		Epoch: epoch, Generation: generation, Raise: lowWaterMarkMessages(raise),
+		Epoch: epoch, Generation: generation, Raise: convert.Each(raise, lowWaterMarkMessage),
 	})
 	if err != nil {
 		return nil, err
@@ -413,7 +408,7 @@ func (c *Client) Wipe(ctx context.Context, below uint64, uuid string) (bool, err
 // DropDamaged deletes the node's keys in the damaged token ranges within spans, so that the keys can be written again.
 func (c *Client) DropDamaged(ctx context.Context, epoch uint64, spans []ring.Span) error {
 	_, err := unary(ctx, c, "discard the damaged ranges of", c.waits(), c.stub.Discard,
-		&storagepb.DiscardRequest{Epoch: epoch, Spans: spanMessages(spans)})
+		&storagepb.DiscardRequest{Epoch: epoch, Spans: convert.Each(spans, spanMessage)})
 	return err
 }
 

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
@@ -125,8 +126,7 @@ func codeOf(err error) (storagepb.Code, string) {
 	case errors.Is(err, coord.ErrSnapshotLost):
 		code = storagepb.Code_CODE_SNAPSHOT_LOST
 	}
-	text := err.Error()
-	return code, strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
+	return code, strings.ToValidUTF8(convert.Shorten(err.Error(), maxErrorBytes), "")
 }
 
 // errorOf returns the error that a reply describes, nil for CODE_OK.

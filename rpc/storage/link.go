@@ -38,8 +38,8 @@ type link struct {
 	wake   stream.Signal // wake tells the sending goroutine (link.send) that calls are queued.
 	redial *stream.Redial
 
-	full error                  // full is the error for a call that is rejected because too many calls or bytes are waiting.
-	down atomic.Pointer[reason] // down is why calls are rejected, or nil while calls are accepted.
+	full error                 // full is the error for a call that is rejected because too many calls or bytes are waiting.
+	down atomic.Pointer[error] // down is why calls are rejected, or nil while calls are accepted.
 
 	local atomic.Bool // local is set if the latest stream is a pipe.
 
@@ -54,8 +54,6 @@ type link struct {
 	hung        bool
 	probing     bool // probing is set while a test read of the node is in flight.
 }
-
-type reason struct{ err error }
 
 // newLink returns a stream of operations to a storage node, which starts to connect at once.
 func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue func(*coord.Call)) *link {
@@ -72,7 +70,7 @@ func newLink(opts *Options, clock *nodeClock, limits linkLimits, onLargeValue fu
 		full: notSent("%s: the queue is full: at most %d calls or %d bytes may wait for a response",
 			opts.name(), limits.calls, limits.bytes),
 	}
-	l.down.Store(&reason{notSent("%s: not connected yet", opts.name())})
+	l.down.Store(new(notSent("%s: not connected yet", opts.name())))
 	l.timer = time.AfterFunc(math.MaxInt64, l.expire)
 	l.timer.Stop()
 	go l.run(ctx)
@@ -86,7 +84,7 @@ func (l *link) unavailable() error {
 		return nil
 	}
 	l.redial.Need()
-	return down.err
+	return *down
 }
 
 // do queues a call. A rejected call is finished at once.
@@ -106,7 +104,7 @@ func (l *link) enqueue(call *coord.Call) error {
 	// The node may have become unavailable since link.do checked. A call queued now would wait until its deadline.
 	if down := l.down.Load(); down != nil && call.Caller != (*prober)(l) {
 		l.mu.Unlock()
-		return down.err
+		return *down
 	}
 	calls := l.table.Len()
 	if calls >= l.limits.calls || calls > 0 && l.table.Bytes()+bytes > l.limits.bytes ||
@@ -151,8 +149,8 @@ func (l *link) expire() {
 	late, unsent := l.table.TakeExpired(now)
 	if l.outstanding > 0 && !l.hung && now.Sub(l.waiting) >= l.limits.hungAfter {
 		l.hung = true
-		l.down.Store(&reason{notSent("%s: connected, but silent for %v while calls wait",
-			l.opts.name(), now.Sub(l.waiting).Round(time.Millisecond))})
+		l.down.Store(new(notSent("%s: connected, but silent for %v while calls wait",
+			l.opts.name(), now.Sub(l.waiting).Round(time.Millisecond))))
 	}
 	probe := l.hung && !l.probing
 	l.probing = l.probing || probe

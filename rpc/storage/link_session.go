@@ -150,7 +150,7 @@ func (l *link) disconnected(cause error) {
 	if l.closed {
 		down = notSent("%s: the client is closed", l.opts.name())
 	}
-	l.down.Store(&reason{down})
+	l.down.Store(&down)
 	l.mu.Unlock()
 
 	for _, call := range without {

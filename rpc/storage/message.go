@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
@@ -175,28 +176,8 @@ func readSpan(m *storagepb.Span) ring.Span {
 	return ring.Span{First: ring.Token(m.First), Last: ring.Token(m.Last)}
 }
 
-func spanMessages(spans []ring.Span) []*storagepb.Span {
-	messages := make([]*storagepb.Span, len(spans))
-	for i, s := range spans {
-		messages[i] = spanMessage(s)
-	}
-	return messages
-}
-
-func readSpans(messages []*storagepb.Span) []ring.Span {
-	spans := make([]ring.Span, len(messages))
-	for i, m := range messages {
-		spans[i] = readSpan(m)
-	}
-	return spans
-}
-
-func lowWaterMarkMessages(marks []coord.LowWaterMark) []*storagepb.LowWaterMark {
-	messages := make([]*storagepb.LowWaterMark, len(marks))
-	for i, f := range marks {
-		messages[i] = &storagepb.LowWaterMark{Range: uint32(f.Range), Timestamp: f.Timestamp}
-	}
-	return messages
+func lowWaterMarkMessage(m coord.LowWaterMark) *storagepb.LowWaterMark {
+	return &storagepb.LowWaterMark{Range: uint32(m.Range), Timestamp: m.Timestamp}
 }
 
 func readLowWaterMarks(messages []*storagepb.LowWaterMark) ([]coord.LowWaterMark, error) {
@@ -243,10 +224,7 @@ func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanCh
 	if n := len(resp.Checksums); n > spans || n < min(spans, 1) {
 		return nil, corrupt("checksums of %d spans, want 1 to %d", n, spans)
 	}
-	names := make([]string, len(resp.Keyspaces))
-	for i, name := range resp.Keyspaces {
-		names[i] = strings.Clone(name) // The keyspace name is copied, so that it does not keep the whole response in memory.
-	}
+	names := convert.Each(resp.Keyspaces, strings.Clone) // A name must not keep the whole response in memory.
 	checksums := make([]coord.SpanChecksums, len(resp.Checksums))
 	for i, m := range resp.Checksums {
 		if len(m.Keyspace) != len(m.Keys) || len(m.Keyspace) != len(m.Checksum) {

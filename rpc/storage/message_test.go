@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
@@ -49,7 +50,7 @@ func FuzzReadChecksums(f *testing.F) {
 // FuzzReadLowWaterMarks reads whatever a node, or a coordinator, may say of low-water marks.
 func FuzzReadLowWaterMarks(f *testing.F) {
 	for _, m := range []*storagepb.FloorsResponse{
-		{}, {LowWaterMarks: lowWaterMarkMessages([]coord.LowWaterMark{{Range: 1, Timestamp: 2}, {Range: 4095, Timestamp: 1 << 62}})},
+		{}, {LowWaterMarks: convert.Each([]coord.LowWaterMark{{Range: 1, Timestamp: 2}, {Range: 4095, Timestamp: 1 << 62}}, lowWaterMarkMessage)},
 		{LowWaterMarks: []*storagepb.LowWaterMark{{Range: 4096, Timestamp: 1}}}, {LowWaterMarks: []*storagepb.LowWaterMark{{Range: 1, Timestamp: -1}}},
 	} {
 		raw, err := m.MarshalVT()
@@ -72,7 +73,7 @@ func FuzzReadLowWaterMarks(f *testing.F) {
 				t.Fatalf("read low-water mark %d of range %d", mark.Timestamp, mark.Range)
 			}
 		}
-		if again, err := readLowWaterMarks(lowWaterMarkMessages(marks)); err != nil || !slices.Equal(again, marks) {
+		if again, err := readLowWaterMarks(convert.Each(marks, lowWaterMarkMessage)); err != nil || !slices.Equal(again, marks) {
 			t.Fatalf("read %v, written and read again %v, %v", marks, again, err)
 		}
 	})

@@ -24,6 +24,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/grpcconn"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
@@ -208,7 +209,7 @@ func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*
 		Id: d.ID, Uuid: d.UUID, Keys: d.Keys, Bytes: d.Bytes, DiskUsedFraction: d.DiskUsedFraction,
 		InternalKeys: d.InternalKeys,
 		Generation:   d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
-		Damaged: spanMessages(d.Damaged), Stalled: int64(d.Stalled),
+		Damaged: convert.Each(d.Damaged, spanMessage), Stalled: int64(d.Stalled),
 		Forfeited: d.LostGeneration, DiskFull: d.DiskFull, Version: d.Version,
 		OldestClusterVersion: uint32(d.Supports.Oldest), NewestClusterVersion: uint32(d.Supports.Newest),
 	}, nil
@@ -249,13 +250,13 @@ func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*st
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	marks, err := s.replica.LowWaterMarks(ctx, req.Epoch, req.Generation, raise)
+	if epoch := epochOf(err); epoch != 0 {
+		return &storagepb.FloorsResponse{StaleEpoch: epoch}, nil
+	}
 	if err != nil {
-		if epoch := epochOf(err); epoch != 0 {
-			return &storagepb.FloorsResponse{StaleEpoch: epoch}, nil
-		}
 		return nil, unaryStatus(err)
 	}
-	return &storagepb.FloorsResponse{LowWaterMarks: lowWaterMarkMessages(marks)}, nil
+	return &storagepb.FloorsResponse{LowWaterMarks: convert.Each(marks, lowWaterMarkMessage)}, nil
 }
 
 // Advance raises the counter on the disk by which an outdated copy of the disk is recognized.
@@ -280,7 +281,7 @@ func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*
 		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d",
 			len(req.Spans), coord.MaxDamagedSpans)
 	}
-	err := s.replica.DropDamaged(ctx, req.Epoch, readSpans(req.Spans))
+	err := s.replica.DropDamaged(ctx, req.Epoch, convert.Each(req.Spans, readSpan))
 	return new(storagepb.DiscardResponse), unaryStatus(err)
 }
 
@@ -304,10 +305,10 @@ func (s *service) Scan(ctx context.Context, req *storagepb.ScanRequest) (*storag
 		Order:    coord.Order(min(req.Order, math.MaxUint8)), Start: req.Start, End: req.End, Skip: req.Skip,
 		Claim: coord.Since(req.Claim), ClaimFor: time.Duration(req.ClaimFor),
 	})
+	if epoch := epochOf(err); epoch != 0 {
+		return &storagepb.ScanResponse{StaleEpoch: epoch}, nil
+	}
 	if err != nil {
-		if epoch := epochOf(err); epoch != 0 {
-			return &storagepb.ScanResponse{StaleEpoch: epoch}, nil
-		}
 		return nil, unaryStatus(err)
 	}
 	resp := &storagepb.ScanResponse{Next: positionMessage(page.Next), At: momentMessage(page.At)}
@@ -362,8 +363,7 @@ func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*
 	resp := &storagepb.ChangesResponse{
 		Next: page.Next, More: page.More, Epoch: page.Epoch, Changes: make([]*storagepb.KeyChange, len(page.Changes)),
 	}
-	for i := range page.Changes {
-		c := &page.Changes[i]
+	for i, c := range page.Changes {
 		resp.Changes[i] = &storagepb.KeyChange{
 			Key: c.Key, Timestamp: c.Version.Timestamp, WriterId: c.Version.Writer.ID,
 			WriterIncarnation: c.Version.Writer.Incarnation, At: c.At,
@@ -386,12 +386,12 @@ func (s *service) Checksums(
 	}
 	defer end()
 	checksums, err := s.replica.Checksums(ctx, coord.ChecksumRequest{
-		Epoch: req.Epoch, Spans: readSpans(req.Spans), Keyspace: req.Keyspace,
+		Epoch: req.Epoch, Spans: convert.Each(req.Spans, readSpan), Keyspace: req.Keyspace,
 	})
+	if epoch := epochOf(err); epoch != 0 {
+		return &storagepb.ChecksumsResponse{StaleEpoch: epoch}, nil
+	}
 	if err != nil {
-		if epoch := epochOf(err); epoch != 0 {
-			return &storagepb.ChecksumsResponse{StaleEpoch: epoch}, nil
-		}
 		return nil, unaryStatus(err)
 	}
 	resp := checksumsMessage(checksums)

@@ -8,6 +8,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 )
 
 // Migration returns the state of a migration.
@@ -26,7 +27,7 @@ func (s *Service) GetMigrationStatus(
 	if err != nil {
 		return nil, err
 	}
-	return migrationMessage(&m), nil
+	return migrationMessage(m), nil
 }
 
 // ListMigrations returns the states of all migrations.
@@ -35,11 +36,7 @@ func (s *Service) ListMigrations(ctx context.Context, _ *pb.ListMigrationsReques
 	if err != nil {
 		return nil, err
 	}
-	resp := new(pb.ListMigrationsResponse)
-	for i := range all {
-		resp.Migrations = append(resp.Migrations, migrationMessage(&all[i]))
-	}
-	return resp, nil
+	return &pb.ListMigrationsResponse{Migrations: convert.Each(all, migrationMessage)}, nil
 }
 
 // CancelMigration cancels a migration.
@@ -52,7 +49,7 @@ func (s *Service) CancelMigration(
 	return &pb.CancelMigrationResponse{Success: true}, s.Engine().Migrations.CancelMigration(ctx, req.MigrationId)
 }
 
-func migrationMessage(m *coord.MigrationState) *pb.GetMigrationStatusResponse {
+func migrationMessage(m coord.MigrationState) *pb.GetMigrationStatusResponse {
 	return &pb.GetMigrationStatusResponse{
 		Success:     true,
 		MigrationId: m.ID,

@@ -11,6 +11,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 )
 
 // AddStorageNode starts to add a storage node. The response names a migration if data must move.
@@ -80,7 +81,9 @@ func nodeToAdd(n *pb.AddStorageNodeRequest) (coord.StorageNode, error) {
 		return coord.StorageNode{}, check.Invalid("zone is %.50q, %w", n.Zone, err)
 	}
 	virtualNodes := cmp.Or(int(n.VirtualNodes), ring.DefaultVirtualNodes)
-	return coord.StorageNode{ID: n.NodeId, Host: n.Host, Port: int(n.Port), VirtualNodes: virtualNodes, Zone: n.Zone}, nil
+	return coord.StorageNode{
+		ID: n.NodeId, Host: n.Host, Port: int(n.Port), VirtualNodes: virtualNodes, Zone: n.Zone,
+	}, nil
 }
 
 // unfinished returns the id of a node's waiting or running migration, or "". A failed lookup also yields "".
@@ -171,14 +174,10 @@ func (s *Service) RecoverMetadata(
 	if err != nil {
 		return nil, err
 	}
-	resp := &pb.RecoverMetadataResponse{
+	return &pb.RecoverMetadataResponse{
 		Cluster: r.Cluster, Needed: r.Needed, StoredEpoch: r.StoredEpoch, Epoch: r.Epoch,
-		Tenants: int32(r.Tenants), Deletions: int32(r.Deletions),
-	}
-	for i := range r.Nodes {
-		resp.Nodes = append(resp.Nodes, nodeStatusMessage(&r.Nodes[i]))
-	}
-	return resp, nil
+		Tenants: int32(r.Tenants), Deletions: int32(r.Deletions), Nodes: convert.Each(r.Nodes, nodeStatusMessage),
+	}, nil
 }
 
 // ApplyZones starts to spread the replicas over the nodes' zones.

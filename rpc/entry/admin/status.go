@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 )
 
 // Judge returns a summary of the cluster's health, and the state of each backing store.
@@ -26,6 +27,7 @@ func (e *Engine) Describe(ctx context.Context, version string, judge Judge) (*pb
 		Epoch:       status.Epoch,
 		StartedAt:   status.StartedAt.Unix(),
 		InFlight:    int32(status.InFlight),
+		Nodes:       convert.Each(nodes, nodeStatusMessage),
 
 		ClockCorrectionMs:    status.ClockCorrection.Milliseconds(),
 		MetadataRestorations: status.Catalog.Restorations,
@@ -33,16 +35,11 @@ func (e *Engine) Describe(ctx context.Context, version string, judge Judge) (*pb
 		TargetClusterVersion: uint32(status.TargetVersion),
 		Idempotency:          storesMessage(&status.Idempotency),
 		LastBackupAt:         status.LastBackup,
+		UnrecordedTenants:    convert.Each(status.Catalog.Unrecorded, coord.TenantOfKeyspace),
 		DivergedReason:       errorText(cmp.Or(status.Catalog.Diverged, status.Catalog.Fenced)),
-	}
-	for _, keyspace := range status.Catalog.Unrecorded {
-		resp.UnrecordedTenants = append(resp.UnrecordedTenants, coord.TenantOfKeyspace(keyspace))
 	}
 	if judge != nil {
 		resp.Verdict, resp.Stores = judge(nodes)
-	}
-	for i := range nodes {
-		resp.Nodes = append(resp.Nodes, nodeStatusMessage(&nodes[i]))
 	}
 	return resp, nil
 }
@@ -55,11 +52,7 @@ func (s *Service) ListStorageNodes(
 	if err != nil {
 		return nil, err
 	}
-	resp := &pb.ListStorageNodesResponse{Success: true}
-	for i := range nodes {
-		resp.Nodes = append(resp.Nodes, nodeMessage(&nodes[i]))
-	}
-	return resp, nil
+	return &pb.ListStorageNodesResponse{Success: true, Nodes: convert.Each(nodes, nodeMessage)}, nil
 }
 
 // ListCoordinators returns the running coordinators, ordered by node id.
@@ -123,7 +116,7 @@ func storesMessage(s *coord.IdempotencyStores) *pb.IdempotencyStores {
 	}
 }
 
-func nodeMessage(n *coord.NodeState) *pb.StorageNodeInfo {
+func nodeMessage(n coord.NodeState) *pb.StorageNodeInfo {
 	return &pb.StorageNodeInfo{
 		NodeId:           n.ID,
 		Host:             n.Host,
@@ -137,7 +130,7 @@ func nodeMessage(n *coord.NodeState) *pb.StorageNodeInfo {
 	}
 }
 
-func nodeStatusMessage(n *coord.NodeState) *pb.NodeStatus {
+func nodeStatusMessage(n coord.NodeState) *pb.NodeStatus {
 	state := &pb.NodeStatus{
 		Node:              nodeMessage(n),
 		Version:           n.Version,

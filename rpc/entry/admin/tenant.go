@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 )
 
 // DefaultReplicationFactor applies if a request to create a tenant names no replication factor.
@@ -62,10 +63,10 @@ func (s *Service) GetTenant(ctx context.Context, req *pb.GetTenantRequest) (*pb.
 	if err != nil {
 		return nil, err
 	}
-	return tenantMessage(&tenant), nil
+	return tenantMessage(tenant), nil
 }
 
-func tenantMessage(t *coord.Tenant) *pb.GetTenantResponse {
+func tenantMessage(t coord.Tenant) *pb.GetTenantResponse {
 	return &pb.GetTenantResponse{
 		Success:           true,
 		TenantId:          t.ID,
@@ -104,9 +105,7 @@ func (s *Service) ListTenants(ctx context.Context, req *pb.ListTenantsRequest) (
 		tenants = tenants[:limit]
 		resp.NextPageToken = pagetoken.ForTenants(tenants[limit-1].ID)
 	}
-	for i := range tenants {
-		resp.Tenants = append(resp.Tenants, tenantMessage(&tenants[i]))
-	}
+	resp.Tenants = convert.Each(tenants, tenantMessage)
 	if req.IncludeSizes {
 		// Tenants can be listed while the storage nodes are down.
 		sizes, _ := s.Engine().Cluster.StoredSizes(ctx, tenants)

@@ -83,15 +83,12 @@ func (c *Conn) Yield() {
 func (c *Conn) BeginStream() error {
 	p := c.pool
 	p.mu.Lock()
+	defer p.mu.Unlock()
 	free := p.opts.Places - p.opts.Places/4 - p.streams
-	ok := c.placed && c.group.streams < 4*free
-	if ok {
-		c.setStreaming(true)
-	}
-	p.mu.Unlock()
-	if !ok {
+	if !c.placed || c.group.streams >= 4*free {
 		return ErrStreams
 	}
+	c.setStreaming(true)
 	return nil
 }
 

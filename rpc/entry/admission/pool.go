@@ -9,6 +9,7 @@
 package admission
 
 import (
+	"cmp"
 	"container/list"
 	"fmt"
 	"net"
@@ -63,9 +64,7 @@ type Pool struct {
 
 // New returns an empty pool.
 func New(opts Options) *Pool {
-	if opts.Rejections == nil {
-		opts.Rejections = new(rejections.Counter)
-	}
+	opts.Rejections = cmp.Or(opts.Rejections, new(rejections.Counter))
 	return &Pool{opts: opts, warning: rate.Sometimes{Interval: logEvery}}
 }
 

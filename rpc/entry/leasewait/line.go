@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // Place is one waiter's place in the line for a lease. A Place is not safe for concurrent use.
@@ -15,7 +16,7 @@ type Place struct {
 	holder    string
 	since     time.Time
 	expiry    *time.Timer // expiry ends a place that is kept.
-	wake      chan struct{}
+	wake      stream.Signal
 	sightings int // sightings is room.sightings as of the waiter's last turn.
 }
 
@@ -29,7 +30,7 @@ func (h *Hub) Join(id ID, holder string, since time.Time) (p *Place, behind bool
 		delete(r.kept, holder)
 		return p, !p.hasTurn()
 	}
-	p = &Place{room: h.enter(id), holder: holder, since: since, wake: make(chan struct{}, 1)}
+	p = &Place{room: h.enter(id), holder: holder, since: since, wake: make(stream.Signal, 1)}
 	p.element = p.room.line.PushBack(p)
 	for e := p.element.Prev(); e != nil && e.Value.(*Place).since.After(since); e = p.element.Prev() {
 		p.room.line.MoveBefore(p.element, e)
@@ -126,10 +127,7 @@ func (r *room) assume(holder string, until time.Time) {
 	r.holder, r.taken = holder, until
 	for e := r.line.Front(); e != nil && (all || e.Prev() == nil); e = e.Next() {
 		if p := e.Value.(*Place); e.Prev() == nil || p.holder == holder {
-			select {
-			case p.wake <- struct{}{}:
-			default:
-			}
+			p.wake.Notify()
 		}
 	}
 }

@@ -4,6 +4,7 @@ package rejections
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -135,9 +136,8 @@ func (c *Counter) UnknownCommands() []Command {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	all := make([]Command, 0, len(c.commands))
-	for name, n := range c.commands {
-		all = append(all, Command{name, n})
+	for _, name := range slices.Sorted(maps.Keys(c.commands)) {
+		all = append(all, Command{name, c.commands[name]})
 	}
-	slices.SortFunc(all, func(a, b Command) int { return cmp.Compare(a.Name, b.Name) })
 	return all
 }

@@ -12,8 +12,12 @@ import (
 )
 
 func (p *Program) compile(req *pb.TransactRequest) (err error) {
-	if err := checkLengths(len(req.Compare), len(req.Then), len(req.Otherwise)); err != nil {
-		return err
+	switch longest := max(len(req.Compare), len(req.Then), len(req.Otherwise)); {
+	case longest == 0:
+		return check.Invalid("the transaction is empty, want a comparison or a step")
+	case longest > MaxElements:
+		return fmt.Errorf("%w: a list has %d elements, want at most %d, with at most %d keys",
+			coord.ErrTransactionLimit, longest, MaxElements, coord.MaxTransactionKeys)
 	}
 	for i, m := range req.Compare {
 		holds, err := p.compileComparison(m)
@@ -27,18 +31,6 @@ func (p *Program) compile(req *pb.TransactRequest) (err error) {
 	}
 	p.otherwise, err = p.compileSteps("otherwise", req.Otherwise)
 	return err
-}
-
-// checkLengths checks how many comparisons a transaction has, and how many operations are in each of its two branches.
-func checkLengths(compare, then, otherwise int) error {
-	switch longest := max(compare, then, otherwise); {
-	case longest == 0:
-		return check.Invalid("the transaction is empty, want a comparison or a step")
-	case longest > MaxElements:
-		return fmt.Errorf("%w: a list has %d elements, want at most %d, with at most %d keys",
-			coord.ErrTransactionLimit, longest, MaxElements, coord.MaxTransactionKeys)
-	}
-	return nil
 }
 
 func (p *Program) compileComparison(m *pb.Comparison) (comparison, error) {

@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // MaxElements limits the comparisons of a transaction, and the operations in each branch (Then and Otherwise).
@@ -31,7 +32,7 @@ const (
 func Compile(gate *entry.Gate, req *pb.TransactRequest) (*Program, error) {
 	p := &Program{gate: gate, responseBytes: responseBytes, valueBytes: responseBytes}
 	p.Tenant, p.Run = req.TenantId, p.run
-	if err := gate.Checker.Batch(req.TenantId, ""); err != nil {
+	if err := check.Tenant(req.TenantId); err != nil {
 		return nil, err
 	}
 	if err := p.compile(req); err != nil {
@@ -52,9 +53,8 @@ func (p *Program) Execute(ctx context.Context) (*pb.TransactResponse, error) {
 
 // Response returns the response of a transaction that has succeeded.
 func (p *Program) Response() *pb.TransactResponse {
-	result := p.Result()
-	response := result.Response.(*pb.TransactResponse)
-	response.IsDuplicate = result.Duplicate
+	response := p.Result.Response.(*pb.TransactResponse)
+	response.IsDuplicate = p.Result.Duplicate
 	response.Follow = p.Follow
 	return response
 }
