@@ -86,7 +86,7 @@ func TestFullListRefusesOnlyFurtherNames(t *testing.T) {
 		if err := revoke("further"); !strings.Contains(fmt.Sprint(err), "is full") {
 			t.Errorf("a further subject: %v", err)
 		}
-		_, err = s.CreateTenant(c.Context(), "other", 1)
+		_, err = s.CreateTenant(c.Context(), &pb.CreateTenantRequest{TenantId: "other", ReplicationFactor: 1})
 		c.Must(err)
 		_, err = s.DeleteTenant(c.Context(), &pb.DeleteTenantRequest{TenantId: "other"})
 		c.Must(err)
