@@ -109,6 +109,9 @@ func (j *judgement) judgeSpares(how Severity, means string) {
 	if nodes >= factor {
 		return
 	}
+	if nodes == 0 { // Before the first node has joined, there is no ring on which an outage could show.
+		how, means = Failing, "No key can be read or written."
+	}
 	if spare := nodes - coord.Majority(factor); how != Failing {
 		means = "All keys can be read and written, except at level all. "
 		if spare > 0 {

@@ -102,6 +102,8 @@ func TestVerdict(t *testing.T) {
 		{"the worst outage", cluster(3, func(f *Facts) { stop(2)(f); outage(f, 1, 0.33, 0.33); outage(f, 2, 0.66, 0.66) }), Failing, []string{"66 %", "tenants with 2 replicas"}},
 		{"too few nodes", cluster(1, func(f *Facts) { outage(f, 3, 1, 1); f.Factors = []int{3} }), Failing,
 			[]string{"too few storage nodes", "node add"}},
+		{"no node has joined", cluster(1, func(f *Facts) { f.Status.Nodes[0].Status = coord.NodeInactive }), Failing,
+			[]string{"too few storage nodes: 0", "No key can be read or written."}},
 		{"full disk", cluster(3, func(f *Facts) { f.Status.Nodes[0].DiskFull = true }), Degraded, []string{"Node storage-1 rejects writes: disk full.", "except at level all"}},
 		{"full disks", cluster(1, func(f *Facts) { f.Status.Nodes[0].DiskFull = true; outage(f, 1, 0, 1) }), Failing, []string{"disk full", "No key can be written", "Reads work."}},
 		{"damaged", cluster(3, func(f *Facts) { f.Status.Nodes[0].DamagedShare = 0.25 }), Degraded,
