@@ -304,7 +304,8 @@ func (c *coordinator) serveClients(l net.Listener, connections int) (*grpcapi.Se
 	if err != nil {
 		return nil, err
 	}
-	measureServer(c.metrics, server)
+	c.metrics.Gauge("coordinator_connections", "Open client connections.",
+		func() float64 { return float64(server.Connections()) })
 	c.serve(func() error { return server.Serve(l) })
 	c.onCloseWithin(c.cfg.ShutdownTimeout, "gRPC server", c.graceful(server.Stop)) // This cleanup stops the server if the start fails, when the normal shutdown does not run.
 	return server, nil

@@ -58,7 +58,9 @@ func (c *coordinator) serveOthers(
 		if err != nil {
 			return nil, nil, err
 		}
-		measureRedis(c.metrics, server)
+		c.metrics.Gauge("coordinator_redis_connections", "Open connections of Redis clients.",
+			func() float64 { return float64(server.Connections()) })
+		c.metrics.Outcomes("coordinator_redis_scripts_total", "Calls of Lua scripts by outcome.", server.Scripts)
 		c.serve(func() error { return server.Serve(o.redis) })
 		stops = append(stops, server.Stop)
 	}
@@ -74,7 +76,8 @@ func (c *coordinator) serveOthers(
 		return nil, nil, err
 	}
 	if o.http != nil {
-		measureHTTP(c.metrics, api)
+		c.metrics.Gauge("coordinator_http_connections", "Open connections of HTTP clients.",
+			func() float64 { return float64(api.Connections()) })
 		c.serve(func() error { return api.Serve(o.http) })
 		stops = append(stops, api.Stop)
 	}

@@ -84,22 +84,19 @@ func waitingFor(state *health.Health, log hclog.Logger) func(what string, err er
 // measureStores adds the traffic and the connection pools of the stores to the metrics. current
 // returns the stores in use. A reset in dev mode replaces the stores, but never changes the kind of a store.
 func measureStores(page *metrics.Set, current func() *backends.Stores) {
-	s := current()
-	page.Counter("coordinator_metadata_transactions_total", "Transactions in the metadata store.", func() uint64 {
-		transactions, _ := current().Metadata.Traffic()
-		return uint64(transactions)
+	page.Collect(func(w *metrics.Writer) {
+		s := current()
+		transactions, bytes := s.Metadata.Traffic()
+		w.Counter("coordinator_metadata_transactions_total", "Transactions in the metadata store.",
+			uint64(transactions))
+		w.Counter("coordinator_metadata_topology_bytes_total",
+			"Bytes of topologies read from the metadata store and written to it.", uint64(bytes))
+		if s.Watched != nil {
+			w.Counter("coordinator_idempotency_losses_total",
+				"Checks that found that the idempotency store has lost records.", s.Watched.Losses())
+		}
 	})
-	page.Counter("coordinator_metadata_topology_bytes_total",
-		"Bytes of topologies read from the metadata store and written to it.", func() uint64 {
-			_, bytes := current().Metadata.Traffic()
-			return uint64(bytes)
-		})
-	if s.Watched != nil {
-		page.Counter("coordinator_idempotency_losses_total",
-			"Checks that found that the idempotency store has lost records.", func() uint64 {
-				return current().Watched.Losses()
-			})
-	}
+	s := current()
 	if store, ok := s.Metadata.(*postgres.Store); ok {
 		page.Pool("metadata", store.PoolStats)
 	}
@@ -107,23 +104,14 @@ func measureStores(page *metrics.Set, current func() *backends.Stores) {
 	case *postgres.Idempotency:
 		page.Pool("idempotency", records.PoolStats)
 	case *redis.Store:
-		page.Counter("coordinator_idempotency_steps_total", "Steps taken on idempotency records.", func() uint64 {
-			return records.Stats().Steps
-		})
-		page.Counter("coordinator_idempotency_round_trips_total", "Pipelines sent to Redis.", func() uint64 {
-			return records.Stats().RoundTrips
-		})
-		page.Counter("coordinator_idempotency_retries_total", "Steps sent again.", func() uint64 {
-			return records.Stats().Retries
-		})
-		page.Gauge("coordinator_idempotency_queued", "Steps waiting to be sent.", func() float64 {
-			return float64(records.Stats().Queued)
-		})
-		page.Gauge("coordinator_idempotency_pool_connections", "Connections to Redis.", func() float64 {
-			return float64(records.Stats().Connections)
-		})
-		page.Gauge("coordinator_idempotency_pool_idle", "Idle connections to Redis.", func() float64 {
-			return float64(records.Stats().IdleConnections)
+		page.Collect(func(w *metrics.Writer) {
+			stats := records.Stats()
+			w.Counter("coordinator_idempotency_steps_total", "Steps taken on idempotency records.", stats.Steps)
+			w.Counter("coordinator_idempotency_round_trips_total", "Pipelines sent to Redis.", stats.RoundTrips)
+			w.Counter("coordinator_idempotency_retries_total", "Steps sent again.", stats.Retries)
+			w.Gauge("coordinator_idempotency_queued", "Steps waiting to be sent.", float64(stats.Queued))
+			w.Gauge("coordinator_idempotency_pool_connections", "Connections to Redis.", float64(stats.Connections))
+			w.Gauge("coordinator_idempotency_pool_idle", "Idle connections to Redis.", float64(stats.IdleConnections))
 		})
 	}
 }

@@ -85,8 +85,6 @@ func TestSnapshotAddsUp(t *testing.T) {
 	e := s.Events()
 	e.ReplicaCall("storage-1", coord.CallRead, time.Millisecond, nil)
 	e.ReplicaCall("storage-1", coord.CallApply, time.Millisecond, errors.New("down"))
-	e.Hedge("storage-1")
-	e.QuorumFailure("write", nil)
 	got := s.Snapshot()
 	sum := func(l Latencies) (n uint64) {
 		for _, b := range l.Buckets {
@@ -94,13 +92,13 @@ func TestSnapshotAddsUp(t *testing.T) {
 		}
 		return n
 	}
-	if sum(got.Reads) != 1 || sum(got.Writes) != 2 || got.Failed != 1 || got.QuorumFailed != 1 || len(got.BoundsSeconds)+1 != len(got.Reads.Buckets) {
+	if sum(got.Reads) != 1 || sum(got.Writes) != 2 || got.Failed != 1 || len(got.BoundsSeconds)+1 != len(got.Reads.Buckets) {
 		t.Errorf("got %+v", got)
 	}
 	if last := len(got.Writes.Buckets) - 1; got.Writes.Buckets[last] != 1 {
 		t.Errorf("a minute is not in the last bucket: %v", got.Writes.Buckets)
 	}
-	if r := got.Replicas; len(r) != 1 || r[0].Node != "storage-1" || r[0].Errors != 1 || r[0].Hedges != 1 || sum(r[0].Latencies) != 2 {
+	if r := got.Replicas; len(r) != 1 || r[0].Node != "storage-1" || r[0].Errors != 1 || sum(r[0].Latencies) != 2 {
 		t.Errorf("replicas %+v", r)
 	}
 }

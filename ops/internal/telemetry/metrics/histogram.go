@@ -32,11 +32,7 @@ func (h *histogram) observe(took time.Duration) {
 
 // write prints the histogram. The count is the sum of the printed buckets, so a scrape is consistent
 // although requests continue.
-func (h *histogram) write(w *writer, name, labels string) {
-	sep := ""
-	if labels != "" {
-		sep = ","
-	}
+func (h *histogram) write(f *family, labels string) {
 	total := uint64(0)
 	for i := range h.buckets {
 		le := "+Inf"
@@ -44,8 +40,8 @@ func (h *histogram) write(w *writer, name, labels string) {
 			le = strconv.FormatFloat(bounds[i].Seconds(), 'g', -1, 64)
 		}
 		total += h.buckets[i].Load()
-		w.count(name+"_bucket", labels+sep+`le="`+le+`"`, total)
+		f.sample("_bucket", total, labels, label("le", le))
 	}
-	w.sample(name+"_sum", labels, time.Duration(h.sum.Load()).Seconds())
-	w.count(name+"_count", labels, total)
+	f.sample("_sum", time.Duration(h.sum.Load()).Seconds(), labels)
+	f.sample("_count", total, labels)
 }

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"github.com/VictoriaMetrics/metrics"
 )
 
 // other is the label value that stands for all further values once a label has too many distinct values.
@@ -66,18 +64,4 @@ func (l *labelled[T]) each(f func(value string, t *T)) {
 	for _, value := range slices.Sorted(maps.Keys(known)) {
 		f(value, known[value])
 	}
-}
-
-// counters adds a family of counters with one label.
-func (p *Page) counters(name, help, labelName string, l *labelled[metrics.Counter]) {
-	p.add(family{name, "counter", help, func(w *writer) {
-		l.each(func(value string, c *metrics.Counter) { w.count(name, label(labelName, value), c.Get()) })
-	}})
-}
-
-// counter adds one counter without labels.
-func (p *Page) counter(name, help string) *metrics.Counter {
-	c := new(metrics.Counter)
-	p.Counter(name, help, c.Get)
-	return c
 }

@@ -8,19 +8,15 @@ type Migration struct {
 
 // Migrations adds metrics for the topology changes in progress. Each scrape runs the callback, which must be quick.
 func (p *Page) Migrations(read func() []Migration) {
-	each := func(name, help string, of func(Migration) float64) {
-		p.add(family{name, "gauge", help, func(w *writer) {
-			for _, m := range read() {
-				w.sample(name, label("migration", m.ID)+","+label("type", m.Type), of(m))
-			}
-		}})
-	}
-	each("coordinator_migration_keys_moved", "Keys moved by a topology change in progress.", func(m Migration) float64 {
-		return float64(m.Moved)
-	})
-	each("coordinator_migration_keys", "Estimated number of keys that a topology change in progress moves in total.",
-		func(m Migration) float64 { return float64(m.Keys) })
-	p.Gauge("coordinator_migrations_running", "Topology changes in progress.", func() float64 {
-		return float64(len(read()))
+	p.Collect(func(w *Writer) {
+		running := read()
+		for _, m := range running {
+			labels := label("migration", m.ID) + "," + label("type", m.Type)
+			w.Gauge("coordinator_migration_keys_moved", "Keys moved by a topology change in progress.",
+				float64(m.Moved), labels)
+			w.Gauge("coordinator_migration_keys",
+				"Estimated number of keys that a topology change in progress moves in total.", float64(m.Keys), labels)
+		}
+		w.Gauge("coordinator_migrations_running", "Topology changes in progress.", float64(len(running)))
 	})
 }

@@ -7,79 +7,62 @@
 package metrics
 
 import (
+	"bytes"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
-
-	"github.com/pairdb/coordinator/coord"
 )
 
-// Page is the set of metric families that a scrape returns. The zero Page is empty and safe for concurrent use.
+// Page is the set of metrics that a scrape returns. The zero Page is empty and safe for concurrent use.
 type Page struct {
-	mu       sync.Mutex
-	families []family // families is sorted by name.
+	mu         sync.Mutex
+	collectors []func(*Writer)
 }
 
-// family is a Prometheus metric family: all samples of one name, with the help text and the type.
-type family struct {
-	name, kind, help string
-	write            func(*writer)
-}
-
-// add registers a family, and replaces a family of the same name.
-func (p *Page) add(f family) {
+// Collect adds metrics that no other collector writes. Each scrape calls write once, from any goroutine.
+func (p *Page) Collect(write func(*Writer)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	i, found := slices.BinarySearchFunc(p.families, f.name, func(f family, name string) int {
-		return strings.Compare(f.name, name)
-	})
-	if found {
-		p.families[i] = f
-		return
-	}
-	p.families = slices.Insert(p.families, i, f)
+	p.collectors = append(p.collectors, write)
 }
 
 // Gauge adds a value that can go up and down. Each scrape calls read, from any goroutine.
 // The function read must be quick and must not use the Page.
 func (p *Page) Gauge(name, help string, read func() float64) {
-	p.add(family{name, "gauge", help, func(w *writer) { w.sample(name, "", read()) }})
+	p.Collect(func(w *Writer) { w.Gauge(name, help, read()) })
 }
 
 // Counter adds a value that only goes up. The name ends in _total. Each scrape runs the callback, as with Gauge.
 func (p *Page) Counter(name, help string, read func() uint64) {
-	p.add(family{name, "counter", help, func(w *writer) { w.count(name, "", read()) }})
+	p.Collect(func(w *Writer) { w.Counter(name, help, read()) })
 }
 
 // Outcomes adds a counter with the label "outcome". Each scrape runs the callback, as with Gauge.
 func (p *Page) Outcomes(name, help string, read func() map[string]uint64) {
-	p.add(family{name, "counter", help, func(w *writer) {
+	p.Collect(func(w *Writer) {
 		counts := read()
 		for _, outcome := range slices.Sorted(maps.Keys(counts)) {
-			w.count(name, `outcome="`+outcome+`"`, counts[outcome])
+			w.Counter(name, help, counts[outcome], label("outcome", outcome))
 		}
-	}})
+	})
 }
 
 // Write appends the page in the Prometheus text format, ordered by name.
 func (p *Page) Write(dst []byte) []byte {
 	p.mu.Lock()
-	families := slices.Clone(p.families)
+	collectors := p.collectors
 	p.mu.Unlock()
-	w := writer{buf: dst, dependencies: map[string][]Dependency{}}
-	for _, f := range families {
-		start := len(w.buf)
-		w.text("# HELP ", f.name, " ", f.help, "\n# TYPE ", f.name, " ", f.kind, "\n")
-		head := len(w.buf)
-		f.write(&w)
-		if len(w.buf) == head { // A family without samples is omitted.
-			w.buf = w.buf[:start]
-		}
+	w := Writer{families: map[string]*family{}}
+	for _, write := range collectors {
+		write(&w)
 	}
-	return w.buf
+	for _, name := range slices.Sorted(maps.Keys(w.families)) {
+		dst = append(dst, w.families[name].Bytes()...)
+	}
+	return dst
 }
 
 // ServeHTTP serves the page.
@@ -88,41 +71,47 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	_, _ = w.Write(p.Write(nil)) // Write fails only if the client is gone.
 }
 
-// writer renders one scrape of a Page.
-type writer struct {
-	buf     []byte
-	process map[string][]string // process caches the result of readProcess.
+// Writer gathers the samples of one scrape, in any order, and groups them by family.
+type Writer struct{ families map[string]*family }
 
-	// The remaining fields cache values that several families share during one scrape.
-	stored       *coord.NodeStats
-	dependencies map[string][]Dependency
+// Gauge writes a value that can go up and down. Labels have the form NAME="VALUE".
+func (w *Writer) Gauge(name, help string, value float64, labels ...string) {
+	w.family(name, "gauge", help).sample("", value, labels...)
 }
 
-func (w *writer) text(parts ...string) {
-	for _, part := range parts {
-		w.buf = append(w.buf, part...)
+// Counter writes a value that only goes up. The name ends in _total, and labels are as for Gauge.
+func (w *Writer) Counter(name, help string, value uint64, labels ...string) {
+	w.family(name, "counter", help).sample("", value, labels...)
+}
+
+// seconds writes a counter that is not a whole number.
+func (w *Writer) seconds(name, help string, value float64, labels ...string) {
+	w.family(name, "counter", help).sample("", value, labels...)
+}
+
+// family returns the family of a name, which the first call begins.
+func (w *Writer) family(name, kind, help string) *family {
+	f := w.families[name]
+	if f == nil {
+		f = &family{name: name}
+		fmt.Fprintf(f, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, kind)
+		w.families[name] = f
 	}
+	return f
 }
 
-// open writes the name and the labels of a sample. The labels must already have the form NAME="VALUE".
-func (w *writer) open(name, labels string) {
-	w.text(name)
-	if labels != "" {
-		w.text("{", labels, "}")
+// family is the text of a Prometheus metric family: the help, the type, and all samples of one name.
+type family struct {
+	name string
+	bytes.Buffer
+}
+
+// sample adds a line with a number. The suffix follows the family's name, as in a histogram.
+func (f *family) sample(suffix string, value any, labels ...string) {
+	if len(labels) > 0 {
+		suffix += "{" + strings.Join(labels, ",") + "}"
 	}
-	w.text(" ")
-}
-
-func (w *writer) sample(name, labels string, value float64) {
-	w.open(name, labels)
-	w.buf = strconv.AppendFloat(w.buf, value, 'g', -1, 64)
-	w.text("\n")
-}
-
-func (w *writer) count(name, labels string, value uint64) {
-	w.open(name, labels)
-	w.buf = strconv.AppendUint(w.buf, value, 10)
-	w.text("\n")
+	fmt.Fprintln(f, f.name+suffix, value)
 }
 
 var labelEscapes = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)

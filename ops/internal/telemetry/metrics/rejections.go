@@ -9,18 +9,17 @@ import (
 
 // Rejections adds the counts of rejected requests, connections and unknown Redis commands.
 func (p *Page) Rejections(c *rejections.Counter) {
-	const rejected, unknown = "coordinator_rejections_total", "coordinator_redis_unknown_commands_total"
-	p.add(family{rejected, "counter", "Rejected requests and connections by protocol and reason.", func(w *writer) {
+	p.Collect(func(w *Writer) {
 		for _, n := range c.Counts() {
-			w.count(rejected, label("protocol", string(n.Protocol))+","+label("reason", string(n.Reason)), n.N)
+			w.Counter("coordinator_rejections_total", "Rejected requests and connections by protocol and reason.", n.N,
+				label("protocol", string(n.Protocol)), label("reason", string(n.Reason)))
 		}
-	}})
-	p.add(family{unknown, "counter", "Redis commands that do not exist here, by name. The number of names is limited.",
-		func(w *writer) {
-			for _, n := range c.UnknownCommands() {
-				w.count(unknown, label("command", n.Name), n.N)
-			}
-		}})
+		for _, n := range c.UnknownCommands() {
+			w.Counter("coordinator_redis_unknown_commands_total",
+				"Redis commands that do not exist here, by name. The number of names is limited.", n.N,
+				label("command", n.Name))
+		}
+	})
 	// This total is exported even while 0, because an alert cannot detect an increase of a series that did not exist.
 	p.Counter("coordinator_connections_rejected_total",
 		"Client connections of all protocols that were rejected or closed because of max_connections.", func() uint64 {
@@ -31,13 +30,12 @@ func (p *Page) Rejections(c *rejections.Counter) {
 
 // LargeCollections adds a gauge with the member counts of the largest collections that were written recently.
 func (p *Page) LargeCollections(c *collection.Census) {
-	const name = "coordinator_large_collection_members"
-	p.add(family{name, "gauge",
-		"Members of the largest collections with at least 4096 members that were written within the last hour.",
-		func(w *writer) {
-			for _, l := range c.Large() {
-				w.count(name, label("tenant", l.Tenant)+","+label("database",
-					strconv.Itoa(l.Database))+","+label("key", l.Key), uint64(l.Members))
-			}
-		}})
+	p.Collect(func(w *Writer) {
+		for _, l := range c.Large() {
+			w.Gauge("coordinator_large_collection_members",
+				"Members of the largest collections with at least 4096 members that were written within the last hour.",
+				float64(l.Members),
+				label("tenant", l.Tenant), label("database", strconv.Itoa(l.Database)), label("key", l.Key))
+		}
+	})
 }

@@ -175,7 +175,6 @@ func TestLabelsAreBounded(t *testing.T) {
 
 func TestPageTakesMoreFamilies(t *testing.T) {
 	var p Page
-	p.Gauge("pool_connections", "Connections.", func() float64 { return 1 })
 	p.Gauge("pool_connections", "Connections.", func() float64 { return 2.5 })
 	p.Counter("hints_total", "Hints.", func() uint64 { return 1 << 60 })
 	want := "# HELP hints_total Hints.\n# TYPE hints_total counter\nhints_total 1152921504606846976\n" +

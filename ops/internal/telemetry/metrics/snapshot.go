@@ -1,9 +1,6 @@
 package metrics
 
-import (
-	"github.com/VictoriaMetrics/metrics"
-	"google.golang.org/grpc/codes"
-)
+import "google.golang.org/grpc/codes"
 
 // faults are the codes of failures that the client did not cause.
 var faults = []codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Internal, codes.Unknown, codes.DataLoss}
@@ -16,7 +13,6 @@ type Snapshot struct {
 	Failed        uint64    // Failed counts the reads and writes that failed through no fault of the client.
 	Conflicts     uint64
 	Repairs       uint64
-	QuorumFailed  uint64
 	Replicas      []ReplicaTotals // Replicas is sorted by node id.
 }
 
@@ -27,8 +23,8 @@ type Latencies struct {
 
 // ReplicaTotals counts the calls to one storage node.
 type ReplicaTotals struct {
-	Node           string
-	Errors, Hedges uint64
+	Node   string
+	Errors uint64
 	Latencies
 }
 
@@ -54,9 +50,8 @@ func (s *Set) Snapshot() Snapshot {
 			n.Failed += m.codes[c].Get()
 		}
 	}
-	s.quorumFailures.each(func(_ string, c *metrics.Counter) { n.QuorumFailed += c.Get() })
 	s.replicas.each(func(node string, r *replica) {
-		t := ReplicaTotals{Node: node, Errors: r.errors.Get(), Hedges: r.hedges.Get(), Latencies: empty()}
+		t := ReplicaTotals{Node: node, Errors: r.errors.Get(), Latencies: empty()}
 		for i := range r.calls {
 			t.add(&r.calls[i])
 		}

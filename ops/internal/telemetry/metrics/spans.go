@@ -10,15 +10,13 @@ type Spans struct {
 
 // Spans adds the trace span counts of the process "coordinator" or "storage". Each scrape runs the quick callback.
 func (p *Page) Spans(process string, read func() Spans) {
-	p.Counter(process+"_spans_exported_total", "Spans that the trace collector accepted.", func() uint64 {
-		return read().Exported
+	p.Collect(func(w *Writer) {
+		s := read()
+		w.Counter(process+"_spans_exported_total", "Spans that the trace collector accepted.", s.Exported)
+		dropped := w.family(process+"_spans_dropped_total", "counter",
+			"Spans that were lost because too many were waiting or the collector did not accept them.")
+		dropped.sample("", s.Dropped, `reason="queue_full"`)
+		dropped.sample("", s.Failed, `reason="not_accepted"`)
+		w.Gauge(process+"_spans_waiting", "Spans waiting to be sent.", float64(s.Waiting))
 	})
-	dropped := process + "_spans_dropped_total"
-	p.add(family{dropped, "counter",
-		"Spans that were lost because too many were waiting or the collector did not accept them.", func(w *writer) {
-			s := read()
-			w.count(dropped, label("reason", "queue_full"), s.Dropped)
-			w.count(dropped, label("reason", "not_accepted"), s.Failed)
-		}})
-	p.Gauge(process+"_spans_waiting", "Spans waiting to be sent.", func() float64 { return float64(read().Waiting) })
 }

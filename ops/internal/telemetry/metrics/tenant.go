@@ -172,30 +172,21 @@ func (s *Set) TenantRequest(id string, write bool, c codes.Code, took time.Durat
 	t.micros.AddInt64(max(took.Microseconds(), 0))
 }
 
-func (s *Set) addTenants() {
-	s.add(family{"coordinator_tenant_requests_total", "counter",
-		"Reads and writes by tenant. Only the busiest 100 are listed, the rest is counted as other.", func(w *writer) {
-			s.tenants.each(func(id string, t *Tenant) {
-				w.count("coordinator_tenant_requests_total", label("tenant", id)+`,operation="read"`, t.read.Get())
-				w.count("coordinator_tenant_requests_total", label("tenant", id)+`,operation="write"`, t.written.Get())
-			})
-		}})
-	each := func(name, help string, of func(*Tenant) uint64) {
-		s.add(family{name, "counter", help, func(w *writer) {
-			s.tenants.each(func(id string, t *Tenant) { w.count(name, label("tenant", id), of(t)) })
-		}})
-	}
-	each("coordinator_tenant_failures_total",
-		"Reads and writes of a tenant that failed for reasons that the client did not cause.",
-		func(t *Tenant) uint64 { return t.failed.Get() })
-	each("coordinator_tenant_rejections_total", "Reads and writes of a tenant that were rejected because of a limit.",
-		func(t *Tenant) uint64 { return t.rejected.Get() })
-	s.add(family{"coordinator_tenant_request_seconds_total", "counter",
-		"Total duration of a tenant's reads and writes.", func(w *writer) {
-			s.tenants.each(func(id string, t *Tenant) {
-				w.sample("coordinator_tenant_request_seconds_total", label("tenant", id), float64(t.micros.Get())/1e6)
-			})
-		}})
+func (s *Set) writeTenants(w *Writer) {
+	requests := w.family("coordinator_tenant_requests_total", "counter",
+		"Reads and writes by tenant. Only the busiest 100 are listed, the rest is counted as other.")
+	s.tenants.each(func(id string, t *Tenant) {
+		tenant := label("tenant", id)
+		requests.sample("", t.read.Get(), tenant, `operation="read"`)
+		requests.sample("", t.written.Get(), tenant, `operation="write"`)
+		w.Counter("coordinator_tenant_failures_total",
+			"Reads and writes of a tenant that failed for reasons that the client did not cause.", t.failed.Get(),
+			tenant)
+		w.Counter("coordinator_tenant_rejections_total",
+			"Reads and writes of a tenant that were rejected because of a limit.", t.rejected.Get(), tenant)
+		w.seconds("coordinator_tenant_request_seconds_total", "Total duration of a tenant's reads and writes.",
+			float64(t.micros.Get())/1e6, tenant)
+	})
 }
 
 // TenantTotals holds a tenant's counts since the tenant got its own metrics.
