@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -112,15 +111,15 @@ restore -check reads every byte.`,
 			if err != nil {
 				return err
 			}
-			return g.out.object(map[string]any{"backups": all}, func(w io.Writer) error { return printBackups(w, all) })
+			return g.out.object(map[string]any{"backups": all}, g.formatBackups(all))
 		},
 	}
 }
 
-// printBackups prints the backups of a store. The column CLUSTER appears only if the backups come from several clusters.
-func printBackups(w io.Writer, all []*backup.Entry) error {
+// formatBackups lists the backups of a store. The column CLUSTER appears only if they come from several clusters.
+func (g *backupCommands) formatBackups(all []*backup.Entry) string {
 	if len(all) == 0 {
-		return printf("There are no backups here. Longer prefixes and subdirectories are not searched.\n")(w)
+		return "There are no backups here. Longer prefixes and subdirectories are not searched.\n"
 	}
 	rows := [][]string{{"TIME", "KIND", "TENANTS", "VERSIONS", "SIZE", "ENCRYPTED", "RESTORABLE", "CLUSTER"}}
 	clusters := map[string]bool{}
@@ -145,10 +144,7 @@ func printBackups(w io.Writer, all []*backup.Entry) error {
 	for i := 0; i < len(rows) && len(clusters) < 2; i++ {
 		rows[i] = rows[i][:len(rows[i])-1]
 	}
-	if err := table(w, rows); err != nil || len(problems) == 0 {
-		return err
-	}
-	return paragraphs(w, problems...)
+	return g.out.table(rows) + paragraphs(problems...)
 }
 
 // period is the value of a flag for a positive duration, which may be in days.
@@ -210,7 +206,7 @@ func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remot
 	if r.Removed > 0 {
 		removed = "; removed " + human.Count(int64(r.Removed), "old backup")
 	}
-	err = g.out.object(r, printf("backed up %s of %s, %s%s, to %s%s\n",
+	err = g.out.object(r, fmt.Sprintf("backed up %s of %s, %s%s, to %s%s\n",
 		human.Count(r.Versions, "version"), human.Count(int64(r.Tenants), "tenant"),
 		human.Size(r.Bytes), since, r.File, removed))
 	if err == nil && len(r.MissingTenants) > 0 {
@@ -350,13 +346,11 @@ func (g *backupCommands) checkBackups(ctx context.Context, paths []string) error
 		return err
 	}
 	for i, file := range files {
-		err := g.out.object(file, func(w io.Writer) error {
-			if i > 0 && len(files[i-1].Tenants) > 0 { // An empty line separates this file's summary from the previous file's table of tenants.
-				fmt.Fprintln(w)
-			}
-			return printCheck(w, file)
-		})
-		if err != nil {
+		text := g.formatCheck(file)
+		if i > 0 && len(files[i-1].Tenants) > 0 {
+			text = "\n" + text // An empty line follows the previous file's table of tenants.
+		}
+		if err := g.out.object(file, text); err != nil {
 			return err
 		}
 	}
@@ -375,7 +369,7 @@ func (g *backupCommands) restore(ctx context.Context, cmd *cli.Command, conn *re
 		opts.AsNew, opts.Plan = true, true
 		replace = opts.CommandLine(args(cmd))
 	}
-	err = g.out.object(result, func(w io.Writer) error { return g.printRestore(w, result, replace) })
+	err = g.out.object(result, g.formatRestore(result, replace))
 	if err == nil && len(result.Missing) > 0 {
 		err = fmt.Errorf("%s could not be restored completely: %s",
 			human.Count(int64(len(result.Missing)), "tenant"), human.Enumerate("and", result.Missing...))
@@ -392,9 +386,9 @@ func (t *texts) String() string { return strings.Join(*t, " ") }
 
 func (t *texts) Get() any { return []string(*t) }
 
-// printRestore prints the result of a restore. replace is a command line that previews the same restore
+// formatRestore describes the result of a restore. replace is a command line that previews the same restore
 // with -as-new (overwriting later changes), and is empty if this restore had that flag.
-func (g *backupCommands) printRestore(w io.Writer, r *backup.RestoreResult, replace string) error {
+func (g *backupCommands) formatRestore(r *backup.RestoreResult, replace string) string {
 	done, newer := "written", "kept because they are newer"
 	if r.Plan {
 		done = "would be written"
@@ -425,8 +419,7 @@ func (g *backupCommands) printRestore(w io.Writer, r *backup.RestoreResult, repl
 	if more := r.Written - int64(len(r.Changes)); r.Plan && more > 0 {
 		what += fmt.Sprintf("\n  and %d more", more)
 	}
-	_, err := fmt.Fprintln(w, what)
-	return err
+	return what + "\n"
 }
 
 func (g *backupCommands) formatChange(c *backup.Change) string {
@@ -437,8 +430,8 @@ func (g *backupCommands) formatChange(c *backup.Change) string {
 	return text + "\n    backup " + c.Backup
 }
 
-// printCheck prints what a backup file contains.
-func printCheck(w io.Writer, c backup.CheckResult) error {
+// formatCheck describes what a backup file contains.
+func (g *backupCommands) formatCheck(c backup.CheckResult) string {
 	what := "\nof cluster " + c.Cluster
 	if c.Previous != nil {
 		what += "\nit continues the backup of " + human.Time(c.Previous.CreatedAt)
@@ -452,11 +445,12 @@ func printCheck(w io.Writer, c backup.CheckResult) error {
 			state, what = "undamaged", what+fmt.Sprintf("\nit lacks tenant %q, which could not be read", t.ID)
 		}
 	}
-	if _, err := fmt.Fprintf(w, "%s is %s: %s of %s, %s\nbacked up at %s by coordinator %s from %s%s\n\n",
+	text := fmt.Sprintf("%s is %s: %s of %s, %s\nbacked up at %s by coordinator %s from %s%s\n\n",
 		c.Path, state, human.Count(c.Versions, "version"), human.Count(int64(len(c.Tenants)), "tenant"),
 		human.Size(c.Bytes), human.Time(c.CreatedAt), c.Version,
-		human.Count(int64(len(c.Nodes)), "storage node"), what); err != nil || len(c.Tenants) == 0 {
-		return err
+		human.Count(int64(len(c.Nodes)), "storage node"), what)
+	if len(c.Tenants) == 0 {
+		return text
 	}
 	rows := [][]string{{"TENANT", "VERSIONS", "SIZE"}}
 	var gone []string
@@ -466,8 +460,9 @@ func printCheck(w io.Writer, c backup.CheckResult) error {
 			gone = append(gone, t.ID)
 		}
 	}
-	if err := table(w, rows); err != nil || len(gone) == 0 {
-		return err
+	text += g.out.table(rows)
+	if len(gone) > 0 {
+		text += paragraphs("Deleted during the backup, and not restored: " + human.Enumerate("and", gone...))
 	}
-	return paragraphs(w, "Deleted during the backup, and not restored: "+human.Enumerate("and", gone...))
+	return text
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -136,8 +135,7 @@ func (g *benchCommand) measure(ctx context.Context, conns []*remote.Conn) error 
 	if err != nil {
 		return err
 	}
-	table := func(w io.Writer) error { return printOperations(w, report.Operations) }
-	if err := g.out.object(report, table); err != nil {
+	if err := g.out.object(report, g.formatOperations(report.Operations)); err != nil {
 		return err
 	}
 	if failed := report.Failed(); failed > 0 {
@@ -199,7 +197,7 @@ func printInterval(w io.Writer, l loadgen.Interval) {
 		time.Duration(l.MaxMicros)*time.Microsecond, l.Errors)
 }
 
-func printOperations(w io.Writer, operations []loadgen.Operation) error {
+func (g *benchCommand) formatOperations(operations []loadgen.Operation) string {
 	rows := [][]string{{"OPERATION", "COUNT", "OPS/S", "P50", "P90", "P99", "P99.9", "MAX", "ERRORS"}}
 	var failures []string
 	for _, o := range operations {
@@ -214,10 +212,5 @@ func printOperations(w io.Writer, operations []loadgen.Operation) error {
 			micros(o.MaxMicros), strconv.FormatInt(failed, 10),
 		})
 	}
-	err := table(w, rows)
-	for _, f := range failures {
-		_, printed := io.WriteString(w, f)
-		err = errors.Join(err, printed)
-	}
-	return err
+	return g.out.table(rows) + strings.Join(failures, "")
 }

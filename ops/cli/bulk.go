@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"slices"
@@ -103,7 +102,7 @@ the Redis protocol. "key_base64" replaces "key" if that is empty or not text.`,
 			}
 			result, err := bulk.Load(ctx, conn, input, g.loading, g.out)
 			if result != nil && g.out.json {
-				return errors.Join(err, g.out.object(result, nil))
+				return errors.Join(err, g.out.object(result, ""))
 			}
 			return err
 		}),
@@ -226,14 +225,14 @@ func (g *bulkCommands) imported(result *bulk.ImportResult, err error) error {
 	if result == nil {
 		return err
 	}
-	return errors.Join(g.out.object(result, func(w io.Writer) error { return printImport(w, result) }), err)
+	return errors.Join(g.out.object(result, g.formatImport(result)), err)
 }
 
-func printImport(w io.Writer, r *bulk.ImportResult) error {
-	_, err := fmt.Fprintf(w, "%s written, %d kept because they existed already\n",
+func (g *bulkCommands) formatImport(r *bulk.ImportResult) string {
+	text := fmt.Sprintf("%s written, %d kept because they existed already\n",
 		human.Count(r.Written, "key"), r.Kept)
-	if err != nil || len(r.Skipped) == 0 {
-		return err
+	if len(r.Skipped) == 0 {
+		return text
 	}
 	rows := [][]string{{"NOT IMPORTED", "COUNT", "KEYS"}}
 	for _, kind := range slices.Sorted(maps.Keys(r.Skipped)) {
@@ -244,5 +243,5 @@ func printImport(w io.Writer, r *bulk.ImportResult) error {
 		}
 		rows = append(rows, []string{kind, strconv.FormatInt(s.Count, 10), names})
 	}
-	return table(w, rows)
+	return text + g.out.table(rows)
 }

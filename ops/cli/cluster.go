@@ -3,9 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -53,49 +51,50 @@ func (g *clusterCommands) showStatus(ctx context.Context, _ *cli.Command) error 
 		a.Verdict = verdict.Judge(verdict.FactsOf(a)).Message()
 		notes = append(notes, "This coordinator is too old to send a verdict. The one above assumes three replicas, and misses stores and disks that refuse writes.")
 	}
-	err = g.out.message(a, func(w io.Writer) error {
-		if err := printVerdict(w, a.GetVerdict()); err != nil {
-			return err
-		}
-		coordinators := [][]string{{"COORDINATOR", "VERSION", "STARTED"}}
-		for _, c := range all.GetCoordinators() {
-			coordinators = append(coordinators, []string{c.GetNodeId(), c.GetVersion(), human.Time(c.GetStartedAt())})
-		}
-		if err := table(w, coordinators); err != nil {
-			return err
-		}
-		if _, err := fmt.Fprintf(w, "\nAs %s sees it, with ring epoch %d and %d operations in flight:\n\n",
-			a.GetNodeId(), a.GetEpoch(), a.GetInFlight()); err != nil {
-			return err
-		}
-		rows := [][]string{append(nodeHeader[:len(nodeHeader):len(nodeHeader)], "UP", "LATENCY")}
-		if a.GetMetadataRestorations() > 0 {
-			notes = append(notes,
-				"The metadata store had lost changes. This coordinator has restored them from the storage nodes.")
-		}
-		notes = append(notes, upgradeNotes(a)...)
-		if stores := a.GetIdempotency(); stores.GetPrevious() != "" {
-			notes = append(notes, describeStores(stores))
-		}
-		var nodes []*pb.StorageNodeInfo
-		for _, n := range a.GetNodes() {
-			nodes = append(nodes, n.GetNode())
-			row := append(nodeRow(n.GetNode()), yesOrNo(n.GetReachable()), micros(n.GetLatencyUs()))
-			row[1] = shortAddress(row[1])
-			rows = append(rows, row)
-			notes = append(notes, backlogNotes(n)...)
-		}
-		notes = slices.Concat(notes, g.transitionNotes(ctx, nodes), zoneNotes(nodes))
-		if at := a.GetLastBackupAt(); at > 0 {
-			notes = append(notes, fmt.Sprintf("The last backup of all tenants began %s ago, at %s.",
-				age(at), human.Time(at)))
-		}
-		return errors.Join(table(w, rows), paragraphs(w, notes...))
-	}, all)
+	text := ""
+	if !g.out.json { // Only the text needs the migrations.
+		text = g.formatStatus(ctx, a, all.GetCoordinators(), notes)
+	}
+	err = g.out.message(a, text, all)
 	if err == nil && a.GetVerdict().GetState() == verdict.Failing.String() {
 		return &exit{code: ExitFailed}
 	}
 	return err
+}
+
+func (g *clusterCommands) formatStatus(
+	ctx context.Context, a *pb.GetStatusResponse, all []*pb.CoordinatorInfo, notes []string,
+) string {
+	coordinators := [][]string{{"COORDINATOR", "VERSION", "STARTED"}}
+	for _, c := range all {
+		coordinators = append(coordinators, []string{c.GetNodeId(), c.GetVersion(), human.Time(c.GetStartedAt())})
+	}
+	text := formatVerdict(a.GetVerdict()) + g.out.table(coordinators)
+	text += fmt.Sprintf("\nAs %s sees it, with ring epoch %d and %d operations in flight:\n\n",
+		a.GetNodeId(), a.GetEpoch(), a.GetInFlight())
+	rows := [][]string{append(slices.Clip(nodeHeader), "UP", "LATENCY")}
+	if a.GetMetadataRestorations() > 0 {
+		notes = append(notes,
+			"The metadata store had lost changes. This coordinator has restored them from the storage nodes.")
+	}
+	notes = append(notes, upgradeNotes(a)...)
+	if stores := a.GetIdempotency(); stores.GetPrevious() != "" {
+		notes = append(notes, describeStores(stores))
+	}
+	var nodes []*pb.StorageNodeInfo
+	for _, n := range a.GetNodes() {
+		nodes = append(nodes, n.GetNode())
+		row := append(nodeRow(n.GetNode()), yesOrNo(n.GetReachable()), micros(n.GetLatencyUs()))
+		row[1] = shortAddress(row[1])
+		rows = append(rows, row)
+		notes = append(notes, backlogNotes(n)...)
+	}
+	notes = slices.Concat(notes, g.transitionNotes(ctx, nodes), zoneNotes(nodes))
+	if at := a.GetLastBackupAt(); at > 0 {
+		notes = append(notes, fmt.Sprintf("The last backup of all tenants began %s ago, at %s.",
+			age(at), human.Time(at)))
+	}
+	return text + g.out.table(rows) + paragraphs(notes...)
 }
 
 // transitionNotes describes the migration of each storage node that joins or leaves.
@@ -128,8 +127,8 @@ func (g *clusterCommands) transitionNotes(ctx context.Context, nodes []*pb.Stora
 	return notes
 }
 
-// printVerdict prints each finding with its consequence and its remedy, and then an empty line.
-func printVerdict(w io.Writer, v *pb.Verdict) error {
+// formatVerdict returns each finding with its consequence and its remedy, and then an empty line.
+func formatVerdict(v *pb.Verdict) string {
 	const indent, glue = "  ", "\x00"
 	var b strings.Builder
 	for i, f := range v.GetFindings() {
@@ -146,8 +145,7 @@ func printVerdict(w io.Writer, v *pb.Verdict) error {
 		b.WriteString(strings.NewReplacer("\n", "\n"+indent, glue, " ").Replace(wordwrap.WrapString(text,
 			human.ScreenWidth-uint(len(indent)))) + "\n")
 	}
-	_, err := fmt.Fprintln(w, b.String())
-	return err
+	return b.String() + "\n"
 }
 
 // backlogNotes describes the writes that a storage node has missed.
@@ -205,19 +203,17 @@ func (g *clusterCommands) showMigration(ctx context.Context, cmd *cli.Command) e
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, func(w io.Writer) error {
-		p := a.GetProgress()
-		all := []string{
-			"migration", a.GetMigrationId(), "type", a.GetType(), "of",
-			a.GetNodeId() + a.GetTenantId(), "status", a.GetStatus(),
-			"keys", fmt.Sprintf("%d of %d, %s", p.GetKeysMigrated(), p.GetTotalKeys(), percent(p.GetPercentage())),
-			"started", human.Time(a.GetStartedAt()), "ends", human.Time(a.GetEstimatedCompletion()),
-		}
-		if a.GetErrorMessage() == "" {
-			return properties(w, all...)
-		}
-		return errors.Join(properties(w, all...), paragraphs(w, a.GetErrorMessage()))
-	})
+	p := a.GetProgress()
+	text := g.out.properties(
+		"migration", a.GetMigrationId(), "type", a.GetType(), "of",
+		a.GetNodeId()+a.GetTenantId(), "status", a.GetStatus(),
+		"keys", fmt.Sprintf("%d of %d, %s", p.GetKeysMigrated(), p.GetTotalKeys(), percent(p.GetPercentage())),
+		"started", human.Time(a.GetStartedAt()), "ends", human.Time(a.GetEstimatedCompletion()),
+	)
+	if a.GetErrorMessage() != "" {
+		text += paragraphs(a.GetErrorMessage())
+	}
+	return g.out.message(a, text)
 }
 
 func (g *clusterCommands) listMigrations(ctx context.Context, _ *cli.Command) error {
@@ -225,19 +221,17 @@ func (g *clusterCommands) listMigrations(ctx context.Context, _ *cli.Command) er
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, func(w io.Writer) error {
-		rows := [][]string{{"MIGRATION", "CHANGE", "OF", "STATUS", "DONE", "AGE"}}
-		var notes []string
-		for _, m := range a.GetMigrations() {
-			rows = append(rows, []string{m.GetMigrationId(), cmp.Or(changes[m.GetType()], m.GetType()),
-				m.GetNodeId() + m.GetTenantId(), m.GetStatus(),
-				percent(m.GetProgress().GetPercentage()), age(m.GetCreatedAt())})
-			if m.GetErrorMessage() != "" {
-				notes = append(notes, m.GetMigrationId()+": "+m.GetErrorMessage())
-			}
+	rows := [][]string{{"MIGRATION", "CHANGE", "OF", "STATUS", "DONE", "AGE"}}
+	var notes []string
+	for _, m := range a.GetMigrations() {
+		rows = append(rows, []string{m.GetMigrationId(), cmp.Or(changes[m.GetType()], m.GetType()),
+			m.GetNodeId() + m.GetTenantId(), m.GetStatus(),
+			percent(m.GetProgress().GetPercentage()), age(m.GetCreatedAt())})
+		if m.GetErrorMessage() != "" {
+			notes = append(notes, m.GetMigrationId()+": "+m.GetErrorMessage())
 		}
-		return errors.Join(table(w, rows), paragraphs(w, notes...))
-	})
+	}
+	return g.out.message(a, g.out.table(rows)+paragraphs(notes...))
 }
 
 // changes maps each type of migration to a short name for display.
@@ -251,5 +245,5 @@ func (g *clusterCommands) cancelMigration(ctx context.Context, cmd *cli.Command)
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, printf("cancelled migration %s\n", args(cmd)[0]))
+	return g.out.messagef(a, "cancelled migration %s\n", args(cmd)[0])
 }

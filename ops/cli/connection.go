@@ -158,6 +158,7 @@ func (c *connection) connected(run func(context.Context, *cli.Command, *remote.C
 func call[Q, A any](
 	ctx context.Context, c *connection,
 	method func(pb.CoordinatorServiceClient, context.Context, *Q, ...grpc.CallOption) (*A, error), request *Q,
+	options ...grpc.CallOption,
 ) (*A, error) {
 	conn, err := c.endpoint.Dial()
 	if err != nil {
@@ -166,5 +167,5 @@ func call[Q, A any](
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, c.endpoint.Timeout)
 	defer cancel()
-	return method(conn, ctx, request)
+	return method(conn, ctx, request, options...)
 }

@@ -3,9 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -34,19 +32,14 @@ func (g *keyCommands) explainKey(ctx context.Context, cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, func(w io.Writer) error { return printExplanation(w, a) })
+	return g.out.message(a, g.formatExplanation(a))
 }
 
-func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
-	if err := properties(w, "key", human.Text(a.GetKey()), "tenant", fmt.Sprintf("%s, replication factor %d",
+func (g *keyCommands) formatExplanation(a *pb.ExplainResponse) string {
+	text := g.out.properties("key", human.Text(a.GetKey()), "tenant", fmt.Sprintf("%s, replication factor %d",
 		a.GetTenantId(), a.GetReplicationFactor()),
 		"token", fmt.Sprintf("%016x, at %.2f%% of the ring of epoch %d",
-			a.GetToken(), float64(a.GetToken())/(1<<64)*100, a.GetEpoch())); err != nil {
-		return err
-	}
-	if _, err := fmt.Fprintln(w); err != nil {
-		return err
-	}
+			a.GetToken(), float64(a.GetToken())/(1<<64)*100, a.GetEpoch()))
 	rows := [][]string{{"#", "NODE", "ADDRESS", "PLACE", "STANDING", "LATENCY", "P95", "CALLS"}}
 	zones := slices.ContainsFunc(a.GetReplicas(), func(r *pb.ExplainedReplica) bool { return r.GetZone() != "" })
 	if zones {
@@ -70,17 +63,11 @@ func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
 			Node: &pb.StorageNodeInfo{NodeId: r.GetNodeId()}, Hints: r.GetHints(), DirtyRanges: r.GetDirtyRanges(),
 		})...)
 	}
-	if err := table(w, rows); err != nil {
-		return err
-	}
+	text += "\n" + g.out.table(rows)
 	if missing := int(a.GetReplicationFactor()) - len(a.GetReplicas()); missing > 0 {
-		if _, err := fmt.Fprintf(w, "and %d more for which there is no active node\n", missing); err != nil {
-			return err
-		}
+		text += fmt.Sprintf("and %d more for which there is no active node\n", missing)
 	}
-	if _, err := fmt.Fprintln(w); err != nil {
-		return err
-	}
+	text += "\n"
 	for _, l := range a.GetLevels() {
 		met, asked := "can be met", ""
 		if !l.GetMet() {
@@ -89,15 +76,13 @@ func printExplanation(w io.Writer, a *pb.ExplainResponse) error {
 		if l.GetConsistency() == a.GetConsistency() {
 			asked = " (the level of this request)"
 		}
-		if _, err := fmt.Fprintf(w, "%-8s needs %d of %d: %s%s\n",
-			l.GetConsistency(), l.GetNeed(), a.GetReplicationFactor(), met, asked); err != nil {
-			return err
-		}
+		text += fmt.Sprintf("%-8s needs %d of %d: %s%s\n",
+			l.GetConsistency(), l.GetNeed(), a.GetReplicationFactor(), met, asked)
 	}
 	if lock := a.GetLock(); lock != nil {
 		notes = append(notes, describeLock(lock))
 	}
-	return errors.Join(paragraphs(w, notes...), paragraphs(w, readPlan(a), writePlan(a)))
+	return text + paragraphs(notes...) + paragraphs(readPlan(a), writePlan(a))
 }
 
 func describeLock(l *pb.ExplainedLock) string {
@@ -132,10 +117,7 @@ func writePlan(a *pb.ExplainResponse) string {
 	if !askedLevel(a).GetMet() {
 		return "A write would fail at once, without effect."
 	}
-	heads := need(a)
-	if majority := int(a.GetReplicationFactor())/2 + 1; heads > majority {
-		heads = majority
-	}
+	heads := min(need(a), int(a.GetReplicationFactor())/2+1)
 	acknowledgements := "one acknowledgement"
 	if need(a) > 1 {
 		acknowledgements = fmt.Sprintf("%d acknowledgements", need(a))

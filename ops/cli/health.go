@@ -125,13 +125,11 @@ func (g *healthCommand) check(ctx context.Context, endpoint string) error {
 	if g.quiet {
 		return nil
 	}
-	return g.out.object(health, func(w io.Writer) error {
-		rows := [][]string{{health.Status}}
-		for _, c := range health.Checks {
-			rows = append(rows, []string{
-				strings.TrimSuffix(fmt.Sprintf("%s %s %.1fms: %s", c.Name, c.State, c.LatencyMillis, c.Error), ": "),
-			})
-		}
-		return table(w, rows)
-	})
+	rows := [][]string{{health.Status}}
+	for _, c := range health.Checks {
+		rows = append(rows, []string{
+			strings.TrimSuffix(fmt.Sprintf("%s %s %.1fms: %s", c.Name, c.State, c.LatencyMillis, c.Error), ": "),
+		})
+	}
+	return g.out.object(health, g.out.table(rows))
 }

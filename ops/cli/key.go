@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v3"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/bulk"
@@ -101,8 +102,7 @@ func (g *keyCommands) put(ctx context.Context, cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, printf("stored %s at %s: %s%s\n", human.Text(a.GetKey()), a.GetConsistency(),
-		human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
+	return g.printWrite("stored", a)
 }
 
 func (g *keyCommands) getCommand() *cli.Command {
@@ -120,13 +120,10 @@ func (g *keyCommands) get(ctx context.Context, cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, func(w io.Writer) error {
-		if a.GetType() != "" {
-			fmt.Fprintln(g.out.stderr, "type:", a.GetType())
-		}
-		_, err := w.Write(a.GetValue())
-		return err
-	})
+	if a.GetType() != "" && !g.out.json {
+		fmt.Fprintln(g.out.stderr, "type:", a.GetType())
+	}
+	return g.out.message(a, string(a.GetValue()))
 }
 
 func (g *keyCommands) deleteCommand() *cli.Command {
@@ -157,8 +154,7 @@ func (g *keyCommands) delete(ctx context.Context, cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, printf("deleted %s at %s: %s%s\n", human.Text(a.GetKey()), a.GetConsistency(),
-		human.Count(int64(a.GetReplicaCount()), "replica"), duplicate(a.GetIsDuplicate())))
+	return g.printWrite("deleted", a)
 }
 
 func (g *keyCommands) deleteMany(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
@@ -183,7 +179,7 @@ func (g *keyCommands) deleteMany(ctx context.Context, cmd *cli.Command, conn *re
 	if err != nil {
 		return err
 	}
-	return g.out.object(map[string]int64{"deleted": n}, printf("deleted %s\n", human.Count(n, "key")))
+	return g.out.object(map[string]int64{"deleted": n}, fmt.Sprintf("deleted %s\n", human.Count(n, "key")))
 }
 
 func (g *keyCommands) incrementCommand() *cli.Command {
@@ -219,16 +215,26 @@ func (g *keyCommands) incrementCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			return g.out.message(a, printf("%d\n", a.GetValue()))
+			return g.out.messagef(a, "%d\n", a.GetValue())
 		},
 	}
 }
 
-func duplicate(is bool) string {
-	if is {
-		return ", by an earlier attempt"
+// writeResponse is the response to a write or to a deletion.
+type writeResponse interface {
+	proto.Message
+	GetKey() string
+	GetConsistency() string
+	GetReplicaCount() int32
+	GetIsDuplicate() bool
+}
+
+func (g *keyCommands) printWrite(verb string, a writeResponse) error {
+	how := human.Count(int64(a.GetReplicaCount()), "replica")
+	if a.GetIsDuplicate() {
+		how += ", by an earlier attempt"
 	}
-	return ""
+	return g.out.messagef(a, "%s %s at %s: %s\n", verb, human.Text(a.GetKey()), a.GetConsistency(), how)
 }
 
 func (g *keyCommands) keysCommand() *cli.Command {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -77,7 +76,7 @@ another holder has the lease, the exit code is 4.`,
 			if err != nil {
 				return err
 			}
-			return g.out.message(a, printf("%d\n", a.GetFencingToken()))
+			return g.out.messagef(a, "%d\n", a.GetFencingToken())
 		},
 	}
 }
@@ -99,7 +98,7 @@ func (g *leaseCommands) releaseCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			return g.out.message(a, printf("released %s\n", args(cmd)[0]))
+			return g.out.messagef(a, "released %s\n", args(cmd)[0])
 		},
 	}
 }
@@ -127,13 +126,13 @@ func (g *leaseCommands) get(ctx context.Context, cmd *cli.Command) error {
 			return err
 		}
 		if h.Token == 0 {
-			return g.out.message(&pb.GetLeaseResponse{}, printf("free\n"))
+			return g.out.message(&pb.GetLeaseResponse{}, "free\n")
 		}
 		held := &pb.HeldLease{
 			Name: name, Holder: h.Holder, Value: h.Value, FencingToken: h.Token, LeftMs: h.Left.Milliseconds(),
 		}
-		return g.out.message(&pb.GetLeaseResponse{Lease: held},
-			printf("held %d %s %s\n", h.Token, human.Word(h.Holder), human.Text(cmp.Or(h.Value, "-"))))
+		return g.out.messagef(&pb.GetLeaseResponse{Lease: held},
+			"held %d %s %s\n", h.Token, human.Word(h.Holder), human.Text(cmp.Or(h.Value, "-")))
 	}
 	if !g.follow {
 		return show(c.LeaseHolder(ctx, "", name))
@@ -171,7 +170,7 @@ func (g *leaseCommands) list(ctx context.Context, _ *cli.Command, conn *remote.C
 			left.String(), human.Text(cmp.Or(l.GetValue(), "-")),
 		})
 	}
-	return g.out.message(&pb.ListLeasesResponse{Leases: leases}, func(w io.Writer) error { return table(w, rows) })
+	return g.out.message(&pb.ListLeasesResponse{Leases: leases}, g.out.table(rows))
 }
 
 func (g *leaseCommands) runCommand() *cli.Command {

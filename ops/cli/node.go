@@ -3,9 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"net"
 	"slices"
 	"strconv"
@@ -79,8 +77,8 @@ func (g *nodeCommands) addCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			return g.out.message(a, printf("%s%s\n",
-				cmp.Or(a.GetMessage(), "adding node "+a.GetNodeId()), migrationNote(a.GetMigrationId())))
+			return g.out.messagef(a, "%s%s\n",
+				cmp.Or(a.GetMessage(), "adding node "+a.GetNodeId()), migrationNote(a.GetMigrationId()))
 		},
 	}
 }
@@ -129,8 +127,8 @@ func (g *nodeCommands) removeCommand() *cli.Command {
 			if !g.remove.Force {
 				next = "\nWhen coordinator migration list shows it as completed, stop the node. With -join it would join again at its next start.\n"
 			}
-			return g.out.message(a, printf("%s%s%s",
-				cmp.Or(a.GetMessage(), "removing node "+a.GetNodeId()), migrationNote(a.GetMigrationId()), next))
+			return g.out.messagef(a, "%s%s%s",
+				cmp.Or(a.GetMessage(), "removing node "+a.GetNodeId()), migrationNote(a.GetMigrationId()), next)
 		},
 	}
 }
@@ -141,32 +139,23 @@ func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeReque
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, func(w io.Writer) error {
-		if _, err := fmt.Fprintf(w, "%d ranges would move; %d keys (%s) would be copied\n\n",
-			a.GetRanges(), a.GetKeys(), human.Size(a.GetBytes())); err != nil {
-			return err
-		}
-		moves := [][]string{{"FROM", "TO", "RANGES", "KEYS", "BYTES"}}
-		for _, m := range a.GetMoves() {
-			moves = append(moves, []string{m.GetFromNodeId(), m.GetToNodeId(), strconv.FormatInt(m.GetRanges(), 10),
-				strconv.FormatInt(m.GetKeys(), 10), human.Size(m.GetBytes())})
-		}
-		if len(moves) > 1 {
-			if err := table(w, moves); err != nil {
-				return err
-			}
-			if _, err := fmt.Fprintln(w); err != nil {
-				return err
-			}
-		}
-		nodes := [][]string{{"NODE", "KEYS BEFORE", "AFTER", "SHARE BEFORE", "AFTER"}}
-		for _, n := range a.GetNodes() {
-			nodes = append(nodes, []string{n.GetNodeId(), strconv.FormatInt(n.GetKeysBefore(), 10),
-				strconv.FormatInt(n.GetKeysAfter(), 10),
-				percent(float32(100 * n.GetShareBefore())), percent(float32(100 * n.GetShareAfter()))})
-		}
-		return table(w, nodes)
-	})
+	text := fmt.Sprintf("%d ranges would move; %d keys (%s) would be copied\n\n",
+		a.GetRanges(), a.GetKeys(), human.Size(a.GetBytes()))
+	moves := [][]string{{"FROM", "TO", "RANGES", "KEYS", "BYTES"}}
+	for _, m := range a.GetMoves() {
+		moves = append(moves, []string{m.GetFromNodeId(), m.GetToNodeId(), strconv.FormatInt(m.GetRanges(), 10),
+			strconv.FormatInt(m.GetKeys(), 10), human.Size(m.GetBytes())})
+	}
+	if len(moves) > 1 {
+		text += g.out.table(moves) + "\n"
+	}
+	nodes := [][]string{{"NODE", "KEYS BEFORE", "AFTER", "SHARE BEFORE", "AFTER"}}
+	for _, n := range a.GetNodes() {
+		nodes = append(nodes, []string{n.GetNodeId(), strconv.FormatInt(n.GetKeysBefore(), 10),
+			strconv.FormatInt(n.GetKeysAfter(), 10),
+			percent(float32(100 * n.GetShareBefore())), percent(float32(100 * n.GetShareAfter()))})
+	}
+	return g.out.message(a, text+g.out.table(nodes))
 }
 
 func (g *nodeCommands) acceptOlderCommand() *cli.Command {
@@ -189,9 +178,9 @@ from snapshots, this command gives the nodes their vote back.`,
 				return err
 			}
 			if len(a.GetAcceptedNodeIds()) == 0 {
-				return g.out.message(a, printf("none of these disks is an older copy; nothing was changed\n"))
+				return g.out.message(a, "none of these disks is an older copy; nothing was changed\n")
 			}
-			return g.out.message(a, printf("%s can vote again\n", strings.Join(a.GetAcceptedNodeIds(), ", ")))
+			return g.out.messagef(a, "%s can vote again\n", strings.Join(a.GetAcceptedNodeIds(), ", "))
 		},
 	}
 }
@@ -201,21 +190,19 @@ func (g *nodeCommands) list(ctx context.Context, _ *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, func(w io.Writer) error {
-		rows, zones := [][]string{nodeHeader}, false
-		for _, n := range a.GetNodes() {
-			rows = append(rows, nodeRow(n))
-			zones = zones || n.GetZone() != "" || n.GetPlacedZone() != ""
-		}
-		if !zones {
-			return table(w, rows)
-		}
-		rows[0] = append(slices.Clip(rows[0]), "ZONE")
-		for i, n := range a.GetNodes() {
-			rows[i+1] = append(rows[i+1], cmp.Or(n.GetZone(), "-"))
-		}
-		return errors.Join(table(w, rows), paragraphs(w, zoneNotes(a.GetNodes())...))
-	})
+	rows, zones := [][]string{nodeHeader}, false
+	for _, n := range a.GetNodes() {
+		rows = append(rows, nodeRow(n))
+		zones = zones || n.GetZone() != "" || n.GetPlacedZone() != ""
+	}
+	if !zones {
+		return g.out.message(a, g.out.table(rows))
+	}
+	rows[0] = append(slices.Clip(rows[0]), "ZONE")
+	for i, n := range a.GetNodes() {
+		rows[i+1] = append(rows[i+1], cmp.Or(n.GetZone(), "-"))
+	}
+	return g.out.message(a, g.out.table(rows)+paragraphs(zoneNotes(a.GetNodes())...))
 }
 
 var nodeHeader = []string{"NODE", "ADDRESS", "STATUS", "VNODES", "KEYS", "DISK"}
@@ -257,10 +244,11 @@ Existing data stays where it is until the zones are applied.`,
 				return err
 			}
 			if a.GetMigrationId() == "" {
-				return g.out.message(a, printf("nothing to do: placement already uses the zones that the storage nodes report; see coordinator node list\n"))
+				return g.out.message(a,
+					"nothing to do: placement already uses the zones that the storage nodes report; see coordinator node list\n")
 			}
-			return g.out.message(a, printf("spreading replicas over the recorded zones%s\n",
-				migrationNote(a.GetMigrationId())))
+			return g.out.messagef(a, "spreading replicas over the recorded zones%s\n",
+				migrationNote(a.GetMigrationId()))
 		},
 	}
 }
@@ -310,15 +298,15 @@ this coordinator becomes the cluster's, and any other store is fenced.`,
 			if err != nil {
 				return err
 			}
-			return g.out.message(r, func(w io.Writer) error { return showRecovery(w, r, req.Plan) })
+			return g.showRecovery(r)
 		},
 	}
 }
 
-func showRecovery(w io.Writer, r *pb.RecoverMetadataResponse, plan bool) error {
+func (g *nodeCommands) showRecovery(r *pb.RecoverMetadataResponse) error {
 	rows := [][]string{{"NODE", "ADDRESS", "STATUS", "UP"}}
 	verb := "Restored"
-	if plan {
+	if g.plan {
 		verb = "Would restore"
 	}
 	notes := []string{fmt.Sprintf(
@@ -333,5 +321,5 @@ func showRecovery(w io.Writer, r *pb.RecoverMetadataResponse, plan bool) error {
 			notes = append(notes, fmt.Sprintf("Node %s is down: %s", n.GetNode().GetNodeId(), n.GetUnavailableReason()))
 		}
 	}
-	return errors.Join(table(w, rows), paragraphs(w, notes...))
+	return g.out.message(r, g.out.table(rows)+paragraphs(notes...))
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -19,11 +20,11 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-// message prints m as JSON if the flag -json is set, and otherwise through the callback text. The JSON object
+// message prints m as JSON if the flag -json is set, and otherwise the text. The JSON object
 // also gets the fields of any further messages.
-func (t *terminal) message(m proto.Message, text func(io.Writer) error, more ...proto.Message) error {
+func (t *terminal) message(m proto.Message, text string, more ...proto.Message) error {
 	if !t.json {
-		return text(t.screen())
+		return t.print(text)
 	}
 	var raw []byte
 	for _, part := range append([]proto.Message{m}, more...) {
@@ -45,18 +46,20 @@ func (t *terminal) message(m proto.Message, text func(io.Writer) error, more ...
 	return err
 }
 
-// screen returns standard output, marked as able to show colours if it is a terminal and NO_COLOR and TERM allow.
-func (t *terminal) screen() io.Writer {
-	if t.isTerminal(t.stdout) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" {
-		return colours{t.stdout}
-	}
-	return t.stdout
+func (t *terminal) print(text string) error {
+	_, err := io.WriteString(t.stdout, text)
+	return err
 }
 
-// object prints v, which is not a protobuf message, as JSON if -json is set, and otherwise through the callback text.
-func (t *terminal) object(v any, text func(io.Writer) error) error {
+// messagef is like message, and formats the text.
+func (t *terminal) messagef(m proto.Message, format string, args ...any) error {
+	return t.message(m, fmt.Sprintf(format, args...))
+}
+
+// object prints v, which is not a protobuf message, as JSON if -json is set, and otherwise the text.
+func (t *terminal) object(v any, text string) error {
 	if !t.json {
-		return text(t.screen())
+		return t.print(text)
 	}
 	out := json.NewEncoder(t.stdout)
 	out.SetIndent("", "  ")
@@ -66,24 +69,13 @@ func (t *terminal) object(v any, text func(io.Writer) error) error {
 	return nil
 }
 
-// printf returns a function that prints formatted text, as terminal.message and terminal.object need.
-func printf(format string, args ...any) func(io.Writer) error {
-	return func(w io.Writer) error {
-		_, err := fmt.Fprintf(w, format, args...)
-		return err
-	}
-}
-
 // problem prints p on standard error, as JSON with -json.
 func (t *terminal) problem(p remote.Problem) {
 	if !t.json {
 		fmt.Fprintf(t.stderr, "error: %s\n", p)
 		return
 	}
-	out, err := json.Marshal(p)
-	if err == nil {
-		_, _ = io.WriteString(t.stderr, string(out)+"\n") // A failure of standard error cannot be reported.
-	}
+	_ = json.NewEncoder(t.stderr).Encode(p) // A failure of standard error cannot be reported.
 }
 
 // appendObject appends a message as JSON: with the field names of the proto file, bytes in
@@ -148,9 +140,6 @@ func appendValue(b []byte, f protoreflect.FieldDescriptor, v protoreflect.Value)
 	return append(b, bytes.TrimSuffix(out.Bytes(), []byte("\n"))...), nil
 }
 
-// colours is a terminal on which tables may use colours.
-type colours struct{ io.Writer }
-
 // stateColours are the colours of words in columns that show a state.
 var stateColours = map[string]string{
 	"active": green, "yes": green, "completed": green, "preferred": green,
@@ -160,8 +149,8 @@ var stateColours = map[string]string{
 
 const green, yellow, red, plain = "\x1b[32m", "\x1b[33m", "\x1b[31m", "\x1b[0m"
 
-// table prints rows in columns. The first row is the header.
-func table(w io.Writer, rows [][]string) error {
+// table formats rows in columns for standard output. The first row is the header.
+func (t *terminal) table(rows [][]string) string {
 	widths := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i := range row {
@@ -169,7 +158,7 @@ func table(w io.Writer, rows [][]string) error {
 			widths[i] = max(widths[i], utf8.RuneCountInString(row[i]))
 		}
 	}
-	_, coloured := w.(colours)
+	coloured := t.isTerminal(t.stdout) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
 	var b strings.Builder
 	for _, row := range rows {
 		for i, cell := range row {
@@ -183,23 +172,18 @@ func table(w io.Writer, rows [][]string) error {
 			b.WriteString(cell + gap)
 		}
 	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	return b.String()
 }
 
 func isState(header string) bool { return header == "STATUS" || header == "UP" || header == "STANDING" }
 
-// properties prints a table of two columns. The arguments alternate between a name and a value.
-func properties(w io.Writer, pairs ...string) error {
-	var rows [][]string
-	for i := 0; i < len(pairs); i += 2 {
-		rows = append(rows, pairs[i:i+2])
-	}
-	return table(w, rows)
+// properties formats a table of two columns. The arguments alternate between a name and a value.
+func (t *terminal) properties(pairs ...string) string {
+	return t.table(slices.Collect(slices.Chunk(pairs, 2)))
 }
 
-// paragraphs prints an empty line, and then each text wrapped to the screen's width. Without texts, nothing is printed.
-func paragraphs(w io.Writer, texts ...string) error {
+// paragraphs returns an empty line, and then each text wrapped to the screen's width. Without texts, it returns "".
+func paragraphs(texts ...string) string {
 	var b strings.Builder
 	for i, text := range texts {
 		if i == 0 {
@@ -207,8 +191,7 @@ func paragraphs(w io.Writer, texts ...string) error {
 		}
 		b.WriteString(wordwrap.WrapString(human.OneLine(text), human.ScreenWidth) + "\n")
 	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	return b.String()
 }
 
 // age formats the time that has passed since a Unix time in seconds, such as 5m or 3d.

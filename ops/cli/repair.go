@@ -67,7 +67,7 @@ func (g *clusterCommands) repair(ctx context.Context, _ *cli.Command) (err error
 		line.Store(progress)
 		if progress.GetDone() {
 			hide()
-			if err := g.out.message(progress, printf("%s\n", &line)); err != nil {
+			if err := g.out.messagef(progress, "%s\n", &line); err != nil {
 				return err
 			}
 			if progress.GetSkipped() > 0 {
@@ -80,14 +80,10 @@ func (g *clusterCommands) repair(ctx context.Context, _ *cli.Command) (err error
 
 // tokenRange parses FIRST-LAST, two positions on the ring in hexadecimal.
 func tokenRange(s string) (first, last uint64, err error) {
-	from, to, ok := strings.Cut(s, "-")
-	if ok {
-		first, err = strconv.ParseUint(from, 16, 64)
-	}
-	if ok && err == nil {
-		last, err = strconv.ParseUint(to, 16, 64)
-	}
-	if !ok || err != nil || first > last || last == 0 {
+	from, to, _ := strings.Cut(s, "-")
+	first, firstErr := strconv.ParseUint(from, 16, 64)
+	last, lastErr := strconv.ParseUint(to, 16, 64)
+	if firstErr != nil || lastErr != nil || first > last || last == 0 {
 		return 0, 0, wrongUsage("-range must be FIRST-LAST, two tokens of up to 16 hexadecimal digits, not %q", s)
 	}
 	return first, last, nil

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"io"
 
 	"github.com/urfave/cli/v3"
 
@@ -46,8 +45,8 @@ func (g *revokeCommand) run(ctx context.Context, _ *cli.Command) error {
 		return err
 	}
 	g.out.warn(a.GetWarnings())
-	return g.out.message(a, printf("revoked the tokens of %s that were issued before %s\n",
-		name, human.Time(a.GetIssuedBefore())))
+	return g.out.messagef(a, "revoked the tokens of %s that were issued before %s\n",
+		name, human.Time(a.GetIssuedBefore()))
 }
 
 func (g *revokeCommand) list(ctx context.Context) error {
@@ -63,5 +62,5 @@ func (g *revokeCommand) list(ctx context.Context) error {
 		}
 		rows = append(rows, []string{kind, r.GetSubject() + r.GetTenantId(), human.Time(r.GetIssuedBefore())})
 	}
-	return g.out.message(a, func(w io.Writer) error { return table(w, rows) })
+	return g.out.message(a, g.out.table(rows))
 }

@@ -50,7 +50,7 @@ It can be interrupted and repeated. A removal that has begun continues anyway.`,
 			}
 			return g.out.object(struct {
 				Removed []string `json:"removed_node_ids"`
-			}{removed}, printf("%s\n", text))
+			}{removed}, fmt.Sprintf("%s\n", text))
 		},
 	}
 }

@@ -314,5 +314,5 @@ func (g *processCommands) printVersion(_ context.Context, _ *cli.Command) error 
 		Commit  string `json:"commit"`
 		Go      string `json:"go"`
 	}{g.env.Version, g.env.Commit, runtime.Version()}
-	return g.out.object(v, printf("coordinator %s (commit %s, %s)\n", v.Version, v.Commit, v.Go))
+	return g.out.object(v, fmt.Sprintf("coordinator %s (commit %s, %s)\n", v.Version, v.Commit, v.Go))
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strconv"
 
 	"github.com/urfave/cli/v3"
@@ -65,8 +64,8 @@ func (g *tenantCommands) createCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			return g.out.message(a, printf("created tenant %s, replication factor %d\n",
-				a.GetTenantId(), a.GetReplicationFactor()))
+			return g.out.messagef(a, "created tenant %s, replication factor %d\n",
+				a.GetTenantId(), a.GetReplicationFactor())
 		},
 	}
 }
@@ -76,7 +75,7 @@ func (g *tenantCommands) get(ctx context.Context, cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, func(w io.Writer) error { return table(w, tenantRows([]*pb.GetTenantResponse{a})) })
+	return g.out.message(a, g.out.table(tenantRows([]*pb.GetTenantResponse{a})))
 }
 
 func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
@@ -109,7 +108,7 @@ func (g *tenantCommands) list(ctx context.Context, _ *cli.Command, conn *remote.
 		}
 		rows[i+1] = append(rows[i+1], size)
 	}
-	return g.out.message(all, func(w io.Writer) error { return table(w, rows) })
+	return g.out.message(all, g.out.table(rows))
 }
 
 func (g *tenantCommands) setReplicationFactor(ctx context.Context, cmd *cli.Command) error {
@@ -122,8 +121,8 @@ func (g *tenantCommands) setReplicationFactor(ctx context.Context, cmd *cli.Comm
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, printf("tenant %s: replication factor %d, was %d%s\n",
-		a.GetTenantId(), a.GetNewReplicationFactor(), a.GetOldReplicationFactor(), migrationNote(a.GetMigrationId())))
+	return g.out.messagef(a, "tenant %s: replication factor %d, was %d%s\n",
+		a.GetTenantId(), a.GetNewReplicationFactor(), a.GetOldReplicationFactor(), migrationNote(a.GetMigrationId()))
 }
 
 func (g *tenantCommands) delete(ctx context.Context, cmd *cli.Command) error {
@@ -136,7 +135,7 @@ func (g *tenantCommands) delete(ctx context.Context, cmd *cli.Command) error {
 		return err
 	}
 	g.out.warn(a.GetWarnings())
-	return g.out.message(a, printf("deleted tenant %s\n", args(cmd)[0]))
+	return g.out.messagef(a, "deleted tenant %s\n", args(cmd)[0])
 }
 
 func migrationNote(id string) string {
@@ -152,16 +151,14 @@ func (g *tenantCommands) getLimits(ctx context.Context, cmd *cli.Command) error 
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, func(w io.Writer) error {
-		if err := table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())); err != nil || a.StoredBytes == nil {
-			return err
-		}
-		_, err := fmt.Fprintf(w,
+	text := g.out.table(limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce()))
+	if a.StoredBytes != nil {
+		text += fmt.Sprintf(
 			"\n%s stores %d bytes (%s), and also keeps %d bytes of leases and receipts, %d of tombstones, and %d of transient data\n",
 			a.GetTenantId(), a.GetStoredBytes(), human.Size(a.GetStoredBytes()), a.GetLeaseAndReceiptBytes(),
 			a.GetTombstoneBytes(), a.GetTransientBytes())
-		return err
-	})
+	}
+	return g.out.message(a, text)
 }
 
 func (g *tenantCommands) setLimitsCommand() *cli.Command {
@@ -214,9 +211,7 @@ coordinators apply a change within a second.`,
 			if err != nil {
 				return err
 			}
-			return g.out.message(a, func(w io.Writer) error {
-				return table(w, limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce()))
-			})
+			return g.out.message(a, g.out.table(limitRows(a.GetTenantId(), a.GetSet(), a.GetInForce())))
 		},
 	}
 }

@@ -36,10 +36,7 @@ func callTraced[Q, A any](
 	}
 	var trailer metadata.MD
 	ctx = metadata.AppendToOutgoingContext(ctx, "pairdb-trace", "1")
-	response, err := call(ctx, c,
-		func(client pb.CoordinatorServiceClient, ctx context.Context, q *Q, _ ...grpc.CallOption) (*A, error) {
-			return method(client, ctx, q, grpc.Trailer(&trailer))
-		}, request)
+	response, err := call(ctx, c, method, request, grpc.Trailer(&trailer))
 	return response, errors.Join(err, drawTrailer(c.out.stderr, trailer))
 }
 

@@ -71,15 +71,14 @@ func (g *keyCommands) transact(ctx context.Context, cmd *cli.Command) error {
 	if a.GetIsDuplicate() {
 		g.out.notice("this is the result of an earlier attempt")
 	}
-	table := func(w io.Writer) error { return printSteps(w, steps, a.GetResults()) }
-	if err := g.out.message(a, table); err != nil || a.GetMatched() {
+	if err := g.out.message(a, formatSteps(steps, a.GetResults())); err != nil || a.GetMatched() {
 		return err
 	}
 	return &exit{code: ExitCondition}
 }
 
-// printSteps prints one line for each step of a transaction, and for each key of a range that was read.
-func printSteps(w io.Writer, steps []*pb.Step, results []*pb.StepResult) error {
+// formatSteps returns one line for each step of a transaction, and for each key of a range that was read.
+func formatSteps(steps []*pb.Step, results []*pb.StepResult) string {
 	var b strings.Builder
 	for i, r := range results[:min(len(results), len(steps))] {
 		verb, subject, value := "read", human.Word(steps[i].GetKey()), showValue(r.Value, r.Type, r.ValueOmitted)
@@ -109,8 +108,7 @@ func printSteps(w io.Writer, steps []*pb.Step, results []*pb.StepResult) error {
 			fmt.Fprintf(&b, "  %s%s\n", human.Word(e.Key), value)
 		}
 	}
-	_, err := io.WriteString(w, b.String())
-	return err
+	return b.String()
 }
 
 func showValue(value []byte, collection string, omitted bool) string {

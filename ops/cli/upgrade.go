@@ -3,9 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/urfave/cli/v3"
@@ -34,28 +32,26 @@ func (g *clusterCommands) showUpgrade(ctx context.Context, _ *cli.Command) error
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, func(w io.Writer) error {
-		rows := [][]string{{"PROCESS", "KIND", "VERSION", "CLUSTER VERSIONS"}}
-		var obstacles []string
-		for _, p := range a.GetProcesses() {
-			rows = append(rows, []string{p.GetNodeId(), p.GetKind(), cmp.Or(p.GetVersion(), "-"), supportedVersions(p)})
-			if p.GetObstacle() != "" {
-				obstacles = append(obstacles, p.GetNodeId()+" "+p.GetObstacle()+".")
-			}
+	rows := [][]string{{"PROCESS", "KIND", "VERSION", "CLUSTER VERSIONS"}}
+	var obstacles []string
+	for _, p := range a.GetProcesses() {
+		rows = append(rows, []string{p.GetNodeId(), p.GetKind(), cmp.Or(p.GetVersion(), "-"), supportedVersions(p)})
+		if p.GetObstacle() != "" {
+			obstacles = append(obstacles, p.GetNodeId()+" "+p.GetObstacle()+".")
 		}
-		verdict := fmt.Sprintf("The cluster has version %d. ", a.GetClusterVersion())
-		switch target := a.GetTargetClusterVersion(); {
-		case target == a.GetClusterVersion():
-			verdict += "There is no upgrade to finish."
-		case len(obstacles) > 0:
-			verdict += fmt.Sprintf("The upgrade to version %d cannot be finished yet:", target)
-		default:
-			verdict += fmt.Sprintf(
-				"Every process supports version %d, and can still go back until you run: coordinator upgrade finish",
-				target)
-		}
-		return errors.Join(table(w, rows), paragraphs(w, append([]string{verdict}, obstacles...)...))
-	})
+	}
+	verdict := fmt.Sprintf("The cluster has version %d. ", a.GetClusterVersion())
+	switch target := a.GetTargetClusterVersion(); {
+	case target == a.GetClusterVersion():
+		verdict += "There is no upgrade to finish."
+	case len(obstacles) > 0:
+		verdict += fmt.Sprintf("The upgrade to version %d cannot be finished yet:", target)
+	default:
+		verdict += fmt.Sprintf(
+			"Every process supports version %d, and can still go back until you run: coordinator upgrade finish",
+			target)
+	}
+	return g.out.message(a, g.out.table(rows)+paragraphs(append([]string{verdict}, obstacles...)...))
 }
 
 func supportedVersions(p *pb.ProcessBuild) string {
@@ -75,10 +71,10 @@ func (g *clusterCommands) finishUpgrade(ctx context.Context, _ *cli.Command) err
 		return err
 	}
 	if !a.GetRaised() {
-		return g.out.message(a, printf(
-			"nothing to do: the cluster has version %d, and no process supports a newer one\n", a.GetClusterVersion()))
+		return g.out.messagef(a,
+			"nothing to do: the cluster has version %d, and no process supports a newer one\n", a.GetClusterVersion())
 	}
-	return g.out.message(a, printf("finished the upgrade: the cluster has version %d\n", a.GetClusterVersion()))
+	return g.out.messagef(a, "finished the upgrade: the cluster has version %d\n", a.GetClusterVersion())
 }
 
 // upgradeNotes describes an upgrade that is in progress.
@@ -120,9 +116,9 @@ func (g *clusterCommands) switchIdempotency(ctx context.Context, cmd *cli.Comman
 		return err
 	}
 	if !a.GetChanged() {
-		return g.out.message(a, printf("Nothing to do. %s\n", describeStores(a.GetStores())))
+		return g.out.messagef(a, "Nothing to do. %s\n", describeStores(a.GetStores()))
 	}
-	return g.out.message(a, printf("Switched. %s\n", describeStores(a.GetStores())))
+	return g.out.messagef(a, "Switched. %s\n", describeStores(a.GetStores()))
 }
 
 func describeStores(s *pb.IdempotencyStores) string {

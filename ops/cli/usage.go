@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/urfave/cli/v3"
@@ -62,7 +61,7 @@ func (g *usageCommands) top(ctx context.Context, _ *cli.Command) error {
 	}
 	g.out.notice("estimated requests in the last %d s", all.Seconds)
 	// If only some coordinators have responded, the command shows their keys, and fails.
-	return errors.Join(failures, g.out.message(all, func(w io.Writer) error { return table(w, rows) }))
+	return errors.Join(failures, g.out.message(all, g.out.table(rows)))
 }
 
 func (g *usageCommands) duCommand() *cli.Command {
@@ -86,5 +85,5 @@ func (g *usageCommands) du(ctx context.Context, _ *cli.Command, conn *remote.Con
 	for _, f := range append(total.Folders, bulk.Folder{Prefix: "total", Keys: total.Keys, Bytes: total.Bytes}) {
 		rows = append(rows, []string{human.Word(f.Prefix), fmt.Sprint(f.Keys), human.Size(f.Bytes)})
 	}
-	return g.out.object(total, func(w io.Writer) error { return table(w, rows) })
+	return g.out.object(total, g.out.table(rows))
 }
