@@ -167,9 +167,7 @@ func saveMemory() (undo func()) {
 }
 
 func salvageFlag(accept *bool) cli.Flag {
-	return &cli.BoolFlag{
-		Name: "accept-data-loss", Destination: accept, Usage: "read without a quorum, from whichever replicas respond",
-	}
+	return boolFlag(accept, "accept-data-loss", "read without a quorum, from whichever replicas respond")
 }
 
 func (g *backupCommands) backUp(ctx context.Context, _ *cli.Command, conn *remote.Conn) (err error) {
@@ -250,49 +248,29 @@ With -deleted, keys that exist now are left alone, whatever their value is.
 A tenant that fails does not stop the others; the exit code is then 1. If a
 restore was interrupted, run the command again to continue it.`,
 		Flags: g.conn.flags("", onlyTenant(&g.restoring.Tenant),
-			&cli.StringFlag{
-				Name: "at", Destination: &g.at,
-				Usage: "restore the last backup whose moment is not later than this `TIME`, such as 2026-03-01T04:00:00Z",
-			},
-			&cli.StringFlag{
-				Name: "into", Destination: &g.restoring.Into,
-				Usage: "with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, into any that exists",
-			},
+			stringFlag(&g.at, "at",
+				"restore the last backup whose moment is not later than this `TIME`, such as 2026-03-01T04:00:00Z"),
+			stringFlag(&g.restoring.Into, "into",
+				"with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, into any that exists"),
 			&cli.GenericFlag{
 				Name: "identity", Value: (*texts)(&g.restoring.IdentityFiles),
 				Usage: "`FILE` with a secret key of age or SSH, for encrypted backups; can be repeated",
 			},
-			&cli.StringFlag{
-				Name: "cluster", Destination: &g.restoring.Cluster,
-				Usage: "choose among the backups of the cluster with this `ID`",
-			},
+			stringFlag(&g.restoring.Cluster, "cluster", "choose among the backups of the cluster with this `ID`"),
 			&cli.GenericFlag{
 				Name: "prefix", Value: (*texts)(&g.restoring.Prefixes),
 				Usage: "restore only keys that begin with `TEXT`; can be repeated",
 			},
-			&cli.BoolFlag{
-				Name: "as-new", Destination: &g.restoring.AsNew,
-				Usage: "write old values as new versions, which replace newer ones; needs -tenant or -all-tenants",
-			},
-			&cli.BoolFlag{
-				Name: "all-tenants", Destination: &g.allTenants, Usage: "let -as-new overwrite keys of all tenants",
-			},
-			&cli.BoolFlag{
-				Name: "plan", Destination: &g.restoring.Plan,
-				Usage: "with -as-new: show what would change, and change nothing",
-			},
-			&cli.BoolFlag{
-				Name: "deleted", Destination: &g.restoring.Deleted,
-				Usage: "with -as-new: restore only keys that do not exist now",
-			},
+			boolFlag(&g.restoring.AsNew, "as-new",
+				"write old values as new versions, which replace newer ones; needs -tenant or -all-tenants"),
+			boolFlag(&g.allTenants, "all-tenants", "let -as-new overwrite keys of all tenants"),
+			boolFlag(&g.restoring.Plan, "plan", "with -as-new: show what would change, and change nothing"),
+			boolFlag(&g.restoring.Deleted, "deleted", "with -as-new: restore only keys that do not exist now"),
 			&cli.BoolFlag{
 				Name: "create", Destination: &g.restoring.Create, Value: true,
 				Usage: "create tenants that do not exist, which is the default; -create=false: fail instead",
 			},
-			&cli.BoolFlag{
-				Name: "check", Destination: &g.check,
-				Usage: "check the files and describe their contents, without a coordinator",
-			}),
+			boolFlag(&g.check, "check", "check the files and describe their contents, without a coordinator")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			if err := g.checkTenantFlags(); err != nil {
 				return err

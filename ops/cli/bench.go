@@ -80,10 +80,8 @@ it prints a line that begins with # for each interval; -json includes them.`,
 				Name: "rate", Destination: &g.load.Rate,
 				Usage: "requests per second, sent at fixed times; 0: as many as possible",
 			},
-			&cli.BoolFlag{Name: "keep", Destination: &g.keep, Usage: "do not delete the keys at the end"},
-			&cli.BoolFlag{
-				Name: "pipeline", Destination: &g.load.Pipeline, Usage: "send requests in batches on streams",
-			}),
+			boolFlag(&g.keep, "keep", "do not delete the keys at the end"),
+			boolFlag(&g.load.Pipeline, "pipeline", "send requests in batches on streams")),
 		Action: g.run,
 	}
 }

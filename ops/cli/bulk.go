@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"strconv"
@@ -114,12 +115,7 @@ const readsInFlight, writesInFlight = 64, 1024
 
 func concurrencyFlag(n *int, usual int) cli.Flag {
 	return &cli.IntFlag{Name: "concurrency", Destination: n, Value: usual,
-		Usage: "largest `NUMBER` of requests in flight", Validator: func(n int) error {
-			if n < 1 || n > 10_000 {
-				return errors.New("must be between 1 and 10000")
-			}
-			return nil
-		}}
+		Usage: "largest `NUMBER` of requests in flight", Validator: between(1, 10_000, "must be between 1 and 10000")}
 }
 
 func (g *bulkCommands) importCommand() *cli.Command {
@@ -132,9 +128,7 @@ func (g *bulkCommands) importCommand() *cli.Command {
 // importFlags is like connection.flags, and adds the flags that all imports have.
 func (g *bulkCommands) importFlags(uses string, own ...cli.Flag) []cli.Flag {
 	return g.conn.flags(uses, append(own,
-		&cli.BoolFlag{
-			Name: "overwrite", Destination: &g.importing.Overwrite, Usage: "replace the values of existing keys",
-		},
+		boolFlag(&g.importing.Overwrite, "overwrite", "replace the values of existing keys"),
 		concurrencyFlag(&g.importing.Concurrency, writesInFlight),
 		&cli.Int64Flag{
 			Name: "max-errors", Destination: &g.importing.MaxErrors, Value: 1000,
@@ -159,27 +153,14 @@ when they expire. Other types, and collections that are too large, are counted
 and named. Existing keys keep their values, unless -overwrite is given. If an
 import was interrupted, run the command again to continue it.`,
 		Flags: g.importFlags("tenant", &cli.IntFlag{Name: "db", HideDefault: true,
-			Usage: "read only the database with this `NUMBER`, into database 0", Validator: func(n int) error {
-				if n < 0 {
-					return errors.New("must not be negative")
-				}
-				return nil
-			}},
-			&cli.BoolFlag{
-				Name: "partial", Destination: &g.redis.Partial,
-				Usage: "read only this file or server, even if it has only a part of the data",
-			},
-			&cli.StringFlag{
-				Name: "source-ca", Destination: &g.redis.CA,
-				Usage: "PEM `FILE`: use TLS for Redis and trust these certificate authorities",
-			},
-			&cli.StringFlag{
-				Name: "source-cert", Destination: &g.redis.Cert,
-				Usage: "PEM `FILE`: client certificate for Redis; needs -source-key",
-			},
-			&cli.StringFlag{
-				Name: "source-key", Destination: &g.redis.Key, Usage: "PEM `FILE`: private key of -source-cert",
-			}),
+			Usage:     "read only the database with this `NUMBER`, into database 0",
+			Validator: between(0, math.MaxInt, "must not be negative")},
+			boolFlag(&g.redis.Partial, "partial",
+				"read only this file or server, even if it has only a part of the data"),
+			stringFlag(&g.redis.CA, "source-ca",
+				"PEM `FILE`: use TLS for Redis and trust these certificate authorities"),
+			stringFlag(&g.redis.Cert, "source-cert", "PEM `FILE`: client certificate for Redis; needs -source-key"),
+			stringFlag(&g.redis.Key, "source-key", "PEM `FILE`: private key of -source-cert")),
 		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 			g.importing.Tenant, g.importing.Consistency = g.conn.tenant, g.conn.consistency
 			if (g.redis.Cert == "") != (g.redis.Key == "") {
@@ -208,10 +189,8 @@ Postgres lists them ($PGPASSWORD is its password):
 
 Existing keys keep their values, unless -overwrite is given. If an import was
 interrupted, run the command again to continue it.`,
-		Flags: g.importFlags("", &cli.StringFlag{
-			Name: "tenants-from", Destination: &g.pairDB.Postgres,
-			Usage: "`URL` of the earlier PairDB's Postgres database",
-		}),
+		Flags: g.importFlags("",
+			stringFlag(&g.pairDB.Postgres, "tenants-from", "`URL` of the earlier PairDB's Postgres database")),
 		Action: g.conn.connected(func(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 			g.importing.Tenant, g.importing.Consistency = g.conn.tenant, g.conn.consistency
 			g.pairDB.Dirs = args(cmd)

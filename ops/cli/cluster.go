@@ -72,7 +72,7 @@ func (g *clusterCommands) formatStatus(
 	text := formatVerdict(a.GetVerdict()) + g.out.table(coordinators)
 	text += fmt.Sprintf("\nAs %s sees it, with ring epoch %d and %d operations in flight:\n\n",
 		a.GetNodeId(), a.GetEpoch(), a.GetInFlight())
-	rows := [][]string{append(slices.Clip(nodeHeader), "UP", "LATENCY")}
+	rows := [][]string{append(nodeHeader(), "UP", "LATENCY")}
 	if a.GetMetadataRestorations() > 0 {
 		notes = append(notes,
 			"The metadata store had lost changes. This coordinator has restored them from the storage nodes.")

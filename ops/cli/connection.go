@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -26,18 +25,6 @@ type connection struct {
 	trace                               bool
 }
 
-// variable is an environment variable that supplies the default of a flag. An empty variable sets nothing,
-// and rejectEmptyFlags reports the variable.
-type variable string
-
-func (v variable) Lookup() (string, bool) { s := os.Getenv(string(v)); return s, s != "" }
-func (v variable) String() string         { return "$" + string(v) }
-func (v variable) GoString() string       { return v.String() }
-func (v variable) IsFromEnv() bool        { return true }
-func (v variable) Key() string            { return string(v) }
-
-func fromEnv(name string) cli.ValueSourceChain { return cli.NewValueSourceChain(variable(name)) }
-
 // flags returns the flags of a command that calls a coordinator: the command's own flags, then the common flags.
 // Every such command accepts all common flags, so that a script can pass the same flags everywhere. The help
 // shows -tenant, -consistency and -idempotency-key only if the string in the argument uses names the flag.
@@ -49,14 +36,9 @@ func (c *connection) flags(uses string, own ...cli.Flag) []cli.Flag {
 			Name: "tenant", Destination: &c.tenant, Value: "default",
 			Sources: fromEnv("COORDINATOR_TENANT"), Usage: "tenant `ID`",
 		},
-		&cli.StringFlag{
-			Name: "consistency", Destination: &c.consistency,
-			Usage: "`LEVEL`: one, quorum or all; default: the coordinator's",
-		},
-		&cli.StringFlag{
-			Name: "idempotency-key", Destination: &c.idempotencyKey,
-			Usage: "`KEY` that makes retries of a write safe: it takes effect at most once",
-		},
+		stringFlag(&c.consistency, "consistency", "`LEVEL`: one, quorum or all; default: the coordinator's"),
+		stringFlag(&c.idempotencyKey, "idempotency-key",
+			"`KEY` that makes retries of a write safe: it takes effect at most once"),
 		&cli.StringFlag{
 			Name: "addr", Category: group, Destination: &c.endpoint.Addr, Value: config.DefaultListen,
 			Sources: fromEnv("COORDINATOR_ADDR"),

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -45,7 +46,7 @@ func (g *keyCommands) putCommand() *cli.Command {
 		Usage: "Write a value; with - as VALUE, read it from standard input",
 		Flags: g.conn.flags("tenant consistency idempotency-key",
 			ttlFlag(&g.ttl, "time until the value expires"),
-			&cli.BoolFlag{Name: "if-absent", Destination: &g.absent, Usage: "write only if the key does not exist"},
+			boolFlag(&g.absent, "if-absent", "write only if the key does not exist"),
 			versionFlag(&g.version), g.conn.traceFlag()),
 		Action: g.put,
 	}
@@ -63,9 +64,7 @@ func ttlFlag(ttl *time.Duration, usage string) cli.Flag {
 }
 
 func versionFlag(version *string) cli.Flag {
-	return &cli.StringFlag{
-		Name: "if-version", Destination: version, Usage: "only if the value has this `VERSION`, as get -json prints it",
-	}
+	return stringFlag(version, "if-version", "only if the value has this `VERSION`, as get -json prints it")
 }
 
 // ifVersion returns the condition that a key has the given version, or nil if version is empty.
@@ -133,9 +132,7 @@ func (g *keyCommands) deleteCommand() *cli.Command {
 a confirmation. If that was interrupted, run the command again to continue it.`,
 		Flags: g.conn.flags("tenant consistency idempotency-key", versionFlag(&g.version),
 			g.conn.traceFlag(), yesFlag(&g.yes),
-			&cli.StringFlag{
-				Name: "prefix", Destination: &g.prefix, Usage: "instead of KEY: all keys with this `PREFIX`",
-			}),
+			stringFlag(&g.prefix, "prefix", "instead of KEY: all keys with this `PREFIX`")),
 		Action: g.delete,
 	}
 }
@@ -247,28 +244,22 @@ before the value. What is not printable text is quoted, except that a pipe gets
 keys unchanged without these two flags. Programs should use -json: it prints one
 JSON string per line, or with either flag one object.`,
 		Flags: g.conn.flags("tenant", prefixFlag(&r.Prefix),
-			&cli.StringFlag{Name: "start", Destination: &r.Start, Usage: "only this `KEY` and higher keys"},
-			&cli.StringFlag{Name: "end", Destination: &r.End, Usage: "only keys below this `KEY`"},
-			&cli.StringFlag{Name: "after", Destination: &r.After, Usage: "only what would be listed after this `KEY`"},
-			&cli.StringFlag{Name: "delimiter", Destination: &r.Delimiter,
-				Usage: "list folders, which end with this `TEXT`, instead of their keys"},
-			&cli.BoolFlag{Name: "metadata", Destination: &r.Metadata, Usage: "print versions, sizes and expiries, too"},
-			&cli.BoolFlag{Name: "reverse", Destination: &r.Reverse, Usage: "list the same keys from the highest"},
-			&cli.BoolFlag{Name: "atomic", Destination: &r.Atomic, Usage: "list at one moment; fail beyond 10,000 keys"},
-			&cli.BoolFlag{Name: "values", Destination: &r.Values, Usage: "print values, too"},
+			stringFlag(&r.Start, "start", "only this `KEY` and higher keys"),
+			stringFlag(&r.End, "end", "only keys below this `KEY`"),
+			stringFlag(&r.After, "after", "only what would be listed after this `KEY`"),
+			stringFlag(&r.Delimiter, "delimiter", "list folders, which end with this `TEXT`, instead of their keys"),
+			boolFlag(&r.Metadata, "metadata", "print versions, sizes and expiries, too"),
+			boolFlag(&r.Reverse, "reverse", "list the same keys from the highest"),
+			boolFlag(&r.Atomic, "atomic", "list at one moment; fail beyond 10,000 keys"),
+			boolFlag(&r.Values, "values", "print values, too"),
 			&cli.IntFlag{Name: "limit", Destination: &r.Limit, HideDefault: true,
-				Usage: "at most this `NUMBER` of keys", Validator: func(n int) error {
-					if n < 1 {
-						return errors.New("must be at least 1")
-					}
-					return nil
-				}}),
+				Usage: "at most this `NUMBER` of keys", Validator: between(1, math.MaxInt, "must be at least 1")}),
 		Action: g.list,
 	}
 }
 
 func prefixFlag(prefix *string) cli.Flag {
-	return &cli.StringFlag{Name: "prefix", Destination: prefix, Usage: "only keys with this `PREFIX`"}
+	return stringFlag(prefix, "prefix", "only keys with this `PREFIX`")
 }
 
 func (g *keyCommands) list(ctx context.Context, _ *cli.Command) error {

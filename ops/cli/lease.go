@@ -47,20 +47,13 @@ func (g *leaseCommands) command() *cli.Command {
 func leaseTime(ttl *time.Duration) cli.Flag {
 	return &cli.DurationFlag{
 		Name: "ttl", Destination: ttl, Value: 15 * time.Second,
-		Usage: "how long others wait if the holder dies, 100ms to 24h",
-		Validator: func(ttl time.Duration) error {
-			if ttl < 100*time.Millisecond || ttl > 24*time.Hour {
-				return errors.New("must be between 100ms and 24h")
-			}
-			return nil
-		},
+		Usage:     "how long others wait if the holder dies, 100ms to 24h",
+		Validator: between(100*time.Millisecond, 24*time.Hour, "must be between 100ms and 24h"),
 	}
 }
 
 func (g *leaseCommands) valueFlag() cli.Flag {
-	return &cli.StringFlag{
-		Name: "value", Destination: &g.value, Usage: "`TEXT` that readers of the lease see, such as an address",
-	}
+	return stringFlag(&g.value, "value", "`TEXT` that readers of the lease see, such as an address")
 }
 
 func (g *leaseCommands) acquireCommand() *cli.Command {
@@ -107,9 +100,8 @@ func (g *leaseCommands) getCommand() *cli.Command {
 	return &cli.Command{
 		Name: "get", ArgsUsage: "NAME", Usage: "Print who holds a lease",
 		Description: `The line is "free", or "held" with the fencing token, the holder and the value.`,
-		Flags: g.conn.flags("tenant", &cli.BoolFlag{
-			Name: "follow", Destination: &g.follow, Usage: "print another line after each change, until interrupted",
-		}),
+		Flags: g.conn.flags("tenant",
+			boolFlag(&g.follow, "follow", "print another line after each change, until interrupted")),
 		Action: g.get,
 	}
 }
@@ -149,9 +141,8 @@ func (g *leaseCommands) listCommand() *cli.Command {
 	return &cli.Command{
 		Name: "list", Usage: "List the leases that are held",
 		Description: `LEFT is how long the holder has the lease at most, unless it renews it.`,
-		Flags: g.conn.flags("tenant", &cli.StringFlag{
-			Name: "prefix", Destination: &g.prefix, Usage: "only leases whose names have this `PREFIX`",
-		}),
+		Flags: g.conn.flags("tenant",
+			stringFlag(&g.prefix, "prefix", "only leases whose names have this `PREFIX`")),
 		Action: g.conn.connected(g.list),
 	}
 }
@@ -195,10 +186,8 @@ be rejected there: if this program gets SIGSTOP, COMMAND continues. If this
 program is killed, COMMAND gets SIGTERM on Linux, but not the processes that it
 has started. On other systems all continue.`,
 		Flags: g.conn.flags("tenant", leaseTime(&g.ttl), g.valueFlag(),
-			&cli.BoolFlag{
-				Name: "wait", Destination: &g.wait,
-				Usage: "wait while another holder has the lease, and during outages; -timeout does not limit this",
-			}),
+			boolFlag(&g.wait, "wait",
+				"wait while another holder has the lease, and during outages; -timeout does not limit this")),
 		Action: g.run,
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -37,7 +36,7 @@ func (g *nodeCommands) command() *cli.Command {
 }
 
 func planFlag(plan *bool) cli.Flag {
-	return &cli.BoolFlag{Name: "plan", Destination: plan, Usage: "show which data would move, and change nothing"}
+	return boolFlag(plan, "plan", "show which data would move, and change nothing")
 }
 
 func (g *nodeCommands) addCommand() *cli.Command {
@@ -48,14 +47,9 @@ func (g *nodeCommands) addCommand() *cli.Command {
 				Name: "virtual-nodes", Destination: &g.add.VirtualNodes,
 				Usage: "weight, as a `NUMBER` of virtual nodes; 0 means " + strconv.Itoa(ring.DefaultVirtualNodes),
 			},
-			&cli.BoolFlag{
-				Name: "accept-data-loss", Destination: &g.add.AcceptDataLoss,
-				Usage: "rebuild the node's empty disk from the replicas that are left, even if writes may be missing on them",
-			},
-			&cli.StringFlag{
-				Name: "zone", Destination: &g.add.Zone,
-				Usage: "`ZONE` where the node runs; replicas of a key are in distinct zones",
-			}),
+			boolFlag(&g.add.AcceptDataLoss, "accept-data-loss",
+				"rebuild the node's empty disk from the replicas that are left, even if writes may be missing on them"),
+			stringFlag(&g.add.Zone, "zone", "`ZONE` where the node runs; replicas of a key are in distinct zones")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			host, port, err := splitAddress(args(cmd)[1])
 			if err != nil {
@@ -99,15 +93,10 @@ func (g *nodeCommands) removeCommand() *cli.Command {
 	return &cli.Command{
 		Name: "remove", ArgsUsage: "ID", Usage: "Remove a storage node",
 		Flags: g.conn.flags("", planFlag(&g.plan),
-			&cli.BoolFlag{
-				Name: "force", Destination: &g.remove.Force,
-				Usage: "the node is lost: rebuild its data from the other replicas",
-			},
-			&cli.BoolFlag{
-				Name: "accept-data-loss", Destination: &g.remove.AcceptDataLoss,
-				Usage: "with -force: remove the node even if some keys have no other replica",
-			},
-			&cli.BoolFlag{Name: "yes", Destination: &g.yes, Usage: "with -force: do not ask for a confirmation"}),
+			boolFlag(&g.remove.Force, "force", "the node is lost: rebuild its data from the other replicas"),
+			boolFlag(&g.remove.AcceptDataLoss, "accept-data-loss",
+				"with -force: remove the node even if some keys have no other replica"),
+			boolFlag(&g.yes, "yes", "with -force: do not ask for a confirmation")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			g.remove.NodeId = args(cmd)[0]
 			if g.plan {
@@ -190,7 +179,7 @@ func (g *nodeCommands) list(ctx context.Context, _ *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	rows, zones := [][]string{nodeHeader}, false
+	rows, zones := [][]string{nodeHeader()}, false
 	for _, n := range a.GetNodes() {
 		rows = append(rows, nodeRow(n))
 		zones = zones || n.GetZone() != "" || n.GetPlacedZone() != ""
@@ -198,14 +187,14 @@ func (g *nodeCommands) list(ctx context.Context, _ *cli.Command) error {
 	if !zones {
 		return g.out.message(a, g.out.table(rows))
 	}
-	rows[0] = append(slices.Clip(rows[0]), "ZONE")
+	rows[0] = append(rows[0], "ZONE")
 	for i, n := range a.GetNodes() {
 		rows[i+1] = append(rows[i+1], cmp.Or(n.GetZone(), "-"))
 	}
 	return g.out.message(a, g.out.table(rows)+paragraphs(zoneNotes(a.GetNodes())...))
 }
 
-var nodeHeader = []string{"NODE", "ADDRESS", "STATUS", "VNODES", "KEYS", "DISK"}
+func nodeHeader() []string { return []string{"NODE", "ADDRESS", "STATUS", "VNODES", "KEYS", "DISK"} }
 
 // transitions maps the API's status of a node that joins or leaves to the word for people.
 var transitions = map[string]string{string(coord.NodeInactive): "joining", string(coord.NodeDraining): "leaving"}
@@ -231,7 +220,7 @@ func (g *nodeCommands) zonesCommand() *cli.Command {
 		Description: `Storage nodes record their zone when they join (coordinator storage -zone).
 Existing data stays where it is until the zones are applied.`,
 		Flags: g.conn.flags("", planFlag(&g.plan),
-			&cli.BoolFlag{Name: "apply", Destination: &g.apply, Usage: "apply all recorded zones in one migration"}),
+			boolFlag(&g.apply, "apply", "apply all recorded zones in one migration")),
 		Action: func(ctx context.Context, _ *cli.Command) error {
 			switch {
 			case g.plan == g.apply:
@@ -282,9 +271,7 @@ func (g *nodeCommands) recoverCommand() *cli.Command {
 coordinator on the new store, and name the storage nodes. One is enough if the
 others still have their addresses. No data is changed or removed. The store of
 this coordinator becomes the cluster's, and any other store is fenced.`,
-		Flags: g.conn.flags("", &cli.BoolFlag{
-			Name: "plan", Destination: &g.plan, Usage: "show what would be restored, and change nothing",
-		}),
+		Flags: g.conn.flags("", boolFlag(&g.plan, "plan", "show what would be restored, and change nothing")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			req := &pb.RecoverMetadataRequest{Plan: g.plan}
 			for _, address := range args(cmd) {

@@ -22,17 +22,14 @@ func (g *clusterCommands) repairCommand() *cli.Command {
 the background all the time; this command does it at once. If a replica does not
 respond, the command compares the others and then fails.`,
 		Flags: g.conn.flags("", onlyTenant(&g.repairTenant),
-			&cli.StringFlag{
-				Name: "range", Destination: &g.repairRange,
-				Usage: "only this range of ring tokens, `FIRST-LAST`, in hexadecimal",
-			}),
+			stringFlag(&g.repairRange, "range", "only this range of ring tokens, `FIRST-LAST`, in hexadecimal")),
 		Action: g.repair,
 	}
 }
 
 // onlyTenant is the flag -tenant of commands that otherwise include all tenants.
 func onlyTenant(id *string) cli.Flag {
-	return &cli.StringFlag{Name: "tenant", Destination: id, Usage: "only this tenant `ID`; default: all tenants"}
+	return stringFlag(id, "tenant", "only this tenant `ID`; default: all tenants")
 }
 
 func (g *clusterCommands) repair(ctx context.Context, _ *cli.Command) (err error) {

@@ -24,9 +24,9 @@ func (g *revokeCommand) command() *cli.Command {
 		Description: `Open connections and watches lose their access within 5 s. Tokens that are
 issued after the command has returned work. A revocation cannot be undone.`,
 		Flags: g.conn.flags("",
-			&cli.StringFlag{Name: "subject", Destination: &g.subject, Usage: "revoke the tokens of subject `NAME`"},
-			&cli.StringFlag{Name: "tenant", Destination: &g.tenant, Usage: "revoke the tokens that name tenant `ID`"},
-			&cli.BoolFlag{Name: "list", Destination: &g.listOnly, Usage: "show the revocations"}),
+			stringFlag(&g.subject, "subject", "revoke the tokens of subject `NAME`"),
+			stringFlag(&g.tenant, "tenant", "revoke the tokens that name tenant `ID`"),
+			boolFlag(&g.listOnly, "list", "show the revocations")),
 		Action: g.run,
 	}
 }

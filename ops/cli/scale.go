@@ -23,10 +23,8 @@ func (g *nodeCommands) scaleDownCommand() *cli.Command {
 numbers, the last one first. It ends when their data is on the other nodes. Run
 it before you scale down a Kubernetes StatefulSet; the Helm chart checks that.
 It can be interrupted and repeated. A removal that has begun continues anyway.`,
-		Flags: g.conn.flags("", &cli.BoolFlag{
-			Name: "check", Destination: &g.check,
-			Usage: "change nothing, and fail unless those nodes have been removed",
-		}),
+		Flags: g.conn.flags("",
+			boolFlag(&g.check, "check", "change nothing, and fail unless those nodes have been removed")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			count, err := strconv.Atoi(args(cmd)[1])
 			if err != nil || count < 1 {
@@ -50,7 +48,7 @@ It can be interrupted and repeated. A removal that has begun continues anyway.`,
 			}
 			return g.out.object(struct {
 				Removed []string `json:"removed_node_ids"`
-			}{removed}, fmt.Sprintf("%s\n", text))
+			}{removed}, text+"\n")
 		},
 	}
 }

@@ -29,70 +29,38 @@ type processCommands struct {
 
 // coordinatorCommand returns the root command, which runs a coordinator.
 func (g *processCommands) coordinatorCommand() *cli.Command {
+	given := &g.source.Flags
 	return &cli.Command{
 		Name: "coordinator", Usage: "PairDB's coordinator, its storage node and its command line",
 		UsageText: "coordinator -dev | -config FILE | COMMAND [flags] [arguments]",
-		Flags: []cli.Flag{
-			&cli.BoolFlag{
-				Name: "dev", Local: true, Destination: &g.source.Dev,
-				Usage: "run a whole cluster in this process, without external dependencies",
-			},
-			&cli.BoolFlag{
-				Name: "test", Local: true, Destination: &g.source.Test,
-				Usage: "with -dev, for the tests of applications: keep the data in memory, listen on free ports, print them as one line of JSON, and end when standard input closes",
-			},
-			&cli.StringFlag{
-				Name: "config", Local: true, Destination: &g.source.Path, Usage: "configuration `FILE` (HCL)",
-			},
+		Flags: local(
+			boolFlag(&g.source.Dev, "dev", "run a whole cluster in this process, without external dependencies"),
+			boolFlag(&g.source.Test, "test",
+				"with -dev, for the tests of applications: keep the data in memory, listen on free ports, print them as one line of JSON, and end when standard input closes"),
+			stringFlag(&g.source.Path, "config", "configuration `FILE` (HCL)"),
 			g.storageNodeFlag(),
-			memoryFlag(&g.source.Flags.Memory,
+			memoryFlag(&given.Memory,
 				"with -storage-node: `SIZE` that the process stays within, such as 4GiB; default: four fifths of the cgroup's limit, or half of the machine's memory"),
-			&cli.StringFlag{
-				Name: "data", Local: true, Destination: &g.source.Flags.DataDir,
-				Usage: "data directory `DIR`; default with -dev: a temporary directory",
-			},
-			&cli.StringFlag{
-				Name: "listen", Local: true, Destination: &g.source.Flags.Listen,
-				Usage: "gRPC `ADDR`ess, HOST:PORT; port 0 picks a free port",
-			},
-			&cli.BoolFlag{
-				Name: "insecure", Local: true, Destination: &g.source.Flags.Insecure,
-				Usage: "allow non-loopback addresses without TLS and tokens; everyone who can reach them can read and change all data",
-			},
-			&cli.StringFlag{
-				Name: "allowed-hosts", Local: true, Destination: &g.source.Flags.AllowedHosts,
-				Usage: "comma-separated host `NAMES` under which the HTTP API and the ops port respond without tokens, besides localhost and IP addresses",
-			},
-			&cli.StringFlag{
-				Name: "http-listen", Local: true, Destination: &g.source.Flags.HTTPListen,
-				Usage: "`ADDR`ess of the HTTP API, HOST:PORT; default: none; with -dev: " + config.DevHTTP,
-			},
-			&cli.StringFlag{
-				Name: "redis-listen", Local: true, Destination: &g.source.Flags.RedisListen,
-				Usage: "`ADDR`ess for Redis clients, HOST:PORT; default: none; with -dev: " + config.DevRedis,
-			},
-			&cli.StringFlag{
-				Name: "ops-listen", Local: true, Destination: &g.source.Flags.OpsListen,
-				Usage: "`ADDR`ess of the HTTP server with health, metrics and the console, HOST:PORT",
-			},
-			&cli.StringFlag{
-				Name: "node-id", Local: true, Destination: &g.source.Flags.NodeID,
-				Usage: "`ID` of this coordinator, unique among coordinators that share a metadata store",
-			},
-			&cli.StringFlag{
-				Name: "zone", Local: true, Destination: &g.source.Flags.Zone,
-				Usage: "`ZONE` where this coordinator runs; replicas in the same zone are asked first",
-			},
-			&cli.StringFlag{
-				Name: "log-level", Local: true, Destination: &g.source.Flags.LogLevel,
-				Usage: "`LEVEL`: trace, debug, info, warn or error",
-			},
-			&cli.StringFlag{
-				Name: "log-format", Local: true, Destination: &g.source.Flags.LogFormat,
-				Usage: "`FORMAT`: json or text",
-			},
-			&cli.BoolFlag{Name: "version", Local: true, Destination: &g.version, Usage: "print the version"},
-		},
+			stringFlag(&given.DataDir, "data", "data directory `DIR`; default with -dev: a temporary directory"),
+			stringFlag(&given.Listen, "listen", "gRPC `ADDR`ess, HOST:PORT; port 0 picks a free port"),
+			boolFlag(&given.Insecure, "insecure",
+				"allow non-loopback addresses without TLS and tokens; everyone who can reach them can read and change all data"),
+			stringFlag(&given.AllowedHosts, "allowed-hosts",
+				"comma-separated host `NAMES` under which the HTTP API and the ops port respond without tokens, besides localhost and IP addresses"),
+			stringFlag(&given.HTTPListen, "http-listen",
+				"`ADDR`ess of the HTTP API, HOST:PORT; default: none; with -dev: "+config.DevHTTP),
+			stringFlag(&given.RedisListen, "redis-listen",
+				"`ADDR`ess for Redis clients, HOST:PORT; default: none; with -dev: "+config.DevRedis),
+			stringFlag(&given.OpsListen, "ops-listen",
+				"`ADDR`ess of the HTTP server with health, metrics and the console, HOST:PORT"),
+			stringFlag(&given.NodeID, "node-id",
+				"`ID` of this coordinator, unique among coordinators that share a metadata store"),
+			stringFlag(&given.Zone, "zone",
+				"`ZONE` where this coordinator runs; replicas in the same zone are asked first"),
+			stringFlag(&given.LogLevel, "log-level", "`LEVEL`: trace, debug, info, warn or error"),
+			stringFlag(&given.LogFormat, "log-format", "`FORMAT`: json or text"),
+			boolFlag(&g.version, "version", "print the version"),
+		),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			switch {
 			case g.version:
@@ -159,31 +127,18 @@ func (g *processCommands) storageCommand() *cli.Command {
 		Name: "storage", Usage: "Run a storage node",
 		UsageText: "coordinator storage -id ID -listen ADDR -data DIR [flags]",
 		Flags: append([]cli.Flag{
-			&cli.StringFlag{
-				Name: "id", Destination: &g.storage.ID,
-				Usage: "`ID` of this node, unique in the cluster; it must not change while the data exists",
-			},
-			&cli.StringFlag{
-				Name: "listen", Destination: &g.storage.Listen,
-				Usage: "gRPC `ADDR`ess, HOST:PORT; port 0 picks a free port",
-			},
-			&cli.StringFlag{Name: "data", Destination: &g.storage.DataDir, Usage: "data `DIR`ectory"},
-			&cli.StringFlag{
-				Name: "advertise", Destination: &g.storage.Advertise,
-				Usage: "`HOST:PORT` at which coordinators reach this node; default: the listen address",
-			},
-			&cli.StringFlag{
-				Name: "ops-listen", Destination: &g.storage.OpsListen,
-				Usage: "`ADDR`ess of the HTTP server with health and metrics; empty: none",
-			},
-			&cli.StringFlag{
-				Name: "allowed-hosts", Destination: &g.allowedHosts,
-				Usage: "comma-separated host `NAMES` of -ops-listen besides localhost and IP addresses; health and metrics at a non-loopback address accept any name",
-			},
-			&cli.BoolFlag{
-				Name: "pprof", Destination: &g.storage.PProf,
-				Usage: "serve /debug/pprof at -ops-listen; everyone who can reach it can profile this process",
-			},
+			stringFlag(&g.storage.ID, "id",
+				"`ID` of this node, unique in the cluster; it must not change while the data exists"),
+			stringFlag(&g.storage.Listen, "listen", "gRPC `ADDR`ess, HOST:PORT; port 0 picks a free port"),
+			stringFlag(&g.storage.DataDir, "data", "data `DIR`ectory"),
+			stringFlag(&g.storage.Advertise, "advertise",
+				"`HOST:PORT` at which coordinators reach this node; default: the listen address"),
+			stringFlag(&g.storage.OpsListen, "ops-listen",
+				"`ADDR`ess of the HTTP server with health and metrics; empty: none"),
+			stringFlag(&g.allowedHosts, "allowed-hosts",
+				"comma-separated host `NAMES` of -ops-listen besides localhost and IP addresses; health and metrics at a non-loopback address accept any name"),
+			boolFlag(&g.storage.PProf, "pprof",
+				"serve /debug/pprof at -ops-listen; everyone who can reach it can profile this process"),
 			&cli.BoolFlag{
 				Name: "sync", Destination: &g.storage.Sync, Value: true,
 				Usage: "sync writes to disk before acknowledging them; with -sync=false they survive a crash of the process, but not of the machine",
@@ -202,33 +157,20 @@ func (g *processCommands) storageCommand() *cli.Command {
 				Name: "log-format", Destination: &g.storage.Logging.Format,
 				Value: config.DefaultLogFormat, Usage: "`FORMAT`: json or text",
 			},
-			&cli.BoolFlag{
-				Name: "insecure", Destination: &g.storage.Insecure,
-				Usage: "allow non-loopback addresses without client certificates; everyone who can reach them can read and change all data",
-			},
-			&cli.StringFlag{
-				Name: "tls-cert", Destination: &g.storage.TLS.Cert, Sources: fromEnv("STORAGE_TLS_CERT"),
-				Usage: "PEM `FILE`: server certificate, which enables TLS",
-			},
-			&cli.StringFlag{
-				Name: "tls-key", Destination: &g.storage.TLS.Key, Sources: fromEnv("STORAGE_TLS_KEY"),
-				Usage: "PEM `FILE`: private key of -tls-cert",
-			},
-			&cli.StringFlag{
-				Name: "tls-client-ca", Destination: &g.storage.TLS.CA, Sources: fromEnv("STORAGE_TLS_CLIENT_CA"),
-				Usage: "PEM `FILE`: require client certificates signed by these authorities",
-			},
+			boolFlag(&g.storage.Insecure, "insecure",
+				"allow non-loopback addresses without client certificates; everyone who can reach them can read and change all data"),
+			envFlag(&g.storage.TLS.Cert, "tls-cert", "STORAGE_TLS_CERT",
+				"PEM `FILE`: server certificate, which enables TLS"),
+			envFlag(&g.storage.TLS.Key, "tls-key", "STORAGE_TLS_KEY", "PEM `FILE`: private key of -tls-cert"),
+			envFlag(&g.storage.TLS.CA, "tls-client-ca", "STORAGE_TLS_CLIENT_CA",
+				"PEM `FILE`: require client certificates signed by these authorities"),
 			&cli.StringFlag{Name: "tls-client-names", Destination: &g.clientNames,
 				Value: certs.CoordinatorName, Sources: fromEnv("STORAGE_TLS_CLIENT_NAMES"),
 				Usage: "comma-separated DNS `NAMES`; a client certificate must be valid for one of them; *: any name"},
-			&cli.StringFlag{
-				Name: "trace-endpoint", Destination: &g.traceEndpoint,
-				Usage: "`HOST:PORT` of an OpenTelemetry collector (OTLP over gRPC) for spans of traced operations; http://HOST:PORT means no TLS; $OTEL_EXPORTER_OTLP_HEADERS sets headers; empty: no traces",
-			},
-			&cli.StringFlag{
-				Name: "trace-ca", Destination: &g.traceCA,
-				Usage: "PEM `FILE`: certificate authorities for -trace-endpoint; default: the system's",
-			},
+			stringFlag(&g.traceEndpoint, "trace-endpoint",
+				"`HOST:PORT` of an OpenTelemetry collector (OTLP over gRPC) for spans of traced operations; http://HOST:PORT means no TLS; $OTEL_EXPORTER_OTLP_HEADERS sets headers; empty: no traces"),
+			stringFlag(&g.traceCA, "trace-ca",
+				"PEM `FILE`: certificate authorities for -trace-endpoint; default: the system's"),
 		}, joinFlags(&g.storage.Join)...),
 		Action: func(ctx context.Context, _ *cli.Command) (err error) {
 			if g.storage.Tracing, err = tracing(g.traceEndpoint, g.traceCA); err != nil {
@@ -269,35 +211,20 @@ func tracing(endpoint, ca string) (*config.Tracing, error) {
 
 func joinFlags(j *config.Join) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{
-			Name: "join", Destination: &j.Coordinator,
-			Usage: "register with the coordinator at `HOST:PORT`, or with one of several with commas between; retried until it succeeds",
-		},
+		stringFlag(&j.Coordinator, "join",
+			"register with the coordinator at `HOST:PORT`, or with one of several with commas between; retried until it succeeds"),
 		&cli.Int32Flag{
 			Name: "virtual-nodes", Destination: &j.VirtualNodes,
 			Usage: "weight of this node when it joins, as a `NUMBER` of virtual nodes; 0 means " +
 				strconv.Itoa(ring.DefaultVirtualNodes),
 		},
-		&cli.StringFlag{
-			Name: "zone", Destination: &j.Zone, Sources: fromEnv("STORAGE_ZONE"),
-			Usage: "`ZONE` where this node runs, for -join; replicas of a key are in distinct zones",
-		},
-		&cli.StringFlag{
-			Name: "token-file", Destination: &j.TokenFile,
-			Usage: "`FILE` with the bearer token for -join, with the role storage; default: the token in $COORDINATOR_TOKEN",
-		},
-		&cli.StringFlag{
-			Name: "ca", Destination: &j.CA, Sources: fromEnv("COORDINATOR_CA"),
-			Usage: "PEM `FILE`: use TLS for -join and trust these certificate authorities",
-		},
-		&cli.StringFlag{
-			Name: "cert", Destination: &j.Cert, Sources: fromEnv("COORDINATOR_CERT"),
-			Usage: "PEM `FILE`: client certificate for -join; needs -key",
-		},
-		&cli.StringFlag{
-			Name: "key", Destination: &j.Key, Sources: fromEnv("COORDINATOR_KEY"),
-			Usage: "PEM `FILE`: private key of -cert",
-		},
+		envFlag(&j.Zone, "zone", "STORAGE_ZONE",
+			"`ZONE` where this node runs, for -join; replicas of a key are in distinct zones"),
+		stringFlag(&j.TokenFile, "token-file",
+			"`FILE` with the bearer token for -join, with the role storage; default: the token in $COORDINATOR_TOKEN"),
+		envFlag(&j.CA, "ca", "COORDINATOR_CA", "PEM `FILE`: use TLS for -join and trust these certificate authorities"),
+		envFlag(&j.Cert, "cert", "COORDINATOR_CERT", "PEM `FILE`: client certificate for -join; needs -key"),
+		envFlag(&j.Key, "key", "COORDINATOR_KEY", "PEM `FILE`: private key of -cert"),
 	}
 }
 

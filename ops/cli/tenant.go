@@ -2,8 +2,8 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"math"
 	"strconv"
 
 	"github.com/urfave/cli/v3"
@@ -51,12 +51,7 @@ func (g *tenantCommands) createCommand() *cli.Command {
 		Flags: g.conn.flags("", &cli.Int32Flag{Name: "rf", Destination: &g.replicationFactor,
 			DefaultText: strconv.Itoa(admin.DefaultReplicationFactor),
 			Usage:       "replication `FACTOR`: number of storage nodes that store each key",
-			Validator: func(n int32) error {
-				if n < 1 {
-					return errors.New("a key needs at least 1 replica")
-				}
-				return nil
-			}}),
+			Validator:   between[int32](1, math.MaxInt32, "a key needs at least 1 replica")}),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.CreateTenant, &pb.CreateTenantRequest{
 				TenantId: args(cmd)[0], ReplicationFactor: g.replicationFactor,
@@ -169,20 +164,11 @@ configuration). Limits that are not given stay as they are. -stored-bytes
 applies to the whole cluster, the others to each coordinator separately. All
 coordinators apply a change within a second.`,
 		Flags: g.conn.flags("",
-			&cli.StringFlag{
-				Name: "operations", Destination: &g.limits.operations, Usage: "`LIMIT` of operations per second",
-			},
-			&cli.StringFlag{
-				Name: "bytes", Destination: &g.limits.bytes,
-				Usage: "`LIMIT` of value bytes written and read per second",
-			},
-			&cli.StringFlag{
-				Name: "concurrency", Destination: &g.limits.concurrency, Usage: "`LIMIT` of operations in flight",
-			},
-			&cli.StringFlag{
-				Name: "stored-bytes", Destination: &g.limits.stored,
-				Usage: "`LIMIT` of the bytes of all keys and values; beyond it, writes are rejected",
-			}),
+			stringFlag(&g.limits.operations, "operations", "`LIMIT` of operations per second"),
+			stringFlag(&g.limits.bytes, "bytes", "`LIMIT` of value bytes written and read per second"),
+			stringFlag(&g.limits.concurrency, "concurrency", "`LIMIT` of operations in flight"),
+			stringFlag(&g.limits.stored, "stored-bytes",
+				"`LIMIT` of the bytes of all keys and values; beyond it, writes are rejected")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
 			req := &pb.SetTenantLimitsRequest{TenantId: args(cmd)[0]}
 			for _, f := range []struct {

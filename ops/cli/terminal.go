@@ -28,9 +28,7 @@ type terminal struct {
 func (t *terminal) isTerminal(stream any) bool { return t.detect != nil && t.detect(stream) }
 
 func (t *terminal) jsonFlag() cli.Flag {
-	return &cli.BoolFlag{
-		Name: "json", Destination: &t.json, Usage: "print the response or error as JSON, with bytes in base64",
-	}
+	return boolFlag(&t.json, "json", "print the response or error as JSON, with bytes in base64")
 }
 
 // Show redraws a line on standard error every second until stop is called. Show does nothing unless standard error
@@ -79,7 +77,7 @@ func (t *terminal) warn(warnings []string) {
 }
 
 func yesFlag(yes *bool) cli.Flag {
-	return &cli.BoolFlag{Name: "yes", Destination: yes, Usage: "do not ask for a confirmation"}
+	return boolFlag(yes, "yes", "do not ask for a confirmation")
 }
 
 // confirmOnTerminal is like confirm, but succeeds without a question unless standard input is a terminal.

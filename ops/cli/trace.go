@@ -20,10 +20,8 @@ import (
 )
 
 func (c *connection) traceFlag() cli.Flag {
-	return &cli.BoolFlag{
-		Name: "trace", Destination: &c.trace,
-		Usage: "draw the steps of the request in the cluster, on standard error; needs the admin role if tokens are required",
-	}
+	return boolFlag(&c.trace, "trace",
+		"draw the steps of the request in the cluster, on standard error; needs the admin role if tokens are required")
 }
 
 // callTraced dials the coordinator and makes one call. With -trace, the call's trace is drawn, even after a failure.

@@ -26,7 +26,7 @@ type usageCommands struct {
 
 func (g *usageCommands) flags(own cli.Flag) []cli.Flag {
 	return g.conn.flags("tenant", own,
-		&cli.StringFlag{Name: "prefix", Destination: &g.prefix, Usage: "only keys that begin with `PREFIX`"})
+		stringFlag(&g.prefix, "prefix", "only keys that begin with `PREFIX`"))
 }
 
 func (g *usageCommands) topCommand() *cli.Command {

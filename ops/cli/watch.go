@@ -24,13 +24,8 @@ Its field resync is true for keys that exist and may not have changed. Its field
 value_omitted is true if there is a value that is not printed. A key whose time
 to live has ended is printed as expired.`,
 		Flags: g.conn.flags("tenant", prefixFlag(&g.watchRequest.Prefix),
-			&cli.BoolFlag{
-				Name: "values", Destination: &g.watchRequest.Values,
-				Usage: "print values, too, except those above 2 MiB",
-			},
-			&cli.BoolFlag{
-				Name: "from-now", Destination: &g.watchRequest.FromNow, Usage: "leave out the keys that exist",
-			}),
+			boolFlag(&g.watchRequest.Values, "values", "print values, too, except those above 2 MiB"),
+			boolFlag(&g.watchRequest.FromNow, "from-now", "leave out the keys that exist")),
 		Action: g.watch,
 	}
 }
