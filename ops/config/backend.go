@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/certs"
+	"github.com/pairdb/coordinator/ops/internal/human"
 )
 
 const maxPoolSize, postgresPort = 100_000, 5432
@@ -114,8 +115,7 @@ func alternatives(names []string) string {
 	for i, name := range names {
 		quoted[i] = strconv.Quote(name)
 	}
-	last := len(quoted) - 1
-	return strings.Join(quoted[:last], ", ") + " or " + quoted[last]
+	return human.Enumerate("or", quoted...)
 }
 
 // metadata decodes the metadata block into c. The address of Postgres is returned separately, because the
@@ -184,8 +184,7 @@ func (b *block) postgresURL(dst *secret.Value, name string) {
 	}
 	b.secret(dst, name)
 	if !isPostgresURL(dst.Reveal()) {
-		b.report(attr.Expr.Range(), "Invalid "+words(attr.Name),
-			fmt.Sprintf("%s must have the form postgres://USER:PASSWORD@HOST:PORT/DATABASE.", b.qualify(attr.Name)))
+		b.invalid(attr, "Invalid "+words(name), "must have the form postgres://USER:PASSWORD@HOST:PORT/DATABASE.")
 	}
 }
 
@@ -213,15 +212,15 @@ func isPostgresURL(s string) bool {
 	return true
 }
 
-// idempotency decodes the blocks idempotency and previous_idempotency. The longer ttl applies to both, because
+// decode reads the blocks idempotency and previous_idempotency. The longer ttl applies to both, because
 // the previous store's records must be consulted, kept and outlived by tombstones for the ttl that they were written with.
-func (b *block) idempotency(dst *Idempotency, ttl *time.Duration) {
+func (i *Idempotency) decode(b *block, ttl *time.Duration) {
 	const maxTTL = 30 * 24 * time.Hour
-	b.idempotencyStore("idempotency", dst, func(b *block) { b.duration(ttl, "ttl", time.Second, maxTTL) })
+	b.idempotencyStore("idempotency", i, func(b *block) { b.duration(ttl, "ttl", time.Second, maxTTL) })
 	previous, previousTTL := Idempotency{}, coord.DefaultIdempotencyTTL
 	b.idempotencyStore("previous_idempotency", &previous, func(b *block) {
 		b.duration(&previousTTL, "ttl", time.Second, maxTTL)
-		dst.Previous, *ttl = &previous, max(*ttl, previousTTL)
+		i.Previous, *ttl = &previous, max(*ttl, previousTTL)
 	})
 }
 

@@ -36,7 +36,7 @@ func (b *block) file(c *Config) postgresAddress {
 	b.texts(&c.AllowedHosts, "allowed_hosts", checkAllowedHost)
 	b.listeners(c)
 	address := b.metadata(c)
-	b.idempotency(&c.Idempotency, &c.Engine.IdempotencyTTL)
+	c.Idempotency.decode(b, &c.Engine.IdempotencyTTL)
 	nodes := b.blocks("storage_node", "id")
 	b.single("storage", func(b *block) {
 		b.integer(&c.EmbeddedNodes, "embedded", 0, maxEmbedded)
@@ -56,7 +56,7 @@ func (b *block) file(c *Config) postgresAddress {
 	b.auth(c)
 	b.limits(&c.Gate)
 	b.single("audit", func(b *block) { b.text(&c.AuditFile, "file", checkPath) })
-	b.metrics(&c.Metrics)
+	c.Metrics.decode(b)
 	b.single("logging", func(b *block) {
 		b.text(&c.Logging.Level, "level", checkLogLevel)
 		b.text(&c.Logging.Format, "format", checkLogFormat)
@@ -250,7 +250,7 @@ func (b *block) limits(c *entry.Options) {
 	})
 }
 
-func (b *block) metrics(c *Metrics) {
+func (c *Metrics) decode(b *block) {
 	b.single("metrics", func(b *block) {
 		b.boolean(&c.Enabled, "enabled")
 		b.text(&c.Listen, "listen", checkListen)

@@ -24,22 +24,14 @@ type Fault struct {
 
 // String returns "FILE:LINE,COL-COL: SUMMARY; DETAIL", followed by the faulty line of the file.
 func (f Fault) String() string {
-	var b strings.Builder
-	if f.Setting != "" {
-		b.WriteString(f.Setting)
-	} else {
-		b.WriteString(f.Range.String())
-	}
-	b.WriteString(": ")
-	b.WriteString(f.Summary)
+	text := cmp.Or(f.Setting, f.Range.String()) + ": " + f.Summary
 	if f.Detail != "" {
-		b.WriteString("; ")
-		b.WriteString(f.Detail)
+		text += "; " + f.Detail
 	}
 	if f.Source != "" {
-		fmt.Fprintf(&b, "\n  %4d | %s", f.Range.Start.Line, f.Source)
+		text += fmt.Sprintf("\n  %4d | %s", f.Range.Start.Line, f.Source)
 	}
-	return b.String()
+	return text
 }
 
 // Faults are all mistakes in a configuration. The mistakes in the file come first, ordered by position. A list
@@ -56,9 +48,8 @@ func (fs Faults) Error() string {
 
 func (fs Faults) sort() {
 	slices.SortStableFunc(fs, func(a, b Fault) int {
-		inFile := func(f Fault) int { return len(f.Setting) }
-		if inFile(a) == 0 != (inFile(b) == 0) {
-			return cmp.Compare(inFile(a), inFile(b))
+		if (a.Setting == "") != (b.Setting == "") {
+			return cmp.Compare(a.Setting, b.Setting)
 		}
 		return cmp.Or(
 			cmp.Compare(a.Range.Start.Line, b.Range.Start.Line),

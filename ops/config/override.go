@@ -67,13 +67,6 @@ func (d *decoder) environment(c *Config, address *postgresAddress, lookup func(s
 	text := func(dst *string, name string, check func(string) error) {
 		d.set(dst, "environment "+name, get(name), check)
 	}
-	port := func(dst *int, name string) {
-		var s string
-		text(&s, name, checkPort)
-		if s != "" {
-			*dst, _ = strconv.Atoi(s)
-		}
-	}
 	unused := func(why string, names ...string) {
 		for _, name := range names {
 			if get(name) != "" {
@@ -88,7 +81,9 @@ func (d *decoder) environment(c *Config, address *postgresAddress, lookup func(s
 	d.tracingEnvironment(c, get)
 	if c.Metadata.Postgres != nil {
 		text(&address.host, "DATABASE_HOST", checkHost)
-		port(&address.port, "DATABASE_PORT")
+		port := strconv.Itoa(address.port)
+		text(&port, "DATABASE_PORT", checkPort)
+		address.port, _ = strconv.Atoi(port)
 		text(&address.database, "DATABASE_NAME", checkID)
 		text(&address.user, "DATABASE_USER", checkID)
 		if c.Metadata.Postgres.Pool.PasswordFile != "" {

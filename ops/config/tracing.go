@@ -67,8 +67,7 @@ func (b *block) fraction(dst *float64, name string) {
 	}
 	f, _ := v.AsBigFloat().Float64()
 	if f < 0 || f > 1 {
-		b.report(attr.Expr.Range(), capital(words(attr.Name))+" must be between 0 and 1",
-			fmt.Sprintf("%s is %s.", b.qualify(attr.Name), v.AsBigFloat().Text('g', -1)))
+		b.invalid(attr, capital(words(name))+" must be between 0 and 1", "is %s.", v.AsBigFloat().Text('g', -1))
 		return
 	}
 	*dst = f
@@ -80,20 +79,12 @@ var headerName = regexp.MustCompile(`^[0-9a-z_.-]+$`)
 // secrets decodes an object of gRPC headers, whose values are never printed.
 func (b *block) secrets(dst *map[string]secret.Value, name string) {
 	attr := b.attr(name)
-	if attr == nil {
-		return
-	}
-	v, diags := attr.Expr.Value(nil)
-	if diags.HasErrors() {
-		b.add(diags)
-		return
-	}
-	if v.IsNull() {
+	v, ok := b.evaluate(attr)
+	if !ok || v.IsNull() {
 		return
 	}
 	if !v.Type().IsObjectType() {
-		b.report(attr.Expr.Range(), "Wrong type",
-			b.qualify(attr.Name)+` must be an object such as { "x-api-key" = "SECRET" }.`)
+		b.invalid(attr, "Wrong type", `must be an object such as { "x-api-key" = "SECRET" }.`)
 		return
 	}
 	all := map[string]secret.Value{}
@@ -101,10 +92,9 @@ func (b *block) secrets(dst *map[string]secret.Value, name string) {
 		name, value := it.Element()
 		switch {
 		case !headerName.MatchString(name.AsString()) || strings.HasPrefix(name.AsString(), "grpc-"):
-			b.report(attr.Expr.Range(), "Invalid header name",
-				fmt.Sprintf(
-					"%s contains %q; names consist of lower-case letters, digits and _.- and do not begin with grpc-.",
-					b.qualify(attr.Name), name.AsString()))
+			b.invalid(attr, "Invalid header name",
+				"contains %q; names consist of lower-case letters, digits and _.- and do not begin with grpc-.",
+				name.AsString())
 			return
 		case value.IsNull() || value.Type() != cty.String:
 			b.report(attr.Expr.Range(), "Wrong type",

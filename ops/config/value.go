@@ -54,22 +54,29 @@ func words(name string) string { return strings.ReplaceAll(name, "_", " ") }
 
 func capital(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
 
-// constant evaluates an attribute. Types are not converted, because a number in quotes is usually a mistake.
-func (b *block) constant(attr *hcl.Attribute, want cty.Type, expected string) (cty.Value, bool) {
+// invalid reports a mistake in the value of an attribute. The detail begins with the attribute's full name.
+func (b *block) invalid(attr *hcl.Attribute, summary, format string, args ...any) {
+	b.report(attr.Expr.Range(), summary, b.qualify(attr.Name)+" "+fmt.Sprintf(format, args...))
+}
+
+// evaluate returns the value of an attribute, and false if the attribute is nil or has no constant value.
+func (d *decoder) evaluate(attr *hcl.Attribute) (cty.Value, bool) {
 	if attr == nil {
 		return cty.NilVal, false
 	}
 	v, diags := attr.Expr.Value(nil)
-	if diags.HasErrors() {
-		b.add(diags)
-		return cty.NilVal, false
-	}
-	if v.IsNull() {
+	d.add(diags)
+	return v, !diags.HasErrors()
+}
+
+// constant evaluates an attribute. Types are not converted, because a number in quotes is usually a mistake.
+func (b *block) constant(attr *hcl.Attribute, want cty.Type, expected string) (cty.Value, bool) {
+	v, ok := b.evaluate(attr)
+	if !ok || v.IsNull() {
 		return cty.NilVal, false
 	}
 	if v.Type() != want {
-		b.report(attr.Expr.Range(), "Wrong type", fmt.Sprintf("%s must be %s, not %s.",
-			b.qualify(attr.Name), expected, v.Type().FriendlyName()))
+		b.invalid(attr, "Wrong type", "must be %s, not %s.", expected, v.Type().FriendlyName())
 		return cty.NilVal, false
 	}
 	return v, true
@@ -83,13 +90,12 @@ func (b *block) integer(dst *int, name string, lo, hi int) {
 	}
 	f := v.AsBigFloat()
 	if !f.IsInt() {
-		b.report(attr.Expr.Range(), "Wrong type", fmt.Sprintf("%s must be an integer, not %s.",
-			b.qualify(attr.Name), f.Text('g', -1)))
+		b.invalid(attr, "Wrong type", "must be an integer, not %s.", f.Text('g', -1))
 		return
 	}
 	if f.Cmp(big.NewFloat(float64(lo))) < 0 || f.Cmp(big.NewFloat(float64(hi))) > 0 {
-		b.report(attr.Expr.Range(), fmt.Sprintf("%s must be between %d and %d", capital(words(attr.Name)), lo, hi),
-			fmt.Sprintf("%s is %s.", b.qualify(attr.Name), f.Text('f', 0)))
+		b.invalid(attr, fmt.Sprintf("%s must be between %d and %d", capital(words(name)), lo, hi), "is %s.",
+			f.Text('f', 0))
 		return
 	}
 	n, _ := f.Int64()
@@ -131,15 +137,13 @@ func (b *block) duration(dst *time.Duration, name string, lo, hi time.Duration) 
 			b.report(attr.Expr.Range(), "Duration needs a unit", "W"+durationHint)
 			return
 		}
-		b.report(attr.Expr.Range(), "Not a duration",
-			fmt.Sprintf("%s is %q: w%s", b.qualify(attr.Name), s, durationHint))
+		b.invalid(attr, "Not a duration", "is %q: w%s", s, durationHint)
 		return
 	}
 	if value < lo || value > hi {
-		b.report(attr.Expr.Range(),
+		b.invalid(attr,
 			fmt.Sprintf("%s must be between %s and %s",
-				capital(words(attr.Name)), shortDuration(lo), shortDuration(hi)),
-			fmt.Sprintf("%s is %s.", b.qualify(attr.Name), s))
+				capital(words(name)), shortDuration(lo), shortDuration(hi)), "is %s.", s)
 		return
 	}
 	*dst = value
@@ -167,8 +171,7 @@ func (b *block) text(dst *string, name string, check func(string) error) {
 	s := v.AsString()
 	if check != nil {
 		if err := check(s); err != nil {
-			b.report(attr.Expr.Range(), "Invalid "+words(attr.Name),
-				fmt.Sprintf("%s is %q: %v.", b.qualify(attr.Name), s, err))
+			b.invalid(attr, "Invalid "+words(name), "is %q: %v.", s, err)
 			return
 		}
 	}
@@ -178,28 +181,22 @@ func (b *block) text(dst *string, name string, check func(string) error) {
 // texts decodes a list with at least one string.
 func (b *block) texts(dst *[]string, name string, check func(string) error) {
 	attr := b.attr(name)
-	if attr == nil {
-		return
-	}
-	v, diags := attr.Expr.Value(nil)
-	if diags.HasErrors() {
-		b.add(diags)
+	v, ok := b.evaluate(attr)
+	if !ok {
 		return
 	}
 	if v.IsNull() || !v.CanIterateElements() || v.LengthInt() == 0 {
-		b.report(attr.Expr.Range(), "Wrong type", b.qualify(attr.Name)+" must be a list with at least one string.")
+		b.invalid(attr, "Wrong type", "must be a list with at least one string.")
 		return
 	}
 	var list []string
-	for it := v.ElementIterator(); it.Next(); {
-		_, e := it.Element()
+	for _, e := range v.AsValueSlice() {
 		if e.IsNull() || e.Type() != cty.String {
-			b.report(attr.Expr.Range(), "Wrong type", b.qualify(attr.Name)+" must be a list of strings.")
+			b.invalid(attr, "Wrong type", "must be a list of strings.")
 			return
 		}
 		if err := check(e.AsString()); err != nil {
-			b.report(attr.Expr.Range(), "Invalid "+words(attr.Name),
-				fmt.Sprintf("%s contains %q: %v.", b.qualify(attr.Name), e.AsString(), err))
+			b.invalid(attr, "Invalid "+words(name), "contains %q: %v.", e.AsString(), err)
 			return
 		}
 		list = append(list, e.AsString())
