@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+	"github.com/hashicorp/go-hclog"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -424,7 +425,7 @@ func TestAccessMatrix(t *testing.T) {
 			Names: []string{"app"},
 		}},
 		Auth: &auth.Options{Issuer: issuer, Audience: audience, Keys: jwtKeys, TenantClaim: "tenant_id", RolesClaim: "roles"},
-	}, reloadEvents{})
+	}, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -140,7 +140,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		GRPC: addressOf(clients), HTTP: addressOf(others.http),
 		Redis: addressOf(others.redis), Ops: addressOf(operators),
 	}
-	if c.guard, err = openGuard(c.cfg, c.reloads()); err != nil {
+	if c.guard, err = openGuard(c.cfg, c.log); err != nil {
 		return err
 	}
 	c.protect(c.guard)
@@ -252,12 +252,8 @@ func (c *coordinator) authorizeOperator() func(role string, next http.Handler) h
 	case c.cfg.Insecure || config.IsLoopback(c.cfg.Metrics.Listen):
 		return nil
 	}
-	closed := &entry.Failure{
-		Code:    entry.PermissionDenied,
-		Message: "forbidden: a non-loopback address requires a token; configure auth, or listen on 127.0.0.1",
-	}
 	return func(string, http.Handler) http.Handler {
-		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { web.RejectOperator(w, r, closed) })
+		return forbidden("a non-loopback address requires a token; configure auth, or listen on 127.0.0.1")
 	}
 }
 

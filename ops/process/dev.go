@@ -41,9 +41,7 @@ func (k *core) createDevTenant(ctx context.Context) error {
 		return err
 	}
 	k.log.Info("waiting for storage nodes to join; the tenant default is created then", "nodes", rf)
-	ctx, stop := context.WithCancel(context.Background())
-	var waiting sync.WaitGroup
-	waiting.Go(func() {
+	k.background(func(ctx context.Context) {
 		for create(ctx) != nil {
 			if !backoff.Sleep(ctx, joinPoll) {
 				return
@@ -51,7 +49,6 @@ func (k *core) createDevTenant(ctx context.Context) error {
 		}
 		k.log.Info("the tenant default is ready")
 	})
-	k.onClose("wait for storage nodes", func() error { stop(); waiting.Wait(); return nil })
 	return nil
 }
 

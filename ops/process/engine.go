@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/backends"
@@ -167,9 +166,7 @@ func (c *coordinator) registerSoon(ctx context.Context, k *core) error {
 	default:
 		return err
 	}
-	later, stop := context.WithCancel(context.Background())
-	var attempts sync.WaitGroup
-	attempts.Go(func() {
+	k.background(func(later context.Context) {
 		register := func() (struct{}, error) { return struct{}{}, c.register(later, k) }
 		_, err := backends.Retry(later, func(string, error) {}, "register storage nodes", register)
 		if errors.Is(err, coord.ErrWrongCluster) {
@@ -178,7 +175,6 @@ func (c *coordinator) registerSoon(ctx context.Context, k *core) error {
 			c.log.Error("the storage nodes of the configuration are not registered", "error", err)
 		}
 	})
-	k.onClose("registration of storage nodes", func() error { stop(); attempts.Wait(); return nil })
 	return nil
 }
 

@@ -5,10 +5,9 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
-	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/pairdb/coordinator/ops/config"
@@ -46,14 +45,12 @@ type guard struct {
 }
 
 // openGuard reads the files that cfg names.
-func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
-	g := newGuard(events)
+func openGuard(cfg *config.Config, log hclog.Logger) (_ *guard, err error) {
+	g := newGuard(log)
 	if t := cfg.Server.TLS; t != nil {
-		c, err := g.server("server.tls", *t)
-		if err != nil {
+		if g.Clients, err = g.server("server.tls", *t); err != nil {
 			return nil, err
 		}
-		g.Clients = c
 	}
 	for _, l := range []struct {
 		name   string
@@ -73,18 +70,14 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 		*l.secure = c.Secure
 	}
 	if cfg.StorageTLS != nil {
-		c, err := g.client("storage.tls", *cfg.StorageTLS)
-		if err != nil {
+		if g.Storage, err = g.client("storage.tls", *cfg.StorageTLS); err != nil {
 			return nil, err
 		}
-		g.Storage = c
 	}
 	if n := cfg.OwnNode; n != nil && n.TLS.Cert != "" {
-		c, err := g.server("storage.tls of the storage node", n.TLS)
-		if err != nil {
+		if g.Node, err = g.server("storage.tls of the storage node", n.TLS); err != nil {
 			return nil, err
 		}
-		g.Node = c
 	}
 	g.DialRedis = map[string]func(context.Context, string, string) (net.Conn, error){}
 	for kind, store := range cfg.Idempotency.Blocks() {
@@ -100,23 +93,19 @@ func openGuard(cfg *config.Config, events reloadEvents) (*guard, error) {
 		g.certificates = append(g.certificates, t)
 	}
 	if t := cfg.Tracing; t != nil && !t.Insecure {
-		c, err := g.client("tracing.tls", t.TLS)
-		if err != nil {
+		if g.Traces, err = g.client("tracing.tls", t.TLS); err != nil {
 			return nil, err
 		}
-		g.Traces = c
 	}
 	if cfg.Auth != nil {
-		if err := g.openTokens(cfg, events.Warn); err != nil {
+		if err := g.openTokens(cfg, log.Warn); err != nil {
 			return nil, err
 		}
 	}
 	if cfg.AuditFile != "" {
-		l, err := watched(g, "audit", logging.OpenAudit, cfg.AuditFile)
-		if err != nil {
+		if g.Audit, err = watched(g, "audit", logging.OpenAudit, cfg.AuditFile); err != nil {
 			return nil, err
 		}
-		g.Audit = l
 	}
 	return g, nil
 }
@@ -168,44 +157,30 @@ func (g *guard) terms() map[string]auth.Term {
 	return terms
 }
 
-// Close closes the audit log.
-func (g *guard) Close() error {
-	if g.Audit == nil {
-		return nil
-	}
-	return g.Audit.Close()
-}
-
 // openStorageGuard reads the certificates of a storage node. traces is nil without tracing.
-func openStorageGuard(files certs.Files, traces *config.Tracing, events reloadEvents) (*guard, error) {
-	g := newGuard(events)
+func openStorageGuard(files certs.Files, traces *config.Tracing, log hclog.Logger) (_ *guard, err error) {
+	g := newGuard(log)
 	if traces != nil && !traces.Insecure {
-		c, err := g.client("-trace-ca", traces.TLS)
-		if err != nil {
+		if g.Traces, err = g.client("-trace-ca", traces.TLS); err != nil {
 			return nil, err
 		}
-		g.Traces = c
 	}
 	if files.Cert == "" {
 		return g, nil
 	}
-	c, err := g.server("-tls-cert, -tls-key, -tls-client-ca", files)
-	if err != nil {
+	if g.Clients, err = g.server("-tls-cert, -tls-key, -tls-client-ca", files); err != nil {
 		return nil, err
 	}
-	g.Clients = c
 	return g, nil
 }
 
-// reloadEvents are callbacks for the outcome of each reload of files. Loaded and Failed may be nil.
-type reloadEvents struct {
-	Loaded func(what string)
-	Failed func(what string, err error) // The previous contents stay in use after a failure.
-	Warn   func(message string, pairs ...any)
-}
-
-func newGuard(e reloadEvents) *guard {
-	return &guard{watcher: certs.Watcher{Loaded: e.Loaded, Failed: e.Failed}}
+func newGuard(log hclog.Logger) *guard {
+	return &guard{watcher: certs.Watcher{
+		Loaded: func(what string) { log.Info("configuration reloaded", "what", what) },
+		Failed: func(what string, err error) {
+			log.Error("configuration not reloaded; the previous one stays in use", "what", what, "error", err)
+		},
+	}}
 }
 
 func (g *guard) server(what string, files certs.Files) (*certs.Credentials, error) {
@@ -234,15 +209,4 @@ func watched[O any, R certs.Reloader](g *guard, what string, open func(O) (R, er
 	}
 	g.watcher.Add(what, r)
 	return r, nil
-}
-
-// Watch reloads changed files in the background until ctx ends. Each signal on the channel reloads all files.
-// The returned function waits until the background work has ended.
-func (g *guard) Watch(ctx context.Context, now <-chan os.Signal) (wait func()) {
-	var tasks sync.WaitGroup
-	tasks.Go(func() { g.watcher.Run(ctx, now) })
-	if g.Provider != nil {
-		tasks.Go(func() { g.Provider.Run(ctx) })
-	}
-	return tasks.Wait
 }

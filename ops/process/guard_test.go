@@ -11,6 +11,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/rpc/auth"
@@ -30,7 +32,7 @@ func TestAuthorizeAdmin(t *testing.T) {
 	g, err := openGuard(&config.Config{Auth: &auth.Options{
 		Issuer: issuer, Audience: audience, TenantClaim: "tenant_id", RolesClaim: "roles",
 		Keys: []auth.Key{{ID: "now", Algorithm: "ES256", File: writePEM(t, filepath.Join(dir, "now.pem"), "PUBLIC KEY", der)}},
-	}}, reloadEvents{})
+	}}, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
 	}

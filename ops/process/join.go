@@ -8,7 +8,6 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -24,9 +23,7 @@ const joinTimeout, joinRetryMin, joinRetryMax = 10 * time.Second, 20 * time.Mill
 // A coord.ErrWrongCluster ends the process, because a copy that kept trying would succeed when its original restarts.
 // An error is logged if it differs from the previous error. The success is logged with the given fields.
 func (s *scope) keepJoining(attempt func(context.Context) error, fields ...any) {
-	ctx, stop := context.WithCancel(context.Background())
-	var joining sync.WaitGroup
-	joining.Go(func() {
+	s.background(func(ctx context.Context) {
 		retry, last := backoff.Backoff{First: joinRetryMin, Limit: joinRetryMax}, ""
 		for err := attempt(ctx); err != nil; err = attempt(ctx) {
 			// The text is compared, because the error of -join has crossed the network.
@@ -47,7 +44,6 @@ func (s *scope) keepJoining(attempt func(context.Context) error, fields ...any) 
 		}
 		s.log.Info("joined", fields...)
 	})
-	s.onClose("join", func() error { stop(); joining.Wait(); return nil })
 }
 
 // join tries once to register a storage node under the given id and address.

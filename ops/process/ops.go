@@ -52,33 +52,23 @@ func consoleAPI(cfg *config.Config, api http.Handler) http.Handler {
 	if !cfg.OpsSkipsClientCertificates() {
 		return api
 	}
-	closed := &entry.Failure{
-		Code:    entry.PermissionDenied,
-		Message: "forbidden: server.tls requires client certificates; set client_ca_file in metrics.tls, too",
-	}
+	return forbidden("server.tls requires client certificates; set client_ca_file in metrics.tls, too")
+}
+
+// forbidden returns a handler that rejects every request for the given reason.
+func forbidden(reason string) http.Handler {
+	closed := &entry.Failure{Code: entry.PermissionDenied, Message: "forbidden: " + reason}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { web.RejectOperator(w, r, closed) })
 }
 
 // protect keeps certificates and keys current until the process ends.
 func (p *process) protect(g *guard) {
-	p.onClose("audit log", g.Close)
-	ctx, stop := context.WithCancel(context.Background())
-	wait := g.Watch(ctx, p.reload)
-	p.onClose("certificate watcher", func() error {
-		stop()
-		wait()
-		return nil
-	})
-}
-
-// reloads returns callbacks that log the outcome of each reload of certificates, keys or the audit file.
-func (p *process) reloads() reloadEvents {
-	return reloadEvents{
-		Warn:   p.log.Warn,
-		Loaded: func(what string) { p.log.Info("configuration reloaded", "what", what) },
-		Failed: func(what string, err error) {
-			p.log.Error("configuration not reloaded; the previous one stays in use", "what", what, "error", err)
-		},
+	if g.Audit != nil {
+		p.onClose("audit log", g.Audit.Close)
+	}
+	p.background(func(ctx context.Context) { g.watcher.Run(ctx, p.reload) })
+	if g.Provider != nil {
+		p.background(g.Provider.Run)
 	}
 }
 

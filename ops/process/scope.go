@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -41,6 +43,18 @@ func (s *scope) onCloseWithin(timeout time.Duration, name string, close func(con
 	})
 }
 
+// background runs a task in a goroutine. Closing the scope ends the task's context, and waits for the task.
+func (s *scope) background(task func(context.Context)) {
+	ctx, stop := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { task(ctx) })
+	s.onClose("background task", func() error {
+		stop()
+		running.Wait()
+		return nil
+	})
+}
+
 // watch ends the process if a component sends a fatal error on the channel before the scope is closed.
 func (s *scope) watch(failed <-chan error) {
 	go func() {
@@ -55,8 +69,7 @@ func (s *scope) watch(failed <-chan error) {
 // close closes all resources in the reverse order of opening. err is the failure that has ended the
 // scope, or nil. The result is err, or else the first failure to close a resource.
 func (s *scope) close(err error) error {
-	for i := len(s.open) - 1; i >= 0; i-- {
-		r := s.open[i]
+	for _, r := range slices.Backward(s.open) {
 		if failure := r.close(); failure != nil {
 			err = s.first(err, fmt.Errorf("close %s: %w", r.name, failure))
 		}

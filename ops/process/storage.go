@@ -81,7 +81,7 @@ func (s *storageNode) start(ctx context.Context, stderr io.Writer) error {
 	if err := s.opts.Join.Check(advertise); err != nil {
 		return err
 	}
-	protection, err := openStorageGuard(s.opts.TLS, s.opts.Tracing, s.reloads())
+	protection, err := openStorageGuard(s.opts.TLS, s.opts.Tracing, s.log)
 	if err != nil {
 		return err
 	}

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/pairdb/coordinator/backends/postgres"
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/backends/redis"
@@ -222,7 +224,7 @@ func TestRedisOverTLS(t *testing.T) {
 	open := func(address string, i identity) (*guard, *redis.Store) {
 		t.Helper()
 		cfg := configured(t, fmt.Sprintf("metadata \"sqlite\" {}\nidempotency \"redis\" {\n  address = %q\n%s}\n", address, i.block()))
-		g, err := openGuard(cfg, reloadEvents{})
+		g, err := openGuard(cfg, hclog.NewNullLogger())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -257,10 +259,9 @@ func TestRedisOverTLS(t *testing.T) {
 	if err := s.Ping(within(t)); err != nil {
 		t.Fatal(err)
 	}
-	ctx, stop := context.WithCancel(t.Context())
-	wait := g.Watch(ctx, nil)
-	defer wait()
-	defer stop()
+	p := newProcess(hclog.NewNullLogger())
+	p.protect(g)
+	defer p.close(nil)
 	next := newCA(t)
 	files.write("good-", next, "coordinator")
 	if err := s.Ping(within(t)); err != nil {

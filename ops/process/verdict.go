@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -55,9 +54,7 @@ func (j *judge) measureQuotas(ctx context.Context) {
 // keepInspecting tries new connections and measures the quotas until the process closes, and logs each latent
 // problem once. The engine must have started.
 func (c *coordinator) keepInspecting() {
-	ctx, stop := context.WithCancel(context.Background())
-	var inspecting sync.WaitGroup
-	inspecting.Go(func() {
+	c.background(func(ctx context.Context) {
 		var logged []verdict.Finding
 		for pause := time.Duration(0); backoff.Sleep(ctx, pause); {
 			k := c.core.Load()
@@ -74,11 +71,6 @@ func (c *coordinator) keepInspecting() {
 			}
 			logged = found
 		}
-	})
-	c.onClose("inspection", func() error {
-		stop()
-		inspecting.Wait()
-		return nil
 	})
 }
 
