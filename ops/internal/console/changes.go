@@ -18,13 +18,7 @@ func (c *Console) serveChanges(w http.ResponseWriter, r *http.Request, engine *E
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	go func() {
-		select {
-		case <-c.closed:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
+	defer context.AfterFunc(c.open, cancel)()
 	c.stream(w, r, func(send func(string, any) error) {
 		begun := false
 		err := engine.Watch(ctx, coord.WatchRequest{

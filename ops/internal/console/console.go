@@ -104,8 +104,8 @@ type Console struct {
 	watcher watcher
 	streams chan struct{} // streams is a semaphore that limits the open streams.
 
-	closing sync.Once
-	closed  chan struct{}
+	open  context.Context // open ends with Close.
+	close context.CancelFunc
 }
 
 // Attach gives the console the running coordinator to read from. Until then, the page shows only the readiness.
@@ -140,9 +140,8 @@ var contentTypes = map[string]string{
 
 // New returns a console without an engine. The console samples the process until Close.
 func New(o Options) *Console {
-	c := &Console{
-		options: o, mux: http.NewServeMux(), streams: make(chan struct{}, maxStreams), closed: make(chan struct{}),
-	}
+	c := &Console{options: o, mux: http.NewServeMux(), streams: make(chan struct{}, maxStreams)}
+	c.open, c.close = context.WithCancel(context.Background())
 	c.watcher = watcher{
 		options: &c.options, engine: c.engine.Load, points: newRecent[point](maxPoints),
 		events: newRecent[event](maxEvents),
@@ -157,8 +156,8 @@ func New(o Options) *Console {
 		}
 		c.mux.Handle(pattern, handler)
 	}
-	go c.watcher.run(c.closed)
-	go c.watcher.readCatalogue(c.closed)
+	go c.watcher.run(c.open)
+	go c.watcher.readCatalogue(c.open)
 	return c
 }
 
@@ -173,7 +172,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // Close tells all streams to end, and does not wait.
-func (c *Console) Close() { c.closing.Do(func() { close(c.closed) }) }
+func (c *Console) Close() { c.close() }
 
 // serveFile serves a static part of the page, without data of the cluster.
 func serveFile(name string) http.HandlerFunc {

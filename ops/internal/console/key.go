@@ -119,10 +119,8 @@ func inspectKey(ctx context.Context, engine *Engine, q keyRequest) (keyResponse,
 	a := keyResponse{
 		Place: fraction(e.Token), Token: fmt.Sprintf("%016x", uint64(e.Token)), Factor: e.ReplicationFactor,
 	}
-	for i := range e.Replicas {
-		a.Replicas = append(a.Replicas, shownReplica{
-			e.Replicas[i].Node.ID, e.Replicas[i].Place, e.Replicas[i].Standing.String(),
-		})
+	for _, r := range e.Replicas {
+		a.Replicas = append(a.Replicas, shownReplica{r.Node.ID, r.Place, r.Standing.String()})
 	}
 	for i := range copies {
 		a.Copies = append(a.Copies, showCopy(&copies[i]))

@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -110,9 +111,8 @@ func (r *Requests) since(seen uint64) (all uint64, groups []requestGroup) {
 	if r.seen == seen {
 		return seen, nil
 	}
-	for i := len(r.groups) - 1; i >= 0; i-- {
-		groups = append(groups, r.groups[i])
-	}
+	groups = slices.Clone(r.groups)
+	slices.Reverse(groups)
 	return r.seen, groups
 }
 

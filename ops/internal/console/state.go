@@ -137,7 +137,7 @@ func (c *Console) serveEvents(w http.ResponseWriter, r *http.Request) {
 			case <-tick.C:
 			case <-r.Context().Done():
 				return
-			case <-c.closed:
+			case <-c.open.Done():
 				return
 			}
 		}

@@ -12,25 +12,13 @@ import (
 
 // traceResponse describes a traced read.
 type traceResponse struct {
-	Found      bool       `json:"found"`
-	Error      string     `json:"error,omitempty"` // Error says why the read failed. An absent key is no failure.
-	TookMillis float64    `json:"took_ms"`
-	EndMicros  int64      `json:"end_us"`  // EndMicros is the time of the trace's last event, which may follow the response.
-	Version    string     `json:"version"` // Version is empty if no version was found.
-	Rows       []traceRow `json:"rows"`
-	LeftOut    int32      `json:"left_out"`
-}
-
-type traceRow struct {
-	Node    string `json:"node"`
-	What    string `json:"what"`
-	From    int64  `json:"from_us"`
-	To      int64  `json:"to_us"`
-	Open    bool   `json:"open"`
-	Hedge   bool   `json:"hedge"`
-	Failed  bool   `json:"failed"`
-	Skipped bool   `json:"skipped"`
-	Note    string `json:"note"`
+	Found      bool           `json:"found"`
+	Error      string         `json:"error,omitempty"` // Error says why the read failed. An absent key is no failure.
+	TookMillis float64        `json:"took_ms"`
+	EndMicros  int64          `json:"end_us"`  // EndMicros is the time of the trace's last event, which may follow the response.
+	Version    string         `json:"version"` // Version is empty if no version was found.
+	Rows       []timeline.Row `json:"rows"`
+	LeftOut    int32          `json:"left_out"`
 }
 
 // serveTrace reads a key like a client, and responds with a timeline of what the coordinator and the replicas did.
@@ -61,10 +49,6 @@ func (c *Console) serveTrace(w http.ResponseWriter, r *http.Request, engine *Eng
 	}
 	m := c.options.TraceMessage(recorded)
 	a.Version, a.LeftOut = m.Version, m.LeftOut
-	rows, end := timeline.Rows(m)
-	a.EndMicros = end
-	for _, row := range rows {
-		a.Rows = append(a.Rows, traceRow(row))
-	}
+	a.Rows, a.EndMicros = timeline.Rows(m)
 	writeJSON(w, a)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/metrics"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
 )
@@ -53,23 +54,23 @@ type catalogue struct {
 // and p50 and p99 of reads and then of writes, in seconds (0 without requests).
 type point [8]float64
 
-// run takes a snapshot of the process's state every second, until the given channel is closed.
-func (w *watcher) run(closed <-chan struct{}) {
+// run takes a snapshot of the process's state every second, until the context ends.
+func (w *watcher) run(open context.Context) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		w.look(time.Now())
 		select {
 		case <-tick.C:
-		case <-closed:
+		case <-open.Done():
 			return
 		}
 	}
 }
 
-// readCatalogue keeps rereading the tenants and coordinators until the given channel is closed. The loop has
+// readCatalogue keeps rereading the tenants and coordinators until the context ends. The loop has
 // a separate goroutine, so that a silent metadata store does not delay the snapshots of the state.
-func (w *watcher) readCatalogue(closed <-chan struct{}) {
+func (w *watcher) readCatalogue(open context.Context) {
 	for {
 		if engine := w.engine(); engine != nil {
 			ctx, cancel := context.WithTimeout(context.Background(), catalogueTimeout)
@@ -88,9 +89,7 @@ func (w *watcher) readCatalogue(closed <-chan struct{}) {
 			w.catalogue = next
 			w.catalogued.Unlock()
 		}
-		select {
-		case <-time.After(catalogueInterval):
-		case <-closed:
+		if !backoff.Sleep(open, catalogueInterval) {
 			return
 		}
 	}

@@ -31,13 +31,6 @@ func ParseSizes(text string) (Sizes, error) {
 
 func (s Sizes) pick(random *rand.Rand) int { return s.Min + random.IntN(s.Max-s.Min+1) }
 
-func (s Sizes) String() string {
-	if s.Min == s.Max {
-		return strconv.Itoa(s.Min)
-	}
-	return strconv.Itoa(s.Min) + "-" + strconv.Itoa(s.Max)
-}
-
 // keys chooses the key of the next request from n keys.
 type keys interface {
 	// next returns a key index in [0, n). Concurrent calls must use different random sources.

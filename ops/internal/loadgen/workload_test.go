@@ -46,7 +46,7 @@ func TestFewZipfianKeys(t *testing.T) {
 func TestSizesOfValues(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	s, err := ParseSizes("10-12")
-	if err != nil || s.String() != "10-12" {
+	if err != nil || s != (Sizes{10, 12}) {
 		t.Fatalf("%v, %v", s, err)
 	}
 	seen := map[int]bool{}
@@ -56,7 +56,7 @@ func TestSizesOfValues(t *testing.T) {
 	if len(seen) != 3 || !seen[10] || !seen[12] {
 		t.Errorf("sizes %v", seen)
 	}
-	if s, err := ParseSizes("0"); err != nil || s.pick(random) != 0 || s.String() != "0" {
+	if s, err := ParseSizes("0"); err != nil || s.pick(random) != 0 || s != (Sizes{}) {
 		t.Errorf("%v, %v", s, err)
 	}
 	for _, bad := range []string{"", "x", "-1", "5-", "9-3", "1-99999999"} {

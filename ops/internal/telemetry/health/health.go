@@ -35,14 +35,13 @@ type Health struct {
 	checks     []*check
 	required   []*check
 	changed    func(name string, err error)
-	now        func() time.Time
 }
 
 // New returns the health of a starting process without dependencies. The callback changed gets the error
 // when a dependency fails, and nil when the dependency recovers. The callback may be nil, and is not called
 // before Opened.
 func New(changed func(name string, err error)) *Health {
-	return &Health{changed: changed, now: time.Now}
+	return &Health{changed: changed}
 }
 
 // Check adds a dependency, or replaces the dependency with the same name. The function probe returns nil if the
@@ -50,7 +49,7 @@ func New(changed func(name string, err error)) *Health {
 func (h *Health) Check(name string, probe func(context.Context) error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c := &check{name: name, probe: probe, changed: h.changed, now: h.now}
+	c := &check{name: name, probe: probe, changed: h.changed}
 	h.checks = slices.Clone(h.checks) // Copy first, because readers use the old slice without the lock.
 	if at := slices.IndexFunc(h.checks, func(c *check) bool { return c.name == name }); at >= 0 {
 		h.checks[at] = c
@@ -63,7 +62,7 @@ func (h *Health) Check(name string, probe func(context.Context) error) {
 func (h *Health) Require(name string, probe func(context.Context) error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c := &check{name: name, probe: probe, changed: h.changed, now: h.now}
+	c := &check{name: name, probe: probe, changed: h.changed}
 	h.checks, h.required = append(h.checks, c), append(h.required, c)
 }
 
@@ -182,7 +181,7 @@ func (h *Health) serveReady(w http.ResponseWriter, roles ...*Health) {
 // a second at most, and reuses recent results.
 func (h *Health) Dependencies() []Dependency {
 	h.mu.Lock()
-	checks, opened := h.checks[:len(h.checks):len(h.checks)], h.opened
+	checks, opened := h.checks, h.opened
 	h.mu.Unlock()
 	all := make([]Dependency, len(checks))
 	var probes sync.WaitGroup
@@ -205,7 +204,6 @@ type check struct {
 	name    string
 	probe   func(context.Context) error
 	changed func(name string, err error)
-	now     func() time.Time
 
 	mu      sync.Mutex
 	latest  Dependency
@@ -221,17 +219,17 @@ type check struct {
 func (c *check) result(opened bool) Dependency {
 	c.mu.Lock()
 	if c.running == nil {
-		if !c.at.IsZero() && c.now().Sub(c.at) < keep {
+		if !c.at.IsZero() && time.Since(c.at) < keep {
 			defer c.mu.Unlock()
 			return c.latest
 		}
-		c.running, c.since = make(chan struct{}), c.now()
+		c.running, c.since = make(chan struct{}), time.Now()
 		go c.run(c.running, c.since, opened)
 	}
 	running, since := c.running, c.since
 	c.mu.Unlock()
 
-	timer := time.NewTimer(max(probeTimeout-c.now().Sub(since), 0))
+	timer := time.NewTimer(max(probeTimeout-time.Since(since), 0))
 	defer timer.Stop()
 	select {
 	case <-running:
@@ -239,7 +237,7 @@ func (c *check) result(opened bool) Dependency {
 		defer c.mu.Unlock()
 		return c.latest
 	case <-timer.C:
-		return Dependency{Name: c.name, State: "down", LatencyMillis: millis(c.now().Sub(since)),
+		return Dependency{Name: c.name, State: "down", LatencyMillis: millis(time.Since(since)),
 			Error: fmt.Sprintf("no response within %v", probeTimeout)}
 	}
 }
@@ -248,7 +246,7 @@ func (c *check) run(done chan struct{}, since time.Time, counts bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
 	err := c.probe(ctx)
-	r := Dependency{Name: c.name, State: "up", LatencyMillis: millis(c.now().Sub(since))}
+	r := Dependency{Name: c.name, State: "up", LatencyMillis: millis(time.Since(since))}
 	if err != nil {
 		r.State, r.Error = "down", err.Error()
 	}
@@ -258,7 +256,7 @@ func (c *check) run(done chan struct{}, since time.Time, counts bool) {
 		if c.changed != nil && c.failed != (err != nil) {
 			c.changed(c.name, err)
 		}
-		c.at, c.failed = c.now(), err != nil
+		c.at, c.failed = time.Now(), err != nil
 	}
 	c.latest, c.running = r, nil
 	close(done)

@@ -3,7 +3,6 @@ package logging
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"os"
 	"sync"
 	"time"
@@ -62,14 +61,9 @@ func (l *AuditLog) Paths() []string { return nil }
 func (l *AuditLog) Write(e AuditEntry) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return writeEntry(l.file, e)
-}
-
-// writeEntry writes e as one JSON line, with a single call of w.Write.
-func writeEntry(w io.Writer, e AuditEntry) error {
 	line, err := json.Marshal(e)
 	if err == nil {
-		_, err = w.Write(append(line, '\n'))
+		_, err = l.file.Write(append(line, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("write audit log: %w", err)

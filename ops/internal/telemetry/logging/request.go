@@ -24,8 +24,6 @@ type Request struct {
 // At level debug, all requests are logged. Requests is safe for concurrent use.
 type Requests struct {
 	log    hclog.Logger
-	slow   time.Duration
-	limit  int64
 	second atomic.Int64 // second is the Unix second whose log lines are being counted against requestLinesPerSecond.
 	lines  atomic.Int64 // lines counts the slow and failed requests of the current second, logged or not.
 	silent atomic.Int64 // silent counts the log lines that the rate limit has dropped since the last written line.
@@ -40,7 +38,7 @@ const (
 
 // NewRequests returns a Requests that writes to log.
 func NewRequests(log hclog.Logger) *Requests {
-	return &Requests{log: log, slow: slowRequest, limit: requestLinesPerSecond}
+	return &Requests{log: log}
 }
 
 // Due reports whether Log would log such a request, so that the caller can skip building a Request.
@@ -48,7 +46,7 @@ func (l *Requests) Due(fault bool, took time.Duration) bool {
 	return l.notable(fault, took) || l.log.IsDebug()
 }
 
-func (l *Requests) notable(fault bool, took time.Duration) bool { return fault || took >= l.slow }
+func (l *Requests) notable(fault bool, took time.Duration) bool { return fault || took >= slowRequest }
 
 // Log logs a slow or failed request, and at level debug every request.
 func (l *Requests) Log(r Request) {
@@ -82,7 +80,7 @@ func (l *Requests) admit() bool {
 	if second := l.second.Load(); second != now && l.second.CompareAndSwap(second, now) {
 		l.lines.Store(0)
 	}
-	if l.lines.Add(1) > l.limit {
+	if l.lines.Add(1) > requestLinesPerSecond {
 		l.silent.Add(1)
 		return false
 	}

@@ -12,13 +12,15 @@ import (
 
 // Row is one row of a trace's chart: an activity with a beginning and an end, such as a replica call, or an event.
 type Row struct {
-	Node, What string // Node is empty for the coordinator's own activities.
-	From, To   int64  // Both times are microseconds since the start of the operation.
-	Open       bool   // Open is set if the activity had not ended. To is then the end of the trace.
-	Hedge      bool
-	Failed     bool
-	Skipped    bool // Skipped is set if the call was never sent, because the node was known to be down.
-	Note       string
+	Node    string `json:"node"` // Node is empty for the coordinator's own activities.
+	What    string `json:"what"`
+	From    int64  `json:"from_us"` // From and To are microseconds since the start of the operation.
+	To      int64  `json:"to_us"`
+	Open    bool   `json:"open"` // Open is set if the activity had not ended. To is then the end of the trace.
+	Hedge   bool   `json:"hedge"`
+	Failed  bool   `json:"failed"`
+	Skipped bool   `json:"skipped"` // Skipped is set if the call was never sent, because the node was down.
+	Note    string `json:"note"`
 }
 
 // Rows returns the rows of a trace's chart in order of start time, and the time of the last event in microseconds.
