@@ -31,6 +31,7 @@ type Peer struct {
 
 	described atomic.Pointer[coord.NodeDescription] // described is the last result of Describe, or nil.
 	Disk      Disk
+	Commits   Commits
 }
 
 // Describe fetches and remembers the node's description, and checks whether the node's disk is an outdated copy.
@@ -203,7 +204,7 @@ func (p *Peer) Standing(now protocol.Instant, level coord.Level, best Means, dow
 	switch mean := p.Mean.Load(); {
 	case down != nil:
 		return coord.Down
-	case p.Silent(now):
+	case p.Silent(now), p.Commits.stalled(now, time.Duration(mean)+hedgeMax):
 		return coord.Silent
 	case level == coord.One && p.Behind.Load():
 		return coord.Behind

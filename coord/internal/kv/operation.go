@@ -116,6 +116,7 @@ func (out *outCall) Done(call *coord.Call) {
 	now := o.x.cluster.Clock.Now()
 	took := time.Duration(now - out.sentAt)
 	out.peer.Responded(now, took, call.Kind != coord.CallApply && !out.send.Hedge, call.Err)
+	out.peer.Commits.End(now, call)
 	if call.Kind == coord.CallApply && call.Err == nil && took < protocol.RequestStragglerWait {
 		out.peer.Repairs.Clear()
 	}
@@ -255,6 +256,7 @@ func (o *operation) prepare(fx *protocol.Effects, s protocol.Send, now protocol.
 	out.Generation = out.peer.Disk.Generation()
 	out.sentAt = now
 	out.peer.Sending(out.sentAt)
+	out.peer.Commits.Begin(now, &out.Call)
 	if o.trace != nil {
 		out.Trace = o.trace.Context.Child()
 		o.traceCall(out)

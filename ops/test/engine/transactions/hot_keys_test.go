@@ -123,3 +123,43 @@ func TestWriteTimeoutIsNeverTheClientsDeadline(t *testing.T) {
 		t.Errorf("%d transactions succeeded and %d failed, want both", succeeded, failed)
 	}
 }
+
+// A node whose disk hangs still serves reads. If Paxos rounds kept asking it first, each would wait for a hedge, and
+// the late responses would make the hedges of the next stall later still.
+func TestHotKeysBesideStalledDisk(t *testing.T) {
+	t.Parallel()
+	cluster.Run(t, cluster.Config{Seed: 1, Coordinators: 2, Latency: 2 * time.Millisecond}, func(c *cluster.Cluster) {
+		keys := c.Fill("account", 2, "1000000")
+		transfers := func() int {
+			done, ends := make([]int, len(c.Coordinators)), time.Now().Add(time.Second)
+			var all sync.WaitGroup
+			for i, coordinator := range c.Coordinators {
+				e := coordinator.Engine().Transactions
+				all.Go(func() {
+					for ; time.Now().Before(ends); done[i]++ {
+						if _, err := e.Transact(c.Context(), cluster.Transfer(keys[0], keys[1], 1)); err != nil {
+							c.Errorf("transfer: %v", err)
+						}
+					}
+				})
+				all.Go(func() {
+					for n := 0; time.Now().Before(ends); n++ {
+						_, _ = e.Read(c.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(n)})
+					}
+				})
+			}
+			all.Wait()
+			return sum(done)
+		}
+		usual := transfers()
+		for range 2 {
+			c.Node("n2").StallDisk()
+			got := transfers()
+			if 5*got < 3*usual {
+				c.Errorf("%d transfers in a second, and %d with all disks", got, usual)
+			}
+			c.Node("n2").ResumeDisk()
+			time.Sleep(moment)
+		}
+	})
+}
