@@ -260,8 +260,7 @@ func retryable(err error) bool {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return false
 	}
-	var response driver.Error
-	if !errors.As(err, &response) {
+	if !errors.As(err, new(driver.Error)) {
 		return true // The connection broke, or could not be made.
 	}
 	for _, prefix := range []string{

@@ -64,7 +64,7 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 	v := r.cluster.View()
 	idle := v.Migration == nil && topology.Pending(&v.Topology) == nil && !topology.NeedsCleanup(&v.Topology)
 	if idle && time.Since(r.polled) < migrationPoll {
-		return false, nil // An idle Rebalancer rarely polls the topology: most metadata stores announce changes.
+		return false, nil // An idle Rebalancer rarely polls the topology: the view already follows the nodes.
 	}
 	r.polled = time.Now()
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)

@@ -40,8 +40,6 @@ type Credentials struct {
 	files   Files
 	server  bool
 	current atomic.Pointer[loaded]
-	// serverName, if not empty, is the name that a client expects instead of the address's host.
-	serverName string
 }
 
 var _ credentials.TransportCredentials = (*Credentials)(nil)
@@ -196,9 +194,6 @@ func (c *Credentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.Auth
 func (c *Credentials) ClientHandshake(
 	ctx context.Context, authority string, conn net.Conn,
 ) (net.Conn, credentials.AuthInfo, error) {
-	if c.serverName != "" {
-		authority = c.serverName
-	}
 	return c.current.Load().transport.ClientHandshake(ctx, authority, conn)
 }
 
@@ -207,16 +202,13 @@ func (c *Credentials) Info() credentials.ProtocolInfo { return c.current.Load().
 
 // Clone returns credentials with the current contents of the files. The clone is not reloaded automatically.
 func (c *Credentials) Clone() credentials.TransportCredentials {
-	clone := &Credentials{files: c.files, server: c.server, serverName: c.serverName}
+	clone := &Credentials{files: c.files, server: c.server}
 	clone.current.Store(c.current.Load())
 	return clone
 }
 
-// OverrideServerName sets the name that a client expects instead of the address's host.
-func (c *Credentials) OverrideServerName(name string) error {
-	c.serverName = name
-	return nil
-}
+// OverrideServerName fails. gRPC has deprecated the method, and never calls it.
+func (*Credentials) OverrideServerName(string) error { return errors.ErrUnsupported }
 
 // Secure wraps an accepted connection in TLS, for servers of protocols other than gRPC.
 func (c *Credentials) Secure(conn net.Conn) net.Conn {

@@ -161,7 +161,8 @@ func setReplication(c lua.Call) []lua.Value {
 	return nil
 }
 
-// mayCall implements redis.acl_check_cmd. Every command is allowed, because a token grants access to a whole tenant.
+// mayCall implements redis.acl_check_cmd. Every known command is allowed. Grants restrict only keys, and are checked
+// when a key is used.
 func mayCall(c lua.Call) []lua.Value {
 	require(c, len(c.Args) > 0, "ERR Please specify at least one argument for this redis lib call")
 	name, _ := c.ToString(c.Args[0])
