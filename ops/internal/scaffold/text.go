@@ -62,6 +62,7 @@ func (c Cluster) environment(token string) string {
 	return fill(environmentTemplate,
 		"${GRPC}", strings.Join(c.addresses("", "50051"), ","),
 		"${HTTP}", strings.Join(c.addresses("https://", "50080"), ","),
+		"${OPS}", c.addresses("https://", "9090")[0],
 		"${CA}", strings.ReplaceAll(ca, "'", `'\''`),
 		"${TOKEN}", token)
 }
