@@ -88,7 +88,7 @@ type Stores struct {
 	mu   sync.Mutex // mu guards open and stopProbes.
 	open struct {
 		metadata    coord.Metadata
-		idempotency coord.Idempotency
+		idempotency *rollback.Detector
 		failure     error // failure is the error of the latest attempt to open a store.
 	}
 }
@@ -147,28 +147,35 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	if err := s.openPrevious(ctx, &o); err != nil {
 		return err
 	}
-	if o.Place() == coord.ClusterStore { // The engine keeps the records, and the storage nodes' health is the store's.
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.startProbes(&o)
-		return nil
+	if o.Place() != coord.ClusterStore { // Otherwise the storage nodes' health is the store's.
+		o.Opening("idempotency", s.pingIdempotency)
+		if s.Watched, err = s.openWatched(ctx, &o, &o, "open the idempotency store"); err != nil {
+			return err
+		}
+		s.Idempotency = s.Watched.Idempotency
 	}
-	o.Opening("idempotency", s.pingIdempotency)
-	s.Idempotency, err = Retry(ctx, o.Waiting, "open the idempotency store", func() (coord.Idempotency, error) {
-		return o.openIdempotency(ctx, s.Metadata)
-	})
-	if err != nil {
-		return fmt.Errorf("open the idempotency store: %w", err)
-	}
-	s.Watched = rollback.Watch(rollback.Options{
-		Store: s.Idempotency, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata,
-		NodeID: s.name(&o) + o.samplesOf(&o), Warn: o.Lost,
-	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open.idempotency = s.Watched
 	s.startProbes(&o)
 	return nil
+}
+
+// openWatched opens the idempotency store of chosen, which is o or its previous store, and watches it for lost records.
+func (s *Stores) openWatched(ctx context.Context, o, chosen *Options, doing string) (*rollback.Detector, error) {
+	store, err := Retry(ctx, o.Waiting, doing, func() (coord.Idempotency, error) {
+		return chosen.openIdempotency(ctx, s.Metadata)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", doing, err)
+	}
+	name := s.name(o)
+	if o.Previous != nil {
+		name += "/" + chosen.Place() // Samples that were looked up in the other store would be reported as lost.
+	}
+	return rollback.Watch(rollback.Options{
+		Store: store, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: name, Warn: o.Lost,
+	}), nil
 }
 
 // identify takes the node id. The result is the zero Identity if Postgres is unavailable.

@@ -104,7 +104,7 @@ func (t *Topology) ring(member func(*StorageNode) bool, zone func(*StorageNode) 
 			members = append(members, ring.Node{ID: n.ID, VirtualNodes: n.VirtualNodes, Zone: zone(n)})
 		}
 	}
-	return ring.New(t.Epoch, members)
+	return ring.New(members)
 }
 
 // Current returns the migration in progress, or nil.

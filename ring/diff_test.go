@@ -13,7 +13,7 @@ func namedRing(t *testing.T, virtualNodes int, ids ...string) *Ring {
 	for i, id := range ids {
 		nodes[i] = Node{ID: id, VirtualNodes: virtualNodes}
 	}
-	r, err := New(1, nodes)
+	r, err := New(nodes)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,6 @@ type Node struct {
 
 // Ring maps tokens to nodes. The zero Ring has no nodes.
 type Ring struct {
-	epoch  uint64
 	nodes  []Node   // nodes is sorted by ID. All node indexes refer to this slice.
 	zone   []uint32 // zone[i] is a number that identifies the zone of nodes[i].
 	zones  int
@@ -52,9 +51,9 @@ type vnode struct {
 	node  uint32
 }
 
-// New builds the ring of an epoch, or fails with ErrInvalidNode. Nodes may be in any order, and are copied.
-func New(epoch uint64, nodes []Node) (*Ring, error) {
-	r := &Ring{epoch: epoch, nodes: slices.Clone(nodes)}
+// New builds a ring, or fails with ErrInvalidNode. Nodes may be in any order, and are copied.
+func New(nodes []Node) (*Ring, error) {
+	r := &Ring{nodes: slices.Clone(nodes)}
 	slices.SortFunc(r.nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	total := 0
 	for i, n := range r.nodes {
@@ -113,9 +112,6 @@ func (r *Ring) index() {
 		r.starts[b] = uint32(v)
 	}
 }
-
-// Epoch returns the ring's version number, which each membership change increments.
-func (r *Ring) Epoch() uint64 { return r.epoch }
 
 // Nodes returns the members, sorted by ID. The caller must not change the slice.
 func (r *Ring) Nodes() []Node { return r.nodes }

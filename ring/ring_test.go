@@ -155,25 +155,25 @@ func TestNewRejects(t *testing.T) {
 		"negative virtual nodes": {[]Node{named("b", -1), good}, `"b"`},
 		"too many virtual nodes": {[]Node{good, named("b", MaxVirtualNodes+1)}, "4096"},
 	} {
-		r, err := New(1, test.nodes)
+		r, err := New(test.nodes)
 		if !errors.Is(err, ErrInvalidNode) || r != nil {
 			t.Errorf("%s: got %v, %v; want no ring and ErrInvalidNode", what, r, err)
 		} else if !strings.Contains(err.Error(), test.says) {
 			t.Errorf("%s: %q does not say %s", what, err, test.says)
 		}
 	}
-	if _, err := New(1, []Node{good, named("b", MaxVirtualNodes)}); err != nil {
+	if _, err := New([]Node{good, named("b", MaxVirtualNodes)}); err != nil {
 		t.Errorf("the greatest number of virtual nodes: %v", err)
 	}
 }
 
 func TestEmptyRing(t *testing.T) {
-	empty, err := New(7, nil)
+	empty, err := New(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if empty.Epoch() != 7 || empty.Len() != 0 || len(empty.Nodes()) != 0 {
-		t.Errorf("a ring of no nodes at epoch 7 is %+v", empty)
+	if empty.Len() != 0 || len(empty.Nodes()) != 0 {
+		t.Errorf("a ring of no nodes is %+v", empty)
 	}
 	for what, r := range map[string]*Ring{"empty ring": empty, "zero ring": {}} {
 		if got := r.Replicas([]uint32{9}, 1, 3); !slices.Equal(got, []uint32{9}) {
@@ -184,7 +184,7 @@ func TestEmptyRing(t *testing.T) {
 
 func TestNewCopiesAndSorts(t *testing.T) {
 	given := []Node{named("c", 3), named("a", 1), named("b", 2)}
-	r, err := New(5, given)
+	r, err := New(given)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,8 +192,8 @@ func TestNewCopiesAndSorts(t *testing.T) {
 		t.Errorf("New reordered its argument: %v", given)
 	}
 	given[0] = named("changed", 9)
-	if want := []Node{named("a", 1), named("b", 2), named("c", 3)}; r.Epoch() != 5 || r.Len() != 3 || !slices.Equal(r.Nodes(), want) {
-		t.Errorf("epoch %d, %d nodes %v; want epoch 5, nodes %v", r.Epoch(), r.Len(), r.Nodes(), want)
+	if want := []Node{named("a", 1), named("b", 2), named("c", 3)}; r.Len() != 3 || !slices.Equal(r.Nodes(), want) {
+		t.Errorf("%d nodes %v; want %v", r.Len(), r.Nodes(), want)
 	}
 }
 
@@ -395,7 +395,7 @@ func TestNoAllocations(t *testing.T) {
 
 func mustNew(t testing.TB, nodes ...Node) *Ring {
 	t.Helper()
-	r, err := New(1, nodes)
+	r, err := New(nodes)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -436,7 +436,7 @@ func BenchmarkNew(b *testing.B) {
 	r, _ := benchmarkRing(b)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := New(1, r.nodes); err != nil {
+		if _, err := New(r.nodes); err != nil {
 			b.Fatal(err)
 		}
 	}

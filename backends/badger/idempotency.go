@@ -40,8 +40,6 @@ type Idempotency struct {
 	closeErr  error
 }
 
-var _ coord.Idempotency = (*Idempotency)(nil)
-
 // Reserve implements coord.Idempotency.
 func (c *Idempotency) Reserve(
 	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,

@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/compaction"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 const (
@@ -118,14 +119,7 @@ const reclaimEvery = 5 * time.Second
 // reclaim compacts the database of an idle node to free the space of deleted data. On a busy node, new writes
 // cause the compactions. A node with a full disk rejects writes, and would otherwise stay full.
 func (n *Node) reclaim() {
-	ticker := time.NewTicker(reclaimEvery)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-n.background.Done():
-			return
-		case <-ticker.C:
-		}
+	for backoff.Sleep(n.background, reclaimEvery) {
 		deleted := n.space.Reclaimable(func() uint64 { return n.Stats().FileBytes })
 		if deleted == 0 || n.db.Metrics().Snapshots.Count > 0 { // A snapshot would keep the deleted values.
 			continue

@@ -42,12 +42,9 @@ type Idempotency struct {
 	warn  func(string)
 	group *groupCommit
 
-	stop      context.CancelFunc
-	cleanup   sync.WaitGroup
-	closeOnce sync.Once
+	stop    context.CancelFunc
+	cleanup sync.WaitGroup
 }
-
-var _ coord.Idempotency = (*Idempotency)(nil)
 
 // Idempotency returns an idempotency store that shares the database and the pool of s, and must be closed before s.
 func (s *Store) Idempotency(opts IdempotencyOptions) (*Idempotency, error) {
@@ -264,12 +261,10 @@ func (c *Idempotency) cleanUpBatch(ctx context.Context) (removed int, err error)
 
 // Close implements coord.Idempotency. Further calls do nothing.
 func (c *Idempotency) Close() error {
-	c.closeOnce.Do(func() {
-		c.stop()
-		c.cleanup.Wait()
-		if c.own {
-			c.db.close()
-		}
-	})
+	c.stop()
+	c.cleanup.Wait()
+	if c.own {
+		c.db.close()
+	}
 	return nil
 }

@@ -97,11 +97,6 @@ type Store struct {
 	db *database
 }
 
-var (
-	_ coord.Metadata     = (*Store)(nil)
-	_ coord.BacklogStore = (*Store)(nil)
-)
-
 const nowNanoseconds = "floor(extract(epoch FROM clock_timestamp()) * 1000000)::bigint * 1000"
 
 // Open connects to the database and creates or migrates the tables. Coordinators that open the database at the same

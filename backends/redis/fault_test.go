@@ -150,12 +150,18 @@ func TestFullQueueRejectsAtOnce(t *testing.T) {
 	must(t, s.assign(t.Context(), 1))
 	must(t, server.Pause())
 	var group sync.WaitGroup
-	for n := range 64 {
-		group.Go(func() { refused(t, func() error { return s.assign(t.Context(), 100+n) }) })
+	failures := make([]error, 64)
+	for n := range failures {
+		group.Go(func() {
+			refused(t, func() error {
+				failures[n] = s.assign(t.Context(), 100+n)
+				return failures[n]
+			})
+		})
 	}
 	group.Wait()
-	if stats := s.Stats(); stats.Overflows == 0 {
-		t.Errorf("no step was refused for a full queue: %+v", stats)
+	if err := errors.Join(failures...); !errors.Is(err, errTooManySteps) {
+		t.Errorf("no step was refused for a full queue: %v", err)
 	}
 	must(t, server.Resume())
 	recovers(t, s, 2)

@@ -135,8 +135,6 @@ type Store struct {
 	closeErr  error
 }
 
-var _ coord.Idempotency = (*Store)(nil)
-
 // quiet disables the driver's process-wide log, which would repeat the returned errors on standard error.
 var quiet = sync.OnceFunc(logging.Disable)
 

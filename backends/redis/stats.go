@@ -2,12 +2,11 @@ package redis
 
 import "sync/atomic"
 
-// Stats describe the use of a Store. The first four fields count from Open, and the rest are current values.
+// Stats describe the use of a Store. The first three fields count from Open, and the rest are current values.
 type Stats struct {
 	Steps      uint64 // Steps counts the calls that ran a script.
 	RoundTrips uint64 // RoundTrips counts the pipelines that were sent.
 	Retries    uint64 // Retries counts the script calls that were sent again.
-	Overflows  uint64 // Overflows counts the script calls that failed because the queue was full.
 
 	Queued          int // Queued counts the script calls that wait to be sent.
 	Connections     uint32
@@ -15,7 +14,7 @@ type Stats struct {
 }
 
 type counters struct {
-	steps, roundTrips, retries, overflows atomic.Uint64
+	steps, roundTrips, retries atomic.Uint64
 }
 
 // Stats returns the current statistics.
@@ -25,7 +24,6 @@ func (s *Store) Stats() Stats {
 		Steps:           s.count.steps.Load(),
 		RoundTrips:      s.count.roundTrips.Load(),
 		Retries:         s.count.retries.Load(),
-		Overflows:       s.count.overflows.Load(),
 		Connections:     pool.TotalConns,
 		IdleConnections: pool.IdleConns,
 	}

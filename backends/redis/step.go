@@ -101,7 +101,6 @@ func (s *Store) queue(st *step, key []byte, tenant string) error {
 	}
 	if of := (share{queue, tenant}); of.crowded() {
 		if !s.shares.take(of) {
-			s.count.overflows.Add(1)
 			return errTooManySteps
 		}
 		st.share = of
@@ -110,7 +109,6 @@ func (s *Store) queue(st *step, key []byte, tenant string) error {
 	case queue <- st:
 		return nil
 	default:
-		s.count.overflows.Add(1)
 		return errTooManySteps
 	}
 }

@@ -44,16 +44,13 @@ func (s Value) String() string {
 	return Redacted
 }
 
-// GoString hides the value from %#v.
-func (s Value) GoString() string { return strconv.Quote(s.String()) }
-
 // Format hides the value from all verbs.
 func (s Value) Format(f fmt.State, verb rune) {
+	text := s.String()
 	if verb == 'q' || (verb == 'v' && f.Flag('#')) {
-		_, _ = io.WriteString(f, s.GoString())
-		return
+		text = strconv.Quote(text)
 	}
-	_, _ = io.WriteString(f, s.String())
+	_, _ = io.WriteString(f, text)
 }
 
 // MarshalText hides the value from JSON and other text encodings.

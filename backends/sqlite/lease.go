@@ -25,20 +25,19 @@ func (s *Store) AcquireLease(ctx context.Context, name, holder string, ttl time.
 		return false, fmt.Errorf("%s: it would end after %v, want a time from now", doing, ttl)
 	}
 	owned := false
-	err := s.updateLeases(ctx, doing, func(leases map[string]lease, now time.Time) {
-		if other, ok := leases[name]; ok && other.Holder != holder && other.Ends.After(now) {
+	err := s.updateLeases(ctx, doing, func(leases map[string]lease) {
+		if other, ok := leases[name]; ok && other.Holder != holder {
 			return
 		}
 		owned = true
-		leases[name] = lease{holder, now.Add(ttl)}
+		leases[name] = lease{holder, time.Now().Add(ttl)}
 	})
 	return owned && err == nil, err
 }
 
 // ReleaseLease implements coord.Metadata.
 func (s *Store) ReleaseLease(ctx context.Context, name, holder string) error {
-	return s.updateLeases(ctx, fmt.Sprintf("release lease %q of %q",
-		name, holder), func(leases map[string]lease, _ time.Time) {
+	return s.updateLeases(ctx, fmt.Sprintf("release lease %q of %q", name, holder), func(leases map[string]lease) {
 		if leases[name].Holder == holder {
 			delete(leases, name)
 		}
@@ -46,9 +45,7 @@ func (s *Store) ReleaseLease(ctx context.Context, name, holder string) error {
 }
 
 // updateLeases changes the file of leases under a lock that excludes other processes.
-func (s *Store) updateLeases(
-	ctx context.Context, doing string, change func(leases map[string]lease, now time.Time),
-) error {
+func (s *Store) updateLeases(ctx context.Context, doing string, change func(map[string]lease)) error {
 	if s.closed.Load() {
 		return failed(ctx, doing, errors.New("the store is closed"))
 	}
@@ -63,7 +60,8 @@ func (s *Store) updateLeases(
 	return failed(ctx, doing, err)
 }
 
-func rewriteLeases(path string, change func(leases map[string]lease, now time.Time)) error {
+// rewriteLeases passes the leases that have not ended to change, and stores the result.
+func rewriteLeases(path string, change func(map[string]lease)) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -73,13 +71,12 @@ func rewriteLeases(path string, change func(leases map[string]lease, now time.Ti
 	if err := json.Unmarshal(text, &leases); err != nil || leases == nil {
 		leases = map[string]lease{}
 	}
-	now := time.Now()
-	change(leases, now)
 	for name, l := range leases {
-		if !l.Ends.After(now) {
+		if time.Until(l.Ends) <= 0 {
 			delete(leases, name)
 		}
 	}
+	change(leases)
 	if text, err = json.Marshal(leases); err != nil {
 		return err
 	}

@@ -22,8 +22,6 @@ type Memory struct {
 	incarnations atomic.Uint64
 }
 
-var _ coord.Metadata = (*Memory)(nil)
-
 // OpenMemory returns an empty store, whose content is lost at Close.
 func OpenMemory(ctx context.Context) (*Memory, error) {
 	connector, err := sqlite.NewConnector("file::memory:?_foreign_keys=on")

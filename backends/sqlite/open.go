@@ -38,11 +38,6 @@ type Store struct {
 	closed atomic.Bool
 }
 
-var (
-	_ coord.Metadata     = (*Store)(nil)
-	_ coord.BacklogStore = (*Store)(nil)
-)
-
 func dialect(schema sqlstore.Schema) sqlstore.Dialect {
 	return sqlstore.Dialect{
 		Schema:   schema,

@@ -25,7 +25,7 @@ func TestExplainListsReplicas(t *testing.T) {
 		for _, n := range c.Nodes() {
 			members = append(members, ring.Node{ID: n.ID, VirtualNodes: 32})
 		}
-		r, err := ring.New(1, members)
+		r, err := ring.New(members)
 		if err != nil {
 			t.Fatal(err)
 		}

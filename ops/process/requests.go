@@ -4,8 +4,6 @@ import (
 	"errors"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/console"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/logging"
@@ -22,7 +20,7 @@ type requestLog struct {
 }
 
 func (l *requestLog) observe(c *entry.Call) {
-	code, operation := codes.Code(c.Code), c.Method.Operation
+	code, operation := c.Code, c.Method.Operation
 	l.metrics.Request(c.Method.Name, code, c.Took)
 	if operation == entry.OperationAdmin {
 		operation = c.Method.Name

@@ -165,7 +165,7 @@ func (v *View) Earlier(members []ring.Node) (*View, error) {
 	past := &View{Ring: v.Ring, Peers: v.Peers}
 	if !slices.Equal(members, v.Ring.Nodes()) {
 		var err error
-		if past.Ring, err = ring.New(0, members); err != nil {
+		if past.Ring, err = ring.New(members); err != nil {
 			return nil, err
 		}
 	}

@@ -24,7 +24,7 @@ func members(t *testing.T, ids []string) *ring.Ring {
 	for i, id := range ids {
 		nodes[i] = ring.Node{ID: id, VirtualNodes: 150}
 	}
-	r, err := ring.New(1, nodes)
+	r, err := ring.New(nodes)
 	if err != nil {
 		t.Fatal(err)
 	}
