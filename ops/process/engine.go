@@ -223,7 +223,11 @@ func (c *coordinator) engineEvents(server *grpcapi.Server) coord.Events {
 			c.log.Info("this coordinator is no longer known to be isolated, and is ready again")
 		}
 	}
-	e.Background = logging.Background(c.log)
+	countFailure, logFailure := e.Background, logging.Background(c.log)
+	e.Background = func(what string, err error) {
+		countFailure(what, err)
+		logFailure(what, err)
+	}
 	return e
 }
 

@@ -66,7 +66,7 @@ func (t *tenants) get(id string, exists bool) *Tenant {
 	if tenant, ok := tracked[id]; ok {
 		return tenant
 	}
-	if !exists {
+	if !exists || id == other { // Two series must not have the same label.
 		return &t.other
 	}
 	if len(tracked) < maxTenants {

@@ -94,3 +94,11 @@ func TestCountingATenantDoesNotAllocate(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+func TestTenantNamedOtherSharesItsSeries(t *testing.T) {
+	s := New("", "")
+	s.TenantRequest("other", false, codes.OK, 0)
+	s.TenantRequest("invented", false, codes.NotFound, 0)
+	want := map[string]float64{`coordinator_tenant_requests_total{tenant="other",operation="read"}`: 2}
+	expect(t, scrape(t, &s.Page), want)
+}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -49,6 +50,13 @@ func TestThreeProcessesWithoutPostgres(t *testing.T) {
 	postgres.Administer(t, database, "ALTER ROLE "+postgrestest.User+" SET default_transaction_read_only = on") // The setting applies to new connections.
 	postgres.Stop(t)
 	advance()
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		_, page := harness.HTTPGet(t, "http://"+m[0].Ops+"/metrics")
+		if !regexp.MustCompile(`\ncoordinator_background_errors_total\{.*\} [1-9]`).MatchString(page) {
+			return errors.New("the metrics count no failure of background work")
+		}
+		return nil
+	})
 	for i := range 3 {
 		step(fmt.Sprint("process ", i, " is killed"))
 		m[i].Kill()
