@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/backends/internal/sqlstore/plantest"
+	"github.com/pairdb/coordinator/backends/internal/sqlstore/schematest"
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -25,7 +25,7 @@ func testPlans(t *testing.T, rows int) {
 		}
 		return n
 	}
-	d := plantest.Database{
+	d := schematest.Database{
 		DB: s.db, Tables: "SELECT tablename::text FROM pg_tables WHERE schemaname = current_schema()", Blob: "''::bytea", Cost: rowsRead, Limit: 100,
 		Rows: map[string]string{
 			"leases":              "id, 'c1', now()",
@@ -38,13 +38,13 @@ func testPlans(t *testing.T, rows int) {
 	for _, mode := range []string{"force_custom_plan", "force_generic_plan"} {
 		t.Run(mode, func(t *testing.T) {
 			must(s.db.pool.Exec(t.Context(), "SET plan_cache_mode = "+mode))(t)
-			plantest.Run(t, d, rows, s, s)
-			reserve := plantest.Call{"Reserve", someKey, coord.Fingerprint{}, someTry, time.Hour}
-			plantest.Check[coord.Idempotency](t, d, records, reserve, reserve,
-				plantest.Call{"AssignVersion", someKey, coord.Fingerprint{}, someTry, head(1), []byte(nil)},
-				plantest.Call{"Complete", someKey, head(1), coord.Quorum},
-				plantest.Call{"Release", someKey, someTry},
-				plantest.Call{"Retract", someKey, someTry, head(1)},
+			schematest.RunPlans(t, d, rows, s, s)
+			reserve := schematest.Call{"Reserve", someKey, coord.Fingerprint{}, someTry, time.Hour}
+			schematest.Check[coord.Idempotency](t, d, records, reserve, reserve,
+				schematest.Call{"AssignVersion", someKey, coord.Fingerprint{}, someTry, head(1), []byte(nil)},
+				schematest.Call{"Complete", someKey, head(1), coord.Quorum},
+				schematest.Call{"Release", someKey, someTry},
+				schematest.Call{"Retract", someKey, someTry, head(1)},
 			)
 			d.Measure(t, "cleanup", func() error {
 				_, err := records.cleanUpBatch(t.Context())

@@ -5,7 +5,7 @@ import (
 
 	"modernc.org/sqlite"
 
-	"github.com/pairdb/coordinator/backends/internal/sqlstore/plantest"
+	"github.com/pairdb/coordinator/backends/internal/sqlstore/schematest"
 )
 
 func TestStatementsReadFewPages(t *testing.T) { testPlans(t, 20_000) }
@@ -32,7 +32,7 @@ func testPlans(t *testing.T, rows int) {
 		}
 		return pages
 	}
-	d := plantest.Database{DB: connection{m.db}, Tables: "SELECT name FROM sqlite_schema WHERE type = 'table'", Blob: "x'00'", Cost: pagesRead, Limit: 150}
+	d := schematest.Database{DB: connection{m.db}, Tables: "SELECT name FROM sqlite_schema WHERE type = 'table'", Blob: "x'00'", Cost: pagesRead, Limit: 150}
 	d.Fill(t, rows)
-	plantest.Run(t, d, rows, m, m)
+	schematest.RunPlans(t, d, rows, m, m)
 }

@@ -1,6 +1,10 @@
 // Package schematest tests the schema migrations of a database, by simulating builds with additional migrations.
 //
-// The command "go test ./backends/sqlite ./backends/postgres" tests this package.
+// It also checks that the cost of statements does not grow with the tables. That check calls every method of the
+// store's interfaces and lets the database count what the statements read, so it includes a new statement, and fails
+// for a new method or table without sample data.
+//
+// The command "go test -tags ci ./backends/sqlite ./backends/postgres" tests this package.
 package schematest
 
 import (

@@ -1,10 +1,4 @@
-// Package plantest checks that the cost of an SQL store's statements does not grow with the tables.
-//
-// The check calls every method of the store's interfaces and lets the database count what the statements read,
-// so the check includes a new statement, and fails for a new method or table without sample data.
-//
-// The command "go test -tags ci ./backends/sqlite ./backends/postgres" tests this package.
-package plantest
+package schematest
 
 import (
 	"fmt"
@@ -125,8 +119,8 @@ func (d Database) Measure(t *testing.T, what string, f func() error) {
 	}
 }
 
-// Run checks the metadata and hints of a database that Fill has given the number of rows. Run can be repeated.
-func Run(t *testing.T, d Database, rows int, metadata coord.Metadata, hints coord.BacklogStore) {
+// RunPlans checks the metadata and hints of a database that Fill has given the number of rows. It can be repeated.
+func RunPlans(t *testing.T, d Database, rows int, metadata coord.Metadata, hints coord.BacklogStore) {
 	t.Helper()
 	const page = 3
 	middle := id(rows / 2)
