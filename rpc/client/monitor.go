@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -70,7 +71,7 @@ func (m *monitor) run(ctx context.Context) {
 		stopListening()
 		if avoided {
 			again = time.After(maxProbePause)
-			stopListening = m.listen(ctx, p.tenant)
+			stopListening = m.listen(ctx, p)
 		}
 		if !backoff.Sleep(ctx, minProbePause) {
 			return
@@ -81,14 +82,15 @@ func (m *monitor) run(ctx context.Context) {
 // listen reads an unused key through each avoided connection, until stop is called. A healthy coordinator fails the
 // comparison if it waits longer than another for a key's lock, and gets no new calls that would show that it works.
 // These reads keep writes from ending in doubt there. Calls that are safe to repeat still leave between two reads.
-func (m *monitor) listen(ctx context.Context, tenant string) (stop func()) {
+func (m *monitor) listen(ctx context.Context, slow probe) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	unused := probe{tenant: tenant}
+	unused := probe{slow.tenant, slow.key + probeKey} // A grant that covers the slow key also covers this one.
 	var reading sync.WaitGroup
 	for _, cn := range *m.conns.Load() {
 		reading.Go(func() {
-			for cn.avoidance.avoided() && backoff.Sleep(ctx, minProbePause) {
-				if unused.send(ctx, cn) == served {
+			for slow.tenant != "" && cn.avoidance.avoided() && backoff.Sleep(ctx, minProbePause) {
+				// A refusal proves nothing, because it needs no storage node.
+				if err := unused.read(ctx, cn); err == nil || errors.Is(err, ErrKeyNotFound) {
 					cn.avoidance.observe(unused, nil)
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -375,6 +376,21 @@ func TestBusyKeyLeavesNoWriteInDoubt(t *testing.T) {
 		}
 		if got := p.writes.Load(); got != 1 {
 			t.Errorf("c1 got %d writes, want 1", got)
+		}
+	})
+}
+
+// The client's test read of a neighbour of the longest key is refused, which does not show that c1 works.
+func TestRefusedProbeKeepsNoWriteWaiting(t *testing.T) {
+	t.Parallel()
+	withPair(t, func(t *testing.T, p *pair) {
+		c, key := p.client(client.Options{}), strings.Repeat("k", coord.MaxKeyBytes)
+		p.Must(c.Put(t.Context(), key, nil))
+		p.cutOff(cluster.Silent)
+		began := time.Now()
+		err := errors.Join(c.Put(t.Context(), key, nil), c.Put(t.Context(), key, nil)) // One of them goes to c1.
+		if !inDoubt(err) || time.Since(began) > 2*time.Second {
+			t.Errorf("got %v after %v, want a write in doubt within 2 s", err, time.Since(began))
 		}
 	})
 }
