@@ -58,6 +58,9 @@ func TestFaults(t *testing.T) {
 	logging.Disable() // the Redis driver would print every connection that fails
 	interrupted, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	if slices.ContainsFunc(faults, func(f fault) bool { return f.rebuilds }) {
+		buildSkewed(t) // The build must not count as time under faults.
+	}
 	total := newTally()
 	end := time.Now().Add(*faultsFor)
 	for seed := *faultsSeed; time.Now().Before(end) && interrupted.Err() == nil; seed++ {
