@@ -46,7 +46,7 @@ type Cluster struct {
 // Start returns a cluster that is ready. The cluster logs to the test, and ends after the test and all subtests.
 func Start(t testing.TB) *Cluster {
 	t.Helper()
-	running, err := process.StartTestCluster(t.Output())
+	running, err := process.StartTestCluster(newTestLog(t))
 	if err != nil {
 		t.Fatalf("pairdbtest: %v", err)
 	}
