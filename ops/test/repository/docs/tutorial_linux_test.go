@@ -109,7 +109,9 @@ func (l *learner) run(command, want string) {
 	switch {
 	case strings.Contains(command, " watch "):
 		l.watch = s
-		l.await(s, want)
+		for line := range strings.SplitSeq(want, "\n") { // The existing keys come in any order.
+			l.await(s, "…"+line+"…")
+		}
 		return
 	case strings.Contains(command, " sleep "):
 		l.job = s
