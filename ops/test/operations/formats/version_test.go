@@ -23,7 +23,7 @@ func TestVersionsAgree(t *testing.T) {
 	version := programVersion(t)
 	for _, place := range []struct{ file, pattern string }{
 		{"CHANGELOG.md", `(?s)\A.*?\n## ([\d.]+) - \d{4}-\d\d-\d\d\n`},
-		{"README.md", `latest release is \[(.*?)\]`},
+		{"README.md", `This tree is \[(.*?)\]`},
 		{"ops/deploy/helm/Chart.yaml", `\nversion: (.*)`},
 		{"ops/deploy/helm/Chart.yaml", `\nappVersion: "(.*)"`},
 		{"ops/docs/operations/kubernetes.md", `/pairdb:(\S+)`},
