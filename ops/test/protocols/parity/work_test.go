@@ -106,11 +106,12 @@ func TestTransactionsHaveABudget(t *testing.T) {
 			t.Errorf("a block: %.200s", got)
 		}
 		for timeout, want := range map[time.Duration]error{time.Second: coord.ErrDeadlineExceeded, time.Minute: coord.ErrTransactionLimit} {
-			slow := new(entry.Transaction)
-			slow.Tenant, slow.Writes = cluster.Tenant, []string{"h", "n"}
+			// Each transaction writes a key of its own, because one that has waited for another ends with contention.
+			slow, own := new(entry.Transaction), timeout.String()
+			slow.Tenant, slow.Reads, slow.Writes = cluster.Tenant, []string{"h"}, []string{own}
 			slow.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 				keys := coord.NewDraft(view, &slow.Budget)
-				keys.Apply("n", coord.Mutation{Kind: coord.MutationSet})
+				keys.Apply(own, coord.Mutation{Kind: coord.MutationSet})
 				for keys.Get("h").Exists {
 					time.Sleep(100 * time.Millisecond)
 				}
@@ -122,7 +123,7 @@ func TestTransactionsHaveABudget(t *testing.T) {
 			}
 			cancel()
 		}
-		c.expect("EXISTS n -> 0")
+		c.expect("EXISTS n 1s 1m0s -> 0")
 	})
 }
 
