@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -50,6 +51,7 @@ func CorrectClock(own, low, high int64, tolerance time.Duration) int64 {
 //
 // That time changes only as far as a majority of all members contradicts it. So a correction outlasts the stop of a
 // node, even if the wrong clock then has half of the votes, through the storage node on the same machine.
+// A coordinator that starts during such a tie cannot tell which half is right (see Confirmed).
 type Clock struct {
 	origin    time.Time // origin is the time at which the monotonic clock (Clock.Now) was 0.
 	localWall func() time.Time
@@ -57,6 +59,8 @@ type Clock struct {
 
 	due    atomic.Int64 // due is the protocol.Instant of the next comparison with the nodes' clocks.
 	agreed atomic.Bool  // agreed is set if the local clock matched the nodes' clocks at the last comparison.
+	// confirmedAt is the protocol.Instant of the first comparison that found the median of all members, or Never.
+	confirmedAt atomic.Int64
 	// nodes is the result of the last comparison, or nil if the local clock is used unchecked.
 	nodes atomic.Pointer[nodesTime]
 }
@@ -68,7 +72,24 @@ type nodesTime struct {
 }
 
 func newClock(localWall func() time.Time, members func() []*Peer) *Clock {
-	return &Clock{origin: time.Now(), localWall: localWall, members: members}
+	c := &Clock{origin: time.Now(), localWall: localWall, members: members}
+	c.confirmedAt.Store(int64(protocol.Never))
+	return c
+}
+
+// Confirmed reports whether, before an instant, the reachable nodes had narrowed the median clock of all members down
+// to MaxClockTolerance. Until then, Wall may return a wrong local clock.
+func (c *Clock) Confirmed(at protocol.Instant) bool { return c.confirmedAt.Load() <= int64(at) }
+
+// Check fails if the clock of a node that has responded contradicts wall, the result of WallAt for an instant.
+func (c *Clock) Check(p *Peer, wall time.Time, at protocol.Instant) error {
+	h := p.Replica.Heartbeat()
+	offset := h.WallAt(c.TimeOf(at)).Sub(wall).Abs()
+	if h.Incarnation == 0 || offset <= MaxClockTolerance {
+		return nil
+	}
+	return fmt.Errorf("its clock differs from this coordinator's by %v, and too few nodes have shown which is right; "+
+		"correct the wrong clock, or start the missing nodes", offset.Round(time.Second))
 }
 
 // correct clamps own, the local wall clock just after the instant now, to the nodes' clocks (see CorrectClock).
@@ -142,14 +163,17 @@ func (c *Clock) compare(now protocol.Instant) {
 		}
 		return
 	}
+	majority := coord.Majority(len(members))
+	earliest, latest := walls[len(walls)-majority], walls[majority-1]
 	if last := c.nodes.Load(); last != nil {
-		majority := coord.Majority(len(members))
-		earliest, latest := walls[len(walls)-majority], walls[majority-1]
 		low = min(max(last.low, earliest), latest)
 		high = min(max(last.high, earliest), latest)
 	}
 	c.nodes.Store(&nodesTime{low, high, min(clockTolerance+medianRoundTrip(members), MaxClockTolerance)})
 	c.agreed.Store(c.correct(own, now) == own.UnixNano())
+	if latest-earliest <= int64(MaxClockTolerance) {
+		c.confirmedAt.CompareAndSwap(int64(protocol.Never), int64(c.Now()))
+	}
 }
 
 // medianRoundTrip returns the response time of the median member, by which the reading of a clock may be late.

@@ -33,6 +33,7 @@ type operation struct {
 	tenantID  string
 	key       string
 	deletes   bool // deletes is set if the write stores a tombstone.
+	timed     bool // timed is set once the operation may set an expiry, or decide whether a value has expired.
 	transfers bool // transfers marks a read for a backup or watch, whose write-backs are not counted as read repairs.
 
 	record   coord.IdempotentRequest
@@ -97,6 +98,7 @@ func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation
 		}
 		o.machine = o.update
 	}
+	o.timed = kind == opUpdate
 	o.started = x.cluster.Clock.Now()
 	o.began = x.cluster.Clock.WallAt(o.started)
 	o.deadline = o.started.Add(timeout)
@@ -142,6 +144,9 @@ func (out *outCall) replyAside() {
 // reply passes a finished call to the state machine. mu is held before, and released after.
 func (out *outCall) reply(now protocol.Instant) {
 	o, call := out.o, &out.Call
+	if call.Err == nil && !o.x.cluster.Clock.Confirmed(o.started) {
+		call.Err = out.checkClock()
+	}
 	if o.trace != nil {
 		o.traceReply(out, now)
 	}
@@ -161,6 +166,17 @@ func (out *outCall) reply(now protocol.Instant) {
 		o.machine.Reply(out.send.Phase, int(out.send.Target), protocol.ResponseTo(call), now, &o.fx)
 	}
 	o.leave()
+}
+
+// checkClock fails if the operation depends on the time, and the replica's clock contradicts that time. So a
+// coordinator whose clock is unconfirmed needs a quorum that agrees with the clock, and cannot end a value early.
+func (out *outCall) checkClock() error {
+	o := out.o
+	o.timed = o.timed || o.kind == opRead && out.Held.Expires != 0
+	if !o.timed {
+		return nil
+	}
+	return o.x.cluster.Clock.Check(out.peer, o.began, o.started)
 }
 
 // wake tells the state machine that time has passed, unless the operation has ended or has no timer set.
@@ -321,7 +337,7 @@ func (o *operation) recycle() {
 // takeWrite fills in a write from the request. The caller holds mu.
 func (o *operation) takeWrite(req *coord.WriteRequest) {
 	o.traceFrom(req.Trace)
-	o.deletes = req.Delete
+	o.deletes, o.timed = req.Delete, req.TTL != 0
 	o.write.Prepare(o.x.env, o.deadline, req, o.newAttempt(req.IdempotencyKey, req.Stamp))
 }
 
