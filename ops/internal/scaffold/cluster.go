@@ -33,8 +33,10 @@ func (c Cluster) Check() error {
 		return errors.New("-postgres must have the form postgres://USER@HOST:PORT/DATABASE, without a password")
 	}
 	_, hasPassword := u.User.Password()
+	// A password such as 12/ab is parsed as a port and a path.
+	misparsed := strings.Contains(u.RequestURI()+u.Fragment, "@")
 	switch {
-	case hasPassword || u.Query().Has("password"):
+	case hasPassword || misparsed || u.Query().Has("password"):
 		return errors.New("-postgres contains a password; remove it there, and set $DATABASE_PASSWORD")
 	case c.Password == "" || strings.ContainsAny(c.Password, "\r\n"):
 		return errors.New("$DATABASE_PASSWORD must hold the password of Postgres, in one line")

@@ -136,7 +136,6 @@ func TestHostsOfATrialShareNothing(t *testing.T) {
 func TestWorkingDirectoryComesBeforeTheFolder(t *testing.T) {
 	enter(t)
 	expectInit(t, cli.ExitDone, "-rf 1", postgres, "a")
-	must(t, os.WriteFile("ca.pem", nil, 0o600))
 	if files := load(t, "a", "storage-1").StorageTLS; files.CA != "ca.pem" || files.Cert != "hosts/a/host.pem" {
 		t.Errorf("got %+v", files)
 	}
@@ -150,12 +149,15 @@ func TestEnvironment(t *testing.T) {
 	for _, want := range []string{
 		"COORDINATOR_ADDR=a:50051,[2001:db8::2]:50051\n",
 		"COORDINATOR_HTTP_ADDR=https://a:50080,https://[2001:db8::2]:50080\n",
-		"COORDINATOR_CA=" + dir + "/authority/ca.pem\n",
+		"COORDINATOR_CA=" + dir + "/ca.pem\n",
 		"COORDINATOR_TOKEN=" + tree(t, ".")["admin.token"],
 	} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("the environment lacks %s", want)
 		}
+	}
+	if files := tree(t, "."); files["ca.pem"] != files["authority/ca.pem"] {
+		t.Errorf("ca.pem is not the authority's certificate: %q", files["ca.pem"])
 	}
 }
 
@@ -175,7 +177,7 @@ func TestOnlyTheOwnerReadsSecrets(t *testing.T) {
 }
 
 func TestNothingIsOverwritten(t *testing.T) {
-	names := []string{"authority", "hosts", "admin.token", "pairdb.env"}
+	names := []string{"authority", "hosts", "ca.pem", "admin.token", "pairdb.env"}
 	enter(t)
 	expectInit(t, cli.ExitDone, "", postgres, "a")
 	for _, name := range names {
@@ -192,7 +194,7 @@ func TestMistakesLeaveNothingBehind(t *testing.T) {
 	enter(t)
 	for _, url := range []string{
 		"", "db.invalid", "mysql://db/x", "postgres:s3cret@db", "host=db password=s3cret", "postgres://u:s3cret@db/x",
-		"postgres://u:s3cret/%@db/x", "postgres://u@db/x?password=s3cret",
+		"postgres://u:s3cret/%@db/x", "postgres://u@db/x?password=s3cret", "postgres://u:12/s3cret@db/x",
 	} {
 		expectInit(t, cli.ExitUsage, "-postgres", url, "a")
 	}

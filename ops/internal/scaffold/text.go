@@ -58,12 +58,11 @@ func (c Cluster) configuration(host string) string {
 }
 
 func (c Cluster) environment(token string) string {
-	ca := filepath.Join(c.Dir, authorityDir, "ca.pem")
 	return fill(environmentTemplate,
 		"${GRPC}", strings.Join(c.addresses("", "50051"), ","),
 		"${HTTP}", strings.Join(c.addresses("https://", "50080"), ","),
 		"${OPS}", c.addresses("https://", "9090")[0],
-		"${CA}", strings.ReplaceAll(ca, "'", `'\''`),
+		"${CA}", strings.ReplaceAll(c.path(caFile), "'", `'\''`),
 		"${TOKEN}", token)
 }
 

@@ -16,6 +16,7 @@ import (
 const (
 	authorityDir    = "authority"
 	hostsDir        = "hosts"
+	caFile          = "ca.pem"
 	tokenFile       = "admin.token"
 	environmentFile = "pairdb.env"
 )
@@ -25,11 +26,11 @@ const tokenTTL = 30 * 24 * time.Hour
 // Write creates the files of a cluster that has passed Check, and fails if any of them exists.
 // Only the owner may read the secrets.
 func (c Cluster) Write() error {
-	entries := []string{authorityDir, hostsDir, tokenFile, environmentFile}
+	entries := []string{authorityDir, hostsDir, caFile, tokenFile, environmentFile}
 	for _, name := range entries {
 		if _, err := os.Lstat(c.path(name)); err == nil {
-			return fmt.Errorf("%s already exists, and init overwrites nothing; use an empty directory for a new "+
-				`cluster, or "coordinator certs" to add or renew a certificate`, c.path(name))
+			return fmt.Errorf("%s already exists, and init overwrites nothing; a new cluster needs an empty directory "+
+				`and an empty database, and "coordinator certs" adds or renews a certificate`, c.path(name))
 		}
 	}
 	// Only one of several concurrent calls creates this directory, so no call removes the files of another.
@@ -74,7 +75,13 @@ func (c Cluster) writeAll() error {
 	if err != nil {
 		return err
 	}
+	// Clients get a copy of the authority's certificate, so that the directory with its keys can be locked away.
+	ca, err := os.ReadFile(filepath.Join(c.path(authorityDir), caFile))
+	if err != nil {
+		return err
+	}
 	return errors.Join(
+		certs.Create(c.Dir, caFile, string(ca), certs.PublicFile),
 		certs.Create(c.Dir, tokenFile, token+"\n", certs.SecretFile),
 		certs.Create(c.Dir, environmentFile, c.environment(token), certs.SecretFile),
 	)
